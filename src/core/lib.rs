@@ -13,4 +13,5 @@ pub mod partition;
 pub mod rolling;
 pub mod storage;
 pub mod store;
+mod topological;
 pub mod worker;

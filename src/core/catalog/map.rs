@@ -1,6 +1,6 @@
 //! The definition of maps.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
@@ -9,10 +9,10 @@ use crate::enrich::MapShape;
 use embergrid_base::{
     row::{
         Expiry, Schema,
-        enrichment::Enrichment,
+        enrichment::{Enrichment, Lookup, Windows},
         rolling_file::{Feature, Rolling},
     },
-    types::{KeyKind, MapId},
+    types::{KeyKind, MapId, SchemaId},
 };
 
 /// A map of the cluster.
@@ -54,24 +54,58 @@ pub enum MapKind {
 }
 
 impl Map {
-    /// The names of the rolling features that were added since an earlier state of the map, or since it was created. Retired
-    /// ones are left out.
+    /// The features that are not retired: those of its own entity, then those of its sections.
+    pub fn features(&self) -> impl Iterator<Item = &Feature> {
+        let others = self.enrichment.windows().flat_map(Windows::active);
+        self.rolling.iter().flat_map(Rolling::active).chain(others)
+    }
+
+    /// The features of its own entity, and those of each section of windows that is not retired.
+    pub fn all_rolling(&self) -> impl Iterator<Item = Rolling> + '_ {
+        self.rolling.iter().flat_map(|own| {
+            std::iter::once(own.clone()).chain(self.enrichment.windows().map(|windows| windows.rolling(own)))
+        })
+    }
+
+    /// The names of the derived columns that are neither hidden nor retired.
+    pub fn active_columns(&self) -> BTreeSet<String> {
+        let lookups = self.enrichment.lookups().flat_map(Lookup::column_names);
+        self.backfillable_columns().chain(lookups).collect()
+    }
+
+    /// The names of the active columns that a backfill can compute: features, the columns of static lookups, and computed columns.
+    pub fn backfillable_columns(&self) -> impl Iterator<Item = String> + '_ {
+        self.backfillable().map(|(name, _)| name)
+    }
+
+    /// The [backfillable columns](Self::backfillable_columns) that were added since an earlier state of the map, or since it was
+    /// created.
     pub fn features_added(&self, since: Option<&Map>) -> Vec<String> {
-        let (MapKind::Feature { schemas }, Some(rolling)) = (&self.kind, &self.rolling) else {
-            return Vec::new();
+        let MapKind::Feature { schemas } = &self.kind else { return Vec::new() };
+        let earlier: BTreeSet<_> = match since.filter(|earlier| earlier.id == self.id) {
+            Some(earlier) => earlier.backfillable().collect(),
+            None => {
+                let first = schemas.iter().take(1).flat_map(|first| first.columns());
+                first.map(|column| (column.name.clone(), None)).collect()
+            }
         };
-        let earlier =
-            since.filter(|earlier| earlier.id == self.id).and_then(|earlier| earlier.rolling.as_ref());
-        let is_added = |feature: &&Feature| {
-            feature.revived_at.is_some()
-                || schemas.first().is_some_and(|first| first.column(&feature.name).is_none())
-        };
-        let later = rolling.features.iter().skip(earlier.map_or(0, |earlier| earlier.features.len()));
-        later
-            .filter(|feature| !feature.is_retired)
-            .filter(is_added)
-            .map(|feature| feature.name.clone())
-            .collect()
+        self.backfillable().filter(|column| !earlier.contains(column)).map(|(name, _)| name).collect()
+    }
+
+    /// The name of each backfillable column, with its `revived_at`.
+    fn backfillable(&self) -> impl Iterator<Item = (String, Option<SchemaId>)> + '_ {
+        let features = self.features().map(|feature| (feature.name.clone(), feature.revived_at));
+        let lookups = self.enrichment.lookups().filter(|lookup| lookup.is_static);
+        let copies = lookups.flat_map(|lookup| lookup.column_names().map(|name| (name, lookup.revived_at)));
+        let computed =
+            self.enrichment.active_computed().map(|column| (column.name.clone(), column.revived_at));
+        features.chain(copies).chain(computed)
+    }
+
+    /// When its last column was added or revived, in the order of schemas. A row that is written now has sent its events to
+    /// all series up to this level.
+    pub fn level(&self) -> SchemaId {
+        self.schema().map_or(SchemaId::default(), |schema| self.enrichment.level(schema))
     }
 
     /// The map as far as enrichment depends on it.

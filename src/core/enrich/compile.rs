@@ -1,13 +1,26 @@
-//! Compiles the labels, the context and the computed columns of a map.
+//! Compiles the labels, the context and the computed columns of a map, and checks which columns each of them reads.
 
 use std::sync::Arc;
 
 use embergrid_base::{
-    row::{Schema, enrichment::Enrichment, rolling_file::Rolling},
-    types::{KeyKind, MapId, Result},
+    row::{
+        BACKFILL, CONTEXT, Kind, Schema,
+        enrichment::{self as definition, Computed, Enrichment, label_time},
+        rolling_file::{Feature, Rolling},
+    },
+    types::{Error, KeyKind, MapId, Result, shown_name},
 };
 
-use super::Enricher;
+use super::{
+    ComputedColumns, ContextColumns, Enricher, Label, Labels, Lookup, Progress, Section, SectionKind,
+    Windows,
+    columns::{copied, cycle_error},
+};
+use crate::{
+    expr::{Expr, Scope},
+    rolling::{Plan, feature_inputs},
+    topological::depths,
+};
 
 /// A map as far as enrichment depends on it.
 #[derive(Clone, Copy, Debug)]
@@ -24,18 +37,210 @@ pub struct MapShape<'a> {
     pub enrichment: &'a Enrichment,
 }
 
-/// The schema with the columns that enrichment adds.
-pub fn with_columns() {
-    todo!()
-}
+/// Finds a map by its name, or fails with `not_found`.
+pub type OtherMaps<'f, 'a> = &'f dyn Fn(&str) -> Result<MapShape<'a>>;
 
 impl Enricher {
-    /// Compiles the enrichment of a map whose schema has its columns; none if it has none. `other` finds a map by its name.
-    pub fn compile<'a>(
-        map: MapShape<'_>,
-        _partitions: u16,
-        _other: &dyn Fn(&str) -> Result<MapShape<'a>>,
-    ) -> Result<Option<Enricher>> {
-        if map.enrichment.is_empty() { Ok(None) } else { todo!() }
+    /// Compiles the enrichment of a map whose schema has its columns (see [`with_columns`](super::with_columns)); none if it has
+    /// none.
+    ///
+    /// # Errors
+    /// `invalid` if an expression, of a rolling feature too, reads a column that it may not read, if an entity or a key has the
+    /// wrong type, or if a map cannot be looked up.
+    pub fn compile(map: MapShape<'_>, partitions: u16, other: OtherMaps<'_, '_>) -> Result<Option<Enricher>> {
+        let enrichment = map.enrichment;
+        let Some(schema) = map.schema.filter(|_| !enrichment.is_empty()) else { return Ok(None) };
+        let compiler = Compiler { map, schema };
+        compiler.check_features(map.rolling.into_iter().flat_map(Rolling::active))?;
+        Ok(Some(Enricher {
+            map: map.id,
+            schema: schema.clone(),
+            labels: compiler.labels()?,
+            sections: compiler.sections(other)?,
+            computed: compiler.computed()?,
+            context: schema
+                .column(CONTEXT)
+                .zip(schema.column(BACKFILL))
+                .map(|(status, progress)| ContextColumns { status, progress }),
+            deadline_us: u64::from(enrichment.deadline_ms) * 1000,
+            progress: Progress { sent: enrichment.level(schema), filled: enrichment.ready },
+            partitions,
+        }))
     }
+}
+
+struct Compiler<'a> {
+    map: MapShape<'a>,
+    schema: &'a Arc<Schema>,
+}
+
+impl Compiler<'_> {
+    fn labels(&self) -> Result<Labels> {
+        let label = |name: &String| {
+            let column = self.schema.require(name)?;
+            let has_time = self.schema.columns()[column].kind == Kind::Bool;
+            Ok(Label { column, time: has_time.then(|| self.schema.require(&label_time(name))).transpose()? })
+        };
+        self.map.enrichment.labels.iter().map(label).collect::<Result<_>>().map(Labels)
+    }
+
+    fn sections(&self, other: OtherMaps<'_, '_>) -> Result<Vec<Section>> {
+        let defined = &self.map.enrichment.sections;
+        if defined.len() > MapId::MAX_SECTIONS {
+            return Err(Error::invalid(format!(
+                "a map may have {} sections of context, retired ones included",
+                MapId::MAX_SECTIONS
+            ))
+            .hint("load its rows into a new map"));
+        }
+        let mut sections = Vec::new();
+        for (section, number) in defined.iter().zip(0..) {
+            let compiled = match section {
+                definition::Section::Windows(windows) => self.windows(number, windows),
+                definition::Section::Lookup(lookup) if lookup.is_retired => continue,
+                definition::Section::Lookup(lookup) => {
+                    other(&lookup.map).and_then(|other| self.lookup(number, lookup, other))
+                }
+            };
+            sections.push(compiled.map_err(|error| error.within(section))?);
+        }
+        Ok(sections)
+    }
+
+    fn windows(&self, number: u8, windows: &definition::Windows) -> Result<Section> {
+        let rolling = self.map.rolling.ok_or_else(|| Error::invalid("the map has no [rolling] table"))?;
+        let entity = self.column_or_expression(&windows.entity)?;
+        // The columns that a retired section has read may be labels by now.
+        if windows.active().next().is_some() {
+            self.check_written(entity.columns())?;
+            self.check_features(windows.active())?;
+        }
+        if key_kind(&entity).is_none() {
+            return Err(Error::invalid(format!(
+                "expected an entity of the type str, i64 or bytes, got {}",
+                kind_name(&entity)
+            ))
+            .hint("cast it, for example `cast(zip as bigint)`"));
+        }
+        let kind = SectionKind::Windows(Windows {
+            id: self.map.id.section(number),
+            plan: Arc::new(Plan::compile(self.schema, self.map.key, &windows.rolling(rolling))?),
+            on: windows.on.as_deref().map(|label| self.schema.require(&label_time(label))).transpose()?,
+        });
+        Ok(Section { number, name: windows.entity.clone(), key: entity, kind })
+    }
+
+    fn lookup(&self, number: u8, lookup: &definition::Lookup, other: MapShape<'_>) -> Result<Section> {
+        if other.schema.is_some_and(|schema| schema.affinity().is_some()) {
+            return Err(Error::invalid(format!("the key of the map `{}` has an affinity", lookup.map))
+                .hint("a lookup finds a row by its key alone: look up a map without an affinity"));
+        }
+        let key = self.column_or_expression(&lookup.key)?;
+        self.check_written(key.columns())?;
+        check_key(&key, lookup, other.key)?;
+        let copy =
+            |name: &String| Ok((copied(lookup, other, name)?.0, self.schema.require(&lookup.copy_of(name))?));
+        let kind = SectionKind::Lookup(Lookup {
+            map: other.id,
+            schema: other.schema.cloned(),
+            found: self.schema.require(&lookup.name)?,
+            columns: lookup.columns.iter().map(copy).collect::<Result<_>>()?,
+            is_static: lookup.is_static,
+        });
+        Ok(Section { number, name: lookup.name.clone(), key, kind })
+    }
+
+    fn computed(&self) -> Result<ComputedColumns> {
+        let computed: Vec<&Computed> = self.map.enrichment.active_computed().collect();
+        let compile = |column: &&Computed| self.computed_column(column).map_err(|error| error.within(column));
+        let compiled = computed.iter().map(compile).collect::<Result<Vec<_>>>()?;
+        let index = |read: usize| compiled.iter().position(|(column, _)| *column == read);
+        let reads: Vec<Vec<usize>> =
+            compiled.iter().map(|(_, expression)| expression.columns().filter_map(index).collect()).collect();
+        let depths = depths(&reads).map_err(|cycle| cycle_error(&cycle, &computed))?;
+        let mut layers = vec![Vec::new(); depths.iter().max().map_or(0, |deepest| deepest + 1)];
+        for (column, depth) in compiled.into_iter().zip(depths) {
+            layers[depth].push(column);
+        }
+        Ok(ComputedColumns { layers })
+    }
+
+    fn computed_column(&self, computed: &Computed) -> Result<(usize, Expr)> {
+        let expression = self.parse(&computed.expression)?;
+        for at in expression.columns() {
+            self.map.enrichment.check_not_label(self.schema, at)?;
+            let column = &self.schema.columns()[at];
+            if column.is_score || column.is_hidden() {
+                let what = if column.is_score { "a score" } else { "hidden" };
+                return Err(Error::invalid(format!("the column `{}` is {what}", column.name))
+                    .hint("a computed column reads written, rolling, context and other computed columns"));
+            }
+        }
+        Ok((self.schema.require(&computed.name)?, expression))
+    }
+
+    fn check_features<'f>(&self, mut features: impl Iterator<Item = &'f Feature>) -> Result<()> {
+        features.try_for_each(|feature| {
+            feature_inputs(feature, self.schema, self.map.key)
+                .and_then(|inputs| self.check_written(inputs.into_iter()))
+                .map_err(|error| error.within(format_args!("rolling feature `{}`", feature.name)))
+        })
+    }
+
+    /// Refuses columns that have no value yet when a row is first written.
+    fn check_written(&self, mut columns: impl Iterator<Item = usize>) -> Result<()> {
+        columns.try_for_each(|at| match &self.schema.columns()[at] {
+            column if column.is_generated() => {
+                Err(Error::invalid(format!("the column `{}` is filled by the grid", column.name))
+                    .hint("all sections are read at once, before that: read columns that clients write"))
+            }
+            _ => self.map.enrichment.check_not_label(self.schema, at),
+        })
+    }
+
+    /// The name of a column needs no quotes here, whatever its characters.
+    fn column_or_expression(&self, text: &str) -> Result<Expr> {
+        match self.schema.named(text).filter(|column| !column.is_generated()) {
+            Some(_) => self.parse(&format!("\"{}\"", text.replace('"', "\"\""))),
+            None => self.parse(text),
+        }
+    }
+
+    fn parse(&self, text: &str) -> Result<Expr> {
+        Expr::parse(text, &Scope::feature(self.schema, self.map.key))
+    }
+}
+
+/// Refuses a key that the other map cannot have. `expected` is none if that takes keys of any type.
+fn check_key(key: &Expr, lookup: &definition::Lookup, expected: Option<KeyKind>) -> Result<()> {
+    if key_kind(key).is_some_and(|kind| expected.is_none_or(|expected| expected == kind)) {
+        return Ok(());
+    }
+    let (expected, hint) = match expected {
+        Some(KeyKind::I64) => ("i64", "cast it: `cast(.. as bigint)`"),
+        Some(KeyKind::Str) => ("str", "cast it: `cast(.. as varchar)`"),
+        Some(KeyKind::Bytes) => ("bytes", "name a column of that type"),
+        None => ("str, i64 or bytes", "cast it, for example `cast(.. as bigint)`"),
+    };
+    Err(Error::invalid(format!(
+        "the map `{}` has keys of the type {expected}, but `{}` is {}",
+        lookup.map,
+        shown_name(&lookup.key),
+        kind_name(key)
+    ))
+    .hint(hint))
+}
+
+/// None if the values of the expression cannot be keys.
+fn key_kind(expression: &Expr) -> Option<KeyKind> {
+    match expression.kind()? {
+        Kind::I64 => Some(KeyKind::I64),
+        Kind::Str => Some(KeyKind::Str),
+        Kind::Bytes => Some(KeyKind::Bytes),
+        _ => None,
+    }
+}
+
+fn kind_name(expression: &Expr) -> String {
+    expression.kind().map_or_else(|| "null".to_owned(), |kind| kind.to_string())
 }

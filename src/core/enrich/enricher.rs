@@ -91,6 +91,18 @@ impl Enricher {
         self.active().filter_map(|section| Some((section, section.windows()?)))
     }
 
+    /// The columns that a context column or a computed column is derived from directly, beside the event time. None for any other.
+    pub fn sources(&self, column: usize) -> impl Iterator<Item = usize> + '_ {
+        let sections = self.active().filter(move |section| section.columns().any(|filled| filled == column));
+        let context = sections.flat_map(move |section| {
+            let aggregated =
+                section.windows().into_iter().flat_map(move |windows| windows.plan.sources(column));
+            section.key.columns().chain(aggregated)
+        });
+        let computed = self.computed.iter().filter(move |(filled, _)| *filled == column);
+        context.chain(computed.flat_map(|(_, expression)| expression.columns()))
+    }
+
     /// The partition of a history, or of a row of another map.
     pub fn partition_of(&self, key: &Key) -> PartitionId {
         partition_of(key, self.partitions)

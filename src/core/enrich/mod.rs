@@ -10,13 +10,15 @@
 //! 3. [`Section::read`], at the partition of each record, turns it into values;
 //! 4. [`ComputedColumns::apply`] evaluates the computed columns over all of that.
 
+mod columns;
 mod compile;
 mod computed;
 mod enricher;
 mod labels;
 mod section;
 
-pub use compile::{MapShape, with_columns};
+pub use columns::with_columns;
+pub use compile::{MapShape, OtherMaps};
 pub use computed::ComputedColumns;
 pub use enricher::{ContextColumns, Enricher, Incident, Progress};
 pub use labels::{Label, Labelled, Labels, Rewrite};

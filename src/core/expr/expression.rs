@@ -37,6 +37,11 @@ impl Expr {
         Expr::compile(text.into(), &parse::expression(text)?, scope)
     }
 
+    /// The column that `scope` lacks, if that is why [`Expr::parse`] fails.
+    pub(crate) fn unknown_column(text: &str, scope: &Scope<'_>) -> Option<String> {
+        compile::unknown_column(&parse::expression(text).ok()?, scope)
+    }
+
     pub(super) fn compile(text: Arc<str>, tree: &sqlparser::ast::Expr, scope: &Scope<'_>) -> Result<Expr> {
         let (node, value_type) = compile::compile(tree, scope)?;
         let (mut nodes, mut columns) = (0, Vec::new());

@@ -25,14 +25,25 @@ pub fn with_features(schema: &Schema, key: Option<KeyKind>, rolling: &Rolling) -
     let (written, scores) = schema.columns().split_at(schema.data_columns());
     let mut columns = written.to_vec();
     for feature in &rolling.features {
-        let kind =
-            expressions(feature, schema, key).and_then(|(of, _)| column_kind(feature.aggregate, of.as_ref()));
-        let kind = kind.map_err(|error| error.within(format_args!("rolling feature `{}`", feature.name)))?;
-        columns.push(Column::derived(&feature.name, kind));
+        columns.push(feature_column(feature, schema, key)?);
     }
     columns.push(Column::derived(CREATED, Kind::I64));
     columns.extend_from_slice(scores);
     Schema::new(schema.id(), columns)
+}
+
+/// The column of a feature. The errors are those of [`with_features`].
+pub(crate) fn feature_column(feature: &Feature, schema: &Schema, key: Option<KeyKind>) -> Result<Column> {
+    let kind =
+        expressions(feature, schema, key).and_then(|(of, _)| column_kind(feature.aggregate, of.as_ref()));
+    let kind = kind.map_err(|error| error.within(format_args!("rolling feature `{}`", feature.name)))?;
+    Ok(Column::derived(&feature.name, kind))
+}
+
+/// The columns that the `of` and the `where` of a feature read.
+pub(crate) fn feature_inputs(feature: &Feature, schema: &Schema, key: Option<KeyKind>) -> Result<Vec<usize>> {
+    let (of, condition) = expressions(feature, schema, key)?;
+    Ok(of.iter().flat_map(Expr::columns).chain(condition.iter().flat_map(Predicate::columns)).collect())
 }
 
 fn expressions(

@@ -30,6 +30,7 @@ mod values;
 
 pub use bound::MAX_HISTORY_BYTES;
 pub use compile::with_features;
+pub(crate) use compile::{feature_column, feature_inputs};
 pub use event::{Event, Events};
 pub use history::History;
 pub use layout::{Layout, MAX_AHEAD_MS};

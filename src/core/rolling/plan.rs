@@ -237,6 +237,11 @@ impl Plan {
         self.columns().flat_map(|column| self.sources(column))
     }
 
+    /// The [inputs](Plan::inputs) that a write may leave null.
+    pub fn nullable_inputs(&self) -> impl Iterator<Item = usize> + '_ {
+        self.inputs().filter(|at| self.schema.columns()[*at].nullable)
+    }
+
     /// The number of series that were added up to this schema.
     pub fn series_upto(&self, schema: SchemaId) -> usize {
         self.series.partition_point(|series| series.since <= schema)

@@ -2,6 +2,7 @@
 
 use embergrid_base::row::{
     Column, Expiry, duration,
+    enrichment::{Enrichment, Lookup},
     rolling_file::{FutureEvents, Rolling},
 };
 
@@ -13,9 +14,12 @@ pub(in crate::catalog) fn describe(before: &Map, after: &Map) -> Vec<String> {
     let mut changes =
         vec![columns(before, after), ttl(before.expiry, after.expiry), max_idle(before.expiry, after.expiry)];
     if let (Some(old), Some(new)) = (&before.rolling, &after.rolling) {
-        changes.extend([lateness(old, new), keep(old, new), future(old, new), retired(old, new)]);
+        changes.extend([lateness(old, new), keep(old, new), future(old, new)]);
     }
-    changes.push(added(before, after));
+    let (old, new) = (&before.enrichment, &after.enrichment);
+    changes.extend([labels(old, new), deadline(old, new), retired(before, after), added(before, after)]);
+    changes.extend(new.lookups().flat_map(|lookup| [is_static(old, lookup), copies(before, lookup)]));
+    changes.push(computed(before, after));
     changes.into_iter().flatten().collect()
 }
 
@@ -75,8 +79,50 @@ fn future(old: &Rolling, new: &Rolling) -> Option<String> {
     setting("future", shown(old.future), shown(new.future), "stored rows keep their times")
 }
 
-fn retired(old: &Rolling, new: &Rolling) -> Option<String> {
-    let names = names(old.active().map(|feature| &feature.name).filter(|name| new.is_retired(name)))?;
+fn labels(old: &Enrichment, new: &Enrichment) -> Option<String> {
+    let names = names(new.labels.iter().filter(|label| !old.labels.contains(label)))?;
+    Some(format!(
+        "declared {names} as labels: no feature or binding may read them, and a put that omits them keeps them; \
+         a stored label counts in windows only if it has a time"
+    ))
+}
+
+fn deadline(old: &Enrichment, new: &Enrichment) -> Option<String> {
+    let (old, new) = (old.deadline_ms.to_string(), new.deadline_ms.to_string());
+    setting("deadline_ms", old, new, "it holds for writes from now on; reads that were missed stay null")
+}
+
+fn is_static(old: &Enrichment, lookup: &Lookup) -> Option<String> {
+    let known = old.lookups().find(|known| known.name == lookup.name)?;
+    let effect = match lookup.is_static {
+        true => "old rows may take the present values of the other map",
+        false => "stored rows keep their values, and old rows get no others",
+    };
+    let change = setting("static", known.is_static.to_string(), lookup.is_static.to_string(), effect)?;
+    Some(format!("lookup `{}`: {change}", lookup.name))
+}
+
+fn copies(before: &Map, lookup: &Lookup) -> Option<String> {
+    let known = before.active_columns();
+    let added: Vec<String> = lookup.column_names().filter(|name| !known.contains(name)).collect();
+    let effect = match lookup.is_static {
+        true => "a job looks up the values for stored rows",
+        false => "stored rows are not looked up, because the lookup is not `static`",
+    };
+    Some(format!("added {}, from the map `{}`: {effect}", names(added.iter())?, lookup.map))
+}
+
+fn computed(before: &Map, after: &Map) -> Option<String> {
+    let known = before.active_columns();
+    let computed = after.enrichment.active_computed().map(|column| &column.name);
+    let names = names(computed.filter(|name| !known.contains(*name)))?;
+    Some(format!("added {names}: a job computes the values for stored rows"))
+}
+
+fn retired(before: &Map, after: &Map) -> Option<String> {
+    let (old, new) = (before.active_columns(), after.active_columns());
+    let columns = before.schema()?.columns().iter().map(|column| &column.name);
+    let names = names(columns.filter(|name| old.contains(*name) && !new.contains(*name)))?;
     Some(format!(
         "retired {names}, which the definition lacks: stored rows keep their values, new rows have null there"
     ))
@@ -85,9 +131,9 @@ fn retired(old: &Rolling, new: &Rolling) -> Option<String> {
 /// A backfill knows only the rows, and windows may reach further back than those (protocol rule 36).
 fn added(before: &Map, after: &Map) -> Option<String> {
     let added = after.features_added(Some(before));
-    let features = after.rolling.as_ref()?.active().filter(|feature| added.contains(&feature.name));
-    let window_ms = features.map(|feature| feature.window_ms).max()?;
-    let (names, window) = (names(added.iter())?, duration::format(window_ms));
+    let features = || after.features().filter(|feature| added.contains(&feature.name));
+    let window_ms = features().map(|feature| feature.window_ms).max()?;
+    let (names, window) = (names(features().map(|feature| &feature.name))?, duration::format(window_ms));
     let lifetimes = [before.expiry.ttl_ms, before.expiry.max_idle_ms].into_iter().flatten();
     let gap = match lifetimes.min().is_some_and(|ms| ms.cast_signed() < window_ms) {
         true => {

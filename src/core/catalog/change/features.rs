@@ -27,12 +27,17 @@ pub(super) fn evolve(
         ))
         .hint(super::maps::KEEP_HINT));
     }
-    let mut features = present.features.clone();
+    Ok(Some(Rolling { features: evolve_list(&present.features, &asked.features, next)?, ..asked.clone() }))
+}
+
+/// The same for the features of one entity.
+pub(super) fn evolve_list(present: &[Feature], asked: &[Feature], next: SchemaId) -> Result<Vec<Feature>> {
+    let mut features = present.to_vec();
     for feature in &mut features {
-        feature.is_retired |= asked.features.iter().all(|kept| kept.name != feature.name);
+        feature.is_retired |= asked.iter().all(|kept| kept.name != feature.name);
     }
-    for feature in &asked.features {
-        match present.features.iter().rfind(|known| known.name == feature.name) {
+    for feature in asked {
+        match present.iter().rfind(|known| known.name == feature.name) {
             None => features.push(feature.clone()),
             Some(known) if !known.is_defined_as(feature) => return Err(redefined(known)),
             Some(known) if known.is_retired => {
@@ -47,7 +52,7 @@ pub(super) fn evolve(
         ))
         .hint("load its rows into a new map"));
     }
-    Ok(Some(Rolling { features, ..asked.clone() }))
+    Ok(features)
 }
 
 fn redefined(known: &Feature) -> Error {

@@ -1,12 +1,15 @@
 //! Maps and their schemas.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
-use super::{check_limit, features, jobs, take};
+use super::{check_limit, enrichment, features, jobs, take};
 use crate::catalog::{Catalog, Job, JobTask, MAX_MAPS, Map, MapFile, MapKind};
-use crate::rolling::with_features;
+use crate::{
+    enrich::{Enricher, with_columns},
+    rolling::with_features,
+};
 use embergrid_base::{
-    row::{Column, Expiry, MAX_NAME_BYTES, Schema, rolling_file::Rolling},
+    row::{Column, Expiry, MAX_NAME_BYTES, Schema},
     types::{Error, KeyKind, MapId, Result, SchemaId},
 };
 
@@ -18,10 +21,23 @@ pub(in crate::catalog) fn apply(catalog: &mut Catalog, mut file: MapFile) -> Res
     if let (Some(schema), Some(rolling)) = (&mut file.schema, &file.rolling) {
         *schema = with_features(schema, file.key_kind, rolling)?;
     }
+    if let Some(schema) = file.schema.as_mut().filter(|_| !file.enrichment.is_empty()) {
+        *schema =
+            with_columns(schema, file.key_kind, &file.enrichment, &|name| Ok(catalog.map(name)?.shape()))?;
+    }
     match catalog.stored.map_ids.get(&file.map).and_then(|id| catalog.stored.maps.get(id)).cloned() {
         Some(map) => evolve(catalog, &map, &file),
         None => add(catalog, &file),
     }
+}
+
+/// Checks the columns that a map's definition reads, and the rules that span maps.
+pub(in crate::catalog) fn check(catalog: &Catalog, name: &str) -> Result<()> {
+    let map = catalog.map(name)?;
+    enrichment::check_labels_not_copied(catalog, map)?;
+    enrichment::check_no_cycle(catalog, map)?;
+    Enricher::compile(map.shape(), catalog.partition_count, &|name| Ok(catalog.map(name)?.shape()))
+        .map(|_| ())
 }
 
 fn add(catalog: &mut Catalog, file: &MapFile) -> Result<()> {
@@ -41,7 +57,7 @@ fn add(catalog: &mut Catalog, file: &MapFile) -> Result<()> {
         }
     };
     let id = MapId(take(&mut catalog.next.map, "map")?);
-    let map = Map {
+    let mut map = Map {
         id,
         name: file.map.clone(),
         key_name: file.key_name.clone(),
@@ -53,6 +69,7 @@ fn add(catalog: &mut Catalog, file: &MapFile) -> Result<()> {
         expiry: file.expiry,
         had_expiry: false,
     };
+    map.enrichment.ready = map.level();
     catalog.stored.map_ids.insert(map.name.clone(), id);
     catalog.stored.maps.insert(id, Arc::new(map));
     Ok(())
@@ -68,8 +85,8 @@ fn check_key_name(key: Option<&str>, schema: &Schema) -> Result<()> {
     }
 }
 
-/// Applies a file to an existing map: it may add columns, add or retire rolling features, and change settings of expiry and of
-/// `[rolling]`. Anything else is a conflict.
+/// Applies a file to an existing map: it may add columns and labels, add or retire derived columns, and change settings of expiry,
+/// `[rolling]` and `[context]`. Anything else is a conflict.
 fn evolve(catalog: &mut Catalog, map: &Map, file: &MapFile) -> Result<()> {
     let place = format!("map `{}`", map.name);
     check_same_key(map, file).map_err(|error| error.within(&place))?;
@@ -96,15 +113,18 @@ fn evolve(catalog: &mut Catalog, map: &Map, file: &MapFile) -> Result<()> {
     let id = SchemaId(catalog.next.schema);
     let rolling = features::evolve(map.rolling.as_ref(), file.rolling.as_ref(), id)
         .map_err(|error| error.within(&place))?;
+    let enrichment =
+        enrichment::evolve(&map.enrichment, &file.enrichment, id).map_err(|error| error.within(&place))?;
+    enrichment::check_owners(rolling.as_ref(), &enrichment).map_err(|error| error.within(&place))?;
+    let altered = Map { rolling, enrichment, ..altered };
     let asked = &features::with_generated_columns(asked, present)?;
     let added = difference(present, asked).map_err(|error| error.within(&place))?;
     if added == 0 {
-        let count = |rolling: &Option<Rolling>| rolling.as_ref().map(|rolling| rolling.features.len());
-        if count(&rolling) > count(&map.rolling) {
-            // A revived feature has this id as its place in the order, though no schema gets it.
+        if altered.level() == id || altered.features().any(|feature| feature.revived_at == Some(id)) {
+            // A revived column has this id as its place in the order, though no schema gets it.
             take(&mut catalog.next.schema, "schema")?;
         }
-        replace(catalog, map, Map { rolling, ..altered });
+        replace(catalog, map, altered);
         return Ok(());
     }
     let schema = present.evolve(id, asked.columns().to_vec()).map_err(|error| error.within(&place))?;
@@ -112,16 +132,20 @@ fn evolve(catalog: &mut Catalog, map: &Map, file: &MapFile) -> Result<()> {
     take(&mut catalog.next.schema, "schema")?;
     let mut schemas = schemas.clone();
     schemas.push(Arc::new(schema));
-    replace(catalog, map, Map { kind: MapKind::Feature { schemas }, rolling, ..altered });
+    replace(catalog, map, Map { kind: MapKind::Feature { schemas }, ..altered });
     Ok(())
 }
 
 /// Stores a map if it differs from the one `before`, and ends a backfill that has nothing left to compute.
-fn replace(catalog: &mut Catalog, before: &Map, map: Map) {
+fn replace(catalog: &mut Catalog, before: &Map, mut map: Map) {
     if map == *before {
         return;
     }
-    let is_retired = |name: &String| map.rolling.as_ref().is_some_and(|rolling| rolling.is_retired(name));
+    if !map.schema().is_some_and(|schema| map.enrichment.awaits_backfill(schema)) {
+        map.enrichment.ready = map.level();
+    }
+    let backfillable: BTreeSet<String> = map.backfillable_columns().collect();
+    let is_retired = |name: &String| !backfillable.contains(name);
     let is_void = |job: &Job| {
         job.map == map.id
             && matches!(&job.task, JobTask::Backfill { features, replay: None } if features.iter().all(is_retired))
@@ -192,7 +216,7 @@ fn changed(old: &Column, new: &Column) -> Option<String> {
         return Some(if old.is_score { "is a score".into() } else { "is not a score".into() });
     }
     if old.is_derived != new.is_derived {
-        return Some(format!("is {}a rolling feature", if old.is_derived { "" } else { "not " }));
+        return Some(format!("is {}filled by the grid", if old.is_derived { "" } else { "not " }));
     }
     if old.is_affinity != new.is_affinity {
         return Some(format!("is {}the affinity of the key", if old.is_affinity { "" } else { "not " }));

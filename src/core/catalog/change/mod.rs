@@ -5,6 +5,7 @@ mod authorities;
 pub(super) mod bindings;
 mod configurations;
 mod divergence;
+mod enrichment;
 mod failover;
 mod features;
 mod forget;

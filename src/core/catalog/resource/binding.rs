@@ -60,7 +60,7 @@ impl Kind for BindingSpec {
     }
 
     /// Writers get the scores, so a binding runs the model on any input.
-    fn to_refer(spec: &Self) -> Vec<Action<'_>> {
+    fn to_refer<'a>(spec: &'a Self, _: Option<&Binding>) -> Vec<Action<'a>> {
         vec![Action::Define(&spec.map), Action::Predict(&spec.model.name)]
     }
 

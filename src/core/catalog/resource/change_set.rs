@@ -5,10 +5,16 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::{Need, ResourceKind, kind::Kind, kind_named, kinds};
-use crate::catalog::{Catalog, Command};
+use crate::{
+    catalog::{Catalog, Command},
+    topological::{depths, format_cycle},
+};
 use embergrid_base::{
     resource::{Applied, Json, Outcome, Source, Syntax, Target, declarations, diff},
-    types::{CatalogVersion, Digest, Document, Error, MAX_DOCUMENT_BYTES, Result, Timestamp, check_name},
+    types::{
+        CatalogVersion, Digest, Document, Error, MAX_DOCUMENT_BYTES, Result, Timestamp, check_name,
+        cold_sort_by_key,
+    },
 };
 
 /// The most resources in one apply, and the most documents.
@@ -78,7 +84,7 @@ impl ChangeSet {
     ///
     /// # Errors
     ///
-    /// `Invalid`, with file and line, for an error in a document, a resource that is declared twice, no resource, or too much input.
+    /// `Invalid`, with file and line, for an error in a document, a resource that is declared twice, a cycle, no resource, or too much input.
     pub fn parse(sources: &[Source], target: Option<&Target>) -> Result<Self> {
         let bytes = sources.iter().map(|source| source.text.len()).sum();
         check_bound("bytes", bytes, MAX_DOCUMENT_BYTES)?;
@@ -111,7 +117,9 @@ impl ChangeSet {
                 "begin each resource with a line `[KIND.NAME]`; with curl, use `--data-binary @FILE`, because `-d` joins the lines",
             ));
         }
-        Ok(ChangeSet::new(found.into_values().map(|(definition, ..)| definition).collect()))
+        let mut definitions: Vec<_> = found.into_values().map(|(definition, ..)| definition).collect();
+        definitions.chunk_by_mut(|a, b| a.kind == b.kind).try_for_each(sort_topologically)?;
+        Ok(ChangeSet::new(definitions))
     }
 
     /// Each definition with its kind.
@@ -122,7 +130,7 @@ impl ChangeSet {
     /// Passes `check` each action that the set needs a grant for, and stops at its first error.
     pub fn authorize(&self, catalog: &Catalog, check: &dyn Fn(Need<'_>) -> Result<()>) -> Result<()> {
         for (kind, definition) in self.entries()? {
-            kind.check_references(definition, check)?;
+            kind.check_references(catalog, definition, check)?;
             check(kind.to_change(catalog, &definition.name))?;
         }
         Ok(())
@@ -202,6 +210,23 @@ impl Command {
             _ => false,
         }
     }
+}
+
+/// Moves each definition behind its prerequisites. The definitions are of one kind, and sorted by name.
+fn sort_topologically(definitions: &mut [Definition]) -> Result<()> {
+    let index = |name: &String| definitions.binary_search_by(|other| other.name.cmp(name)).ok();
+    let prerequisites = |definition: &Definition| {
+        Ok(kind_named(&definition.kind)?.prerequisites(definition)?.iter().filter_map(index).collect())
+    };
+    let graph = definitions.iter().map(prerequisites).collect::<Result<Vec<_>>>()?;
+    let depths = depths(&graph).map_err(|cycle| {
+        let names = format_cycle(&cycle, |at| &definitions[at].name);
+        Error::invalid(format!("{}s refer to each other in a cycle: {names}", definitions[0].kind))
+            .hint("remove one of the references")
+    })?;
+    let depths: BTreeMap<_, _> = definitions.iter().map(|one| one.name.clone()).zip(depths).collect();
+    cold_sort_by_key(definitions, |definition| depths[&definition.name]);
+    Ok(())
 }
 
 fn check_bound(what: &str, count: usize, max: usize) -> Result<()> {

@@ -39,14 +39,19 @@ pub(super) trait Kind: Spec + 'static {
         Vec::new()
     }
 
+    /// The names of the resources of its own kind that a spec refers to. Those of the same set are applied first.
+    fn prerequisites(_checked: &Self::Checked) -> Vec<&str> {
+        Vec::new()
+    }
+
     /// The grant to get the resource, or to find it in a list.
     fn to_see<'a>(name: &'a str, entry: Option<&'a Self::Entry>) -> Need<'a>;
 
     /// The grant to apply or delete the resource. It must imply [`to_see`](Self::to_see), because apply returns a diff.
     fn to_change<'a>(name: &'a str, entry: Option<&'a Self::Entry>) -> Need<'a>;
 
-    /// Further grants to apply this spec: those for the resources that it refers to.
-    fn to_refer(_checked: &Self::Checked) -> Vec<Action<'_>> {
+    /// Further grants to apply this spec: those for the resources that it refers to. `entry` is the resource that it changes.
+    fn to_refer<'a>(_checked: &'a Self::Checked, _entry: Option<&Self::Entry>) -> Vec<Action<'a>> {
         Vec::new()
     }
 
@@ -161,8 +166,15 @@ pub trait ResourceKind: Sync {
     fn to_change<'a>(&self, catalog: &'a Catalog, name: &'a str) -> Need<'a>;
 
     /// Passes `check` each further action that a definition needs a grant for.
-    fn check_references(&self, definition: &Definition, check: &dyn Fn(Need<'_>) -> Result<()>)
-    -> Result<()>;
+    fn check_references(
+        &self,
+        catalog: &Catalog,
+        definition: &Definition,
+        check: &dyn Fn(Need<'_>) -> Result<()>,
+    ) -> Result<()>;
+
+    /// The names of the resources of this kind that a definition refers to.
+    fn prerequisites(&self, definition: &Definition) -> Result<Vec<String>>;
 
     /// The part of a definition that belongs in the audit log.
     fn audit_detail(&self, definition: &Definition) -> Option<String>;
@@ -236,11 +248,17 @@ impl<K: Kind> ResourceKind for Erased<K> {
 
     fn check_references(
         &self,
+        catalog: &Catalog,
         definition: &Definition,
         check: &dyn Fn(Need<'_>) -> Result<()>,
     ) -> Result<()> {
         let checked = definition.checked::<K>()?;
-        K::to_refer(&checked).into_iter().map(Need::Direct).try_for_each(check)
+        let entry = K::entry(catalog, &definition.name).map(Arc::as_ref);
+        K::to_refer(&checked, entry).into_iter().map(Need::Direct).try_for_each(check)
+    }
+
+    fn prerequisites(&self, definition: &Definition) -> Result<Vec<String>> {
+        Ok(K::prerequisites(&definition.checked::<K>()?).into_iter().map(str::to_owned).collect())
     }
 
     fn audit_detail(&self, definition: &Definition) -> Option<String> {

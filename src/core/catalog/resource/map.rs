@@ -1,17 +1,19 @@
 //! The kind `map`.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use super::{ChangeSet, Definition, KindInfo, Need, kind::Kind};
 use crate::catalog::{
     Action, Catalog, Command, Map, MapFile,
     change::{alterations, jobs, maps},
 };
+use crate::rolling::Plan;
 use embergrid_base::{
     resource::{
-        SpecError,
+        Spec, SpecError,
         map::{MapSpec, MapStatus},
     },
+    row::enrichment::Lookup,
     types::{Result, Timestamp},
 };
 
@@ -19,7 +21,7 @@ impl Kind for MapSpec {
     const INFO: KindInfo = KindInfo {
         owns: Some("all its rows"),
         ..KindInfo::new(
-            "Get: `read`, `write` or `admin` on the map. Apply and delete: `admin`, and `read` to add rolling features.",
+            "Get: `read`, `write` or `admin` on the map. Apply and delete: `admin`, and `read` to add features, lookups or computed columns. To declare or extend a lookup: also `read` on the map that is looked up.",
         )
     };
 
@@ -56,8 +58,17 @@ impl Kind for MapSpec {
         let rolling = columns.filter(|column| column.is_derived);
         MapStatus {
             rolling_columns: rolling.map(|column| (column.name.clone(), column.kind)).collect(),
+            window_inputs: window_inputs(map),
             bindings: catalog.bindings_of(map.id).map(|binding| binding.name.clone()).collect(),
         }
+    }
+
+    fn references(map: &Map) -> Vec<(&'static str, &str)> {
+        map.enrichment.lookups().map(|lookup| (Self::KIND, lookup.map.as_str())).collect()
+    }
+
+    fn prerequisites(file: &MapFile) -> Vec<&str> {
+        file.enrichment.lookups().map(|lookup| lookup.map.as_str()).collect()
     }
 
     fn to_see<'a>(name: &'a str, _: Option<&'a Map>) -> Need<'a> {
@@ -66,6 +77,18 @@ impl Kind for MapSpec {
 
     fn to_change<'a>(name: &'a str, _: Option<&'a Map>) -> Need<'a> {
         Need::Direct(Action::Define(name))
+    }
+
+    /// A lookup copies columns to every reader of the map. `admin` comes first, or a refusal would reveal which lookups the map has.
+    fn to_refer<'a>(file: &'a MapFile, map: Option<&Map>) -> Vec<Action<'a>> {
+        let is_new = |lookup: &&Lookup| !map.is_some_and(|map| map.enrichment.has_lookup(lookup));
+        let reads = file.enrichment.lookups().filter(is_new).map(|lookup| Action::Read(&lookup.map));
+        std::iter::once(Action::Define(&file.map)).chain(reads).collect()
+    }
+
+    fn audit_detail(file: &MapFile) -> Option<String> {
+        let maps: BTreeSet<&str> = Self::prerequisites(file).into_iter().collect();
+        (!maps.is_empty()).then(|| format!("looks up {}", Vec::from_iter(maps).join(", ")))
     }
 
     fn apply(
@@ -83,6 +106,11 @@ impl Kind for MapSpec {
         }
     }
 
+    /// Last, so that one set can retire a lookup, and make a label of the column that it has copied.
+    fn finish(catalog: &mut Catalog, name: &str) -> Result<()> {
+        maps::check(catalog, name)
+    }
+
     fn delete(catalog: &mut Catalog, name: &str) -> Result<()> {
         maps::drop(catalog, name)
     }
@@ -94,6 +122,16 @@ impl Kind for MapSpec {
             Some(_) => vec!["it was deleted with all its rows, and created again".to_owned()],
         }
     }
+}
+
+/// The names of the nullable columns that windows read, in the order of the schema.
+fn window_inputs(map: &Map) -> Vec<String> {
+    let Some(schema) = map.schema() else { return Vec::new() };
+    let mut inputs = BTreeSet::new();
+    for plan in map.all_rolling().flat_map(|rolling| Plan::compile(schema, map.key_kind, &rolling)) {
+        inputs.extend(plan.nullable_inputs());
+    }
+    inputs.into_iter().map(|at| schema.columns()[at].name.clone()).collect()
 }
 
 impl Command {

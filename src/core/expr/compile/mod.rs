@@ -33,15 +33,26 @@ type Typed = (Node, Type);
 
 /// Type-checks a tree.
 pub(super) fn compile(tree: &Expr, scope: &Scope<'_>) -> Result<Typed> {
-    Compiler { scope, operations_left: Cell::new(MAX_OPERATIONS) }.expr(tree, 0)
+    Compiler::new(scope, MAX_OPERATIONS).expr(tree, 0)
+}
+
+/// The column that the scope lacks, if that is why the tree does not compile.
+pub(super) fn unknown_column(tree: &Expr, scope: &Scope<'_>) -> Option<String> {
+    let compiler = Compiler::new(scope, MAX_OPERATIONS);
+    compiler.expr(tree, 0).err().and(compiler.unknown_column.into_inner())
 }
 
 struct Compiler<'a> {
     scope: &'a Scope<'a>,
     operations_left: Cell<usize>,
+    unknown_column: Cell<Option<String>>,
 }
 
-impl Compiler<'_> {
+impl<'a> Compiler<'a> {
+    fn new(scope: &'a Scope<'a>, operations: usize) -> Self {
+        Compiler { scope, operations_left: Cell::new(operations), unknown_column: Cell::new(None) }
+    }
+
     fn expr(&self, tree: &Expr, depth: usize) -> Result<Typed> {
         if depth > MAX_DEPTH {
             return Err(Error::invalid(format!("the expression nests deeper than {MAX_DEPTH}")));
@@ -122,6 +133,7 @@ impl Compiler<'_> {
         }
         let column = schema
             .require(&name.value)
+            .inspect_err(|_| self.unknown_column.set(Some(name.value.clone())))
             .map_err(|error| Error { message: format!("{}{position}", error.message).into(), ..error })?;
         Ok((Node::Column(column), Type::of_column(schema.columns()[column].kind)))
     }
@@ -278,7 +290,7 @@ mod tests {
     fn operations_are_counted_before_they_are_compiled() {
         let scope = Scope::plain(None);
         let compiled = |text: &str, operations: usize| {
-            let compiler = Compiler { scope: &scope, operations_left: Cell::new(operations) };
+            let compiler = Compiler::new(&scope, operations);
             compiler.expr(&expression(text).unwrap(), 0).map(drop)
         };
         assert_eq!(compiled("__key = 'a' OR __key = 'b'", 7), Ok(()));

@@ -1,0 +1,104 @@
+//! The columns that enrichment adds to a schema, and their types.
+
+use embergrid_base::{
+    row::{
+        BACKFILL, CONTEXT, Column, Kind, Schema,
+        enrichment::{Computed, Enrichment, Lookup, Section},
+    },
+    types::{Error, KeyKind, Result},
+};
+
+use super::{MapShape, OtherMaps};
+use crate::{
+    expr::{Expr, Scope},
+    rolling::feature_column,
+    topological::{format_cycle, visit},
+};
+
+/// The schema of a file, which has its rolling features, with the columns of its context and its computed columns.
+///
+/// # Errors
+/// `not_found` if a looked-up map does not exist. `invalid` if a column has no type: its expression is wrong, it copies a column that
+/// the other map lacks, or it is part of a cycle. [`Enricher::compile`](super::Enricher::compile) checks the rest.
+pub fn with_columns(
+    schema: &Schema,
+    key: Option<KeyKind>,
+    enrichment: &Enrichment,
+    other: OtherMaps<'_, '_>,
+) -> Result<Schema> {
+    let mut columns = Vec::new();
+    for (_, section) in enrichment.active() {
+        let added = match section {
+            Section::Windows(windows) => {
+                windows.active().map(|feature| feature_column(feature, schema, key)).collect()
+            }
+            Section::Lookup(lookup) => other(&lookup.map).and_then(|other| lookup_columns(lookup, other)),
+        };
+        columns.extend(added.map_err(|error| error.within(section))?);
+    }
+    if !columns.is_empty() {
+        columns.extend([Column::derived(CONTEXT, Kind::Str), Column::derived(BACKFILL, Kind::I64)]);
+    }
+    with_computed(extended(schema, columns)?, key, &enrichment.active_computed().collect::<Vec<_>>())
+}
+
+/// The schema with more derived columns, before its scores.
+fn extended(schema: &Schema, added: Vec<Column>) -> Result<Schema> {
+    let mut columns = schema.columns().to_vec();
+    let scores = columns.iter().take_while(|column| !column.is_score).count();
+    columns.splice(scores..scores, added);
+    Schema::new(schema.id(), columns)
+}
+
+fn lookup_columns(lookup: &Lookup, other: MapShape<'_>) -> Result<Vec<Column>> {
+    let mut columns = vec![Column::derived(&lookup.name, Kind::Bool)];
+    for name in &lookup.columns {
+        let (_, column) = copied(lookup, other, name)?;
+        columns.push(Column::derived(lookup.copy_of(name), column.kind));
+    }
+    Ok(columns)
+}
+
+/// A column of the other map that a lookup copies, with its index there.
+pub(super) fn copied<'a>(lookup: &Lookup, other: MapShape<'a>, name: &str) -> Result<(usize, &'a Column)> {
+    let schema = other.schema.ok_or_else(|| {
+        Error::invalid(format!("the map `{}` is plain: it has no columns to copy", lookup.map))
+            .hint("leave out `columns`: the lookup then says whether the key exists")
+    })?;
+    let within = |error: Error| error.within(format_args!("in the map `{}`", lookup.map));
+    let at = schema.require(name).map_err(within)?;
+    other.enrichment.check_not_label(schema, at).map_err(within)?;
+    Ok((at, &schema.columns()[at]))
+}
+
+/// Adds each computed column after those that it reads, because its type depends on theirs.
+fn with_computed(mut schema: Schema, key: Option<KeyKind>, computed: &[&Computed]) -> Result<Schema> {
+    let mut failure = None;
+    let visited = visit(computed.len(), |at| {
+        let Computed { name, expression, .. } = computed[at];
+        let scope = Scope::feature(&schema, key);
+        let unknown = Expr::unknown_column(expression, &scope);
+        let awaited = unknown.and_then(|unknown| computed.iter().position(|other| other.name == unknown));
+        if awaited.is_some() && failure.is_none() {
+            return awaited;
+        }
+        match kind(expression, &scope).and_then(|kind| extended(&schema, vec![Column::derived(name, kind)])) {
+            Ok(extended) => schema = extended,
+            Err(error) => drop(failure.get_or_insert(error.within(computed[at]))),
+        }
+        None
+    });
+    visited.map_err(|cycle| cycle_error(&cycle, computed))?;
+    failure.map_or(Ok(schema), Err)
+}
+
+fn kind(expression: &str, scope: &Scope<'_>) -> Result<Kind> {
+    let kind = Expr::parse(expression, scope)?.kind();
+    kind.ok_or_else(|| Error::invalid(format!("`{expression}` is always null")))
+}
+
+/// The error for computed columns that read each other. `cycle` has indexes into `computed`.
+pub(super) fn cycle_error(cycle: &[usize], computed: &[&Computed]) -> Error {
+    Error::invalid(format!("computed columns form a cycle: {}", format_cycle(cycle, |at| &computed[at].name)))
+        .hint("a computed column cannot read itself, directly or through others")
+}
