@@ -9,7 +9,7 @@ use super::{
 };
 use crate::catalog::{Binding, BindingSpec, ElementKind, InputSignature, Map, ModelVersion, NullPolicy};
 use embergrid_base::{
-    row::Schema,
+    row::{Column, Schema},
     types::{Error, KeyKind, Result, nearest},
 };
 
@@ -27,7 +27,7 @@ fn compile_binding(binding: &Binding, map: &Map, model: &ModelVersion) -> Result
     let schema = map.schema().ok_or_else(|| {
         Error::invalid(format!("the map `{}` is plain: it has no columns to score", map.name))
     })?;
-    if map.rolling.as_ref().is_some_and(|rolling| rolling.active().next().is_some())
+    if map.features().next().is_some()
         && spec.mode == Mode::Sync
         && spec.on_deadline != OnDeadline::StoreUnscored
     {
@@ -43,7 +43,7 @@ fn compile_binding(binding: &Binding, map: &Map, model: &ModelVersion) -> Result
         .iter()
         .map(|input| plan_input(input, &spec.features, (map.key_kind, schema)))
         .collect::<Result<_>>()?;
-    check_not_retired(&inputs, map, schema)?;
+    check_readable(&inputs, map, schema)?;
     Ok(Compiled {
         id: binding.id,
         name: binding.name.as_str().into(),
@@ -69,17 +69,23 @@ fn compile_binding(binding: &Binding, map: &Map, model: &ModelVersion) -> Result
     })
 }
 
-/// Refuses a rolling feature that is retired: the model would get null for ever.
-fn check_not_retired(inputs: &[InputPlan], map: &Map, schema: &Schema) -> Result<()> {
-    let Some(rolling) = &map.rolling else { return Ok(()) };
-    let read = inputs.iter().flat_map(|input| &input.features).flat_map(|feature| feature.source.columns());
-    match read.map(|at| &schema.columns()[at].name).find(|name| rolling.is_retired(name)) {
-        Some(name) => {
-            Err(Error::conflict(format!("it reads the rolling feature `{name}`, which the schema lacks"))
-                .hint("keep the feature in the schema for as long as a binding reads it"))
+/// Refuses labels, which the model would see only in training, and retired columns, which are null for ever.
+fn check_readable(inputs: &[InputPlan], map: &Map, schema: &Schema) -> Result<()> {
+    let active = map.active_columns();
+    for feature in inputs.iter().flat_map(|input| &input.features) {
+        for at in feature.source.columns() {
+            let checked = map.enrichment.check_not_label(schema, at);
+            checked.map_err(|error| error.within(format_args!("feature `{}`", feature.name)))?;
+            let Column { name, is_derived, .. } = &schema.columns()[at];
+            if *is_derived && !active.contains(name) {
+                let is_rolling = map.rolling.as_ref().is_some_and(|rolling| rolling.is_retired(name));
+                let what = if is_rolling { "rolling feature" } else { "column" };
+                return Err(Error::conflict(format!("it reads the {what} `{name}`, which the schema lacks"))
+                    .hint("keep the feature in the schema for as long as a binding reads it"));
+            }
         }
-        None => Ok(()),
     }
+    Ok(())
 }
 
 /// Checks that all names under `[features]` are features of the model.

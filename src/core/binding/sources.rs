@@ -105,6 +105,11 @@ fn check_written(column: usize, schema: &Schema) -> Result<()> {
     if column.name == CREATED {
         return Err(Error::invalid(format!("the column `{CREATED}` is null until the row is committed")));
     }
+    if column.is_hidden() {
+        return Err(Error::invalid(format!("the column `{}` is hidden", column.name)).hint(
+            "it differs between rows that were served and rows that were loaded: a model may not read it",
+        ));
+    }
     if !column.is_score {
         return Ok(());
     }

@@ -80,9 +80,7 @@ impl MapView {
         let other = |name: &str| Ok(catalog.map(name)?.shape());
         let enricher = Enricher::compile(map.shape(), catalog.partition_count, &other)?.map(Arc::new);
         let mut view = MapView { map: map.clone(), bindings, rolling, enricher, window_inputs: Vec::new() };
-        let is_nullable = |at: &usize| map.schema().is_some_and(|schema| schema.columns()[*at].nullable);
-        let inputs: BTreeSet<_> =
-            view.plans().flat_map(|(_, plan)| plan.inputs()).filter(is_nullable).collect();
+        let inputs: BTreeSet<_> = view.plans().flat_map(|(_, plan)| plan.nullable_inputs()).collect();
         view.window_inputs = inputs.into_iter().collect();
         Ok(view)
     }
@@ -94,14 +92,18 @@ impl MapView {
         self.rolling.iter().map(|plan| (self.map.id, plan)).chain(others)
     }
 
-    /// The columns that clients write and models read, directly or through a rolling feature, in ascending order.
+    /// The columns that clients write and models read, directly or through derived columns, in ascending order. None is a label.
     pub fn model_inputs(&self) -> Vec<usize> {
         let Some(schema) = self.map.schema() else { return Vec::new() };
-        let read = self.bindings.iter().flat_map(|binding| binding.input_columns());
-        let with_sources =
-            |column| self.rolling.iter().flat_map(move |plan| plan.sources(column)).chain([column]);
-        let is_written = |at: &usize| schema.columns().get(*at).is_some_and(|column| !column.is_generated());
-        read.flat_map(with_sources).filter(is_written).collect::<BTreeSet<_>>().into_iter().collect()
+        let mut open: Vec<usize> = self.bindings.iter().flat_map(|binding| binding.input_columns()).collect();
+        let mut read = BTreeSet::new();
+        while let Some(column) = open.pop() {
+            if read.insert(column) {
+                open.extend(self.rolling.iter().flat_map(|plan| plan.sources(column)));
+                open.extend(self.enricher.iter().flat_map(|enricher| enricher.sources(column)));
+            }
+        }
+        read.into_iter().filter(|at| *at < schema.data_columns()).collect()
     }
 }
 
