@@ -1,4 +1,4 @@
-//! The trial of rolling features before they are added. One that fails on a row refuses the write of that row.
+//! The trial of features, entities and lookup keys before they are added. One that fails on a row refuses the write of that row.
 
 use std::sync::Arc;
 
@@ -12,11 +12,16 @@ use super::{
     turn::Turns,
 };
 use embergrid_base::{
-    row::{RowRef, Schema, rolling_file::Rolling},
-    types::{Error, Key, KeyKind, MapId, PartitionId, Result, Timestamp},
+    row::{
+        RowRef, Schema,
+        enrichment::{Enrichment, Lookup, Section, Windows},
+        rolling_file::{Feature, Rolling},
+    },
+    types::{Error, Key, KeyKind, MapId, PartitionId, Result, SchemaId, Timestamp},
 };
 use embergrid_core::{
     catalog::{Action, Map},
+    enrich::{self, Enricher, MapShape},
     expr::{Source, StepBudget},
     rolling::Plan,
     store::Record,
@@ -35,23 +40,51 @@ struct Trial {
     /// The schema that the map is to get.
     schema: Arc<Schema>,
     /// The new features alone.
-    rolling: Rolling,
+    rolling: Option<Rolling>,
+    /// The new features of sections, and the new lookups without their columns.
+    enrichment: Enrichment,
 }
 
-/// Refuses a definition whose histories may grow too long, or that adds features which fail on the map's rows.
+/// A compiled [`Trial`].
+struct Probe {
+    schema: Arc<Schema>,
+    plan: Option<Plan>,
+    enricher: Option<Enricher>,
+}
+
+/// Refuses a definition whose histories may grow too long, or that adds features or sections which fail on the map's rows.
 pub(super) async fn check(grid: &Grid, caller: &Caller, before: Option<&Map>, map: &Map) -> Result<()> {
-    let (Some(schema), Some(rolling)) = (map.schema(), &map.rolling) else { return Ok(()) };
-    Plan::compile(schema, map.key_kind, rolling)?.check_history_bytes()?;
-    let added = map.features_added(before);
-    if added.is_empty() {
+    let Some(schema) = map.schema() else { return Ok(()) };
+    for rolling in map.all_rolling() {
+        Plan::compile(schema, map.key_kind, &rolling)?.check_history_bytes()?;
+    }
+    let Some(before) = before else { return Ok(()) };
+    let added = map.features_added(Some(before));
+    let sections = added_sections(before, map, &added);
+    if added.is_empty() && sections.is_empty() {
         return Ok(());
     }
     // The outcome of the trial and of the backfill tells about the rows.
     caller.check(APPLY, Action::Read(&map.name))?;
-    let features = rolling.active().filter(|feature| added.contains(&feature.name)).cloned().collect();
-    let rolling = Rolling { features, ..rolling.clone() };
-    let trial = Trial { map: map.id, key: map.key_kind, schema: schema.clone(), rolling };
+    let rolling =
+        map.rolling.as_ref().map(|own| Rolling { features: among(own.active(), &added), ..own.clone() });
+    let enrichment = Enrichment { sections, ..Enrichment::default() };
+    let trial = Trial { map: map.id, key: map.key_kind, schema: schema.clone(), rolling, enrichment };
     gather(grid, &trial, grid.partitions(), |_, ()| ()).await
+}
+
+/// The windows with their `added` features alone, and the lookups that are new or extended.
+fn added_sections(before: &Map, map: &Map, added: &[String]) -> Vec<Section> {
+    let windows = map.enrichment.windows();
+    let windows =
+        windows.map(|windows| Windows { features: among(windows.active(), added), ..windows.clone() });
+    let lookups = map.enrichment.lookups().filter(|lookup| !before.enrichment.has_lookup(lookup));
+    let lookups = lookups.map(|lookup| Section::Lookup(Lookup { columns: Vec::new(), ..lookup.clone() }));
+    windows.filter(|windows| !windows.features.is_empty()).map(Section::Windows).chain(lookups).collect()
+}
+
+fn among<'a>(features: impl Iterator<Item = &'a Feature>, names: &[String]) -> Vec<Feature> {
+    features.filter(|feature| names.contains(&feature.name)).cloned().collect()
 }
 
 /// Tries features for other nodes from now on.
@@ -64,11 +97,11 @@ impl PartitionRequest for Trial {
     type Part = ();
 
     async fn answer(&self, grid: &Grid, partitions: Vec<PartitionId>) -> Parts<()> {
-        let plan = Plan::compile(&self.schema, self.key, &self.rolling);
+        let probe = self.compile(grid.partition_count());
         let (mut parts, mut turns) = (Vec::new(), Turns::begin().await);
         for partition in partitions {
-            let tried = match &plan {
-                Ok(plan) => self.try_rows(grid, plan, partition, &mut turns).await,
+            let tried = match &probe {
+                Ok(probe) => self.try_rows(grid, probe, partition, &mut turns).await,
                 Err(error) => Err(error.clone()),
             };
             parts.push((partition, tried));
@@ -78,10 +111,28 @@ impl PartitionRequest for Trial {
 }
 
 impl Trial {
+    fn compile(&self, partitions: u16) -> Result<Probe> {
+        let (schema, rolling, none) = (&self.schema, self.rolling.as_ref(), Enrichment::default());
+        let map = MapShape {
+            id: self.map,
+            key: self.key,
+            schema: Some(schema),
+            rolling,
+            enrichment: &self.enrichment,
+        };
+        // Keys are only evaluated, so a plain map stands in for those that are looked up.
+        let plain = MapShape { key: None, schema: None, rolling: None, enrichment: &none, ..map };
+        Ok(Probe {
+            schema: schema.clone(),
+            plan: rolling.map(|rolling| Plan::compile(schema, self.key, rolling)).transpose()?,
+            enricher: Enricher::compile(map, partitions, &|_| Ok(plain))?,
+        })
+    }
+
     async fn try_rows(
         &self,
         grid: &Grid,
-        plan: &Plan,
+        probe: &Probe,
         partition: PartitionId,
         turns: &mut Turns,
     ) -> Result<()> {
@@ -91,7 +142,7 @@ impl Trial {
                 && let Some(record) = scan.next_record()
             {
                 let steps = StepBudget::for_row();
-                try_row(plan, record, &steps)?;
+                probe.try_row(record, &steps)?;
                 left -= 1;
                 turns.spend(steps.spent()).await;
             }
@@ -100,14 +151,27 @@ impl Trial {
     }
 }
 
-fn try_row(plan: &Plan, record: &Record, steps: &StepBudget) -> Result<()> {
-    let (key, row) = (Key::from_packed(record.key())?, RowRef::trusted(&plan.schema, record.value())?);
-    match plan.event(&Source::row(row, key.payload(), steps), Timestamp(0), false) {
-        Ok(_) => Ok(()),
-        Err(error) => Err(Error::invalid(format!(
-            "nothing was changed, as a stored row fails: {}",
-            error.message
-        ))
-        .hint("writes of such rows would be refused: correct the feature, or skip them with its `where`")),
+impl Probe {
+    fn try_row(&self, record: &Record, steps: &StepBudget) -> Result<()> {
+        let (key, row) = (Key::from_packed(record.key())?, RowRef::trusted(&self.schema, record.value())?);
+        self.evaluate(row, &Source::row(row, key.payload(), steps)).map_err(|error| {
+            Error::invalid(format!("nothing was changed, as a stored row fails: {}", error.message)).hint(
+                "writes of such rows would be refused: correct the feature, or skip them with its `where`",
+            )
+        })
+    }
+
+    /// Evaluates the expressions that a write of the row would evaluate.
+    fn evaluate(&self, row: RowRef<'_>, source: &Source<'_>) -> Result<()> {
+        if let Some(plan) = &self.plan {
+            plan.event(source, Timestamp(0), false)?;
+        }
+        let Some(enricher) = &self.enricher else { return Ok(()) };
+        for section in enricher.active() {
+            section.key(source)?;
+        }
+        let time_of =
+            |windows: &enrich::Windows| windows.on.map_or(Some(0), |time| row.i64(time)).map(Timestamp);
+        enricher.events(source, SchemaId(0)..enricher.progress.sent, time_of).map(drop)
     }
 }
