@@ -28,7 +28,7 @@ use super::{Caller, Service, access::Act, gather, stream};
 
 const METADATA: &str = "metadata.json";
 /// The format version of all these files.
-const FORMAT: u32 = 3;
+const FORMAT: u32 = 4;
 
 /// The content of `metadata.json`.
 #[derive(Serialize, Deserialize)]
