@@ -29,7 +29,7 @@ const DELIVERY_BYTES: usize = 64 << 10;
 /// the connections that replication uses.
 const REPEAT_BYTES: usize = 4 << 10;
 /// The first and the longest wait for an acknowledgement, in microseconds. It doubles in between.
-const FIRST_RETRY_US: u64 = 50_000;
+const FIRST_RETRY_US: u64 = 25_000;
 const LAST_RETRY_US: u64 = 800_000;
 /// Delivered events are removed after this many microseconds, so that one entry takes many.
 const TRIM_AFTER_US: u64 = 250_000;

@@ -40,6 +40,8 @@ pub(in crate::partition) struct Reads {
     /// Those that have answered without values.
     missed: SmallVec<[u8; 4]>,
     began: (Generation, Epoch),
+    /// The schema under which they began. A write that starts over at a cut-over ignores the answers to its first attempt.
+    schema: SchemaId,
     at: Timestamp,
     ready: SchemaId,
     until_us: u64,
@@ -63,6 +65,7 @@ impl Reads {
             open,
             missed: SmallVec::new(),
             began: (context.configuration.generation, context.configuration.epoch),
+            schema: enricher.schema.id(),
             at: at.unwrap_or(Timestamp(0)),
             ready: enricher.progress.filled,
             until_us: deadline_us.map_or(until_us, |deadline_us| deadline_us.min(until_us)),
@@ -200,6 +203,9 @@ fn take_values(write: &mut Write, enricher: &Enricher, id: ReadId, values: Optio
     let Ok(values) = values.map(|values| RowRef::trusted(&enricher.schema, values)).transpose() else {
         return false;
     };
+    if values.is_some_and(|values| values.schema_id() < reads.schema) {
+        return false;
+    }
     let row = values.zip(enricher.section(id.section)).and_then(|(values, section)| {
         let values: Features<'_> = section.columns().map(|column| (column, values.value(column))).collect();
         with_scores(&enricher.schema, &write.value, &values).ok()
