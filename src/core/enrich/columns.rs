@@ -75,16 +75,19 @@ pub(super) fn copied<'a>(lookup: &Lookup, other: MapShape<'a>, name: &str) -> Re
 fn with_computed(mut schema: Schema, key: Option<KeyKind>, computed: &[&Computed]) -> Result<Schema> {
     let mut failure = None;
     let visited = visit(computed.len(), |at| {
+        if failure.is_some() {
+            return None;
+        }
         let Computed { name, expression, .. } = computed[at];
         let scope = Scope::feature(&schema, key);
         let unknown = Expr::unknown_column(expression, &scope);
         let awaited = unknown.and_then(|unknown| computed.iter().position(|other| other.name == unknown));
-        if awaited.is_some() && failure.is_none() {
+        if awaited.is_some() {
             return awaited;
         }
         match kind(expression, &scope).and_then(|kind| extended(&schema, vec![Column::derived(name, kind)])) {
             Ok(extended) => schema = extended,
-            Err(error) => drop(failure.get_or_insert(error.within(computed[at]))),
+            Err(error) => failure = Some(error.within(computed[at])),
         }
         None
     });
