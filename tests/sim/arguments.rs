@@ -15,6 +15,8 @@ pub(crate) struct Arguments {
     moves: bool,
     /// The clients write events to a map with rolling features.
     rolling: bool,
+    /// The clients write events and labels to a map with context.
+    context: bool,
     /// Nodes keep their rows on disks.
     durable: bool,
     /// The numbers of the troubles that come to pass; all, if none is named.
@@ -74,6 +76,7 @@ impl Arguments {
                 "--short" => read.short = true,
                 "--moves" => read.moves = true,
                 "--rolling" => read.rolling = true,
+                "--context" => read.context = true,
                 "--durable" => read.durable = true,
                 "--json" => read.json = true,
                 "--list" => read.list = true,
@@ -92,12 +95,14 @@ impl Arguments {
 
     /// What a seed of the cluster is to show.
     pub(crate) fn plan(&self) -> Plan {
+        assert!(!(self.rolling && self.context), "--rolling and --context are two workloads: choose one");
         let plan = if self.short { Plan::short() } else { Plan::full() };
         let storm_us = self.storm_ms.map_or(plan.storm_us, |ms| ms * 1_000);
         Plan {
             storm_us,
             only_moves: self.moves,
             rolling: self.rolling,
+            context: self.context,
             durable: self.durable,
             only: self.only.clone(),
             chance: self.chance,

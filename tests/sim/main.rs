@@ -9,6 +9,7 @@
 //! - `--only 3,8`, `--storm-ms 2500` and `--chance 2` run it so: with these troubles alone, in a storm as short, and with
 //!   another throw of all that is left to chance;
 //! - `--rolling` has clients that write events to a map with rolling features, in place of the usual ones;
+//! - `--context` has clients that write events and labels to a map with windows of other entities and a lookup;
 //! - `--durable` gives the nodes disks that lose, tear, flip, fill up and fail, and has all of them down at once;
 //! - `--short` is for seeds as the cases run them, `--tell` tells on stderr what happens.
 //!
@@ -36,6 +37,7 @@ mod linear;
 #[cfg(feature = "mutants")]
 mod mutants;
 mod payments;
+mod purchases;
 mod seeds;
 mod shrink;
 

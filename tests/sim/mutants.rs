@@ -41,8 +41,8 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     }
     // A mutant may well make the product panic: that is a way to be caught.
     std::panic::set_hook(Box::new(|_| {}));
-    if let Some(Caught { seed, words }) =
-        hunt(CLEAN, plan).or_else(|| hunt(CLEAN / 4, rolling)).or_else(|| hunt(CLEAN / 4, durable))
+    if let Some(Caught { seed, words }) = hunt(CLEAN, plan)
+        .or_else(|| [rolling, context, durable].into_iter().find_map(|plan| hunt(CLEAN / 4, plan)))
     {
         eprintln!("without a mutant, seed {seed} fails: {words}");
         return ExitCode::FAILURE;
@@ -106,14 +106,15 @@ fn told(mutant: Mutant, most: u64, caught: Option<&Caught>) -> serde_json::Value
     })
 }
 
-/// A fault of rolling features shows only where clients write events, one of durability only where nodes have disks.
+/// A fault of rolling features or of context shows only in its workload, one of durability only where nodes have disks.
 fn plans_for(mutant: Mutant) -> fn(u64) -> Plan {
     if mutant == Mutant::ShipsNoOlderLog {
         return |seed| Plan { only_moves: true, ..durable(seed) };
     }
     let breaks = |rule| mutant.rule().starts_with(&format!("Rule {rule}:"));
-    match (27..=43).chain(45..=46).chain(48..=49).find(|rule| breaks(*rule)) {
+    match (27..=43).chain(45..=46).chain(48..=49).chain(59..=68).find(|rule| breaks(*rule)) {
         Some(..=36) => rolling,
+        Some(59..) => context,
         Some(_) => durable,
         None => plan,
     }
@@ -121,6 +122,10 @@ fn plans_for(mutant: Mutant) -> fn(u64) -> Plan {
 
 fn rolling(seed: u64) -> Plan {
     Plan { rolling: true, ..plan(seed) }
+}
+
+fn context(seed: u64) -> Plan {
+    Plan { context: true, ..plan(seed) }
 }
 
 fn durable(_: u64) -> Plan {

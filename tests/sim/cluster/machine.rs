@@ -27,6 +27,8 @@ pub(crate) struct Machine {
     pub(crate) life: u64,
     /// The process stands still until then.
     pub(crate) paused_until_us: u64,
+    /// Its node is at the memory limit until then.
+    pub(crate) full_until_us: u64,
     pub(crate) process: Option<Process>,
     /// How much of the control log is applied here. It survives the process.
     pub(crate) applied: usize,
@@ -49,6 +51,7 @@ impl Machine {
             is_on: true,
             life: 1,
             paused_until_us: 0,
+            full_until_us: 0,
             process: None,
             applied: 0,
             is_work_due: false,

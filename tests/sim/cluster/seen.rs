@@ -71,7 +71,7 @@ pub(crate) struct Seen {
     /// Restarts that the cluster waited for, and second nodes that crashed meanwhile.
     pub(crate) planned_restarts: u64,
     pub(crate) crashes_amid_restarts: u64,
-    /// Events of the map with rolling features, and those that were too late to get any.
+    /// Events of a map with rolling features, and those that were too late to get any.
     pub(crate) payments: u64,
     pub(crate) too_late: u64,
     /// Dry runs and reads of features.
@@ -82,6 +82,26 @@ pub(crate) struct Seen {
     pub(crate) backfills: u64,
     pub(crate) backfills_cut: u64,
     pub(crate) backfilled: u64,
+    /// Labels that turned true.
+    pub(crate) labels: u64,
+    /// Lookups that were judged.
+    pub(crate) lookups: u64,
+    /// Sections that rows name as missed.
+    pub(crate) missed_reads: u64,
+    /// Events that were promised to a row, and that it has counted.
+    pub(crate) promised: u64,
+    /// The same in series that were added during the run.
+    pub(crate) promised_added: u64,
+    /// Events that a job has sent for such series.
+    pub(crate) seeded: u64,
+    /// Replies that may not have waited for their delivery.
+    pub(crate) early_replies: u64,
+    /// Events of partitions in a later generation than their first.
+    pub(crate) events_after_reset: u64,
+    /// Writes that were refused at the memory limit.
+    pub(crate) refused_when_full: u64,
+    /// Events in outboxes when a storm ended with all nodes at that limit.
+    pub(crate) drained_when_full: u64,
     /// Times that all nodes were down.
     pub(crate) blackouts: u64,
     /// Generations that began from the copy of a former holder.
@@ -114,7 +134,7 @@ impl Seen {
     }
 
     /// All counts by name, without the trace.
-    pub(crate) fn each(&mut self) -> [(&'static str, &mut u64); 62] {
+    pub(crate) fn each(&mut self) -> [(&'static str, &mut u64); 72] {
         [
             ("steps", &mut self.steps),
             ("operations", &mut self.operations),
@@ -166,6 +186,16 @@ impl Seen {
             ("backfills", &mut self.backfills),
             ("backfills_cut", &mut self.backfills_cut),
             ("backfilled", &mut self.backfilled),
+            ("labels", &mut self.labels),
+            ("lookups", &mut self.lookups),
+            ("missed_reads", &mut self.missed_reads),
+            ("promised", &mut self.promised),
+            ("promised_added", &mut self.promised_added),
+            ("seeded", &mut self.seeded),
+            ("early_replies", &mut self.early_replies),
+            ("events_after_reset", &mut self.events_after_reset),
+            ("refused_when_full", &mut self.refused_when_full),
+            ("drained_when_full", &mut self.drained_when_full),
             ("blackouts", &mut self.blackouts),
             ("recoveries", &mut self.recoveries),
             ("damaged", &mut self.damaged),

@@ -5,6 +5,7 @@ mod lists;
 mod members;
 mod registers;
 mod scored;
+mod shops;
 mod tallies;
 mod terminals;
 
@@ -104,6 +105,11 @@ impl Client {
 /// The clients of a run with rolling features.
 pub(crate) fn terminals() -> Vec<Client> {
     clients((0..5).map(|_| Box::new(terminals::Terminal::default()) as _).collect())
+}
+
+/// The clients of a run with context.
+pub(crate) fn shops() -> Vec<Client> {
+    clients((0..6).map(|_| Box::new(shops::Shop::default()) as _).collect())
 }
 
 /// The clients of any other run.

@@ -3,6 +3,7 @@
 //! Troubles are numbered, and each has dice of its own: whether one comes to pass shifts none of the others.
 
 mod alone;
+mod context;
 mod control;
 mod copies;
 mod disks;
@@ -49,7 +50,13 @@ impl World {
         } else {
             self.break_something(&mut dice)?
         };
-        let beside = if self.plan.rolling { self.disturb_payments(&mut dice) } else { None };
+        let beside = if self.plan.rolling {
+            self.disturb_payments(&mut dice)
+        } else if self.plan.context {
+            self.disturb_purchases(&mut dice)
+        } else {
+            None
+        };
         let step = dice.percent(10).then(|| self.step_clock(&mut dice));
         if let Some(what) =
             what.into_iter().chain(beside).chain(step).reduce(|what, beside| format!("{what}; {beside}"))

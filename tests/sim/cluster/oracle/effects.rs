@@ -1,7 +1,7 @@
 //! Every entry is explained by one request or by the passing of time: it does what was asked for over the row as it was,
 //! and answers accordingly.
 
-use embergrid_base::types::{Class, Error, RowVersion, Timestamp};
+use embergrid_base::types::{Class, Error, MapId, RowVersion, Timestamp};
 use embergrid_core::partition::{Answer, Change, Entry, HistoryChange, Op, Outcome, Request, Ttl};
 use embergrid_core::store::Record;
 
@@ -27,7 +27,9 @@ pub(super) fn explained(of: &Timeline, request: &Request, answer: &Answer, entry
         return ensure(outcome.version == version && entry.changes.is_empty(), || wrong("not applied"));
     }
     let expires_at = |ttl: Option<Ttl>| ttl.map(|ttl| Timestamp(entry.time.0 + ttl.ms as i64));
-    match (&request.op, &entry.changes[..]) {
+    // The oracle of context judges the events.
+    let changes: Vec<&Change> = entry.changes.iter().filter(|change| !is_hidden(change)).collect();
+    match (&request.op, &changes[..]) {
         (
             Op::Put { value, ttl, .. },
             [Change::Put { map, new, .. }] | [Change::Put { map, new, .. }, Change::History { .. }],
@@ -38,7 +40,10 @@ pub(super) fn explained(of: &Timeline, request: &Request, answer: &Answer, entry
             ensure(is_written(request, entry, outcome, new), || wrong("the version"))
         }
         (Op::Update(_), [Change::Put { new, .. }]) => {
-            let raised = before.is_some_and(|old| amount(of, request, new) == amount(of, request, old) + 1);
+            // A label leaves the amount alone.
+            let step = i64::from(!of.is_purchases(request.map));
+            let raised =
+                before.is_some_and(|old| amount(of, request, new) == amount(of, request, old) + step);
             ensure(raised, || wrong("another row"))?;
             let expiry = before.and_then(Record::expires_at);
             ensure(new.expires_at() == expiry, || wrong("the expiry"))?;
@@ -50,6 +55,11 @@ pub(super) fn explained(of: &Timeline, request: &Request, answer: &Answer, entry
         }
         _ => Err(wrong("another change")),
     }
+}
+
+/// Whether it changes an outbox or a mark.
+fn is_hidden(change: &Change) -> bool {
+    change.row().is_some_and(|(table, ..)| table >= MapId::HIDDEN)
 }
 
 fn amount(of: &Timeline, request: &Request, record: &Record) -> i64 {
@@ -82,14 +92,19 @@ fn may_refuse(
 
 /// An entry that nobody asked for.
 pub(super) fn spontaneous(of: &Timeline, entry: &Entry) -> Verdict {
-    // The oracle of rolling features judges these.
+    // The oracles of rolling features and of context judge these.
     let is_upkeep = |change: &Change| {
         matches!(change, Change::History { change: HistoryChange::Backfill(_) | HistoryChange::Drop(_), .. })
+            || matches!(change, Change::History { change: HistoryChange::Events(_), .. })
+            || is_hidden(change)
             || of.is_backfill(change)
     };
     let expected = match &entry.changes[..] {
         changes @ [_, ..] if changes.iter().all(is_upkeep) => true,
-        [Change::Define { .. }] | [Change::Catalog(_), Change::Define { .. }] => true,
+        [Change::Define { .. }] => true,
+        [Change::Catalog(_), defined @ ..] => {
+            defined.iter().all(|change| matches!(change, Change::Define { .. }))
+        }
         [Change::Expire { old, .. }] => old.expires_at().is_some_and(|at| at <= entry.time),
         [Change::Scored { old, new, map }] => {
             old.row_version() == new.row_version()
@@ -97,7 +112,7 @@ pub(super) fn spontaneous(of: &Timeline, entry: &Entry) -> Verdict {
                 && old.expires_at() == new.expires_at()
                 && grid::read(&of.view, *map, old.value()).0 == grid::read(&of.view, *map, new.value()).0
         }
-        [Change::Catalog(_) | Change::EvictSessions(_) | Change::EndSession(_)] => true,
+        [Change::EvictSessions(_) | Change::EndSession(_)] => true,
         _ => false,
     };
     ensure(expected, || format!("nobody asked for {entry:?}"))

@@ -10,7 +10,7 @@ use embergrid_core::store::Record;
 
 use super::recoveries::OfferedLog;
 use super::{Verdict, cutover, effects, ensure, once, rolling, scores};
-use crate::payments;
+use crate::{payments, purchases};
 
 pub(crate) type Rows = BTreeMap<(MapId, Vec<u8>), Record>;
 
@@ -72,6 +72,14 @@ impl History {
     /// Whether it lost its rows in this run.
     pub(crate) fn is_waived(&self) -> bool {
         self.is_lost || self.generation > Generation(1)
+    }
+
+    /// Whether the present generation was recovered from a copy that lacked committed entries.
+    pub(super) fn has_lost_entries(&self) -> bool {
+        let present = self.timeline();
+        let is_lost =
+            |timeline: &Timeline| timeline.entries.last().is_some_and(|last| !present.is_here(last.position));
+        present.start.is_some() && self.timelines().any(is_lost)
     }
 
     pub(super) fn lost_us(&self) -> Option<u64> {
@@ -199,6 +207,7 @@ impl Timeline {
             }
         }
         if let Change::Put { map, new, .. } | Change::Scored { map, new, .. } = change
+            && *map < MapId::HIDDEN
             && !self.is_backfill(change)
         {
             let said = scores::check_kept(self, change)
@@ -216,6 +225,10 @@ impl Timeline {
         self.view.maps.get(&map).is_some_and(|view| view.map.name == payments::MAP)
     }
 
+    pub(super) fn is_purchases(&self, map: MapId) -> bool {
+        self.view.maps.get(&map).is_some_and(|view| view.map.name == purchases::MAP)
+    }
+
     /// The rows of the map with rolling features.
     pub(crate) fn payments(&self) -> Vec<Record> {
         self.rows.iter().filter(|((map, _), _)| self.is_payments(*map)).map(|(_, row)| row.clone()).collect()
@@ -223,7 +236,8 @@ impl Timeline {
 
     /// Whether a change gives a row features, and no score.
     pub(super) fn is_backfill(&self, change: &Change) -> bool {
-        matches!(change, Change::Scored { map, old, new } if self.is_payments(*map) && rolling::is_backfill(old, new))
+        matches!(change, Change::Scored { map, old, new }
+            if (self.is_payments(*map) || self.is_purchases(*map)) && rolling::is_backfill(old, new))
     }
 
     /// The position of the entry at `seq`, or of the beginning.

@@ -30,6 +30,7 @@ pub(crate) fn follows(
             super::recoveries::begin(oracles, partition, after)?;
         }
         oracles.partitions[usize::from(partition.0)].reset(after.generation, after.epoch);
+        oracles.restart_context(partition, now_us)?;
     }
     Ok(())
 }

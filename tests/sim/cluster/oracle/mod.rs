@@ -3,6 +3,7 @@
 
 pub(crate) mod acknowledged;
 pub(crate) mod balance;
+mod context;
 pub(crate) mod copies;
 mod cutover;
 pub(crate) mod debts;
@@ -58,6 +59,7 @@ pub(crate) struct Oracles {
     pub(crate) lists: lists::Lists,
     pub(crate) turns: Turns,
     pub(crate) recoveries: recoveries::Recoveries,
+    pub(crate) context: Option<context::Ledger>,
 }
 
 impl Oracles {
@@ -74,6 +76,7 @@ impl Oracles {
             lists: lists::Lists::default(),
             turns: Turns::default(),
             recoveries: recoveries::Recoveries::default(),
+            context: None,
         }
     }
 
@@ -92,6 +95,7 @@ impl Oracles {
     /// A catalog as it was compiled for the partitions.
     pub(crate) fn compiled(&mut self, view: &Arc<View>) {
         self.views.insert(view.version, view.clone());
+        self.define_context(view);
     }
 
     pub(crate) fn asked(&mut self, request: &Request, now: Timestamp) {
@@ -126,8 +130,13 @@ pub(crate) struct Turns(BTreeMap<u64, u64>);
 impl Turns {
     /// The present key of a slot, which is used once more.
     pub(crate) fn key(&mut self, slot: u64, ops: u64) -> i64 {
+        self.turn(slot, ops).0
+    }
+
+    /// The same, with the number of this use of the key.
+    pub(crate) fn turn(&mut self, slot: u64, ops: u64) -> (i64, u32) {
         let used = self.0.entry(slot).or_default();
         *used += 1;
-        (slot * 1_000_000 + *used / ops) as i64
+        ((slot * 1_000_000 + *used / ops) as i64, (*used % ops) as u32)
     }
 }

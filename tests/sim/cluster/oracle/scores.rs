@@ -9,7 +9,7 @@ use embergrid_core::store::{Lineage, Record};
 
 use super::{Timeline, Verdict, ensure};
 use crate::asked::{is_scored, keeps_lineage};
-use crate::{grid, payments};
+use crate::{grid, payments, purchases};
 
 /// Checks a write that leaves the input of a score alone; none for any other change. Of the two columns that the model of
 /// payments reads, no write changes the rolling feature.
@@ -28,12 +28,14 @@ pub(super) fn check(of: &Timeline, map: MapId, record: &Record) -> Verdict {
     let lineage: Vec<_> = record.lineage().collect();
     let Some(binding) = view.bindings.first().filter(|_| !record.unscored()) else {
         let lenient = view.bindings.is_empty()
-            || [grid::LENIENT, grid::LATER, payments::MAP].contains(&view.map.name.as_str());
+            || [grid::LENIENT, grid::LATER, payments::MAP, purchases::MAP].contains(&view.map.name.as_str());
         return ensure(lenient && score.is_none() && lineage.is_empty(), || "a score from nowhere".into());
     };
-    let input = match of.is_payments(map) {
-        true => payments::model_input(RowRef::new(view.map.schema().unwrap(), record.value()).unwrap()),
-        false => Some(amount),
+    let row = || RowRef::new(view.map.schema().unwrap(), record.value()).unwrap();
+    let input = match view.map.name.as_str() {
+        payments::MAP => payments::model_input(row()),
+        purchases::MAP => purchases::model_input(row()),
+        _ => Some(amount),
     };
     let version = input.map_or(Lineage::REFUSED, |_| binding.model.version);
     let fits = matches!(lineage[..], [one] if one.binding == binding.id && one.model_version == version);

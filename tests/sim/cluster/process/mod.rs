@@ -9,8 +9,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use embergrid_base::types::{Error, Incarnation, NodeId, Now, PartitionId, SessionId};
-use embergrid_core::catalog::supervisor::{self, MemoryUse, Settings};
+use embergrid_core::catalog::supervisor::{self, Headroom, MemoryUse, Settings};
 use embergrid_core::catalog::{Catalog, Command};
+use embergrid_core::enrich::Incident;
 use embergrid_core::feed::{self, SubscriberId};
 use embergrid_core::filter::RowFilter;
 use embergrid_core::partition::{
@@ -73,6 +74,8 @@ pub(crate) enum Out {
         origin: Origin,
         answer: Result<Outcome, Error>,
         at_once: bool,
+        /// It may not have waited for the delivery of its events: their deadline has passed, or its primary has stepped down.
+        is_early: bool,
     },
     Forward(Forward),
     Published {
@@ -133,6 +136,8 @@ pub(crate) struct Process {
     wants_sessions: bool,
     /// Entries that were dropped for others.
     pub(crate) truncated: u64,
+    /// Its worker has been told that the rows are at their limit.
+    is_full: bool,
     effects: Vec<Effect>,
 }
 
@@ -169,6 +174,7 @@ impl Process {
             sessions: VecDeque::new(),
             wants_sessions: false,
             truncated: 0,
+            is_full: false,
             effects: Vec::new(),
             setup,
         }
@@ -322,9 +328,23 @@ impl Process {
     }
 
     fn perform(&mut self, tasks: &mut Vec<(PartitionId, ScoreTask)>, out: &mut Vec<Out>) {
+        let has_stepped_down = self.effects.iter().any(|effect| matches!(effect, Effect::Read(..)));
+        let mut is_late = false;
         for effect in self.effects.drain(..) {
+            // The replies that a deadline releases follow its incident.
+            is_late = match effect {
+                Effect::Reply { .. } => is_late,
+                _ => matches!(effect, Effect::Incident(_, Incident::LateDelivery)),
+            };
             match effect {
-                Effect::Reply { origin, answer } => out.push(Out::Reply { origin, answer, at_once: false }),
+                Effect::Reply { origin, answer } => {
+                    out.push(Out::Reply {
+                        origin,
+                        answer,
+                        at_once: false,
+                        is_early: is_late || has_stepped_down,
+                    });
+                }
                 Effect::Score(partition, task) => tasks.push((partition, task)),
                 Effect::Forward(forward) => out.push(Out::Forward(forward)),
                 Effect::Propose(proposed) => {
@@ -396,11 +416,22 @@ impl Process {
         self.follow(effects, out);
     }
 
-    pub(crate) fn beacon(&mut self, clock: &Clock, now_us: u64, out: &mut Vec<Out>) {
+    /// Puts the rows at their memory limit, or lifts it.
+    pub(crate) fn limit_rows(&mut self, is_full: bool) {
+        if std::mem::replace(&mut self.is_full, is_full) != is_full {
+            self.post(Input::RowLimit(if is_full { 0 } else { u64::MAX }));
+        }
+    }
+
+    pub(crate) fn beacon(&mut self, clock: &Clock, now_us: u64, headroom: Headroom, out: &mut Vec<Out>) {
         self.vigil.note(now_us, self.setup.settings.failure_timeout_us);
         let mut effects = Vec::new();
         let disk = self.disk.as_ref().map(|disk| disk.used).unwrap_or_default();
-        self.supervision.beacon(clock.now(now_us), MemoryUse { disk, ..MemoryUse::default() }, &mut effects);
+        self.supervision.beacon(
+            clock.now(now_us),
+            MemoryUse { disk, headroom, ..MemoryUse::default() },
+            &mut effects,
+        );
         self.follow(effects, out);
     }
 

@@ -15,8 +15,8 @@ impl Trace {
         match out {
             // What is sent is in the event of its arrival, with all that it says.
             Out::Frames { to, frames } => self.add((to, frames.len())),
-            Out::Reply { origin, answer, at_once } => {
-                self.add((origin, at_once));
+            Out::Reply { origin, answer, at_once, is_early } => {
+                self.add((origin, at_once, is_early));
                 self.add_answer(answer);
             }
             Out::Forward(Forward { partition, to, request, placement }) => {

@@ -127,7 +127,7 @@ impl World {
     /// Dry runs and reads of features leave no entry, so their answers are checked where they arrive.
     fn check_features(&mut self, call: &Call, op: &Op, outcome: &Outcome) -> Verdict {
         let key = &call.draft.key;
-        if !op.is_read() || !self.oracles.holds(key) {
+        if !self.plan.rolling || !op.is_read() || !self.oracles.holds(key) {
             return Ok(());
         }
         self.seen.feature_reads += 1;

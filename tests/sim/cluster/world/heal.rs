@@ -28,7 +28,9 @@ impl World {
                 self.after(1, super::Event::PowerOn(node));
             }
         }
+        self.fill_memory();
         self.outlast_disk(PATIENCE_US)?;
+        self.outlast_memory_limit(PATIENCE_US)?;
         self.get_well()?;
         self.let_expire()?;
         // A goodbye may have come meanwhile.
@@ -95,6 +97,9 @@ impl World {
                 calls.collect::<Vec<_>>(),
                 states.collect::<String>()
             ));
+        }
+        if self.oracles.outbox_events() > 0 {
+            return Some("events stay in outboxes".into());
         }
         if catalog.up().len() < self.members().count() {
             return Some("nodes are down".into());
@@ -170,7 +175,8 @@ impl World {
             let cores = self.cores(partition).ok_or("a replica is missing")?;
             let timeline = self.oracles.of(partition).timeline();
             let said = replicas::check(timeline, &cores, &maps)
-                .and_then(|()| timeline.ledger.check_backfilled(&timeline.payments()));
+                .and_then(|()| timeline.ledger.check_backfilled(&timeline.payments()))
+                .and_then(|()| self.oracles.check_histories(partition, &cores));
             said.map_err(|broken| format!("partition {partition}: {broken}"))?;
         }
         self.oracles.check_order()?;
@@ -218,6 +224,9 @@ impl World {
                 self.seen.expired += timeline.expired;
                 self.seen.add(&timeline.ledger.seen);
             }
+        }
+        if let Some(ledger) = &self.oracles.context {
+            self.seen.add(&ledger.seen);
         }
         let followers = self.subscribers.iter().flat_map(|subscriber| &subscriber.followers);
         self.seen.events += followers.map(|follower| follower.events).sum::<u64>();

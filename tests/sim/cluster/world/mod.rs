@@ -3,6 +3,7 @@
 mod backfills;
 mod clients;
 mod connections;
+mod context;
 mod control;
 mod disks;
 mod forwards;
@@ -38,7 +39,7 @@ use super::stream::{Stream, StreamId};
 use super::subscriber::Subscriber;
 use super::trace::Trace;
 use crate::dice::Dice;
-use crate::{grid, payments};
+use crate::{grid, payments, purchases};
 use embergrid_core::catalog::Durability;
 
 pub(super) const PARTITIONS: u16 = 4;
@@ -64,6 +65,8 @@ pub(crate) struct Plan {
     pub(crate) only_moves: bool,
     /// The clients write events to a map with rolling features.
     pub(crate) rolling: bool,
+    /// The clients write events and labels to a map with context.
+    pub(crate) context: bool,
     /// Nodes keep their rows on disks, with `async` or `sync` by the seed.
     pub(crate) durable: bool,
     /// The numbers of the troubles that come to pass; all, if none is named.
@@ -85,6 +88,7 @@ impl Plan {
             wrong_scores: false,
             only_moves: false,
             rolling: false,
+            context: false,
             durable: false,
             only: None,
             chance: 0,
@@ -111,6 +115,9 @@ impl Plan {
         }
         if self.rolling {
             text += " --rolling";
+        }
+        if self.context {
+            text += " --context";
         }
         if self.durable {
             text += " --durable";
@@ -210,6 +217,16 @@ impl World {
             Founding { backup_count, min_in_sync, others, ..Founding::alone(9, PARTITIONS, node(1)) };
         let mut birth = grid::birth(founding);
         birth.extend(plan.rolling.then(payments::birth).into_iter().flatten());
+        if plan.context {
+            birth.extend(purchases::birth(&mut dice));
+        }
+        let (clients, subscribers) = if plan.context {
+            (users::shops(), vec![Subscriber::new(PURCHASES, PARTITIONS)])
+        } else if plan.rolling {
+            (users::terminals(), vec![Subscriber::new(PAYMENTS, PARTITIONS)])
+        } else {
+            (users::all(), subscribers())
+        };
         let mut control = Control::new(&birth);
         let view = control.view(&control.latest().clone());
         let limits = Limits {
@@ -250,17 +267,13 @@ impl World {
             machines,
             network: Network::default(),
             control,
-            clients: if plan.rolling { users::terminals() } else { users::all() },
+            clients,
             backfills: Default::default(),
             streams: BTreeMap::new(),
             last_stream: 0,
             over: BTreeSet::new(),
             owing: Owing::default(),
-            subscribers: if plan.rolling {
-                vec![Subscriber::new(PAYMENTS, PARTITIONS)]
-            } else {
-                subscribers()
-            },
+            subscribers,
             links: BTreeMap::new(),
             oracles,
             view,
@@ -487,5 +500,7 @@ const LENIENT: About = About { map: grid::LENIENT, condition: Some("amount > 300
 const COUNTERS: About = About { map: grid::COUNTERS, condition: None, above: None };
 /// All rows of the map with rolling features.
 const PAYMENTS: About = About { map: payments::MAP, condition: None, above: None };
+/// All rows of the map with context.
+const PURCHASES: About = About { map: purchases::MAP, condition: None, above: None };
 /// All rows of a plain map.
 const PLAIN: About = About { map: grid::PLAIN, condition: None, above: None };

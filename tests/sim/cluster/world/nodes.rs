@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use embergrid_base::types::{Error, Incarnation, NodeId, PartitionId};
-use embergrid_core::catalog::supervisor::Input;
+use embergrid_core::catalog::supervisor::{Headroom, Input};
 use embergrid_core::catalog::{Command, Replica};
 use embergrid_core::partition::{Entry, Frame};
 use embergrid_core::worker;
@@ -78,7 +78,11 @@ impl World {
                 process.supervise(&machine.clock, now_us, Input::Tick, &mut out);
             }
             Inner::Beat => {
-                process.beacon(&machine.clock, now_us, &mut out);
+                let is_full = now_us < machine.full_until_us;
+                process.limit_rows(is_full);
+                // After the storm it takes replicas again: a partition that lacks one may be unable to commit.
+                let headroom = if is_full && !self.is_calm { Headroom::Full } else { Headroom::default() };
+                process.beacon(&machine.clock, now_us, headroom, &mut out);
                 let taken = process.now(&machine.clock, now_us).wall;
                 time::check_node(taken, clock::elapsed(now_us), machine.clock.right(now_us))?;
                 self.within_after(node, BEACON_EVERY_US, Inner::Beat);
@@ -129,7 +133,10 @@ impl World {
     fn perform_one(&mut self, node: NodeId, out: Out) -> Verdict {
         self.trace.effect(node, &out);
         match out {
-            Out::Frames { to, frames } => self.send_frames(node, to, frames),
+            Out::Frames { to, frames } => {
+                self.check_exchanges(&frames)?;
+                self.send_frames(node, to, frames);
+            }
             Out::Send { to, message } => {
                 if let supervision::Message::Grant(grant) = message {
                     self.seen.grants += 1;
@@ -140,7 +147,10 @@ impl World {
                 }
             }
             Out::Reply { origin, answer, .. } if origin.connection == JOBS => self.answer_job(origin, answer),
-            Out::Reply { origin, answer, at_once } => return self.reply(node, origin, answer, at_once),
+            Out::Reply { origin, answer, at_once, is_early } => {
+                self.check_reply(node, &answer, is_early)?;
+                return self.reply(node, origin, answer, at_once);
+            }
             Out::Forward(forward) => self.forward(node, forward),
             Out::Published { partition, entry } => {
                 self.say(|| format!("node {node} commits {} of partition {partition}", entry.position));
@@ -186,6 +196,7 @@ impl World {
         let sent = entry.answered.as_ref().and_then(|answered| self.oracles.sent.get(&answered.id));
         time::check(entry, sent.copied(), self.machines[0].clock.right(self.now_us))?;
         self.oracles.published(partition, entry)?;
+        self.oracles.note_context(partition, entry, self.now_us)?;
         if before.is_some_and(|before| before >= entry.position) {
             return Ok(());
         }

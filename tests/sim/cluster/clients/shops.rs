@@ -1,0 +1,127 @@
+//! Shops: bursts of purchases, most of them at one hot merchant; repeats, labels and dry runs; and writes of the customers that
+//! purchases look up.
+
+use std::sync::Arc;
+
+use embergrid_base::row::Schema;
+use embergrid_base::types::{Error, Key, KeyRef, Timestamp};
+use embergrid_core::catalog::MapKind;
+use embergrid_core::expr::Update;
+use embergrid_core::partition::{Op, Outcome, PutMode};
+
+use super::{Deed, Desk, Work};
+use crate::cluster::clock;
+use crate::grid;
+use crate::purchases::{self, DIGITS, Purchase};
+
+const CUSTOMERS: u64 = 6;
+/// The slots of the entities that are in use at a time. Each entity gives way to the next when its digits are used up.
+const HOT_MERCHANT: u64 = 0;
+const MERCHANTS: (u64, u64) = (1, 6);
+const DEVICES: (u64, u64) = (10, 18);
+const CARDS: (u64, u64) = (20, 26);
+/// The slots that number the purchases, and the writes of customers.
+const IDS: u64 = 30;
+const AMOUNTS: u64 = 31;
+/// A shop labels and repeats its last so many purchases.
+const REMEMBERED: usize = 40;
+
+#[derive(Default)]
+pub(super) struct Shop {
+    /// Oldest first, each with whether it was repeated.
+    recent: Vec<(Key, Purchase, bool)>,
+    /// The operations that are left of the present burst.
+    left: u64,
+}
+
+impl Work for Shop {
+    fn next(&mut self, desk: &mut Desk<'_>) -> Option<Deed> {
+        self.left = self.left.checked_sub(1).unwrap_or_else(|| desk.dice.between(1, 4));
+        let (view, now_us) = (desk.view, desk.span_us.0);
+        let map = grid::map_id(view, purchases::MAP);
+        // Its rows have the first schema, whatever is added.
+        let MapKind::Feature { schemas } = &view.maps[&map].map.kind else { return None };
+        let put = |purchase: &Purchase, mode| put(purchase.pack(&schemas[0], now_us), mode);
+        let (key, op) = match desk.dice.below(20) {
+            0..3 => return Some(write_customer(desk)),
+            3..7 => self.label(desk, schemas.last()?)?,
+            7..9 => self.repeat(desk).map(|(key, purchase)| (key, put(&purchase, PutMode::Always)))?,
+            9 => {
+                let (key, purchase) = purchase(desk);
+                (key, put(&purchase, PutMode::DryRun))
+            }
+            _ => {
+                let (key, purchase) = purchase(desk);
+                self.recent.drain(..self.recent.len().saturating_sub(REMEMBERED));
+                self.recent.push((key.clone(), purchase, false));
+                (key, put(&purchase, PutMode::Always))
+            }
+        };
+        Some(Deed::Write(map, key, op))
+    }
+
+    fn written(&mut self, _: &mut Desk<'_>, _: &Key, _: &Op, _: Option<&Result<Outcome, Error>>) {}
+
+    fn is_patient(&self) -> bool {
+        false
+    }
+
+    fn is_in_burst(&self) -> bool {
+        self.left != 1
+    }
+}
+
+impl Shop {
+    fn any(&mut self, desk: &mut Desk<'_>) -> Option<&mut (Key, Purchase, bool)> {
+        let index = desk.dice.below(self.recent.len().max(1) as u64);
+        self.recent.get_mut(index as usize)
+    }
+
+    /// Sets a label, perhaps again, or takes it back.
+    fn label(&mut self, desk: &mut Desk<'_>, schema: &Arc<Schema>) -> Option<(Key, Op)> {
+        let key = self.any(desk)?.0.clone();
+        let text = format!("SET is_fraud = {}", desk.dice.percent(80));
+        Some((key, Op::Update(Update::parse(&text, schema, None, Default::default()).unwrap().into())))
+    }
+
+    /// A purchase without its label, perhaps with another amount. It is repeated once at most: where its row was lost it is a new
+    /// event, and a digit holds no more than 3.
+    fn repeat(&mut self, desk: &mut Desk<'_>) -> Option<(Key, Purchase)> {
+        let (key, first, is_repeated) = self.any(desk)?;
+        let amount = first.amount + desk.dice.below(2) as i64;
+        (!std::mem::replace(is_repeated, true))
+            .then(|| (key.clone(), Purchase { amount, is_fraud: false, ..*first }))
+    }
+}
+
+fn purchase(desk: &mut Desk<'_>) -> (Key, Purchase) {
+    let Desk { dice, oracles, span_us, .. } = desk;
+    let mut turn = |slot| oracles.turns.turn(slot, DIGITS.into());
+    let late_ms = if dice.percent(10) { dice.below(2_000) } else { 0 };
+    let purchase = Purchase {
+        amount: dice.below(800) as i64,
+        card: turn(dice.between(CARDS.0, CARDS.1)).0,
+        time: Timestamp(clock::elapsed(span_us.0).0 - late_ms as i64),
+        merchant: turn(if dice.percent(60) { HOT_MERCHANT } else { dice.between(MERCHANTS.0, MERCHANTS.1) }),
+        device: dice.percent(85).then(|| turn(dice.between(DEVICES.0, DEVICES.1))),
+        customer: dice.percent(85).then(|| dice.below(CUSTOMERS) as i64),
+        is_fraud: dice.percent(5),
+    };
+    let id = KeyRef::I64(oracles.turns.key(IDS, 1));
+    (Key::new(id, Some(purchase.card.to_string().as_bytes())).unwrap(), purchase)
+}
+
+/// Removes a customer, or gives it an amount that no other write has.
+fn write_customer(desk: &mut Desk<'_>) -> Deed {
+    let map = grid::map_id(desk.view, purchases::CUSTOMERS);
+    let key = Key::new(KeyRef::I64(desk.dice.below(CUSTOMERS) as i64), None).unwrap();
+    let op = match desk.dice.percent(15) {
+        true => Op::Remove { expected: None, want_old: false },
+        false => put(grid::value(desk.view, map, desk.oracles.turns.key(AMOUNTS, 1)), PutMode::Always),
+    };
+    Deed::Write(map, key, op)
+}
+
+fn put(value: Vec<u8>, mode: PutMode) -> Op {
+    Op::Put { value: value.into(), mode, want_old: false, ttl: None }
+}

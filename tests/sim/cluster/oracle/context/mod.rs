@@ -1,0 +1,206 @@
+//! "A row's context has what was acknowledged before it was sent, once, and nothing uncommitted" (protocol rules 59 to 68).
+//!
+//! The oracle takes events and customers from the rows in the logs of all partitions. It judges values at three moments: when a
+//! partition answers a read, when a row commits or a dry run is answered, and in every history at the end of the run.
+
+mod lookups;
+mod rows;
+mod windows;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use embergrid_base::row::RowRef;
+use embergrid_base::types::{Generation, Key, PartitionId, Position};
+use embergrid_core::enrich::Enricher;
+use embergrid_core::partition::{Change, Core, Entry, Outcome, View};
+use embergrid_core::store::Record;
+
+use super::{History, Oracles, Verdict, ensure, replicas};
+use crate::cluster::Seen;
+use crate::grid;
+use crate::purchases::{self, SERIES, integer};
+use lookups::Customers;
+use windows::Events;
+
+/// The purchases and the customers of all partitions and generations.
+pub(crate) struct Ledger {
+    /// The latest catalog, whose schemas read all rows.
+    view: Arc<View>,
+    enricher: Arc<Enricher>,
+    noted: BTreeSet<(PartitionId, Position)>,
+    events: Events,
+    customers: Customers,
+    /// The entry and the time of each purchase, by card.
+    cards: BTreeMap<i64, Vec<(Position, i64)>>,
+    pub(crate) seen: Seen,
+}
+
+impl Oracles {
+    /// Follows the catalog. There is no ledger in a run without the map.
+    pub(super) fn define_context(&mut self, view: &Arc<View>) {
+        let Some(enricher) = view.maps.values().find_map(|map| map.enricher.clone()) else { return };
+        let ledger = self.context.get_or_insert_with(|| Ledger {
+            view: view.clone(),
+            enricher: enricher.clone(),
+            noted: BTreeSet::new(),
+            events: Events::default(),
+            customers: Customers::default(),
+            cards: BTreeMap::new(),
+            seen: Seen::default(),
+        });
+        (ledger.view, ledger.enricher) = (view.clone(), enricher);
+    }
+
+    /// A replica has committed an entry.
+    pub(crate) fn note_context(&mut self, partition: PartitionId, entry: &Entry, now_us: u64) -> Verdict {
+        let Some(ledger) = &mut self.context else { return Ok(()) };
+        ledger.note(&self.partitions, partition, entry, now_us)
+    }
+
+    /// A partition begins a generation: empty, or with the entries of a recovered copy.
+    pub(super) fn restart_context(&mut self, partition: PartitionId, now_us: u64) -> Verdict {
+        let Some(ledger) = &mut self.context else { return Ok(()) };
+        let timeline = self.partitions[usize::from(partition.0)].timeline();
+        for entry in &timeline.entries {
+            ledger.note(&self.partitions, partition, entry, now_us)?;
+        }
+        let map = grid::map_id(&ledger.view, purchases::CUSTOMERS);
+        for key in
+            ledger.customers.keys().into_iter().filter(|key| ledger.enricher.partition_of(key) == partition)
+        {
+            let amount = ledger.amount(timeline.rows.get(&(map, key.packed().to_vec())));
+            ledger.customers.write(key, amount, now_us);
+        }
+        Ok(())
+    }
+
+    /// A partition answers a read: all that the values show is committed by now.
+    pub(crate) fn check_values(&self, values: &[u8]) -> Verdict {
+        let Some(ledger) = &self.context else { return Ok(()) };
+        let row = RowRef::trusted(&ledger.enricher.schema, values).map_err(|error| error.to_string())?;
+        ledger.customers.check_committed(integer(row, "customer_amount"))?;
+        SERIES.iter().try_for_each(|series| ledger.events.check_committed(series, row))
+    }
+
+    /// A primary of this generation replies to a request. `is_early` says that it may not have waited for the delivery.
+    pub(crate) fn note_reply(
+        &mut self,
+        outcome: &Outcome,
+        generation: impl FnOnce(PartitionId) -> Option<Generation>,
+        is_early: bool,
+        now_us: u64,
+    ) -> Verdict {
+        let Some((ledger, record)) = self.context.as_mut().zip(outcome.record.as_ref()) else {
+            return Ok(());
+        };
+        if !outcome.applied {
+            ledger.seen.feature_reads += 1;
+            let enricher = ledger.enricher.clone();
+            let row = RowRef::trusted(&enricher.schema, record.value()).unwrap();
+            return ledger.check_read(&self.partitions, row).and_then(|()| rows::check_computed(row));
+        }
+        ledger.seen.early_replies += u64::from(is_early);
+        let partition = ledger.enricher.partition_of(&Key::from_packed(record.key()).unwrap());
+        if let Some(generation) = generation(partition).filter(|_| !is_early) {
+            ledger.events.acknowledge(partition, generation, record.row_version(), now_us);
+        }
+        Ok(())
+    }
+
+    /// The events that are in outboxes, delivered or not.
+    pub(crate) fn outbox_events(&self) -> u64 {
+        let rows = self.partitions.iter().flat_map(|history| history.timeline().rows.keys());
+        rows.filter(|(table, _)| table.is_outbox()).count() as u64
+    }
+
+    /// The replicas of a partition at rest: every history has each committed event once.
+    pub(crate) fn check_histories(&self, partition: PartitionId, cores: &[&Core]) -> Verdict {
+        let Some(Ledger { enricher, events, .. }) = &self.context else { return Ok(()) };
+        let history = self.of(partition);
+        // A partition that has been given no catalog since its reset has no tables.
+        if history.timeline().entries.is_empty() {
+            return Ok(());
+        }
+        replicas::check(history.timeline(), cores, &[enricher.map.outbox(), enricher.map.marks()])?;
+        rows::check_seeded(enricher, history)?;
+        cores.iter().try_for_each(|core| events.check_histories(&self.partitions, enricher, core))
+    }
+}
+
+impl Ledger {
+    fn note(
+        &mut self,
+        partitions: &[History],
+        partition: PartitionId,
+        entry: &Entry,
+        now_us: u64,
+    ) -> Verdict {
+        if !self.noted.insert((partition, entry.position)) {
+            return Ok(());
+        }
+        let enricher = self.enricher.clone();
+        let customers = grid::map_id(&self.view, purchases::CUSTOMERS);
+        for (map, old, new) in entry.changes.iter().filter_map(Change::row) {
+            let key = Key::from_packed(old.or(new).unwrap().key()).unwrap();
+            if map == customers {
+                self.customers.write(key, self.amount(new), now_us);
+            } else if map == enricher.map.marks() {
+                self.events.note_mark(partition, entry.position, &key, old, new);
+            } else if map == enricher.map {
+                let [old, new] = [old, new]
+                    .map(|record| Some(RowRef::trusted(&enricher.schema, record?.value()).unwrap()));
+                let new = new.ok_or("a purchase is removed")?;
+                let said = self.check_write(partitions, partition, entry, old, new);
+                said.map_err(|broken| {
+                    format!("{broken}: {new:?}, entry {} of partition {partition}", entry.position)
+                })?;
+                self.events.note_row(&enricher, partition, entry, old, new, &mut self.seen);
+            }
+        }
+        Ok(())
+    }
+
+    fn amount(&self, customer: Option<&Record>) -> Option<i64> {
+        let map = grid::map_id(&self.view, purchases::CUSTOMERS);
+        customer.map(|record| grid::read(&self.view, map, record.value()).0)
+    }
+
+    fn check_write(
+        &mut self,
+        partitions: &[History],
+        partition: PartitionId,
+        entry: &Entry,
+        old: Option<RowRef<'_>>,
+        new: RowRef<'_>,
+    ) -> Verdict {
+        rows::check_computed(new)?;
+        rows::check_label(old, new)?;
+        if let Some(old) = old {
+            return rows::check_kept(old, new);
+        }
+        self.seen.payments += 1;
+        self.check_read(partitions, new)?;
+        // The own entity stays exact, though its events wait for reads.
+        let timeline = partitions[usize::from(partition.0)].timeline();
+        let (card, time) =
+            (self.cards.entry(integer(new, "card").unwrap()).or_default(), integer(new, "time").unwrap());
+        let earlier = card.iter().filter(|(position, at)| *at <= time && timeline.is_here(*position)).count();
+        card.push((entry.position, time));
+        ensure(integer(new, "card_count") == Some(earlier as i64), || {
+            format!("the card has {earlier} earlier purchases")
+        })
+    }
+
+    /// The context of a row that has just been read.
+    fn check_read(&mut self, partitions: &[History], row: RowRef<'_>) -> Verdict {
+        self.seen.missed_reads += rows::check_missed(&self.enricher, row)?;
+        self.seen.lookups += self.customers.check_row(partitions, &self.enricher, row)?;
+        for series in &SERIES {
+            let promised = self.events.check_row(partitions, series, row)?;
+            self.seen.promised += promised;
+            self.seen.promised_added += if series.is_added { promised } else { 0 };
+        }
+        Ok(())
+    }
+}

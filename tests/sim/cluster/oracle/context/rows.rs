@@ -1,0 +1,87 @@
+//! What a purchase shows by itself: missed sections (rule 60), its label (rule 66) and its computed columns (rule 68).
+
+use std::collections::BTreeSet;
+
+use embergrid_base::row::{RowRef, Scalar, enrichment::ContextStatus};
+use embergrid_base::types::SchemaId;
+use embergrid_core::enrich::Enricher;
+
+use super::super::{History, Verdict, ensure};
+use crate::purchases::{SERIES, Series, integer, value};
+
+/// The schema that added a series; none before it has.
+pub(super) fn since(series: &Series, row: RowRef<'_>) -> Option<SchemaId> {
+    Some(row.schema().columns()[row.schema().column(&series.column("sum"))?].since)
+}
+
+/// A section with a key is null if and only if the row names it as missed. An added series is also null until it is ready. Returns
+/// the number of names.
+pub(super) fn check_missed(enricher: &Enricher, row: RowRef<'_>) -> Result<u64, String> {
+    let is_null = |series: &Series| value(row, &series.column("sum")).is_null();
+    let mut null = BTreeSet::new();
+    for series in SERIES.iter().filter(|series| !series.is_added) {
+        null.extend((is_null(series) && integer(row, series.entity).is_some()).then_some(series.entity));
+        let is_beside = |added: &&Series| {
+            added.is_added && (added.entity, added.is_of_labels) == (series.entity, series.is_of_labels)
+        };
+        for added in SERIES.iter().filter(is_beside) {
+            let is_ready = since(added, row).is_some_and(|since| since <= enricher.progress_of(row).filled);
+            ensure(is_null(added) == (is_null(series) || !is_ready), || {
+                format!("`{}` is not read with its section", added.name)
+            })?;
+        }
+    }
+    null.extend(
+        (value(row, "customer").is_null() && integer(row, "customer_id").is_some()).then_some("customer"),
+    );
+    let named: BTreeSet<&str> = match enricher.status(row) {
+        Some(ContextStatus::Served) => BTreeSet::new(),
+        Some(ContextStatus::Missed(names)) => names.split(',').collect(),
+        other => return Err(format!("a live row is {other:?}")),
+    };
+    ensure(null == named, || format!("the sections {null:?} are null, and {named:?} are missed"))?;
+    Ok(named.len() as u64)
+}
+
+pub(super) fn check_computed(row: RowRef<'_>) -> Verdict {
+    let counts = integer(row, "frauds_count").zip(integer(row, "sales_count").filter(|sales| *sales != 0));
+    let rate = counts.map(|(frauds, sales)| frauds as f64 / sales as f64);
+    let excess = integer(row, "amount").zip(integer(row, "customer_amount")).map(|(own, usual)| own - usual);
+    ensure(value(row, "fraud_rate").as_f64() == rate && integer(row, "excess") == excess, || {
+        format!("the computed columns are not {rate:?} and {excess:?}")
+    })
+}
+
+/// A label that has been true has a time, after that of its row, and keeps it. No write makes a label null again.
+pub(super) fn check_label(old: Option<RowRef<'_>>, new: RowRef<'_>) -> Verdict {
+    let (label, time) = (value(new, "is_fraud"), integer(new, "is_fraud_at"));
+    let is_dated = match old.and_then(|old| integer(old, "is_fraud_at")) {
+        Some(known) => time == Some(known),
+        None if label == Scalar::Bool(true) => time > integer(new, "time"),
+        None => time.is_none(),
+    };
+    ensure(is_dated, || "the label has the wrong time".into())?;
+    ensure(!label.is_null() || old.is_none_or(|old| value(old, "is_fraud").is_null()), || {
+        "the label is gone".into()
+    })
+}
+
+/// A later write keeps the context. Only `excess` reads a column that changes.
+pub(super) fn check_kept(old: RowRef<'_>, new: RowRef<'_>) -> Verdict {
+    let is_kept = |(name, _): &(&str, Scalar<'_>)| *name != "excess";
+    ensure(old.features().filter(is_kept).eq(new.features().filter(is_kept)), || {
+        format!("a later write changes the context of {old:?}")
+    })
+}
+
+/// Once the added series are ready, every row has been sent with them. A recovery may have undone that (rule 64).
+pub(super) fn check_seeded(enricher: &Enricher, history: &History) -> Verdict {
+    let timeline = history.timeline();
+    let rows =
+        timeline.rows.iter().filter(|((map, _), _)| *map == enricher.map && !history.has_lost_entries());
+    rows.map(|(_, record)| RowRef::trusted(&enricher.schema, record.value()).unwrap()).try_for_each(|row| {
+        ensure(enricher.progress_of(row).sent >= enricher.progress.filled, || {
+            format!("never seeded: {row:?}")
+        })
+    })
+}

@@ -1,0 +1,271 @@
+//! The windows of other entities count each committed event at most once, and each one that is promised (rules 62 to 64).
+//!
+//! An event is excused only by the loss of an entry: of the one that folded it, or of its own while it was undelivered. All other
+//! events count, also those before and after the reset of their source or their target.
+
+use std::collections::BTreeMap;
+
+use embergrid_base::row::{RowRef, Scalar};
+use embergrid_base::types::{
+    Epoch, Generation, Key, KeyRef, PartitionId, Position, RowVersion, SchemaId, Seq, Timestamp,
+};
+use embergrid_core::enrich::Enricher;
+use embergrid_core::partition::{Core, Entry};
+use embergrid_core::store::Record;
+
+use super::super::{History, Verdict, ensure, errors, replicas};
+use super::rows::since;
+use crate::cluster::Seen;
+use crate::purchases::{DIGITS, SERIES, Series, integer};
+
+/// The committed events of all series.
+#[derive(Default)]
+pub(super) struct Events {
+    /// By series and entity.
+    lists: BTreeMap<(Series, i64), Vec<Event>>,
+    /// When the reply to an entry was first sent after its delivery.
+    acknowledged: BTreeMap<(PartitionId, Generation, Seq), u64>,
+    /// The entries that have folded events, by source and target.
+    folds: BTreeMap<(PartitionId, PartitionId), Vec<Fold>>,
+}
+
+#[derive(Debug)]
+struct Event {
+    digit: u32,
+    time: i64,
+    source: PartitionId,
+    target: PartitionId,
+    /// The entry that sent it.
+    position: Position,
+    /// Whether a job sent it: then it is delivered before its series is read.
+    is_seeded: bool,
+}
+
+/// An entry that has raised a mark.
+struct Fold {
+    position: Position,
+    after: Option<Position>,
+    upto: Option<Position>,
+}
+
+/// The values of one series.
+#[derive(Debug)]
+struct Values {
+    count: i64,
+    sum: i64,
+    entity: Option<i64>,
+}
+
+impl Values {
+    /// None if they are null.
+    fn of(series: &Series, column: impl Fn(&str) -> Option<i64>) -> Result<Option<Self>, String> {
+        match ["count", "sum", "entity"].map(|suffix| column(&series.column(suffix))) {
+            [Some(count), Some(sum), entity] => Ok(Some(Values { count, sum, entity })),
+            [None, None, None] => Ok(None),
+            other => Err(format!("`{}` is partly null: {other:?}", series.name)),
+        }
+    }
+
+    /// How often the event with this digit is counted.
+    fn times(&self, digit: u32) -> usize {
+        (self.sum >> (2 * digit) & 3) as usize
+    }
+}
+
+impl Events {
+    /// Takes the events that an entry sends by changing a row.
+    pub(super) fn note_row(
+        &mut self,
+        enricher: &Enricher,
+        source: PartitionId,
+        entry: &Entry,
+        old: Option<RowRef<'_>>,
+        new: RowRef<'_>,
+        seen: &mut Seen,
+    ) {
+        for series in SERIES {
+            let time_of = |row: RowRef<'_>| {
+                let is_sent = !series.is_added || since(&series, row)? <= enricher.progress_of(row).sent;
+                integer(row, if series.is_of_labels { "is_fraud_at" } else { "time" }).filter(|_| is_sent)
+            };
+            let time = time_of(new).filter(|_| old.and_then(time_of).is_none());
+            let Some((time, entity)) = time.zip(integer(new, series.entity)) else { continue };
+            let event = Event {
+                digit: integer(new, &format!("{}_weight", series.entity)).unwrap().trailing_zeros() / 2,
+                time,
+                source,
+                target: enricher.partition_of(&key_of(entity)),
+                position: entry.position,
+                is_seeded: entry.answered.is_none(),
+            };
+            seen.labels += u64::from(series.is_of_labels && !series.is_added);
+            seen.seeded += u64::from(event.is_seeded);
+            seen.events_after_reset += u64::from(entry.position.generation > Generation(1));
+            self.lists.entry((series, entity)).or_default().push(event);
+        }
+    }
+
+    /// The entry of `target` at `position` changes the mark under this key.
+    pub(super) fn note_mark(
+        &mut self,
+        target: PartitionId,
+        position: Position,
+        key: &Key,
+        old: Option<&Record>,
+        new: Option<&Record>,
+    ) {
+        let KeyRef::I64(source) = key.payload() else { panic!("{key} is no partition") };
+        let fold = Fold { position, after: old.map(mark), upto: new.map(mark) };
+        self.folds.entry((PartitionId(source as u16), target)).or_default().push(fold);
+    }
+
+    pub(super) fn acknowledge(
+        &mut self,
+        source: PartitionId,
+        generation: Generation,
+        version: RowVersion,
+        now_us: u64,
+    ) {
+        self.acknowledged.entry((source, generation, Seq(version.0))).or_insert(now_us);
+    }
+
+    fn acknowledged_us(&self, event: &Event) -> Option<u64> {
+        self.acknowledged.get(&(event.source, event.position.generation, event.position.seq)).copied()
+    }
+
+    /// Whether its target has folded it in an entry that is lost.
+    fn is_lost(&self, partitions: &[History], event: &Event) -> bool {
+        let folds = self.folds.get(&(event.source, event.target)).map_or(&[][..], Vec::as_slice);
+        let has_it = |fold: &&Fold| fold.after < Some(event.position) && Some(event.position) <= fold.upto;
+        folds.iter().filter(has_it).any(|fold| !survives(partitions, event.target, fold.position))
+    }
+
+    /// The values that a partition has just read.
+    pub(super) fn check_committed(&self, series: &Series, row: RowRef<'_>) -> Verdict {
+        let Some(values) = Values::of(series, |column| integer(row, column))? else { return Ok(()) };
+        let Some(entity) = values.entity else { return Ok(()) };
+        self.check(&[], (*series, entity), &values, i64::MAX, |_| false).map(drop)
+    }
+
+    /// The values of a row whose own events are not noted yet. Returns the number of events that were promised to it.
+    pub(super) fn check_row(
+        &self,
+        partitions: &[History],
+        series: &Series,
+        row: RowRef<'_>,
+    ) -> Result<u64, String> {
+        let Some(values) = Values::of(series, |column| integer(row, column))? else { return Ok(0) };
+        let entity = integer(row, series.entity).ok_or("values without an entity")?;
+        let sent_us = integer(row, "sent_us").unwrap() as u64;
+        let is_promised = |event: &Event| {
+            let is_delivered = match event.is_seeded {
+                true => survives(partitions, event.source, event.position),
+                false => self.acknowledged_us(event).is_some_and(|at_us| at_us < sent_us),
+            };
+            is_delivered && !errors::may_be_stale(&partitions[usize::from(event.target.0)], sent_us)
+        };
+        self.check(partitions, (*series, entity), &values, integer(row, "time").unwrap(), is_promised)
+    }
+
+    /// The histories of a replica, when all outboxes are empty.
+    pub(super) fn check_histories(
+        &self,
+        partitions: &[History],
+        enricher: &Enricher,
+        core: &Core,
+    ) -> Verdict {
+        let is_owed = |event: &Event| {
+            survives(partitions, event.source, event.position) || self.acknowledged_us(event).is_some()
+        };
+        for series in SERIES {
+            let Some(column) = enricher.schema.column(&series.column("sum")) else { continue };
+            let section = enricher.active().find(|section| section.columns().any(|of| of == column)).unwrap();
+            let stored = replicas::rows(&core.reader(), section.table())?;
+            let mut histories: BTreeMap<_, _> =
+                stored.iter().map(|history| (entity_of(history), Some(history.value()))).collect();
+            for ((_, entity), events) in self.lists.range((series, 0)..=(series, i64::MAX)) {
+                if events[0].target == core.partition() {
+                    histories.entry(*entity).or_default();
+                }
+            }
+            // Later than all events, and near enough for the windows to hold them.
+            let at = self.lists.values().flatten().map(|event| event.time).max().unwrap_or(0);
+            for (entity, history) in histories {
+                let features =
+                    section.read(history, Timestamp(at), SchemaId(u32::MAX), None).ok_or("too late")?;
+                let value = |name: &str| {
+                    let value =
+                        features.iter().find(|(column, _)| enricher.schema.columns()[*column].name == name);
+                    value
+                        .and_then(|(_, value): &(usize, Scalar<'_>)| value.as_f64())
+                        .map(|number| number as i64)
+                };
+                let values = Values::of(&series, value)?.ok_or("a history gives nulls")?;
+                self.check(partitions, (series, entity), &values, at, is_owed)
+                    .map_err(|broken| format!("in the end, {broken}"))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The values count nothing but events up to the time `until`, and all of them that are owed. Returns their number.
+    fn check(
+        &self,
+        partitions: &[History],
+        (series, entity): (Series, i64),
+        values: &Values,
+        until: i64,
+        is_owed: impl Fn(&Event) -> bool,
+    ) -> Result<u64, String> {
+        let name = series.name;
+        let counted: usize = (0..DIGITS).map(|digit| values.times(digit)).sum();
+        let is_whole = counted as i64 == values.count && values.entity == (counted > 0).then_some(entity);
+        ensure(is_whole, || format!("`{name}` of {entity} is {values:?}"))?;
+        let events = self.lists.get(&(series, entity)).map_or(&[][..], Vec::as_slice);
+        let mut total = 0;
+        for digit in 0..DIGITS {
+            let (times, events) = (
+                values.times(digit),
+                events.iter().filter(|event| event.digit == digit && event.time <= until),
+            );
+            let owed = events.clone().filter(|event| is_owed(event));
+            let all = || events.clone().collect::<Vec<_>>();
+            ensure(times <= events.clone().count(), || {
+                format!(
+                    "`{name}` of {entity} counts event {digit} {times} times, and committed are {:?}",
+                    all()
+                )
+            })?;
+            let lacks = times < owed.clone().count()
+                && times < owed.clone().filter(|event| !self.is_lost(partitions, event)).count();
+            ensure(!lacks, || format!("`{name}` of {entity} lacks an event of {:?}", all()))?;
+            total += owed.count().min(times) as u64;
+        }
+        Ok(total)
+    }
+}
+
+/// Whether the present generation of a partition has an entry.
+fn survives(partitions: &[History], partition: PartitionId, position: Position) -> bool {
+    partitions[usize::from(partition.0)].timeline().is_here(position)
+}
+
+fn key_of(entity: i64) -> Key {
+    Key::new(KeyRef::Bytes(entity.to_string().as_bytes()), None).unwrap()
+}
+
+fn entity_of(history: &Record) -> i64 {
+    let key = Key::from_packed(history.key()).unwrap();
+    let KeyRef::Bytes(digits) = key.payload() else { panic!("{key} is no entity") };
+    std::str::from_utf8(digits).unwrap().parse().unwrap()
+}
+
+fn mark(record: &Record) -> Position {
+    let number =
+        |from, to| record.value()[from..to].iter().fold(0, |number, byte| number << 8 | u64::from(*byte));
+    Position {
+        generation: Generation(number(0, 4) as u32),
+        epoch: Epoch(number(4, 12)),
+        seq: Seq(number(12, 20)),
+    }
+}

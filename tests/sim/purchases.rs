@@ -1,0 +1,182 @@
+//! The map with context, and the map that it looks up.
+//!
+//! Each purchase has a weight for each of its entities: a power of 4 that no other purchase of that entity has. So a sum of
+//! weights, written in base 4, says how often each event was counted.
+
+use embergrid_base::row::{Builder, RowRef, Scalar, Schema, schema_file::MapFile};
+use embergrid_base::types::Timestamp;
+use embergrid_core::catalog::{Command, Map};
+
+use crate::dice::Dice;
+use crate::grid;
+
+pub(crate) const MAP: &str = "purchases";
+pub(crate) const CUSTOMERS: &str = "customers";
+/// The most purchases of an entity: the digits in base 4 of a sum that is exact in `f64`.
+pub(crate) const DIGITS: u32 = 26;
+
+/// Three features over the same events, in a window that outlasts a run: `NAME_count`, `NAME_sum` of the weights, and
+/// `NAME_entity`, by which the values name their entity.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Series {
+    pub(crate) name: &'static str,
+    pub(crate) entity: &'static str,
+    /// Whether its events are labels.
+    pub(crate) is_of_labels: bool,
+    /// Whether it is added during a run.
+    pub(crate) is_added: bool,
+}
+
+pub(crate) const SERIES: [Series; 5] = [
+    Series { name: "sales", entity: "merchant", is_of_labels: false, is_added: false },
+    Series { name: "uses", entity: "device", is_of_labels: false, is_added: false },
+    Series { name: "frauds", entity: "merchant", is_of_labels: true, is_added: false },
+    Series { name: "added_sales", entity: "merchant", is_of_labels: false, is_added: true },
+    Series { name: "added_frauds", entity: "merchant", is_of_labels: true, is_added: true },
+];
+
+impl Series {
+    /// The name of one of its columns.
+    pub(crate) fn column(&self, suffix: &str) -> String {
+        format!("{}_{suffix}", self.name)
+    }
+
+    fn features(&self) -> String {
+        let Series { name, entity, is_added, .. } = self;
+        // A condition, though always true, keeps it from sharing the events of an older series.
+        let window = if *is_added { "over = '1h', where = 'amount >= 0'" } else { "over = '1h'" };
+        format!(
+            "{{ name = '{name}_count', agg = 'count', of = '{entity}_weight', {window} }},
+            {{ name = '{name}_sum', agg = 'sum', of = '{entity}_weight', {window} }},
+            {{ name = '{name}_entity', agg = 'max', of = '{entity}', {window} }},"
+        )
+    }
+}
+
+/// What a client writes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Purchase {
+    pub(crate) amount: i64,
+    pub(crate) card: i64,
+    pub(crate) time: Timestamp,
+    /// The entities, each with the digit of this purchase.
+    pub(crate) merchant: (i64, u32),
+    pub(crate) device: Option<(i64, u32)>,
+    pub(crate) customer: Option<i64>,
+    pub(crate) is_fraud: bool,
+}
+
+impl Purchase {
+    /// The row, which also says when it was sent.
+    pub(crate) fn pack(&self, schema: &Schema, sent_us: u64) -> Vec<u8> {
+        let weight = |(_, digit): (i64, u32)| 4_i64.pow(digit);
+        let integers = [
+            ("amount", Some(self.amount)),
+            ("card", Some(self.card)),
+            ("sent_us", Some(sent_us as i64)),
+            ("merchant", Some(self.merchant.0)),
+            ("merchant_weight", Some(weight(self.merchant))),
+            ("device", self.device.map(|(device, _)| device)),
+            ("device_weight", self.device.map(weight)),
+            ("customer_id", self.customer),
+        ];
+        let mut row = Builder::new(schema);
+        for (name, value) in integers {
+            row.set_named(name, value.map_or(Scalar::Null, Scalar::I64)).unwrap();
+        }
+        row.set_named("time", Scalar::Timestamp(self.time)).unwrap();
+        row.set_named("is_fraud", if self.is_fraud { Scalar::Bool(true) } else { Scalar::Null }).unwrap();
+        row.finish().unwrap()
+    }
+}
+
+/// Both maps and, in half of the runs, a binding whose model reads the context.
+pub(crate) fn birth(dice: &mut Dice) -> Vec<Command> {
+    let customers = format!(
+        "format = 1
+        map = '{CUSTOMERS}'
+        key = {{ name = 'id', type = 'i64' }}
+        columns = [{{ name = 'amount', type = 'i64' }}]"
+    );
+    let mut binding = grid::binding(MAP, "store_unscored");
+    binding.spec.features = [("amount".to_owned(), "amount + coalesce(sales_count, 100)".to_owned())].into();
+    let mut commands = vec![
+        Command::apply_map(&MapFile::parse("customers.toml", &customers).unwrap()),
+        define(dice.one_of(&[10, 50, 50, 1_000]), false),
+    ];
+    commands.extend(dice.percent(50).then(|| Command::apply_binding(&binding)));
+    commands
+}
+
+/// What the model is given for a row.
+pub(crate) fn model_input(row: RowRef<'_>) -> Option<i64> {
+    Some(integer(row, "amount")? + integer(row, "sales_count").unwrap_or(100))
+}
+
+/// Defines the map, with the added series or without.
+pub(crate) fn define(deadline_ms: u32, has_added: bool) -> Command {
+    let section = |first: &Series| {
+        let is_here = |series: &&Series| {
+            (series.entity, series.is_of_labels) == (first.entity, first.is_of_labels)
+                && (has_added || !series.is_added)
+        };
+        let features: String = SERIES.iter().filter(is_here).map(Series::features).collect();
+        let on = if first.is_of_labels { "on = 'is_fraud'" } else { "" };
+        format!("[[context.windows]]\nentity = '{}'\n{on}\nfeatures = [{features}]\n", first.entity)
+    };
+    let sections: String = SERIES.iter().filter(|series| !series.is_added).map(section).collect();
+    let text = format!(
+        "format = 1
+        map = '{MAP}'
+        key = {{ name = 'id', type = 'i64', affinity = 'card' }}
+        columns = [
+            {{ name = 'amount', type = 'i64' }},
+            {{ name = 'card', type = 'i64' }},
+            {{ name = 'time', type = 'timestamp' }},
+            {{ name = 'sent_us', type = 'i64' }},
+            {{ name = 'merchant', type = 'i64' }},
+            {{ name = 'merchant_weight', type = 'i64' }},
+            {{ name = 'device', type = 'i64', nullable = true }},
+            {{ name = 'device_weight', type = 'i64', nullable = true }},
+            {{ name = 'customer_id', type = 'i64', nullable = true }},
+            {{ name = 'is_fraud', type = 'bool', nullable = true, label = true }},
+        ]
+        scores = [{{ name = 'risk', type = 'f32' }}]
+        computed = [
+            {{ name = 'fraud_rate', expr = '1.0 * frauds_count / nullif(sales_count, 0)' }},
+            {{ name = 'excess', expr = 'amount - customer_amount' }},
+        ]
+        [rolling]
+        entity = 'card'
+        time = 'time'
+        lateness = '10m'
+        features = [{{ name = 'card_count', agg = 'count', over = '1h' }}]
+        [context]
+        deadline_ms = {deadline_ms}
+        {sections}
+        [[context.lookups]]
+        name = 'customer'
+        map = '{CUSTOMERS}'
+        key = 'customer_id'
+        columns = ['amount']"
+    );
+    Command::apply_map(&MapFile::parse("purchases.toml", &text).unwrap())
+}
+
+/// Whether the map has got the added series.
+pub(crate) fn has_added(map: &Map) -> bool {
+    map.schema().unwrap().column("added_sales_sum").is_some()
+}
+
+/// The value of a column; null if it is yet to be added.
+pub(crate) fn value<'a>(row: RowRef<'a>, column: &str) -> Scalar<'a> {
+    row.schema().column(column).map_or(Scalar::Null, |column| row.value(column))
+}
+
+/// The value of a column of whole numbers or of times; none if it is null.
+pub(crate) fn integer(row: RowRef<'_>, column: &str) -> Option<i64> {
+    match value(row, column) {
+        Scalar::I64(number) | Scalar::Timestamp(Timestamp(number)) => Some(number),
+        other => other.as_f64().map(|number| number as i64),
+    }
+}
