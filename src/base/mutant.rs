@@ -288,6 +288,10 @@ mutants! {
     // Context.
     /// Rule 60: a read that is missed gives the values of an entity without events.
     ZeroForMissedRead,
+    /// Rule 63: events are delivered before their entry commits.
+    DeliversBeforeCommit,
+    /// Rule 63: events are removed from the outbox without their acknowledgement.
+    TrimsEarly,
     /// Rule 63: a delivery does not begin with the oldest event that is unacknowledged.
     DeliveriesOvertake,
     /// Rule 63: the reply to a write does not wait for the delivery of its events.
@@ -296,6 +300,8 @@ mutants! {
     AcknowledgesBeforeCommit,
     /// Rule 64: a mark holds only the seq of the last event.
     MarksWithoutGeneration,
+    /// Rule 64: a fill does not copy the marks.
+    CopyLacksMarks,
     /// Rule 64: of the events of one entity in one entry, only the first is folded.
     FoldsOneEventPerEntry,
     /// Rule 65: a delivery is admitted like a write, and so refused at the memory limit.
@@ -325,6 +331,7 @@ impl Mutant {
         [
             Mutant::CopyOverwrites,
             Mutant::CopyRevives,
+            Mutant::CopyLacksMarks,
             Mutant::AdmitsUnfilled,
             Mutant::FoldsBeforeCopy,
             Mutant::FoldsTwice,

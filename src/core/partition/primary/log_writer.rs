@@ -182,6 +182,9 @@ impl LogWriter<'_> {
         if self.state.tail.is_empty() && self.commit_point() >= Some(seq) {
             return self.commit(&entry, OnCommit { replies, cost: None, delivery_wait_us }, effects);
         }
+        if Mutant::DeliversBeforeCommit.is_on() {
+            self.deliver_uncommitted(&entry, effects);
+        }
         if let Some(answered) = &entry.answered {
             self.state.sessions.append(answered.id, seq);
         }

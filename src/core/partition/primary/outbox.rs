@@ -112,6 +112,10 @@ impl Outbox {
         let since_us = context.now.mono_us;
         let entry = || Undelivered { map, events: 0, since_us, replies: SmallVec::new(), until_us: 0 };
         self.entries.entry(event.number().seq).or_insert_with(entry).events += 1;
+        if Mutant::TrimsEarly.is_on() {
+            self.delivered.push((map, event.clone()));
+            self.trim_us.get_or_insert(since_us + TRIM_AFTER_US);
+        }
         self.queues.entry((map, to)).or_default().events.push_back(event);
         Some(to)
     }
@@ -247,6 +251,25 @@ impl LogWriter<'_> {
         }
     }
 
+    /// The known fault that delivers the events of an entry that is only appended. They overtake no others.
+    pub(super) fn deliver_uncommitted(&self, entry: &Entry, effects: &mut Vec<Effect>) {
+        let mut deliveries: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for (table, _, new) in entry.changes.iter().filter_map(Change::row) {
+            if let Some(event) = new.filter(|_| table.is_outbox()).cloned().map(OutboxEvent)
+                && let Some((_, entity, _)) = event.parts()
+            {
+                let to = partition_of_packed(entity, self.context.partitions);
+                deliveries.entry((table.owner(), to)).or_default().push(event);
+            }
+        }
+        for ((map, to), events) in deliveries {
+            if self.state.tail.is_empty() && !self.maintenance.outbox.queues.contains_key(&(map, to)) {
+                let delivery = Delivery { map, catalog: self.head.catalog, events };
+                effects.push(Effect::Exchange { to, message: Exchange::Deliver(delivery) });
+            }
+        }
+    }
+
     /// Takes the acknowledgement of the events of a map up to `upto`.
     pub(super) fn handle_delivered(
         &mut self,
@@ -270,7 +293,7 @@ impl LogWriter<'_> {
         }
         for event in delivered {
             outbox.settle(event.number().seq, effects);
-            outbox.delivered.push((map, event));
+            outbox.delivered.extend((!Mutant::TrimsEarly.is_on()).then_some((map, event)));
         }
         outbox.trim_us.get_or_insert(now_us + TRIM_AFTER_US);
     }

@@ -67,6 +67,7 @@ impl Receiver {
         }
         match part {
             Part::Begin { .. } | Part::Resume { .. } | Part::Shipped { .. } => return None,
+            Part::Rows { map, .. } if Mutant::CopyLacksMarks.is_on() && map == map.marks() => {}
             Part::Rows { map, rows } => self.install(map, rows, state),
             Part::Ended(_) if Mutant::CopyLacksEnded.is_on() => {}
             Part::Sessions(_) if Mutant::CopyLacksAnswers.is_on() => {}
