@@ -3,10 +3,9 @@
 
 use std::sync::Arc;
 
-use embergrid_base::row::Schema;
+use embergrid_base::row::{Builder, Patcher, Scalar, Schema};
 use embergrid_base::types::{Error, Key, KeyRef, Timestamp};
 use embergrid_core::catalog::MapKind;
-use embergrid_core::expr::Update;
 use embergrid_core::partition::{Op, Outcome, PutMode};
 
 use super::{Deed, Desk, Work};
@@ -44,7 +43,7 @@ impl Work for Shop {
         let put = |purchase: &Purchase, mode| put(purchase.pack(&schemas[0], now_us), mode);
         let (key, op) = match desk.dice.below(20) {
             0..3 => return Some(write_customer(desk)),
-            3..7 => self.label(desk, schemas.last()?)?,
+            3..7 => self.label(desk, &schemas[0])?,
             7..9 => self.repeat(desk).map(|(key, purchase)| (key, put(&purchase, PutMode::Always)))?,
             9 => {
                 let (key, purchase) = purchase(desk);
@@ -80,8 +79,11 @@ impl Shop {
     /// Sets a label, perhaps again, or takes it back.
     fn label(&mut self, desk: &mut Desk<'_>, schema: &Arc<Schema>) -> Option<(Key, Op)> {
         let key = self.any(desk)?.0.clone();
-        let text = format!("SET is_fraud = {}", desk.dice.percent(80));
-        Some((key, Op::Update(Update::parse(&text, schema, None, Default::default()).unwrap().into())))
+        let (patcher, column) = (Patcher::new(schema.clone()).unwrap(), schema.column("is_fraud")?);
+        let mut values = Builder::new(patcher.schema());
+        values.set(column, Scalar::Bool(desk.dice.percent(80))).unwrap();
+        let (key, patch) = patcher.patch(key, &[column], values.finish().unwrap()).unwrap();
+        Some((key, Op::Patch(patch)))
     }
 
     /// A purchase without its label, perhaps with another amount. It is repeated once at most: where its row was lost it is a new

@@ -39,9 +39,9 @@ pub(super) fn explained(of: &Timeline, request: &Request, answer: &Answer, entry
             ensure(new.expires_at() == expires_at(*ttl), || wrong("the expiry"))?;
             ensure(is_written(request, entry, outcome, new), || wrong("the version"))
         }
-        (Op::Update(_), [Change::Put { new, .. }]) => {
-            // A label leaves the amount alone.
-            let step = i64::from(!of.is_purchases(request.map));
+        (Op::Update(_) | Op::Patch(_), [Change::Put { new, .. }]) => {
+            // Patches set labels, and leave the amount alone.
+            let step = i64::from(matches!(request.op, Op::Update(_)));
             let raised =
                 before.is_some_and(|old| amount(of, request, new) == amount(of, request, old) + step);
             ensure(raised, || wrong("another row"))?;

@@ -225,7 +225,7 @@ impl Timeline {
         self.view.maps.get(&map).is_some_and(|view| view.map.name == payments::MAP)
     }
 
-    pub(super) fn is_purchases(&self, map: MapId) -> bool {
+    fn is_purchases(&self, map: MapId) -> bool {
         self.view.maps.get(&map).is_some_and(|view| view.map.name == purchases::MAP)
     }
 
