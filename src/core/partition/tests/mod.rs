@@ -2,6 +2,7 @@
 
 pub(crate) mod bench;
 mod catalog;
+mod context;
 pub(crate) mod inside;
 mod jobs;
 mod kept;

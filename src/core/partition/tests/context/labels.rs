@@ -1,0 +1,107 @@
+//! Rule 66: a label counts once, at the time when it became known.
+
+use super::*;
+use crate::rolling::MAX_AHEAD_MS;
+
+const FRAUD: (&str, Scalar<'_>) = ("is_fraud", Scalar::Bool(true));
+
+fn assert_refused(lines: &[String], words: &str) {
+    assert!(matches!(lines, [line] if line.starts_with("invalid") && line.contains(words)), "{lines:?}");
+}
+
+#[test]
+fn a_label_counts_from_the_write_that_first_makes_it_true() {
+    let mut map = Payments::new(&[ROLLING, FRAUDS]);
+    map.pay("a1", &[]);
+    assert_eq!(map.update("a1", "SET is_fraud = false"), ["a1 frauds=0 is_fraud=false n=0"]);
+    map.wait_until(500);
+    assert_eq!(map.update("a1", "SET is_fraud = true"), ["a1 frauds=0 is_fraud=true is_fraud_at=500 n=0"]);
+    assert_eq!(map.pay("b1", &[("time", at(499))]), ["b1 frauds=0 n=0"]);
+    assert_eq!(map.pay("c1", &[]), ["c1 frauds=1 n=0"]);
+}
+
+#[test]
+fn a_label_keeps_its_time_and_counts_once() {
+    let mut map = Payments::new(&[ROLLING, FRAUDS]);
+    map.pay("a1", &[FRAUD, ("is_fraud_at", at(7))]);
+    map.wait_until(500);
+    let labelled = ["a1 frauds=0 is_fraud=true is_fraud_at=7 n=0"];
+    assert_eq!(map.update("a1", "SET is_fraud = true"), labelled);
+    assert_eq!(map.update("a1", "SET is_fraud = null"), ["a1 frauds=0 is_fraud_at=7 n=0"]);
+    assert_eq!(map.pay("a1", &[("time", at(0)), FRAUD, ("is_fraud_at", at(9))]), labelled);
+    assert_eq!(map.pay("b1", &[]), ["b1 frauds=1 n=0"]);
+}
+
+#[test]
+fn a_put_keeps_the_labels_that_it_omits() {
+    let mut map = Payments::new(&[ROLLING]);
+    // A label is later than its row, even if the clock has not moved.
+    let labelled = ["a1 is_fraud=true is_fraud_at=1 loss=5 n=0"];
+    assert_eq!(map.pay("a1", &[FRAUD, ("loss", Scalar::I64(5))]), labelled);
+    assert_eq!(map.pay("a1", &[]), labelled);
+    assert_eq!(map.pay("a1", &[("loss", Scalar::I64(6))]), ["a1 is_fraud=true is_fraud_at=1 loss=6 n=0"]);
+}
+
+#[test]
+fn a_bad_time_is_refused_and_changes_nothing() {
+    let mut map = Payments::new(&[ROLLING, SALES]);
+    assert_refused(&map.pay("a1", &[("is_fraud_at", at(5))]), "is not true");
+    assert_refused(&map.pay("a1", &[FRAUD, ("is_fraud_at", at(0))]), "not after the row's own time");
+    assert_refused(&map.pay("a1", &[FRAUD, ("is_fraud_at", at(MAX_AHEAD_MS + 1))]), "in the future");
+    assert_refused(&map.write(map.payment("a1", PutMode::History, &[FRAUD])), "is missing");
+    assert_eq!(
+        map.pay("a1", &[FRAUD, ("is_fraud_at", at(5))]),
+        ["a1 is_fraud=true is_fraud_at=5 n=0 sales=0"]
+    );
+    assert_refused(&map.pay("a1", &[("time", at(5))]), "not after the row's own time");
+}
+
+#[test]
+fn a_label_is_not_dated_without_cluster_time() {
+    let mut map = Payments::new(&[ROLLING]);
+    map.pay("a1", &[]);
+    map.bench.knows_time = false;
+    let lines = map.update("a1", "SET is_fraud = true");
+    assert!(matches!(&lines[..], [line] if line.starts_with("unavailable")), "{lines:?}");
+}
+
+#[test]
+fn a_value_from_before_the_column_was_a_label_gets_no_time() {
+    let undeclared = "format = 1
+        map = 'payments'
+        key = { name = 'id', type = 'i64', affinity = 'card' }
+        columns = [
+            { name = 'card', type = 'str' },
+            { name = 'time', type = 'timestamp' },
+            { name = 'amount', type = 'i64', nullable = true },
+            { name = 'shop', type = 'str', nullable = true },
+            { name = 'is_fraud', type = 'bool', nullable = true },
+            { name = 'loss', type = 'i64', nullable = true },
+        ]
+        scores = [{ name = 'risk', type = 'f32' }]";
+    let mut map = Payments { bench: Bench::new(), sent: Vec::new() };
+    map.apply(Command::apply_map(&MapFile::parse("payments.toml", undeclared).unwrap()));
+    map.pay("a1", &[FRAUD]);
+    map.apply(payments(&[]));
+    assert_eq!(map.update("a1", "SET amount = 2"), ["a1 is_fraud=true"]);
+    assert_eq!(map.pay("a1", &[FRAUD, ("is_fraud_at", at(-5))]), ["a1 is_fraud=true is_fraud_at=-5"]);
+}
+
+#[test]
+fn without_events_every_write_but_a_label_looks_up_again() {
+    let mut map = Payments::new(&[BLOCKED]);
+    assert_eq!(map.pay("a1", &[]), ["a1 blocked=false"]);
+    map.request(bench::put(0, "a", ""));
+    assert_eq!(map.update("a1", "SET loss = 5"), ["a1 blocked=false loss=5"]);
+    assert_eq!(map.pay("a1", &[]), ["a1 blocked=true loss=5"]);
+}
+
+#[test]
+fn an_input_of_a_window_that_is_filled_later_is_reported() {
+    let total = "[[context.windows]]\nentity = 'shop'\n\
+        features = [{ name = 'amounts', agg = 'count', of = 'amount', over = '10s' }]\n";
+    let mut map = Payments::new(&[ROLLING, total]);
+    map.pay("a1", &[("amount", Scalar::Null)]);
+    assert_eq!(map.update("a1", "SET amount = 1"), ["UndeclaredLabel(\"amount\")", "a1 amounts=0 n=0"]);
+    assert_eq!(map.update("a1", "SET amount = 2"), ["a1 amounts=0 n=0"]);
+}

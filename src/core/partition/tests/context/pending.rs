@@ -1,0 +1,35 @@
+//! Rule 67: a row of history sends its events, and waits for its context and its scores.
+
+use super::{super::rolling::binding, *};
+
+#[test]
+fn history_is_neither_read_for_nor_scored_and_counts() {
+    let mut map = Payments::new(&[ROLLING, SALES, FRAUDS]);
+    map.bench.deploy_reading(2, "n");
+    map.apply(binding("on_deadline = 'store_unscored'"));
+    let values = [("time", at(-9)), ("is_fraud", Scalar::Bool(true)), ("is_fraud_at", at(-5))];
+    assert_eq!(map.request(map.payment("a1", PutMode::History, &values)), NOTHING);
+    assert!(matches!(map.sent[..], [Exchange::Deliver(_)]));
+    assert_eq!(map.settle(), ["a1 is_fraud=true is_fraud_at=-5 n=0 pending"]);
+    assert!(!map.record("a1").unwrap().unscored(), "the replay asks for its scores");
+    assert_eq!(map.update("a1", "SET amount = 2"), ["a1 is_fraud=true is_fraud_at=-5 n=0 pending"]);
+    assert_eq!(map.pay("b1", &[]), ["score 1"]);
+    map.wait_until(5);
+    assert_eq!(map.settle(), ["b1 frauds=1 n=0 sales=1"]);
+}
+
+#[test]
+fn history_over_a_served_row_keeps_its_context() {
+    let mut map = Payments::new(&[ROLLING, SALES]);
+    map.pay("a1", &[]);
+    assert_eq!(map.write(map.payment("a1", PutMode::History, &[])), ["a1 n=0 sales=0"]);
+    assert_eq!(map.pay("b1", &[]), ["b1 n=0 sales=1"]);
+}
+
+#[test]
+fn history_waits_longer_for_its_delivery() {
+    let mut map = Payments::new(&[ROLLING, SALES]);
+    map.request(map.payment("a1", PutMode::History, &[]));
+    assert_eq!(map.wait_until(999), NOTHING);
+    assert_eq!(map.wait_until(1_000), ["LateDelivery", "a1 n=0 pending"]);
+}
