@@ -53,6 +53,7 @@ impl World {
             Some(pass) => self.continue_pass(partition, pass),
             None => self.begin_pass(partition),
         };
+        self.seed(partition);
         let most_us = self.dice.one_of(&[1_000, 20_000, 200_000]);
         let pause_us = self.dice.between(100, most_us);
         self.after(pause_us, Event::Backfill(partition));
@@ -62,10 +63,12 @@ impl World {
         let mut passes = self.backfills.iter_mut().filter_map(|backfill| backfill.pass.as_mut());
         if let Some(pass) = passes.find(|pass| pass.origin == origin) {
             pass.answer = Some(answer);
+        } else if let Some(pass) = self.seed_passes.iter_mut().flatten().find(|pass| pass.origin == origin) {
+            pass.answer = Some(answer);
         }
     }
 
-    fn primary_node(&self, partition: PartitionId) -> Option<NodeId> {
+    pub(super) fn primary_node(&self, partition: PartitionId) -> Option<NodeId> {
         self.control.latest().configuration(partition)?.primary_node()
     }
 

@@ -101,6 +101,9 @@ impl World {
         if self.oracles.outbox_events() > 0 {
             return Some("events stay in outboxes".into());
         }
+        if self.lacks_seed() {
+            return Some("the seed does not end".into());
+        }
         if catalog.up().len() < self.members().count() {
             return Some("nodes are down".into());
         }

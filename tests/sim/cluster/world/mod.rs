@@ -11,6 +11,7 @@ mod heal;
 mod nodes;
 mod reads;
 mod relay;
+mod seeding;
 mod service;
 mod streams;
 mod subscribers;
@@ -168,6 +169,7 @@ pub(crate) struct World {
     pub(super) control: Control,
     clients: Vec<Client>,
     backfills: [backfills::Backfill; PARTITIONS as usize],
+    seed_passes: [Option<seeding::SeedPass>; PARTITIONS as usize],
     /// Between clients and nodes.
     streams: BTreeMap<StreamId, Stream>,
     last_stream: u64,
@@ -269,6 +271,7 @@ impl World {
             control,
             clients,
             backfills: Default::default(),
+            seed_passes: Default::default(),
             streams: BTreeMap::new(),
             last_stream: 0,
             over: BTreeSet::new(),
@@ -324,7 +327,7 @@ impl World {
         }
         self.after(600_000, Event::Trouble(0));
         self.after(1_000_000, Event::Operator);
-        if self.plan.rolling {
+        if self.plan.rolling || self.plan.context {
             (0..PARTITIONS)
                 .for_each(|partition| self.after(600_000, Event::Backfill(PartitionId(partition))));
         }
