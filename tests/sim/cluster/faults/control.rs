@@ -92,7 +92,7 @@ impl World {
         Some(format!("version {} of the model takes over", self.version))
     }
 
-    pub(super) fn order(&mut self, command: Command) {
+    pub(in crate::cluster) fn order(&mut self, command: Command) {
         self.propose(Asked { by: Asker::Operator, command });
     }
 

@@ -83,8 +83,8 @@ fn a_reply_waits_for_one_deadline_and_its_events_for_ever() {
     assert_eq!(map.wait_until(49), NOTHING);
     assert_eq!(map.wait_until(50), ["LateDelivery", "a1 n=0 sales=0"]);
     map.wait_until(3_000);
-    // After 50, 150, 350, 750, 1,550 and 2,350 ms.
-    assert_eq!(events_in(&map.sent), [1; 6]);
+    // After 25, 75, 175, 375, 775, 1,575 and 2,375 ms.
+    assert_eq!(events_in(&map.sent), [1; 7]);
     assert_eq!((map.outbox(), map.bench.core.backlog().events), (1, 1));
     assert_eq!(map.settle(), NOTHING);
     assert_eq!(map.sales(), "1");

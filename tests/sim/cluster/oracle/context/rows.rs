@@ -11,7 +11,7 @@ use crate::purchases::{SERIES, Series, integer, value};
 
 /// The schema that added a series; none before it has.
 pub(super) fn since(series: &Series, row: RowRef<'_>) -> Option<SchemaId> {
-    Some(row.schema().columns()[row.schema().column(&series.column("sum"))?].since)
+    Some(row.schema().columns()[row.schema().column(&series.column("sum"))?].since())
 }
 
 /// A section with a key is null if and only if the row names it as missed. An added series is also null until it is ready. Returns
