@@ -322,7 +322,11 @@ impl LogWriter<'_> {
     }
 
     fn trim(&mut self, effects: &mut Vec<Effect>) {
-        let delivered = std::mem::take(&mut self.maintenance.outbox.delivered);
+        let mut delivered = std::mem::take(&mut self.maintenance.outbox.delivered);
+        // A new primary also indexes the events that an uncommitted entry of its predecessor removes.
+        delivered.retain(|(map, OutboxEvent(event))| {
+            self.latest(map.outbox(), self.state.store.hash(event.key()), event.key()).is_some()
+        });
         for some in delivered.chunks(TRIMMED_PER_ENTRY) {
             let remove = |(map, event): &(MapId, OutboxEvent)| Change::Remove {
                 map: map.outbox(),
