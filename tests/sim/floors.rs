@@ -56,7 +56,28 @@ pub(crate) const ROLLING: [(&str, u64); 13] = [
     ("backfilled", 15_000),
 ];
 
-/// The same where nodes have disks. The last three need a loss, which is not risked where clients write events.
+/// The same in a map with context.
+const CONTEXT: [(&str, u64); 17] = [
+    ("promotions", 250),
+    ("handed_over", 400),
+    ("fills", 1_000),
+    ("lost", 8),
+    ("from_record", 1_000),
+    ("payments", 80_000),
+    ("feature_reads", 8_000),
+    ("labels", 20_000),
+    ("lookups", 70_000),
+    ("missed_reads", 4_000),
+    ("promised", 1_500_000),
+    ("promised_added", 300_000),
+    ("seeded", 25_000),
+    ("early_replies", 6_000),
+    ("events_after_reset", 2_000),
+    ("refused_when_full", 4_000),
+    ("drained_when_full", 1_000),
+];
+
+/// The same where nodes have disks. The last three need a loss, which is not risked with `--rolling`.
 pub(crate) const DURABLE: [(&str, u64); 12] = [
     ("blackouts", 100),
     ("put_back", 15),
@@ -110,6 +131,7 @@ pub(crate) fn reached(plan: &Plan, seen: &Seen, seeds: u64) -> Vec<Floor> {
         (true, true) => &DURABLE[..DURABLE.len() - 3],
         (true, false) => &DURABLE,
         (false, true) => &ROLLING,
+        (false, false) if plan.context => &CONTEXT,
         (false, false) => &TABLE,
     };
     table.iter().copied().map(floor).collect()
