@@ -52,6 +52,16 @@ impl<'a> Scalar<'a> {
         matches!(self, Scalar::Null)
     }
 
+    /// Equality with floats compared by their bits: NaN is identical to itself, and -0 is not identical to 0.
+    #[inline]
+    pub fn is_identical(self, other: Scalar<'_>) -> bool {
+        match (self, other) {
+            (Scalar::F32(a), Scalar::F32(b)) => a.to_bits() == b.to_bits(),
+            (Scalar::F64(a), Scalar::F64(b)) => a.to_bits() == b.to_bits(),
+            (a, b) => a == b,
+        }
+    }
+
     /// The text, if it is text.
     pub fn as_str(&self) -> Option<&'a str> {
         match self {

@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use super::{Compiled, compiled::InputPlan};
 use crate::catalog::Binding;
-use embergrid_base::row::{RowRef, Scalar, Schema};
+use embergrid_base::row::{RowRef, Schema};
 
 /// The columns that a binding reads, each with the versions of the model that read it.
 #[derive(Clone, Debug, Default)]
@@ -24,7 +24,7 @@ impl ReadSet {
         b: RowRef<'_>,
     ) -> bool {
         let mut reads = self.0.iter().filter(|(_, versions)| counts(versions));
-        reads.all(|(column, _)| is_identical(a.value(*column), b.value(*column)))
+        reads.all(|(column, _)| a.value(*column).is_identical(b.value(*column)))
     }
 }
 
@@ -53,14 +53,5 @@ impl Compiled {
         b: RowRef<'_>,
     ) -> bool {
         self.reads.is_same(counts, a, b)
-    }
-}
-
-/// Floats are compared by their bits: NaN is the same input as before, and -0 is another than 0.
-fn is_identical(a: Scalar<'_>, b: Scalar<'_>) -> bool {
-    match (a, b) {
-        (Scalar::F32(a), Scalar::F32(b)) => a.to_bits() == b.to_bits(),
-        (Scalar::F64(a), Scalar::F64(b)) => a.to_bits() == b.to_bits(),
-        (a, b) => a == b,
     }
 }

@@ -91,8 +91,9 @@ impl Labels {
 
     /// Whether a write over a row only labels it: no other column changes, and it is more than a repeated put.
     pub fn is_labelling(&self, old: RowRef<'_>, new: RowRef<'_>, is_put: bool) -> bool {
-        let mut changed =
-            (0..new.schema().data_columns()).filter(|at| old.value(*at) != new.value(*at)).peekable();
+        let is_omitted = |at: usize| is_put && new.is_null(at) && self.contains(at);
+        let is_changed = |at: &usize| !is_omitted(*at) && !old.value(*at).is_identical(new.value(*at));
+        let mut changed = (0..new.schema().data_columns()).filter(is_changed).peekable();
         (changed.peek().is_some() || !is_put) && changed.all(|column| self.contains(column))
     }
 }
@@ -145,5 +146,42 @@ impl Rewrite<'_> {
             .hint("a label becomes known after its event: check the unit and the time zone of both")),
             _ => Ok(()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use embergrid_base::{
+        row::{Builder, Column, Kind, Schema},
+        types::SchemaId,
+    };
+
+    use super::*;
+
+    /// Whether a write of rows with an amount and a label only labels.
+    fn is_labelling(old: (f64, Option<i64>), new: (f64, Option<i64>), is_put: bool) -> bool {
+        let columns = vec![Column::new("amount", Kind::F64), Column::new("loss", Kind::I64).nullable()];
+        let schema = Schema::new(SchemaId(1), columns).unwrap();
+        let [old, new] = [old, new].map(|(amount, loss)| {
+            let mut row = Builder::new(&schema);
+            row.set(0, Scalar::F64(amount)).unwrap();
+            row.set(1, loss.map_or(Scalar::Null, Scalar::I64)).unwrap();
+            row.finish().unwrap()
+        });
+        let (old, new) = (RowRef::new(&schema, &old).unwrap(), RowRef::new(&schema, &new).unwrap());
+        Labels(vec![Label { column: 1, time: None }]).is_labelling(old, new, is_put)
+    }
+
+    #[test]
+    fn a_nan_that_stays_is_no_change() {
+        assert!(is_labelling((f64::NAN, None), (f64::NAN, Some(5)), false));
+        assert!(!is_labelling((f64::NAN, None), (1.0, Some(5)), false));
+    }
+
+    #[test]
+    fn a_put_that_omits_a_label_does_not_change_it() {
+        assert!(!is_labelling((1.0, Some(5)), (1.0, None), true));
+        assert!(is_labelling((1.0, Some(5)), (1.0, Some(6)), true));
+        assert!(is_labelling((1.0, Some(5)), (1.0, None), false));
     }
 }
