@@ -27,7 +27,10 @@ impl PendingReply {
 /// The actions that are due when one entry commits.
 #[derive(Debug, Default)]
 pub(super) struct OnCommit {
+    /// The replies to the entry's own request and its retries.
     pub(super) replies: SmallVec<[PendingReply; 1]>,
+    /// The replies to other requests, whose answers may rest on the entry. They do not wait for the delivery of its events.
+    pub(super) others: Vec<PendingReply>,
     /// Given back to the admission limits.
     pub(super) cost: Option<Cost>,
     /// The longest wait of the replies for the delivery of the entry's events, in microseconds.
@@ -83,26 +86,24 @@ impl PendingCommits {
         })
     }
 
-    /// Sends a reply when the `index`-th entry of the tail commits; the last entry if there is no index.
-    /// Hands the reply back if there is no such entry.
-    pub(super) fn reply_after(
-        &mut self,
-        index: Option<usize>,
-        reply: PendingReply,
-    ) -> Result<(), PendingReply> {
-        let index = index.or_else(|| self.entries.len().checked_sub(1));
-        match index.and_then(|index| self.entries.get_mut(index)) {
-            Some(on_commit) => {
-                on_commit.replies.push(reply);
-                Ok(())
-            }
-            None => Err(reply),
+    /// Adds the reply to a retry of the `index`-th entry of the tail. Returns whether there is such an entry.
+    pub(super) fn add_retry(&mut self, index: usize, reply: PendingReply) -> bool {
+        let Some(on_commit) = self.entries.get_mut(index) else { return false };
+        on_commit.replies.push(reply);
+        true
+    }
+
+    /// Sends a reply as soon as all entries are committed, which may be now.
+    pub(super) fn reply_after_all(&mut self, reply: PendingReply, effects: &mut Vec<Effect>) {
+        match self.entries.back_mut() {
+            Some(last) => last.others.push(reply),
+            None => reply.send(effects),
         }
     }
 
     /// All replies that wait.
     pub(super) fn into_replies(self) -> impl Iterator<Item = PendingReply> {
-        self.entries.into_iter().flat_map(|on_commit| on_commit.replies)
+        self.entries.into_iter().flat_map(|on_commit| on_commit.replies.into_iter().chain(on_commit.others))
     }
 }
 

@@ -56,8 +56,8 @@ impl JobResults<'_> {
         if !changes.is_empty() {
             let (replies, delivery_wait_us) = (smallvec![reply], DELIVERY_WAIT_US);
             log.append(NewEntry { changes, replies, delivery_wait_us, ..NewEntry::default() }, effects);
-        } else if let Err(reply) = log.head.pending.reply_after(None, reply) {
-            reply.send(effects);
+        } else {
+            log.head.pending.reply_after_all(reply, effects);
         }
     }
 

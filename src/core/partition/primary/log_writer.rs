@@ -180,7 +180,11 @@ impl LogWriter<'_> {
         let committed = self.state.committed().seq;
         self.state.persistence.append(&entry, committed);
         if self.state.tail.is_empty() && self.commit_point() >= Some(seq) {
-            return self.commit(&entry, OnCommit { replies, cost: None, delivery_wait_us }, effects);
+            return self.commit(
+                &entry,
+                OnCommit { replies, others: Vec::new(), cost: None, delivery_wait_us },
+                effects,
+            );
         }
         if Mutant::DeliversBeforeCommit.is_on() {
             self.deliver_uncommitted(&entry, effects);
@@ -192,7 +196,8 @@ impl LogWriter<'_> {
             self.admission.enter(cost);
         }
         let store = &self.state.store;
-        self.head.pending.push(&entry, OnCommit { replies, cost, delivery_wait_us }, |key| store.hash(key));
+        let on_commit = OnCommit { replies, others: Vec::new(), cost, delivery_wait_us };
+        self.head.pending.push(&entry, on_commit, |key| store.hash(key));
         self.state.tail.push(entry);
     }
 
@@ -262,6 +267,7 @@ impl LogWriter<'_> {
         } else {
             on_commit.replies.into_iter().for_each(|reply| reply.send(effects));
         }
+        on_commit.others.into_iter().for_each(|reply| reply.send(effects));
         self.maintenance.inbox.acknowledge(seq, effects);
         effects.push(Effect::Publish(entry.clone()));
     }

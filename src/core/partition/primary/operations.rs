@@ -201,9 +201,7 @@ impl Operations<'_> {
         if answered.is_none() && changes.is_empty() {
             // The answer may rest on uncommitted entries, and must not reveal them before they commit (rule 7).
             for reply in replies {
-                if let Err(reply) = self.log.head.pending.reply_after(None, reply) {
-                    reply.send(effects);
-                }
+                self.log.head.pending.reply_after_all(reply, effects);
             }
         } else {
             self.log.append(

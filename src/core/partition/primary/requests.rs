@@ -132,7 +132,7 @@ impl<'a> Requests<'a> {
         let Some(answered) = entry.and_then(|entry| entry.answered.as_ref()) else { return };
         let reply = PendingReply { origin, answer: answered.answer.clone() };
         let index = usize::try_from(seq.0 - log.state.committed().seq.0 - 1).ok();
-        let is_pending = log.head.pending.reply_after(index, reply).is_ok();
+        let is_pending = index.is_some_and(|index| log.head.pending.add_retry(index, reply));
         debug_assert!(is_pending, "every uncommitted entry is pending");
     }
 

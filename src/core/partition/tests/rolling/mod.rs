@@ -8,6 +8,7 @@ mod order;
 mod precedence;
 mod reads;
 mod replay;
+mod sections;
 
 use std::sync::Arc;
 

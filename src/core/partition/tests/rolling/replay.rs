@@ -15,9 +15,9 @@ use crate::{
 };
 
 /// Counts the payments of the same amount, whatever their cards.
-const PEERS: &str = "[[context.windows]]\nentity = 'cast(amount as bigint)'\nfeatures = [{ name = 'peers', agg = 'count', over = '10s' }]\n";
+pub(super) const PEERS: &str = "[[context.windows]]\nentity = 'cast(amount as bigint)'\nfeatures = [{ name = 'peers', agg = 'count', over = '10s' }]\n";
 
-fn with_peers() -> String {
+pub(super) fn with_peers() -> String {
     rolling(&[COUNT]) + PEERS
 }
 
