@@ -33,7 +33,10 @@ impl Primary<'_> {
             Input::Scored { .. } | Input::Job(_) | Input::Exchange(_, Exchange::Values { .. }) => {
                 self.primary.deferred.inputs.push_back(input)
             }
-            Input::Tick => self.time_out_deferred(effects),
+            Input::Tick => {
+                self.time_out_deferred(effects);
+                self.tend_outbox(effects);
+            }
             input => self.dispatch(input, effects),
         }
     }

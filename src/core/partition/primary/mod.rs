@@ -155,7 +155,13 @@ impl PrimaryState {
             Phase::Serving => self.next_due_us(context),
             Phase::TakingOver { .. } if !state.is_verified => Some(self.survey.due_us),
             Phase::TakingOver { from_us, .. } => Some(from_us).filter(|from_us| *from_us > now_us),
-            Phase::HandingOver(hand_over) => Some(hand_over.next_us()),
+            Phase::HandingOver(hand_over) => self
+                .maintenance
+                .outbox
+                .next_due_us(&self.phase)
+                .into_iter()
+                .chain([hand_over.next_us()])
+                .min(),
         };
         let peers = &self.peers.all;
         let heartbeat = (!peers.is_empty()).then_some(self.peers.heartbeat_at_us);
@@ -172,7 +178,7 @@ impl PrimaryState {
         [expiry, operation, self.maintenance.rescoring.next_due_us(), self.maintenance.sweeps.next_due_us()]
             .into_iter()
             .flatten()
-            .chain(self.maintenance.outbox.next_due_us())
+            .chain(self.maintenance.outbox.next_due_us(&self.phase))
             .chain(self.maintenance.idle_rows.next_due_us(context.now.mono_us))
             .min()
     }
@@ -224,8 +230,7 @@ impl Primary<'_> {
                 self.expiration().expire_due(effects);
                 idle_rows::IdleRows::sweep(&mut self.operations(), effects);
                 idle_entities::sweep(&mut self.log(), effects);
-                let Requests { mut scoring, view } = self.requests();
-                scoring.operations.log.tend_outbox(view, effects);
+                self.tend_outbox(effects);
             }
             Input::Exchange(from, message) => self.handle_exchange(from, message, effects),
             Input::Written(_) => self.log().advance(effects),
@@ -242,6 +247,11 @@ impl Primary<'_> {
             | Input::FullDisks(_) => {}
         }
         self.requests().run_ready(effects);
+    }
+
+    fn tend_outbox(&mut self, effects: &mut Vec<Effect>) {
+        let Requests { mut scoring, view } = self.requests();
+        scoring.operations.log.tend_outbox(view, effects);
     }
 
     fn handle_exchange(&mut self, from: PartitionId, message: Exchange, effects: &mut Vec<Effect>) {

@@ -18,7 +18,8 @@ use super::{LogWriter, log_writer::NewEntry};
 use crate::{
     enrich::{Incident, SectionEvent},
     partition::{
-        Change, Delivery, Effect, Entry, Exchange, OutboxEvent, View, context::Context, pending::PendingReply,
+        Change, Delivery, Effect, Entry, Exchange, OutboxEvent, View, context::Context,
+        pending::PendingReply, replication::Phase,
     },
     store::Writer,
 };
@@ -199,13 +200,15 @@ impl Outbox {
         Backlog { events: self.queues.values().map(|queue| queue.events.len() as u64).sum(), age_us }
     }
 
-    pub(super) fn next_due_us(&self) -> Option<u64> {
+    /// When the next repeat or reply is due, or the next trim if the primary may append one.
+    pub(super) fn next_due_us(&self, phase: &Phase) -> Option<u64> {
+        let trim_us = self.trim_us.filter(|_| *phase == Phase::Serving);
         if self.entries.is_empty() {
-            return self.trim_us;
+            return trim_us;
         }
         let retry_us = self.retries.first().map(|(retry_us, ..)| *retry_us);
         let deadline_us = self.deadlines.first().map(|(deadline_us, _)| *deadline_us);
-        [retry_us, deadline_us, self.trim_us].into_iter().flatten().min()
+        [retry_us, deadline_us, trim_us].into_iter().flatten().min()
     }
 
     /// The replies that wait. Their writes are committed.
@@ -298,7 +301,7 @@ impl LogWriter<'_> {
         outbox.trim_us.get_or_insert(now_us + TRIM_AFTER_US);
     }
 
-    /// Repeats the deliveries, sends the replies and removes the delivered events that are due.
+    /// Repeats the deliveries and sends the replies that are due. A primary that serves also removes delivered events.
     pub(super) fn tend_outbox(&mut self, view: &View, effects: &mut Vec<Effect>) {
         let (outbox, now_us) = (&mut self.maintenance.outbox, self.context.now.mono_us);
         while let Some(&(retry_us, map, to)) = outbox.retries.first()
@@ -316,7 +319,7 @@ impl LogWriter<'_> {
             effects.extend(map.map(|map| Effect::Incident(map.map.clone(), Incident::LateDelivery)));
             entry.replies.drain(..).for_each(|reply| reply.send(effects));
         }
-        if outbox.trim_us.take_if(|trim_us| *trim_us <= now_us).is_some() {
+        if *self.phase == Phase::Serving && outbox.trim_us.take_if(|trim_us| *trim_us <= now_us).is_some() {
             self.trim(effects);
         }
     }

@@ -1,6 +1,9 @@
 //! Rules 60 and 63 for a primary whose messages to other partitions are never answered.
 
+use embergrid_base::types::JoinId;
+
 use super::{replay::with_peers, *};
+use crate::catalog::Configuration;
 
 impl Payments {
     /// A write that has an event for another entity, and reads nothing. Its reply waits for a second.
@@ -15,4 +18,20 @@ fn the_reply_to_another_request_waits_for_a_commit_but_not_for_its_delivery() {
     assert_eq!(map.send_event("a1", 0), NOTHING);
     assert_eq!(map.request(remove("b1")), NOTHING);
     assert_eq!(map.acknowledge(), ["not applied"]);
+}
+
+#[test]
+fn a_reply_stops_waiting_during_a_hand_over() {
+    let mut map = Payments::of(2, &with_peers());
+    map.send_event("a1", 0);
+    let before = Configuration::clone(map.bench.core.configuration());
+    let appointed = Configuration { epoch: Epoch(2), successor: Some(JoinId(2)), ..before };
+    map.input(Input::Configuration(Arc::new(appointed)));
+    map.bench.core.flush(map.bench.now(), &mut Vec::new());
+    assert_eq!(map.acknowledge(), NOTHING);
+    map.bench.core.flush(map.bench.now(), &mut Vec::new());
+    assert!(!map.bench.core.is_serving());
+    map.bench.now_us = 1_000_000;
+    let replies = map.input(Input::Tick);
+    assert!(matches!(&replies[..], [reply] if reply.starts_with("a1 ")), "{replies:?}");
 }
