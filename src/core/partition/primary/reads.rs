@@ -165,7 +165,9 @@ impl Scoring<'_> {
         {
             let incident =
                 |name: &&str| Effect::Incident(map.map.clone(), Incident::MissedRead((*name).to_owned()));
-            effects.extend(missed.iter().map(incident));
+            if !op.request.op.is_read() {
+                effects.extend(missed.iter().map(incident));
+            }
             let status = ContextStatus::Missed(&missed.join(",")).text();
             let mut values = zeros(enricher, &write.value);
             values.push((context.status, Scalar::Str(&status)));

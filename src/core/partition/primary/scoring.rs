@@ -42,12 +42,14 @@ impl Scoring<'_> {
         if write.reads().is_some() {
             return self.read_context(op, held, write, map, effects);
         }
-        let report = |incident| effects.push(Effect::Incident(map.map.clone(), incident));
+        let is_dry_run = op.request.op.is_read();
+        let report =
+            |incident| effects.extend((!is_dry_run).then(|| Effect::Incident(map.map.clone(), incident)));
         if let Some(value) = map.with_computed(&op.request.key, &write.value, report) {
             write.value = value.into();
         }
         let is_pending = write.is_pending();
-        let (kept, is_dry_run) = (op.kept_scores(&map, replaced, &write.value), op.request.op.is_read());
+        let kept = op.kept_scores(&map, replaced, &write.value);
         let is_awaited = |binding: &&Arc<Compiled>| {
             (binding.mode == Mode::Sync || is_dry_run) && !kept.contains(binding.id) && !is_pending
         };

@@ -35,3 +35,15 @@ fn a_reply_stops_waiting_during_a_hand_over() {
     let replies = map.input(Input::Tick);
     assert!(matches!(&replies[..], [reply] if reply.starts_with("a1 ")), "{replies:?}");
 }
+
+#[test]
+fn a_dry_run_counts_no_incidents() {
+    let definition = format!("computed = [{{ name = 'ratio', expr = '1 / n' }}]\n{}", with_peers());
+    for (mode, incidents) in [(PutMode::Always, 2), (PutMode::DryRun, 0)] {
+        let mut map = Payments::of(1, &definition);
+        map.request(with_mode(mode, map.payment("a1", 0, 1.0)));
+        map.bench.now_us = 50_000;
+        let effects = map.effects(Input::Tick);
+        assert_eq!(effects.iter().filter(|effect| matches!(effect, Effect::Incident(..))).count(), incidents);
+    }
+}
