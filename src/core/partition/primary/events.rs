@@ -91,7 +91,9 @@ impl<'a, 'b> Events<'a, 'b> {
         };
         let (history, row) = (history_in(record.as_ref()), RowRef::trusted(&plan.schema, &write.value)?);
         let stated = plan.stated_time(row);
-        let untimely = plan.untimely(history, stated, now);
+        // Without features of its own entity, an event is late for nothing here.
+        let untimely =
+            plan.untimely(history, stated, now).filter(|how| *how == Untimely::Future || !plan.is_retired());
         if let Some(how) = untimely.filter(|_| !is_dry_run) {
             effects.push(Effect::Untimely(self.view.map.clone(), how));
         }

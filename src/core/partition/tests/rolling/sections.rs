@@ -1,8 +1,11 @@
-//! Rules 60 and 63 for a primary whose messages to other partitions are never answered.
+//! Rules 31, 60 and 63 for a primary whose messages to other partitions are never answered.
 
 use embergrid_base::types::JoinId;
 
-use super::{replay::with_peers, *};
+use super::{
+    replay::{PEERS, with_peers},
+    *,
+};
 use crate::catalog::Configuration;
 
 impl Payments {
@@ -46,4 +49,11 @@ fn a_dry_run_counts_no_incidents() {
         let effects = map.effects(Input::Tick);
         assert_eq!(effects.iter().filter(|effect| matches!(effect, Effect::Incident(..))).count(), incidents);
     }
+}
+
+#[test]
+fn an_event_is_not_late_for_an_entity_without_features() {
+    let mut map = Payments::of(1, &(rolling(&[]) + PEERS));
+    map.send_event("a1", 0);
+    assert_eq!(map.send_event("a2", -5_000), NOTHING);
 }
