@@ -140,12 +140,14 @@ impl Compiler<'_> {
         check_key(&key, lookup, other.key)?;
         let copy =
             |name: &String| Ok((copied(lookup, other, name)?.0, self.schema.require(&lookup.copy_of(name))?));
+        let found = self.schema.require(&lookup.name)?;
         let kind = SectionKind::Lookup(Lookup {
             map: other.id,
             schema: other.schema.cloned(),
-            found: self.schema.require(&lookup.name)?,
+            found,
             columns: lookup.columns.iter().map(copy).collect::<Result<_>>()?,
             is_static: lookup.is_static,
+            level: lookup.revived_at.unwrap_or(self.schema.columns()[found].since()),
         });
         Ok(Section { number, name: lookup.name.clone(), key, kind })
     }

@@ -58,6 +58,8 @@ pub struct Lookup {
     pub columns: Vec<(usize, usize)>,
     /// Whether old rows may take its values.
     pub is_static: bool,
+    /// When it was added, last returned or became static, in the order of schemas.
+    pub level: SchemaId,
 }
 
 /// An event for the history of another entity.

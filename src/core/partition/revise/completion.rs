@@ -65,13 +65,13 @@ impl<'a> Gaps<'a> {
         })
     }
 
-    /// The static lookups that it reads. One that has found nothing or was missed stays so.
+    /// The static lookups that it reads. One that has found nothing, had no key or was missed stays so.
     pub(super) fn lookups(self) -> impl Iterator<Item = (&'a Section, &'a Lookup)> {
         self.sections().filter_map(move |section| {
             let SectionKind::Lookup(lookup) = &section.kind else { return None };
             let is_open = match self.row.value(lookup.found) {
                 Scalar::Bool(is_found) => is_found && section.columns().any(|column| self.lacks(column)),
-                _ => !self.missed().any(|name| name == section.name),
+                _ => lookup.level > self.filled && !self.missed().any(|name| name == section.name),
             };
             (lookup.is_static && is_open).then_some((section, lookup))
         })

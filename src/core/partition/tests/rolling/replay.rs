@@ -98,6 +98,14 @@ impl Payments {
         }
     }
 
+    /// The number of static lookups in the first step of a replay.
+    fn lookups(&self, mode: ReplayMode) -> usize {
+        let mut replay = WindowReplay::new(self.map_view(), mode, usize::MAX).unwrap();
+        replay.add_partition(self.rows(), self.bench.now().wall);
+        while replay.advance() != ReplayStatus::Done {}
+        replay.into_results().remove(0).next_lookups().map_or(0, |wanted| wanted.len())
+    }
+
     fn status(&self, row: &str) -> String {
         let (schema, record) = (self.schema(), self.record(row));
         let status = RowRef::new(schema, record.value()).unwrap().value(schema.require(CONTEXT).unwrap());
@@ -230,4 +238,23 @@ fn an_added_computed_column_is_filled_by_the_seed() {
     map.apply(payments(&format!("computed = [{{ name = 'next', expr = 'n + 1' }}]\n{}", rolling(&[COUNT]))));
     map.seed(&["next".to_owned()]).into_iter().for_each(|step| assert!(map.revise(step).unwrap().applied));
     assert_eq!([map.integer("a1", "next"), map.integer("a2", "next")], [Some(1), Some(2)]);
+}
+
+#[test]
+fn a_lookup_that_turns_static_is_read_for_older_rows_only() {
+    let known = |is_static: bool| {
+        let lookup =
+            "[[context.lookups]]\nname = 'known'\nmap = 'plain'\nkey = 'nullif(cast(amount as bigint), 1)'";
+        payments(&format!("{}{lookup}\nstatic = {is_static}", rolling(&[COUNT])))
+    };
+    let mut map = Payments::new();
+    map.request(map.payment("a1", 0, 2.0));
+    map.apply(known(false));
+    assert_eq!(map.lookups(ReplayMode::Fill), 0);
+    map.apply(known(true));
+    assert_eq!(map.lookups(ReplayMode::Fill), 1);
+    // This row is served without a key, and gets one later.
+    map.pay("b1", 0);
+    map.request(map.payment("b1", 0, 2.0));
+    assert_eq!(map.lookups(ReplayMode::Recompute), 1);
 }
