@@ -3,6 +3,7 @@
 
 use embergrid_base::{
     row::{RowRef, Scalar, enrichment::ContextStatus, with_scores},
+    topology::partition_of,
     types::{Key, Result, SchemaId, Timestamp},
 };
 
@@ -92,7 +93,7 @@ impl<'a, 'b> Enrichment<'a, 'b> {
         if request.op.is_read() {
             events.clear();
         }
-        self.check_memory(&events)?;
+        self.log.check_targets(&events)?;
         let is_pending = enricher.status(row) == Some(ContextStatus::Pending);
         let reads = match kept.is_none() && !is_pending {
             true => Reads::of(enricher, &source, rewrite.time, self.log.context, request.deadline_us)?,
@@ -143,14 +144,16 @@ impl<'a, 'b> Enrichment<'a, 'b> {
         let progress = self.enricher.progress;
         if rewrite.is_history { Progress { filled: SchemaId(0), ..progress } } else { progress }
     }
+}
 
+impl LogWriter<'_> {
     /// Refuses events for a partition on a node that is full. Once admitted, they are folded there in any case (rule 65).
-    fn check_memory(&self, events: &[SectionEvent]) -> Result<()> {
-        let full = &self.log.context.full_partitions;
+    pub(super) fn check_targets(&self, events: &[SectionEvent]) -> Result<()> {
+        let full = &self.context.full_partitions;
         if full.is_empty() {
             return Ok(());
         }
-        let targets = events.iter().map(|event| self.enricher.partition_of(&event.entity));
+        let targets = events.iter().map(|event| partition_of(&event.entity, self.context.partitions));
         match targets.filter_map(|target| full.get_key_value(&target)).next() {
             Some((partition, node)) => Err(memory_limit_error(*node, *partition)),
             None => Ok(()),

@@ -12,7 +12,7 @@ use super::{
     revisions::Revisions,
 };
 use crate::partition::{
-    Change, Effect, HistoryChange, JobBatch, JobWork, MapView, Outcome, ScoredRow, View,
+    Change, Effect, HistoryChange, JobBatch, JobWork, MapView, Outcome, ReviseStep, ScoredRow, View,
     key_locks::MapKeyHash, pending::PendingReply,
 };
 
@@ -76,6 +76,9 @@ impl JobResults<'_> {
         }
         if let JobWork::Forget { .. } = work {
             return Ok(());
+        }
+        if let JobWork::Revise(ReviseStep::Rows(revisions)) = work {
+            revisions.iter().try_for_each(|revision| log.check_targets(&revision.events))?;
         }
         // Each row grows, and moves to other memory.
         log.full_node(None, &[]).map_or(Ok(()), |node| Err(memory_limit_error(node, log.context.partition)))

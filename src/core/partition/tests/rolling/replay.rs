@@ -2,7 +2,7 @@
 
 use embergrid_base::{
     row::CONTEXT,
-    types::{Class, JobId, PartitionId},
+    types::{Class, JobId, NodeId, PartitionId},
 };
 
 use super::*;
@@ -257,4 +257,15 @@ fn a_lookup_that_turns_static_is_read_for_older_rows_only() {
     map.pay("b1", 0);
     map.request(map.payment("b1", 0, 2.0));
     assert_eq!(map.lookups(ReplayMode::Recompute), 1);
+}
+
+#[test]
+fn a_seed_sends_no_events_to_a_full_node() {
+    let mut map = Payments::new();
+    map.pay("a1", 0);
+    map.apply(payments(&with_peers()));
+    map.input(Input::FullPartitions(Arc::new([(PartitionId(0), NodeId(9))].into())));
+    let work = JobWork::Revise(map.seed(&[]).remove(0));
+    let batch = JobBatch { origin: Origin::default(), map: map.map_view(), work };
+    assert_eq!(map.input(Input::Job(batch)), [Class::Overloaded.name()]);
 }
