@@ -50,7 +50,9 @@ pub(super) fn section_events(
         return Ok(Vec::new());
     };
     let created = event_time(plan, row, now)?;
-    let time_of = |windows: &Windows| windows.on.map_or(Some(created), |label| row.i64(label).map(Timestamp));
+    // A time that was stored before its column became a label's was never checked, and the row must not count its own label.
+    let label_time = |column: usize| row.i64(column).map(Timestamp).filter(|at| *at > created);
+    let time_of = |windows: &Windows| windows.on.map_or(Some(created), label_time);
     enricher.events(source, added, time_of)
 }
 
