@@ -65,6 +65,11 @@ impl Writer {
         self.tables.get(&map)?.find(hash, key)
     }
 
+    /// The same for a client, which counts as a use of the row: against its eviction and its `max_idle`.
+    pub fn read(&self, map: MapId, hash: KeyHash, key: &[u8]) -> Option<Record> {
+        self.tables.get(&map)?.read(hash, key)
+    }
+
     /// Prefetches a row that is about to be written; see [`super::prefetch`].
     pub fn prefetch(&self, map: MapId, hash: KeyHash) -> Option<PrefetchGuard<'_>> {
         self.tables.get(&map)?.prefetch(hash)

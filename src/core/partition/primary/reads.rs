@@ -231,10 +231,7 @@ impl LogWriter<'_> {
         let Some(enricher) = enricher.filter(|enricher| enricher.schema.id() >= read.schema) else { return };
         let Some(section) = enricher.section(read.id.section).filter(|_| !view.is_restoring) else { return };
         let hash = store.hash(read.key.packed());
-        let record = store.find(section.table(), hash, read.key.packed());
-        if view.max_idle_ms.contains_key(&section.table()) {
-            store.touch(section.table(), hash);
-        }
+        let record = store.read(section.table(), hash, read.key.packed());
         let row = values(enricher, section, record.as_ref(), read);
         effects.push(Effect::Exchange { to: from, message: Exchange::Values { id: read.id, row } });
     }
