@@ -18,6 +18,8 @@ pub(in crate::partition) struct Receiver {
     fill: Epoch,
     /// The number of the next part.
     next: u32,
+    /// The entry after which the learner follows the log.
+    pinned: Seq,
     /// Tombstones: rows that entries after the pinned one have removed. The copy must not bring them back.
     removed: BTreeSet<(MapId, Key)>,
     is_complete: bool,
@@ -39,7 +41,8 @@ impl Receiver {
             Part::Resume { at } if at == state.committed() && state.persistence.is_consistent() => {}
             _ => return None,
         }
-        Some(Receiver { fill, next: number.saturating_add(1), removed: BTreeSet::new(), is_complete: false })
+        let (next, pinned) = (number.saturating_add(1), state.committed().seq);
+        Some(Receiver { fill, next, pinned, removed: BTreeSet::new(), is_complete: false })
     }
 
     /// The epoch in which the fill began, which names it.
@@ -98,6 +101,7 @@ impl Receiver {
         }
         for change in &entry.changes {
             if let Change::Remove { map, old } | Change::Expire { map, old } = change
+                && !self.is_left_to_log(*map, old)
                 && let Ok(key) = Key::from_packed(old.key())
             {
                 self.removed.insert((*map, key));
@@ -113,7 +117,13 @@ impl Receiver {
         }
     }
 
-    fn install(&mut self, map: MapId, rows: Vec<Record>, state: &mut ReplicaState) {
+    /// Whether a record is an event that entered its outbox after the pinned entry. The log brings it, so it is not copied and needs
+    /// no tombstone; else every write during a fill would leave one.
+    fn is_left_to_log(&self, map: MapId, record: &Record) -> bool {
+        map.is_outbox() && record.row_version().0 > self.pinned.0
+    }
+
+    fn install(&self, map: MapId, rows: Vec<Record>, state: &mut ReplicaState) {
         let removed = &self.removed;
         let is_removed = |row: &Record| {
             !removed.is_empty()
@@ -121,7 +131,7 @@ impl Receiver {
                 && Key::from_packed(row.key()).is_ok_and(|key| removed.contains(&(map, key)))
         };
         let store = &mut state.store;
-        for row in rows {
+        for row in rows.into_iter().filter(|row| !self.is_left_to_log(map, row)) {
             let hash = store.hash(row.key());
             let is_missing = || store.find(map, hash, row.key()).is_none() || Mutant::CopyOverwrites.is_on();
             if !is_removed(&row) && is_missing() {
