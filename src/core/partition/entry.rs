@@ -176,6 +176,15 @@ impl Entry {
         self.changes.iter().map(added).sum()
     }
 
+    /// The bytes of the delivered events that it removes from outboxes.
+    pub fn trimmed_bytes(&self) -> usize {
+        let trimmed = |change: &Change| match change {
+            Change::Remove { map, old } if map.is_outbox() => old.size(),
+            _ => 0,
+        };
+        self.changes.iter().map(trimmed).sum()
+    }
+
     /// About how many bytes it takes on the wire.
     pub fn payload(&self) -> usize {
         let rows = self.changes.iter().filter_map(Change::row);

@@ -1,9 +1,9 @@
 //! Eviction: caches pay for the writes to a full node.
 //!
 //! A worker keeps a balance in bytes for each full node. Bytes that its primaries commit to the node are debited, and
-//! bytes that they evict from it are credited. At the end of a tick they evict in turn, until every balance is
-//! positive. So a write is paid for by any cache in any partition of its worker, and is refused only while there is a
-//! debt.
+//! bytes that they evict from it, or trim from outboxes, are credited. At the end of a tick they evict in turn, until
+//! every balance is positive. So a write is paid for by any cache in any partition of its worker, and is refused only
+//! while there is a debt.
 //!
 //! While a node stays full, every worker also evicts a little in the background. That makes up for fragmentation, and
 //! frees memory for the writes of other workers and for jobs, which do not begin on a full node.
@@ -80,6 +80,13 @@ impl Balances {
         if added > 0 && core.is_serving() {
             self.add(core.configuration(), -(added + ROW_OVERHEAD));
             self.debited_from.entry(unit).or_insert(entry.position.seq);
+        }
+    }
+
+    /// Credits the events that an entry trims: they were debited with their rows, but stay only until they are delivered.
+    pub(super) fn credit_trim(&mut self, core: &Core, entry: &Entry) {
+        if core.is_serving() {
+            self.add(core.configuration(), entry.trimmed_bytes() as i64);
         }
     }
 

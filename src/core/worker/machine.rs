@@ -353,6 +353,10 @@ impl Worker {
                     }
                     if let Some(replica) = replica.as_ref().filter(|_| !self.balances.is_empty()) {
                         self.balances.debit(unit, &replica.core, &entry);
+                        // Without caches no balance may turn positive: a full node refuses writes.
+                        if !self.view.caches.is_empty() {
+                            self.balances.credit_trim(&replica.core, &entry);
+                        }
                     }
                     Effect::Committed(partition, entry)
                 }
