@@ -9,7 +9,7 @@ use super::bump_placement;
 use crate::catalog::{Catalog, Configuration, Inventory, Member};
 use embergrid_base::types::{Error, NodeId, Result};
 
-/// The amount by which the catalog's version, and the ids of definitions and jobs, skip ahead.
+/// The amount by which the catalog's version, the generations of partitions, and the ids of definitions and jobs, skip ahead.
 const SKIPPED_IDS: u32 = 1_000;
 /// The amount by which session ids skip ahead.
 const SKIPPED_SESSIONS: u64 = 1 << 32;
@@ -60,10 +60,14 @@ pub(super) fn skip_versions(catalog: &mut Catalog, survivor: NodeId, found: Opti
         return;
     }
     found.into_iter().for_each(|found| catch_up(catalog, found));
-    for held in Arc::make_mut(&mut catalog.configurations).iter_mut().filter(|held| !held.is_lost()) {
-        held.lose();
-        held.remember(survivor);
-        held.is_recovering = true;
+    for held in Arc::make_mut(&mut catalog.configurations) {
+        if !held.is_lost() {
+            held.lose();
+            held.remember(survivor);
+            held.is_recovering = true;
+        }
+        // The survivor's marks may name a generation that its catalog lacks. Events below a mark would be skipped (rule 64).
+        held.generation.0 = held.generation.0.saturating_add(SKIPPED_IDS);
         held.begin_epoch();
     }
     bump_placement(catalog);

@@ -30,6 +30,7 @@ fn the_survivor_goes_on_with_its_replicas_and_the_other_partitions_are_lost() {
     start(&mut new, Integrity::Complete);
     for (was, is) in old.configurations().iter().zip(new.configurations()) {
         assert_eq!(is.is_recovering && is.awaits_offer(SURVIVOR), was.replica_at(SURVIVOR).is_some());
+        assert!(is.generation.0 > was.generation.0 + 1, "the old cluster may have used the next one");
     }
 }
 
