@@ -29,6 +29,8 @@ pub(super) const RETRY: Backoff = Backoff::new(Duration::from_millis(2), Duratio
 /// Processes a partition until no row is left to do.
 pub(super) async fn pass(grid: Grid, job: Arc<Job>, partition: PartitionId) -> Result<JobPart> {
     grid.check_capacity(partition)?;
+    // The catalog shows a job before the partitions have cut over to the definition that has started it.
+    grid.adopt(grid.catalog().version).await?;
     let target = Target::new(&grid, job.map, partition)?;
     match &job.task {
         JobTask::Score { binding, condition, .. } => {

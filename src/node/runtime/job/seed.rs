@@ -14,9 +14,6 @@ pub(super) async fn seed(target: Target, features: &[String], replay: Option<Job
     let schema = target.map.map.schema().ok_or_else(behind)?;
     let mut columns: Vec<usize> =
         features.iter().map(|name| schema.column(name)).collect::<Option<_>>().ok_or_else(behind)?;
-    if replay.is_some_and(|replay| target.map.map.level() < replay.level) {
-        return Err(behind());
-    }
     let mut own = RowCounts::default();
     if let Some(plan) = &target.map.rolling {
         columns.retain(|column| plan.columns().any(|own| own == *column));
