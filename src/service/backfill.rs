@@ -42,7 +42,7 @@ impl Service {
         let running =
             catalog.jobs().find(|job| job.map == map.id && job.binding().is_none() && !job.state.is_over());
         let features = match running.filter(|_| !recompute) {
-            Some(job) if job.replay().is_none() => return Ok(job.id),
+            Some(job) if job.replay().is_none() && map.enrichment.sections.is_empty() => return Ok(job.id),
             // The catalog makes sure that its replay has the rows that were loaded meanwhile.
             Some(_) => Vec::new(),
             None => map.features_added(None),
