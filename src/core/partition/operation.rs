@@ -98,7 +98,7 @@ pub(super) enum Decision<'a> {
     Features(Option<Timestamp>, Option<&'a str>),
 }
 
-/// A write that waits for its scores.
+/// A write that waits for its context or its scores.
 #[derive(Debug)]
 pub(super) struct UnscoredWrite {
     pub(super) write: Write,

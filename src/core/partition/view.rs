@@ -67,7 +67,7 @@ pub struct MapView {
 }
 
 impl MapView {
-    /// Compiles the bindings and the rolling features of one map of a catalog.
+    /// Compiles the bindings, the rolling features and the enrichment of one map of a catalog.
     pub fn compile(catalog: &Catalog, map: &Arc<Map>) -> Result<MapView> {
         let compiled = catalog.bindings_of(map.id).map(|binding| {
             let model = catalog.model_version(&binding.spec.model.name, binding.model_version)?;

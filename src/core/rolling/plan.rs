@@ -232,14 +232,11 @@ impl Plan {
         })
     }
 
-    /// The columns that any feature is computed from, beside entity and time.
-    pub fn inputs(&self) -> impl Iterator<Item = usize> + '_ {
-        self.columns().flat_map(|column| self.sources(column))
-    }
-
-    /// The [inputs](Plan::inputs) that a write may leave null.
+    /// The nullable columns that any feature is computed from.
     pub fn nullable_inputs(&self) -> impl Iterator<Item = usize> + '_ {
-        self.inputs().filter(|at| self.schema.columns()[*at].nullable)
+        self.columns()
+            .flat_map(|column| self.sources(column))
+            .filter(|at| self.schema.columns()[*at].nullable)
     }
 
     /// The number of series that were added up to this schema.

@@ -119,7 +119,7 @@ impl Writer {
         self.tables().take(self.tables.len() - self.tables.range(MapId::HIDDEN..).count())
     }
 
-    /// The maps, and then the tables of their [histories](MapId::histories).
+    /// The maps, and then their [hidden](MapId::HIDDEN) tables.
     pub fn tables(&self) -> impl DoubleEndedIterator<Item = MapId> + ExactSizeIterator + Clone + '_ {
         self.tables.keys().copied()
     }

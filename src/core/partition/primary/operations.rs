@@ -30,7 +30,7 @@ use crate::{
 #[derive(Debug, Default)]
 pub(in crate::partition) struct OperationTable {
     pub(super) locks: KeyLocks,
-    /// Operations that wait for a key lock or for scores.
+    /// Operations that wait for a key lock, for their context or for scores.
     pub(in crate::partition) waiting: IntMap<OpId, WaitingOperation>,
     pub(super) deadlines: BTreeSet<(u64, OpId)>,
     /// Operations that have got their key locks and are yet to run, in order of arrival.

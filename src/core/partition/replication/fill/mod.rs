@@ -77,7 +77,7 @@ pub enum Part {
         /// The definitions of histories as of it.
         definitions: Definitions,
     },
-    /// Rows of one map, or its histories.
+    /// Rows of one map, or the records of one of its hidden tables.
     Rows {
         /// The map.
         map: MapId,
