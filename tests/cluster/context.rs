@@ -167,7 +167,10 @@ fn status(row: &Row) -> &str {
 async fn start_with(options: Options) -> (Cluster, Client, Payments) {
     let cluster = Cluster::found_with(3, options).await;
     cluster.wait_until_healthy().await;
-    let (client, now) = (cluster.client(0).await, cluster.grid(0).time_of_day());
+    // The timeout of a batch covers all of its rows, and the failover in its middle.
+    let defaults = embergrid_client::Options::new([&cluster.nodes[0].address]);
+    let patient = embergrid_client::Options { timeout: Duration::from_secs(60), ..defaults };
+    let (client, now) = (Client::with_options(patient).await.unwrap(), cluster.grid(0).time_of_day());
     let payments = Payments::create(&client, "payments", Timestamp(now.0 - 30 * MINUTE_MS)).await;
     (cluster, client, payments)
 }
@@ -350,8 +353,13 @@ async fn a_replay_that_loses_a_node_equals_one_live_writer() {
     assert!(loaded.rows().await.iter().all(|row| status(row) == "pending"));
 
     let job = client.start_backfill("payments").await.unwrap().job;
+    let killed = cluster.grid(2).me();
     cluster.kill(2);
     finish(&client, job).await;
+    // The job may have ended before the kill.
+    let has_failed_over =
+        |grid: &Grid| grid.partitions().all(|one| grid.primary_of(one).is_some_and(|node| node != killed));
+    cluster.wait_until("the killed node leads no partition", has_failed_over).await;
     loaded.check_rows(COUNT).await;
     loaded.check_histories(COUNT).await;
     for (replayed, served) in loaded.rows().await.iter().zip(&live.rows().await) {
