@@ -85,7 +85,7 @@ impl Map {
     /// `entity_name`. An event that is still on its way there begins the next history. True if it had any.
     ///
     /// # Errors
-    /// `invalid` if the map has no windows of such an entity.
+    /// `invalid` if the map has no windows of such an entity, or `value` is not of its type.
     pub async fn forget_of(&self, entity_name: &str, value: impl ToString) -> Result<bool> {
         Ok(self.forget_entities(Some(entity_name), Entities::Entity(value.to_string())).await? > 0)
     }

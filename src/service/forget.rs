@@ -12,7 +12,7 @@ use super::{
     scan::{Order, PartitionScan},
 };
 use embergrid_base::{
-    row::require_affinity,
+    row::{check_entity, require_affinity},
     types::{Error, Key, KeyRef, MapId, PartitionId, Result, Timestamp, shown_name},
 };
 use embergrid_core::{catalog::Action, partition::MapView, rolling::History, store::Record};
@@ -62,6 +62,11 @@ impl Service {
         };
         if let Some(schema) = map.map.schema().filter(|_| name == own) {
             require_affinity(schema, &Key::of_entity(value.as_bytes())?)?;
+        }
+        let sections = map.enricher.iter().flat_map(|enricher| &enricher.sections);
+        let mut windows = sections.filter(|section| section.name == name && section.windows().is_some());
+        if let Some(kind) = windows.find_map(|section| section.key_kind()) {
+            check_entity(name, kind, value.as_bytes())?;
         }
         let key = Key::new(KeyRef::Bytes(value.as_bytes()), None)?;
         let partition = self.grid.partition_of(&key);

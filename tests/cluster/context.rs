@@ -211,6 +211,7 @@ async fn a_write_sees_everything_that_was_acknowledged_before_it() {
     assert_eq!(numbers(&payments.get(80).await, ["customer", "seen_1d", "weight"]), [None; 3]);
     payments.check_histories(80).await;
 
+    assert_eq!(payments.map.forget_of("merchant", "0.0").await.unwrap_err().class, Class::Invalid);
     assert!(payments.map.forget_of("merchant", 0).await.unwrap());
     assert_eq!(
         [payments.feature(0, "seen_1d").await, payments.feature(1, "seen_1d").await],
