@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 
 use super::score::{Binding, Unscored};
 use embergrid_base::{
-    row::{self, Builder, CREATED, Column, RowRef, Schema, Writer},
+    row::{self, Builder, CREATED, Column, RowRef, Scalar, Schema, Writer},
     types::{Error, Result, RowVersion},
 };
 
@@ -82,17 +82,22 @@ impl Row {
         row::from_row(self.columns()?)
     }
 
-    /// Drops the derived columns other than `features`, whose nulls would look like values that were read.
+    /// Drops the derived columns other than `features`, whose nulls would look like values that were read. A column with a value
+    /// stays: a revived feature changes no schema, so the caller's list may lack it.
     pub(super) fn retain_features(self, features: &[String]) -> Result<Row> {
-        let is_kept =
-            |column: &Column| !column.is_derived || column.name == CREATED || features.contains(&column.name);
+        let is_kept = |column: &Column, value: &Scalar<'_>| {
+            !column.is_derived
+                || !value.is_null()
+                || column.name == CREATED
+                || features.contains(&column.name)
+        };
         let whole = self.columns()?;
         let all = whole.schema().columns();
-        if all.iter().all(is_kept) {
+        if all.iter().zip(whole.values()).all(|(column, value)| is_kept(column, &value)) {
             return Ok(self);
         }
         let (columns, values): (Vec<_>, Vec<_>) =
-            all.iter().cloned().zip(whole.values()).filter(|(column, _)| is_kept(column)).unzip();
+            all.iter().cloned().zip(whole.values()).filter(|(column, value)| is_kept(column, value)).unzip();
         let schema = Schema::new(whole.schema().id(), columns)?;
         let mut builder = Builder::of(&schema, Writer::Grid);
         for (at, value) in values.into_iter().enumerate().filter(|(_, value)| !value.is_null()) {
