@@ -227,4 +227,10 @@ fn a_writer_without_read_is_not_told_why_context_is_refused() {
     let refused = grid.run_as(&writer, &put);
     assert_refused(&refused, "requires the grant `read`");
     assert!(!refused.stderr.contains("a value is not"), "{refused:?}");
+
+    // A row of history is stored before the model refuses it.
+    let file = grid.file("orders.csv", "id,card,customer_age\n1,a,41\n");
+    let loaded = grid.run_as(&admin, &["map", "load", "orders", &file, "--history"]);
+    assert_eq!(loaded.json()["replay"]["state"], "done");
+    assert!(loaded.stderr.contains("without a score of the binding risk: 1;"), "{loaded:?}");
 }

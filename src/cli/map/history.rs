@@ -7,11 +7,12 @@ use clap::Args;
 use crate::{
     context::Context,
     failure::Result,
+    figures::count,
     interrupt::Interrupt,
     job,
     rows::{Fault, Line, Parsed},
 };
-use embergrid_client::{Error, LoadMode, LoadOptions, LoadPlan, wire::v1::JobDescription};
+use embergrid_client::{Error, LoadMode, LoadOptions, LoadPlan, Map, wire::v1::JobDescription};
 
 /// The lines of an input.
 pub(super) type Lines = Box<dyn Iterator<Item = Parsed> + Send>;
@@ -68,4 +69,21 @@ pub(super) async fn replay(context: &Context, map: &str, interrupt: Interrupt) -
     let started = client.start_backfill(map).await?;
     context.output.note(format_args!("the rows are stored; job {} replays and scores them", started.job));
     job::follow(context, client, started, interrupt).await
+}
+
+/// Reports the rows that lack a score after a replay. The job does not count those that a model refuses, for example for the
+/// nulls of a lookup that is not static.
+pub(super) async fn note_unscored(context: &Context, map: &Map) {
+    let description = map.description();
+    for binding in &description.bindings {
+        let rows = format!("rows of {} without a score of the binding {}", description.name, binding.name);
+        match map.unscored(&binding.name).await {
+            Ok(0) => {}
+            Ok(unscored) => context.output.note(format_args!(
+                "{rows}: {}; `embergrid map get` gives the reason for a row",
+                count(unscored)
+            )),
+            Err(error) => context.output.note(format_args!("failed to count the {rows}: {error}")),
+        }
+    }
 }

@@ -142,7 +142,7 @@ impl Load {
         let (lines, total) = self.open(&description, &plan, &interrupt).await?;
         let needs_replay = plan.mode() == LoadMode::History && description.has_context;
         let mut sending = Sending {
-            map: RetryingWriter::new(map, BATCH).with_mode(plan.mode()),
+            map: RetryingWriter::new(map.clone(), BATCH).with_mode(plan.mode()),
             skip_errors: self.skip_errors,
             is_derived: description.event_order.is_some(),
             needs_replay,
@@ -168,6 +168,9 @@ impl Load {
             ));
         }
         print(context, &loaded, replay)?;
+        if replay.is_some_and(|job| job.state == "done") {
+            history::note_unscored(context, &map).await;
+        }
         replayed?.as_ref().map_or(Ok(()), job::check_outcome)?;
         Ok(if self.allow_late { Ok(()) } else { loaded.check_late() }?)
     }
