@@ -208,7 +208,7 @@ fn described_map(map: Description) -> MapFile {
 /// A map with the same key and column types, which depends on no other: clients write all of its columns.
 fn stand_in(map: MapFile) -> Result<MapFile> {
     let written = |schema: Schema| {
-        let visible = schema.columns().iter().filter(|column| !column.name.starts_with("__"));
+        let visible = schema.columns().iter().filter(|column| !column.is_hidden());
         let columns = visible.map(|column| Column::new(column.name.clone(), column.kind).nullable());
         Schema::new(SchemaId::default(), columns.collect())
     };

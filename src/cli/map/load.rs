@@ -144,7 +144,7 @@ impl Load {
         let mut sending = Sending {
             map: RetryingWriter::new(map.clone(), BATCH).with_mode(plan.mode()),
             skip_errors: self.skip_errors,
-            is_derived: description.event_order.is_some(),
+            is_rolling: description.event_order.is_some(),
             needs_replay,
             output: context.output,
             progress: context.output.progress(total, "rows"),
@@ -289,7 +289,7 @@ impl<T: Send + 'static> Batches<T> {
 struct Sending {
     map: RetryingWriter,
     skip_errors: bool,
-    is_derived: bool,
+    is_rolling: bool,
     /// Whether null scores are expected, because a replay computes them.
     needs_replay: bool,
     output: Output,
@@ -377,7 +377,7 @@ impl Sending {
     /// Adds the warning that a row is missing from the rolling features of later rows. A transient error needs
     /// none, because the later rows of its entity are then withheld too.
     fn note_left_out(&mut self, error: &Error) {
-        if self.is_derived && !error.is_transient() {
+        if self.is_rolling && !error.is_transient() {
             self.loaded.left_out_note = Some(LEFT_OUT);
         }
     }
