@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import warnings
 from collections.abc import Iterable, Mapping
 from datetime import datetime
 from numbers import Integral
@@ -150,9 +149,7 @@ class AsyncMap:
 
     async def backfill(self, *, recompute: bool = False) -> None:
         """See `Map.backfill`."""
-        if refused := await self._session.run((await self._open()).backfill(recompute)):
-            count, reason = refused
-            warnings.warn(f"the backfill refused {count:,} rows, the first because: {reason}", stacklevel=2)
+        _loads.warn_refused(await self._session.run((await self._open()).backfill(recompute)))
 
     async def size(self) -> int:
         """See `Map.size`."""

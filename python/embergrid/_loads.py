@@ -20,12 +20,20 @@ def options(history: bool | None, label_delay: str | Seconds | None, replay: boo
     return {"history": history, "label_delay": label_delay, "replay": replay}
 
 
+def warn_refused(refused: tuple[int, str] | None) -> None:
+    """Warns of the rows that a backfill has refused, given their number and the first reason."""
+    if refused:
+        count, reason = refused
+        warnings.warn(f"the backfill refused {count:,} rows, the first because: {reason}", stacklevel=2)
+
+
 def conclude(frame: Frame, report: _native.LoadReport, *, replay: bool, allow_late: bool, lineage: bool) -> Any:
     """Returns the scores. Raises for rows that were refused or too late, and warns of those that lack something."""
     scores, late = frame.like(to_table(report["scores"]["columns"])), report["late"]
     if existed := report["existed"]:
         what = f"{existed:,} rows existed: they keep the features of their first write"
         warnings.warn(f"{what}, or its nulls if it was too late; use a new map to recompute them", stacklevel=2)
+    warn_refused(report["unreplayed"])
     if missed := report["missed"]:
         what = f"{len(missed):,} rows missed a read of their context, the first at position {missed[0]:,}"
         warnings.warn(f"{what}: those columns are null, and `__context` names the sections", stacklevel=2)

@@ -60,6 +60,7 @@ class LoadReport(TypedDict):
     missed: list[int]
     existed: int
     is_pending: bool
+    unreplayed: tuple[int, str] | None
 
 class UpdateReport(TypedDict):
     updated: int

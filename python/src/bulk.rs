@@ -113,6 +113,8 @@ pub(crate) struct LoadReport {
     existed: usize,
     /// Whether the rows still await their replay.
     is_pending: bool,
+    /// The number of rows that the replay has refused, and the first reason.
+    unreplayed: Option<(u64, String)>,
 }
 
 impl LoadReport {
@@ -130,6 +132,7 @@ impl LoadReport {
             missed: positions(|put| put.missed),
             existed: puts.iter().flatten().filter(|put| put.overwrote).count(),
             is_pending,
+            unreplayed: None,
         }
     }
 }
@@ -161,12 +164,13 @@ pub(crate) async fn put_all(
         let scores = Scores::of_puts(&map.description(), &puts, with_lineage)?;
         return Ok(LoadReport::new(&puts, scores, is_pending));
     }
-    backfill::run(&client, &description.name, false).await?;
+    let unreplayed = backfill::run(&client, &description.name, false).await?;
     let rows = match description.bindings.is_empty() {
         true => vec![None; keys.rows],
         false => read_back(&map, schema, &keys, &packer).await?,
     };
-    Ok(LoadReport::new(&puts, Scores::of_rows(&map.description(), &rows, with_lineage)?, false))
+    let scores = Scores::of_rows(&map.description(), &rows, with_lineage)?;
+    Ok(LoadReport { unreplayed, ..LoadReport::new(&puts, scores, false) })
 }
 
 /// Refuses a frame whose times or labels do not fit the plan, before anything is stored.
