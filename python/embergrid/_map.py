@@ -84,11 +84,11 @@ class Map:
             lineage: Adds the columns `__model.BINDING` and `__unscored.BINDING` to the result: see `Rows`. Without
                 them, a warning says why scores are null.
             history: For a map with context. True stores the rows as `pending`, then waits for a `backfill`, which
-                replays them in order of time and scores them; it needs the grant `admin`. False writes them live,
-                where rows in flight do not count each other. None writes live, but refuses a frame that begins more
-                than `lateness` ago.
+                replays them in order of time and scores them; it needs the grant `admin`, and `read` to return the
+                scores. False writes them live, where rows in flight do not count each other. None writes live, but
+                refuses a frame that begins more than `lateness` ago.
             label_delay: For true labels without a time: how long after the event they became known, such as `"7d"`.
-            replay: With `history`, False leaves the rows `pending`: load all parts of a history before its replay.
+            replay: With `history`, False leaves the rows `pending`: load all parts, oldest first, before the replay.
 
         Returns:
             The same kind of frame, in the same order and with the same index: one column for each score.
@@ -193,7 +193,7 @@ class Map:
 
         Args:
             recompute: Computes the windows of all rows again, and replaces the values that were served, without
-                confirmation. Lookups and scores stay. It is refused where rows may have expired.
+                confirmation. Lookups and scores stay. It needs `read` too, and is refused where rows may have expired.
 
         Raises:
             ConflictError: The job failed, or was cancelled or paused.
