@@ -40,6 +40,8 @@ pub enum Exchange {
 pub struct ReadId {
     /// The generation and the epoch in which the write began to read. They fence off the answers to an earlier primary.
     pub began: (Generation, Epoch),
+    /// The catalog version then. A write that starts over at a cut-over ignores the answers to its first attempt.
+    pub catalog: CatalogVersion,
     /// The primary's number for the write.
     pub operation: u64,
     /// The number of the section.

@@ -96,7 +96,7 @@ impl<'a, 'b> Enrichment<'a, 'b> {
         self.log.check_targets(&events)?;
         let is_pending = enricher.status(row) == Some(ContextStatus::Pending);
         let reads = match kept.is_none() && !is_pending {
-            true => Reads::of(enricher, &source, rewrite.time, self.log.context, request.deadline_us)?,
+            true => Reads::of(enricher, &source, rewrite.time, self.log, request.deadline_us)?,
             false => None,
         };
         let wait_us = enricher.deadline_us.max(if rewrite.is_history { HISTORY_WAIT_US } else { 0 });

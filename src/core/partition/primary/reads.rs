@@ -6,7 +6,7 @@ use std::sync::Arc;
 use embergrid_base::{
     mutant::Mutant,
     row::{Builder, RowRef, Scalar, Writer, enrichment::ContextStatus, with_scores},
-    types::{Epoch, Generation, Key, KeyRef, PartitionId, Result, SchemaId, Timestamp},
+    types::{CatalogVersion, Epoch, Generation, Key, KeyRef, PartitionId, Result, SchemaId, Timestamp},
 };
 use smallvec::SmallVec;
 
@@ -16,7 +16,6 @@ use crate::{
     expr::{Source, StepBudget},
     partition::{
         Effect, Exchange, MapView, Read, ReadId, View,
-        context::Context,
         key_locks::OpId,
         operation::{Operation, UnscoredWrite, Write},
         replication::Phase,
@@ -40,8 +39,7 @@ pub(in crate::partition) struct Reads {
     /// Those that have answered without values.
     missed: SmallVec<[u8; 4]>,
     began: (Generation, Epoch),
-    /// The schema under which they began. A write that starts over at a cut-over ignores the answers to its first attempt.
-    schema: SchemaId,
+    catalog: CatalogVersion,
     at: Timestamp,
     ready: SchemaId,
     until_us: u64,
@@ -53,10 +51,10 @@ impl Reads {
         enricher: &Enricher,
         row: &Source<'_>,
         at: Option<Timestamp>,
-        context: &Context,
+        log: &LogWriter<'_>,
         deadline_us: Option<u64>,
     ) -> Result<Option<Self>> {
-        let mut open = SmallVec::new();
+        let (context, mut open) = (log.context, SmallVec::new());
         for section in enricher.active() {
             open.extend(section.key(row)?.map(|key| (section.number, key)));
         }
@@ -65,7 +63,7 @@ impl Reads {
             open,
             missed: SmallVec::new(),
             began: (context.configuration.generation, context.configuration.epoch),
-            schema: enricher.schema.id(),
+            catalog: log.head.catalog,
             at: at.unwrap_or(Timestamp(0)),
             ready: enricher.progress.filled,
             until_us: deadline_us.map_or(until_us, |deadline_us| deadline_us.min(until_us)),
@@ -116,7 +114,12 @@ impl Scoring<'_> {
             effects.extend(reads.open.iter().map(|(number, key)| {
                 let plan = enricher.section(*number).and_then(Section::windows).map(|windows| &windows.plan);
                 let read = Read {
-                    id: ReadId { began: reads.began, operation: id.0, section: *number },
+                    id: ReadId {
+                        began: reads.began,
+                        catalog: reads.catalog,
+                        operation: id.0,
+                        section: *number,
+                    },
                     map: enricher.map,
                     schema: enricher.schema.id(),
                     key: key.clone(),
@@ -199,15 +202,14 @@ fn zeros<'a>(enricher: &'a Enricher, row: &[u8]) -> Features<'a> {
 /// Puts the values of one section into the row of a write. Returns whether that was its last open read.
 fn take_values(write: &mut Write, enricher: &Enricher, id: ReadId, values: Option<&[u8]>) -> bool {
     let reads = write.context.as_mut().and_then(|context| context.reads.as_mut());
-    let Some(reads) = reads.filter(|reads| reads.began == id.began) else { return false };
+    let Some(reads) = reads.filter(|reads| (reads.began, reads.catalog) == (id.began, id.catalog)) else {
+        return false;
+    };
     let Some(index) = reads.open.iter().position(|(section, _)| *section == id.section) else { return false };
     // The answer of a partition with a later schema is asked for again when this one has cut over.
     let Ok(values) = values.map(|values| RowRef::trusted(&enricher.schema, values)).transpose() else {
         return false;
     };
-    if values.is_some_and(|values| values.schema_id() < reads.schema) {
-        return false;
-    }
     let row = values.zip(enricher.section(id.section)).and_then(|(values, section)| {
         let values: Features<'_> = section.columns().map(|column| (column, values.value(column))).collect();
         with_scores(&enricher.schema, &write.value, &values).ok()

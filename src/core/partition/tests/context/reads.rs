@@ -1,6 +1,6 @@
 //! Rules 59 to 61: a write reads its context between its admission and its scores.
 
-use embergrid_base::types::{Epoch, Generation};
+use embergrid_base::types::{CatalogVersion, Epoch, Generation};
 
 use super::{super::rolling::binding, *};
 use crate::partition::ReadId;
@@ -93,7 +93,7 @@ fn an_event_that_is_too_late_for_its_entity_misses_at_once() {
 }
 
 #[test]
-fn answers_for_another_primary_or_another_write_are_ignored() {
+fn answers_for_another_primary_attempt_or_write_are_ignored() {
     let mut map = Payments::new(&[ROLLING, BLOCKED]);
     map.begin("a1");
     let [Exchange::Read(read)] = &map.sent[..] else { panic!("{:?}", map.sent) };
@@ -101,6 +101,7 @@ fn answers_for_another_primary_or_another_write_are_ignored() {
     let stale = [
         ReadId { began: (generation, Epoch(epoch.0 + 1)), ..id },
         ReadId { began: (Generation(generation.0 + 1), epoch), ..id },
+        ReadId { catalog: CatalogVersion(id.catalog.0 - 1), ..id },
         ReadId { operation: id.operation + 1, ..id },
         ReadId { section: id.section + 1, ..id },
     ];
