@@ -13,5 +13,4 @@ pub mod partition;
 pub mod rolling;
 pub mod storage;
 pub mod store;
-mod topological;
 pub mod worker;

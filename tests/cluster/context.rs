@@ -454,7 +454,7 @@ async fn bad_definitions_change_nothing() {
 
     client.create_map("payments", Some(PAYMENTS)).await.unwrap();
     let refusal = client.drop_map("customers").await.unwrap_err();
-    assert!(refusal.class == Class::Conflict && refusal.message.contains("payments"), "{refusal}");
+    assert!(refusal.class == Class::Conflict && refusal.to_string().contains("payments"), "{refusal}");
     node.stop().await;
 }
 

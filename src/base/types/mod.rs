@@ -16,6 +16,7 @@ mod sort;
 mod text;
 mod time;
 mod time_unit;
+pub mod topological;
 mod transcode;
 
 pub use access_token::AccessToken;

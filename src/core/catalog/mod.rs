@@ -48,6 +48,8 @@ pub use backend::BackendKind;
 pub use backup::{Metadata, RestoreStep};
 pub(crate) use backup::{RESTORING, WHILE_RESTORING};
 pub use binding::{Binding, FormerBinding};
+#[cfg(test)]
+pub(crate) use change::tests::metadata::version as sample_version;
 pub use cluster_health::{ClusterHealth, NodeState, Observations};
 pub use command::{Command, Response};
 pub use configuration::{Configuration, ConfigurationChange, Replica, Step};

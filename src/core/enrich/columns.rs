@@ -5,14 +5,16 @@ use embergrid_base::{
         BACKFILL, CONTEXT, Column, Kind, Schema,
         enrichment::{Computed, Enrichment, Lookup, Section},
     },
-    types::{Error, KeyKind, Result},
+    types::{
+        Error, KeyKind, Result,
+        topological::{format_cycle, visit},
+    },
 };
 
 use super::{MapShape, OtherMaps};
 use crate::{
     expr::{Expr, Scope},
     rolling::feature_column,
-    topological::{format_cycle, visit},
 };
 
 /// The schema of a file, which has its rolling features, with the columns of its context and its computed columns.

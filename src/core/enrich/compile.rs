@@ -8,7 +8,7 @@ use embergrid_base::{
         enrichment::{self as definition, Computed, Enrichment, label_time},
         rolling_file::{Feature, Rolling},
     },
-    types::{Error, KeyKind, MapId, Result, shown_name},
+    types::{Error, KeyKind, MapId, Result, shown_name, topological::depths},
 };
 
 use super::{
@@ -19,7 +19,6 @@ use super::{
 use crate::{
     expr::{Expr, Scope},
     rolling::{Plan, feature_inputs},
-    topological::depths,
 };
 
 /// A map as far as enrichment depends on it.

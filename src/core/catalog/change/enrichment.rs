@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 
 use embergrid_base::{
     row::{
-        enrichment::{Computed, Enrichment, Lookup, Section, Windows},
+        Kind, Schema,
+        enrichment::{Computed, Enrichment, Lookup, Section, Windows, label_time},
         rolling_file::Rolling,
     },
     types::{Error, Result, SchemaId},
@@ -103,6 +104,22 @@ pub(super) fn check_owners(rolling: Option<&Rolling>, enrichment: &Enrichment) -
         }
     }
     Ok(())
+}
+
+/// Refuses a new label whose time column exists already. Nobody has checked its stored values, and each would count as an event.
+pub(super) fn check_new_labels(schema: &Schema, present: &Enrichment, asked: &Enrichment) -> Result<()> {
+    let is_bool = |label: &&String| schema.named(label).is_none_or(|column| column.kind == Kind::Bool);
+    let mut new = asked.labels.iter().filter(|label| !present.labels.contains(label)).filter(is_bool);
+    match new.find(|label| schema.column(&label_time(label)).is_some()) {
+        Some(label) => Err(Error::conflict(format!(
+            "`{label}` cannot become a label, because the map already has the column `{}`",
+            label_time(label)
+        ))
+        .hint(
+            "export the rows, and load them into a new map that declares the label: that checks their times",
+        )),
+        None => Ok(()),
+    }
 }
 
 /// Refuses a label that the lookup of another map copies. The error does not name that map, which the user may have no grant for.

@@ -116,6 +116,8 @@ fn evolve(catalog: &mut Catalog, map: &Map, file: &MapFile) -> Result<()> {
     let enrichment =
         enrichment::evolve(&map.enrichment, &file.enrichment, id).map_err(|error| error.within(&place))?;
     enrichment::check_owners(rolling.as_ref(), &enrichment).map_err(|error| error.within(&place))?;
+    enrichment::check_new_labels(present, &map.enrichment, &enrichment)
+        .map_err(|error| error.within(&place))?;
     let altered = Map { rolling, enrichment, ..altered };
     let asked = &features::with_generated_columns(asked, present)?;
     let added = difference(present, asked).map_err(|error| error.within(&place))?;

@@ -5,15 +5,13 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::{Need, ResourceKind, kind::Kind, kind_named, kinds};
-use crate::{
-    catalog::{Catalog, Command},
-    topological::{depths, format_cycle},
-};
+use crate::catalog::{Catalog, Command};
 use embergrid_base::{
     resource::{Applied, Json, Outcome, Source, Syntax, Target, declarations, diff},
     types::{
         CatalogVersion, Digest, Document, Error, MAX_DOCUMENT_BYTES, Result, Timestamp, check_name,
         cold_sort_by_key,
+        topological::{depths, format_cycle},
     },
 };
 

@@ -5,8 +5,6 @@
 
 mod binding;
 mod change_set;
-#[cfg(test)]
-mod context_tests;
 mod events;
 mod kind;
 mod map;

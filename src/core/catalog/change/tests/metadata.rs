@@ -49,7 +49,7 @@ pub(super) fn screening() -> MapFile {
     schema_of(columns())
 }
 
-pub(in crate::catalog) fn version(number: u32) -> ModelVersion {
+pub(crate) fn version(number: u32) -> ModelVersion {
     ModelVersion {
         name: "cancer".into(),
         version: number,

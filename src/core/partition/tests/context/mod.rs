@@ -2,6 +2,7 @@
 //! tests hold them back, repeat them and drop them.
 
 mod computed;
+mod definitions;
 mod deliveries;
 mod labels;
 mod pending;

@@ -2,10 +2,11 @@
 
 use std::cell::RefCell;
 
-use super::{ChangeSet, kind_named};
 use crate::{
     binding::admit,
-    catalog::{Action, Catalog, Command, Founding, Map, Node, change::tests::metadata::version},
+    catalog::{
+        Action, Catalog, ChangeSet, Command, Founding, Map, Need, Node, kind_named, sample_version as version,
+    },
     partition::MapView,
 };
 use embergrid_base::{
@@ -373,6 +374,18 @@ fn lookups_and_computed_columns_are_retired_and_return() {
 }
 
 #[test]
+fn a_column_with_unchecked_times_does_not_become_a_label() {
+    let (mut catalog, plain) = (empty(), "[map.m]\nkey = { name = 'id', type = 'i64' }\ncolumns = [
+        { name = 'lost', type = 'bool', nullable = true }, { name = 'lost_at', type = 'timestamp', nullable = true }]");
+    apply(&mut catalog, plain).unwrap();
+    assert_refused(
+        &catalog,
+        &plain.replace("'bool'", "'bool', label = true"),
+        "already has the column `lost_at`",
+    );
+}
+
+#[test]
 fn a_column_becomes_a_label_once_nothing_reads_it() {
     let labelled = |text: &str, column: &str| text.replace(column, &format!("label = true, {column}"));
     let (tip, note, age) = ("name = 'tip'", "name = 'note'", "name = 'age'");
@@ -410,7 +423,7 @@ fn a_map_is_not_deleted_while_it_is_looked_up() {
 fn a_new_or_extended_lookup_needs_read_on_the_other_map() {
     let reads = |catalog: &Catalog, text: &str| {
         let reads = RefCell::new(Vec::new());
-        let record = |need: super::Need<'_>| {
+        let record = |need: Need<'_>| {
             if let Action::Read(map) = need.action() {
                 reads.borrow_mut().push(map.to_owned());
             }

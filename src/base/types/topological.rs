@@ -5,7 +5,7 @@
 ///
 /// # Errors
 /// The nodes of one cycle: each depends on the next, and the last on the first.
-pub(crate) fn depths(dependencies: &[Vec<usize>]) -> Result<Vec<usize>, Vec<usize>> {
+pub fn depths(dependencies: &[Vec<usize>]) -> Result<Vec<usize>, Vec<usize>> {
     let mut depths: Vec<Option<usize>> = vec![None; dependencies.len()];
     visit(dependencies.len(), |node| {
         let mut depth = 0;
@@ -24,10 +24,7 @@ pub(crate) fn depths(dependencies: &[Vec<usize>]) -> Result<Vec<usize>, Vec<usiz
 ///
 /// # Errors
 /// The nodes of one cycle, as for [`depths`].
-pub(crate) fn visit(
-    nodes: usize,
-    mut complete: impl FnMut(usize) -> Option<usize>,
-) -> Result<(), Vec<usize>> {
+pub fn visit(nodes: usize, mut complete: impl FnMut(usize) -> Option<usize>) -> Result<(), Vec<usize>> {
     let (mut is_finished, mut path) = (vec![false; nodes], Vec::new());
     for root in 0..nodes {
         if !is_finished[root] {
@@ -50,7 +47,7 @@ pub(crate) fn visit(
 }
 
 /// Formats the names of a cycle as `` `a` -> `b` -> `a` ``.
-pub(crate) fn format_cycle<'a>(cycle: &[usize], name: impl Fn(usize) -> &'a str) -> String {
+pub fn format_cycle<'a>(cycle: &[usize], name: impl Fn(usize) -> &'a str) -> String {
     let names: Vec<_> = cycle.iter().chain(cycle.first()).map(|node| format!("`{}`", name(*node))).collect();
     names.join(" -> ")
 }
