@@ -171,6 +171,11 @@ impl Existing {
         self.outputs.iter().all(|old| is_optional(old) || outputs.iter().any(|new| matches(old, new)))
     }
 
+    /// Whether the map has a context, so that a load of old rows must say that they are history.
+    pub(super) fn has_context(&self) -> bool {
+        self.map.as_ref().is_some_and(|map| map.enrichment.active().next().is_some())
+    }
+
     /// Whether the map has the column, including those that the grid adds.
     pub(super) fn has_column(&self, name: &str) -> bool {
         let Some(map) = &self.map else { return false };

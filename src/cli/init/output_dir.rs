@@ -118,6 +118,9 @@ impl<'a> OutputDir<'a> {
         if !ignored.is_empty() {
             load += &format!(" --ignore-columns {}", quoted(&ignored.join(",")));
         }
+        if self.sketch.existing.has_context() {
+            load += " --history";
+        }
         if outcome.refused.rows > 0 {
             load += " --skip-errors";
         }
