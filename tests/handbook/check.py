@@ -66,15 +66,18 @@ def missed(rows: pd.DataFrame) -> int:
 def test_week_writes(payments: embergrid.Map, published: pd.DataFrame) -> list[Callable[[], object]]:
     """One write for each payment and each label, in the order of the replay: by time, labels first, then by key."""
     writes = []
+
+    def packed(key: int, customer: int) -> tuple[int, str, int]:
+        return len(str(customer)), str(customer), key
+
     frauds = between(published[published.is_fraud], TEST - LABEL_DELAY, END - LABEL_DELAY)
     for fraud in frauds.itertuples():
         known_at = fraud.paid_at + LABEL_DELAY
         update = f"SET is_fraud = true, is_fraud_at = TIMESTAMP '{known_at.isoformat()}'"
-        writes.append(
-            ((known_at, 0, fraud.Index), partial(payments.execute, fraud.Index, update, affinity=fraud.customer))
-        )
+        write = partial(payments.execute, fraud.Index, update, affinity=fraud.customer)
+        writes.append(((known_at, 0, packed(fraud.Index, fraud.customer)), write))
     for key, row in between(published, TEST, END)[WRITTEN].to_dict("index").items():
-        writes.append(((row["paid_at"], 1, key), partial(payments.put, key, row)))
+        writes.append(((row["paid_at"], 1, packed(key, row["customer"])), partial(payments.put, key, row)))
     return [write for _, write in sorted(writes, key=lambda each: each[0])]
 
 
