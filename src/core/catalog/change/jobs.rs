@@ -180,8 +180,10 @@ fn set_state(catalog: &mut Catalog, id: JobId, state: JobState, at: Timestamp) -
         return answer(id, state);
     }
     if job.state.is_over() {
-        return Err(Error::conflict(format!("job {id} is {}", job.state))
-            .hint("start another: `embergrid job score MAP --binding NAME`"));
+        return Err(Error::conflict(format!("job {id} is {}", job.state)).hint(match job.task {
+            JobTask::Score { .. } => "start another: `embergrid job score MAP --binding NAME`",
+            JobTask::Backfill { .. } => "start another: `embergrid job backfill MAP`",
+        }));
     }
     enter(job_mut(catalog, id)?, state, at);
     changed(catalog);
