@@ -33,6 +33,8 @@ pub struct Rewrite<'a> {
     pub is_put: bool,
     /// Whether the row is loaded as history, so that the present is not when its labels became known.
     pub is_history: bool,
+    /// Whether the row that it replaces awaits its replay.
+    pub is_pending: bool,
     /// The event time of the row; none in a map without rolling features.
     pub time: Option<Timestamp>,
     /// Partition time.
@@ -63,7 +65,7 @@ impl Labels {
     ///
     /// # Errors
     /// `invalid` if a time is not after the row's own, is in the future, belongs to a label that is not true, or is missing in a
-    /// row of history.
+    /// row of history or a pending one.
     pub fn apply<'a>(&self, write: &Rewrite<'a>) -> Result<Labelled<'a>> {
         let mut labelled = Labelled::default();
         for Label { column, time } in self.iter() {
@@ -128,6 +130,10 @@ impl Rewrite<'_> {
             .hint(
                 "history needs the time at which a label became known: add the column, or give a label delay",
             )),
+            None if self.is_pending => Err(Error::invalid(format!(
+                "the label `{label_name}` is true, but `{time_name}` is missing, and the row awaits its replay"
+            ))
+            .hint(format!("state `{time_name}`: dated now, the label would count nowhere in the replay"))),
             // The row's own time may be a little ahead of the clock.
             None => {
                 let after_row = self.time.map(|time| Timestamp(time.0.saturating_add(1)));

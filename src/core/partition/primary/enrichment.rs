@@ -126,7 +126,9 @@ impl<'a, 'b> Enrichment<'a, 'b> {
             }
         });
         let is_history = matches!(request.op, Op::Put { mode: PutMode::History, .. });
-        Ok(Rewrite { new, old, is_put: matches!(request.op, Op::Put { .. }), is_history, time, now })
+        let is_pending = old.is_some_and(|old| self.enricher.status(old) == Some(ContextStatus::Pending));
+        let is_put = matches!(request.op, Op::Put { .. });
+        Ok(Rewrite { new, old, is_put, is_history, is_pending, time, now })
     }
 
     /// Whether a write keeps the context of the row that it replaces. Without events, only a label does.

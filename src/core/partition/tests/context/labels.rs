@@ -105,3 +105,12 @@ fn an_input_of_a_window_that_is_filled_later_is_reported() {
     assert_eq!(map.update("a1", "SET amount = 1"), ["UndeclaredLabel(\"amount\")", "a1 amounts=0 n=0"]);
     assert_eq!(map.update("a1", "SET amount = 2"), ["a1 amounts=0 n=0"]);
 }
+
+#[test]
+fn a_label_of_a_pending_row_needs_its_time() {
+    let mut map = Payments::new(&[ROLLING, SALES]);
+    map.write(map.payment("a1", PutMode::History, &[]));
+    assert_refused(&map.update("a1", "SET is_fraud = true"), "awaits its replay");
+    let dated = map.pay("a1", &[FRAUD, ("is_fraud_at", at(5))]);
+    assert_eq!(dated, ["a1 is_fraud=true is_fraud_at=5 n=0 pending"]);
+}
