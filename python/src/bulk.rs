@@ -189,7 +189,7 @@ async fn check(map: &Description, plan: &LoadPlan, rows: usize, packer: &Packer<
         }
         // A row that cannot be packed is refused individually.
         let Ok(packed) = packer.pack_partial(row, |column| wanted.contains(&column)) else { continue };
-        let dated = plan.check_age(&packed).and_then(|()| plan.date_labels(&packed));
+        let dated = plan.check_times(&packed).and_then(|()| plan.date_labels(&packed));
         dated.map_err(|error| error.within(format_args!("position {row}")))?;
     }
     Ok(())

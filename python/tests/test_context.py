@@ -150,6 +150,8 @@ def test_a_load_must_say_what_old_rows_are_and_when_labels_became_known(grid, na
         payments.put_all(rows, history=True, label_delay="soon")
     with pytest.raises(embergrid.InvalidError, match="position 0.*`is_chargeback_at` is missing"):
         payments.put_all(rows, history=True)
+    with pytest.raises(embergrid.InvalidError, match="position 0.*not after the row's own time"):
+        payments.put_all(rows.assign(is_chargeback_at=[START, None, None, None]), history=True)
     assert payments.size() == 0
 
     payments.put_all(rows, history=True, label_delay=1.5 * DAY)

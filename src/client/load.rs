@@ -23,7 +23,7 @@ impl Map {
     ///
     /// # Errors
     /// Those of `put_all`. Nothing is stored either if the label delay does not apply to the map, or if a row of history has a
-    /// true label without a time and there is no label delay.
+    /// true label without a time and there is no label delay, or if a label's time is in the future or not after its row's.
     ///
     /// # Examples
     /// ```no_run
@@ -80,7 +80,7 @@ impl Map {
 
     async fn send_load(&self, plan: &LoadPlan, mut rows: Vec<(Key, Bytes)>) -> Result<Vec<Result<Put>>> {
         for (index, (_, row)) in rows.iter_mut().enumerate() {
-            let dated = plan.check_age(row).and_then(|()| plan.date_labels(row));
+            let dated = plan.check_times(row).and_then(|()| plan.date_labels(row));
             if let Some(dated) = dated.map_err(|error| error.within(format_args!("entry {index}")))? {
                 *row = dated.into();
             }

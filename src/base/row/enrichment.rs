@@ -8,7 +8,7 @@ use super::{
     Kind, Schema,
     rolling_file::{Feature, Rolling},
 };
-use crate::types::{Error, Result, SchemaId, shown_name};
+use crate::types::{Error, Result, SchemaId, Timestamp, shown_name};
 
 /// The most sections of a map's context, windows and lookups together, without retired ones.
 pub const MAX_SECTIONS: usize = 16;
@@ -18,6 +18,8 @@ pub const DEFAULT_DEADLINE_MS: u32 = 50;
 pub const MAX_DEADLINE_MS: u32 = 600_000;
 /// The most computed columns of a map, without retired ones.
 pub const MAX_COMPUTED: usize = 128;
+/// The longest time by which an event or a label may be ahead of partition time, in milliseconds.
+pub const MAX_AHEAD_MS: i64 = 60_000;
 
 /// The hint for an update that finds no row in a map with labels.
 pub const LABEL_WITHOUT_ROW: &str = "a label without a row is not stored: write the row first, check its key and affinity, and \
@@ -260,6 +262,22 @@ const LABEL_TIME_SUFFIX: &str = "_at";
 /// The name of the column that holds the time at which a label of type `bool` became true.
 pub fn label_time(label: &str) -> String {
     format!("{label}{LABEL_TIME_SUFFIX}")
+}
+
+/// Refuses the time `at` in a label's `column` unless it is after its row's `time`: the row's own windows would count the label.
+pub fn check_label_after_row(column: &str, at: Timestamp, time: Option<Timestamp>) -> Result<()> {
+    let Some(time) = time.filter(|time| at <= *time) else { return Ok(()) };
+    Err(Error::invalid(format!("`{column}` is {at}, not after the row's own time, {time}"))
+        .hint("a label becomes known after its event: check the unit and the time zone of both"))
+}
+
+/// Refuses the time `at` in a label's `column` if it is more than [`MAX_AHEAD_MS`] ahead of `now`.
+pub fn check_label_not_ahead(column: &str, at: Timestamp, now: Timestamp) -> Result<()> {
+    if at.0.saturating_sub(now.0) <= MAX_AHEAD_MS {
+        return Ok(());
+    }
+    Err(Error::invalid(format!("`{column}` is {at}, in the future: the time is {now}"))
+        .hint("state when the label became known; check the writer's clock and time zone"))
 }
 
 /// The value of the column [`CONTEXT`](super::CONTEXT): where the context of a row came from. It is null in a row that is older

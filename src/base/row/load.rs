@@ -3,7 +3,10 @@
 use std::{sync::Arc, time::Duration};
 
 use super::{
-    Kind, RowRef, Scalar, Schema, duration, enrichment::label_time, rolling_file::MAX_DAYS, with_scores,
+    Kind, RowRef, Scalar, Schema, duration,
+    enrichment::{check_label_after_row, check_label_not_ahead, label_time},
+    rolling_file::MAX_DAYS,
+    with_scores,
 };
 use crate::types::{Error, Result, Timestamp};
 
@@ -64,7 +67,7 @@ pub struct LoadPlan {
     time: Option<usize>,
     /// The greatest age of the load's rows, in milliseconds; none if any age is accepted.
     max_age_ms: Option<i64>,
-    /// The labels that need a time if they are true, each with the column of that time.
+    /// The labels of type `bool`, each with the column of that time.
     labels: Vec<(usize, usize)>,
     delay_ms: Option<i64>,
     writable: Vec<usize>,
@@ -78,7 +81,7 @@ impl LoadPlan {
     pub fn new(target: LoadTarget<'_>, options: LoadOptions, now: Timestamp) -> Result<Self> {
         let LoadOptions { mode, label_delay } = options;
         let is_history = mode == LoadMode::History;
-        let labels = if is_history || label_delay.is_some() { target.bool_labels() } else { Vec::new() };
+        let labels = target.bool_labels();
         let delay_ms = label_delay.map(millis);
         if let Some(delay_ms) = delay_ms {
             check_delay(delay_ms, target.events.is_some(), !labels.is_empty())?;
@@ -106,7 +109,25 @@ impl LoadPlan {
         &self.writable
     }
 
-    /// Checks the age of a packed row. Call it before anything is written: for all rows, or for the first of a stream.
+    /// Checks the times of a packed row. Call it for all rows, before anything is written.
+    ///
+    /// # Errors
+    /// `invalid` if the row is so old that the load must say whether it is history, or if the time of a label is not after the
+    /// row's own or is in the future.
+    pub fn check_times(&self, row: &[u8]) -> Result<()> {
+        self.check_age(row)?;
+        let Some(schema) = self.schema.as_ref().filter(|_| !self.labels.is_empty()) else { return Ok(()) };
+        let row = RowRef::trusted(schema, row)?;
+        for &(_, time) in &self.labels {
+            let Some(at) = row.i64(time).map(Timestamp) else { continue };
+            let name = &schema.columns()[time].name;
+            check_label_not_ahead(name, at, self.started)?;
+            check_label_after_row(name, at, self.time_of(row).map(Timestamp))?;
+        }
+        Ok(())
+    }
+
+    /// Checks only the age, for the first row of a stream, whose labels may be later than the start of the load.
     ///
     /// # Errors
     /// `invalid` if the row is so old that the load must say whether it is history.
@@ -131,7 +152,10 @@ impl LoadPlan {
     /// # Errors
     /// `invalid` if a row of history has such a label, and the load has no label delay.
     pub fn date_labels(&self, row: &[u8]) -> Result<Option<Vec<u8>>> {
-        let Some(schema) = self.schema.as_ref().filter(|_| !self.labels.is_empty()) else { return Ok(None) };
+        let needs_times = self.mode == LoadMode::History || self.delay_ms.is_some();
+        let Some(schema) = self.schema.as_ref().filter(|_| needs_times && !self.labels.is_empty()) else {
+            return Ok(None);
+        };
         let values = RowRef::trusted(schema, row)?;
         let mut times = Vec::new();
         for &(label, time) in &self.labels {
@@ -269,6 +293,16 @@ mod tests {
         assert_eq!(plan(LoadMode::Live, None).date_labels(&undated), Ok(None));
         let refusal = plan(LoadMode::History, None).date_labels(&undated).unwrap_err();
         assert_eq!(refusal.message, "the label `is_fraud` is true, but `is_fraud_at` is missing");
+    }
+
+    #[test]
+    fn a_stated_label_time_is_after_its_row_and_not_in_the_future() {
+        for mode in [LoadMode::Auto, LoadMode::Live, LoadMode::History] {
+            let check = |known| plan(mode, None).check_times(&row(NOW - 500, true, Some(known)));
+            assert_eq!(check(NOW - 499), Ok(()));
+            assert!(check(NOW - 500).unwrap_err().message.contains("not after the row's own time"));
+            assert!(check(NOW + 60_001).unwrap_err().message.contains("in the future"));
+        }
     }
 
     #[test]

@@ -17,6 +17,9 @@ use embergrid_client::{Error, LoadMode, LoadOptions, LoadPlan, Map, wire::v1::Jo
 /// The lines of an input.
 pub(super) type Lines = Box<dyn Iterator<Item = Parsed> + Send>;
 
+/// A check of a packed row.
+type Check = fn(&LoadPlan, &[u8]) -> embergrid_client::Result<()>;
+
 /// Whether a load is history, and when its labels became known.
 #[derive(Debug, Args)]
 pub(super) struct HistoryArgs {
@@ -46,17 +49,17 @@ impl HistoryArgs {
     }
 }
 
-/// Gives the labels of the lines their times, and checks the age of the first `checked` valid lines.
+/// Gives the labels of the lines their times, and calls `check` on the first `checked` valid lines.
 ///
 /// Either failure is a [`Fault::File`]: skipping such lines would drop just the true labels, or just the old rows.
-pub(super) fn apply_plan(lines: Lines, plan: &LoadPlan, mut checked: usize) -> Lines {
+pub(super) fn apply_plan(lines: Lines, plan: &LoadPlan, check: Check, mut checked: usize) -> Lines {
     let plan = plan.clone();
     Box::new(lines.map(move |line| -> Parsed {
         let Line { number, key, row } = line?;
         let stop = |error: Error| Fault::File(error.within(format_args!("line {number}")));
         if checked > 0 {
             checked -= 1;
-            plan.check_age(&row).map_err(stop)?;
+            check(&plan, &row).map_err(stop)?;
         }
         let row = plan.date_labels(&row).map_err(stop)?.unwrap_or(row);
         Ok(Line { number, key, row })

@@ -189,13 +189,14 @@ impl Load {
                 true => rows::read(Box::new(io::stdin()), format, &shape)?,
                 false => rows::read_path(file, format, &shape)?,
             };
-            return Ok((apply_plan(lines, plan, 1), None));
+            return Ok((apply_plan(lines, plan, LoadPlan::check_age, 1), None));
         }
-        let lines = apply_plan(rows::read_path(file, format, &shape)?, plan, usize::MAX);
+        let lines =
+            apply_plan(rows::read_path(file, format, &shape)?, plan, LoadPlan::check_times, usize::MAX);
         let mut order = map.event_order.clone().map(OrderCheck::new);
         let inspect = |line: &Line| order.iter_mut().for_each(|order| order.push(line));
         let total = Batches::read(lines, interrupt.clone()).check(file, self.skip_errors, inspect).await?;
-        let mut lines = apply_plan(rows::read_path(file, format, &shape)?, plan, 0);
+        let mut lines = apply_plan(rows::read_path(file, format, &shape)?, plan, LoadPlan::check_times, 0);
         if let Some(order) = order {
             lines = order.sort(lines);
         }

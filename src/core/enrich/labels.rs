@@ -2,12 +2,15 @@
 
 use embergrid_base::{
     mutant::Mutant,
-    row::{RowRef, Scalar},
+    row::{
+        RowRef, Scalar,
+        enrichment::{check_label_after_row, check_label_not_ahead},
+    },
     types::{Error, Result, Timestamp},
 };
 use smallvec::SmallVec;
 
-use crate::rolling::{Features, MAX_AHEAD_MS};
+use crate::rolling::Features;
 
 /// A label column.
 #[derive(Clone, Copy, Debug)]
@@ -82,7 +85,7 @@ impl Labels {
                 None => write.first_time(column, time, is_true)?,
             };
             let Some(at) = at else { continue };
-            write.check_order(time, at)?;
+            check_label_after_row(write.name(time), at, write.time)?;
             labelled.values.push((time, Scalar::Timestamp(at)));
             if known.is_none() || Mutant::CountsLabelsTwice.is_on() {
                 labelled.turned_true.push(time);
@@ -115,14 +118,7 @@ impl Rewrite<'_> {
                 Err(Error::invalid(format!("`{time_name}` is set, but the label `{label_name}` is not true"))
                     .hint("only a label that is true has a time: write null there"))
             }
-            Some(stated) if stated.0.saturating_sub(self.now.known()?.0) > MAX_AHEAD_MS => {
-                Err(Error::invalid(format!(
-                    "`{time_name}` is {stated}, in the future: the cluster's clock says {}",
-                    self.now
-                ))
-                .hint("state when the label became known; check the writer's clock and time zone"))
-            }
-            Some(stated) => Ok(Some(stated)),
+            Some(stated) => check_label_not_ahead(time_name, stated, self.now.known()?).map(|()| Some(stated)),
             None if !is_true || was_true => Ok(None),
             None if self.is_history => Err(Error::invalid(format!(
                 "the label `{label_name}` is true, but `{time_name}` is missing"
@@ -139,18 +135,6 @@ impl Rewrite<'_> {
                 let after_row = self.time.map(|time| Timestamp(time.0.saturating_add(1)));
                 Ok(after_row.max(Some(self.now.known()?)))
             }
-        }
-    }
-
-    /// Refuses a label that is not later than its row: the row's own windows would count it.
-    fn check_order(&self, column: usize, at: Timestamp) -> Result<()> {
-        match self.time {
-            Some(time) if at <= time => Err(Error::invalid(format!(
-                "`{}` is {at}, not after the row's own time, {time}",
-                self.name(column)
-            ))
-            .hint("a label becomes known after its event: check the unit and the time zone of both")),
-            _ => Ok(()),
         }
     }
 }

@@ -1,13 +1,12 @@
 //! The layout of histories: what a replica has to know to fold events.
 
+pub use embergrid_base::row::enrichment::MAX_AHEAD_MS;
 use serde::{Deserialize, Serialize};
 
 /// Tiles of one window: its old edge moves in steps of at most this part of it.
 const WINDOW_STEPS: i64 = 48;
 /// Tiles may always be as wide as this part of their age, so that a lateness of many windows does not take as many times the tiles.
 const AGE_STEPS: i64 = 4 * WINDOW_STEPS;
-/// The longest time by which an event may be ahead of partition time, in milliseconds.
-pub const MAX_AHEAD_MS: i64 = 60_000;
 
 /// The series of a map's histories. A later layout of the map appends series, retires them, or has another lateness or `keep`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -49,7 +49,7 @@ pub(super) async fn put(call: Call) -> Result<Response> {
             Err(malformed) => return Ok(Err(malformed)),
         };
         decode::require_members(&view.map, inputs.get_or_insert_with(|| view.model_inputs()), text, &value)?;
-        plan.check_age(&value)?;
+        plan.check_times(&value)?;
         let value = plan.date_labels(&value)?.map_or(value, Into::into);
         Ok(empty_keys.check(&key).map(|()| (key, Verb::Put(v1::PutOp { value, ..options.clone() }))))
     };
