@@ -12,6 +12,9 @@ use smallvec::SmallVec;
 
 use crate::rolling::Features;
 
+/// A stated time that is at most this many milliseconds old may just say that the label is known by now.
+const RECENT_MS: i64 = 3_600_000;
+
 /// A label column.
 #[derive(Clone, Copy, Debug)]
 pub struct Label {
@@ -68,7 +71,7 @@ impl Labels {
     ///
     /// # Errors
     /// `invalid` if a time is not after the row's own, is in the future, belongs to a label that is not true, or is missing in a
-    /// row of history or a pending one.
+    /// row of history or a pending one; `conflict` if it contradicts the stored time.
     pub fn apply<'a>(&self, write: &Rewrite<'a>) -> Result<Labelled<'a>> {
         let mut labelled = Labelled::default();
         for Label { column, time } in self.iter() {
@@ -81,7 +84,7 @@ impl Labels {
             let known = write.old.and_then(|old| old.i64(time)).map(Timestamp);
             let is_true = value == Scalar::Bool(true);
             let at = match known {
-                Some(known) => Some(known),
+                Some(known) => write.check_restated(time, known).map(|()| Some(known))?,
                 None => write.first_time(column, time, is_true)?,
             };
             let Some(at) = at else { continue };
@@ -106,6 +109,23 @@ impl Labels {
 impl Rewrite<'_> {
     fn name(&self, column: usize) -> &str {
         &self.new.schema().columns()[column].name
+    }
+
+    /// Refuses a stated time that differs from the `known` one, unless it is later and recent, as a repeated `now()` is.
+    fn check_restated(&self, time: usize, known: Timestamp) -> Result<()> {
+        let Some(stated) = self.new.i64(time).map(Timestamp).filter(|stated| *stated != known) else {
+            return Ok(());
+        };
+        let (name, now) = (self.name(time), self.now.known()?);
+        check_label_not_ahead(name, stated, now)?;
+        if stated > known && now.0.saturating_sub(stated.0) <= RECENT_MS {
+            return Ok(());
+        }
+        // The writer may lack the grant to read the stored time.
+        Err(Error::conflict(format!(
+            "`{name}` is {stated}, but the label already has another time, which never changes"
+        ))
+        .hint("write the stored time or none; to correct the times of labels, load the rows into a new map"))
     }
 
     /// The time of a label that has none so far; none unless this write dates it.

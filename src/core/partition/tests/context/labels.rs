@@ -114,3 +114,19 @@ fn a_label_of_a_pending_row_needs_its_time() {
     let dated = map.pay("a1", &[FRAUD, ("is_fraud_at", at(5))]);
     assert_eq!(dated, ["a1 is_fraud=true is_fraud_at=5 n=0 pending"]);
 }
+
+#[test]
+fn another_time_is_a_conflict_unless_it_is_later_and_recent() {
+    const HOUR: i64 = 3_600_000;
+    let mut map = Payments::new(&[ROLLING]);
+    let mut label = |ms: i64| map.pay("a1", &[("time", at(-3 * HOUR)), FRAUD, ("is_fraud_at", at(ms))]);
+    let is_kept = |lines: Vec<String>| matches!(&lines[..], [line] if line.contains("is_fraud_at=-7200000"));
+    for ms in [-2 * HOUR, -2 * HOUR, -HOUR, 0] {
+        assert!(is_kept(label(ms)), "{ms}");
+    }
+    for ms in [-2 * HOUR - 1, -HOUR - 1] {
+        let lines = label(ms);
+        assert!(matches!(&lines[..], [line] if line.starts_with("conflict")), "{lines:?}");
+    }
+    assert_refused(&label(MAX_AHEAD_MS + 1), "in the future");
+}
