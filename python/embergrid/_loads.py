@@ -27,6 +27,12 @@ def warn_refused(refused: tuple[int, str] | None) -> None:
         warnings.warn(f"the backfill refused {count:,} rows, the first because: {reason}", stacklevel=2)
 
 
+def warn_recompute(note: str | None) -> None:
+    """Warns that replayed or served rows may lack the events that were written."""
+    if note:
+        warnings.warn(f"{note} (in Python: `backfill(recompute=True)`)", stacklevel=2)
+
+
 def conclude(frame: Frame, report: _native.LoadReport, *, replay: bool, allow_late: bool, lineage: bool) -> Any:
     """Returns the scores. Raises for rows that were refused or too late, and warns of those that lack something."""
     scores, late = frame.like(to_table(report["scores"]["columns"])), report["late"]
@@ -34,6 +40,7 @@ def conclude(frame: Frame, report: _native.LoadReport, *, replay: bool, allow_la
         what = f"{existed:,} rows existed: they keep the features of their first write"
         warnings.warn(f"{what}, or its nulls if it was too late; use a new map to recompute them", stacklevel=2)
     warn_refused(report["unreplayed"])
+    warn_recompute(report["recompute_note"])
     if missed := report["missed"]:
         what = f"{len(missed):,} rows missed a read of their context, the first at position {missed[0]:,}"
         warnings.warn(f"{what}: those columns are null, and `__context` names the sections", stacklevel=2)

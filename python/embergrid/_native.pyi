@@ -61,6 +61,7 @@ class LoadReport(TypedDict):
     existed: int
     is_pending: bool
     unreplayed: tuple[int, str] | None
+    recompute_note: str | None
 
 class UpdateReport(TypedDict):
     updated: int

@@ -5,7 +5,7 @@ use embergrid_base::row::{
     EmptyKeys, EventOrder, SortKey, enrichment::label_time, event_order, with_affinity,
 };
 use embergrid_client::{
-    Client, Description, Error, Key, LoadMode, LoadOptions, LoadPlan, Map, Put, Result, RetryingWriter, Row,
+    Client, Description, Error, Key, LoadMode, LoadOptions, LoadPlan, Map, PastEvents, Put, Result, RetryingWriter, Row,
     RowRef, Scalar, Schema, TimeUnit, Timestamp,
 };
 use pyo3::prelude::*;
@@ -115,6 +115,8 @@ pub(crate) struct LoadReport {
     is_pending: bool,
     /// The number of rows that the replay has refused, and the first reason.
     unreplayed: Option<(u64, String)>,
+    /// The warning that replayed or served rows may lack the loaded history.
+    recompute_note: Option<String>,
 }
 
 impl LoadReport {
@@ -133,6 +135,7 @@ impl LoadReport {
             existed: puts.iter().flatten().filter(|put| put.overwrote).count(),
             is_pending,
             unreplayed: None,
+recompute_note: None,
         }
     }
 }
@@ -155,14 +158,16 @@ pub(crate) async fn put_all(
         Some(order) => sort(order, &keys, &packer).await,
         None => (0..keys.rows).collect(),
     };
+    let mut past = description.past_events(plan.mode());
     let mut puts: Vec<_> =
-        order.iter().zip(store(map.clone(), &plan, &order, &keys, &packer).await?).collect();
+        order.iter().zip(store(map.clone(), &plan, &order, &keys, &packer, &mut past).await?).collect();
+    let recompute_note = map.check_past_events(&past).await;
     puts.sort_unstable_by_key(|(row, _)| **row);
     let puts: Vec<_> = puts.into_iter().map(|(_, put)| put).collect();
     let is_pending = plan.mode() == LoadMode::History && description.has_context;
     if !(is_pending && options.replay && puts.iter().all(Result::is_ok)) {
         let scores = Scores::of_puts(&map.description(), &puts, with_lineage)?;
-        return Ok(LoadReport::new(&puts, scores, is_pending));
+        return Ok(LoadReport { recompute_note, ..LoadReport::new(&puts, scores, is_pending) });
     }
     let unreplayed = backfill::run(&client, &description.name, false).await?;
     let rows = match description.bindings.is_empty() {
@@ -170,7 +175,7 @@ pub(crate) async fn put_all(
         false => read_back(&map, schema, &keys, &packer).await?,
     };
     let scores = Scores::of_rows(&map.description(), &rows, with_lineage)?;
-    Ok(LoadReport { unreplayed, ..LoadReport::new(&puts, scores, false) })
+    Ok(LoadReport { unreplayed, recompute_note, ..LoadReport::new(&puts, scores, false) })
 }
 
 /// Refuses a frame whose times or labels do not fit the plan, before anything is stored.
@@ -233,6 +238,7 @@ async fn store(
     order: &[usize],
     keys: &Keys,
     packer: &Packer<'_>,
+    past: &mut PastEvents,
 ) -> Result<Vec<Result<Put>>> {
     let mut writer = RetryingWriter::new(map, BATCH_ROWS).with_mode(plan.mode());
     let mut puts = Vec::with_capacity(keys.rows);
@@ -241,6 +247,11 @@ async fn store(
         let packing = Batch::pack(plan, &order[puts.len() + batch.refusals.len()..], keys, packer);
         let (answers, next) = tokio::join!(writer.put_in_order(&batch.packed), packing);
         let mut answers = answers?.into_iter();
+        for (answer, (_, row)) in answers.as_slice().iter().zip(&batch.packed) {
+            if answer.as_ref().is_ok_and(|put| !put.overwrote) {
+                past.record(row);
+            }
+        }
         let outage = RetryingWriter::outage(answers.as_slice());
         puts.extend(
             batch.refusals.into_iter().filter_map(|refusal| refusal.map(Err).or_else(|| answers.next())),

@@ -189,7 +189,8 @@ def test_only_a_recompute_replaces_served_windows(grid, address, name):
         async with await embergrid.connect_async(address, timeout=120) as other:
             payments = await other.map(name)
             await payments.put(2, payment(10, card=2))
-            await payments.put_all([{"id": 1, **payment(20)}], history=True)
+            with pytest.warns(UserWarning, match="--recompute"):
+                await payments.put_all([{"id": 1, **payment(20)}], history=True)
             served = await payments.get(2, affinity=2)
             await payments.backfill(recompute=True)
             return served["sales"], (await payments.get(2, affinity=2))["sales"]

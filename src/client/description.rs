@@ -40,6 +40,8 @@ pub struct Description {
     pub(super) label_columns: Vec<usize>,
     /// The derived columns that a row of history may bring.
     pub(super) history_columns: Vec<usize>,
+    /// The columns of the times at which context windows count a row.
+    pub(super) window_times: Vec<usize>,
     entities: Vec<v1::EntityDescription>,
     /// The former definitions of its bindings, which the lineage of rows may name.
     former: Vec<Arc<Binding>>,
@@ -71,6 +73,7 @@ impl Description {
             has_context: wire.has_context,
             window_inputs: indices(&wire.window_inputs),
             history_columns: indices(&wire.history_columns),
+            window_times: indices(&wire.window_times),
             entities: wire.entities,
         })
     }

@@ -74,7 +74,9 @@ pub use description::Description;
 // Types in the SDK's signatures, re-exported so that users depend on one crate.
 pub use embergrid_base::{
     resource,
-    row::{Expiry, Kind, LoadMode, LoadOptions, LoadPlan, Patch, Patcher, RowRef, Scalar, Schema},
+    row::{
+        Expiry, Kind, LoadMode, LoadOptions, LoadPlan, PastEvents, Patch, Patcher, RowRef, Scalar, Schema,
+    },
     types::{AccessToken, Backoff, Class, Error, Key, KeyKind, Result, RowVersion, TimeUnit, Timestamp},
 };
 pub use key::IntoKey;

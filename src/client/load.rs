@@ -8,8 +8,8 @@ use serde::Serialize;
 use super::{Description, IntoKey, Map, Put, RetryingWriter, writer::put_mode};
 use embergrid_base::{
     row::{
-        Builder, EmptyKeys, EventOrder, LoadOptions, LoadPlan, LoadTarget, RowRef, require_inputs,
-        to_row_into,
+        Builder, EmptyKeys, EventOrder, LoadMode, LoadOptions, LoadPlan, LoadTarget, PastEvents, RowRef,
+        require_inputs, to_row_into,
     },
     types::{Key, Result, Timestamp},
 };
@@ -78,6 +78,17 @@ impl Map {
         self.send_load(&plan, rows).await
     }
 
+    /// Returns a warning if rows that are later than one of the events are already replayed or served, so that their windows may
+    /// lack it. Call it before the replay starts. It scans the map if there are events, and gives none without the grant `read`.
+    pub async fn check_past_events(&self, events: &PastEvents) -> Option<String> {
+        let condition = events.condition()?;
+        let found = match self.query(&condition, Some(1)).await {
+            Ok(rows) => rows.all().await.map(|rows| !rows.is_empty()),
+            Err(error) => Err(error),
+        };
+        events.warning(&self.name(), found)
+    }
+
     async fn send_load(&self, plan: &LoadPlan, mut rows: Vec<(Key, Bytes)>) -> Result<Vec<Result<Put>>> {
         for (index, (_, row)) in rows.iter_mut().enumerate() {
             let dated = plan.check_times(row).and_then(|()| plan.date_labels(row));
@@ -102,14 +113,23 @@ impl Description {
     /// # Errors
     /// `invalid` if the label delay is zero, or the map has no `[rolling]` or no label of type `bool`.
     pub fn plan_load(&self, options: LoadOptions) -> Result<LoadPlan> {
-        let target = LoadTarget {
+        LoadPlan::new(self.load_target(), options, now())
+    }
+
+    /// Tracks the rows that a load creates, for [`Map::check_past_events`].
+    pub fn past_events(&self, mode: LoadMode) -> PastEvents {
+        PastEvents::of_load(self.load_target(), mode)
+    }
+
+    fn load_target(&self) -> LoadTarget<'_> {
+        LoadTarget {
             schema: self.schema.as_ref(),
             events: self.event_order.as_ref().map(EventOrder::time_column).zip(self.lateness),
             labels: &self.labels,
             has_context: self.has_context,
             history_columns: self.history_columns.clone(),
-        };
-        LoadPlan::new(target, options, now())
+            window_times: self.window_times.clone(),
+        }
     }
 }
 

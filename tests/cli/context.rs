@@ -234,3 +234,15 @@ fn a_writer_without_read_is_not_told_why_context_is_refused() {
     assert_eq!(loaded.json()["replay"]["state"], "done");
     assert!(loaded.stderr.contains("without a score of the binding risk: 1;"), "{loaded:?}");
 }
+
+#[test]
+fn history_before_replayed_rows_gives_a_warning() {
+    let grid = Grid::new();
+    let load = |line: &str| grid.send("load", &format!("id,card,time,merchant\n{line}\n"), &["--history"]);
+    let (second, third) = ("2,b,2024-01-02T00:00:00Z,4", "3,c,2024-01-03T00:00:00Z,4");
+    for line in [second, third, second] {
+        assert_eq!(load(line).json()["recompute_note"], Value::Null, "{line}");
+    }
+    let older = load("1,a,2024-01-01T00:00:00Z,4");
+    assert!(older.json()["recompute_note"].is_string() && older.stderr.contains("--recompute"), "{older:?}");
+}

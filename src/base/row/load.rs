@@ -56,6 +56,8 @@ pub struct LoadTarget<'a> {
     pub has_context: bool,
     /// The derived columns that a row of history may bring.
     pub history_columns: Vec<usize>,
+    /// The columns of the times at which context windows count a row: its event time, and the times of labels.
+    pub window_times: Vec<usize>,
 }
 
 /// The options of one load, checked against its map.
@@ -246,6 +248,7 @@ mod tests {
             labels: &labels,
             has_context: true,
             history_columns: vec![AGE],
+            window_times: Vec::new(),
         };
         change(&mut target);
         let options = LoadOptions { mode, label_delay: delay_ms.map(Duration::from_millis) };

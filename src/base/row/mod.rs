@@ -24,6 +24,7 @@ mod layout;
 mod load;
 mod lookup;
 mod packed;
+mod past_events;
 mod patch;
 #[cfg(test)]
 mod properties;
@@ -54,6 +55,7 @@ pub use kind::Kind;
 pub use load::{LoadMode, LoadOptions, LoadPlan, LoadTarget};
 pub use lookup::{Found, KeyLookup};
 pub use packed::RowRef;
+pub use past_events::PastEvents;
 pub use patch::{Patch, Patcher, UndeclaredLabels};
 pub use scalar::{Scalar, VectorRef};
 pub use schema::Schema;

@@ -23,7 +23,9 @@ use crate::{
     rows::{self, Fault, Line, OrderCheck, Parsed, Shape},
 };
 use embergrid_base::types::{self, Class, Error, Key};
-use embergrid_client::{Description, LoadMode, LoadPlan, RetryingWriter, wire::v1::JobDescription};
+use embergrid_client::{
+    Description, LoadMode, LoadPlan, PastEvents, RetryingWriter, wire::v1::JobDescription,
+};
 use embergrid_service::report;
 
 /// The maximum number of rows per batch. Each batch is acknowledged before the next is sent, so that a later
@@ -88,6 +90,9 @@ struct Loaded {
     existed_note: Option<&'static str>,
     /// The warning that rows which were skipped or refused are missing from the rolling features of the others.
     left_out_note: Option<&'static str>,
+    /// The warning that replayed or served rows may lack the loaded history.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    recompute_note: Option<String>,
     seconds: f64,
 }
 
@@ -149,10 +154,15 @@ impl Load {
             output: context.output,
             progress: context.output.progress(total, "rows"),
             loaded: Loaded::default(),
+            past: description.past_events(plan.mode()),
             started: now(),
         };
         let ended = sending.all(Batches::read(lines, interrupt.clone())).await;
+        sending.loaded.recompute_note = map.check_past_events(&sending.past).await;
         let loaded = sending.finish();
+        if let Some(note) = &loaded.recompute_note {
+            context.output.note(format_args!("warning: {note}"));
+        }
         // Replayed windows are final, so a load that has stopped is not replayed: they would lack the rest of its rows.
         let replayed = match ended {
             Ok(()) if needs_replay && !self.history.no_replay => {
@@ -296,6 +306,7 @@ struct Sending {
     output: Output,
     progress: ProgressBar,
     loaded: Loaded,
+    past: PastEvents,
     started: Instant,
 }
 
@@ -331,7 +342,7 @@ impl Sending {
         let entries: Vec<(Key, Bytes)> = rows.into_iter().map(|line| (line.key, line.row.into())).collect();
         let answers = self.map.put_in_order(&entries).await?;
         let mut refusals = Vec::new();
-        for (number, answer) in numbers.into_iter().zip(answers) {
+        for ((number, answer), (_, row)) in numbers.into_iter().zip(answers).zip(&entries) {
             match answer {
                 Ok(put) => {
                     self.loaded.acknowledged += 1;
@@ -346,6 +357,8 @@ impl Sending {
                     if put.overwrote {
                         self.loaded.existed += 1;
                         self.loaded.existed_note = Some(EXISTED);
+                    } else {
+                        self.past.record(row);
                     }
                     if put.too_late {
                         self.loaded.late += 1;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use embergrid_base::{
     row::{
         LoadTarget, RowRef,
-        enrichment::{ContextStatus, LABEL_WITHOUT_ROW},
+        enrichment::{ContextStatus, LABEL_WITHOUT_ROW, Windows, label_time},
     },
     types::{Class, Error},
 };
@@ -27,6 +27,15 @@ impl MapView {
         sections.filter(is_changing).flat_map(Section::columns).collect()
     }
 
+    /// The columns of the times at which context windows count a row, one for each section.
+    pub fn window_times(&self) -> Vec<usize> {
+        let time = |windows: &Windows| match &windows.on {
+            Some(label) => self.map.schema()?.column(&label_time(label)),
+            None => self.rolling.as_ref().map(|plan| plan.time),
+        };
+        self.map.enrichment.windows().filter_map(time).collect()
+    }
+
     /// The map as the target of a load.
     pub fn load_target(&self) -> LoadTarget<'_> {
         let lateness = self
@@ -40,6 +49,7 @@ impl MapView {
             labels: &self.map.enrichment.labels,
             has_context: self.has_context(),
             history_columns: self.history_columns(),
+            window_times: self.window_times(),
         }
     }
 

@@ -19,8 +19,8 @@ use super::{
 };
 use embergrid_base::{
     row::{
-        EmptyKeys, EventOrder, KeyLookup, LoadMode, LoadOptions, LoadPlan, Patcher, UndeclaredLabels,
-        event_order,
+        EmptyKeys, EventOrder, KeyLookup, LoadMode, LoadOptions, LoadPlan, PastEvents, Patcher,
+        UndeclaredLabels, event_order,
     },
     types::{Error, Key, Result},
 };
@@ -42,7 +42,7 @@ const PROBED_KEYS: usize = 1_024;
 
 pub(super) async fn put(call: Call) -> Result<Response> {
     let ((options, plan), unit) = (plan_load(&call)?, call.parse("time_unit")?);
-    let (mut inputs, mut empty_keys) = (None, EmptyKeys::default());
+    let (mode, mut inputs, mut empty_keys) = (plan.mode(), None, EmptyKeys::default());
     let decode = move |view: &MapView, text: &[u8]| {
         let (key, value) = match decode::keyed_value(&view.map, unit, plan.writable(), text) {
             Ok(row) => row,
@@ -56,6 +56,7 @@ pub(super) async fn put(call: Call) -> Result<Response> {
     let encode: Encode = |page, map, key, done| page.push(&keyed(key, written(map, key, &done.written()?)?));
     let mut batch = Batch::read(call, decode, encode).await?;
     batch.missed = batch.map.has_context().then_some(0);
+    batch.past = PastEvents::of_load(batch.map.load_target(), mode);
     let map = &batch.map.map;
     let rolling = map.schema().zip(map.rolling.as_ref());
     match rolling.and_then(|(schema, rolling)| EventOrder::new(schema, &rolling.time)) {
@@ -99,10 +100,8 @@ pub(super) async fn update(call: Call) -> Result<Response> {
     };
     let mut batch = Batch::read(call, decode, encode).await?;
     batch.complete_keys().await.map_err(|error| error.within("nothing was done"))?;
-    let warnings = batch.label_warnings()?;
-    let members =
-        if warnings.is_empty() { String::new() } else { format!(r#""warnings":{},"#, json!(warnings)) };
-    batch.write(&members).await
+    batch.warnings = batch.label_warnings()?;
+    batch.write("").await
 }
 
 pub(super) async fn remove(call: Call) -> Result<Response> {
@@ -223,6 +222,8 @@ struct Batch {
     failed: usize,
     /// The number of rows that have missed a read; none unless it is a load into a map with context.
     missed: Option<usize>,
+    past: PastEvents,
+    warnings: Vec<String>,
 }
 
 impl Batch {
@@ -254,6 +255,8 @@ impl Batch {
             results: VecDeque::new(),
             failed: 0,
             missed: None,
+            past: PastEvents::default(),
+            warnings: Vec::new(),
         })
     }
 
@@ -334,7 +337,13 @@ impl Batch {
     async fn write(mut self, members: &str) -> Result<Response> {
         let page = self.next_page(usize::MAX).await?;
         let missed = self.missed.map(|missed| format!(r#""missed":{missed},"#)).unwrap_or_default();
-        let head = format!(r#"{{"failed":{},{members}{missed}"rows":["#, self.failed);
+        let warning = self.call.service.check_past_events(&self.call.caller, &self.map, &self.past).await;
+        self.warnings.extend(warning);
+        let warnings = match self.warnings.is_empty() {
+            true => String::new(),
+            false => format!(r#""warnings":{},"#, json!(self.warnings)),
+        };
+        let head = format!(r#"{{"failed":{},{members}{warnings}{missed}"rows":["#, self.failed);
         let status = if self.failed == 0 { StatusCode::OK } else { StatusCode::MULTI_STATUS };
         // The writes are done, so their response is sent even if it exceeds the budget.
         drop(self.decoded.memory.take(page.bytes()));
@@ -367,8 +376,11 @@ impl Batch {
     }
 
     fn answer(&mut self, result: Result<Done>, page: &mut Page) -> Result<()> {
-        let (key, _) = &self.decoded.operations[self.answered];
+        let (key, verb) = &self.decoded.operations[self.answered];
         self.answered += 1;
+        if matches!(&result, Ok(Done::Written(outcome)) if outcome.applied && !outcome.overwrote) {
+            self.past.record(value(verb));
+        }
         if let (Some(missed), Ok(Done::Written(outcome))) = (&mut self.missed, &result) {
             *missed += usize::from(self.map.missed_read(outcome));
         }

@@ -53,6 +53,7 @@ fn map(catalog: &Catalog, view: &View, map: &Arc<Map>) -> Result<v1::MapDescript
         has_context: compiled.has_context(),
         history_columns: indices(&compiled.history_columns()),
         window_inputs: indices(&compiled.window_inputs),
+        window_times: indices(&compiled.window_times()),
         entities: entities(&compiled),
     })
 }

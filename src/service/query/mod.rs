@@ -19,7 +19,7 @@ pub(super) use self::{lookups::Lookups, open::OpenQueries, page::serve};
 
 use self::{distributed::DistributedScan, selection::Selection};
 use crate::{Caller, Service, stream};
-use embergrid_base::types::Result;
+use embergrid_base::{row::PastEvents, types::Result};
 use embergrid_client::wire::v1;
 use embergrid_core::{catalog::Action, partition::MapView};
 
@@ -47,6 +47,29 @@ impl Service {
             Ok(scan.next().await?.map(|page| (page, scan)))
         });
         Ok(stream::until(pages, caller.clone().ended()))
+    }
+
+    /// Returns a warning if rows that are later than one of the events are already replayed or served. It scans the map if there
+    /// are events, and the caller may read it.
+    pub async fn check_past_events(
+        &self,
+        caller: &Caller,
+        map: &Arc<MapView>,
+        events: &PastEvents,
+    ) -> Option<String> {
+        let condition = events.condition().filter(|_| caller.may(Action::Read(&map.map.name)))?;
+        let query = Query { map: map.clone(), condition, limit: 1, form: RowForm::Keys };
+        events.warning(&map.map.name, self.has_match(caller, query).await)
+    }
+
+    async fn has_match(&self, caller: &Caller, query: Query) -> Result<bool> {
+        let mut scan = self.scan(caller, query)?;
+        while let Some(page) = scan.next().await? {
+            if !page.rows.is_empty() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     fn scan(&self, caller: &Caller, Query { map, condition, limit, form }: Query) -> Result<DistributedScan> {

@@ -19,7 +19,7 @@ pub(in crate::catalog) fn describe(before: &Map, after: &Map) -> Vec<String> {
     let (old, new) = (&before.enrichment, &after.enrichment);
     changes.extend([labels(old, new), deadline(old, new), retired(before, after), added(before, after)]);
     changes.extend(new.lookups().flat_map(|lookup| [is_static(old, lookup), copies(before, lookup)]));
-    changes.push(computed(before, after));
+    changes.extend([computed(before, after), replay(before, after)]);
     changes.into_iter().flatten().collect()
 }
 
@@ -117,6 +117,12 @@ fn computed(before: &Map, after: &Map) -> Option<String> {
     let computed = after.enrichment.active_computed().map(|column| &column.name);
     let names = names(computed.filter(|name| !known.contains(*name)))?;
     Some(format!("added {names}: a job computes the values for stored rows"))
+}
+
+fn replay(before: &Map, after: &Map) -> Option<String> {
+    let replays = !after.enrichment.sections.is_empty() && !after.features_added(Some(before)).is_empty();
+    let change = "the job also replays pending rows: their windows will lack history that is loaded later";
+    replays.then(|| change.to_owned())
 }
 
 fn retired(before: &Map, after: &Map) -> Option<String> {

@@ -364,7 +364,8 @@ fn lookups_and_computed_columns_are_retired_and_return() {
             "lookup `user`: `static` is true, was false",
             "added `user_city`, from the map `users`",
             "added `stolen`, from the map `stolen`",
-            "added `hour`"
+            "added `hour`",
+            "the job also replays pending rows"
         ]
     );
     let map = payments(&catalog);
