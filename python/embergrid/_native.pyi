@@ -67,6 +67,7 @@ class UpdateReport(TypedDict):
     updated: int
     absent: list[int]
     ambiguous: list[int]
+    recompute_note: str | None
     refusals: list[tuple[int, str, str]]
 
 class VersionInfo(TypedDict):

@@ -7,6 +7,7 @@ from typing import Any
 
 from . import _native
 from ._frames import Frame, listed, wrap
+from ._loads import warn_recompute
 from ._results import Updated
 from ._values import Key
 from .errors import InvalidError, UpdateAllError, _of_class
@@ -26,6 +27,7 @@ def frame_of(data: Any) -> Frame:
 def conclude(frame: Frame, key: str, report: _native.UpdateReport) -> Updated:
     """Raises for rows that were refused, and warns of keys that changed nothing."""
     result = Updated(report["updated"], _keys(frame, key, report["absent"]), _keys(frame, key, report["ambiguous"]))
+    warn_recompute(report["recompute_note"])
     if errors := {position: _of_class(kind, text) for position, kind, text in sorted(report["refusals"])}:
         raise UpdateAllError(frame.take(list(errors)), errors, result)
     for keys, what, field in [(result.absent, "no row", "absent"), (result.ambiguous, "several rows", "ambiguous")]:

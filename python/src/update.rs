@@ -18,6 +18,8 @@ pub(crate) struct UpdateReport {
     absent: Vec<usize>,
     ambiguous: Vec<usize>,
     refusals: Vec<Refusal>,
+    /// The warning that replayed or served rows may lack the labels.
+    recompute_note: Option<String>,
 }
 
 impl UpdateReport {
@@ -42,7 +44,7 @@ pub(crate) async fn update_all(
     let patcher = Patcher::new(map.description().require_schema()?.clone())?;
     let assigned = Vec::from_iter(columns.iter().filter_map(|(name, _)| patcher.schema().column(name)));
     let packer = Packer::new(patcher.schema(), columns)?.with_time_unit(time_unit);
-    let (mut updater, mut report) = (Updater::<usize>::new(map)?, UpdateReport::default());
+    let (mut updater, mut report) = (Updater::<usize>::new(map.clone())?, UpdateReport::default());
     for first in (0..keys.rows).step_by(BATCH_ROWS) {
         let end = keys.rows.min(first + BATCH_ROWS);
         for row in first..end {
@@ -59,5 +61,6 @@ pub(crate) async fn update_all(
             answers.into_iter().for_each(|answer| report.note(answer.tag, answer.result));
         }
     }
+    report.recompute_note = map.check_past_events(updater.past_events()).await;
     Ok(report)
 }

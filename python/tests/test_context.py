@@ -158,6 +158,8 @@ def test_a_load_must_say_what_old_rows_are_and_when_labels_became_known(grid, na
     stored = export(payments)
     assert stored.loc[0, "is_chargeback_at"] == START + 1.5 * DAY
     assert list(stored["frauds"]) == [0, 0, 1, 1]
+    with pytest.warns(UserWarning, match="--recompute"):
+        payments.update_all([{"id": 1, "is_chargeback": True, "is_chargeback_at": START + 2.5 * DAY}])
 
 
 def test_incomplete_history_is_not_replayed(grid, name):

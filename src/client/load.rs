@@ -121,6 +121,10 @@ impl Description {
         PastEvents::of_load(self.load_target(), mode)
     }
 
+    pub(super) fn past_labels(&self) -> PastEvents {
+        PastEvents::of_updates(self.load_target(), now())
+    }
+
     fn load_target(&self) -> LoadTarget<'_> {
         LoadTarget {
             schema: self.schema.as_ref(),

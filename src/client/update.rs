@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::{IntoKey, Map, Put, RetryingWriter};
 use embergrid_base::{
-    row::{self, EmptyKeys, Found, KeyLookup, Patch, Patcher},
+    row::{self, EmptyKeys, Found, KeyLookup, PastEvents, Patch, Patcher},
     types::{Error, Key, Result, RowVersion},
 };
 
@@ -125,6 +125,7 @@ pub struct Updater<T> {
     lookup: Option<KeyLookup>,
     is_closed: bool,
     outage: Option<Error>,
+    past: PastEvents,
 }
 
 impl<T> Updater<T> {
@@ -136,6 +137,7 @@ impl<T> Updater<T> {
         let has_affinity_column = map.description().require_schema()?.affinity().is_some();
         Ok(Updater {
             writer: RetryingWriter::new(map.clone(), BATCH_ROWS),
+            past: map.description().past_labels(),
             map,
             has_affinity_column,
             pushed: VecDeque::new(),
@@ -157,6 +159,11 @@ impl<T> Updater<T> {
     /// Marks the end of the input, which releases the held updates.
     pub fn close(&mut self) {
         self.is_closed = true;
+    }
+
+    /// The past label times that the applied updates have stated, for [`Map::check_past_events`].
+    pub fn past_events(&self) -> &PastEvents {
+        &self.past
     }
 
     /// Sends one batch at most, and returns the answers that are final; `None` if it needs more updates or is done.
@@ -248,6 +255,11 @@ impl<T> Updater<T> {
         }
         let answers = self.writer.patch(batch).await?;
         self.outage = RetryingWriter::outage(&answers);
+        for (answer, (_, patch)) in answers.iter().zip(batch) {
+            if answer.as_ref().is_ok_and(|put| put.applied) {
+                self.past.record(&patch.values);
+            }
+        }
         Ok(answers)
     }
 }

@@ -236,7 +236,7 @@ fn a_writer_without_read_is_not_told_why_context_is_refused() {
 }
 
 #[test]
-fn history_before_replayed_rows_gives_a_warning() {
+fn history_and_labels_before_replayed_rows_give_a_warning() {
     let grid = Grid::new();
     let load = |line: &str| grid.send("load", &format!("id,card,time,merchant\n{line}\n"), &["--history"]);
     let (second, third) = ("2,b,2024-01-02T00:00:00Z,4", "3,c,2024-01-03T00:00:00Z,4");
@@ -245,4 +245,9 @@ fn history_before_replayed_rows_gives_a_warning() {
     }
     let older = load("1,a,2024-01-01T00:00:00Z,4");
     assert!(older.json()["recompute_note"].is_string() && older.stderr.contains("--recompute"), "{older:?}");
+
+    let label = |line: &str| grid.send("update", &format!("id,card,is_fraud,is_fraud_at\n{line}\n"), &[]);
+    assert_eq!(label("2,b,true,2024-01-04T00:00:00Z").json()["recompute_note"], Value::Null);
+    let past = label("1,a,true,2024-01-02T12:00:00Z");
+    assert!(past.json()["recompute_note"].is_string() && past.stderr.contains("--recompute"), "{past:?}");
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{CONTEXT, LoadMode, LoadTarget, RowRef, Schema, enrichment::ContextStatus};
+use super::{CONTEXT, LoadMode, LoadTarget, RowRef, Schema, enrichment::ContextStatus, load::millis};
 use crate::types::{Class, Result, Timestamp};
 
 /// The earliest event that a bulk write has added to context windows. The default tracks nothing.
@@ -12,6 +12,8 @@ pub struct PastEvents {
     rows: Option<(Arc<Schema>, usize)>,
     /// The columns with the times of the events.
     columns: Vec<usize>,
+    /// If set, events from this time on are ignored.
+    until: Option<Timestamp>,
     earliest: Option<Timestamp>,
 }
 
@@ -21,16 +23,25 @@ impl PastEvents {
         if mode == LoadMode::History { Self::new(target) } else { Self::default() }
     }
 
-    fn new(target: LoadTarget<'_>) -> Self {
-        let rows = target.schema.cloned().zip(target.events.map(|(time, _)| time));
-        PastEvents { rows, columns: target.window_times, earliest: None }
+    /// Tracks the label times that updates state, and that are more than the map's lateness before `now`.
+    pub fn of_updates(mut target: LoadTarget<'_>, now: Timestamp) -> Self {
+        let Some((time, lateness)) = target.events else { return Self::default() };
+        target.window_times.retain(|column| *column != time);
+        let until = Timestamp(now.0.saturating_sub(millis(lateness)));
+        PastEvents { until: Some(until), ..Self::new(target) }
     }
 
-    /// Records a packed row that was created.
+    fn new(target: LoadTarget<'_>) -> Self {
+        let rows = target.schema.cloned().zip(target.events.map(|(time, _)| time));
+        PastEvents { rows, columns: target.window_times, until: None, earliest: None }
+    }
+
+    /// Records a packed row that was created, or the values of a patch that was applied.
     pub fn record(&mut self, row: &[u8]) {
         let Some((schema, _)) = &self.rows else { return };
         let Ok(row) = RowRef::trusted(schema, row) else { return };
         let times = self.columns.iter().filter_map(|column| row.i64(*column)).map(Timestamp);
+        let times = times.filter(|time| self.until.is_none_or(|until| *time < until));
         self.earliest = times.chain(self.earliest).min();
     }
 

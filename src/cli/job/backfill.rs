@@ -9,6 +9,9 @@ use crate::{confirm::confirm, context::Context, failure::Result, interrupt::Inte
 ///
 /// `map create` starts this job when a schema adds features, and so does `map load --history`. This command
 /// follows it, or starts it again if it has ended.
+///
+/// It changes no window that was replayed or served, although it counts those rows as done. History and labels
+/// that were written after them take `--recompute`.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid job backfill payments")]
 pub(super) struct Backfill {

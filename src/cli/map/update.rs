@@ -62,6 +62,9 @@ struct Report {
     unsent: u64,
     absent_keys: Vec<Value>,
     ambiguous_keys: Vec<Value>,
+    /// The warning that replayed or served rows may lack the labels.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    recompute_note: Option<String>,
 }
 
 impl fmt::Display for Report {
@@ -93,7 +96,7 @@ impl Update {
         };
         let batches = Batches::read(self.open(&description)?, interrupt.clone());
         let mut sending = Sending {
-            updater: Updater::new(map)?,
+            updater: Updater::new(map.clone())?,
             undeclared: UndeclaredLabels::new(
                 description.require_schema()?.clone(),
                 &description.window_inputs,
@@ -106,6 +109,10 @@ impl Update {
         };
         let ended = sending.all(batches).await;
         sending.progress.finish_and_clear();
+        sending.report.recompute_note = map.check_past_events(sending.updater.past_events()).await;
+        if let Some(note) = &sending.report.recompute_note {
+            context.output.note(format_args!("warning: {note}"));
+        }
         if sending.report.absent > 0 && !description.labels.is_empty() {
             context.output.note(LABEL_WITHOUT_ROW);
         }

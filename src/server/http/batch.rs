@@ -100,6 +100,7 @@ pub(super) async fn update(call: Call) -> Result<Response> {
     };
     let mut batch = Batch::read(call, decode, encode).await?;
     batch.complete_keys().await.map_err(|error| error.within("nothing was done"))?;
+    batch.past = PastEvents::of_updates(batch.map.load_target(), batch.call.service.grid().time_of_day());
     batch.warnings = batch.label_warnings()?;
     batch.write("").await
 }
@@ -378,7 +379,10 @@ impl Batch {
     fn answer(&mut self, result: Result<Done>, page: &mut Page) -> Result<()> {
         let (key, verb) = &self.decoded.operations[self.answered];
         self.answered += 1;
-        if matches!(&result, Ok(Done::Written(outcome)) if outcome.applied && !outcome.overwrote) {
+        if let Ok(Done::Written(outcome)) = &result
+            && outcome.applied
+            && (matches!(verb, Verb::Patch(_)) || !outcome.overwrote)
+        {
             self.past.record(value(verb));
         }
         if let (Some(missed), Ok(Done::Written(outcome))) = (&mut self.missed, &result) {
