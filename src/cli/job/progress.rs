@@ -5,12 +5,17 @@ use std::time::Duration;
 use super::answer;
 use crate::{context::Context, failure::Result, interrupt::Interrupt};
 use embergrid_base::types::Error;
-use embergrid_client::{Client, wire::v1::JobDescription};
+use embergrid_client::{
+    Client,
+    wire::v1::{JobDescription, NodeStatus},
+};
 
 /// The interval at which the job is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Consecutive failed polls after which the command fails. The job keeps running.
 const MAX_FAILED_POLLS: u32 = 150;
+/// Polls without progress after which the memory of the nodes is checked.
+const STALLED_POLLS: u32 = 25;
 
 /// Follows a job until it ends or the user interrupts. Without `interrupt`, prints it and returns at once.
 pub(super) async fn watch(
@@ -50,8 +55,19 @@ pub(crate) async fn follow(
     mut interrupt: Interrupt,
 ) -> Result<JobDescription> {
     let progress = context.output.progress(Some(job.total), "rows");
-    let mut failed_polls = 0;
+    let (mut failed_polls, mut stalled_polls, mut reported) = (0, 0, None::<String>);
     while is_active(&job) {
+        let is_stalled = job.state == "running" && progress.position() == job.done + job.refused;
+        stalled_polls = if is_stalled { stalled_polls + 1 } else { 0 };
+        if stalled_polls == STALLED_POLLS {
+            stalled_polls = 0;
+            // The status only explains the wait, so a failure to get it is ignored.
+            let note = client.status(false).await.ok().and_then(|status| memory_note(&status.nodes));
+            if let Some(note) = note.filter(|note| reported.as_ref() != Some(note)) {
+                progress.suspend(|| context.output.note(&note));
+                reported = Some(note);
+            }
+        }
         progress.set_length(job.total);
         progress.set_position(job.done + job.refused);
         let note = if job.state == "paused" { "paused" } else { job.stage() };
@@ -84,6 +100,16 @@ pub(crate) async fn follow(
     Ok(job)
 }
 
+/// Names the nodes that are at their memory limit; none if there are none.
+fn memory_note(nodes: &[NodeStatus]) -> Option<String> {
+    let full =
+        nodes.iter().filter(|node| node.memory.as_ref().is_some_and(|memory| memory.headroom == "nothing"));
+    let names = Vec::from_iter(full.map(|node| node.name.as_str())).join(", ");
+    (!names.is_empty()).then(|| {
+        format!("the job waits for nodes at their memory limit: {names}; remove rows, raise the limit or add a node")
+    })
+}
+
 fn is_active(job: &JobDescription) -> bool {
     matches!(job.state.as_str(), "running" | "paused")
 }
@@ -95,4 +121,22 @@ fn note_detached(context: &Context, job: &JobDescription) {
         "job {id} continues in the background; manage it with `embergrid job show {id}`, `embergrid job pause {id}`, \
          `embergrid job resume {id}` or `embergrid job cancel {id}`"
     ));
+}
+
+#[cfg(test)]
+mod tests {
+    use embergrid_client::wire::v1::MemoryStatus;
+
+    use super::*;
+
+    #[test]
+    fn only_full_nodes_explain_a_wait() {
+        let nodes = [("a", "rows"), ("b", "nothing")].map(|(name, headroom)| NodeStatus {
+            name: name.to_owned(),
+            memory: Some(MemoryStatus { headroom: headroom.to_owned(), ..Default::default() }),
+            ..Default::default()
+        });
+        assert_eq!(memory_note(&nodes[..1]), None);
+        assert!(memory_note(&nodes).unwrap().contains("memory limit: b;"));
+    }
 }
