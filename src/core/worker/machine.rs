@@ -324,8 +324,11 @@ impl Worker {
         effects: &mut Vec<Effect>,
     ) {
         let Some(replica) = &mut self.units[unit].replica else { return };
+        let is_read = matches!(input, partition::Input::Exchange(_, Exchange::Read(_)));
         replica.core.handle(now, input, &mut self.from_core);
-        self.touch(unit);
+        if !is_read {
+            self.touch(unit);
+        }
         self.perform(unit, effects);
     }
 

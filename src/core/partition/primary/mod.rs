@@ -155,18 +155,14 @@ impl PrimaryState {
             Phase::Serving => self.next_due_us(context),
             Phase::TakingOver { .. } if !state.is_verified => Some(self.survey.due_us),
             Phase::TakingOver { from_us, .. } => Some(from_us).filter(|from_us| *from_us > now_us),
-            Phase::HandingOver(hand_over) => self
-                .maintenance
-                .outbox
-                .next_due_us(&self.phase)
-                .into_iter()
-                .chain([hand_over.next_us()])
-                .min(),
+            Phase::HandingOver(hand_over) => {
+                earliest([Some(hand_over.next_us()), self.maintenance.outbox.next_due_us(&self.phase)])
+            }
         };
         let peers = &self.peers.all;
         let heartbeat = (!peers.is_empty()).then_some(self.peers.heartbeat_at_us);
         let peers = peers.iter().filter_map(|peer| peer.next_us(now_us, &context.timing)).min();
-        [own, heartbeat, peers, self.deferred.next_deadline_us()].into_iter().flatten().min()
+        earliest([own, heartbeat, peers, self.deferred.next_deadline_us()])
     }
 
     fn next_due_us(&self, context: &Context) -> Option<u64> {
@@ -174,14 +170,22 @@ impl PrimaryState {
             let ms = u64::try_from(at.0.saturating_sub(context.now.wall.0)).unwrap_or(0);
             context.now.mono_us.saturating_add(ms.saturating_mul(1_000).min(MAX_EXPIRY_SLEEP_US))
         });
-        let operation = self.operations.next_deadline_us();
-        [expiry, operation, self.maintenance.rescoring.next_due_us(), self.maintenance.sweeps.next_due_us()]
-            .into_iter()
-            .flatten()
-            .chain(self.maintenance.outbox.next_due_us(&self.phase))
-            .chain(self.maintenance.idle_rows.next_due_us(context.now.mono_us))
-            .min()
+        let Maintenance { rescoring, sweeps, outbox, idle_rows, .. } = &self.maintenance;
+        earliest([
+            expiry,
+            self.operations.next_deadline_us(),
+            rescoring.next_due_us(),
+            sweeps.next_due_us(),
+            outbox.next_due_us(&self.phase),
+            idle_rows.next_due_us(context.now.mono_us),
+        ])
     }
+}
+
+/// The earliest of some times. Every flush asks for it, and `flatten().min()` is not inlined.
+fn earliest<const N: usize>(times_us: [Option<u64>; N]) -> Option<u64> {
+    let earliest_us = times_us.iter().fold(u64::MAX, |least, time| least.min(time.unwrap_or(u64::MAX)));
+    (earliest_us < u64::MAX).then_some(earliest_us)
 }
 
 /// A primary at work: dispatches inputs to its concerns.
@@ -196,6 +200,10 @@ impl Primary<'_> {
         // Every write is followed by one of these, and a commit leaves nothing else to do.
         if matches!(input, Input::Written(_)) && self.is_serving() {
             return self.log().advance(effects);
+        }
+        // A read changes nothing, and the worker does not flush after it.
+        if let Input::Exchange(from, message @ Exchange::Read(_)) = input {
+            return self.handle_exchange(from, message, effects);
         }
         // A take-over waits for a moment in time; any input may be the first one after it.
         self.take_over(effects);
