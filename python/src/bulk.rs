@@ -5,8 +5,8 @@ use embergrid_base::row::{
     EmptyKeys, EventOrder, SortKey, enrichment::label_time, event_order, with_affinity,
 };
 use embergrid_client::{
-    Client, Description, Error, Key, LoadMode, LoadOptions, LoadPlan, Map, PastEvents, Put, Result, RetryingWriter, Row,
-    RowRef, Scalar, Schema, TimeUnit, Timestamp,
+    Client, Description, Error, Key, LoadMode, LoadOptions, LoadPlan, Map, PastEvents, Put, Result,
+    RetryingWriter, Row, RowRef, Scalar, Schema, TimeUnit, Timestamp,
 };
 use pyo3::prelude::*;
 
@@ -135,7 +135,7 @@ impl LoadReport {
             existed: puts.iter().flatten().filter(|put| put.overwrote).count(),
             is_pending,
             unreplayed: None,
-recompute_note: None,
+            recompute_note: None,
         }
     }
 }
