@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use embergrid_base::{
     mutant::Mutant,
-    types::{Key, KeyRef, MapId, PartitionId, Position, RowVersion, Seq},
+    types::{Key, KeyRef, MapId, PartitionId, Position, RowVersion, Seq, Timestamp},
 };
 use smallvec::SmallVec;
 
@@ -55,11 +55,14 @@ impl Inbox {
 type Folds<'a> = BTreeMap<(MapId, &'a [u8]), Vec<u8>>;
 
 impl LogWriter<'_> {
-    /// Takes a delivery, unless this partition may not know its series yet, or cannot log it. The memory limit is no reason to
-    /// refuse it: outboxes that fill the nodes could never drain.
+    /// Takes a delivery, unless this partition may not know its series yet, cannot log it, or cannot date it: a history
+    /// with a stale time would soon be dropped as idle. The memory limit is no reason to refuse it: outboxes that fill the nodes
+    /// could never drain.
     pub(super) fn handle_delivery(&mut self, from: PartitionId, delivery: Delivery) {
         let is_refused = Mutant::RefusesDeliveriesWhenFull.is_on() && self.full_node(None, &[]).is_some();
-        if delivery.catalog > self.head.catalog || self.check_disks().is_err() || is_refused {
+        let is_informed =
+            delivery.catalog <= self.head.catalog && self.context.now.wall != Timestamp::UNKNOWN;
+        if !is_informed || self.check_disks().is_err() || is_refused {
             return;
         }
         let inbox = &mut self.maintenance.inbox;

@@ -47,6 +47,19 @@ fn each_step_of_a_delivery_waits_for_a_commit() {
 }
 
 #[test]
+fn a_delivery_waits_until_the_time_is_known() {
+    let mut map = Payments::new(&[ROLLING, SALES]);
+    let delivery = map.append("a1");
+    map.bench.knows_time = false;
+    map.receive(delivery.clone());
+    assert_eq!(map.sent, []);
+    map.bench.knows_time = true;
+    map.receive(delivery);
+    assert_eq!(map.pass(), ["a1 n=0 sales=0"]);
+    assert_eq!(map.sales(), "1");
+}
+
+#[test]
 fn one_delivery_is_in_flight_and_the_next_takes_all_that_wait() {
     let mut map = Payments::new(&[ROLLING, SALES]);
     let first = map.append("a1");
