@@ -1,7 +1,8 @@
 //! The windows of other entities count each committed event at most once, and each one that is promised (rules 62 to 64).
 //!
-//! An event is excused only by the loss of an entry: of the one that folded it, or of its own while it was undelivered. All other
-//! events count, also those before and after the reset of their source or their target.
+//! An event is excused only by the loss of an entry: of the one that folded it, of its own while it was undelivered, or of a later
+//! epoch's that took its place before a reset recovered it. All other events count,
+//! also those before and after the reset of their source or their target.
 
 use std::collections::BTreeMap;
 
@@ -133,11 +134,16 @@ impl Events {
         self.acknowledged.get(&(event.source, event.position.generation, event.position.seq)).copied()
     }
 
-    /// Whether its target has folded it in an entry that is lost.
+    /// Whether its target has folded it in an entry that is lost, or its mark has passed it for a later entry of the source that is
+    /// lost: a reset may recover a copy whose last entries another primary had replaced.
     fn is_lost(&self, partitions: &[History], event: &Event) -> bool {
         let folds = self.folds.get(&(event.source, event.target)).map_or(&[][..], Vec::as_slice);
         let has_it = |fold: &&Fold| fold.after < Some(event.position) && Some(event.position) <= fold.upto;
-        folds.iter().filter(has_it).any(|fold| !survives(partitions, event.target, fold.position))
+        let is_replaced =
+            |upto: Position| event.position.epoch < upto.epoch && !survives(partitions, event.source, upto);
+        folds.iter().filter(has_it).any(|fold| {
+            !survives(partitions, event.target, fold.position) || fold.upto.is_some_and(is_replaced)
+        })
     }
 
     /// The values that a partition has just read.
