@@ -1,8 +1,8 @@
 //! The windows of other entities count each committed event at most once, and each one that is promised (rules 62 to 64).
 //!
 //! An event is excused only by the loss of an entry: of the one that folded it, of its own while it was undelivered, or of a later
-//! epoch's that took its place before a reset recovered it. All other events count,
-//! also those before and after the reset of their source or their target.
+//! epoch's that took its place before a reset recovered it. All other events count, also those before and after the reset of
+//! their source or their target.
 
 use std::collections::BTreeMap;
 
@@ -130,8 +130,14 @@ impl Events {
         self.acknowledged.entry((source, generation, Seq(version.0))).or_insert(now_us);
     }
 
-    fn acknowledged_us(&self, event: &Event) -> Option<u64> {
-        self.acknowledged.get(&(event.source, event.position.generation, event.position.seq)).copied()
+    /// An entry that only a reset has committed was not acknowledged: a reply with its seq was for a later epoch's entry.
+    fn acknowledged_us(&self, partitions: &[History], event: &Event) -> Option<u64> {
+        let Position { generation, seq, .. } = event.position;
+        let timeline = partitions[usize::from(event.source.0)].of(generation)?;
+        self.acknowledged
+            .get(&(event.source, generation, seq))
+            .copied()
+            .filter(|_| timeline.is_here(event.position))
     }
 
     /// Whether its target has folded it in an entry that is lost, or its mark has passed it for a later entry of the source that is
@@ -166,7 +172,7 @@ impl Events {
         let is_promised = |event: &Event| {
             let is_delivered = match event.is_seeded {
                 true => survives(partitions, event.source, event.position),
-                false => self.acknowledged_us(event).is_some_and(|at_us| at_us < sent_us),
+                false => self.acknowledged_us(partitions, event).is_some_and(|at_us| at_us < sent_us),
             };
             is_delivered && !errors::may_be_stale(&partitions[usize::from(event.target.0)], sent_us)
         };
@@ -181,7 +187,8 @@ impl Events {
         core: &Core,
     ) -> Verdict {
         let is_owed = |event: &Event| {
-            survives(partitions, event.source, event.position) || self.acknowledged_us(event).is_some()
+            survives(partitions, event.source, event.position)
+                || self.acknowledged_us(partitions, event).is_some()
         };
         for series in SERIES {
             let Some(column) = enricher.schema.column(&series.column("sum")) else { continue };
