@@ -21,9 +21,10 @@ use crate::{
     partition::{
         self, Account, Body, Core, DiskWrite, Exchange, Frame, Limits, Origin, Request, Timing, View,
     },
-    store::PrefetchGuard,
+    store::{PREFETCH_BATCH, PrefetchGuard},
 };
 use embergrid_base::types::{Error, JoinId, NodeId, Now, PartitionId};
+use smallvec::SmallVec;
 
 /// The parameters of a new worker.
 #[derive(Clone, Copy, Debug)]
@@ -220,10 +221,15 @@ impl Worker {
         PrefetchGuard::load_all(rows);
     }
 
-    /// Software prefetch for the rows that these frames are about to commit.
+    /// Software prefetch for the records that these frames are about to read or commit.
     pub fn prefetch_frames(&self, frames: &[Frame]) {
-        let rows = frames.iter().filter_map(|frame| Some(self.core(frame.partition)?.rows_of_frame(frame)));
-        PrefetchGuard::load_all(rows.flatten());
+        let mut rows = SmallVec::<[_; 4 * PREFETCH_BATCH]>::new();
+        for frame in frames {
+            if let Some(core) = self.core(frame.partition) {
+                core.rows_of_frame(frame, |row| rows.push(row));
+            }
+        }
+        PrefetchGuard::load_all(rows.drain(..));
     }
 
     /// The bytes of all rows that this worker holds.
