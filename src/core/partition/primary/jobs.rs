@@ -65,6 +65,10 @@ impl JobResults<'_> {
         let log = &self.operations.log;
         log.check_serving()?;
         log.check_disks()?;
+        if let JobWork::RestoreHistories(..) = work {
+            // A history with a stale time would soon be dropped as idle.
+            log.context.now.wall.known()?;
+        }
         let is_current = self.view.maps.get(&map.map.id).is_some_and(|view| match work {
             JobWork::Scores { binding, .. } => view.scores_like(map) && view.binding(*binding).is_some(),
             JobWork::Backfill(_) | JobWork::Revise(_) => view.map == map.map,

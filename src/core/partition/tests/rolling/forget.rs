@@ -1,4 +1,4 @@
-//! Rule 33: histories are dropped on request.
+//! Rule 33: histories are dropped on request, and not for a lack of the time.
 
 use super::*;
 use crate::partition::{JobBatch, JobWork, Origin, histories::entity_of};
@@ -38,4 +38,13 @@ fn an_event_that_waits_for_its_score_begins_the_next_history() {
     map.score(1, Ok(0.5));
     map.score(2, Ok(0.5));
     assert_eq!(map.pay("a4", 0), ["score 3: a4 n=2"], "the committed history is what was foreseen");
+}
+
+#[test]
+fn no_history_is_restored_while_the_time_is_unknown() {
+    let mut map = Payments::new();
+    map.bench.knows_time = false;
+    let (view, work) = (map.view().maps[&PAYMENTS].clone(), JobWork::RestoreHistories(PAYMENTS, Vec::new()));
+    let lines = map.input(Input::Job(JobBatch { origin: Origin::default(), map: view, work }));
+    assert!(matches!(&lines[..], [line] if line.starts_with("unavailable")), "{lines:?}");
 }
