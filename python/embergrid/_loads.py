@@ -38,7 +38,8 @@ def conclude(frame: Frame, report: _native.LoadReport, *, replay: bool, allow_la
     scores, late = frame.like(to_table(report["scores"]["columns"])), report["late"]
     if existed := report["existed"]:
         what = f"{existed:,} rows existed: they keep the features of their first write"
-        warnings.warn(f"{what}, or its nulls if it was too late; use a new map to recompute them", stacklevel=2)
+        rest = "or its nulls if it was too late, and the times of their labels; use a new map to replace them"
+        warnings.warn(f"{what}, {rest}", stacklevel=2)
     warn_refused(report["unreplayed"])
     warn_recompute(report["recompute_note"])
     if missed := report["missed"]:

@@ -264,6 +264,12 @@ pub fn label_time(label: &str) -> String {
     format!("{label}{LABEL_TIME_SUFFIX}")
 }
 
+/// The refusal of a time for a label that is not true.
+pub fn time_without_label(label: &str) -> Error {
+    Error::invalid(format!("`{}` is set, but the label `{label}` is not true", label_time(label)))
+        .hint("only a label that is true has a time: write null there")
+}
+
 /// Refuses the time `at` in a label's `column` unless it is after its row's `time`: the row's own windows would count the label.
 pub fn check_label_after_row(column: &str, at: Timestamp, time: Option<Timestamp>) -> Result<()> {
     let Some(time) = time.filter(|time| at <= *time) else { return Ok(()) };

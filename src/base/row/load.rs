@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use super::{
     Kind, RowRef, Scalar, Schema, duration,
-    enrichment::{check_label_after_row, check_label_not_ahead, label_time},
+    enrichment::{check_label_after_row, check_label_not_ahead, label_time, time_without_label},
     rolling_file::MAX_DAYS,
     with_scores,
 };
@@ -115,13 +115,16 @@ impl LoadPlan {
     ///
     /// # Errors
     /// `invalid` if the row is so old that the load must say whether it is history, or if the time of a label is not after the
-    /// row's own or is in the future.
+    /// row's own, is in the future, or belongs to a label of history that is not true.
     pub fn check_times(&self, row: &[u8]) -> Result<()> {
         self.check_age(row)?;
         let Some(schema) = self.schema.as_ref().filter(|_| !self.labels.is_empty()) else { return Ok(()) };
         let row = RowRef::trusted(schema, row)?;
-        for &(_, time) in &self.labels {
+        for &(label, time) in &self.labels {
             let Some(at) = row.i64(time).map(Timestamp) else { continue };
+            if self.mode == LoadMode::History && row.value(label) != Scalar::Bool(true) {
+                return Err(time_without_label(&schema.columns()[label].name));
+            }
             let name = &schema.columns()[time].name;
             check_label_not_ahead(name, at, self.started)?;
             check_label_after_row(name, at, self.time_of(row).map(Timestamp))?;
@@ -306,6 +309,13 @@ mod tests {
             assert!(check(NOW - 500).unwrap_err().message.contains("not after the row's own time"));
             assert!(check(NOW + 60_001).unwrap_err().message.contains("in the future"));
         }
+    }
+
+    #[test]
+    fn in_history_only_a_true_label_has_a_time() {
+        let refusal =
+            plan(LoadMode::History, None).check_times(&row(NOW - 500, false, Some(NOW))).unwrap_err();
+        assert_eq!(refusal.message, "`is_fraud_at` is set, but the label `is_fraud` is not true");
     }
 
     #[test]

@@ -4,7 +4,7 @@ use embergrid_base::{
     mutant::Mutant,
     row::{
         RowRef, Scalar,
-        enrichment::{check_label_after_row, check_label_not_ahead},
+        enrichment::{check_label_after_row, check_label_not_ahead, time_without_label},
     },
     types::{Error, Result, Timestamp},
 };
@@ -71,7 +71,7 @@ impl Labels {
     ///
     /// # Errors
     /// `invalid` if a time is not after the row's own, is in the future, belongs to a label that is not true, or is missing in a
-    /// row of history or a pending one; `conflict` if it contradicts the stored time.
+    /// row of history or a pending one, or if it contradicts the stored time.
     pub fn apply<'a>(&self, write: &Rewrite<'a>) -> Result<Labelled<'a>> {
         let mut labelled = Labelled::default();
         for Label { column, time } in self.iter() {
@@ -111,18 +111,19 @@ impl Rewrite<'_> {
         &self.new.schema().columns()[column].name
     }
 
-    /// Refuses a stated time that differs from the `known` one, unless it is later and recent, as a repeated `now()` is.
+    /// Refuses a stated time that differs from the `known` one, unless it is later and may come from a repeat: it is recent, as
+    /// `now()` is, or of history, whose load dates the newest labels at its own start.
     fn check_restated(&self, time: usize, known: Timestamp) -> Result<()> {
         let Some(stated) = self.new.i64(time).map(Timestamp).filter(|stated| *stated != known) else {
             return Ok(());
         };
         let (name, now) = (self.name(time), self.now.known()?);
         check_label_not_ahead(name, stated, now)?;
-        if stated > known && now.0.saturating_sub(stated.0) <= RECENT_MS {
+        if stated > known && (self.is_history || now.0.saturating_sub(stated.0) <= RECENT_MS) {
             return Ok(());
         }
         // The writer may lack the grant to read the stored time.
-        Err(Error::conflict(format!(
+        Err(Error::invalid(format!(
             "`{name}` is {stated}, but the label already has another time, which never changes"
         ))
         .hint("write the stored time or none; to correct the times of labels, load the rows into a new map"))
@@ -134,10 +135,7 @@ impl Rewrite<'_> {
         // The column became a label after it was set, so nobody knows when that was.
         let was_true = self.old.is_some_and(|old| old.value(label) == Scalar::Bool(true));
         match self.new.i64(time).map(Timestamp) {
-            Some(_) if !is_true => {
-                Err(Error::invalid(format!("`{time_name}` is set, but the label `{label_name}` is not true"))
-                    .hint("only a label that is true has a time: write null there"))
-            }
+            Some(_) if !is_true => Err(time_without_label(label_name)),
             Some(stated) => check_label_not_ahead(time_name, stated, self.now.known()?).map(|()| Some(stated)),
             None if !is_true || was_true => Ok(None),
             None if self.is_history => Err(Error::invalid(format!(

@@ -116,7 +116,7 @@ fn a_label_of_a_pending_row_needs_its_time() {
 }
 
 #[test]
-fn another_time_is_a_conflict_unless_it_is_later_and_recent() {
+fn another_time_is_refused_unless_it_is_later_and_recent() {
     const HOUR: i64 = 3_600_000;
     let mut map = Payments::new(&[ROLLING]);
     let mut label = |ms: i64| map.pay("a1", &[("time", at(-3 * HOUR)), FRAUD, ("is_fraud_at", at(ms))]);
@@ -125,8 +125,21 @@ fn another_time_is_a_conflict_unless_it_is_later_and_recent() {
         assert!(is_kept(label(ms)), "{ms}");
     }
     for ms in [-2 * HOUR - 1, -HOUR - 1] {
-        let lines = label(ms);
-        assert!(matches!(&lines[..], [line] if line.starts_with("conflict")), "{lines:?}");
+        assert_refused(&label(ms), "another time");
     }
     assert_refused(&label(MAX_AHEAD_MS + 1), "in the future");
+}
+
+#[test]
+fn a_later_load_of_the_same_history_keeps_the_time_of_a_label() {
+    const DAY: i64 = 86_400_000;
+    let mut map = Payments::new(&[ROLLING, SALES]);
+    let mut load = |days: i64| {
+        let values = [("time", at(-9 * DAY)), FRAUD, ("is_fraud_at", at(days * DAY))];
+        map.write(map.payment("a1", PutMode::History, &values))
+    };
+    let first = load(-3);
+    assert_eq!(first, [format!("a1 is_fraud=true is_fraud_at={} n=0 pending", -3 * DAY)]);
+    assert_eq!(load(-2), first);
+    assert_refused(&load(-4), "another time");
 }
