@@ -248,8 +248,8 @@ async fn store(
         let (answers, next) = tokio::join!(writer.put_in_order(&batch.packed), packing);
         let mut answers = answers?.into_iter();
         for (answer, (_, row)) in answers.as_slice().iter().zip(&batch.packed) {
-            if answer.as_ref().is_ok_and(|put| !put.overwrote) {
-                past.record(row);
+            if let Ok(put) = answer {
+                past.record(row, !put.overwrote);
             }
         }
         let outage = RetryingWriter::outage(answers.as_slice());

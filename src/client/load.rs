@@ -21,6 +21,9 @@ impl Map {
     /// [backfill](crate::Client::start_backfill) replays them. This call does not start it: load all history first. Such rows
     /// may bring the columns of lookups that are not static.
     ///
+    /// Rows that are already replayed or served do not count older rows and labels that are loaded later. This call does not look
+    /// for them: see [`check_past_events`](Self::check_past_events).
+    ///
     /// # Errors
     /// Those of `put_all`. Nothing is stored either if the label delay does not apply to the map, or if a row of history has a
     /// true label without a time and there is no label delay, or if a label's time is in the future or not after its row's.
@@ -116,13 +119,9 @@ impl Description {
         LoadPlan::new(self.load_target(), options, now())
     }
 
-    /// Tracks the rows that a load creates, for [`Map::check_past_events`].
+    /// Tracks the past events that a load writes, for [`Map::check_past_events`].
     pub fn past_events(&self, mode: LoadMode) -> PastEvents {
-        PastEvents::of_load(self.load_target(), mode)
-    }
-
-    pub(super) fn past_labels(&self) -> PastEvents {
-        PastEvents::of_updates(self.load_target(), now())
+        PastEvents::new(self.load_target(), mode, now())
     }
 
     fn load_target(&self) -> LoadTarget<'_> {

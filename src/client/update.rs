@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::{IntoKey, Map, Put, RetryingWriter};
 use embergrid_base::{
-    row::{self, EmptyKeys, Found, KeyLookup, PastEvents, Patch, Patcher},
+    row::{self, EmptyKeys, Found, KeyLookup, LoadMode, PastEvents, Patch, Patcher},
     types::{Error, Key, Result, RowVersion},
 };
 
@@ -137,7 +137,7 @@ impl<T> Updater<T> {
         let has_affinity_column = map.description().require_schema()?.affinity().is_some();
         Ok(Updater {
             writer: RetryingWriter::new(map.clone(), BATCH_ROWS),
-            past: map.description().past_labels(),
+            past: map.description().past_events(LoadMode::Live),
             map,
             has_affinity_column,
             pushed: VecDeque::new(),
@@ -257,7 +257,7 @@ impl<T> Updater<T> {
         self.outage = RetryingWriter::outage(&answers);
         for (answer, (_, patch)) in answers.iter().zip(batch) {
             if answer.as_ref().is_ok_and(|put| put.applied) {
-                self.past.record(&patch.values);
+                self.past.record(&patch.values, false);
             }
         }
         Ok(answers)

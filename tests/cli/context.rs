@@ -250,4 +250,10 @@ fn history_and_labels_before_replayed_rows_give_a_warning() {
     assert_eq!(label("2,b,true,2024-01-04T00:00:00Z").json()["recompute_note"], Value::Null);
     let past = label("1,a,true,2024-01-02T12:00:00Z");
     assert!(past.json()["recompute_note"].is_string() && past.stderr.contains("--recompute"), "{past:?}");
+
+    let labelled = "id,card,time,merchant,is_fraud\n1,a,2024-01-01T00:00:00Z,4,true\n";
+    for mode in ["--history", "--live"] {
+        let again = grid.send("load", labelled, &[mode, "--label-delay", "36h"]);
+        assert!(again.json()["recompute_note"].is_string(), "{again:?}");
+    }
 }

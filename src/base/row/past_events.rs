@@ -12,36 +12,37 @@ pub struct PastEvents {
     rows: Option<(Arc<Schema>, usize)>,
     /// The columns with the times of the events.
     columns: Vec<usize>,
-    /// If set, events from this time on are ignored.
-    until: Option<Timestamp>,
+    is_history: bool,
+    /// Labels from this time on are ignored.
+    until: Timestamp,
     earliest: Option<Timestamp>,
 }
 
 impl PastEvents {
-    /// Tracks the rows of a load and their labels, if it is history.
-    pub fn of_load(target: LoadTarget<'_>, mode: LoadMode) -> Self {
-        if mode == LoadMode::History { Self::new(target) } else { Self::default() }
-    }
-
-    /// Tracks the label times that updates state, and that are more than the map's lateness before `now`.
-    pub fn of_updates(mut target: LoadTarget<'_>, now: Timestamp) -> Self {
+    /// Tracks the rows that a load of history creates, and all label times that are more than the map's lateness before `now`.
+    /// Updates are [`LoadMode::Live`].
+    pub fn new(target: LoadTarget<'_>, mode: LoadMode, now: Timestamp) -> Self {
         let Some((time, lateness)) = target.events else { return Self::default() };
-        target.window_times.retain(|column| *column != time);
-        let until = Timestamp(now.0.saturating_sub(millis(lateness)));
-        PastEvents { until: Some(until), ..Self::new(target) }
+        PastEvents {
+            rows: target.schema.map(|schema| (schema.clone(), time)),
+            columns: target.window_times,
+            is_history: mode == LoadMode::History,
+            until: Timestamp(now.0.saturating_sub(millis(lateness))),
+            earliest: None,
+        }
     }
 
-    fn new(target: LoadTarget<'_>) -> Self {
-        let rows = target.schema.cloned().zip(target.events.map(|(time, _)| time));
-        PastEvents { rows, columns: target.window_times, until: None, earliest: None }
-    }
-
-    /// Records a packed row that was created, or the values of a patch that was applied.
-    pub fn record(&mut self, row: &[u8]) {
-        let Some((schema, _)) = &self.rows else { return };
+    /// Records a packed row that was stored, or the values of a patch that was applied.
+    pub fn record(&mut self, row: &[u8], is_created: bool) {
+        let Some((schema, event_time)) = self.rows.as_ref().filter(|_| !self.columns.is_empty()) else {
+            return;
+        };
         let Ok(row) = RowRef::trusted(schema, row) else { return };
-        let times = self.columns.iter().filter_map(|column| row.i64(*column)).map(Timestamp);
-        let times = times.filter(|time| self.until.is_none_or(|until| *time < until));
+        let times = self.columns.iter().filter_map(|column| {
+            let time = Timestamp(row.i64(*column)?);
+            let is_past_label = column != event_time && time < self.until;
+            (is_past_label || self.is_history && is_created).then_some(time)
+        });
         self.earliest = times.chain(self.earliest).min();
     }
 

@@ -33,7 +33,7 @@ use embergrid_service::report;
 const BATCH: usize = 2048;
 
 /// The note for rows that already existed in a map with rolling features.
-const EXISTED: &str = "they keep the features of their first write, or its nulls if it was too late; load into a new map to recompute them";
+const EXISTED: &str = "they keep the features of their first write, or its nulls if it was too late, and the times of their labels; load into a new map to replace them";
 
 /// The warning for a load that omits a row from a map with rolling features.
 const LEFT_OUT: &str = "rows that were stored after one that was left out lack it in their rolling features, also once \
@@ -357,9 +357,8 @@ impl Sending {
                     if put.overwrote {
                         self.loaded.existed += 1;
                         self.loaded.existed_note = Some(EXISTED);
-                    } else {
-                        self.past.record(row);
                     }
+                    self.past.record(row, !put.overwrote);
                     if put.too_late {
                         self.loaded.late += 1;
                         self.loaded.first_late_line.get_or_insert(number);

@@ -56,7 +56,7 @@ pub(super) async fn put(call: Call) -> Result<Response> {
     let encode: Encode = |page, map, key, done| page.push(&keyed(key, written(map, key, &done.written()?)?));
     let mut batch = Batch::read(call, decode, encode).await?;
     batch.missed = batch.map.has_context().then_some(0);
-    batch.past = PastEvents::of_load(batch.map.load_target(), mode);
+    batch.past = batch.past_events(mode);
     let map = &batch.map.map;
     let rolling = map.schema().zip(map.rolling.as_ref());
     match rolling.and_then(|(schema, rolling)| EventOrder::new(schema, &rolling.time)) {
@@ -100,7 +100,7 @@ pub(super) async fn update(call: Call) -> Result<Response> {
     };
     let mut batch = Batch::read(call, decode, encode).await?;
     batch.complete_keys().await.map_err(|error| error.within("nothing was done"))?;
-    batch.past = PastEvents::of_updates(batch.map.load_target(), batch.call.service.grid().time_of_day());
+    batch.past = batch.past_events(LoadMode::Live);
     batch.warnings = batch.label_warnings()?;
     batch.write("").await
 }
@@ -376,14 +376,17 @@ impl Batch {
         Ok(page)
     }
 
+    fn past_events(&self, mode: LoadMode) -> PastEvents {
+        PastEvents::new(self.map.load_target(), mode, self.call.service.grid().time_of_day())
+    }
+
     fn answer(&mut self, result: Result<Done>, page: &mut Page) -> Result<()> {
         let (key, verb) = &self.decoded.operations[self.answered];
         self.answered += 1;
         if let Ok(Done::Written(outcome)) = &result
             && outcome.applied
-            && (matches!(verb, Verb::Patch(_)) || !outcome.overwrote)
         {
-            self.past.record(value(verb));
+            self.past.record(value(verb), !matches!(verb, Verb::Patch(_)) && !outcome.overwrote);
         }
         if let (Some(missed), Ok(Done::Written(outcome))) = (&mut self.missed, &result) {
             *missed += usize::from(self.map.missed_read(outcome));
