@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use embergrid_base::{
     row::{Builder, RowRef, Schema, Writer, with_scores},
-    types::{Error, Key, KeyRef, Result, SchemaId, Timestamp},
+    types::{Error, Key, KeyRef, Result, RowVersion, SchemaId, Timestamp},
 };
 
 use super::{
@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     expr::{Source, StepBudget, TURN_STEPS},
-    partition::{MapView, histories::entity_of},
+    partition::{MapView, backfill::created, histories::entity_of},
     rolling::{History, Plan},
     store::Record,
 };
@@ -89,14 +89,19 @@ impl WindowReplay {
         Ok(WindowReplay { view, schema, mode, now, budget, blank, rows, starts, streams, phase })
     }
 
-    /// Adds all rows of the map in a partition, read after a barrier and by cluster time `now`, before the first step. Returns
-    /// about how many bytes their values will take.
-    pub fn add_partition(&mut self, rows: Vec<Record>, now: Timestamp) -> usize {
+    /// Adds all rows of the map in a partition, read by cluster time `now`, before the first step. Returns about how many bytes
+    /// their values will take.
+    ///
+    /// `barrier` is the version of a barrier that was taken before any partition was read. Rows that were created after it are
+    /// only events: they may have counted others that were written to a partition after it was read.
+    pub fn add_partition(&mut self, rows: Vec<Record>, barrier: RowVersion, now: Timestamp) -> usize {
         self.now = self.now.max(now);
         self.starts.push(self.rows.len());
         let mut bytes = rows.len() * size_of::<ReplayedRow>();
         self.rows.extend(rows.into_iter().map(|record| {
             let gaps = Gaps::of(&self.view, self.mode, &record).map_err(Box::new).transpose();
+            let is_later = |plan: &Plan| created(plan, &record) > barrier.0 as i64;
+            let gaps = gaps.filter(|_| !self.view.rolling.as_deref().is_some_and(is_later));
             let values = gaps.map(|gaps| gaps.map(|_| self.blank.clone()));
             bytes += if values.is_some() { self.blank.len() } else { 0 };
             ReplayedRow { record, values }

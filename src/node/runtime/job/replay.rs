@@ -7,7 +7,7 @@ use crate::runtime::Grid;
 use embergrid_base::types::{Error, PartitionId, Result, RowVersion};
 use embergrid_core::{
     catalog::Job,
-    partition::{ReplayMode, ReplayResults, ReplayStatus, ReviseStep, RowCounts, WindowReplay},
+    partition::{MapView, ReplayMode, ReplayResults, ReplayStatus, ReviseStep, RowCounts, WindowReplay},
     store::Record,
 };
 
@@ -33,15 +33,18 @@ pub(super) async fn replay(
     let mode = if is_recompute { ReplayMode::Recompute } else { ReplayMode::Fill };
     let (shared, budget) = (&grid.inner.shared, budget(&grid));
     let mut replay = WindowReplay::new(view.clone(), mode, budget)?;
-    let (mut targets, mut bytes, mut outcome) = (Vec::new(), 0, Ok(()));
+    let mut barriers = Vec::new();
     for partition in open {
-        let target = grid.check_capacity(partition).and_then(|()| Target::of(&grid, view.clone(), partition));
-        match read_partition(target).await {
-            Ok((target, rows)) => {
+        barriers.push(take_barrier(&grid, view.clone(), partition).await);
+    }
+    let (mut targets, mut bytes, mut outcome) = (Vec::new(), 0, Ok(()));
+    for barrier in barriers {
+        match barrier.and_then(|(target, barrier)| Ok((target.rows()?, target, barrier))) {
+            Ok((rows, target, barrier)) => {
                 let now = shared.now().wall.known()?;
                 let added;
                 (added, replay) =
-                    shared.in_background(move || (replay.add_partition(rows, now), replay)).await?;
+                    shared.in_background(move || (replay.add_partition(rows, barrier, now), replay)).await?;
                 targets.push(target);
                 bytes += added;
             }
@@ -70,11 +73,15 @@ fn budget(grid: &Grid) -> usize {
     left.map_or(MAX_BUDGET, |left| (left / 4).clamp(MIN_BUDGET, MAX_BUDGET)) as usize
 }
 
-async fn read_partition(target: Result<Target>) -> Result<(Target, Vec<Record>)> {
-    let target = target?;
-    target.revise(&ReviseStep::Barrier).await?;
-    let rows = target.rows()?;
-    Ok((target, rows))
+async fn take_barrier(
+    grid: &Grid,
+    view: Arc<MapView>,
+    partition: PartitionId,
+) -> Result<(Target, RowVersion)> {
+    grid.check_capacity(partition)?;
+    let target = Target::of(grid, view, partition)?;
+    let version = target.revise(&ReviseStep::Barrier).await?.version.unwrap_or_default();
+    Ok((target, version))
 }
 
 /// Runs the replay to its end, with the events of the `others`.

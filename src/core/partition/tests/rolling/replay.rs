@@ -2,7 +2,7 @@
 
 use embergrid_base::{
     row::CONTEXT,
-    types::{Class, JobId, NodeId, PartitionId},
+    types::{Class, JobId, NodeId, PartitionId, RowVersion},
 };
 
 use super::*;
@@ -16,6 +16,9 @@ use crate::{
 
 /// Counts the payments of the same amount, whatever their cards.
 pub(super) const PEERS: &str = "[[context.windows]]\nentity = 'cast(amount as bigint)'\nfeatures = [{ name = 'peers', agg = 'count', over = '10s' }]\n";
+
+/// A barrier after all rows.
+const LATEST: RowVersion = RowVersion(i64::MAX as u64);
 
 pub(super) fn with_peers() -> String {
     rolling(&[COUNT]) + PEERS
@@ -75,9 +78,20 @@ impl Payments {
         own: &[Record],
         others: &[Record],
     ) -> (Vec<ReviseStep>, usize) {
+        self.replay_upto(LATEST, mode, budget, own, others)
+    }
+
+    fn replay_upto(
+        &self,
+        barrier: RowVersion,
+        mode: ReplayMode,
+        budget: usize,
+        own: &[Record],
+        others: &[Record],
+    ) -> (Vec<ReviseStep>, usize) {
         let (view, mut pulls) = (self.map_view(), 0);
         let mut replay = WindowReplay::new(view.clone(), mode, budget).unwrap();
-        replay.add_partition(own.to_vec(), self.bench.now().wall);
+        replay.add_partition(own.to_vec(), barrier, self.bench.now().wall);
         loop {
             match replay.advance() {
                 ReplayStatus::Working => {}
@@ -101,7 +115,7 @@ impl Payments {
     /// The number of static lookups in the first step of a replay.
     fn lookups(&self, mode: ReplayMode) -> usize {
         let mut replay = WindowReplay::new(self.map_view(), mode, usize::MAX).unwrap();
-        replay.add_partition(self.rows(), self.bench.now().wall);
+        replay.add_partition(self.rows(), LATEST, self.bench.now().wall);
         while replay.advance() != ReplayStatus::Done {}
         replay.into_results().remove(0).next_lookups().map_or(0, |wanted| wanted.len())
     }
@@ -217,6 +231,18 @@ fn only_a_recompute_replaces_served_windows() {
     assert_eq!([map.row("a1"), map.row("a2")], ["a1 n=0", "a2 n=null"]);
     map.replay_all(ReplayMode::Recompute);
     assert_eq!([map.row("a1"), map.row("a2")], ["a1 n=1", "a2 n=0"]);
+}
+
+#[test]
+fn a_recompute_leaves_the_rows_that_were_created_after_its_barrier() {
+    let mut map = Payments::of(1, &with_peers());
+    map.load("a1", 0, 1.0);
+    let barrier = map.revise(ReviseStep::Barrier).unwrap().version.unwrap();
+    map.load("b1", -1, 1.0);
+    for step in map.replay_upto(barrier, ReplayMode::Recompute, usize::MAX, &map.rows(), &[]).0 {
+        assert!(map.revise(step).unwrap().applied);
+    }
+    assert_eq!((map.integer("a1", "peers"), map.status("b1").as_str()), (Some(1), "pending"));
 }
 
 #[test]
