@@ -67,6 +67,7 @@ pub(in crate::catalog) fn start_backfill(
     };
     let mut added = map.features_added(None);
     added.retain(|name| features.contains(name) || begun.contains(name));
+    let is_confirmed = recompute;
     let recompute = recompute || begun_replay.is_some_and(|replay| replay.recompute);
     let replay = (recompute || !map.enrichment.sections.is_empty()).then(|| JobReplay {
         level: map.level(),
@@ -85,6 +86,15 @@ pub(in crate::catalog) fn start_backfill(
         && replay == begun_replay.map(|begun| JobReplay { stage: JobStage::Seed, ..begun });
     if let Some(job) = earlier.as_ref().filter(|_| is_covered) {
         return join(catalog, job, rows);
+    }
+    if let Some(job) =
+        earlier.as_ref().filter(|job| job.state == JobState::Paused && recompute && !is_confirmed)
+    {
+        return Err(Error::conflict(format!(
+            "job {} recomputes the windows of `{}` and is paused: a new backfill would go on with that",
+            job.id, map.name
+        ))
+        .hint("resume it: `embergrid job resume`, or cancel it: `embergrid job cancel`"));
     }
     let started = add(catalog, &map, JobTask::Backfill { features: added, replay }, rows, at)?;
     let earlier = earlier.map(|job| job.id);

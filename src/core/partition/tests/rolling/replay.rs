@@ -246,6 +246,16 @@ fn a_recompute_leaves_the_rows_that_were_created_after_its_barrier() {
 }
 
 #[test]
+fn no_later_backfill_resumes_a_paused_recompute() {
+    let mut map = Payments::new();
+    map.apply(start(true));
+    map.apply(Command::PauseJob { job: JobId(1), at: Timestamp(0) });
+    map.apply(payments(&with_peers()));
+    assert_eq!(map.bench.catalog.apply(&start(false)).unwrap_err().class, Class::Conflict);
+    assert_eq!(map.bench.catalog.job(JobId(1)).unwrap().state, JobState::Paused);
+}
+
+#[test]
 fn a_recompute_is_refused_where_rows_may_have_expired() {
     let mut map = Payments::new();
     map.apply(start(true));
