@@ -31,6 +31,8 @@ pub struct Job {
     pub rows: u64,
     /// The results of the rows in finished partitions.
     pub tally: JobTally,
+    /// The rows that its seed has refused, once the replay has begun.
+    pub(super) seed_refused: u64,
     /// The first reported reason for refusing a row.
     pub refusal: Option<String>,
     /// How often its partitions have started over: for its next stage, or to replay rows that were loaded meanwhile.
@@ -176,6 +178,11 @@ impl Job {
             return seen;
         }
         self.rows.saturating_sub(self.tally.passed).max(seen)
+    }
+
+    /// The number of refused rows. Both stages of a backfill visit the same rows, so it is the larger of their counts.
+    pub fn refused(&self) -> u64 {
+        self.tally.refused.max(self.seed_refused)
     }
 
     /// Its running time until `now`, without pauses, in milliseconds.

@@ -149,6 +149,7 @@ fn add(catalog: &mut Catalog, map: &Map, task: JobTask, rows: u64, at: Timestamp
         reason: None,
         rows,
         tally: JobTally::default(),
+        seed_refused: 0,
         refusal: None,
         round: 0,
         finished: BTreeSet::new(),
@@ -254,6 +255,7 @@ fn end_round(job: &mut Job, at: Timestamp) -> Option<SchemaId> {
     {
         replay.stage = JobStage::Replay;
         let level = replay.level;
+        job.seed_refused = job.tally.refused;
         next_round(job);
         return Some(level);
     }
