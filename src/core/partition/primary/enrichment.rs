@@ -133,9 +133,7 @@ impl<'a, 'b> Enrichment<'a, 'b> {
 
     /// Whether a write keeps the context of the row that it replaces. Without events, only a label does.
     fn keeps_context(&self, old: RowRef<'_>, rewrite: &Rewrite<'_>) -> bool {
-        self.view.rolling.is_some()
-            || rewrite.is_history
-            || self.enricher.labels.is_labelling(old, rewrite.new, rewrite.is_put)
+        self.view.rolling.is_some() || self.enricher.labels.is_labelling(old, rewrite.new, rewrite.is_put)
     }
 
     fn first_status(&self, rewrite: &Rewrite<'_>) -> ContextStatus<'static> {

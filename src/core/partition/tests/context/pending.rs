@@ -33,3 +33,11 @@ fn history_waits_longer_for_its_delivery() {
     assert_eq!(map.wait_until(999), NOTHING);
     assert_eq!(map.wait_until(1_000), ["LateDelivery", "a1 n=0 pending"]);
 }
+
+#[test]
+fn without_events_history_over_a_row_awaits_its_lookups_again() {
+    let mut map = Payments::new(&[BLOCKED]);
+    assert_eq!(map.pay("a1", &[]), ["a1 blocked=false"]);
+    let changed = map.payment("a1", PutMode::History, &[("shop", Scalar::Str("other"))]);
+    assert_eq!(map.write(changed), ["a1 pending"]);
+}
