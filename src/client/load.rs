@@ -5,7 +5,7 @@ use std::{cell::LazyCell, collections::BTreeSet, time::SystemTime};
 use bytes::Bytes;
 use serde::Serialize;
 
-use super::{Description, IntoKey, Map, Put, RetryingWriter, writer::put_mode};
+use super::{Description, IntoKey, Map, Put, RetryingWriter, wire::v1, writer::put_mode};
 use embergrid_base::{
     row::{
         Builder, EmptyKeys, EventOrder, LoadMode, LoadOptions, LoadPlan, LoadTarget, PastEvents, RowRef,
@@ -83,13 +83,21 @@ impl Map {
 
     /// Returns a warning if rows that are later than one of the events are already replayed or served, so that their windows may
     /// lack it. Call it before the replay starts. It scans the map if there are events, and gives none without the grant `read`.
+    /// With the grant `admin`, it also warns while a replay is under way.
     pub async fn check_past_events(&self, events: &PastEvents) -> Option<String> {
         let condition = events.condition()?;
-        let found = match self.query(&condition, Some(1)).await {
-            Ok(rows) => rows.all().await.map(|rows| !rows.is_empty()),
-            Err(error) => Err(error),
+        events.warning(&self.name(), self.may_have_windows(&condition).await)
+    }
+
+    /// Whether a replay is under way, or a row meets the condition. In this order, a replay that ends meanwhile is not missed.
+    async fn may_have_windows(&self, condition: &str) -> Result<bool> {
+        let is_replaying = |job: &v1::JobDescription| {
+            job.map == self.name()
+                && job.stage.as_deref() == Some("replay")
+                && ["running", "paused"].contains(&&*job.state)
         };
-        events.warning(&self.name(), found)
+        let is_replaying = self.client().jobs().await?.iter().any(is_replaying);
+        Ok(is_replaying || !self.query(condition, Some(1)).await?.all().await?.is_empty())
     }
 
     async fn send_load(&self, plan: &LoadPlan, mut rows: Vec<(Key, Bytes)>) -> Result<Vec<Result<Put>>> {

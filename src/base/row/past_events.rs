@@ -51,11 +51,11 @@ impl PastEvents {
         let ((schema, time), earliest) = (self.rows.as_ref()?, self.earliest?);
         let (time, pending) =
             (schema.columns()[*time].name.replace('"', "\"\""), ContextStatus::Pending.text());
-        Some(format!("\"{time}\" > TIMESTAMP '{earliest}' AND {CONTEXT} <> '{pending}'"))
+        Some(format!("\"{time}\" >= TIMESTAMP '{earliest}' AND {CONTEXT} <> '{pending}'"))
     }
 
-    /// The warning, given whether a query has `found` a row that meets the [condition](Self::condition). A writer that may not
-    /// read gets none.
+    /// The warning, given whether a replay is under way or a query has `found` a row that meets the
+    /// [condition](Self::condition). A writer that may not read gets none.
     pub fn warning(&self, map: &str, found: Result<bool>) -> Option<String> {
         let earliest = self.earliest?;
         let repair =
@@ -63,11 +63,11 @@ impl PastEvents {
         match found {
             Ok(false) => None,
             Ok(true) => Some(format!(
-                "rows after {earliest} are already replayed or served, so their windows may lack the events just written; {repair}"
+                "rows from {earliest} on are served or replayed, or a replay is under way, so their windows may lack the events just written; {repair}"
             )),
             Err(error) if error.class == Class::Denied => None,
             Err(error) => Some(format!(
-                "failed to check for replayed or served rows after {earliest}: {}; their windows may lack the events just \
+                "failed to check for replayed or served rows from {earliest} on: {}; their windows may lack the events just \
                  written; {repair}",
                 error.message
             )),

@@ -21,7 +21,10 @@ use self::{distributed::DistributedScan, selection::Selection};
 use crate::{Caller, Service, stream};
 use embergrid_base::{row::PastEvents, types::Result};
 use embergrid_client::wire::v1;
-use embergrid_core::{catalog::Action, partition::MapView};
+use embergrid_core::{
+    catalog::{Action, JobStage},
+    partition::MapView,
+};
 
 /// The parameters of [`Service::query`].
 #[derive(Clone, Debug)]
@@ -49,7 +52,7 @@ impl Service {
         Ok(stream::until(pages, caller.clone().ended()))
     }
 
-    /// Returns a warning if rows that are later than one of the events are already replayed or served. It scans the map if there
+    /// Returns a warning if rows that are later than one of the events are served or replayed, or a replay is under way. It scans the map if there
     /// are events, and the caller may read it.
     pub async fn check_past_events(
         &self,
@@ -59,7 +62,14 @@ impl Service {
     ) -> Option<String> {
         let condition = events.condition().filter(|_| caller.may(Action::Read(&map.map.name)))?;
         let query = Query { map: map.clone(), condition, limit: 1, form: RowForm::Keys };
-        events.warning(&map.map.name, self.has_match(caller, query).await)
+        let found = if self.is_replaying(map) { Ok(true) } else { self.has_match(caller, query).await };
+        events.warning(&map.map.name, found)
+    }
+
+    fn is_replaying(&self, map: &MapView) -> bool {
+        let catalog = self.grid.catalog();
+        let mut jobs = catalog.jobs().filter(|job| job.map == map.map.id && !job.state.is_over());
+        jobs.any(|job| job.replay().is_some_and(|replay| replay.stage == JobStage::Replay))
     }
 
     async fn has_match(&self, caller: &Caller, query: Query) -> Result<bool> {
