@@ -5,7 +5,7 @@ use std::{fs, io::Write, process::Stdio};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::process::{Ended, Node, embergrid};
+use crate::process::{Ended, Node, embergrid, eventually};
 
 const CUSTOMERS: &str = r#"
 format = 1
@@ -60,7 +60,11 @@ struct Grid {
 
 impl Grid {
     fn new() -> Self {
-        let grid = Grid { node: Node::start(&[]), dir: tempfile::tempdir().unwrap() };
+        Grid::on(Node::start(&[]))
+    }
+
+    fn on(node: Node) -> Self {
+        let grid = Grid { node, dir: tempfile::tempdir().unwrap() };
         for (map, schema) in [("customers", CUSTOMERS), ("payments", PAYMENTS)] {
             grid.node.run(&["map", "create", map, "--schema", &grid.file("schema.toml", schema)]).json();
         }
@@ -256,4 +260,56 @@ fn history_and_labels_before_replayed_rows_give_a_warning() {
         let again = grid.send("load", labelled, &[mode, "--label-delay", "36h"]);
         assert!(again.json()["recompute_note"].is_string(), "{again:?}");
     }
+}
+
+#[test]
+fn a_recompute_repairs_windows_once_confirmed() {
+    let grid = Grid::new();
+    // In the wrong order: the second row misses the first, which is too late for rolling features.
+    for line in ["2,a,2024-01-02T00:00:00Z,4", "1,a,2024-01-01T00:00:00Z,4"] {
+        grid.send("load", &format!("id,card,time,merchant\n{line}\n"), &["--history", "--allow-late"]).json();
+    }
+    grid.node.run(&["map", "put", "payments", "3", ROW]).json();
+    assert_eq!(grid.column("n"), json!([null, 0, 2]));
+    assert_eq!(grid.column("sales"), json!([0, 0, 2]));
+    assert_eq!(grid.column("__context"), json!(["replayed", "replayed", "served"]));
+
+    let state = || (grid.node.run(&["job", "list"]).json()["jobs"].as_array().unwrap().len(), grid.rows());
+    let before = state();
+    let refusal = grid.node.run(&["job", "backfill", "payments", "--recompute"]).refusal(2);
+    assert_eq!(refusal["hint"], "add --yes to confirm");
+    assert_eq!(state(), before);
+
+    let job = grid.node.run(&["job", "backfill", "payments", "--recompute", "--yes"]).json();
+    assert_eq!([&job["state"], &job["recompute"]], [&json!("done"), &json!(true)]);
+    assert_eq!(grid.column("n"), json!([0, 1, 2]));
+    assert_eq!(grid.column("sales"), json!([0, 1, 2]));
+    assert_eq!(grid.column("__context"), json!(["replayed", "replayed", "replayed"]));
+    assert_eq!(grid.column("customer_age"), json!([null, null, 42]));
+}
+
+#[test]
+fn a_recompute_requires_read_and_is_audited() {
+    let data = tempfile::tempdir().unwrap();
+    let arguments = ["--data-dir", data.path().to_str().unwrap()];
+    let grid = Grid::on(Node::start_with(&arguments, &[("EMBERGRID_NODE__PARTITIONS", "4")]));
+    let (admin, app) = grid.add_users(&["--can", "admin:payments"]);
+
+    let recompute = ["job", "backfill", "payments", "--recompute", "--yes"];
+    assert_refused(&grid.run_as(&app, &recompute), "`read:payments`");
+    grid.run_as(&app, &["job", "backfill", "payments"]).json();
+    grid.run_as(&admin, &recompute).json();
+
+    // Refusals are written in the background, so the order of the lines is not fixed.
+    let is_audited = |user: &str, outcome: &str| {
+        let audit = fs::read_to_string(data.path().join("audit.log")).unwrap();
+        audit.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok()).any(|line| {
+            line["call"] == "Admin/StartJob"
+                && line["on"] == "recompute"
+                && line["user"] == user
+                && line["outcome"] == outcome
+        })
+    };
+    eventually(|| is_audited("app", "denied") && is_audited("ops", "done"));
+    assert!(!is_audited("app", "done"), "a plain backfill is not a recompute");
 }
