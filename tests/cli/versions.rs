@@ -64,7 +64,11 @@ fn versions_follow_each_other_and_are_removed() {
         init("c").refusal(1)["message"],
         "1 of 3 rows differ, most at line 2 (key 1): 0.5, where `p` has 0.75"
     );
-    assert_eq!(run(&format!("model deploy risk {model}")).json()["changes"], serde_json::json!([]));
+    let bare = run(&format!("model deploy risk {model}"));
+    assert_eq!(bare.json()["changes"], serde_json::json!([]));
+    let note =
+        "The backend, and the features and nulls that the file does not name, are inherited from version 4.";
+    assert!(bare.stderr.contains(note), "{bare:?}");
 
     // Files go in the background.
     let comes_to = |files| {

@@ -49,29 +49,11 @@ impl Deploy {
             format!("deployed {}@{}{alias} on {} node(s)", deployed.name, deployed.version, deployed.nodes);
         context.output.answer(&object, text)?;
         if let Some(before) = deployed.inherited_from {
-            context.output.note(inheritance_note(before));
+            context.output.note(format_args!(
+                "The backend, and the features and nulls that the file does not name, are inherited from version {before}."
+            ));
         }
         deployed.changes.iter().for_each(|change| context.output.note(format_args!("changed: {change}")));
         Ok(())
-    }
-}
-
-/// Describes what a bare model file has inherited from version `before`.
-fn inheritance_note(before: u32) -> String {
-    format!(
-        "The backend, and the features and nulls that the file does not name, are inherited from version {before}."
-    )
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_note_names_all_that_is_inherited() {
-        let note = inheritance_note(2);
-        for part in ["backend", "features", "nulls", "version 2"] {
-            assert!(note.contains(part), "{note}");
-        }
     }
 }
