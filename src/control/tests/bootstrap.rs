@@ -77,12 +77,7 @@ async fn nodes_with_different_secrets_never_meet() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn more_nodes_than_expected_found_one_cluster_all_the_same() {
-    let first = Listening::with_seeds(&[]).await;
-    let seeds = [first.address()];
-    let mut listening = vec![first];
-    for _ in 0..3 {
-        listening.push(Listening::with_seeds(&seeds).await);
-    }
+    let listening = Listening::group(4).await;
     let entering: Vec<_> = listening.into_iter().map(|node| tokio::spawn(node.enter(Some(3)))).collect();
     let mut clusters = BTreeSet::new();
     let mut nodes = Vec::new();

@@ -165,12 +165,7 @@ async fn the_leader_admits_for_all() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_voter_that_stays_dead_is_replaced_and_comes_back_as_it_can() {
-    let first = Listening::with_seeds(&[]).await;
-    let seeds = [first.address()];
-    let mut listening = vec![first];
-    for _ in 0..3 {
-        listening.push(Listening::with_seeds(&seeds).await);
-    }
+    let listening = Listening::group(4).await;
     let tell = |options: &mut Options| {
         options.expect = Some(4);
         options.dead_after = Duration::from_millis(400);

@@ -114,6 +114,17 @@ impl Listening {
         Listening::at(Place { seeds: seeds.to_vec(), ..Place::default() }).await
     }
 
+    /// Starts `count` listeners. The first is the seed of the others.
+    async fn group(count: u32) -> Vec<Listening> {
+        let first = Listening::with_seeds(&[]).await;
+        let seeds = [first.address()];
+        let mut listening = vec![first];
+        for _ in 1..count {
+            listening.push(Listening::with_seeds(&seeds).await);
+        }
+        listening
+    }
+
     fn address(&self) -> String {
         self.net.listening_at().to_string()
     }
@@ -235,12 +246,7 @@ fn model(name: &str, bytes: &[u8], features: Vec<String>) -> Command {
 
 /// Starts nodes that bootstrap a cluster together. The first is the seed of all others.
 async fn found(count: u32) -> Vec<Node> {
-    let first = Listening::with_seeds(&[]).await;
-    let seeds = [first.address()];
-    let mut listening = vec![first];
-    for _ in 1..count {
-        listening.push(Listening::with_seeds(&seeds).await);
-    }
+    let listening = Listening::group(count).await;
     let entering: Vec<_> = listening.into_iter().map(|node| tokio::spawn(node.enter(Some(count)))).collect();
     let mut nodes = Vec::new();
     for entering in entering {
