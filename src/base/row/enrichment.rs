@@ -270,6 +270,11 @@ pub fn time_without_label(label: &str) -> Error {
         .hint("only a label that is true has a time: write null there")
 }
 
+/// The refusal of a true label that lacks its time. It has no hint, because the remedy depends on the caller.
+pub fn label_without_time(label: &str) -> Error {
+    Error::invalid(format!("the label `{label}` is true, but `{}` is missing", label_time(label)))
+}
+
 /// Refuses the time `at` in a label's `column` unless it is after its row's `time`: the row's own windows would count the label.
 pub fn check_label_after_row(column: &str, at: Timestamp, time: Option<Timestamp>) -> Result<()> {
     let Some(time) = time.filter(|time| at <= *time) else { return Ok(()) };

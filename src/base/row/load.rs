@@ -4,7 +4,9 @@ use std::{sync::Arc, time::Duration};
 
 use super::{
     Kind, RowRef, Scalar, Schema, duration,
-    enrichment::{check_label_after_row, check_label_not_ahead, label_time, time_without_label},
+    enrichment::{
+        check_label_after_row, check_label_not_ahead, label_time, label_without_time, time_without_label,
+    },
     rolling_file::MAX_DAYS,
     with_scores,
 };
@@ -214,7 +216,7 @@ fn check_delay(delay_ms: i64, has_events: bool, has_labels: bool) -> Result<()> 
 }
 
 fn undated(label: &str) -> Error {
-    Error::invalid(format!("the label `{label}` is true, but `{}` is missing", label_time(label))).hint(
+    label_without_time(label).hint(
         "history needs the time at which a label became known: add it, or give `--label-delay 7d`, over HTTP and in the SDKs \
          `label_delay`",
     )

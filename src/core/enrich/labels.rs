@@ -4,7 +4,7 @@ use embergrid_base::{
     mutant::Mutant,
     row::{
         RowRef, Scalar,
-        enrichment::{check_label_after_row, check_label_not_ahead, time_without_label},
+        enrichment::{check_label_after_row, check_label_not_ahead, label_without_time, time_without_label},
     },
     types::{Error, Result, Timestamp},
 };
@@ -136,16 +136,16 @@ impl Rewrite<'_> {
         let was_true = self.old.is_some_and(|old| old.value(label) == Scalar::Bool(true));
         match self.new.i64(time).map(Timestamp) {
             Some(_) if !is_true => Err(time_without_label(label_name)),
-            Some(stated) => check_label_not_ahead(time_name, stated, self.now.known()?).map(|()| Some(stated)),
+            Some(stated) => {
+                check_label_not_ahead(time_name, stated, self.now.known()?).map(|()| Some(stated))
+            }
             None if !is_true || was_true => Ok(None),
-            None if self.is_history => Err(Error::invalid(format!(
-                "the label `{label_name}` is true, but `{time_name}` is missing"
-            ))
-            .hint(
+            None if self.is_history => Err(label_without_time(label_name).hint(
                 "history needs the time at which a label became known: add the column, or give a label delay",
             )),
             None if self.is_pending => Err(Error::invalid(format!(
-                "the label `{label_name}` is true, but `{time_name}` is missing, and the row awaits its replay"
+                "{}, and the row awaits its replay",
+                label_without_time(label_name).message
             ))
             .hint(format!("state `{time_name}`: dated now, the label would count nowhere in the replay"))),
             // The row's own time may be a little ahead of the clock.
