@@ -159,8 +159,8 @@ impl fmt::Debug for Digest {
 impl MapId {
     /// The most maps that a cluster ever creates.
     pub const MAX_MAPS: u32 = 1 << 24;
-    /// The most sections of context that a map ever has.
-    pub const MAX_SECTIONS: usize = 125;
+    /// The count of section numbers. They are never reused, so it bounds the sections of a map, retired ones included.
+    pub const SECTION_NUMBERS: usize = 125;
     /// The ids from this one on name hidden tables: histories, outboxes and marks.
     pub const HIDDEN: MapId = MapId(1 << 31);
     const MARKS: u8 = 126;
@@ -173,7 +173,7 @@ impl MapId {
 
     /// The id under which the histories of a section of this map's context are defined and changed.
     pub fn section(self, number: u8) -> MapId {
-        self.part(number.min(Self::MAX_SECTIONS as u8 - 1) + 1)
+        self.part(number.min(Self::SECTION_NUMBERS as u8 - 1) + 1)
     }
 
     /// The table of this map's events that wait for their delivery to other partitions.

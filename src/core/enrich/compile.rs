@@ -85,10 +85,10 @@ impl Compiler<'_> {
 
     fn sections(&self, other: OtherMaps<'_, '_>) -> Result<Vec<Section>> {
         let defined = &self.map.enrichment.sections;
-        if defined.len() > MapId::MAX_SECTIONS {
+        if defined.len() > MapId::SECTION_NUMBERS {
             return Err(Error::invalid(format!(
                 "a map may have {} sections of context, retired ones included",
-                MapId::MAX_SECTIONS
+                MapId::SECTION_NUMBERS
             ))
             .hint("load its rows into a new map"));
         }
