@@ -32,7 +32,7 @@ fn compile_binding(binding: &Binding, map: &Map, model: &ModelVersion) -> Result
         && spec.on_deadline != OnDeadline::StoreUnscored
     {
         return Err(Error::invalid(format!(
-            "the map `{}` has rolling features, so a late score cannot refuse a row that others have counted",
+            "the map `{}` has rolling features or context windows, so a late score cannot refuse a row that others have counted",
             map.name
         ))
         .hint("write `on_deadline = \"store_unscored\"` in the binding"));
