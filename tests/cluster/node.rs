@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use embergrid_base::types::Result;
+use embergrid_base::types::{Result, Timestamp};
 use embergrid_client::{AccessToken, Client, Map};
 use embergrid_control::FirstAdministrator;
 use embergrid_node::runtime::{Node, Options};
@@ -75,6 +75,10 @@ fn serve(node: Node, limits: Limits, server: Server) -> Running {
 impl Running {
     pub(crate) async fn client(&self) -> Client {
         Client::connect(&self.address).await.expect("a client connects")
+    }
+
+    pub(crate) fn time_of_day(&self) -> Timestamp {
+        self.node.grid().time_of_day()
     }
 
     /// A client's handle of a new feature map.

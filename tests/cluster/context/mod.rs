@@ -1,10 +1,14 @@
-//! Context, labels and computed columns through the SDK. Deadlines are so long that only a lost partition misses a read.
+//! Context, labels and computed columns, and the fixture that their tests share. Deadlines are so long that no read is
+//! missed on a slow machine.
+
+mod backfill;
+mod interfaces;
+mod lost;
 
 use std::{collections::BTreeMap, ops::Range, time::Duration};
 
-use embergrid_base::types::KeyRef;
-use embergrid_client::{AccessToken, Class, Client, Key, LoadMode, LoadOptions, Map, Row, Timestamp};
-use embergrid_node::runtime::{Durability, Grid, Options};
+use embergrid_client::{AccessToken, Class, Client, LoadMode, LoadOptions, Map, Row, Timestamp};
+use embergrid_node::runtime::{Grid, Options};
 use serde_json::{Value, json};
 
 use crate::{
@@ -83,6 +87,13 @@ impl Payments {
     fn row(&self, id: i64) -> Value {
         let (card, merchant, time) = (id % CARDS, id % MERCHANTS, self.time(id).to_string());
         json!({ "card": card, "merchant": merchant, "payer": card, "time": time, "amount": 2.0 })
+    }
+
+    /// A row as an element of an HTTP batch.
+    fn element(&self, id: i64) -> Value {
+        let mut row = self.row(id);
+        row["id"] = json!(id);
+        row
     }
 
     async fn get(&self, id: i64) -> Row {
@@ -177,6 +188,11 @@ async fn start_with(options: Options) -> (Cluster, Client, Payments) {
 
 async fn start() -> (Cluster, Client, Payments) {
     start_with(options()).await
+}
+
+/// Payments that begin three hours ago, which is beyond the lateness.
+async fn old_payments(node: &node::Running, client: &Client) -> Payments {
+    Payments::create(client, "payments", Timestamp(node.time_of_day().0 - 180 * MINUTE_MS)).await
 }
 
 async fn finish(client: &Client, job: u32) {
@@ -278,47 +294,6 @@ async fn histories_and_marks_survive_a_restart_of_all_nodes() {
     payments.pay(40..75).await;
     payments.check_histories(75).await;
     assert_eq!(payments.feature(0, "frauds").await, Some(1));
-}
-
-/// The first number whose key is on the node, and the first whose key is not.
-fn on_and_off(cluster: &Cluster, node: usize, key: impl Fn(i64) -> Key) -> [i64; 2] {
-    let grid = cluster.grid(node);
-    let is_on = |number: i64| grid.primary_of(grid.partition_of(&key(number))) == Some(grid.me());
-    [true, false].map(|wanted| (0..1_000).find(|number| is_on(*number) == wanted).unwrap())
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_lost_partition_gives_nulls_and_gets_its_events_after_a_reset() {
-    let (mut cluster, client, payments) =
-        start_with(Options { backup_count: 0, durability: Durability::Off, ..options() }).await;
-    let [_, card] = on_and_off(&cluster, 2, |card| Key::of_entity(card.to_string().as_bytes()).unwrap());
-    let [lost_payer, payer] = on_and_off(&cluster, 2, Key::from);
-    let history = |merchant: i64| Key::new(KeyRef::Bytes(merchant.to_string().as_bytes()), None).unwrap();
-    let [lost_merchant, merchant] = on_and_off(&cluster, 2, history);
-    cluster.kill(2);
-    cluster.restart(2).await;
-    let has_lost = |grid: &Grid| grid.catalog().configurations().iter().any(|held| held.is_lost());
-    cluster.wait_until("the partitions of the restarted node are lost", has_lost).await;
-
-    let (map, time) = (&payments.map, payments.start.to_string());
-    let row = |merchant: i64, payer: i64| json!({ "card": card, "merchant": merchant, "payer": payer, "time": time, "amount": 2.0 });
-    let columns = ["customer", "seen_1d", "frauds", "weight"];
-    assert!(map.put(1, &row(merchant, lost_payer)).await.unwrap().missed);
-    let stored = map.get_raw((card, 1)).await.unwrap().unwrap();
-    assert_eq!(
-        (status(&stored), numbers(&stored, columns)),
-        ("missed:customer", [None, Some(0), Some(0), Some(2)])
-    );
-    let tried = map.predict(2, &row(lost_merchant, payer)).await.unwrap();
-    assert_eq!((status(&tried), numbers(&tried, columns)), ("missed:merchant", [Some(0), None, None, None]));
-
-    // The reply to this write waits a whole deadline for its delivery.
-    client.create_map("payments", Some(&edited("deadline_ms = 60000", "deadline_ms = 1"))).await.unwrap();
-    assert!(map.put(2, &row(lost_merchant, payer)).await.unwrap().missed);
-    client.reset_lost(false).await.unwrap();
-    cluster.wait_until_healthy().await;
-    payments.check_count(lost_merchant, "seen_1d", 1).await;
-    assert_eq!(number(&map.get_raw((card, 2)).await.unwrap().unwrap(), "seen_1d"), None);
 }
 
 #[tokio::test(flavor = "multi_thread")]
