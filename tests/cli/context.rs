@@ -305,7 +305,7 @@ fn a_recompute_requires_read_and_is_audited() {
         let audit = fs::read_to_string(data.path().join("audit.log")).unwrap();
         audit.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok()).any(|line| {
             line["call"] == "Admin/StartJob"
-                && line["on"] == "recompute"
+                && line["on"] == "recompute of payments"
                 && line["user"] == user
                 && line["outcome"] == outcome
         })

@@ -15,7 +15,11 @@ impl Service {
         caller: &Caller,
         request: v1::StartJobRequest,
     ) -> Result<v1::JobDescription> {
-        let subject = if request.recompute { "recompute" } else { request.binding.as_str() };
+        let subject = match &request {
+            v1::StartJobRequest { recompute: true, map, .. } => &format!("recompute of {map}"),
+            v1::StartJobRequest { backfill: true, map, .. } => &format!("backfill of {map}"),
+            v1::StartJobRequest { binding, .. } => binding,
+        };
         let act = caller.begin("Admin/StartJob", Action::Define(&request.map), subject)?;
         let job = self.perform(act, self.launch(caller, request).boxed()).await?;
         self.job(caller, job)
