@@ -4,7 +4,7 @@
 use embergrid_base::{
     row::{RowRef, Scalar, enrichment::ContextStatus, with_scores},
     topology::partition_of,
-    types::{Key, Result, SchemaId, Timestamp},
+    types::{Error, Key, Result, SchemaId, Timestamp},
 };
 
 use super::{LogWriter, log_writer::memory_limit_error, outbox::Outgoing, reads::Reads};
@@ -84,6 +84,7 @@ impl<'a, 'b> Enrichment<'a, 'b> {
         let value = with_scores(schema, &write.value, &values)?;
         let (row, steps) = (RowRef::trusted(schema, &value)?, StepBudget::for_row());
         let source = Source::row(row, request.key.payload(), &steps);
+        self.check_sent_events(&request.key, &rewrite, row)?;
         let time_of = |windows: &Windows| match windows.on {
             None => rewrite.time.filter(|_| replaced.is_none()),
             Some(label) => row.i64(label).filter(|_| labelled.turned_true.contains(&label)).map(Timestamp),
@@ -129,6 +130,27 @@ impl<'a, 'b> Enrichment<'a, 'b> {
         let is_pending = old.is_some_and(|old| self.enricher.status(old) == Some(ContextStatus::Pending));
         let is_put = matches!(request.op, Op::Put { .. });
         Ok(Rewrite { new, old, is_put, is_history, is_pending, time, now })
+    }
+
+    /// Refuses a write that changes the events which a pending row has sent. Its replay would count the new ones, and the live
+    /// histories the old ones.
+    fn check_sent_events(&self, key: &Key, rewrite: &Rewrite<'_>, new: RowRef<'_>) -> Result<()> {
+        let Some((old, plan)) = rewrite.old.filter(|_| rewrite.is_pending).zip(self.view.rolling.as_ref())
+        else {
+            return Ok(());
+        };
+        let events = |row: RowRef<'_>, time: Option<Timestamp>| {
+            let time_of = |windows: &Windows| windows.on.map_or(time, |label| old.i64(label).map(Timestamp));
+            let (steps, sent) = (StepBudget::for_row(), self.enricher.progress_of(old).sent);
+            self.enricher.events(&Source::row(row, key.payload(), &steps), SchemaId(0)..sent, time_of)
+        };
+        if events(old, Some(plan.stated_time(old)))? == events(new, rewrite.time)? {
+            return Ok(());
+        }
+        Err(Error::invalid(
+            "the row awaits its replay, and this write changes its time, an entity or a value that context windows have counted",
+        )
+        .hint("the live windows cannot be corrected: load the corrected history into a new map"))
     }
 
     /// Whether a write keeps the context of the row that it replaces. Without events, only a label does.

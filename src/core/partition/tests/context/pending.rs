@@ -41,3 +41,19 @@ fn without_events_history_over_a_row_awaits_its_lookups_again() {
     let changed = map.payment("a1", PutMode::History, &[("shop", Scalar::Str("other"))]);
     assert_eq!(map.write(changed), ["a1 pending"]);
 }
+
+#[test]
+fn the_events_of_a_pending_row_cannot_change() {
+    let mut map = Payments::new(&[ROLLING, SALES, FRAUDS]);
+    let load = |map: &mut Payments, values: &[_]| map.write(map.payment("a1", PutMode::History, values));
+    assert_eq!(load(&mut map, &[]), ["a1 n=0 pending"]);
+    assert_eq!(load(&mut map, &[("amount", Scalar::I64(7))]), ["a1 n=0 pending"], "no window reads it");
+    let refusals = [
+        load(&mut map, &[("shop", Scalar::Str("other"))]),
+        load(&mut map, &[("time", at(-1))]),
+        map.update("a1", "SET shop = null"),
+    ];
+    for lines in refusals {
+        assert!(matches!(&lines[..], [line] if line.contains("windows have counted")), "{lines:?}");
+    }
+}
