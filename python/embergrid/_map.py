@@ -95,8 +95,8 @@ class Map:
 
         Raises:
             InvalidError: The frame's columns do not fit the map, one that a model reads is missing, several keys are
-                empty, old rows need `history`, or a label's time is missing in history, in the future, or not after
-                its row's. Nothing is stored.
+                empty, old rows need `history`, history has a malformed row, or a label's time is missing in history,
+                in the future, or not after its row's. Nothing is stored.
             PutAllError: Some rows were refused. The others are stored; as history, they stay `pending`.
             LateRowsError: All rows are stored, but some with nulls for their rolling features.
 

@@ -61,9 +61,10 @@ class PutAllError(Error):
     def __init__(self, failed: Any, errors: dict[int, Error], scores: Any, late: list[int]) -> None:
         position, first = next(iter(errors.items()))
         without = f", {len(late):,} of them too late for rolling features (`.late`)" if late else ""
+        stored = "the others are stored" if len(errors) < len(scores) else "none is stored"
         super().__init__(
             f"{len(errors):,} of {len(scores):,} rows were refused, the first at position {position:,}: {first}",
-            f"the others are stored{without}; see `.failed`, `.errors` and `.scores`",
+            f"{stored}{without}; see `.failed`, `.errors` and `.scores`",
         )
         self.failed = failed
         self.errors = errors
@@ -86,7 +87,8 @@ class LateRowsError(Error):
         super().__init__(
             f"{len(late):,} of {len(scores):,} rows were too late to get rolling features, and are stored with nulls "
             f"for them, the first at position {late[0]:,}",
-            "load older rows before newer ones, into a new map; `allow_late=True` accepts such rows",
+            "`backfill(recompute=True)` gives them features, as does a new map with the older rows loaded first; "
+            "`allow_late=True` accepts such rows",
         )
         self.late = late
         self.scores = scores

@@ -153,7 +153,7 @@ pub(crate) async fn put_all(
     let (schema, plan) = (description.require_schema()?, description.plan_load(options.parse()?)?);
     keys.check_empty()?;
     let packer = Packer::new(schema, columns)?.with_time_unit(time_unit).with_writable(plan.writable());
-    check(&description, &plan, keys.rows, &packer).await?;
+    check(&description, &plan, &keys, &packer).await?;
     let order = match &description.event_order {
         Some(order) => sort(order, &keys, &packer).await,
         None => (0..keys.rows).collect(),
@@ -178,8 +178,9 @@ pub(crate) async fn put_all(
     Ok(LoadReport { unreplayed, recompute_note, ..LoadReport::new(&puts, scores, false) })
 }
 
-/// Refuses a frame whose times or labels do not fit the plan, before anything is stored.
-async fn check(map: &Description, plan: &LoadPlan, rows: usize, packer: &Packer<'_>) -> Result<()> {
+/// Refuses a frame whose times or labels do not fit the plan, or history with a malformed row, before anything is stored. Rows
+/// that are left out would be too late for their entities' windows when they are loaded afterwards.
+async fn check(map: &Description, plan: &LoadPlan, keys: &Keys, packer: &Packer<'_>) -> Result<()> {
     if !map.has_context && map.labels.is_empty() {
         return Ok(());
     }
@@ -188,14 +189,18 @@ async fn check(map: &Description, plan: &LoadPlan, rows: usize, packer: &Packer<
         map.labels.iter().flat_map(|label| [schema.column(label), schema.column(&label_time(label))]);
     let wanted =
         Vec::from_iter(labels.chain([map.event_order.as_ref().map(EventOrder::time_column)]).flatten());
-    for row in 0..rows {
+    for row in 0..keys.rows {
         if row % YIELD_ROWS == 0 {
             tokio::task::yield_now().await;
         }
-        // A row that cannot be packed is refused individually.
+        let within = |error: Error| error.within(format_args!("position {row}"));
+        if plan.mode() == LoadMode::History {
+            keys.get(row).and_then(|_| packer.pack(row)).map_err(within)?;
+        }
+        // A live row that cannot be packed is refused individually.
         let Ok(packed) = packer.pack_partial(row, |column| wanted.contains(&column)) else { continue };
         let dated = plan.check_times(&packed).and_then(|()| plan.date_labels(&packed));
-        dated.map_err(|error| error.within(format_args!("position {row}")))?;
+        dated.map_err(within)?;
     }
     Ok(())
 }

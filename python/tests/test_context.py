@@ -164,8 +164,11 @@ def test_a_load_must_say_what_old_rows_are_and_when_labels_became_known(grid, na
 
 def test_incomplete_history_is_not_replayed(grid, name):
     payments = create(grid, name)
-    with pytest.warns(UserWarning, match="was not replayed"), pytest.raises(embergrid.PutAllError):
+    with pytest.raises(embergrid.InvalidError, match="position 1"):
         payments.put_all(daily(2).assign(amount=[1.0, "much"]), history=True)
+    assert payments.size() == 0
+    with pytest.warns(UserWarning, match="was not replayed"), pytest.raises(embergrid.PutAllError):
+        payments.put_all(daily(2).assign(time=[START, NOW + 1000 * DAY]), history=True)
     assert list(export(payments)["__context"]) == ["pending"]
     payments.backfill()
     assert list(export(payments)["__context"]) == ["replayed"]

@@ -46,6 +46,8 @@ pub(super) async fn put(call: Call) -> Result<Response> {
     let decode = move |view: &MapView, text: &[u8]| {
         let (key, value) = match decode::keyed_value(&view.map, unit, plan.writable(), text) {
             Ok(row) => row,
+            // Loaded afterwards, the row would be too late for the windows of its entity.
+            Err(malformed) if mode == LoadMode::History => return Err(malformed),
             Err(malformed) => return Ok(Err(malformed)),
         };
         decode::require_members(&view.map, inputs.get_or_insert_with(|| view.model_inputs()), text, &value)?;
