@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from datetime import datetime
+from datetime import datetime, timedelta
 from numbers import Integral
 from typing import Any
 
@@ -63,7 +63,7 @@ class AsyncMap:
         allow_late: bool = False,
         lineage: bool = False,
         history: bool | None = None,
-        label_delay: str | Seconds | None = None,
+        label_delay: str | timedelta | None = None,
         replay: bool = True,
     ) -> Any:
         """See `Map.put_all`."""

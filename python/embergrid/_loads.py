@@ -3,19 +3,23 @@
 from __future__ import annotations
 
 import warnings
+from datetime import timedelta
 from typing import Any
 
 from . import _native
 from ._columns import to_table
 from ._frames import Frame
-from ._values import MILLISECOND, Seconds, duration
+from ._values import MILLISECOND, duration
 from .errors import InvalidError, LateRowsError, PutAllError, _of_class
 
 
-def options(history: bool | None, label_delay: str | Seconds | None, replay: bool) -> _native.HistoryOptions:
+def options(history: bool | None, label_delay: str | timedelta | None, replay: bool) -> _native.HistoryOptions:
     if not replay and not history:
         raise InvalidError("replay=False applies only to history", "add history=True, or leave `replay` out")
-    if label_delay is not None and not isinstance(label_delay, str):
+    # A number of days that is taken for seconds would let the windows know the future.
+    if not isinstance(label_delay, str | timedelta | None):
+        raise InvalidError(f"label_delay={label_delay!r} is no text or timedelta", 'give its unit too, such as "7d"')
+    if isinstance(label_delay, timedelta):
         label_delay = f"{duration('label_delay', label_delay) // MILLISECOND}ms"
     return {"history": history, "label_delay": label_delay, "replay": replay}
 

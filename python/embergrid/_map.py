@@ -1,7 +1,7 @@
 """The blocking interface to a map."""
 
 from collections.abc import Iterable, Mapping
-from datetime import datetime
+from datetime import datetime, timedelta
 from typing import Any
 
 from ._async_map import AsyncMap
@@ -65,7 +65,7 @@ class Map:
         allow_late: bool = False,
         lineage: bool = False,
         history: bool | None = None,
-        label_delay: str | Seconds | None = None,
+        label_delay: str | timedelta | None = None,
         replay: bool = True,
     ) -> Any:
         """Stores and scores the rows of a frame. For duplicate keys the last row wins.
@@ -88,6 +88,7 @@ class Map:
                 scores. False writes them live, where rows in flight do not count each other. None writes live, but
                 refuses a frame that begins more than `lateness` ago.
             label_delay: For true labels without a time: how long after the event they became known, such as `"7d"`.
+                A time that would be in the future becomes the start of the load, since the label is known by then.
             replay: With `history`, False leaves the rows `pending`: load all parts, oldest first, before the replay.
 
         Returns:

@@ -146,8 +146,9 @@ def test_a_load_must_say_what_old_rows_are_and_when_labels_became_known(grid, na
         payments.put_all(rows)
     with pytest.raises(embergrid.InvalidError, match="replay=False"):
         payments.put_all(rows, history=False, replay=False)
-    with pytest.raises(embergrid.InvalidError, match="label_delay"):
-        payments.put_all(rows, history=True, label_delay="soon")
+    for delay in ["soon", 7]:
+        with pytest.raises(embergrid.InvalidError, match="label_delay"):
+            payments.put_all(rows, history=True, label_delay=delay)
     with pytest.raises(embergrid.InvalidError, match="position 0.*`is_chargeback_at` is missing"):
         payments.put_all(rows, history=True)
     with pytest.raises(embergrid.InvalidError, match="position 0.*not after the row's own time"):
