@@ -52,7 +52,9 @@ impl Client {
     }
 
     async fn request_job(&self, request: v1::StartJobRequest) -> Result<v1::JobDescription> {
-        self.admin("StartJob", Effect::Once, request).await
+        // A repeated backfill joins the first, or finds its work done.
+        let effect = if request.backfill || request.recompute { Effect::Idempotent } else { Effect::Once };
+        self.admin("StartJob", effect, request).await
     }
 
     /// The latest jobs, oldest first.
