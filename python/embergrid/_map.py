@@ -128,8 +128,9 @@ class Map:
         lack the map's affinity column: then the map's keys are scanned, once for each GiB of packed updates. Where
         the affinity is no column, only absent keys are looked up so. The arguments are those of `put_all`.
 
-        A label that turns true counts from now on, or from its time in the column `LABEL_at`. Setting a nullable
-        column that windows read gives a warning: they do not count the new value.
+        A label that turns true counts from now on, or from its time in the column `LABEL_at`. That time never
+        changes, not by a duplicate key either. Setting a nullable column that windows read gives a warning: they do
+        not count the new value.
 
         Returns:
             The number of applied updates, and the keys that no row or several rows have. These also give a warning.
@@ -169,6 +170,8 @@ class Map:
 
     def get_features(self, value: str | int, *, entity: str | None = None, at: datetime | None = None) -> Row:
         """The features of the entity with this value, for windows that end now or `at` that time.
+
+        They are null at a time that is more than `lateness` before the entity's newest event or label.
 
         Args:
             entity: The `entity` of context windows. Default: that of `rolling`.

@@ -57,6 +57,8 @@ class ModelVersion:
         info = await session.run((await session.client()).model(name))
         known = {str(version): version for version in sorted(info["versions"])} | info["aliases"]
         version = known.get(tag) if tag else max(info["versions"], default=None)
+        if not known:
+            raise NotFoundError(f"the model `{name}` is not deployed", "call `deploy` first")
         if version is None:
             raise NotFoundError(f"the model `{name}` has no version or alias `{tag}`", f"it has {listed(known)}")
         described = info["versions"][version]

@@ -188,7 +188,8 @@ impl Schema {
 
     pub(super) fn from_columns(id: SchemaId, columns: Vec<Column>) -> Result<Self> {
         if columns.is_empty() {
-            return Err(Error::invalid("the schema has no columns"));
+            return Err(Error::invalid("the schema has no columns")
+                .hint("add one, or use a plain map for keys alone"));
         }
         if columns.len() > MAX_COLUMNS {
             return Err(Error::invalid(format!(
