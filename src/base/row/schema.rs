@@ -355,7 +355,7 @@ mod tests {
     #[test]
     fn refuses_what_is_not_a_schema() {
         let x = || Column::new("x", Kind::F64);
-        assert_eq!(refusal(vec![]), "the schema has no columns");
+        assert_eq!(refusal(vec![]), "the schema has no columns (add one, or use a plain map for keys alone)");
         assert_eq!(refusal(vec![x(), x()]), "there are two columns `x`");
         assert_eq!(refusal(vec![Column::score("s", Kind::F32), x()]), "the column `x` comes after a score");
         assert_eq!(refusal(vec![x().range(2.0, 1.0)]), "the column `x` has a min of 2 above its max of 1");

@@ -49,6 +49,9 @@ async fn an_old_batch_is_loaded_as_history_and_replayed() {
         assert_eq!(payments.map.size().await.unwrap(), 0, "{route}");
     }
 
+    let (code, answer) = post(&node, "rows?history=true", &json!([rows[1], { "id": 2 }])).await;
+    assert_eq!((code, payments.map.size().await.unwrap()), (400, 0), "a malformed row: {answer}");
+
     let (code, answer) = post(&node, "rows?history=true&label_delay=10s", &rows).await;
     assert_eq!((code, &answer["missed"], answer.get("warnings")), (200, &json!(0), None), "{answer}");
     assert_eq!(Vec::from_iter(payments.rows().await.iter().map(status)), ["pending"; 20]);
@@ -91,7 +94,7 @@ async fn events_before_replayed_rows_give_warnings_and_need_a_recompute() {
         json!([{ "id": 0, "card": 0, "is_fraud": true, "is_fraud_at": payments.time(10).to_string() }]);
     for (route, body, second) in [("rows?history=true", batch(&payments, 0..5), 0), ("update", label, 10)] {
         let (code, answer) = post(&node, route, &body).await;
-        let expected = format!("rows after {} are already replayed or served", payments.time(second));
+        let expected = format!("rows from {} on are served or replayed", payments.time(second));
         assert!(code == 200 && answer["warnings"].to_string().contains(&expected), "{code} {answer}");
         backfill(&node, &client, json!({})).await;
     }
