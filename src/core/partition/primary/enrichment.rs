@@ -153,9 +153,16 @@ impl<'a, 'b> Enrichment<'a, 'b> {
         .hint("the live windows cannot be corrected: load the corrected history into a new map"))
     }
 
-    /// Whether a write keeps the context of the row that it replaces. Without events, only a label does.
+    /// Whether a write keeps the context of the row that it replaces. Without events, only a label does, and history that
+    /// has nothing new: unlike a live write, it could not look up again.
     fn keeps_context(&self, old: RowRef<'_>, rewrite: &Rewrite<'_>) -> bool {
-        self.view.rolling.is_some() || self.enricher.labels.is_labelling(old, rewrite.new, rewrite.is_put)
+        let (labels, new) = (&self.enricher.labels, rewrite.new);
+        let is_omitted = |at: usize| at >= new.schema().data_columns() && new.is_null(at);
+        let is_known =
+            |at: usize| labels.contains(at) || is_omitted(at) || old.value(at).is_identical(new.value(at));
+        self.view.rolling.is_some()
+            || labels.is_labelling(old, new, rewrite.is_put)
+            || (rewrite.is_history && (0..new.schema().columns().len()).all(is_known))
     }
 
     fn first_status(&self, rewrite: &Rewrite<'_>) -> ContextStatus<'static> {

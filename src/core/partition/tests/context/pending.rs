@@ -35,9 +35,10 @@ fn history_waits_longer_for_its_delivery() {
 }
 
 #[test]
-fn without_events_history_over_a_row_awaits_its_lookups_again() {
+fn without_events_history_drops_the_lookups_of_a_row_only_if_it_changes_it() {
     let mut map = Payments::new(&[BLOCKED]);
     assert_eq!(map.pay("a1", &[]), ["a1 blocked=false"]);
+    assert_eq!(map.write(map.payment("a1", PutMode::History, &[])), ["a1 blocked=false"]);
     let changed = map.payment("a1", PutMode::History, &[("shop", Scalar::Str("other"))]);
     assert_eq!(map.write(changed), ["a1 pending"]);
 }
