@@ -194,11 +194,13 @@ async fn check(map: &Description, plan: &LoadPlan, keys: &Keys, packer: &Packer<
             tokio::task::yield_now().await;
         }
         let within = |error: Error| error.within(format_args!("position {row}"));
-        if plan.mode() == LoadMode::History {
-            keys.get(row).and_then(|_| packer.pack(row)).map_err(within)?;
-        }
-        // A live row that cannot be packed is refused individually.
-        let Ok(packed) = packer.pack_partial(row, |column| wanted.contains(&column)) else { continue };
+        let packed = if plan.mode() == LoadMode::History {
+            keys.get(row).and_then(|_| packer.pack(row)).map_err(within)?
+        } else {
+            // A live row that cannot be packed is refused individually.
+            let Ok(packed) = packer.pack_partial(row, |column| wanted.contains(&column)) else { continue };
+            packed.into()
+        };
         let dated = plan.check_times(&packed).and_then(|()| plan.date_labels(&packed));
         dated.map_err(within)?;
     }
