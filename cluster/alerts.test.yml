@@ -256,3 +256,59 @@ tests:
     alert_rule_test:
       - { eval_time: 6m30s, alertname: EmbergridContextMissed, exp_alerts: [] }
       - { eval_time: 6m30s, alertname: EmbergridDeliveriesLate, exp_alerts: [] }
+
+  - name: a connector has failed
+    interval: 15s
+    input_series:
+      - { series: 'embergrid_connector_state{job="grid", instance="a", connector="in", state="failed"}', values: 0x4 1x60 }
+    alert_rule_test:
+      - { eval_time: 1m, alertname: EmbergridConnectorFailed, exp_alerts: [] }
+      - eval_time: 2m
+        alertname: EmbergridConnectorFailed
+        exp_alerts:
+          - exp_labels: { job: grid, connector: in, severity: critical }
+            exp_annotations:
+              summary: the connector in has failed
+              description: It needs a decision. `embergrid connector show` gives the reason and the remedy.
+
+  - name: a connector cannot make progress
+    interval: 15s
+    input_series:
+      - { series: 'embergrid_connector_state{job="grid", instance="a", connector="in", state="retrying"}', values: 0x4 1x60 }
+    alert_rule_test:
+      - { eval_time: 5m, alertname: EmbergridConnectorRetrying, exp_alerts: [] }
+      - eval_time: 7m
+        alertname: EmbergridConnectorRetrying
+        exp_alerts:
+          - exp_labels: { job: grid, connector: in, severity: warning }
+            exp_annotations:
+              summary: the connector in cannot make progress
+              description: It has been retrying for five minutes. `embergrid connector show` gives the reason.
+
+  - name: a connector is more than a minute behind
+    interval: 15s
+    input_series:
+      - { series: 'embergrid_connector_lag_seconds{job="grid", instance="a", connector="in"}', values: 5x4 90x60 }
+    alert_rule_test:
+      - { eval_time: 5m, alertname: EmbergridConnectorLagging, exp_alerts: [] }
+      - eval_time: 7m
+        alertname: EmbergridConnectorLagging
+        exp_alerts:
+          - exp_labels: { job: grid, connector: in, severity: warning }
+            exp_annotations:
+              summary: the connector in is more than a minute behind
+              description: Check its `max_rate`, the other system and the partitions. Records that outlive their retention are lost.
+
+  - name: a connector has missed changes
+    interval: 15s
+    input_series:
+      - { series: 'embergrid_connector_overruns_total{job="grid", instance="a", connector="in"}', values: 0x4 1x60 }
+    alert_rule_test:
+      - { eval_time: 1m, alertname: EmbergridConnectorOverrun, exp_alerts: [] }
+      - eval_time: 2m
+        alertname: EmbergridConnectorOverrun
+        exp_alerts:
+          - exp_labels: { job: grid, connector: in, severity: warning }
+            exp_annotations:
+              summary: the connector in has missed changes
+              description: It fell behind the retained log, and writes a snapshot instead. Raise `storage.retain` and `storage.retain_bytes`.

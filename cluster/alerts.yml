@@ -151,6 +151,36 @@ groups:
           summary: "the column {{ $labels.column }} of {{ $labels.map }} may be a label"
           description: A window reads it, but it is filled after its row was scored, so training data may leak the future. Declare it with `label = true`.
 
+      - alert: EmbergridConnectorFailed
+        expr: max by (job, connector) (embergrid_connector_state{state="failed"}) == 1
+        labels: { severity: critical }
+        annotations:
+          summary: "the connector {{ $labels.connector }} has failed"
+          description: It needs a decision. `embergrid connector show` gives the reason and the remedy.
+
+      - alert: EmbergridConnectorRetrying
+        expr: max by (job, connector) (embergrid_connector_state{state="retrying"}) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "the connector {{ $labels.connector }} cannot make progress"
+          description: It has been retrying for five minutes. `embergrid connector show` gives the reason.
+
+      - alert: EmbergridConnectorLagging
+        expr: max by (job, connector) (embergrid_connector_lag_seconds) > 60
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "the connector {{ $labels.connector }} is more than a minute behind"
+          description: Check its `max_rate`, the other system and the partitions. Records that outlive their retention are lost.
+
+      - alert: EmbergridConnectorOverrun
+        expr: sum by (job, connector) (increase(embergrid_connector_overruns_total[15m])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "the connector {{ $labels.connector }} has missed changes"
+          description: It fell behind the retained log, and writes a snapshot instead. Raise `storage.retain` and `storage.retain_bytes`.
+
       - alert: EmbergridAbsent
         expr: absent(embergrid_partitions)
         for: 1m

@@ -18,9 +18,10 @@
 //! | | `store` | a partition's rows: one writer, many readers | types, row, mutant |
 //! | | `rolling` | PURE: aggregates over the earlier events of an entity | types, row, expr |
 //! | | `enrich` | PURE: labels, context from other partitions, computed columns | types, row, topology, mutant, expr, rolling |
-//! | | `catalog` | PURE: the cluster's metadata as a state machine | types, row, resource, topology, mutant, rolling, enrich |
+//! | | `catalog` | PURE: the cluster's metadata as a state machine | types, row, resource, topology, mutant, expr, rolling, enrich |
 //! | | `binding` | PURE: a binding compiled for one catalog version | types, row, expr, catalog |
 //! | | `partition` | PURE: one replica of one partition | base, expr, store, rolling, enrich, catalog, binding |
+//! | | `ingest` | PURE: a source's reader: batches, retries and dead letters | base, catalog, partition |
 //! | | `filter` | PURE: the rows of a map that satisfy a SQL condition | types, row, expr, store, catalog |
 //! | | `feed` | PURE: subscriptions over committed entries | base, expr, store, catalog, partition, filter |
 //! | | `worker` | PURE: a node's workers: which replicas it holds, and what becomes of each message for them | base, expr, rolling, enrich, binding, store, catalog, partition, filter, feed |
@@ -34,10 +35,11 @@
 //! | `node` | `scoring` | batches, pools and deadlines over models | base, catalog, binding, engine |
 //! | | `runtime` | the only owner of a node's threads and tasks | base, core, engine, telemetry, net, control, node |
 //! | `service` | `service` | what a client can ask of a node, with access checks and audit; no protocol | base, core, engine, wire, telemetry, net, control, node |
-//! | | `row_files` | readers and writers of CSV and JSONL | types, row, client |
+//! | | `row_files` | readers and writers of CSV, JSONL and Parquet | types, row, client |
 //! | | `row_json` | the JSON form of rows, scores and lineage | types, row, store, partition, client, service |
+//! | `connectors` | `connectors` | sources and sinks: the I/O with files, Kafka, PostgreSQL, Parquet and MQTT | base, core, wire, client, telemetry, net, node, service, row_files, row_json |
 //! | `server` | `server` | adapters: gRPC and HTTP | base, core, engine, wire, telemetry, net, node, service, row_json |
-//! | `cli` | `config` | one Options per component, composed | base, control, node, service, server |
+//! | `cli` | `config` | one Options per component, composed | base, control, node, service, connectors, server |
 //! | | `cli` | one file a subcommand | all |
 //!
 //! `tests/architecture.rs` checks every import against this table.
@@ -49,6 +51,7 @@ pub mod docs {
     /// [the protocol]: protocol
     /// [the glossary]: glossary
     /// [context]: context
+    /// [connectors]: connectors
     #[doc = include_str!("docs/architecture.md")]
     pub mod architecture {}
 
@@ -79,6 +82,16 @@ pub mod docs {
 
     #[doc = include_str!("docs/history.md")]
     pub mod history {}
+
+    /// [resources]: reference::resources
+    /// [settings]: reference::settings
+    /// [metrics]: reference::metrics
+    /// [protocol]: protocol
+    /// [context]: context
+    /// [operations]: operations
+    /// [durability]: durability
+    #[doc = include_str!("docs/connectors.md")]
+    pub mod connectors {}
 
     #[doc = include_str!("docs/durability.md")]
     pub mod durability {}

@@ -39,7 +39,7 @@ const CLOCK: &str = "src/node/runtime/clock.rs";
 /// Modules at the edge, which may read tokio's clock (a test can hold it still), or another where an `allow` states its reason.
 const EDGE: &[&str] = &["cli", "client", "net"];
 
-/// Crates that few modules may name, so that they can be replaced. TLS is spoken on two ports.
+/// Crates that few modules may name, so that they can be replaced. TLS is spoken on two ports, and by connectors.
 const FENCED: &[(&str, &[&str])] = &[
     ("axum::", &["server"]),
     ("bincode::", &["net", "storage"]),
@@ -50,7 +50,7 @@ const FENCED: &[(&str, &[&str])] = &[
     ("openraft::", &["control"]),
     ("quinn", &["net"]),
     ("rcgen::", &["net"]),
-    ("rustls::", &["net", "server"]),
+    ("rustls::", &["connectors", "net", "server"]),
     ("sqlparser::", &["expr"]),
 ];
 

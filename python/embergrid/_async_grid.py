@@ -180,9 +180,10 @@ class AsyncGrid:
         await self._session.run((await self._session.client()).drop_map(name))
         self._session.maps.pop(name, None)
 
-    async def apply(self, resources: Declared, *, dry_run: bool = False) -> list[Applied]:
+    async def apply(self, resources: Declared, *, dry_run: bool = False, force: bool = False) -> list[Applied]:
         """See `Grid.apply`."""
-        applied = await self._session.run((await self._session.client()).apply(documents(resources), dry_run))
+        client = await self._session.client()
+        applied = await self._session.run(client.apply(documents(resources), dry_run, force))
         return [Applied(**each) for each in json.loads(applied)]
 
     async def get(self, kind: str, name: str) -> Resource:
@@ -200,6 +201,30 @@ class AsyncGrid:
         await self._session.run((await self._session.client()).delete(kind, name))
         if kind == "map":
             self._session.maps.pop(name, None)
+
+    async def connectors(self) -> list[Resource]:
+        """See `Grid.connectors`."""
+        client = await self._session.client()
+        result: list[Resource] = json.loads(await self._session.run(client.connectors()))
+        return result
+
+    async def pause_connector(self, name: str) -> Resource:
+        """See `Grid.pause_connector`."""
+        client = await self._session.client()
+        result: Resource = json.loads(await self._session.run(client.pause_connector(name)))
+        return result
+
+    async def resume_connector(self, name: str, *, skip: bool = False) -> Resource:
+        """See `Grid.resume_connector`."""
+        client = await self._session.client()
+        result: Resource = json.loads(await self._session.run(client.resume_connector(name, skip)))
+        return result
+
+    async def reset_connector(self, name: str, to: str, *, force: bool = False) -> Resource:
+        """See `Grid.reset_connector`."""
+        client = await self._session.client()
+        result: Resource = json.loads(await self._session.run(client.reset_connector(name, to, force)))
+        return result
 
     async def close(self) -> None:
         """See `Grid.close`."""

@@ -259,7 +259,7 @@ class Grid:
         """Drops a map with its rows and its bindings, without confirmation."""
         complete(self._grid.drop_map(name))
 
-    def apply(self, resources: Declared, *, dry_run: bool = False) -> list[Applied]:
+    def apply(self, resources: Declared, *, dry_run: bool = False, force: bool = False) -> list[Applied]:
         """Creates or changes resources: all of them, or none. Those that are left out stay.
 
         No row or column is dropped, but a new or shorter ``max_idle`` lets stored rows expire.
@@ -268,6 +268,7 @@ class Grid:
             resources: Specs by kind and name; a resource or a list of them, as `get` and `resources` return them; or
                 the path of a file, or of a directory of `*.toml` and `*.json` files, of which hidden ones are skipped.
             dry_run: Checks everything and reports the outcomes, but changes nothing.
+            force: Accepts a source that reads records again although they may then count twice in rolling features.
 
         Returns:
             The result for each resource, in the order of their dependencies.
@@ -281,7 +282,7 @@ class Grid:
 
             grid.apply({"model": {"fraud": {"aliases": {"champion": 2}}}, "user": {"app": {"grants": ["write:pay*"]}}})
         """
-        return complete(self._grid.apply(resources, dry_run=dry_run))
+        return complete(self._grid.apply(resources, dry_run=dry_run, force=force))
 
     def get(self, kind: str, name: str) -> Resource:
         """A resource as a dict of `kind`, `name`, `spec` and `status`. Raises `NotFoundError` if there is none.
@@ -299,6 +300,32 @@ class Grid:
     def delete(self, kind: str, name: str) -> None:
         """Deletes a resource with its data. Raises `ConflictError` while another resource refers to it."""
         complete(self._grid.delete(kind, name))
+
+    def connectors(self) -> list[Resource]:
+        """The sources and sinks that the caller may see. Each `status` has `state`, `records_per_second` and `lag`."""
+        return complete(self._grid.connectors())
+
+    def pause_connector(self, name: str) -> Resource:
+        """Stops a source or a sink until it is resumed, and returns it. Raises `NotFoundError` if there is none."""
+        return complete(self._grid.pause_connector(name))
+
+    def resume_connector(self, name: str, *, skip: bool = False) -> Resource:
+        """Lets a paused or failed connector continue, and returns it. ``skip`` gives up records that are missing."""
+        return complete(self._grid.resume_connector(name, skip=skip))
+
+    def reset_connector(self, name: str, to: str, *, force: bool = False) -> Resource:
+        """Forgets the position of a connector, starts it again at another, and returns it.
+
+        Args:
+            name: The source or the sink.
+            to: ``"earliest"``, ``"latest"``, or a time with its zone such as ``"2027-01-31T08:00:00Z"``.
+            force: Resets it even if records may then count twice in rolling features.
+
+        Raises:
+            NotFoundError: There is no such connector.
+            InvalidError: ``to`` is not a position.
+        """
+        return complete(self._grid.reset_connector(name, to, force=force))
 
     def close(self) -> None:
         """Closes the connections once calls and subscriptions have ended, and stops the node of `local`."""

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use embergrid_base::{
-    resource::{ApplyOptions, Json, Source},
+    resource::{ApplyOptions, Json, Source, connector::ConnectorAction},
     row::Column,
     types::SchemaId,
 };
@@ -70,10 +70,10 @@ impl Client {
     }
 
     /// Takes the name and the text of each document, and gives JSON.
-    fn apply(&self, documents: Vec<(String, String)>, dry_run: bool) -> Call {
+    fn apply(&self, documents: Vec<(String, String)>, dry_run: bool, force: bool) -> Call {
         let client = self.0.clone();
         let sources = Vec::from_iter(documents.into_iter().map(|(place, text)| Source { place, text }));
-        let options = ApplyOptions { dry_run, ..ApplyOptions::default() };
+        let options = ApplyOptions { dry_run, force, ..ApplyOptions::default() };
         Call::new(async move { client.apply(&sources, &options).await.map(|all| Json::of(&all).to_string()) })
     }
 
@@ -94,6 +94,27 @@ impl Client {
     fn delete(&self, kind: String, name: String) -> Call {
         let client = self.0.clone();
         Call::new(async move { client.delete(&kind, &name).await })
+    }
+
+    /// Gives JSON.
+    fn connectors(&self) -> Call {
+        let client = self.0.clone();
+        Call::new(async move { client.connectors().await.map(|all| Json::of(&all).to_string()) })
+    }
+
+    /// Gives JSON.
+    fn pause_connector(&self, name: String) -> Call {
+        self.control_connector(name, Ok(ConnectorAction::Pause))
+    }
+
+    /// Gives JSON.
+    fn resume_connector(&self, name: String, skip: bool) -> Call {
+        self.control_connector(name, Ok(ConnectorAction::Resume { skip }))
+    }
+
+    /// Gives JSON.
+    fn reset_connector(&self, name: String, to: &str, force: bool) -> Call {
+        self.control_connector(name, to.parse().map(|to| ConnectorAction::Reset { to, force }))
     }
 
     fn maps(&self) -> Call {
@@ -204,4 +225,13 @@ fn elements(output: &Output) -> Vec<OutputColumn> {
         )
     };
     (0..width).map(element).collect()
+}
+
+impl Client {
+    fn control_connector(&self, name: String, action: Result<ConnectorAction>) -> Call {
+        let client = self.0.clone();
+        Call::new(async move {
+            client.control_connector(&name, action?).await.map(|one| Json::of(&one).to_string())
+        })
+    }
 }

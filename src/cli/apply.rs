@@ -29,9 +29,12 @@ pub(super) struct Apply {
     /// without hidden files and subdirectories.
     #[arg(short, long = "file", value_name = "FILE_OR_DIRECTORY", required = true)]
     files: Vec<PathBuf>,
-    /// Check everything and print the differences, but change nothing.
+    /// Check everything and print the differences and the first rows of new or changed sources, but change nothing.
     #[arg(long)]
     dry_run: bool,
+    /// Accept a source that reads records again although they may then count twice in rolling features.
+    #[arg(long)]
+    force: bool,
 }
 
 impl Apply {
@@ -42,7 +45,7 @@ impl Apply {
                 sources.push(read(&file).map_err(|error| unreadable(&file, &error))?);
             }
         }
-        let options = ApplyOptions { dry_run: self.dry_run, ..ApplyOptions::default() };
+        let options = ApplyOptions { dry_run: self.dry_run, force: self.force, ..ApplyOptions::default() };
         let applied = context.connect().await?.apply(&sources, &options).await?;
         let mut lines: Vec<String> = applied.iter().flat_map(|applied| self.lines(applied)).collect();
         if self.dry_run {

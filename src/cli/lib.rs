@@ -14,6 +14,7 @@ mod clock;
 mod cluster;
 pub mod config;
 mod confirm;
+mod connector;
 mod context;
 mod delete;
 mod demo;
@@ -108,6 +109,7 @@ enum Command {
     Map(map::Map),
     Model(model::Model),
     Binding(binding::Binding),
+    Connector(connector::Connector),
     Job(job::Job),
     Subscribe(subscribe::Subscribe),
     Execute(execute::Execute),
@@ -147,6 +149,7 @@ impl Command {
             Command::Delete(command) => context.block_on(command.run(context)),
             Command::Map(command) => context.block_on(command.run(context)),
             Command::Binding(command) => context.block_on(command.run(context)),
+            Command::Connector(command) => context.block_on(command.run(context)),
             Command::Job(command) => context.block_on(command.run(context)),
             Command::Subscribe(command) => context.block_on(command.run(context)),
             Command::Execute(command) => context.block_on(command.run(context)),

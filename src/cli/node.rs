@@ -54,8 +54,10 @@ async fn serve(context: &Context, mut settings: Settings) -> Result {
     let address = server.address()?;
     settings.listening_at(address);
     let (data_dir, durability) = (settings.node.data_dir.clone(), settings.node.durability());
+    let starting =
+        Running::start(server, settings.node, settings.connectors, settings.server, settings.exposure);
     let mut running = tokio::select! {
-        running = Running::start(server, settings.node, settings.server, settings.exposure) => running?,
+        running = starting => running?,
         () = interrupt.wait() => return Ok(()),
     };
     let cluster = running.grid().cluster();

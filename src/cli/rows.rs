@@ -16,6 +16,8 @@ pub(super) enum FormatArg {
     Csv,
     /// One JSON object per line.
     Jsonl,
+    /// Apache Parquet. It cannot be read from stdin.
+    Parquet,
 }
 
 impl From<FormatArg> for Format {
@@ -23,6 +25,7 @@ impl From<FormatArg> for Format {
         match format {
             FormatArg::Csv => Format::Csv,
             FormatArg::Jsonl => Format::Jsonl,
+            FormatArg::Parquet => Format::Parquet,
         }
     }
 }

@@ -4,12 +4,14 @@ use tokio::{sync::oneshot, task::JoinHandle};
 
 use crate::config::Exposure;
 use embergrid_base::types::{Error, Result};
+use embergrid_connectors::Connectors;
 use embergrid_node::runtime::{self, Grid, Node};
 use embergrid_server::Server;
 use embergrid_service::Limits;
 
 /// A node that is serving clients.
 pub(super) struct Running {
+    connectors: Connectors,
     node: Node,
     stop: oneshot::Sender<()>,
     serving: JoinHandle<Result<()>>,
@@ -21,27 +23,32 @@ impl Running {
     pub(super) async fn start(
         server: Server,
         options: runtime::Options,
+        connectors: embergrid_connectors::Options,
         limits: Limits,
         exposure: Exposure,
     ) -> Result<Self> {
+        let options = runtime::Options { connectors: connectors.support(), ..options };
         let node = server.until_started(Node::start(options)).await?;
         let grid = node.grid();
         let prepared = async {
             grid.add_given_administrator().await?;
-            exposure.check(grid.catalog().has_users(), server.requires_tls())
+            let risk = exposure.check(grid.catalog().has_users(), server.requires_tls())?;
+            risk.into_iter().for_each(|risk| tracing::warn!("{risk}"));
+            Connectors::start(&grid, connectors)
         };
-        match prepared.await {
-            Ok(risk) => risk.into_iter().for_each(|risk| tracing::warn!("{risk}")),
+        let connectors = match prepared.await {
+            Ok(connectors) => connectors,
             Err(refusal) => {
                 drop(grid);
                 node.shutdown().await;
                 return Err(refusal);
             }
-        }
+        };
+        let server = server.with_connectors(connectors.host(&grid));
         let (stop, stopped) = oneshot::channel();
         // Dropping the sender also stops the server.
         let serving = server.serve(node.grid(), limits, async { drop(stopped.await) });
-        Ok(Running { node, stop, serving: tokio::spawn(serving) })
+        Ok(Running { connectors, node, stop, serving: tokio::spawn(serving) })
     }
 
     /// The handle to the node's data.
@@ -62,7 +69,7 @@ impl Running {
         }
     }
 
-    /// Closes client streams, then shuts the node down.
+    /// Closes client streams, stops the connectors, then shuts the node down.
     pub(super) async fn shutdown(self) {
         // Sending fails if the server has already stopped.
         let _ = self.stop.send(());
@@ -71,6 +78,7 @@ impl Running {
         {
             tracing::warn!("{error}");
         }
+        self.connectors.stop().await;
         self.node.shutdown().await;
     }
 }

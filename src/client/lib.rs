@@ -43,6 +43,7 @@ mod calls;
 mod channel;
 mod cluster;
 mod connection;
+mod connectors;
 mod description;
 mod discovery;
 mod encode;
@@ -70,6 +71,7 @@ mod writer;
 pub use admin::Deployment;
 pub use backup::{BackupSummary, Restored};
 pub use cluster::Client;
+pub use connectors::Connector;
 pub use description::Description;
 // Types in the SDK's signatures, re-exported so that users depend on one crate.
 pub use embergrid_base::{

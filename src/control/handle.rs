@@ -41,7 +41,7 @@ use super::{
 };
 use embergrid_base::types::{CallError, Digest, Error, Incarnation, NodeId, Result};
 use embergrid_core::catalog::{Catalog, Command, Node, Response};
-use embergrid_core::catalog::{Durability, Format, Inventory};
+use embergrid_core::catalog::{ConnectorSupport, Durability, Format, Inventory};
 use embergrid_net::Net;
 
 /// The options of the control group on one node.
@@ -68,6 +68,8 @@ pub struct Options {
     pub peer_address: String,
     /// The durability of the writes that it acknowledges.
     pub durability: Durability,
+    /// The connectors that it can run.
+    pub connectors: ConnectorSupport,
     /// The replicas that it has found on its disk.
     pub found: Option<Inventory>,
     /// The time for which an election after a restart waits for unreachable voters, whose logs may be longer.
@@ -321,6 +323,7 @@ async fn assemble(opened: Opened, options: &Options, net: Option<Net>) -> Result
         durability: options.durability,
         format: Format::LATEST,
         start_id: starts.id(),
+        connectors: options.connectors.clone(),
     };
     let start = random();
     let group = Arc::new(Group {

@@ -78,12 +78,12 @@ impl Machine {
         }
     }
 
-    /// Publishes the catalog. Changes of metadata, placement or jobs wake the watchers; session grants are
+    /// Publishes the catalog. Changes of metadata, placement, jobs or sinks wake the watchers; session grants are
     /// published without a wake-up.
     fn publish(&self) {
         self.published.send_if_modified(|shown| {
             let latest = &self.state.catalog;
-            let version = |of: &Catalog| (of.version, of.placement, of.jobs_version);
+            let version = |of: &Catalog| (of.version, of.placement, of.jobs_version, of.connectors_version);
             let changed = version(shown) != version(latest);
             if changed || shown.next_session() != latest.next_session() {
                 *shown = Arc::new(self.state.catalog.clone());

@@ -305,7 +305,7 @@ fn in_doubt(error: Error) -> Error {
     }
 }
 
-/// Whether the command changes maps, models or bindings.
+/// Whether the command changes resources of a kind that is backed up.
 fn is_metadata(command: &Command) -> bool {
     match command {
         Command::Apply(_) | Command::Delete { .. } => command.changes_backed_up_resources(),
@@ -337,6 +337,7 @@ fn is_metadata(command: &Command) -> bool {
         | Command::RotateToken { .. }
         | Command::AddAuthority { .. }
         | Command::SwitchAuthority
+        | Command::Connector(_)
         | Command::GrantSessions { .. } => false,
     }
 }

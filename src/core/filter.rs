@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::{
     catalog::Map,
-    expr::{Predicate, Scope, Source, StepBudget},
+    expr::{Predicate, Source, StepBudget},
     store::Record,
 };
 use embergrid_base::{
@@ -40,11 +40,7 @@ impl RowFilter {
 
     fn new(map: &Map, condition: Option<&str>, now: Option<Timestamp>) -> Result<RowFilter> {
         let schema = map.schema().cloned();
-        let scope = match &schema {
-            Some(schema) => Scope::feature(schema, map.key_kind).with_key_name(map.key_name.as_deref()),
-            None => Scope::plain(map.key_kind),
-        };
-        let scope = scope.with_now(now);
+        let scope = map.scope().with_now(now);
         let predicate = condition.map(|text| Predicate::parse(text, &scope).map(Arc::new)).transpose()?;
         Ok(RowFilter { map: map.id, schema, predicate, now })
     }

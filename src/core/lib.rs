@@ -9,6 +9,7 @@ pub mod enrich;
 pub mod expr;
 pub mod feed;
 pub mod filter;
+pub mod ingest;
 pub mod partition;
 pub mod rolling;
 pub mod storage;

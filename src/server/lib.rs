@@ -43,7 +43,7 @@ use self::{
 };
 use embergrid_base::types::{Error, Result};
 use embergrid_node::runtime::{Grid, Lanes};
-use embergrid_service::{Limits, Options, Service};
+use embergrid_service::{Limits, Options, Service, connectors::ConnectorHost};
 
 /// HTTP/2 flow control: the bytes that a client may send ahead on one stream.
 const STREAM_WINDOW_BYTES: u32 = 1 << 20;
@@ -62,6 +62,7 @@ pub struct Server {
     hosts: Vec<String>,
     audit_file: Option<PathBuf>,
     tls: TlsOptions,
+    connectors: Option<Arc<dyn ConnectorHost>>,
 }
 
 impl Server {
@@ -73,7 +74,13 @@ impl Server {
             _ => Error::invalid(format!("failed to listen on {address}: {error}"))
                 .hint("addresses are written host:port"),
         })?;
-        Ok(Server { listener, hosts: Vec::new(), audit_file: None, tls: TlsOptions::default() })
+        Ok(Server {
+            listener,
+            hosts: Vec::new(),
+            audit_file: None,
+            tls: TlsOptions::default(),
+            connectors: None,
+        })
     }
 
     /// Accepts these host names in addition to IP addresses, `localhost` and the nodes' advertised names.
@@ -86,6 +93,12 @@ impl Server {
     #[must_use]
     pub fn audited_in(self, file: PathBuf) -> Self {
         Server { audit_file: Some(file), ..self }
+    }
+
+    /// Checks and observes connectors through this host.
+    #[must_use]
+    pub fn with_connectors(self, host: Arc<dyn ConnectorHost>) -> Self {
+        Server { connectors: Some(host), ..self }
     }
 
     /// Sets the TLS options. Fails if a file is missing or invalid.
@@ -131,7 +144,12 @@ impl Server {
 
     async fn run(self, grid: Grid, limits: Limits, stop: BoxFuture<'_, ()>) -> Result<()> {
         let has_operators_certificate = self.tls.certificate.is_some();
-        let options = Options { limits, audit_file: self.audit_file.clone(), has_operators_certificate };
+        let options = Options {
+            limits,
+            audit_file: self.audit_file.clone(),
+            has_operators_certificate,
+            connectors: self.connectors.clone(),
+        };
         let (service, mut background) = Service::start(grid.clone(), options)?;
         let authenticator = Authenticator { service: service.clone(), requires_tls: self.tls.is_required };
         let shutdown = CancellationToken::new();

@@ -15,9 +15,7 @@ use embergrid_node::runtime::{FanOut, Grid};
 pub(super) const RETRY_FOR: Duration = Duration::from_secs(5);
 
 /// A request about partitions, answered by the nodes that lead them.
-pub(super) trait PartitionRequest:
-    Clone + Serialize + DeserializeOwned + Send + Sync + 'static
-{
+pub trait PartitionRequest: Clone + Serialize + DeserializeOwned + Send + Sync + 'static {
     /// The name of the call between nodes: unique among all calls.
     const NAME: &'static str;
 
@@ -33,7 +31,7 @@ pub(super) trait PartitionRequest:
 }
 
 /// An answer for each partition asked for.
-pub(super) type Parts<T> = Vec<(PartitionId, Result<T>)>;
+pub type Parts<T> = Vec<(PartitionId, Result<T>)>;
 
 /// A request on its way to another node.
 #[derive(Debug, Serialize, Deserialize)]
@@ -51,7 +49,7 @@ impl<R: PartitionRequest> Call for NodeRequest<R> {
 
 /// Asks the primary of each partition and gives its part to `take`, once and as it arrives. Partitions answer at different
 /// moments.
-pub(super) async fn gather<R: PartitionRequest>(
+pub async fn gather<R: PartitionRequest>(
     grid: &Grid,
     request: &R,
     partitions: impl IntoIterator<Item = PartitionId>,
@@ -123,7 +121,7 @@ async fn ask<R: PartitionRequest>(
 }
 
 /// Answers such requests of other nodes from now on.
-pub(super) fn serve<R: PartitionRequest>(grid: &Grid, net: &Net) {
+pub fn serve<R: PartitionRequest>(grid: &Grid, net: &Net) {
     let grid = grid.downgrade();
     net.answer(move |_, received: NodeRequest<R>| {
         let grid = grid.upgrade();

@@ -11,6 +11,7 @@
 //! | scans and changes | [`Service::query`], [`Service::count`], [`Service::subscribe`] |
 //! | models | [`Service::predict`], [`Service::infer`], [`Service::deploy`] |
 //! | resources | [`Service::apply`], [`Service::get_resource`], [`Service::list_resources`], [`Service::delete_resource`] |
+//! | sources and sinks | [`Service::list_connectors`], [`Service::control_connector`], [`connectors`] |
 //! | administration | [`Service::status`], [`Service::start_job`], [`Service::rotate_token`], [`Service::backup`] and others |
 //! | status and jobs as JSON | [`report`] |
 //! | rows in messages and files | [`rows`], [`row_json`], [`row_files`] |
@@ -30,8 +31,9 @@ mod audit;
 mod backfill;
 mod backup;
 mod busy_poll;
+pub mod connectors;
 mod forget;
-mod gather;
+pub mod gather;
 pub mod inference;
 mod limits;
 mod memory;

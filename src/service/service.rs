@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::{
     Limits,
     access::{Access, Caller},
+    connectors::ConnectorHost,
     pipeline::{read_row, write_row},
     query::{Lookups, OpenQueries},
 };
@@ -26,6 +27,7 @@ pub struct Service {
     pub(super) lookups: Lookups,
     /// Whether clients are shown a certificate that the cluster's authority has not signed.
     pub(super) has_operators_certificate: bool,
+    pub(super) connectors: Option<Arc<dyn ConnectorHost>>,
 }
 
 impl Service {

@@ -1,6 +1,6 @@
 //! Startup and shutdown of the service.
 
-use std::path::PathBuf;
+use std::{path::PathBuf, sync::Arc};
 
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -9,6 +9,7 @@ use crate::{
     Limits, Service,
     access::Access,
     audit::Audit,
+    connectors::{self, ConnectorHost},
     peers,
     query::{Lookups, OpenQueries},
 };
@@ -24,6 +25,8 @@ pub struct Options {
     pub audit_file: Option<PathBuf>,
     /// Whether the node presents a certificate that the cluster's CA has not signed. [`Service::authorities`] then fails.
     pub has_operators_certificate: bool,
+    /// The node's connectors. Without them, an apply does not check connectors against their systems.
+    pub connectors: Option<Arc<dyn ConnectorHost>>,
 }
 
 /// The background tasks of a [`Service`], which track users and write the audit log. Dropping this aborts them.
@@ -40,7 +43,7 @@ impl Service {
     /// # Errors
     /// `invalid` if the audit log cannot be opened.
     pub fn start(grid: Grid, options: Options) -> Result<(Service, Background)> {
-        let Options { limits, audit_file, has_operators_certificate } = options;
+        let Options { limits, audit_file, has_operators_certificate, connectors: host } = options;
         let shutdown = CancellationToken::new();
         let audit = match &audit_file {
             Some(file) => Audit::open(file, &grid)?,
@@ -52,8 +55,10 @@ impl Service {
         tasks.spawn(grid.clone().serve_token_requests(note));
         let access = Access::start(&grid, audit.clone(), shutdown.clone(), &mut tasks);
         peers::serve(&grid, limits);
+        connectors::serve(&grid, host.as_ref());
         let (queries, lookups) = (OpenQueries::default(), Lookups::default());
-        let service = Service { grid, limits, access, queries, lookups, has_operators_certificate };
+        let service =
+            Service { grid, limits, access, queries, lookups, has_operators_certificate, connectors: host };
         Ok((service, Background { tasks, shutdown, audit }))
     }
 }

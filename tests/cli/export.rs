@@ -24,7 +24,7 @@ scores = [{ name = "fraud", type = "f32" }]
 "#;
 
 #[test]
-fn every_value_survives_both_formats() {
+fn every_value_survives_every_format() {
     let (folder, node) = (tempfile::tempdir().unwrap(), Node::start(&[]));
     let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
     let rows = [
@@ -34,7 +34,12 @@ fn every_value_survives_both_formats() {
         json!({ "id": "NA", "big": i64::MIN, "at": "2024-03-31T01:30:00.123Z", "v": [0.1, "-Infinity"] }),
     ];
     fs::write(path("0.jsonl"), rows.iter().map(|row| format!("{row}\n")).collect::<String>()).unwrap();
-    for (map, from, to) in [("a", "0.jsonl", "1.csv"), ("b", "1.csv", "2.jsonl"), ("c", "2.jsonl", "3.csv")] {
+    for (map, from, to) in [
+        ("a", "0.jsonl", "1.csv"),
+        ("b", "1.csv", "2.jsonl"),
+        ("p", "2.jsonl", "3.parquet"),
+        ("c", "3.parquet", "4.csv"),
+    ] {
         fs::write(path("schema"), SCHEMA.replace("NAME", map)).unwrap();
         node.run(&["map", "create", map, "--schema", &path("schema")]).json();
         node.run(&["map", "load", map, &path(from)]).json();

@@ -129,14 +129,22 @@ pub struct Declaration<'a> {
 
 impl Declaration<'_> {
     /// Deserializes the spec, and passes it to `check` with the name. Errors name the file and the line.
-    pub fn read<S: DeserializeOwned, T>(
+    pub fn read<S: Spec, T>(
         &self,
         check: impl FnOnce(&str, S) -> std::result::Result<T, SpecError>,
     ) -> Result<T> {
-        let spec = S::deserialize(ValueDeserializer::from(self.spec.clone())).map_err(|error| {
-            self.locate(self.document.explain(&error), error.span().unwrap_or(0..0).start)
-        })?;
+        let spec = S::from_declaration(self)?;
         check(&self.name, spec).map_err(|SpecError { path, error }| self.locate(error, self.offset_of(&path)))
+    }
+
+    /// Deserializes the spec, leaving out the key `without`.
+    pub(super) fn deserialize<T: DeserializeOwned>(&self, without: Option<&str>) -> Result<T> {
+        let mut spec = self.spec.clone();
+        if let (DeValue::Table(table), Some(key)) = (spec.get_mut(), without) {
+            table.remove(key);
+        }
+        T::deserialize(ValueDeserializer::from(spec))
+            .map_err(|error| self.locate(self.document.explain(&error), error.span().unwrap_or(0..0).start))
     }
 
     /// The offset of the value at `path`, or of its nearest ancestor that the document has.

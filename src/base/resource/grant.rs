@@ -24,17 +24,20 @@ pub enum Grant {
     Predict(NamePattern),
     /// `deploy:MODELS`: deploys, tries and removes models, and moves their aliases.
     Deploy(NamePattern),
-    /// `operate`: drains nodes, resets lost partitions, manages users.
+    /// `connect:CONNECTIONS`: defines sources and sinks that use these connections.
+    Connect(NamePattern),
+    /// `operate`: drains nodes, resets lost partitions, manages users and connections.
     Operate,
     /// `monitor`: sees metrics, the status of the cluster, and all models.
     Monitor,
 }
 
 /// The syntax of grants, for messages.
-const FORMS: &str = "grants are read:MAP, write:MAP, admin:MAP, predict:MODEL, deploy:MODEL, operate, monitor and all; `*` ends a pattern";
+const FORMS: &str = "grants are read:MAP, write:MAP, admin:MAP, predict:MODEL, deploy:MODEL, connect:CONNECTION, operate, monitor and all; `*` ends a pattern";
 
 /// The words that grants begin with.
-const VERBS: [&str; 8] = ["all", "read", "write", "admin", "predict", "deploy", "operate", "monitor"];
+const VERBS: [&str; 9] =
+    ["all", "read", "write", "admin", "predict", "deploy", "connect", "operate", "monitor"];
 
 impl fmt::Display for Grant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -45,6 +48,7 @@ impl fmt::Display for Grant {
             Grant::Admin(maps) => write!(f, "admin:{maps}"),
             Grant::Predict(models) => write!(f, "predict:{models}"),
             Grant::Deploy(models) => write!(f, "deploy:{models}"),
+            Grant::Connect(connections) => write!(f, "connect:{connections}"),
             Grant::Operate => f.write_str("operate"),
             Grant::Monitor => f.write_str("monitor"),
         }
@@ -75,6 +79,7 @@ impl FromStr for Grant {
             "admin" => with_names(Grant::Admin),
             "predict" => with_names(Grant::Predict),
             "deploy" => with_names(Grant::Deploy),
+            "connect" => with_names(Grant::Connect),
             "operate" => alone(Grant::Operate),
             "monitor" => alone(Grant::Monitor),
             _ => Err(unknown(verb)),
@@ -148,6 +153,7 @@ mod tests {
             "admin:pay*",
             "predict:*",
             "deploy:fraud-2",
+            "connect:prod",
             "operate",
             "monitor",
         ] {

@@ -6,6 +6,9 @@
 
 mod applied;
 pub mod binding;
+pub mod connection;
+pub mod connector;
+mod connector_check;
 pub mod context;
 mod diff;
 mod file;
@@ -15,6 +18,8 @@ pub mod map;
 pub mod model;
 mod print;
 pub mod rolling;
+pub mod sink;
+pub mod source;
 mod tree;
 pub mod user;
 
@@ -38,6 +43,15 @@ pub trait Spec: Serialize + DeserializeOwned + JsonSchema {
     const NAME_KEY: Option<&'static str> = None;
     /// The state that the cluster reports beside the spec.
     type Status: Serialize + DeserializeOwned + JsonSchema;
+
+    /// Deserializes the spec of a declaration.
+    ///
+    /// # Errors
+    ///
+    /// `Invalid`, with file and line.
+    fn from_declaration(declaration: &Declaration<'_>) -> Result<Self> {
+        declaration.deserialize(None)
+    }
 }
 
 /// A map, a model, a binding, a user or another object that users define.

@@ -75,7 +75,7 @@ pub fn special(text: &str) -> Option<f64> {
 }
 
 /// Sets column `i` from a JSON value.
-pub(super) fn set(builder: &mut Builder<'_>, i: usize, value: &Value) -> Result<()> {
+pub fn set(builder: &mut Builder<'_>, i: usize, value: &Value) -> Result<()> {
     let Some(column) = builder.schema().columns().get(i) else { return builder.set(i, Scalar::Null) };
     match (column.kind, value) {
         (_, Value::Null) => builder.set(i, Scalar::Null),

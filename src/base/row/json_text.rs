@@ -37,7 +37,7 @@ pub fn with_bare_words<T>(
 
 /// The integers of a JSON text that have more than 64 bits, and that the parser has rounded to floats.
 #[derive(Debug)]
-pub(super) struct WideIntegers<'t> {
+pub struct WideIntegers<'t> {
     text: &'t [u8],
     /// By the bits of their floats. The text is searched only once a value is large enough to be one of them.
     rounded: OnceCell<HashMap<u64, &'t str>>,
@@ -45,13 +45,13 @@ pub(super) struct WideIntegers<'t> {
 
 impl<'t> WideIntegers<'t> {
     /// Those of `text`.
-    pub(super) fn of(text: &'t [u8]) -> Self {
+    pub fn of(text: &'t [u8]) -> Self {
         WideIntegers { text, rounded: OnceCell::new() }
     }
 
     /// Refuses a value that was parsed from the text for the column `name`, if it or an element of it was rounded.
     #[inline]
-    pub(super) fn check(&self, name: &str, value: &Value) -> Result<()> {
+    pub fn check(&self, name: &str, value: &Value) -> Result<()> {
         let elements = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
         let floats = elements.iter().filter(|element| element.is_f64()).filter_map(Value::as_f64);
         match floats.filter(|float| float.abs() >= MIN_WIDE).find_map(|float| self.written(float)) {

@@ -48,9 +48,9 @@ pub use de::from_row;
 pub use event_order::{EventOrder, SortKey, event_order};
 pub use expiry::Expiry;
 pub use inference::Observed;
-pub use json::{features_to_json, scalar_to_json, special as special_float, to_json};
+pub use json::{features_to_json, scalar_to_json, set as set_json, special as special_float, to_json};
 pub use json_reader::{read_json, read_json_except, read_json_into, read_partial_json};
-pub use json_text::{parse_json, with_bare_words};
+pub use json_text::{WideIntegers, parse_json, with_bare_words};
 pub use kind::Kind;
 pub use load::{LoadMode, LoadOptions, LoadPlan, LoadTarget};
 pub use lookup::{Found, KeyLookup};
@@ -61,7 +61,7 @@ pub use scalar::{Scalar, VectorRef};
 pub use schema::Schema;
 pub use scores::with_scores;
 pub use ser::{to_row, to_row_into};
-pub use shallow::Shallow;
+pub use shallow::{Depth, Shallow};
 
 /// The column of a map with rolling features that holds the version of a row's first write.
 pub const CREATED: &str = "__created";

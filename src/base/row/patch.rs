@@ -60,7 +60,8 @@ impl Patch {
         builder.finish()
     }
 
-    fn assigns(&self, schema: &Schema, column: usize) -> bool {
+    /// Whether it sets the column with this index in the schema.
+    pub fn assigns(&self, schema: &Schema, column: usize) -> bool {
         schema.slot(column).and_then(|slot| slot_bit(&self.assigned, slot)).unwrap_or(false)
     }
 }

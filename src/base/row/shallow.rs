@@ -21,7 +21,8 @@ impl<'de> Deserialize<'de> for Shallow {
 
 /// The part of a value that is kept.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Depth {
+pub enum Depth {
+    /// A scalar. An array or an object becomes an empty one.
     Scalar,
     /// Also the scalars of an array, up to the length of the longest vector.
     Vector,

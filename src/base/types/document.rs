@@ -134,6 +134,12 @@ fn explain(error: &toml::de::Error, text: &str) -> Error {
         (missing, Some((name, _))) if missing.starts_with("missing field") => {
             return Error::invalid(format!("the key `{name}` is missing"));
         }
+        // The value is probably a password, which no error may quote.
+        (secret, _) if secret.ends_with("expected struct Secret") => {
+            return Error::invalid("expected the name of a secret, got a value").hint(
+                "write `{ secret = \"NAME\" }`, and store the value in `connectors.secrets_dir` or `EMBERGRID_SECRET_NAME`",
+            );
+        }
         _ => return Error::invalid(plain(message, error, text)),
     };
     let (name, known) = named;

@@ -55,6 +55,14 @@ id!(
     JobId(u32)
 );
 id!(
+    /// A source or a sink; never reused.
+    ConnectorId(u64)
+);
+id!(
+    /// A split of a source; never reused.
+    SplitId(u64)
+);
+id!(
     /// A partition: 0..partition count, which is fixed when the cluster is founded.
     PartitionId(u16)
 );
@@ -85,6 +93,10 @@ id!(
 id!(
     /// Rises with every change of the cluster's jobs.
     JobsVersion(u64)
+);
+id!(
+    /// Rises whenever a sink reports its position.
+    ConnectorsVersion(u64)
 );
 id!(
     /// The term of office of a control leader as supervisor. Decisions of earlier terms are void.
@@ -161,8 +173,10 @@ impl MapId {
     pub const MAX_MAPS: u32 = 1 << 24;
     /// The count of section numbers. They are never reused, so it bounds the sections of a map, retired ones included.
     pub const SECTION_NUMBERS: usize = 125;
-    /// The ids from this one on name hidden tables: histories, outboxes and marks.
+    /// The ids from this one on name hidden tables: histories, outboxes, marks and watermarks.
     pub const HIDDEN: MapId = MapId(1 << 31);
+    /// The table of the watermarks of all sources. No map has the id 0.
+    pub const WATERMARKS: MapId = Self::HIDDEN;
     const MARKS: u8 = 126;
     const OUTBOX: u8 = 127;
 

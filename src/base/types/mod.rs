@@ -10,6 +10,7 @@ mod key;
 mod key_text;
 mod label;
 mod name;
+mod offset;
 mod precedence;
 mod resume;
 mod sort;
@@ -25,13 +26,14 @@ pub use categories::{Categories, CategoryValues, TruncatedText};
 pub use document::{Document, MAX_DOCUMENT_BYTES, check_expression_length, read_toml};
 pub use error::{CallError, Class, Error, Result, nearest};
 pub use id::{
-    BindingId, CatalogVersion, Digest, Epoch, Generation, Incarnation, JobId, JobsVersion, JoinId, MapId,
-    NodeId, PartitionId, PlacementVersion, Position, RequestId, RowVersion, SchemaId, Seq, SessionId,
-    SupervisorTerm,
+    BindingId, CatalogVersion, ConnectorId, ConnectorsVersion, Digest, Epoch, Generation, Incarnation, JobId,
+    JobsVersion, JoinId, MapId, NodeId, PartitionId, PlacementVersion, Position, RequestId, RowVersion,
+    SchemaId, Seq, SessionId, SplitId, SupervisorTerm,
 };
 pub use key::{Key, KeyError, KeyKind, KeyRef, MAX_KEY_BYTES, placement_hash};
 pub use label::{canonical_label, class_number, is_same_class, label_words};
 pub use name::{MAX_NAME_CHARS, check_name};
+pub use offset::Offset;
 pub use precedence::Precedence;
 pub use resume::ResumeToken;
 pub use sort::{cold_sort_by, cold_sort_by_key, sorted_indices};

@@ -25,6 +25,8 @@ pub struct Config {
     pub models: ModelsSection,
     /// Client limits, and the host names that the node accepts.
     pub server: ServerSection,
+    /// Sources and sinks.
+    pub connectors: ConnectorsSection,
     /// Logging to stderr.
     pub telemetry: TelemetrySection,
 }
@@ -218,6 +220,26 @@ pub struct ServerSection {
     pub hosts: Addresses,
     /// Flow-control credits per subscriber and partition. One credit covers 256 bytes of queued rows.
     pub subscriber_credits: u32,
+}
+
+/// Sources and sinks.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct ConnectorsSection {
+    /// Whether the node runs connectors. If not, other nodes run them.
+    pub enabled: bool,
+    /// Directory with one file for each secret that a connection names. A secret can also come from the
+    /// environment variable `EMBERGRID_SECRET_NAME`.
+    pub secrets_dir: Option<PathBuf>,
+    /// Directories under which connectors may read and write files. The data and secrets directories are
+    /// always excluded.
+    pub roots: Vec<PathBuf>,
+}
+
+impl Default for ConnectorsSection {
+    fn default() -> Self {
+        ConnectorsSection { enabled: true, secrets_dir: None, roots: Vec::new() }
+    }
 }
 
 /// The format of log lines.

@@ -51,6 +51,9 @@ pub struct Flags {
     /// Bootstrap a new cluster once this many nodes have found each other.
     #[arg(long, value_name = "N")]
     pub expect: Option<u32>,
+    /// Run no sources or sinks on this node.
+    #[arg(long)]
+    pub no_connectors: bool,
     /// Print the effective settings as TOML and exit.
     #[arg(long)]
     pub print_config: bool,
@@ -72,6 +75,7 @@ impl Flags {
             ("node", "seeds", self.seeds.as_ref().map(list)),
             ("node", "expect", self.expect.map(|count| Value::Integer(count.into()))),
             ("node", "insecure", self.insecure.then_some(Value::Boolean(true))),
+            ("connectors", "enabled", self.no_connectors.then_some(Value::Boolean(false))),
             ("tls", "mode", self.tls.and_then(|mode| Value::try_from(mode).ok())),
             ("tls", "certificate", self.tls_cert.as_ref().map(path)),
             ("tls", "key", self.tls_key.as_ref().map(path)),

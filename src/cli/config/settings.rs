@@ -37,6 +37,8 @@ pub struct Settings {
     pub node: runtime::Options,
     /// The limits on clients.
     pub server: Limits,
+    /// The options of sources and sinks.
+    pub connectors: embergrid_connectors::Options,
     /// The logging options.
     pub telemetry: TelemetrySection,
 }
@@ -128,6 +130,12 @@ impl Settings {
                 let directory = config.node.data_dir.as_ref()?;
                 Some(directory.join("audit.log"))
             }),
+            connectors: embergrid_connectors::Options {
+                is_disabled: !config.connectors.enabled,
+                secrets_dir: config.connectors.secrets_dir.clone(),
+                roots: config.connectors.roots.clone(),
+                data_dir: config.node.data_dir.clone(),
+            },
             telemetry: config.telemetry.clone(),
             node,
             server,

@@ -117,7 +117,9 @@ impl DemoNode {
             let server = Server::bind("127.0.0.1:0").await?;
             let address = server.address()?.to_string();
             let options = runtime::Options { advertise: address.clone(), ..options };
-            let running = Running::start(server, options, Limits::default(), Exposure::Loopback).await?;
+            let connectors = embergrid_connectors::Options::default();
+            let running =
+                Running::start(server, options, connectors, Limits::default(), Exposure::Loopback).await?;
             let grid = running.grid();
             // Keep the node alive until its runtime shuts down.
             tokio::spawn(async move {

@@ -15,7 +15,7 @@ use crate::{
     figures::count,
     interrupt::Interrupt,
     output_file::{self, OutputFile},
-    rows::{ExportLayout, Format, FormatArg, unwritable},
+    rows::{Exporter, Format, FormatArg, unwritable},
 };
 use embergrid_base::{
     row::CREATED,
@@ -23,7 +23,7 @@ use embergrid_base::{
 };
 use embergrid_client::{Cause, Row, Rows, Unscored};
 
-/// Write a map's rows as CSV or JSONL that `map load` reads back, with their scores and versions.
+/// Write a map's rows as CSV, JSONL or Parquet that `map load` reads back, with their scores and versions.
 ///
 /// Each row has its key, its columns, `__affinity`, `__version`, and `__model.BINDING` for each binding. In CSV an empty cell is
 /// null and `""` an empty string. Rows are unordered, lack their expiry, and are not a point-in-time snapshot. A map with rolling
@@ -56,14 +56,18 @@ impl Export {
             None if context.output.json() => Format::Jsonl,
             None => Format::Csv,
         };
+        if is_stdout && format == Format::Parquet && io::stdout().is_terminal() {
+            let error = Error::invalid("Parquet is binary, and stdout is a terminal");
+            return Err(error.hint("give a file, or redirect the output").into());
+        }
         let map = context.map(&self.map).await?;
-        let layout = ExportLayout::new(&map.description(), format)?;
+        let exporter = Exporter::new(&map.description(), format)?;
         let rows = map.query(self.predicate.as_deref().unwrap_or_default(), None).await?;
         if is_stdout {
-            write(rows, &layout, io::stdout(), io::stdout().is_terminal()).await?.note(context);
+            write(rows, exporter, io::stdout(), io::stdout().is_terminal()).await?.note(context);
             return Ok(());
         }
-        let written = self.write_file(rows, &layout).await?;
+        let written = self.write_file(rows, exporter).await?;
         written.note(context);
         let shown = self.file.display().to_string();
         let text = format!("wrote {} rows to {shown}", count(written.rows));
@@ -71,10 +75,10 @@ impl Export {
         Ok(context.output.answer(&object, text)?)
     }
 
-    async fn write_file(&self, rows: Rows, layout: &ExportLayout) -> Result<Summary> {
+    async fn write_file(&self, rows: Rows, exporter: Exporter) -> Result<Summary> {
         let failed = |error| unwritable(&self.file, &error);
         let output = OutputFile::create(&self.file).map_err(failed)?;
-        let writing = write(rows, layout, output.file(), output.file().is_terminal());
+        let writing = write(rows, exporter, output.file(), output.file().is_terminal());
         let written = match output {
             OutputFile::Stream(_) => writing.await?,
             // A signal would leave the temporary file behind.
@@ -132,24 +136,35 @@ impl Summary {
     }
 }
 
-async fn write(mut rows: Rows, layout: &ExportLayout, out: impl Write, is_terminal: bool) -> Result<Summary> {
+async fn write(
+    mut rows: Rows,
+    mut exporter: Exporter,
+    out: impl Write,
+    is_terminal: bool,
+) -> Result<Summary> {
     let mut out = BufWriter::new(out);
     // Values are untrusted: escape control characters on a terminal.
-    let mut line =
-        |text: String| writeln!(out, "{}", if is_terminal { visible(&text) } else { text.as_str().into() });
-    layout.header().map(&mut line).transpose()?;
+    let mut emit = |bytes: Vec<u8>| {
+        if !is_terminal || bytes.is_empty() {
+            return out.write_all(&bytes);
+        }
+        let line = String::from_utf8_lossy(bytes.strip_suffix(b"\n").unwrap_or(&bytes));
+        writeln!(out, "{}", visible(&line))
+    };
+    emit(exporter.header())?;
     let (mut written, mut events) = (Summary::default(), Vec::new());
     while let Some((key, row)) = rows.next().await? {
         written.add(&row);
         match created(&row) {
             Some(created) => events.push((created, key, row)),
-            None => line(layout.line(&key, &row)?)?,
+            None => emit(exporter.push(&key, &row)?)?,
         }
     }
     events.sort_by_key(|(created, ..)| *created);
     for (_, key, row) in events {
-        line(layout.line(&key, &row)?)?;
+        emit(exporter.push(&key, &row)?)?;
     }
+    emit(exporter.finish()?)?;
     out.flush()?;
     Ok(written)
 }

@@ -39,7 +39,7 @@ const EXISTED: &str = "they keep the features of their first write, or its nulls
 const LEFT_OUT: &str = "rows that were stored after one that was left out lack it in their rolling features, also once \
                         it is loaded; for exact features, load the corrected file into a new map";
 
-/// Load a CSV or JSONL file into a map. Every row is acknowledged, with its scores if the map has a binding.
+/// Load a CSV, JSONL or Parquet file into a map. Every row is acknowledged, with its scores if the map has a binding.
 ///
 /// A file is validated in full before its first row is sent; a load from stdin stops at the first invalid
 /// line. Scores and versions in a file from `map export` are ignored: the map's bindings score the rows,

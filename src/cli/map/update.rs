@@ -1,6 +1,6 @@
 //! `embergrid map update`
 
-use std::{fmt, fs::File, io};
+use std::{fmt, io};
 
 use clap::Args;
 use indicatif::ProgressBar;
@@ -14,7 +14,9 @@ use crate::{
     figures::count,
     interrupt::Interrupt,
     output::Output,
-    rows::{Fault, ParsedPatch, PatchLine, Patches, Shape, is_stdin, is_stream, read_patches, unreadable},
+    rows::{
+        Fault, ParsedPatch, PatchLine, Patches, Shape, is_stdin, is_stream, read_patches, read_patches_path,
+    },
 };
 use embergrid_base::{
     row::{UndeclaredLabels, enrichment::LABEL_WITHOUT_ROW},
@@ -25,7 +27,7 @@ use embergrid_client::{Description, Patcher, UpdateAnswer, Updated, Updater};
 /// The maximum number of keys of each kind in the JSON output. Stderr lists all of them.
 const LISTED_KEYS: usize = 1_000;
 
-/// Set some columns of existing rows from a CSV or JSONL file; no row is created.
+/// Set some columns of existing rows from a CSV, JSONL or Parquet file; no row is created.
 ///
 /// Each line sets the columns named in the header or in its JSON object; an empty cell sets null. Other
 /// columns, rolling features and the row's expiry do not change. If a key occurs more than once, the last
@@ -129,9 +131,7 @@ impl Update {
         if is_stdin(&self.input.file) {
             return read_patches(Box::new(io::stdin()), format, &shape, patcher, affinity);
         }
-        let file = File::open(&self.input.file).map_err(|error| unreadable(&self.input.file, &error))?;
-        read_patches(Box::new(file), format, &shape, patcher, affinity)
-            .map_err(|error| error.within(self.input.file.display()))
+        read_patches_path(&self.input.file, format, &shape, patcher, affinity)
     }
 }
 

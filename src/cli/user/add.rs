@@ -14,7 +14,7 @@ use crate::{context::Context, failure::Result};
 pub(super) struct Add {
     /// The user's name.
     name: String,
-    /// A grant: `read:MAP`, `write:MAP`, `admin:MAP`, `predict:MODEL`, `deploy:MODEL`, `operate`, `monitor` or `all`; `read:pay*`
+    /// A grant: `read:MAP`, `write:MAP`, `admin:MAP`, `predict:MODEL`, `deploy:MODEL`, `connect:CONNECTION`, `operate`, `monitor` or `all`; `read:pay*`
     /// covers all maps with that prefix. May be repeated.
     #[arg(long = "can", value_name = "GRANT", required = true)]
     grants: Vec<String>,

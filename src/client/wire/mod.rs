@@ -1,6 +1,7 @@
 //! The wire format: the generated protobuf of `embergrid.v1`, and conversions to and from Embergrid's types.
 
 mod apply;
+mod connector;
 mod error;
 mod event;
 mod frame;
@@ -16,7 +17,7 @@ pub mod v1 {
 }
 
 /// The Open Inference Protocol of `proto/inference`, generated.
-#[cfg(feature = "server")]
+#[cfg(feature = "inference")]
 #[allow(missing_docs, unreachable_pub, clippy::all)]
 pub mod inference {
     tonic::include_proto!("inference");

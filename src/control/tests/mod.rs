@@ -50,6 +50,7 @@ fn options() -> Options {
         durability: Default::default(),
         found: None,
         wait_for_copies: Duration::from_millis(500),
+        connectors: Default::default(),
         dead_after: DEAD_AFTER,
         admission: Admission::default(),
         administrator: FirstAdministrator::default(),

@@ -17,6 +17,15 @@ pub struct Metadata {
     pub(super) next_job: u32,
 }
 
+impl Metadata {
+    /// Whether both define the same resources. The states and positions of connectors may differ.
+    pub fn has_same_definitions(&self, other: &Metadata) -> bool {
+        let mut aligned = other.clone();
+        aligned.stored.connectors.clone_from(&self.stored.connectors);
+        *self == aligned && self.stored.connectors.has_same_specs(&other.stored.connectors)
+    }
+}
+
 /// A step of a restore.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

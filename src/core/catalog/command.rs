@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Authority, ChangeSet, ConfigurationChange, Format, Founding, Inventory, JobPart, JobState, Keep,
-    ModelVersion, Node, Restart, RestoreStep,
+    Authority, ChangeSet, ConfigurationChange, ConnectorCommand, Format, Founding, Inventory, JobPart,
+    JobState, Keep, ModelVersion, Node, Restart, RestoreStep,
 };
 use embergrid_base::{
     resource::Outcome,
@@ -181,6 +181,8 @@ pub enum Command {
         /// The present time.
         at: Timestamp,
     },
+    /// Changes the state of a source or a sink.
+    Connector(ConnectorCommand),
     /// Replaces a user's access token. The present one stays valid for a while.
     RotateToken {
         /// The user's name.

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use super::WhenFull;
-use crate::enrich::MapShape;
+use crate::{enrich::MapShape, expr::Scope};
 use embergrid_base::{
     row::{
         Expiry, Schema,
@@ -112,6 +112,14 @@ impl Map {
     pub fn shape(&self) -> MapShape<'_> {
         let (schema, rolling) = (self.schema(), self.rolling.as_ref());
         MapShape { id: self.id, key: self.key_kind, schema, rolling, enrichment: &self.enrichment }
+    }
+
+    /// The names that a condition on its rows may use.
+    pub fn scope(&self) -> Scope<'_> {
+        match self.schema() {
+            Some(schema) => Scope::feature(schema, self.key_kind).with_key_name(self.key_name.as_deref()),
+            None => Scope::plain(self.key_kind),
+        }
     }
 
     /// Whether its settings may have removed rows, whose events a recompute would miss.

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Durability, Format};
+use super::{ConnectorSupport, Durability, Format};
 use embergrid_base::types::{Incarnation, NodeId};
 
 /// A node, as it registers at its start.
@@ -24,6 +24,8 @@ pub struct Node {
     pub format: Format,
     /// A random id of this start, which is stored in its data directory: a directory without it is an older copy.
     pub start_id: u64,
+    /// The connectors that it can run.
+    pub connectors: ConnectorSupport,
 }
 
 /// A member of the cluster.

@@ -15,6 +15,7 @@ mod change;
 mod cluster_health;
 mod command;
 mod configuration;
+mod connector;
 mod durability;
 mod format;
 mod founding;
@@ -53,6 +54,10 @@ pub(crate) use change::tests::metadata::version as sample_version;
 pub use cluster_health::{ClusterHealth, NodeState, Observations};
 pub use command::{Command, Response};
 pub use configuration::{Configuration, ConfigurationChange, Replica, Step};
+pub use connector::{
+    Checkpoint, Connector, ConnectorCommand, ConnectorSupport, MAX_FINISHED_FILES, MAX_SPLITS, RunState,
+    Seek, Sink, SinkStart, Source, Split, SplitChange, TaskId,
+};
 pub use durability::{Durability, FoundReplica, Integrity, Inventory};
 pub use embergrid_base::types::{MAX_NAME_CHARS, check_name};
 pub use format::Format;
@@ -97,6 +102,10 @@ pub const MAX_PORTS: usize = 256;
 pub const MAX_ALIASES: usize = 64;
 /// The most bindings of one map, all of which run at every write.
 pub const MAX_BINDINGS_OF_A_MAP: usize = 16;
+/// The most connections of a cluster.
+pub const MAX_CONNECTIONS: usize = 256;
+/// The most sources and sinks of a cluster, together.
+pub const MAX_CONNECTORS: usize = 256;
 /// The most partitions of a cluster.
 pub const MAX_PARTITIONS: u16 = 4096;
 /// The most members of a cluster, with nodes that are down.

@@ -14,8 +14,8 @@ use super::{
     resource::{Revisions, Stored},
 };
 use embergrid_base::types::{
-    CatalogVersion, Error, JobId, JobsVersion, MapId, NodeId, PartitionId, PlacementVersion, Result,
-    SessionId, SupervisorTerm,
+    CatalogVersion, ConnectorsVersion, Error, JobId, JobsVersion, MapId, NodeId, PartitionId,
+    PlacementVersion, Result, SessionId, SupervisorTerm,
 };
 
 /// The cluster's metadata. It is cheap to clone, because its parts are shared.
@@ -27,6 +27,8 @@ pub struct Catalog {
     pub placement: PlacementVersion,
     /// Increases by one with every change of jobs.
     pub jobs_version: JobsVersion,
+    /// Increases by one whenever a sink reports its position, which leaves `version` as it is.
+    pub connectors_version: ConnectorsVersion,
     /// The cluster's random id; zero before the cluster is founded.
     pub cluster: u64,
     /// The key that its nodes share; none before the cluster is founded.

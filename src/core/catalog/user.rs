@@ -50,6 +50,10 @@ pub enum Action<'a> {
     Predict(&'a str),
     /// Deploys or removes a version of a model, or moves an alias.
     Deploy(&'a str),
+    /// Reads the definition of a connection.
+    DescribeConnection(&'a str),
+    /// Defines a source or a sink that uses a connection.
+    UseConnection(&'a str),
     /// Sees metrics and the status of the cluster.
     Monitor,
     /// Runs the cluster, and manages its users.
@@ -102,14 +106,20 @@ fn allows(grant: &Grant, action: Action<'_>) -> bool {
             Grant::Deploy(models) | Grant::Predict(models),
             Action::Predict(model) | Action::DescribeModel(model),
         ) => models.matches(model),
-        (Grant::Operate, Action::Operate | Action::Monitor | Action::DescribeModel(_))
+        (Grant::Connect(connections), Action::UseConnection(name) | Action::DescribeConnection(name)) => {
+            connections.matches(name)
+        }
+        (
+            Grant::Operate,
+            Action::Operate | Action::Monitor | Action::DescribeModel(_) | Action::DescribeConnection(_),
+        )
         | (Grant::Monitor, Action::Monitor | Action::DescribeModel(_)) => true,
         _ => false,
     }
 }
 
 impl Action<'_> {
-    /// The name of the map or model, truncated if it is long: it comes from the client.
+    /// The name of the map, model or connection, truncated if it is long: it comes from the client.
     pub fn subject(&self) -> Option<String> {
         let name = match self {
             Action::Connect | Action::Monitor | Action::Operate => return None,
@@ -120,7 +130,9 @@ impl Action<'_> {
             | Action::Define(name)
             | Action::DescribeModel(name)
             | Action::Predict(name)
-            | Action::Deploy(name) => name,
+            | Action::Deploy(name)
+            | Action::DescribeConnection(name)
+            | Action::UseConnection(name) => name,
         };
         Some(shown_name(name))
     }
@@ -138,6 +150,8 @@ impl Action<'_> {
             Action::DescribeModel(_) => format!("`predict:{name}`, `deploy:{name}` or `monitor`"),
             Action::Predict(_) => format!("`predict:{name}`"),
             Action::Deploy(_) => format!("`deploy:{name}`"),
+            Action::DescribeConnection(_) => format!("`connect:{name}` or `operate`"),
+            Action::UseConnection(_) => format!("`connect:{name}`"),
             Action::Monitor => "`monitor`".to_owned(),
             Action::Operate => "`operate`".to_owned(),
         }
@@ -158,6 +172,8 @@ impl fmt::Display for Action<'_> {
             Action::DescribeModel(_) => write!(f, "see the model `{name}`"),
             Action::Predict(_) => write!(f, "run the model `{name}`"),
             Action::Deploy(_) => write!(f, "deploy the model `{name}`"),
+            Action::DescribeConnection(_) => write!(f, "see the connection `{name}`"),
+            Action::UseConnection(_) => write!(f, "use the connection `{name}`"),
             Action::Monitor => f.write_str("see the status of the cluster"),
             Action::Operate => f.write_str("run the cluster or manage its users"),
         }
@@ -173,7 +189,7 @@ mod tests {
         User { name: "u".into(), grants, token: Digest::of(b"t"), previous: None }
     }
 
-    const ACTIONS: [Action<'static>; 11] = [
+    const ACTIONS: [Action<'static>; 13] = [
         Action::Connect,
         Action::Describe("m"),
         Action::Read("m"),
@@ -185,6 +201,8 @@ mod tests {
         Action::Monitor,
         Action::Operate,
         Action::Predict("m"),
+        Action::DescribeConnection("m"),
+        Action::UseConnection("m"),
     ];
 
     /// The actions that each grant allows, one digit per action.
@@ -195,18 +213,19 @@ mod tests {
             ACTIONS.iter().map(|action| if user.may(*action) { '1' } else { '0' }).collect()
         };
         for (grants, expected) in [
-            (&[][..], "00000000000"),
-            (&["read:m"], "11100000000"),
-            (&["write:m"], "11010000000"),
-            (&["read:m", "write:*"], "11111000000"),
-            (&["read:m", "write:n"], "11100000000"),
-            (&["admin:m"], "11000100000"),
-            (&["predict:m"], "10000010001"),
-            (&["deploy:m"], "10000011001"),
-            (&["read:n", "write:n", "admin:n", "deploy:n"], "10000000000"),
-            (&["monitor"], "10000010100"),
-            (&["operate"], "10000010110"),
-            (&["all"], "11111111111"),
+            (&[][..], "0000000000000"),
+            (&["read:m"], "1110000000000"),
+            (&["write:m"], "1101000000000"),
+            (&["read:m", "write:*"], "1111100000000"),
+            (&["read:m", "write:n"], "1110000000000"),
+            (&["admin:m"], "1100010000000"),
+            (&["predict:m"], "1000001000100"),
+            (&["deploy:m"], "1000001100100"),
+            (&["read:n", "write:n", "admin:n", "deploy:n"], "1000000000000"),
+            (&["connect:m"], "1000000000011"),
+            (&["monitor"], "1000001010000"),
+            (&["operate"], "1000001011010"),
+            (&["all"], "1111111111111"),
         ] {
             assert_eq!(allowed(grants), expected, "{grants:?}");
         }

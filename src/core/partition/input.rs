@@ -8,7 +8,7 @@ use std::{
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Entry, Exchange, Frame, JobBatch, Receipt, Ticket, View};
+use super::{Entry, Exchange, Frame, JobBatch, Receipt, SourceBatch, Ticket, View};
 use crate::{
     binding::Scores,
     catalog::{Configuration, WhenFull},
@@ -36,6 +36,8 @@ pub enum Input {
     },
     /// A job has computed something for rows that are stored.
     Job(JobBatch),
+    /// A source has read records, and waits for the reply at this origin.
+    Source(Origin, SourceBatch),
     /// The node has another version of the catalog. It takes effect here through an entry of the log.
     View(Arc<View>),
     /// Time has passed: see [`super::Core::next_deadline`].

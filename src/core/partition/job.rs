@@ -56,6 +56,8 @@ pub enum JobWork {
     RestoreRows(Vec<Record>),
     /// Histories of a backup, with the id of their map or [section](MapId::section).
     RestoreHistories(MapId, Vec<Record>),
+    /// The watermarks that this partition has in a backup.
+    RestoreWatermarks(Vec<Record>),
     /// Drops the histories of entities (protocol rule 33). The reply says `applied` if there was any.
     Forget {
         /// The map or the [sections](MapId::section) that keep histories of these entities.

@@ -48,6 +48,7 @@ mod rescore_queue;
 mod revise;
 mod score_requests;
 mod sessions;
+mod source_batch;
 mod state;
 mod tail;
 #[cfg(test)]
@@ -76,5 +77,6 @@ pub use revise::{
     WindowReplay,
 };
 pub use sessions::SessionCopy;
+pub use source_batch::{BatchReply, RecordOp, SourceBatch, SourceRecord, SplitRange, SplitView, Watermark};
 pub use unscored::{Cause, Unscored};
 pub use view::{Cutover, MapView, View};

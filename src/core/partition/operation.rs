@@ -32,6 +32,8 @@ pub(super) struct Operation {
     /// The origins of the request's retries, which get the same answer.
     pub(super) retries: SmallVec<[Origin; 1]>,
     pub(super) admitted_us: u64,
+    /// If it is a record of a source, its index in the running batch. It then has no reply of its own.
+    pub(super) record: Option<u32>,
 }
 
 impl Operation {

@@ -8,13 +8,14 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
+use super::SplitView;
 use crate::{
     binding::{Compiled, compile},
-    catalog::{Catalog, Map, RESTORING, WHILE_RESTORING, WhenFull},
+    catalog::{Catalog, Connector, Map, RESTORING, RunState, Source, WHILE_RESTORING, WhenFull},
     enrich::{Enricher, Section},
     rolling::{Layout, Plan},
 };
-use embergrid_base::types::{BindingId, CatalogVersion, Error, MapId, Result, cold_sort_by_key};
+use embergrid_base::types::{BindingId, CatalogVersion, Error, MapId, Result, SplitId, cold_sort_by_key};
 
 /// The maps and compiled bindings of one catalog version, shared by all partitions of a node.
 #[derive(Clone, Debug, Default)]
@@ -29,6 +30,8 @@ pub struct View {
     pub max_idle_ms: BTreeMap<MapId, u64>,
     /// The maps whose rows may be evicted.
     pub caches: Vec<MapId>,
+    /// The open splits of all sources.
+    pub splits: BTreeMap<SplitId, SplitView>,
     /// A backup is being restored: decisions and features would rest on a part of its rows.
     pub is_restoring: bool,
     /// For each map of that backup whose features await a backfill, the number of series that do not.
@@ -123,6 +126,7 @@ impl View {
             layouts,
             max_idle_ms,
             caches: catalog.maps().filter(|map| map.when_full == WhenFull::Evict).map(|map| map.id).collect(),
+            splits: catalog.sources().values().flat_map(|source| split_views(source)).collect(),
             is_restoring: catalog.restoring.is_some(),
             restored_series: catalog.restored_series.clone(),
             time_reset: catalog.time_reset,
@@ -164,6 +168,12 @@ impl View {
         let dropped = stored.into_iter().filter(|map| !self.maps.contains_key(map)).collect();
         Cutover { version: self.version, created, dropped }
     }
+}
+
+fn split_views(source: &Source) -> impl Iterator<Item = (SplitId, SplitView)> {
+    let Connector { map, revision, ref state, .. } = source.connector;
+    let revision = (*state == RunState::Running && source.seek.is_none()).then_some(revision);
+    source.splits.iter().map(move |(id, split)| (*id, SplitView { map, start: split.start, revision }))
 }
 
 impl Cutover {

@@ -18,12 +18,14 @@ pub struct Writer {
 impl Writer {
     /// An empty store without a lease. The seed decides the order of scans and nothing else.
     pub fn new(join: JoinId, epoch: Epoch, seed: u64) -> Self {
-        Writer {
+        let mut writer = Writer {
             shared: Arc::new(Shared::new(seed)),
             tables: Tables::new(),
             bytes: 0,
             lease: Arc::new(Lease::new(join, epoch)),
-        }
+        };
+        writer.clear();
+        writer
     }
 
     /// A reader of the present tenure.
@@ -146,10 +148,11 @@ impl Writer {
         self.bytes
     }
 
-    /// Removes all maps and rows.
+    /// Removes all maps and rows. Every store has the table of watermarks.
     pub fn clear(&mut self) {
         let all: Vec<MapId> = self.tables().collect();
         self.change_maps(&[], &all);
+        self.change_maps(&[MapId::WATERMARKS], &[]);
     }
 
     /// Stores a row. Does nothing if the map was dropped.

@@ -7,7 +7,7 @@ use crate::{
     binding::Scores,
     catalog::Catalog,
     feed,
-    partition::{Entry, Frame, JobBatch, Receipt, Request, Ticket, View},
+    partition::{Entry, Frame, JobBatch, Origin, Receipt, Request, SourceBatch, Ticket, View},
 };
 use embergrid_base::types::{NodeId, PartitionId, Result, SessionId};
 
@@ -18,6 +18,8 @@ pub enum Input {
     Request(PartitionId, Box<Request>),
     /// Rows that a job has scored.
     Job(PartitionId, JobBatch),
+    /// Records that a source has read, and the recipient of the reply.
+    Source(PartitionId, Origin, SourceBatch),
     /// The result of an [`Effect::Score`](super::Effect::Score), under the ticket that came with it.
     Scored(PartitionId, Ticket, Result<Scores>),
     /// A frame from a replica on another node, or from the primary of a partition on any node.

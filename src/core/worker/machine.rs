@@ -118,6 +118,9 @@ impl Worker {
             Input::Job(partition, batch) => {
                 self.ask(now, partition, batch.origin, partition::Input::Job(batch), effects);
             }
+            Input::Source(partition, origin, batch) => {
+                self.ask(now, partition, origin, partition::Input::Source(origin, batch), effects);
+            }
             Input::Scored(partition, ticket, result) => {
                 self.tell(now, partition, partition::Input::Scored { ticket, result }, effects);
             }

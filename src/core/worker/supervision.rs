@@ -284,7 +284,7 @@ impl Supervision {
         for effect in decided.drain(..) {
             match effect {
                 supervisor::Effect::Propose { proposal, command } => {
-                    effects.push(Effect::Propose { proposal, command: Box::new(command) });
+                    effects.push(Effect::Propose { proposal, command });
                 }
                 supervisor::Effect::Confirm { round } => effects.push(Effect::Confirm { round }),
                 supervisor::Effect::Grant(grant) if grant.to == self.me => self.take_grant(grant, effects),

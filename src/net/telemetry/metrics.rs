@@ -4,6 +4,7 @@ use std::{fmt, sync::Arc};
 
 use super::{
     cluster::{Cluster, ClusterState},
+    connectors::ConnectorMetrics,
     enrichment::EnrichmentMetrics,
     family::Family,
     peers::{LaneMetrics, Peers},
@@ -99,6 +100,7 @@ pub struct Metrics {
     storage_full: Family<Gauge>,
     logged_bytes: Family<Counter>,
     enrichment: EnrichmentMetrics,
+    connectors: ConnectorMetrics,
     cluster: Cluster,
     peers: Peers,
 }
@@ -328,6 +330,7 @@ impl Metrics {
                 gauge,
             ),
             enrichment: EnrichmentMetrics::new(),
+            connectors: ConnectorMetrics::new(),
             cluster: Cluster::new(),
             peers: Peers::new(),
         }
@@ -382,6 +385,11 @@ impl Metrics {
     /// The metrics of labels, context and computed columns.
     pub fn enrichment(&self) -> &EnrichmentMetrics {
         &self.enrichment
+    }
+
+    /// The metrics of sources and sinks.
+    pub fn connectors(&self) -> &ConnectorMetrics {
+        &self.connectors
     }
 
     /// Client sessions open.
@@ -488,6 +496,7 @@ impl Metrics {
         self.overruns.write(out)?;
         self.untimely_events.write(out)?;
         self.enrichment.write(out)?;
+        self.connectors.write(out)?;
         self.sessions.write(out)?;
         self.lost_audit_lines.write(out)?;
         self.control_commits.write(out)?;

@@ -5,6 +5,7 @@
 
 mod available;
 mod cluster;
+mod connectors;
 mod enrichment;
 mod family;
 mod metrics;
@@ -16,6 +17,7 @@ mod usage;
 
 pub use available::available_bytes;
 pub use cluster::ClusterState;
+pub use connectors::{ConnectorMetrics, ConnectorSample};
 pub use enrichment::{EnrichedMap, EnrichmentMetrics};
 pub use metrics::{BindingMetrics, Metrics, ModelMetrics, ModelTotals, Outcome};
 pub use peers::LaneMetrics;

@@ -29,6 +29,11 @@ impl Counter {
         self.0.fetch_add(amount, Relaxed);
     }
 
+    /// Copies a total that is counted elsewhere.
+    pub(super) fn mirror(&self, total: u64) {
+        self.0.store(total, Relaxed);
+    }
+
     /// The current total.
     pub fn value(&self) -> u64 {
         self.0.load(Relaxed)

@@ -13,7 +13,7 @@ use embergrid_base::{
 };
 use embergrid_core::{
     catalog::{Catalog, Command},
-    partition::{JobBatch, JobWork, Part, Snapshot, View},
+    partition::{JobBatch, JobWork, Part, Snapshot, View, Watermark},
     store::Record,
     worker::Input,
 };
@@ -28,10 +28,10 @@ const IDLE_US: u64 = 30_000_000;
 /// The maximum number of open snapshots. Each keeps overwritten rows in memory.
 const MAX_OPEN: usize = 8;
 
-/// Rows of one map, or the histories of its rolling features or of one of its sections.
+/// Rows of one map, or the histories of its rolling features or of one of its sections, or the watermarks of a partition.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Block {
-    /// The map, or the table of the histories.
+    /// The map, or the hidden table.
     pub table: MapId,
     /// The rows.
     pub rows: Vec<Record>,
@@ -165,8 +165,17 @@ impl Grid {
     pub async fn restore_block(&self, partition: PartitionId, Block { table, rows }: Block) -> Result<()> {
         let view = self.view();
         let undefined = || Error::invalid("the backup has rows of a map that it does not define");
-        let map = Arc::clone(view.maps.get(&table.owner()).ok_or_else(undefined)?);
-        let work = if table == map.map.id {
+        let owner = if table == MapId::WATERMARKS {
+            // A batch needs a map, though watermarks belong to none: that of the first one's source serves.
+            let split = rows.first().and_then(Watermark::split).and_then(|split| view.splits.get(&split));
+            split.ok_or_else(undefined)?.map
+        } else {
+            table.owner()
+        };
+        let map = Arc::clone(view.maps.get(&owner).ok_or_else(undefined)?);
+        let work = if table == MapId::WATERMARKS {
+            JobWork::RestoreWatermarks(rows)
+        } else if table == map.map.id {
             if let Some(schema) = map.map.schema() {
                 rows.iter().try_for_each(|row| RowRef::trusted(schema, row.value()).map(drop))?;
             }

@@ -21,7 +21,7 @@ use super::{
     receive_budget::ReceiveBudget,
     sessions::Sessions,
     shared::Shared,
-    subscription::{Subscription, Target},
+    subscription::{IN_SNAPSHOT, Subscription, Target},
 };
 use embergrid_base::{
     topology::partition_of,
@@ -32,7 +32,7 @@ use embergrid_core::{
     catalog::{Catalog, ClusterHealth, Command, Map, Observations, Replica, Response, supervisor::MemoryUse},
     feed::{EventKinds, Start, Token},
     filter::RowFilter,
-    partition::{Account, Origin, Outcome, Request, View},
+    partition::{Account, BatchReply, Origin, Outcome, Request, SourceBatch, View},
     store::{Cursor, NotServing, PREFETCH_BATCH, Record, prefetch},
     worker::{Input, Primaries},
 };
@@ -170,6 +170,21 @@ impl Grid {
         self.primary_of(partition) == Some(self.me())
     }
 
+    /// Whether this node has the lease for the partitions that it leads, if it leads any. Without the lease, its catalog may
+    /// be outdated, and another node may have taken over its work.
+    pub fn holds_lease(&self) -> bool {
+        let shared = &self.inner.shared;
+        let is_served = |partition| {
+            let checked = shared.read(partition, |reader| {
+                reader.check(shared.clock.mono_us())?;
+                Ok::<_, NotServing>(())
+            });
+            checked.is_ok()
+        };
+        let mut led = self.partitions().filter(|partition| self.is_here(*partition)).peekable();
+        led.peek().is_none() || led.any(is_served)
+    }
+
     /// The other members: all of them, or only those that are up.
     pub(super) fn peers(&self, all: bool) -> BTreeSet<NodeId> {
         if self.net().is_none() {
@@ -239,6 +254,24 @@ impl Grid {
         PendingCall { _hang_up: HangUp { shared, origin }, answer }
     }
 
+    /// Hands batches of a source to partitions that this node leads, in one tick of each worker. Returns the replies in the same order.
+    pub async fn ingest(&self, batches: Vec<(PartitionId, SourceBatch)>) -> Vec<Result<BatchReply>> {
+        let shared = &self.inner.shared;
+        let mut by_worker: Vec<Vec<Message>> = (0..self.workers()).map(|_| Vec::new()).collect();
+        let mut under_way = Vec::with_capacity(batches.len());
+        for (partition, batch) in batches {
+            let (origin, answer) = shared.connections.call();
+            by_worker[shared.worker_of(partition)].push(Input::Source(partition, origin, batch).into());
+            under_way.push(PendingCall { _hang_up: HangUp { shared, origin }, answer });
+        }
+        by_worker.iter_mut().enumerate().for_each(|(worker, messages)| shared.post_all(worker, messages));
+        let mut replies = Vec::with_capacity(under_way.len());
+        for call in under_way {
+            replies.push(call.answer().await.map(BatchReply::from));
+        }
+        replies
+    }
+
     /// Reads one committed row of a partition of which this node is the primary.
     pub fn read(&self, partition: PartitionId, map: MapId, key: &Key) -> Result<Option<Record>> {
         let shared = &self.inner.shared;
@@ -277,6 +310,11 @@ impl Grid {
             reader.check(shared.clock.mono_us())?;
             Ok::<_, NotServing>(rows as u64)
         })
+    }
+
+    /// The bytes of a map's rows in a partition that this node leads.
+    pub fn bytes_of(&self, map: MapId, partition: PartitionId) -> Result<u64> {
+        self.inner.shared.read(partition, |reader| reader.bytes(map))
     }
 
     /// The memory usage of a map in the partitions that this node leads.
@@ -373,21 +411,46 @@ impl Grid {
     ) -> Result<Subscription> {
         let map = self.catalog().map(map)?.clone();
         let filter = RowFilter::compile(&map, condition)?;
-        let filter_hash = xxh3_64(condition.unwrap_or_default().as_bytes());
         let start = match from {
-            Some(text) => self.resume(text, &map, filter_hash)?,
+            Some(text) => self.resume(text, &map, Some(condition_hash(condition)))?,
             None => {
                 let start = if snapshot { Start::Snapshot } else { Start::Now };
                 vec![start; usize::from(self.partition_count())]
             }
         };
-        let condition = condition.map(str::to_owned);
+        Ok(self.open_subscription(filter, condition, kinds, start))
+    }
+
+    /// Opens a continuous query at the positions of a token, which may be [partial](Subscription::partial_token) and may
+    /// belong to another condition.
+    pub fn resubscribe(
+        &self,
+        map: &str,
+        condition: Option<&str>,
+        kinds: EventKinds,
+        token: &str,
+    ) -> Result<Subscription> {
+        let map = self.catalog().map(map)?.clone();
+        let filter = RowFilter::compile(&map, condition)?;
+        let restart = |start| if start == Start::After(IN_SNAPSHOT) { Start::Snapshot } else { start };
+        let start = self.resume(token, &map, None)?.into_iter().map(restart).collect();
+        Ok(self.open_subscription(filter, condition, kinds, start))
+    }
+
+    fn open_subscription(
+        &self,
+        filter: RowFilter,
+        condition: Option<&str>,
+        kinds: EventKinds,
+        start: Vec<Start>,
+    ) -> Subscription {
+        let (filter_hash, condition) = (condition_hash(condition), condition.map(str::to_owned));
         let target = Target { filter, condition, kinds, filter_hash, start };
-        Ok(Subscription::open(&self.inner.shared, target, self.inner.options.subscriber_credits))
+        Subscription::open(&self.inner.shared, target, self.inner.options.subscriber_credits)
     }
 
     /// Validates a resume token, and returns the start position of every partition.
-    fn resume(&self, text: &str, map: &Map, filter: u64) -> Result<Vec<Start>> {
+    fn resume(&self, text: &str, map: &Map, filter: Option<u64>) -> Result<Vec<Start>> {
         let token = Token::decode(text, &self.inner.shared.token_key)?;
         let refuse = |what: &str| {
             Err(Error::invalid(format!("the token belongs to another {what}"))
@@ -396,7 +459,7 @@ impl Grid {
         if token.map != map.id {
             return refuse("map");
         }
-        if token.filter != filter {
+        if filter.is_some_and(|filter| token.filter != filter) {
             return refuse("condition");
         }
         if token.cluster != self.cluster() || token.positions.len() != usize::from(self.partition_count()) {
@@ -414,6 +477,11 @@ impl Grid {
     pub fn adopted(&self) -> CatalogVersion {
         self.inner.view.borrow().version
     }
+}
+
+/// Identifies a subscription's condition in its tokens.
+fn condition_hash(condition: Option<&str>) -> u64 {
+    xxh3_64(condition.unwrap_or_default().as_bytes())
 }
 
 /// One shard of a map within one partition.

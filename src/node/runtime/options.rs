@@ -4,7 +4,7 @@ use std::{path::PathBuf, time::Duration};
 
 use super::memory::{MemoryLimit, within};
 use embergrid_control::{self as control, FirstAdministrator};
-use embergrid_core::catalog::{Durability, Inventory};
+use embergrid_core::catalog::{ConnectorSupport, Durability, Inventory};
 use embergrid_core::{
     binding,
     catalog::{DEFAULT_BACKUP_COUNT, DEFAULT_MIN_IN_SYNC, supervisor::Settings},
@@ -60,6 +60,8 @@ pub struct Options {
     pub restart_wait: Duration,
     /// Whether the startup check waits until partitions have all their copies.
     pub hold_rollout: bool,
+    /// The connectors that the node registers as able to run; by default none.
+    pub connectors: ConnectorSupport,
     /// The memory use above which the node accepts no more rows.
     pub memory_limit: MemoryLimit,
     /// The number of workers; by default one per core.
@@ -106,6 +108,7 @@ impl Default for Options {
             failure_timeout: Duration::from_millis(500),
             restart_wait: Duration::from_secs(300),
             hold_rollout: true,
+            connectors: ConnectorSupport::default(),
             memory_limit: MemoryLimit::Percent(80),
             workers: None,
             score_threads: None,
@@ -170,6 +173,7 @@ impl Options {
             has_seeds: !self.seeds.is_empty(),
             name: self.name.clone(),
             zone: self.zone.clone(),
+            connectors: self.connectors.clone(),
             address: self.advertise.clone(),
             peer_address: self.peer_advertise.clone().unwrap_or(listening),
             durability: self.durability(),

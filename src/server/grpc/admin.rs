@@ -27,6 +27,7 @@ pub(super) fn methods() -> Methods {
         .unary("Get", |adapter, request| adapter.get(request))
         .unary("List", |adapter, request| adapter.list(request))
         .unary("Delete", |adapter, request| adapter.delete(request))
+        .unary("ControlConnector", |adapter, request| adapter.control_connector(request))
         .unary("DropMap", |adapter, request| adapter.drop_map(request))
         .unary("DescribeMap", |adapter, request| adapter.describe_map(request))
         .client_streaming("Deploy", |adapter, request| adapter.deploy(request))
@@ -68,13 +69,13 @@ impl Admin for Adapter {
 
     async fn get(&self, request: Request<v1::ResourceName>) -> Reply<v1::GetResourceReply> {
         let (caller, request) = accept(request)?;
-        let result = self.service.get_resource(&caller, &request.kind, &request.name);
+        let result = self.service.get_resource(&caller, &request.kind, &request.name).await;
         self.reply(&caller, result.map(|resource| v1::GetResourceReply { resource: json(&resource) }))
     }
 
     async fn list(&self, request: Request<v1::ListResourcesRequest>) -> Reply<v1::ListResourcesReply> {
         let (caller, request) = accept(request)?;
-        let result = self.service.list_resources(&caller, request.kind.as_deref());
+        let result = self.service.list_resources(&caller, request.kind.as_deref()).await;
         self.reply(
             &caller,
             result.map(|all| v1::ListResourcesReply { resources: all.iter().map(json).collect() }),
@@ -85,6 +86,18 @@ impl Admin for Adapter {
         let (caller, request) = accept(request)?;
         let result = self.service.delete_resource(&caller, &request.kind, &request.name).await;
         self.reply(&caller, result.map(|()| v1::DeleteResourceReply {}))
+    }
+
+    async fn control_connector(
+        &self,
+        request: Request<v1::ControlConnectorRequest>,
+    ) -> Reply<v1::GetResourceReply> {
+        let (caller, request) = accept(request)?;
+        let result = match request.into_parts() {
+            Ok((name, action)) => self.service.control_connector(&caller, &name, action).await,
+            Err(error) => Err(error),
+        };
+        self.reply(&caller, result.map(|resource| v1::GetResourceReply { resource: json(&resource) }))
     }
 
     async fn drop_map(&self, request: Request<v1::DropMapRequest>) -> Reply<v1::DeleteResourceReply> {

@@ -7,6 +7,7 @@ mod admin;
 mod batch;
 mod body;
 mod call;
+mod connectors;
 mod decode;
 mod encode;
 mod error;

@@ -22,17 +22,20 @@ pub(super) async fn apply(call: Call) -> Result<Response> {
 /// The resources of the kind in the path; of all kinds if it has none.
 pub(super) async fn list(call: Call) -> Result<Response> {
     let kind = Some(call.segment("kind")).filter(|kind| !kind.is_empty());
-    respond(&BTreeMap::from([("resources", call.service.list_resources(&call.caller, kind)?)]))
+    respond(&BTreeMap::from([("resources", call.service.list_resources(&call.caller, kind).await?)]))
 }
 
 /// The resources of one kind, under its plural.
 pub(super) async fn list_kind(call: Call, kind: &'static str) -> Result<Response> {
-    respond(&BTreeMap::from([(format!("{kind}s"), call.service.list_resources(&call.caller, Some(kind))?)]))
+    respond(&BTreeMap::from([(
+        format!("{kind}s"),
+        call.service.list_resources(&call.caller, Some(kind)).await?,
+    )]))
 }
 
 pub(super) async fn get(call: Call) -> Result<Response> {
     let (kind, name) = named(&call);
-    respond(&call.service.get_resource(&call.caller, kind, name)?)
+    respond(&call.service.get_resource(&call.caller, kind, name).await?)
 }
 
 pub(super) async fn put(call: Call) -> Result<Response> {
@@ -90,8 +93,12 @@ async fn text(call: &Call) -> Result<String> {
 }
 
 async fn apply_text(call: &Call, text: String, target: Option<Target>) -> Result<Vec<Applied>> {
-    let options =
-        ApplyOptions { dry_run: call.parse("dry_run")?.unwrap_or(false), create_only: false, target };
+    let options = ApplyOptions {
+        dry_run: call.parse("dry_run")?.unwrap_or(false),
+        create_only: false,
+        force: call.parse("force")?.unwrap_or(false),
+        target,
+    };
     call.service.apply(&call.caller, vec![Source { place: "body".to_owned(), text }], options).await
 }
 

@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 
 use super::{
-    admin, batch, events, health, inference, models, openapi, predict, query, resources,
+    admin, batch, connectors, events, health, inference, models, openapi, predict, query, resources,
     route::{Need::*, Route},
     rows,
 };
@@ -20,6 +20,7 @@ pub(crate) fn table() -> &'static [Route] {
             node,
             inference_server,
             inference_models,
+            connectors::routes,
             admin::job_routes,
             admin::cluster_routes,
         ];
@@ -121,7 +122,7 @@ fn all_resources() -> Vec<Route> {
     vec![
         Route::new("POST apply", "/v1/apply", ByKind, resources::apply)
             .says("Creates or changes the [resources] of a document: all or none. Each takes the grants of its kind.")
-            .query(&["dry_run"])
+            .query(&["dry_run", "force"])
             .takes("Document")
             .gives(200, "AllApplied"),
         Route::new("GET all resources", "/v1/resources", ByKind, resources::list)
@@ -135,7 +136,7 @@ fn all_resources() -> Vec<Route> {
             .gives(200, "Resource"),
         Route::new("PUT resource", RESOURCE, ByKind, resources::put)
             .says("Creates or changes a resource. It takes the grants of its kind.")
-            .query(&["dry_run"])
+            .query(&["dry_run", "force"])
             .takes("Spec")
             .gives(200, "Applied"),
         Route::new("DELETE resource", RESOURCE, ByKind, resources::delete)
@@ -156,7 +157,7 @@ fn maps() -> Vec<Route> {
             .gives(200, "Resource"),
         Route::new("PUT map", MAP, Define, resources::put_map)
             .says("Creates or changes a map by its spec or its schema file; a plain map without a body.")
-            .query(&["dry_run"])
+            .query(&["dry_run", "force"])
             .takes("Spec")
             .gives(200, "Applied"),
         Route::new("DELETE map", MAP, Define, resources::delete)

@@ -6,7 +6,9 @@ use futures_util::FutureExt;
 
 use crate::{Caller, Service, access::Act, offload::offload};
 use embergrid_base::{
-    resource::{Applied, ApplyOptions, Json, Outcome, Resource, Source, Spec, model::ModelSpec},
+    resource::{
+        Applied, ApplyOptions, Json, Outcome, Resource, Source, Spec, model::ModelSpec, source::SourceSpec,
+    },
     types::{AccessToken, Error, Result, shown_name},
 };
 use embergrid_control::random_token;
@@ -33,10 +35,10 @@ impl Service {
         options: ApplyOptions,
     ) -> Result<Vec<Applied>> {
         caller.check(APPLY, Action::Connect)?;
-        let ApplyOptions { dry_run, create_only, target } = options;
+        let ApplyOptions { dry_run, create_only, force, target } = options;
         let bytes = sources.iter().map(|source| source.text.len()).sum();
         let set = offload(bytes, move || ChangeSet::parse(&sources, target.as_ref())).await?;
-        let set = ChangeSet { create_only, ..set };
+        let set = ChangeSet { create_only, force, ..set };
 
         let mut acts = Vec::new();
         let outcome = self.apply_with_retries(caller, &set, bytes, dry_run, &mut acts).await;
@@ -89,6 +91,7 @@ impl Service {
             Ok((set.report(&catalog, &after, now)?, after, set))
         });
         let (mut report, after, mut set) = preview.await?;
+        self.check_connectors(&set, &before, &after, dry_run, &mut report).boxed().await?;
         set.expected = Some(set.revisions(&before)?);
         self.prepare_backfills(caller, &mut set, &before, &after).await?;
         if dry_run {
@@ -104,18 +107,21 @@ impl Service {
             applied.outcome = outcome;
             applied.token = token.filter(|_| outcome == Outcome::Created);
         }
+        self.await_applied_connectors(&mut report).await;
         Ok(Some(report))
     }
 
     /// One resource.
-    pub fn get_resource(&self, caller: &Caller, kind: &str, name: &str) -> Result<Resource> {
+    pub async fn get_resource(&self, caller: &Caller, kind: &str, name: &str) -> Result<Resource> {
         let (kind, catalog) = (kind_named(kind)?, self.grid.catalog());
         caller.check_need("Admin/Get", kind.to_see(&catalog, name))?;
-        self.observe(&catalog, kind, name)
+        let mut resource = self.observe(&catalog, kind, name)?;
+        self.observe_connectors(&catalog, std::slice::from_mut(&mut resource)).boxed().await?;
+        Ok(resource)
     }
 
     /// A resource with its live status: the catalog's, completed with the state of this node. A kind that has such state adds an arm.
-    fn observe(&self, catalog: &Catalog, kind: &dyn ResourceKind, name: &str) -> Result<Resource> {
+    pub(crate) fn observe(&self, catalog: &Catalog, kind: &dyn ResourceKind, name: &str) -> Result<Resource> {
         let resource = kind.get(catalog, name, self.grid.time_of_day())?;
         let status = match kind.name() {
             ModelSpec::KIND => Json::of(&self.observe_model(catalog, name, resource.status.parse()?)?),
@@ -125,25 +131,35 @@ impl Service {
     }
 
     /// The resources that the caller may see, of one kind or of all, in dependency order and then by name.
-    pub fn list_resources(&self, caller: &Caller, kind: Option<&str>) -> Result<Vec<Resource>> {
+    pub async fn list_resources(&self, caller: &Caller, kind: Option<&str>) -> Result<Vec<Resource>> {
         let only = kind.map(kind_named).transpose()?;
         caller.check("Admin/List", only.map_or(Action::Connect, |kind| kind.info().to_list))?;
+        self.list_kinds(caller, only.as_ref().map_or(kinds(), std::slice::from_ref)).await
+    }
+
+    /// The resources of some kinds that the caller may see.
+    pub(crate) async fn list_kinds(
+        &self,
+        caller: &Caller,
+        kinds: &[&'static dyn ResourceKind],
+    ) -> Result<Vec<Resource>> {
         let catalog = self.grid.catalog();
         let mut resources = Vec::new();
-        for kind in only.as_ref().map_or(kinds(), std::slice::from_ref) {
+        for kind in kinds {
             for name in kind.names(&catalog) {
                 if caller.may(kind.to_see(&catalog, name).action()) {
                     resources.push(self.observe(&catalog, *kind, name)?);
                 }
             }
         }
+        self.observe_connectors(&catalog, &mut resources).boxed().await?;
         Ok(resources)
     }
 
     /// Deletes a resource with the data that it owns, such as the rows of a map.
     ///
     /// # Errors
-    /// `conflict` while another resource refers to it.
+    /// `conflict` while another resource refers to it, and if a source was deleted but its replication slot or session was not.
     pub async fn delete_resource(&self, caller: &Caller, kind: &str, name: &str) -> Result<()> {
         let (kind, catalog) = (kind_named(kind)?, self.grid.catalog());
         caller.check_need("Admin/Delete", kind.to_change(&catalog, name))?;
@@ -153,12 +169,16 @@ impl Service {
             kind.get(&catalog, name, self.grid.time_of_day())?;
             self.grid.change_resources(Command::delete(kind.name(), name)).await.map(drop)
         };
-        self.perform(act, work.boxed()).await
+        self.perform(act, work.boxed()).await?;
+        match catalog.sources().get(name).filter(|_| kind.name() == SourceSpec::KIND) {
+            Some(source) => self.clean_up_source(&catalog, source).boxed().await,
+            None => Ok(()),
+        }
     }
 }
 
 impl Caller {
-    fn check_need(&self, call: &'static str, need: Need<'_>) -> Result<()> {
+    pub(crate) fn check_need(&self, call: &'static str, need: Need<'_>) -> Result<()> {
         match need {
             Need::Direct(action) => self.check(call, action),
             Need::Indirect(action) => self.check_indirect(call, action),

@@ -1,10 +1,13 @@
 //! Backup and restore of a running cluster. The client stores the files, and parses only the lists in `metadata.json`:
 //!
 //! - `DIGEST.model`: the bytes of a model;
-//! - `PARTITION.rows`: blocks of rows and histories as of one log position, each with a 4-byte length prefix;
+//! - `PARTITION.rows`: blocks of rows, histories and watermarks as of one log position, each with a 4-byte length prefix;
 //! - `metadata.json`: see [`Summary`].
 //!
 //! Outboxes and marks are not saved, so a backup first waits for the events that are in the outboxes.
+//!
+//! Sources keep running. The backup has the splits that were open when it began, so a restored source misses no record; it may
+//! repeat those of a split that was opened or closed during the backup.
 
 mod read;
 mod restore;
@@ -28,7 +31,7 @@ use super::{Caller, Service, access::Act, gather, stream};
 
 const METADATA: &str = "metadata.json";
 /// The format version of all these files.
-const FORMAT: u32 = 4;
+const FORMAT: u32 = 5;
 
 /// The content of `metadata.json`.
 #[derive(Serialize, Deserialize)]

@@ -193,7 +193,7 @@ impl Backup {
     }
 
     fn summarize(&self) -> Result<BackupPiece> {
-        if self.grid.catalog().metadata() != self.summary.metadata.0 {
+        if !self.grid.catalog().metadata().has_same_definitions(&self.summary.metadata.0) {
             return Err(Error::conflict("maps, models, bindings or jobs have changed during the backup")
                 .hint("run the backup again"));
         }

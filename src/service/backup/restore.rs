@@ -1,4 +1,5 @@
-//! Restores a backup. Rows go to the partitions of their keys, so the cluster may have any size.
+//! Restores a backup. Rows go to the partitions of their keys, so the cluster may have any size. Watermarks go back to the
+//! partition that they came from.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -9,7 +10,10 @@ use embergrid_base::{
 };
 use embergrid_client::wire::v1::{BackupPiece, RestoreReply};
 use embergrid_control::MetadataJson;
-use embergrid_core::catalog::{Command, RestoreStep};
+use embergrid_core::{
+    catalog::{Command, RestoreStep},
+    partition::Watermark,
+};
 use embergrid_net::codec;
 use embergrid_node::runtime::{Block, Grid, ReceiveShare};
 use futures_util::{TryStreamExt, future::join_all, stream::BoxStream};
@@ -34,8 +38,18 @@ impl PartitionRequest for StoreBlock {
 
     async fn answer(&self, grid: &Grid, partitions: Vec<PartitionId>) -> Parts<()> {
         let mut shares = vec![Vec::new(); usize::from(grid.partition_count())];
-        for row in &self.0.rows {
-            shares[usize::from(partition_of_packed(row.key(), grid.partition_count()).0)].push(row.clone());
+        if self.0.table == MapId::WATERMARKS {
+            // The request is sent to their partition alone.
+            for partition in &partitions {
+                if let Some(share) = shares.get_mut(usize::from(partition.0)) {
+                    share.clone_from(&self.0.rows);
+                }
+            }
+        } else {
+            for row in &self.0.rows {
+                shares[usize::from(partition_of_packed(row.key(), grid.partition_count()).0)]
+                    .push(row.clone());
+            }
         }
         join_all(
             partitions.into_iter().map(|partition| {
@@ -204,10 +218,13 @@ impl Restore {
     }
 
     async fn store(&mut self, block: Block) -> Result<()> {
+        self.records += block.rows.len() as u64;
+        if block.table == MapId::WATERMARKS {
+            return self.store_watermarks(block).await;
+        }
         let count = self.grid.partition_count();
         let partitions: BTreeSet<_> =
             block.rows.iter().map(|row| partition_of_packed(row.key(), count)).collect();
-        self.records += block.rows.len() as u64;
         if block.table < MapId::HIDDEN {
             let now = self.grid.time_of_day();
             let expired = block.rows.iter().filter(|row| row.expires_at().is_some_and(|at| at <= now));
@@ -215,6 +232,23 @@ impl Restore {
             self.reply.expired += expired.count() as u64;
         }
         gather(&self.grid, &StoreBlock(block), partitions, |_, ()| {}).await
+    }
+
+    /// Stores the watermarks of open splits in the partition of the present file. With another partition count, no split is open.
+    async fn store_watermarks(&mut self, mut block: Block) -> Result<()> {
+        let catalog = self.grid.catalog();
+        block.rows.retain(|row| {
+            Watermark::split(row).is_some_and(|split| {
+                catalog.sources().values().any(|source| source.splits.contains_key(&split))
+            })
+        });
+        if block.rows.is_empty() {
+            return Ok(());
+        }
+        let number = self.file.strip_suffix(".rows").and_then(|number| number.parse::<u16>().ok());
+        let number = number.filter(|number| *number < catalog.partition_count);
+        let partition = PartitionId(number.ok_or_else(|| self.invalid("is not named after a partition"))?);
+        gather(&self.grid, &StoreBlock(block), BTreeSet::from([partition]), |_, ()| {}).await
     }
 
     fn invalid(&self, what: &str) -> Error {

@@ -24,15 +24,15 @@ pub(super) struct Lines {
 
 /// The role of each cell, by its index in a record.
 #[derive(Debug, PartialEq)]
-struct Plan {
-    key: usize,
-    affinity: Option<usize>,
+pub(super) struct Plan {
+    pub(super) key: usize,
+    pub(super) affinity: Option<usize>,
     /// Whether `map export` wrote the file.
-    is_export: bool,
+    pub(super) is_export: bool,
     /// (cell, column)
-    cells: Vec<(usize, usize)>,
+    pub(super) cells: Vec<(usize, usize)>,
     /// (cells of the elements in order, column)
-    vectors: Vec<(Vec<usize>, usize)>,
+    pub(super) vectors: Vec<(Vec<usize>, usize)>,
 }
 
 impl Lines {
@@ -51,8 +51,7 @@ impl Lines {
 
     /// The columns that the header names, by index.
     pub(super) fn columns(&self) -> Vec<usize> {
-        let vectors = self.plan.vectors.iter().map(|(_, column)| *column);
-        self.plan.cells.iter().map(|(_, column)| *column).chain(vectors).collect()
+        self.plan.columns()
     }
 
     fn key(&mut self, cell: Cell<'_>) -> Result<Key> {
@@ -138,7 +137,13 @@ impl Iterator for Lines {
 }
 
 impl Plan {
-    fn new(header: &[String], shape: &Shape) -> Result<Self> {
+    /// The columns that the header names, by index.
+    pub(super) fn columns(&self) -> Vec<usize> {
+        let vectors = self.vectors.iter().map(|(_, column)| *column);
+        self.cells.iter().map(|(_, column)| *column).chain(vectors).collect()
+    }
+
+    pub(super) fn new(header: &[String], shape: &Shape) -> Result<Self> {
         let key = header.iter().position(|name| *name == shape.key).ok_or_else(|| {
             let error = Error::invalid(format!("the header has no column `{}` for the key", shape.key));
             match nearest(&shape.key, header.iter().map(String::as_str)) {

@@ -3,17 +3,17 @@
 //! No column of a schema begins with `__`. The column `__version` marks a file as an export: when it is loaded, `""` is an
 //! empty string and not null, and the columns that only the grid writes are skipped.
 
-use std::sync::Arc;
+use std::{iter, sync::Arc};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde::Serialize;
 
-use super::{Cell, Format, csv_line};
+use super::{Cell, Format, csv_line, parquet};
 use embergrid_base::{
-    row::{Column, Schema},
+    row::{Column, Kind, Scalar, Schema},
     types::{Error, Key, Result},
 };
-use embergrid_client::{Description, Lineage, Row};
+use embergrid_client::{Description, Row};
 
 pub(super) const AFFINITY: &str = "__affinity";
 /// The column of a row's version, which marks a file as an export.
@@ -25,61 +25,90 @@ const UNSCORED: &str = "__unscored.";
 /// The prefix of an affinity that is encoded as base64.
 const BASE64: &str = "base64:";
 
-/// Writes the rows of one map as lines.
-pub struct ExportLayout {
-    format: Format,
+/// Encodes the rows of one map as a file. The caller writes the returned bytes in order.
+pub struct Exporter {
     names: Vec<String>,
     schema: Arc<Schema>,
     bindings: Vec<String>,
+    encoder: Encoder,
 }
 
-impl ExportLayout {
+enum Encoder {
+    Csv,
+    Jsonl,
+    Parquet(Box<parquet::Writer>),
+}
+
+impl Exporter {
     /// Fails for a plain map.
     pub fn new(map: &Description, format: Format) -> Result<Self> {
         let schema = map.require_schema()?.clone();
         let bindings: Vec<String> = map.bindings.iter().map(|binding| binding.name.clone()).collect();
-        let mut names = vec![map.key_name.as_deref().unwrap_or("__key").to_owned(), AFFINITY.to_owned()];
-        names.extend(exported(&schema).map(|column| column.name.clone()));
-        names.push(VERSION.to_owned());
-        names.extend(bindings.iter().map(|name| format!("{MODEL}{name}")));
-        Ok(ExportLayout { format, names, schema, bindings })
+        let models: Vec<String> = bindings.iter().map(|name| format!("{MODEL}{name}")).collect();
+        let key = (map.key_name.as_deref().unwrap_or("__key"), parquet::key_column(map.key_kind));
+        let mut columns = vec![key, (AFFINITY, Kind::Str)];
+        columns.extend(exported(&schema).map(|column| (column.name.as_str(), column.kind)));
+        columns.push((VERSION, Kind::I64));
+        columns.extend(models.iter().map(|name| (name.as_str(), Kind::Str)));
+        let encoder = match format {
+            Format::Csv => Encoder::Csv,
+            Format::Jsonl => Encoder::Jsonl,
+            Format::Parquet => Encoder::Parquet(Box::new(parquet::Writer::new(&columns)?)),
+        };
+        let names = columns.iter().map(|(name, _)| (*name).to_owned()).collect();
+        Ok(Exporter { names, schema, bindings, encoder })
     }
 
-    /// The first line, if the format has one.
-    pub fn header(&self) -> Option<String> {
-        (self.format == Format::Csv).then(|| csv_line(self.names.iter().map(|name| Cell::bare(name)), b','))
-    }
-
-    /// One row, without the end of the line. Floats are the shortest decimals that read back as the same bits.
-    pub fn line(&self, key: &Key, row: &Row) -> Result<String> {
-        let values = self.values(key, row)?;
-        if self.format == Format::Jsonl {
-            let members =
-                self.names.iter().zip(&values).map(|(name, value)| Ok(format!("{}:{value}", json(name)?)));
-            return Ok(format!("{{{}}}", members.collect::<Result<Vec<_>>>()?.join(",")));
+    /// The bytes before the first row: the header line of CSV.
+    pub fn header(&self) -> Vec<u8> {
+        match self.encoder {
+            Encoder::Csv => line(csv_line(self.names.iter().map(|name| Cell::bare(name)), b',')),
+            Encoder::Jsonl | Encoder::Parquet(_) => Vec::new(),
         }
-        let texts: Vec<Option<String>> = values.into_iter().map(cell_text).collect();
-        let cells = texts.iter().map(|text| {
-            text.as_ref().map_or(Cell::default(), |text| Cell { text, is_quoted: text.is_empty() })
-        });
-        Ok(csv_line(cells, b','))
     }
 
-    /// The JSON text of each value.
-    fn values(&self, key: &Key, row: &Row) -> Result<Vec<String>> {
+    /// Adds a row. Returns its line, in which floats are the shortest decimals that read back as the same bits; for Parquet, the
+    /// row group that it completes, if any.
+    pub fn push(&mut self, key: &Key, row: &Row) -> Result<Vec<u8>> {
         let stored = row.columns()?;
-        let mut values = vec![json(&key.payload())?, json(&key.affinity().map(affinity_text))?];
-        for column in exported(&self.schema) {
-            // Looked up by name: the schema may gain columns during the export.
-            values.push(json(&stored.schema().column(&column.name).map(|at| stored.value(at)))?);
+        let affinity = key.affinity().map(affinity_text);
+        let model = |name: &String| row.lineage.iter().find(|from| from.binding.name == *name)?.model();
+        let models: Vec<Option<String>> = self.bindings.iter().map(model).collect();
+        let mut values = vec![affinity.as_deref().map_or(Scalar::Null, Scalar::Str)];
+        // Looked up by name: the schema may gain columns during the export.
+        let indices = exported(&self.schema).map(|column| stored.schema().column(&column.name));
+        values.extend(indices.map(|at| at.map_or(Scalar::Null, |at| stored.value(at))));
+        values.push(Scalar::I64(row.version.0.cast_signed()));
+        values.extend(models.iter().map(|model| model.as_deref().map_or(Scalar::Null, Scalar::Str)));
+        let texts = iter::once_with(|| json(&key.payload())).chain(values.iter().map(json));
+        match &mut self.encoder {
+            Encoder::Csv => {
+                let texts = texts.map(|text| text.map(cell_text)).collect::<Result<Vec<_>>>()?;
+                let cells = texts.iter().map(|text| {
+                    text.as_ref().map_or(Cell::default(), |text| Cell { text, is_quoted: text.is_empty() })
+                });
+                Ok(line(csv_line(cells, b',')))
+            }
+            Encoder::Jsonl => {
+                let members =
+                    self.names.iter().zip(texts).map(|(name, text)| Ok(format!("{}:{}", json(name)?, text?)));
+                Ok(line(format!("{{{}}}", members.collect::<Result<Vec<_>>>()?.join(","))))
+            }
+            Encoder::Parquet(writer) => writer.push(key.payload(), &values).map(|()| writer.take_encoded()),
         }
-        values.push(row.version.0.to_string());
-        for name in &self.bindings {
-            let lineage = row.lineage.iter().find(|from| from.binding.name == *name);
-            values.push(json(&lineage.and_then(Lineage::model))?);
-        }
-        Ok(values)
     }
+
+    /// The bytes that end the file.
+    pub fn finish(self) -> Result<Vec<u8>> {
+        match self.encoder {
+            Encoder::Csv | Encoder::Jsonl => Ok(Vec::new()),
+            Encoder::Parquet(writer) => writer.finish(&[]),
+        }
+    }
+}
+
+fn line(text: String) -> Vec<u8> {
+    (text + "\n").into_bytes()
 }
 
 fn exported(schema: &Schema) -> impl Iterator<Item = &Column> {

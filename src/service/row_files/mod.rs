@@ -1,4 +1,4 @@
-//! Rows in files: CSV and JSONL, read line by line and packed by a map's schema.
+//! Rows in files: CSV, JSONL and Parquet, read incrementally and packed by a map's schema.
 
 mod bounded;
 mod csv;
@@ -6,6 +6,7 @@ mod dialect;
 mod export;
 mod header;
 mod jsonl;
+pub mod parquet;
 mod patches;
 mod records;
 mod sort;
@@ -22,9 +23,9 @@ use embergrid_base::{
     row::{Builder, Schema, Writer},
     types::{Error, Key, KeyKind, Result},
 };
-pub use export::{ExportLayout, VERSION};
-pub use patches::{ParsedPatch, PatchLine, Patches, read_patches};
-pub use records::{Cell, Record, Records, csv_line};
+pub use export::{Exporter, VERSION};
+pub use patches::{ParsedPatch, PatchLine, Patches, read_patches, read_patches_path};
+pub use records::{Cell, Record, RecordParser, Records, csv_line};
 pub use sort::OrderCheck;
 
 /// The bytes of a file. It is a trait object so that the parsers are compiled once, in this crate.
@@ -37,6 +38,8 @@ pub enum Format {
     Csv,
     /// One JSON object per line.
     Jsonl,
+    /// Apache Parquet, which cannot be read from a stream.
+    Parquet,
 }
 
 impl Format {
@@ -45,11 +48,12 @@ impl Format {
         match path.extension().and_then(|extension| extension.to_str()).map(str::to_lowercase).as_deref() {
             Some("csv" | "tsv") => Ok(Format::Csv),
             Some("jsonl" | "ndjson") => Ok(Format::Jsonl),
+            Some("parquet") => Ok(Format::Parquet),
             _ => Err(Error::invalid(format!(
                 "{}: cannot infer the format from the file's extension",
                 path.display()
             ))
-            .hint("add `--format csv` or `--format jsonl`")),
+            .hint("add `--format csv`, `--format jsonl` or `--format parquet`")),
         }
     }
 }
@@ -148,7 +152,7 @@ impl From<Fault> for Error {
 /// The result of parsing one line.
 pub type Parsed = std::result::Result<Line, Fault>;
 
-/// Reads the rows of `source`. Fails if the header does not fit the map.
+/// Reads the rows of `source`. Fails if the header does not fit the map, and for Parquet.
 pub fn read(
     source: Source<'static>,
     format: Format,
@@ -157,6 +161,7 @@ pub fn read(
     Ok(match format {
         Format::Csv => Box::new(csv::Lines::new(source, shape)?),
         Format::Jsonl => Box::new(jsonl::Lines::new(source, shape)),
+        Format::Parquet => return Err(needs_seek()),
     })
 }
 
@@ -167,7 +172,16 @@ pub fn read_path(
     shape: &Shape,
 ) -> Result<Box<dyn Iterator<Item = Parsed> + Send>> {
     let file = File::open(path).map_err(|error| unreadable(path, &error))?;
-    read(Box::new(file), format, shape).map_err(|error| error.within(path.display()))
+    let within = |error: Error| error.within(path.display());
+    match format {
+        Format::Parquet => Ok(Box::new(parquet::Lines::new(file, shape).map_err(within)?)),
+        Format::Csv | Format::Jsonl => read(Box::new(file), format, shape).map_err(within),
+    }
+}
+
+fn needs_seek() -> Error {
+    Error::invalid("Parquet cannot be read from stdin or a pipe, because its metadata is at the end")
+        .hint("save it to a file, and give that file's path")
 }
 
 /// The error for a file that cannot be read.

@@ -1,8 +1,8 @@
 //! Files of partial updates: each line has a key and some columns.
 
-use std::iter;
+use std::{fs::File, iter, path::Path};
 
-use super::{Fault, Format, Line, Parsed, Shape, Source, csv, jsonl};
+use super::{Fault, Format, Line, Parsed, Shape, Source, csv, jsonl, needs_seek, parquet, unreadable};
 use embergrid_base::{
     row::{Patch, Patcher},
     types::{Error, Key, Result},
@@ -44,7 +44,26 @@ pub fn read_patches(
             let mut lines = jsonl::Lines::new(source, shape);
             Box::new(iter::from_fn(move || Some(patch(&patcher, affinity, lines.next()?, &lines.columns()))))
         }
+        Format::Parquet => return Err(needs_seek()),
     })
+}
+
+/// Opens a file and reads its updates, as [`read_patches`] does. Those of a Parquet file set all its columns.
+pub fn read_patches_path(
+    path: &Path,
+    format: Format,
+    shape: &Shape,
+    patcher: Patcher,
+    affinity: Option<usize>,
+) -> Result<Patches> {
+    let file = File::open(path).map_err(|error| unreadable(path, &error))?;
+    let within = |error: Error| error.within(path.display());
+    if format != Format::Parquet {
+        return read_patches(Box::new(file), format, shape, patcher, affinity).map_err(within);
+    }
+    let lines = parquet::Lines::new(file, shape).map_err(within)?;
+    let columns = lines.columns();
+    Ok(Box::new(lines.map(move |line| patch(&patcher, affinity, line, &columns))))
 }
 
 fn patch(patcher: &Patcher, affinity: Option<usize>, line: Parsed, columns: &[usize]) -> ParsedPatch {

@@ -42,8 +42,14 @@ pub struct Records<'a> {
     /// The byte that separates cells.
     pub delimiter: u8,
     source: BufReader<Bounded<Decoded<Source<'a>>>>,
-    parser: csv_core::Reader,
+    parser: RecordParser,
     has_failed: bool,
+}
+
+/// Splits records into cells.
+pub struct RecordParser {
+    reader: csv_core::Reader,
+    delimiter: u8,
 }
 
 impl<'a> Cell<'a> {
@@ -69,13 +75,22 @@ impl Record {
     pub fn is_blank(&self) -> bool {
         self.cells.iter().all(|(range, _)| range.is_empty())
     }
+
+    /// Completes the record with the text that its cells refer to.
+    fn with_text(mut self, text: String) -> Self {
+        // Quotes carry no meaning if every cell has them.
+        if self.cells.iter().all(|(_, is_quoted)| *is_quoted) {
+            self.cells.iter_mut().for_each(|(_, is_quoted)| *is_quoted = false);
+        }
+        Record { text, ..self }
+    }
 }
 
 impl<'a> Records<'a> {
     /// Decodes a file, and reads its header.
     pub fn open(source: Source<'a>, dialect: &Dialect) -> Result<Self> {
         let (source, delimiter) = dialect.open(source)?;
-        let parser = ReaderBuilder::new().delimiter(delimiter).build();
+        let parser = RecordParser::new(delimiter);
         let source = BufReader::new(Bounded::new(source));
         let mut records = Records { header: Vec::new(), delimiter, source, parser, has_failed: false };
         let header = records.read()?.ok_or_else(|| Error::invalid("the file is empty"))?;
@@ -85,60 +100,100 @@ impl<'a> Records<'a> {
 
     fn read(&mut self) -> std::result::Result<Option<Record>, Fault> {
         let mut record = Record { cells: Vec::with_capacity(self.header.len()), ..Record::default() };
-        let bytes = self.split(&mut record).map_err(|error| {
+        self.source.get_mut().renew();
+        let bytes = self.parser.split(&mut self.source, &mut record, usize::MAX).map_err(|error| {
             self.has_failed = true;
             Fault::File(Error::invalid(error.to_string())).at_line(record.line)
         })?;
-        record.text = String::from_utf8(bytes).map_err(|error| {
+        let text = String::from_utf8(bytes).map_err(|error| {
             let cell =
                 record.cells.partition_point(|(range, _)| range.end <= error.utf8_error().valid_up_to());
             Error::invalid(format!("line {}: cell {} is not UTF-8", record.line, cell + 1))
                 .hint("give the file's encoding, such as `--encoding windows-1252`")
         })?;
-        // Quotes carry no meaning if every cell has them.
-        if record.cells.iter().all(|(_, is_quoted)| *is_quoted) {
-            record.cells.iter_mut().for_each(|(_, is_quoted)| *is_quoted = false);
+        Ok((!record.cells.is_empty()).then(|| record.with_text(text)))
+    }
+}
+
+impl RecordParser {
+    /// A parser of cells that `delimiter` separates.
+    pub fn new(delimiter: u8) -> Self {
+        RecordParser { reader: ReaderBuilder::new().delimiter(delimiter).build(), delimiter }
+    }
+
+    /// Parses a record that stands alone, such as a message.
+    ///
+    /// # Errors
+    /// `invalid` unless `input` is exactly one well-formed record of `cells` cells, in UTF-8.
+    pub fn parse(&mut self, mut input: &[u8], cells: usize) -> Result<Record> {
+        self.reader.reset();
+        let mut record = Record { cells: Vec::with_capacity(cells), ..Record::default() };
+        let bytes = self
+            .split(&mut input, &mut record, cells + 1)
+            .map_err(|error| Error::invalid(error.to_string()))?;
+        let len = record.cells.len();
+        if len != cells {
+            let got = if len > cells { "more".to_owned() } else { len.to_string() };
+            return Err(Error::invalid(format!("expected {cells} cells as in the header, got {got}"))
+                .hint("is a comma not quoted, or a quote left open?"));
         }
-        Ok((!record.cells.is_empty()).then_some(record))
+        if !input.trim_ascii().is_empty() {
+            return Err(Error::invalid("expected one CSV record, got several lines"));
+        }
+        let text = String::from_utf8(bytes).map_err(|_| Error::invalid("the record is not UTF-8"))?;
+        Ok(record.with_text(text))
     }
 
     /// Finds the line and the cells of the next record, none at the end of the file, and returns their bytes.
-    fn split(&mut self, record: &mut Record) -> io::Result<Vec<u8>> {
-        self.source.get_mut().renew();
+    /// Stops after `max_cells`.
+    fn split(
+        &mut self,
+        source: &mut impl BufRead,
+        record: &mut Record,
+        max_cells: usize,
+    ) -> io::Result<Vec<u8>> {
         let (mut bytes, mut part) = (Vec::new(), [0; 256]);
-        record.line = self.parser.line();
-        while let Some(end @ [b'\r' | b'\n']) = self.source.fill_buf()?.get(..1) {
-            self.parser.read_field(end, &mut part);
-            self.source.consume(1);
-            record.line = self.parser.line();
+        record.line = self.reader.line();
+        while let Some(end @ [b'\r' | b'\n']) = source.fill_buf()?.get(..1) {
+            self.reader.read_field(end, &mut part);
+            source.consume(1);
+            record.line = self.reader.line();
         }
         loop {
-            let (start, is_quoted) = (bytes.len(), self.source.fill_buf()?.starts_with(b"\""));
-            let Some(is_last) = self.cell(is_quoted, &mut part, &mut bytes)? else { return Ok(bytes) };
+            let (start, is_quoted) = (bytes.len(), source.fill_buf()?.starts_with(b"\""));
+            let Some(is_last) = self.cell(source, is_quoted, &mut part, &mut bytes)? else {
+                return Ok(bytes);
+            };
             record.cells.push((start..bytes.len(), is_quoted));
             // Prevents invalid UTF-8 at the ends of two cells from joining into a valid character.
             bytes.push(b',');
-            if is_last {
+            if is_last || record.cells.len() == max_cells {
                 return Ok(bytes);
             }
         }
     }
 
     /// Appends one cell to `bytes`, and returns whether it ends its record; `None` at the end of the file.
-    fn cell(&mut self, is_quoted: bool, part: &mut [u8], bytes: &mut Vec<u8>) -> io::Result<Option<bool>> {
+    fn cell(
+        &mut self,
+        source: &mut impl BufRead,
+        is_quoted: bool,
+        part: &mut [u8],
+        bytes: &mut Vec<u8>,
+    ) -> io::Result<Option<bool>> {
         let mut is_open = false;
         loop {
-            let input = self.source.fill_buf()?;
+            let input = source.fill_buf()?;
             if input.is_empty() && is_open {
                 return Err(io::Error::other("a quote is left open until the end of the file"));
             }
-            let (result, read, written) = self.parser.read_field(input, part);
+            let (result, read, written) = self.reader.read_field(input, part);
             if is_quoted && !follow_quotes(&input[..read], self.delimiter, &mut is_open) {
                 return Err(io::Error::other(
                     "a quoted cell continues after its closing quote (is a quote left open, or one within the cell not doubled?)",
                 ));
             }
-            self.source.consume(read);
+            source.consume(read);
             bytes.extend_from_slice(&part[..written]);
             match result {
                 ReadFieldResult::InputEmpty | ReadFieldResult::OutputFull => {}

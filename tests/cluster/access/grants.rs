@@ -103,6 +103,7 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
             v1::StartJobRequest { map: map(), binding: name(), ..Default::default() }.encode_to_vec(),
             "definer",
         ),
+        ("Admin/ControlConnector", v1::ControlConnectorRequest::default().encode_to_vec(), "users"),
         ("Admin/ListJobs", v1::ListJobsRequest {}.encode_to_vec(), "users"),
         ("Admin/DescribeJob", v1::DescribeJobRequest { job: 1 }.encode_to_vec(), "definer"),
         ("Admin/PauseJob", v1::PauseJobRequest { job: 1 }.encode_to_vec(), "definer"),

@@ -4,6 +4,7 @@ pub(super) mod alterations;
 mod authorities;
 pub(super) mod bindings;
 mod configurations;
+mod connectors;
 mod divergence;
 mod enrichment;
 mod failover;
@@ -87,6 +88,7 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
         Command::JobProgress { job, round, finished, at } => {
             jobs::progress(catalog, *job, *round, finished, *at)
         }
+        Command::Connector(command) => connectors::apply(catalog, command),
         Command::RotateToken { name, token, at, overlap_ms } => {
             users::rotate(catalog, name, *token, *at, *overlap_ms)
         }

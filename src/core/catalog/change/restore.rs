@@ -10,7 +10,7 @@ use super::{
 };
 use crate::catalog::{
     Catalog, Command, GenerationStart, Metadata, RESTORING, Response, RestoreStep, WHILE_RESTORING,
-    resource::Stored,
+    connector::Connectors, resource::Stored,
 };
 
 pub(super) fn take(catalog: &mut Catalog, step: &RestoreStep) -> Change {
@@ -25,7 +25,7 @@ pub(super) fn take(catalog: &mut Catalog, step: &RestoreStep) -> Change {
     Ok((Response::Done, true))
 }
 
-/// Refuses definitions and jobs while a restore is open: the rows that are yet to come need the backup's definitions.
+/// Refuses definitions, jobs and the commands of connectors while a restore is open: the rows that are yet to come need the backup's definitions.
 pub(super) fn check_allowed(catalog: &Catalog, command: &Command) -> Result<()> {
     let is_refused = command.changes_backed_up_resources()
         || matches!(
@@ -34,6 +34,7 @@ pub(super) fn check_allowed(catalog: &Catalog, command: &Command) -> Result<()> 
                 | Command::RemoveModel { .. }
                 | Command::StartJob { .. }
                 | Command::StartBackfill { .. }
+                | Command::Connector(_)
         );
     if is_refused { check_closed(catalog) } else { Ok(()) }
 }
@@ -48,13 +49,21 @@ fn check_closed(catalog: &Catalog) -> Result<()> {
 /// A map's id never changes its meaning for a client, so none may have seen those of the backup.
 fn check_empty(catalog: &Catalog) -> Result<()> {
     check_closed(catalog)?;
-    if catalog.has_named(catalog.aborted_below.unwrap_or(MapId(1))) || catalog.stored != Stored::default() {
+    if catalog.has_named(catalog.aborted_below.unwrap_or(MapId(1)))
+        || catalog.stored != emptied(&catalog.stored)
+    {
         return Err(Error::conflict(
             "the cluster is not empty: it has resources other than users, or has had maps",
         )
         .hint("restore into a new cluster, whose nodes start with empty data directories"));
     }
     Ok(())
+}
+
+/// No resources. The ids of splits stay used, because a partition that is behind may still have their watermarks.
+fn emptied(stored: &Stored) -> Stored {
+    let connectors = Connectors { last_id: stored.connectors.last_id, ..Connectors::default() };
+    Stored { connectors, ..Stored::default() }
 }
 
 fn raise_versions(catalog: &mut Catalog, seq: Seq) -> Result<()> {
@@ -90,6 +99,8 @@ fn begin(
         map_ids: maps().map(|map| (map.name.clone(), map.id)).collect(),
         ..metadata.stored.clone()
     };
+    let generations = catalog.generations();
+    catalog.stored.connectors.pause_restored(&generations);
     catalog.next.map = metadata.next_map;
     catalog.next.schema = metadata.next_schema;
     catalog.next.binding = metadata.next_binding;
@@ -110,7 +121,7 @@ fn close(catalog: &mut Catalog) -> Result<()> {
 /// have rows under the old ones. Only another restore uses them again: it begins with empty partitions.
 fn abort(catalog: &mut Catalog) -> Result<()> {
     close(catalog)?;
-    catalog.stored = Stored::default();
+    catalog.stored = emptied(&catalog.stored);
     catalog.aborted_below = Some(MapId(catalog.next.map));
     Ok(())
 }

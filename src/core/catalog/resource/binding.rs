@@ -46,7 +46,7 @@ impl Kind for BindingSpec {
         BindingStatus { model_version: binding.model_version, outputs: outputs.collect() }
     }
 
-    fn references(binding: &Binding) -> Vec<(&'static str, &str)> {
+    fn references<'a>(_: &'a Catalog, binding: &'a Binding) -> Vec<(&'static str, &'a str)> {
         vec![(MapSpec::KIND, binding.spec.map.as_str()), (ModelSpec::KIND, binding.spec.model.name.as_str())]
     }
 
@@ -60,7 +60,7 @@ impl Kind for BindingSpec {
     }
 
     /// Writers get the scores, so a binding runs the model on any input.
-    fn to_refer<'a>(spec: &'a Self, _: Option<&Binding>) -> Vec<Action<'a>> {
+    fn to_refer<'a>(_: &Catalog, spec: &'a Self, _: Option<&Binding>) -> Vec<Action<'a>> {
         vec![Action::Define(&spec.map), Action::Predict(&spec.model.name)]
     }
 

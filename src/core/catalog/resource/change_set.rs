@@ -27,6 +27,8 @@ pub struct ChangeSet {
     pub definitions: Vec<Definition>,
     /// Whether a resource that exists is a conflict.
     pub create_only: bool,
+    /// Whether a new source may read records that could count twice in rolling features.
+    pub force: bool,
     /// The row count of each map in which added rolling features start a backfill. The job starts in the same step, so that no
     /// failure can leave the features without one.
     pub backfills: BTreeMap<String, u64>,
@@ -72,6 +74,7 @@ impl ChangeSet {
         ChangeSet {
             definitions,
             create_only: false,
+            force: false,
             backfills: BTreeMap::new(),
             at: Timestamp(0),
             expected: None,
@@ -159,7 +162,8 @@ impl ChangeSet {
             kind.apply(&mut next, definition, self).map_err(|error| definition.blame(error))?;
         }
         for (kind, definition) in &entries {
-            kind.finish(&mut next, &definition.name).map_err(|error| definition.blame(error))?;
+            kind.finish(catalog, &mut next, &definition.name, self)
+                .map_err(|error| definition.blame(error))?;
         }
         let mut outcomes = Vec::with_capacity(entries.len());
         for (kind, Definition { name, .. }) in &entries {

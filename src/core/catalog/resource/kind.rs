@@ -32,10 +32,15 @@ pub(super) trait Kind: Spec + 'static {
     /// The spec that leaves the entry unchanged when it is applied. Spec and status hold no secret.
     fn spec(entry: &Self::Entry) -> Self;
 
+    /// Whether two entries have the same definition. A kind whose entries record progress ignores that.
+    fn is_unchanged(before: &Self::Entry, after: &Self::Entry) -> bool {
+        before == after
+    }
+
     fn status(catalog: &Catalog, entry: &Self::Entry, now: Timestamp) -> Self::Status;
 
     /// The kind and name of each resource that the entry refers to. These cannot be deleted.
-    fn references(_entry: &Self::Entry) -> Vec<(&'static str, &str)> {
+    fn references<'a>(_catalog: &'a Catalog, _entry: &'a Self::Entry) -> Vec<(&'static str, &'a str)> {
         Vec::new()
     }
 
@@ -51,7 +56,11 @@ pub(super) trait Kind: Spec + 'static {
     fn to_change<'a>(name: &'a str, entry: Option<&'a Self::Entry>) -> Need<'a>;
 
     /// Further grants to apply this spec: those for the resources that it refers to. `entry` is the resource that it changes.
-    fn to_refer<'a>(_checked: &'a Self::Checked, _entry: Option<&Self::Entry>) -> Vec<Action<'a>> {
+    fn to_refer<'a>(
+        _catalog: &Catalog,
+        _checked: &'a Self::Checked,
+        _entry: Option<&Self::Entry>,
+    ) -> Vec<Action<'a>> {
         Vec::new()
     }
 
@@ -71,6 +80,11 @@ pub(super) trait Kind: Spec + 'static {
     /// Runs for each resource once the whole set is applied. Rules that span resources belong here, so that they do not depend on
     /// the order within the set.
     fn finish(_catalog: &mut Catalog, _name: &str) -> Result<()> {
+        Ok(())
+    }
+
+    /// Checks a resource that a set has created, given the catalogs before and after that set.
+    fn check_creation(_before: &Catalog, _after: &Catalog, _entry: &Self::Entry, _force: bool) -> Result<()> {
         Ok(())
     }
 
@@ -185,8 +199,8 @@ pub trait ResourceKind: Sync {
     /// One step of a [`ChangeSet`].
     fn apply(&self, catalog: &mut Catalog, definition: &Definition, set: &ChangeSet) -> Result<()>;
 
-    /// Runs for each resource after all steps of a [`ChangeSet`].
-    fn finish(&self, catalog: &mut Catalog, name: &str) -> Result<()>;
+    /// Runs for each resource after all steps of a [`ChangeSet`], which has found the catalog `before`.
+    fn finish(&self, before: &Catalog, catalog: &mut Catalog, name: &str, set: &ChangeSet) -> Result<()>;
 
     /// Deletes a resource, or fails without a change.
     fn delete(&self, catalog: &mut Catalog, name: &str) -> Result<()>;
@@ -233,7 +247,8 @@ impl<K: Kind> ResourceKind for Erased<K> {
     fn referrers<'a>(&self, catalog: &'a Catalog, kind: &str, name: &str) -> Vec<&'a str> {
         let mut names = K::names(catalog);
         names.retain(|referrer| {
-            K::entry(catalog, referrer).is_some_and(|entry| K::references(entry).contains(&(kind, name)))
+            K::entry(catalog, referrer)
+                .is_some_and(|entry| K::references(catalog, entry).contains(&(kind, name)))
         });
         names
     }
@@ -254,7 +269,7 @@ impl<K: Kind> ResourceKind for Erased<K> {
     ) -> Result<()> {
         let checked = definition.checked::<K>()?;
         let entry = K::entry(catalog, &definition.name).map(Arc::as_ref);
-        K::to_refer(&checked, entry).into_iter().map(Need::Direct).try_for_each(check)
+        K::to_refer(catalog, &checked, entry).into_iter().map(Need::Direct).try_for_each(check)
     }
 
     fn prerequisites(&self, definition: &Definition) -> Result<Vec<String>> {
@@ -273,8 +288,12 @@ impl<K: Kind> ResourceKind for Erased<K> {
         K::apply(catalog, definition.checked::<K>()?, definition, set)
     }
 
-    fn finish(&self, catalog: &mut Catalog, name: &str) -> Result<()> {
-        K::finish(catalog, name)
+    fn finish(&self, before: &Catalog, catalog: &mut Catalog, name: &str, set: &ChangeSet) -> Result<()> {
+        K::finish(catalog, name)?;
+        match (K::entry(before, name), K::entry(catalog, name)) {
+            (None, Some(created)) => K::check_creation(before, catalog, created, set.force),
+            _ => Ok(()),
+        }
     }
 
     fn delete(&self, catalog: &mut Catalog, name: &str) -> Result<()> {
@@ -288,7 +307,7 @@ impl<K: Kind> ResourceKind for Erased<K> {
     fn outcome(&self, before: &Catalog, after: &Catalog, name: &str) -> Outcome {
         match (K::entry(before, name), K::entry(after, name)) {
             (None, _) => Outcome::Created,
-            (Some(before), Some(after)) if Arc::ptr_eq(before, after) || before == after => {
+            (Some(before), Some(after)) if Arc::ptr_eq(before, after) || K::is_unchanged(before, after) => {
                 Outcome::Unchanged
             }
             (Some(_), _) => Outcome::Changed,

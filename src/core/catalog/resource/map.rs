@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use super::{ChangeSet, Definition, KindInfo, Need, kind::Kind};
+use super::{ChangeSet, Definition, KindInfo, Need, connector, kind::Kind};
 use crate::catalog::{
     Action, Catalog, Command, Map, MapFile,
     change::{alterations, jobs, maps},
@@ -63,7 +63,7 @@ impl Kind for MapSpec {
         }
     }
 
-    fn references(map: &Map) -> Vec<(&'static str, &str)> {
+    fn references<'a>(_: &'a Catalog, map: &'a Map) -> Vec<(&'static str, &'a str)> {
         map.enrichment.lookups().map(|lookup| (Self::KIND, lookup.map.as_str())).collect()
     }
 
@@ -80,7 +80,7 @@ impl Kind for MapSpec {
     }
 
     /// A lookup copies columns to every reader of the map. `admin` comes first, or a refusal would reveal which lookups the map has.
-    fn to_refer<'a>(file: &'a MapFile, map: Option<&Map>) -> Vec<Action<'a>> {
+    fn to_refer<'a>(_: &Catalog, file: &'a MapFile, map: Option<&Map>) -> Vec<Action<'a>> {
         let is_new = |lookup: &&Lookup| !map.is_some_and(|map| map.enrichment.has_lookup(lookup));
         let reads = file.enrichment.lookups().filter(is_new).map(|lookup| Action::Read(&lookup.map));
         std::iter::once(Action::Define(&file.map)).chain(reads).collect()
@@ -108,7 +108,8 @@ impl Kind for MapSpec {
 
     /// Last, so that one set can retire a lookup, and make a label of the column that it has copied.
     fn finish(catalog: &mut Catalog, name: &str) -> Result<()> {
-        maps::check(catalog, name)
+        maps::check(catalog, name)?;
+        connector::check_map(catalog, catalog.map(name)?)
     }
 
     fn delete(catalog: &mut Catalog, name: &str) -> Result<()> {

@@ -5,6 +5,11 @@
 
 mod binding;
 mod change_set;
+mod connection;
+mod connector;
+#[cfg(test)]
+mod connector_tests;
+mod dead_letters;
 mod events;
 mod kind;
 mod map;
@@ -12,6 +17,8 @@ mod model;
 #[cfg(test)]
 mod reference;
 mod revisions;
+mod sink;
+mod source;
 #[cfg(test)]
 mod tests;
 mod user;
@@ -30,7 +37,7 @@ pub use self::{
     events::resource_events,
     kind::{KindInfo, Need, ResourceKind},
 };
-use super::{Binding, Map, Model};
+use super::{Binding, Map, Model, connector::Connectors};
 use embergrid_base::{
     resource::{self, unknown_kind},
     types::{Class, Error, MapId, Result},
@@ -44,6 +51,9 @@ pub fn kinds() -> &'static [&'static dyn ResourceKind] {
             erase::<resource::model::ModelSpec>(),
             erase::<resource::binding::BindingSpec>(),
             erase::<resource::user::UserSpec>(),
+            erase::<resource::connection::ConnectionSpec>(),
+            erase::<resource::source::SourceSpec>(),
+            erase::<resource::sink::SinkSpec>(),
         ])
     });
     &KINDS
@@ -56,6 +66,7 @@ pub(super) struct Stored {
     pub(super) map_ids: BTreeMap<String, MapId>,
     pub(super) models: BTreeMap<String, Arc<Model>>,
     pub(super) bindings: BTreeMap<String, Arc<Binding>>,
+    pub(super) connectors: Connectors,
 }
 
 /// The kind of this name.

@@ -60,12 +60,25 @@ impl<'a> Page<'a> {
         description(field) + &choices
     }
 
-    /// One row for each field of a struct, then for those of the structs within it.
+    /// The table of a spec, or one for each value of its `type`.
+    fn spec(&mut self, root: &'a Value) {
+        for variant in self.alternatives(root) {
+            if let Some(tag) = variant["properties"]["type"]["const"].as_str() {
+                write!(self.text, "\n### `type = \"{tag}\"`\n\n{}\n", description(variant)).unwrap();
+            }
+            self.table("spec", variant);
+        }
+    }
+
+    /// One row for each field of a struct, then for those of the structs within it. The tag of a variant has none.
     fn table(&mut self, title: &str, root: &'a Value) {
         write!(self.text, "\n| {title} | type | default | |\n|---|---|---|---|\n").unwrap();
         let mut structs = VecDeque::from([(String::new(), self.resolve(root))]);
         while let Some((prefix, object)) = structs.pop_front() {
             for (key, field) in object["properties"].as_object().unwrap() {
+                if field["const"].is_string() {
+                    continue;
+                }
                 let is_required =
                     object["required"].as_array().is_some_and(|keys| keys.iter().any(|one| one == key));
                 let default = match &field["default"] {
@@ -98,7 +111,7 @@ fn reference_of_resources() {
         let (about, info) = (description(page.resolve(spec.as_value())), kind.info());
         let backup = if info.is_backed_up { "" } else { " Backups leave it out." };
         write!(page.text, "\n## {}\n\n{about}\n\n{}{backup}\n", kind.name(), info.grants).unwrap();
-        page.table("spec", spec.as_value());
+        page.spec(spec.as_value());
         page.table("status", status.as_value());
     }
     expect_file!["../../../docs/reference/resources.md"].assert_eq(&page.text);

@@ -73,7 +73,7 @@ pub enum Effect {
         /// Comes back with the outcome.
         proposal: ProposalId,
         /// The command.
-        command: Command,
+        command: Box<Command>,
     },
     /// Have a quorum confirm from now on that this node leads, and hand back [`Input::Confirmed`].
     Confirm {

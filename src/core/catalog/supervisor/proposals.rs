@@ -48,7 +48,7 @@ impl Proposals {
         *next += 1;
         let until_us = now_us.saturating_add(settings.answer_timeout_us);
         self.flights.insert(kind, Flight { id: proposal, until_us });
-        effects.push(Effect::Propose { proposal, command });
+        effects.push(Effect::Propose { proposal, command: Box::new(command) });
     }
 
     /// Ends a proposal. Returns its kind, unless it has timed out before.

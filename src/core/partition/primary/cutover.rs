@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use embergrid_base::{
     mutant::Mutant,
-    types::{CatalogVersion, MapId},
+    types::{CatalogVersion, Error, MapId},
 };
 
 use super::{Primary, log_writer::NewEntry, maintenance::Maintenance, operations::WaitingOperation};
@@ -44,7 +44,7 @@ impl Primary<'_> {
                 defined.drain(..).for_each(|change| self.log().note_appended(&change));
             }
             let mut entry = NewEntry::of(Change::Catalog(Arc::new(cutover)));
-            entry.changes.extend(defined);
+            entry.changes.extend(defined.into_iter().chain(self.log().closed_watermarks(&view)));
             self.log().append(entry, effects);
         }
         let is_kept = |map: MapId| view.maps.contains_key(&map);
@@ -83,7 +83,14 @@ impl Primary<'_> {
             match event.zip(view.maps.get(&op.request.map)) {
                 // An admitted event keeps its features and its position in its entity's order (rule 29).
                 Some((write, map)) => requests.scoring.begin(op, Some(id), write, None, map.clone(), effects),
-                None => requests.start(op, Some(id), effects),
+                None => match op.record {
+                    // Decided again, a record might be refused behind one that has become an event.
+                    Some(index) => {
+                        let error = Error::unavailable("the map or its bindings have changed");
+                        requests.scoring.operations.stop_batch(index, Some(id), error);
+                    }
+                    None => requests.start(op, Some(id), effects),
+                },
             }
         }
     }

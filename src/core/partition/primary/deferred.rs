@@ -30,9 +30,10 @@ impl Primary<'_> {
     pub(super) fn defer(&mut self, input: Input, effects: &mut Vec<Effect>) {
         match input {
             Input::Request(request) => self.defer_request(request, effects),
-            Input::Scored { .. } | Input::Job(_) | Input::Exchange(_, Exchange::Values { .. }) => {
-                self.primary.deferred.inputs.push_back(input)
-            }
+            Input::Scored { .. }
+            | Input::Job(_)
+            | Input::Source(..)
+            | Input::Exchange(_, Exchange::Values { .. }) => self.primary.deferred.inputs.push_back(input),
             Input::Tick => {
                 self.time_out_deferred(effects);
                 self.tend_outbox(effects);
@@ -60,6 +61,7 @@ impl Primary<'_> {
             }
             self.dispatch(input, effects);
         }
+        self.resume_waiting(effects);
     }
 
     /// Refuses the deferred requests whose deadlines have passed.

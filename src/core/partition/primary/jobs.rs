@@ -72,7 +72,9 @@ impl JobResults<'_> {
         let is_current = self.view.maps.get(&map.map.id).is_some_and(|view| match work {
             JobWork::Scores { binding, .. } => view.scores_like(map) && view.binding(*binding).is_some(),
             JobWork::Backfill(_) | JobWork::Revise(_) => view.map == map.map,
-            JobWork::RestoreRows(_) | JobWork::RestoreHistories(..) => self.view.is_restoring,
+            JobWork::RestoreRows(_) | JobWork::RestoreHistories(..) | JobWork::RestoreWatermarks(_) => {
+                self.view.is_restoring
+            }
             JobWork::Forget { .. } => true,
         });
         if !is_current {
@@ -99,6 +101,7 @@ impl JobResults<'_> {
                 Ok(Stored::new(changes, is_complete))
             }
             JobWork::RestoreRows(rows) => self.restored(map, rows),
+            JobWork::RestoreWatermarks(rows) => self.restored(MapId::WATERMARKS, rows),
             JobWork::RestoreHistories(id, histories) => {
                 let restore = |history| Change::History { map: id, change: HistoryChange::Restore(history) };
                 Ok(Stored::new(histories.into_iter().map(restore).collect(), true))

@@ -25,6 +25,7 @@ mod forget;
 mod idle_entities;
 mod idle_rows;
 mod inbox;
+mod ingestion;
 mod jobs;
 mod log_writer;
 mod maintenance;
@@ -230,6 +231,7 @@ impl Primary<'_> {
                 None => {}
             },
             Input::Job(batch) => self.job_results().store(batch, effects),
+            Input::Source(origin, batch) => self.requests().handle_batch(origin, batch, effects),
             Input::EndSession(session) if self.is_serving() => self.log().end_session(session, effects),
             Input::EndSession(session) => self.state.leave_session(session),
             Input::EvictAnswers if self.is_serving() => self.log().evict_idle(EvictionGoal::Answers, effects),
@@ -254,7 +256,16 @@ impl Primary<'_> {
             | Input::FullPartitions(_)
             | Input::FullDisks(_) => {}
         }
+        self.resume_waiting(effects);
+    }
+
+    /// Goes on with the operations and the batch that an input may have unblocked.
+    #[inline]
+    fn resume_waiting(&mut self, effects: &mut Vec<Effect>) {
         self.requests().run_ready(effects);
+        if !self.primary.operations.ingestion.is_idle() && self.is_serving() {
+            self.requests().ingest(effects);
+        }
     }
 
     fn tend_outbox(&mut self, effects: &mut Vec<Effect>) {

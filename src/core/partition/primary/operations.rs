@@ -10,6 +10,7 @@ use smallvec::{SmallVec, smallvec};
 
 use super::{
     entities::AdmittedEvent,
+    ingestion::Ingestion,
     log_writer::{LogWriter, NewEntry},
     outbox::Outgoing,
     predecessors::Predecessors,
@@ -36,6 +37,7 @@ pub(in crate::partition) struct OperationTable {
     /// Operations that have got their key locks and are yet to run, in order of arrival.
     pub(super) runnable: Vec<OpId>,
     pub(super) predecessors: Predecessors,
+    pub(in crate::partition) ingestion: Ingestion,
     last_id: u64,
 }
 
@@ -179,6 +181,9 @@ impl Operations<'_> {
         };
         if !outgoing.events.is_empty() && !changes.is_empty() {
             changes.extend(self.log.enqueue(op.request.map, &outgoing.events));
+        }
+        if let Some(index) = op.record {
+            return self.complete_record(index, held, answer, changes, effects);
         }
         let cost = Cost::of(&op.request);
         let Request { origin, id, acknowledged_below, .. } = *op.request;

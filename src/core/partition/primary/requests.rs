@@ -61,18 +61,30 @@ impl<'a> Requests<'a> {
         if let Err(error) = self.check_limits(&request) {
             return refuse(&request, error, effects);
         }
-        let Operations { log, table } = self.operations();
+        let log = &mut self.operations().log;
         if request.id.is_some_and(|id| log.state.sessions.is_full_for(id.session)) {
             log.evict_idle(EvictionGoal::Session, effects);
         }
         let hash = log.state.store.hash(request.key.packed());
-        let key = MapKeyHash::of(request.map, hash);
-        let op = Operation { hash, retries: SmallVec::new(), admitted_us: log.context.now.mono_us, request };
+        let admitted_us = log.context.now.mono_us;
+        self.lock_and_start(
+            Operation { hash, retries: SmallVec::new(), admitted_us, request, record: None },
+            effects,
+        );
+    }
+
+    /// Starts an operation, or parks it until its key is free.
+    #[inline]
+    pub(super) fn lock_and_start(&mut self, op: Operation, effects: &mut Vec<Effect>) {
+        let (table, key) = (&mut *self.operations().table, MapKeyHash::of(op.request.map, op.hash));
         if table.locks.is_free(key) {
             self.start(op, None, effects);
         } else {
             let id = table.new_id();
             table.locks.acquire(id, smallvec![key]);
+            if op.record.is_some() {
+                table.ingestion.enqueue(id);
+            }
             let deadline_us = op.request.deadline_us;
             self.operations().park(id, WaitingOperation { op, deadline_us, scoring: None });
         }
@@ -198,6 +210,20 @@ impl<'a> Requests<'a> {
             self.operations().table.predecessors.decided(precedence);
         }
         self.operations().complete(op, held, completion, effects);
+    }
+
+    /// Starts a record while earlier ones wait for their scores, if it can wait behind them. Otherwise it changes nothing, and
+    /// returns false.
+    pub(super) fn start_in_line(&mut self, op: Operation, effects: &mut Vec<Effect>) -> bool {
+        let is_free = self.operations().table.locks.is_free(MapKeyHash::of(op.request.map, op.hash));
+        let Some(Step::Compute(write, map, replaced)) = is_free.then(|| self.resolve(&op)) else {
+            return false;
+        };
+        let Ok(write) = self.admit(&op.request, write, replaced.as_ref(), &map, effects) else {
+            return false;
+        };
+        self.scoring.begin(op, None, write, replaced.as_ref(), map, effects);
+        true
     }
 
     /// Gives a write its labels and its rolling features. An event is admitted last, when nothing can refuse it any more.

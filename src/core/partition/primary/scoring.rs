@@ -54,10 +54,12 @@ impl Scoring<'_> {
             (binding.mode == Mode::Sync || is_dry_run) && !kept.contains(binding.id) && !is_pending
         };
         let sync_bindings = || map.bindings.iter().filter(is_awaited);
-        let deadline = |binding: &Arc<Compiled>| op.admitted_us.saturating_add(binding.deadline_us);
+        // The scores of a source's records have no deadline, or a backlog would be stored unscored.
+        let since_us = if op.record.is_some() { u64::MAX } else { op.admitted_us };
+        let deadline = |binding: &Arc<Compiled>| since_us.saturating_add(binding.deadline_us);
         let deadlines = sync_bindings().map(deadline).chain(op.request.deadline_us);
         let deadline_us = deadlines.min().filter(|_| sync_bindings().next().is_some());
-        if deadline_us.is_none() && write.event.is_none() {
+        if deadline_us.is_none() && write.event.is_none() && self.is_next(&op, held) {
             let outgoing = write.take_outgoing();
             let completion = self.assemble(&op, write, &map, ScoreSet::default(), replaced, &kept);
             return self.operations.complete_with(
@@ -136,7 +138,7 @@ impl Scoring<'_> {
     }
 
     /// Completes a write with the scores that have come. An event waits for the earlier ones of its entity, and takes the later
-    /// ones along that have waited for it (rule 30).
+    /// ones along that have waited for it (rule 30). A record waits for the earlier ones of its batch (rule 71).
     pub(super) fn complete(
         &mut self,
         op: Operation,
@@ -144,10 +146,9 @@ impl Scoring<'_> {
         mut unscored: UnscoredWrite,
         effects: &mut Vec<Effect>,
     ) {
-        let Some(event) = &unscored.write.event else { return self.store(op, held, unscored, effects) };
-        let (map, entity) = (op.request.map, event.entity.clone());
-        let first = self.queue(map, &entity).and_then(|queue| queue.front().copied());
-        if first.is_some() && first != held && !Mutant::EventsOvertake.is_on() {
+        let (map, entity) = (op.request.map, unscored.write.event.as_ref().map(|event| event.entity.clone()));
+        let first = entity.as_ref().and_then(|entity| self.queue(map, entity)?.front().copied());
+        if (first.is_some() && first != held && !Mutant::EventsOvertake.is_on()) || !self.is_next(&op, held) {
             unscored.scores.give_up();
             let id = self.hold(&op, held, &mut unscored.write);
             return self
@@ -155,6 +156,7 @@ impl Scoring<'_> {
                 .park(id, WaitingOperation { op, deadline_us: None, scoring: Some(unscored) });
         }
         self.store(op, held, unscored, effects);
+        let Some(entity) = entity else { return };
         while let Some(id) = self.next_scored(map, &entity)
             && let Some(WaitingOperation { op, scoring: Some(unscored), .. }) = self.operations.unpark(id)
         {
@@ -166,6 +168,9 @@ impl Scoring<'_> {
     pub(super) fn hold(&mut self, op: &Operation, held: Option<OpId>, write: &mut Write) -> OpId {
         let table = &mut self.operations.table;
         let id = held.unwrap_or_else(|| table.new_id());
+        if op.record.is_some() && held.is_none() {
+            table.ingestion.enqueue(id);
+        }
         if op.request.op.is_read() {
             // A dry run has read all that it needs, and callers may well use one key for all of theirs.
             table.locks.release(id, &mut table.runnable);
@@ -185,11 +190,24 @@ impl Scoring<'_> {
         self.operations.log.head.entities.queue(map, entity.packed())
     }
 
-    /// The first write in an entity's queue, if it waits for no read and no score.
+    /// The first write in an entity's queue, if it waits for nothing else.
     fn next_scored(&mut self, map: MapId, entity: &Key) -> Option<OpId> {
         let id = *self.queue(map, entity)?.front()?;
-        let UnscoredWrite { write, scores, .. } = self.operations.table.waiting.get(&id)?.scoring.as_ref()?;
-        (write.reads().is_none() && scores.is_complete()).then_some(id)
+        self.is_scored(id).then_some(id)
+    }
+
+    /// Whether a parked write waits for no read, no score and no earlier record.
+    pub(super) fn is_scored(&self, id: OpId) -> bool {
+        let Some(WaitingOperation { op, scoring: Some(UnscoredWrite { write, scores, .. }), .. }) =
+            self.operations.table.waiting.get(&id)
+        else {
+            return false;
+        };
+        write.reads().is_none() && scores.is_complete() && self.is_next(op, Some(id))
+    }
+
+    fn is_next(&self, op: &Operation, held: Option<OpId>) -> bool {
+        op.record.is_none() || self.operations.table.ingestion.is_next(held)
     }
 
     fn store(

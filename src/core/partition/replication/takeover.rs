@@ -10,7 +10,7 @@ use super::handover::HandOver;
 use crate::{
     catalog::Configuration,
     partition::{
-        Effect, Input, Request,
+        Effect, Input, JobBatch, Request,
         primary::{Primary, PrimaryState, WaitingOperation},
     },
 };
@@ -99,7 +99,11 @@ impl PrimaryState {
     ) {
         let is_forwarded = next.handed_over && !Mutant::RefusesAtHandOver.is_on();
         let successor = next.primary_node().filter(|_| is_forwarded);
-        let mut waiting: Vec<_> = self.operations.waiting.into_iter().collect();
+        let refuse = |origin| Effect::Reply { origin, answer: Err(not_primary.clone()) };
+        // A source sends its batch again, and the watermarks tell how far it has come.
+        effects.extend(self.operations.ingestion.origins().map(refuse));
+        let waiting = self.operations.waiting.into_iter().filter(|(_, waiting)| waiting.op.record.is_none());
+        let mut waiting: Vec<_> = waiting.collect();
         cold_sort_by_key(&mut waiting, |(id, _)| *id);
         for (_, WaitingOperation { op, .. }) in waiting {
             for origin in op.retries {
@@ -113,8 +117,8 @@ impl PrimaryState {
                 Input::Request(request) => {
                     effects.push(forward_or_refuse(request, successor, &not_primary));
                 }
-                Input::Job(batch) => {
-                    effects.push(Effect::Reply { origin: batch.origin, answer: Err(not_primary.clone()) });
+                Input::Job(JobBatch { origin, .. }) | Input::Source(origin, _) => {
+                    effects.push(refuse(origin))
                 }
                 _ => {}
             }

@@ -31,12 +31,16 @@ use self::{
     remote::{FeedSpec, Opening},
 };
 use super::{fan_out::FanOut, shared::Shared};
-use embergrid_base::types::{Error, NodeId, PartitionId, Position, Result};
+use embergrid_base::types::{Epoch, Error, Generation, NodeId, PartitionId, Position, Result, Seq};
 use embergrid_core::{
     feed::{self, Event, EventKinds, Start, SubscriberId, Token, TokenKey},
     filter::RowFilter,
     worker::Input,
 };
+
+/// Stands in a token for the position of a partition whose snapshot is unfinished. No log reaches it.
+pub(super) const IN_SNAPSHOT: Position =
+    Position { generation: Generation(u32::MAX), epoch: Epoch(0), seq: Seq(0) };
 
 /// The next item of a subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -85,6 +89,7 @@ pub struct Subscription {
     has_moved: bool,
     /// The subscriber has a token to resume from, or was notified of one.
     is_resumable: bool,
+    overruns: u64,
     key: TokenKey,
     /// By partition.
     parts: Vec<Part>,
@@ -118,6 +123,7 @@ impl Subscription {
             token,
             has_moved: false,
             is_resumable: target.start.iter().all(|start| matches!(start, Start::After(_))),
+            overruns: 0,
             key: shared.token_key.clone(),
             // There is no retry limit: the subscriber decides how long to wait for a partition.
             fan_out: FanOut::new((0..target.start.len() as u16).map(PartitionId), Duration::MAX),
@@ -162,6 +168,30 @@ impl Subscription {
     /// signs the positions of all partitions, so call this only when the token is needed.
     pub fn token(&self) -> Option<String> {
         self.is_complete().then(|| self.token.encode(&self.key))
+    }
+
+    /// A token that exists during a snapshot too, for [`Grid::resubscribe`](super::Grid::resubscribe). Partitions whose
+    /// snapshot is unfinished begin it again; the others resume after the last notice.
+    pub fn partial_token(&self) -> String {
+        let mut token = self.token.clone();
+        self.in_snapshot().for_each(|partition| token.positions[usize::from(partition.0)] = IN_SNAPSHOT);
+        token.encode(&self.key)
+    }
+
+    /// The partitions that have no position yet, because their snapshot is unfinished.
+    pub fn in_snapshot(&self) -> impl Iterator<Item = PartitionId> {
+        (0..).zip(&self.parts).filter(|(_, part)| !part.is_filled()).map(|(at, _)| PartitionId(at))
+    }
+
+    /// The number of times that a partition has missed changes. Unlike [`Notice::Overrun`], it leaves out the restarts of
+    /// unfinished snapshots.
+    pub fn overruns(&self) -> u64 {
+        self.overruns
+    }
+
+    /// The [cost](Event::cost) of the events that one partition may send before they are read.
+    pub fn window(&self) -> u32 {
+        self.credits
     }
 
     fn bookmark(&mut self) -> Notice {
@@ -256,6 +286,7 @@ impl Subscription {
                 Some(Notice::Events { partition, events, upto: Some(upto) })
             }
             feed::Message::Overrun => {
+                self.overruns += u64::from(self.parts[at].is_filled());
                 self.parts[at].overrun();
                 Some(Notice::Overrun { partition })
             }

@@ -156,7 +156,7 @@ impl Bench {
     /// The proposals made since; there must be no grants.
     pub(super) fn proposals(&mut self) -> Vec<(ProposalId, Command)> {
         let proposal = |effect| match effect {
-            Effect::Propose { proposal, command } => Some((proposal, command)),
+            Effect::Propose { proposal, command } => Some((proposal, *command)),
             Effect::Confirm { .. } => None,
             Effect::Grant(grant) => panic!("{grant:?}"),
         };

@@ -42,8 +42,8 @@ fn promoted(bench: &mut Bench) -> Option<(ProposalId, Command)> {
         let mut configure = Vec::new();
         for effect in bench.effects() {
             match effect {
-                Effect::Propose { proposal, command: Command::Configure(changes) } => {
-                    configure.push((proposal, Command::Configure(changes)));
+                Effect::Propose { proposal, command } if matches!(*command, Command::Configure(_)) => {
+                    configure.push((proposal, *command));
                 }
                 Effect::Confirm { round } => bench.confirm(round, false),
                 _ => {}

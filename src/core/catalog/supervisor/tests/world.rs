@@ -148,7 +148,7 @@ impl World {
         for effect in effects {
             match effect {
                 Effect::Propose { proposal, command } => {
-                    self.later(700_000, Event::Propose(id, incarnation, proposal, Box::new(command)));
+                    self.later(700_000, Event::Propose(id, incarnation, proposal, command));
                 }
                 Effect::Confirm { round } => self.later(150_000, Event::Evaluate(id, incarnation, round)),
                 Effect::Grant(grant) => self.later(300_000, Event::Grant(grant)),

@@ -1,0 +1,77 @@
+//! `embergrid connector`
+
+mod text;
+
+use clap::{Args, Subcommand};
+
+use crate::{context::Context, failure::Result};
+use embergrid_base::resource::{connector::ConnectorAction, source::Start};
+
+/// Watch and control sources and sinks. `embergrid apply` creates them.
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  embergrid connector list")]
+pub(super) struct Connector {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// List sources and sinks with their state, rate and lag.
+    #[command(after_help = "Example:\n  embergrid connector list")]
+    List,
+    /// Show the status of a source or a sink, with its error and warnings.
+    #[command(after_help = "Example:\n  embergrid connector show payments-in")]
+    Show {
+        /// The source or the sink.
+        name: String,
+    },
+    /// Stop a source or a sink until it is resumed. It keeps its position.
+    #[command(after_help = "Example:\n  embergrid connector pause payments-in")]
+    Pause {
+        /// The source or the sink.
+        name: String,
+    },
+    /// Let a paused or failed connector continue from its position.
+    #[command(after_help = "Example:\n  embergrid connector resume payments-in")]
+    Resume {
+        /// The source or the sink.
+        name: String,
+        /// Give up the records that are missing, and continue after them.
+        #[arg(long)]
+        skip: bool,
+    },
+    /// Forget the position of a connector, and start it again at another.
+    #[command(after_help = "Example:\n  embergrid connector reset payments-in --to earliest")]
+    Reset {
+        /// The source or the sink.
+        name: String,
+        /// `earliest`, `latest`, or a time with its zone such as `2027-01-31T08:00:00Z`.
+        #[arg(long, value_name = "POSITION")]
+        to: Start,
+        /// Reset it even if records may then count twice in rolling features.
+        #[arg(long)]
+        force: bool,
+    },
+}
+
+impl Connector {
+    pub(super) async fn run(self, context: &Context) -> Result {
+        let client = context.connect().await?;
+        let (name, action) = match self.command {
+            Command::List => {
+                let connectors = client.connectors().await?;
+                return Ok(context.output.answer(&connectors, text::list(&connectors))?);
+            }
+            Command::Show { name } => {
+                let connector = client.connector(&name).await?;
+                return Ok(context.output.answer(&connector, text::details(&connector))?);
+            }
+            Command::Pause { name } => (name, ConnectorAction::Pause),
+            Command::Resume { name, skip } => (name, ConnectorAction::Resume { skip }),
+            Command::Reset { name, to, force } => (name, ConnectorAction::Reset { to, force }),
+        };
+        let connector = client.control_connector(&name, action).await?;
+        Ok(context.output.answer(&connector, text::summary(&connector))?)
+    }
+}

@@ -1,0 +1,70 @@
+//! The status of connectors as text.
+
+use crate::{
+    figures::{bytes, count, duration, whole},
+    table::Table,
+};
+use embergrid_base::resource::connector::{ConnectorLag, ConnectorStatus};
+use embergrid_client::Connector;
+
+/// A table, followed by all errors and warnings.
+pub(super) fn list(connectors: &[Connector]) -> String {
+    let mut table = Table::new(["NAME", "KIND", "STATE", "RECORDS/S", "LAG", "DEAD LETTERS", "NODES"]);
+    let mut notes = Vec::new();
+    for Connector { kind, name, status, .. } in connectors {
+        table.row([
+            name.clone(),
+            kind.clone(),
+            status.state.name().to_owned(),
+            whole(status.records_per_second),
+            lag(status.lag),
+            dead_letters(status),
+            status.nodes.join(","),
+        ]);
+        notes.extend(problems(status).map(|problem| format!("\n{name}: {problem}")));
+    }
+    format!("{table}{}", notes.concat())
+}
+
+/// The state of a connector, with its error and warnings.
+pub(super) fn summary(Connector { kind, name, status, .. }: &Connector) -> String {
+    let problems: Vec<String> = problems(status).map(|problem| format!("\n  {problem}")).collect();
+    format!("{kind} {name}: {}{}", status.state.name(), problems.concat())
+}
+
+/// The summary, and a line for each figure.
+pub(super) fn details(connector: &Connector) -> String {
+    let status = &connector.status;
+    let is_source = connector.kind == "source";
+    let figures = [
+        ("nodes", (!status.nodes.is_empty()).then(|| status.nodes.join(", "))),
+        (
+            "records",
+            Some(format!("{} ({} a second)", count(status.records), whole(status.records_per_second))),
+        ),
+        ("lag", Some(lag(status.lag))),
+        ("retained WAL", status.lag.wal_bytes.map(bytes)),
+        ("splits", is_source.then(|| status.splits.to_string())),
+        ("repeats", is_source.then(|| count(status.repeats))),
+        ("overruns", (!is_source).then(|| count(status.overruns))),
+        ("dead letters", Some(format!("{} in the map {}", dead_letters(status), status.dead_letter_map))),
+    ];
+    let lines = figures.into_iter().filter_map(|(label, value)| Some(format!("\n  {label:<14}{}", value?)));
+    format!("{}{}", summary(connector), lines.collect::<String>())
+}
+
+fn problems(status: &ConnectorStatus) -> impl Iterator<Item = String> {
+    let error = status.error.iter().map(|error| format!("error: {error}"));
+    error.chain(status.warnings.iter().map(|warning| format!("warning: {warning}")))
+}
+
+fn dead_letters(status: &ConnectorStatus) -> String {
+    status.dead_letters.map_or_else(|| "-".to_owned(), count)
+}
+
+fn lag(lag: ConnectorLag) -> String {
+    let records = lag.records.map(|records| format!("{} records", count(records)));
+    let known: Vec<String> =
+        [records, lag.bytes.map(bytes), lag.seconds.map(duration)].into_iter().flatten().collect();
+    if known.is_empty() { "-".to_owned() } else { known.join(", ") }
+}

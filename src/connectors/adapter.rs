@@ -1,0 +1,113 @@
+//! Chooses the code for the system of a connection.
+//!
+//! A *check* connects and refuses what cannot work, with the remedy, within a few seconds. It changes nothing in the other system.
+
+#[cfg(feature = "kafka")]
+use crate::kafka;
+#[cfg(feature = "postgres")]
+use crate::postgres;
+use std::sync::Arc;
+
+use crate::{
+    Options,
+    definition::{SinkDefinition, SourceDefinition},
+    fault::Fallible,
+    files, mqtt, parquet,
+    sink::Target,
+    source::{Item, SourceTask},
+    status::TaskStatus,
+};
+use embergrid_base::{
+    resource::connection::ConnectionSpec,
+    types::{Error, Result},
+};
+
+/// Checks that a connection can be made.
+pub(crate) async fn check_connection(options: &Arc<Options>, connection: &ConnectionSpec) -> Result<()> {
+    match connection {
+        ConnectionSpec::Files(_) | ConnectionSpec::S3(_) => {
+            files::check_connection(options, connection).await
+        }
+        ConnectionSpec::Mqtt(mqtt) => mqtt::check_connection(options, mqtt).await,
+        #[cfg(feature = "kafka")]
+        ConnectionSpec::Kafka(kafka) => kafka::check_connection(options, kafka).await,
+        #[cfg(feature = "postgres")]
+        ConnectionSpec::Postgres(postgres) => postgres::check_connection(options, postgres).await,
+        #[cfg(not(all(feature = "kafka", feature = "postgres")))]
+        other => Err(unsupported(other)),
+    }
+}
+
+/// Checks a source. Returns up to `preview` of its first records, as far as they can be read without consuming them.
+pub(crate) async fn check_source(source: &SourceDefinition, preview: usize) -> Result<Vec<Item>> {
+    match &*source.connection {
+        ConnectionSpec::Files(_) | ConnectionSpec::S3(_) => files::check_source(source, preview).await,
+        ConnectionSpec::Mqtt(mqtt) => mqtt::check_source(source, mqtt, preview).await,
+        #[cfg(feature = "kafka")]
+        ConnectionSpec::Kafka(kafka) => kafka::check_source(source, kafka, preview).await,
+        #[cfg(feature = "postgres")]
+        ConnectionSpec::Postgres(postgres) => postgres::check_source(source, postgres, preview).await,
+        #[cfg(not(all(feature = "kafka", feature = "postgres")))]
+        other => Err(unsupported(other)),
+    }
+}
+
+/// Reads a source. `Ok` asks for a new attempt, without an error to show.
+pub(crate) async fn run_source(task: &SourceTask) -> Fallible<()> {
+    match &*task.definition.connection {
+        ConnectionSpec::Files(_) | ConnectionSpec::S3(_) => files::run_source(task).await,
+        ConnectionSpec::Mqtt(mqtt) => mqtt::run_source(task, mqtt).await,
+        #[cfg(feature = "kafka")]
+        ConnectionSpec::Kafka(kafka) => kafka::run_source(task, kafka).await,
+        #[cfg(feature = "postgres")]
+        ConnectionSpec::Postgres(postgres) => postgres::run_source(task, postgres).await,
+        #[cfg(not(all(feature = "kafka", feature = "postgres")))]
+        other => Err(unsupported(other).into()),
+    }
+}
+
+/// Frees what the other system keeps for a source that was deleted: a replication slot, a session.
+pub(crate) async fn clean_up_source(source: &SourceDefinition) -> Result<()> {
+    match &*source.connection {
+        ConnectionSpec::Mqtt(mqtt) => mqtt::clean_up_source(source, mqtt).await,
+        #[cfg(feature = "postgres")]
+        ConnectionSpec::Postgres(postgres) => postgres::clean_up_source(source, postgres).await,
+        _ => Ok(()),
+    }
+}
+
+/// Checks a sink.
+pub(crate) async fn check_sink(sink: &SinkDefinition) -> Result<()> {
+    match &*sink.connection {
+        ConnectionSpec::Files(_) | ConnectionSpec::S3(_) => parquet::check_sink(sink).await,
+        #[cfg(feature = "kafka")]
+        ConnectionSpec::Kafka(kafka) => kafka::check_sink(sink, kafka).await,
+        #[cfg(feature = "postgres")]
+        ConnectionSpec::Postgres(postgres) => postgres::check_sink(sink, postgres).await,
+        other => Err(unsupported(other)),
+    }
+}
+
+/// Connects to the target of a sink, and creates what it needs there. A client that retries by itself says so in `status`.
+pub(crate) async fn open_target(
+    sink: &SinkDefinition,
+    status: &Arc<TaskStatus>,
+) -> Fallible<Box<dyn Target>> {
+    match &*sink.connection {
+        ConnectionSpec::Files(_) | ConnectionSpec::S3(_) => parquet::open_target(sink, status).await,
+        #[cfg(feature = "kafka")]
+        ConnectionSpec::Kafka(kafka) => kafka::open_target(sink, kafka, status).await,
+        #[cfg(feature = "postgres")]
+        ConnectionSpec::Postgres(postgres) => postgres::open_target(sink, postgres).await,
+        other => Err(unsupported(other).into()),
+    }
+}
+
+/// The catalog refuses such connectors, and places none on a node that lacks their feature.
+fn unsupported(connection: &ConnectionSpec) -> Error {
+    Error::invalid(format!(
+        "this build cannot do that with a connection of type `{}`",
+        connection.type_name()
+    ))
+    .hint("build it with `--features full`")
+}

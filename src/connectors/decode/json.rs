@@ -1,0 +1,221 @@
+//! JSON records: one pass over the text keeps the members that the mapping reads, and skips the others.
+
+use std::{borrow::Cow, collections::HashMap, fmt};
+
+use serde::{
+    Deserialize,
+    de::{self, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor},
+};
+use serde_json::{Map, Value};
+
+use super::{Field, Fields, Input, Mapping};
+use crate::source::Decoded;
+use embergrid_base::{
+    row::{Depth, Kind, Scalar, WideIntegers, with_bare_words},
+    types::{Error, Result},
+};
+
+/// The deepest path that is followed. The parser refuses deeper recursion anyway.
+const MAX_DEPTH: usize = 128;
+
+/// Finds the inputs of a mapping in JSON objects.
+pub(super) struct JsonReader {
+    root: Node,
+    inputs: usize,
+}
+
+/// A trie of the inputs' paths: one member of a record, and the members within it that are read.
+#[derive(Default)]
+struct Node {
+    name: String,
+    leaf: Option<Leaf>,
+    children: Vec<Node>,
+    by_name: HashMap<String, usize>,
+}
+
+/// The end of an input's path.
+#[derive(Clone, Copy)]
+struct Leaf {
+    /// The index in [`Members::slots`].
+    slot: usize,
+    depth: Depth,
+    /// Whether a string stands for a value of another type, as base64 and `"NaN"` do.
+    is_encoded: bool,
+}
+
+/// The values of one record.
+struct Members<'a> {
+    /// Two for each input: the member of exactly its name, then the nested one.
+    slots: Vec<Option<Field<'a>>>,
+    wide: WideIntegers<'a>,
+}
+
+impl JsonReader {
+    pub(super) fn new(mapping: &Mapping) -> Self {
+        let mut root = Node::default();
+        for input in mapping.inputs() {
+            let is_vector = mapping.kinds(input).any(|kind| matches!(kind, Kind::Vector(_)));
+            let leaf = Leaf {
+                slot: 2 * input.index,
+                depth: if is_vector { Depth::Vector } else { Depth::Scalar },
+                is_encoded: mapping
+                    .kinds(input)
+                    .any(|kind| matches!(kind, Kind::F32 | Kind::F64 | Kind::Bytes)),
+            };
+            root.child(&input.name).leaf = Some(leaf);
+            if (2..=MAX_DEPTH).contains(&input.name.split('.').count()) {
+                let nested = input.name.split('.').fold(&mut root, Node::child);
+                nested.leaf = Some(Leaf { slot: leaf.slot + 1, ..leaf });
+            }
+        }
+        JsonReader { root, inputs: mapping.inputs().len() }
+    }
+
+    /// Parses a record, and passes its fields to `convert`.
+    pub(super) fn read(
+        &self,
+        record: &[u8],
+        convert: &dyn Fn(&dyn Fields) -> Result<Decoded>,
+    ) -> Result<Decoded> {
+        let text = object(record).ok_or_else(|| Error::invalid("the record is not a JSON object"))?;
+        with_bare_words(text, |text| Ok(convert(&self.parse(text)?)))
+            .map_err(|error| Error::invalid(format!("the record is not a JSON object: {error}")))?
+    }
+
+    fn parse<'a>(&self, text: &'a [u8]) -> serde_json::Result<Members<'a>> {
+        // UTF-8 is validated once, not string by string.
+        let mut json = serde_json::Deserializer::from_str(str::from_utf8(text).map_err(de::Error::custom)?);
+        let mut slots = vec![None; 2 * self.inputs];
+        Seed { node: &self.root, slots: &mut slots }.deserialize(&mut json)?;
+        json.end()?;
+        Ok(Members { slots, wide: WideIntegers::of(text) })
+    }
+}
+
+/// The text of a record that begins like a JSON object, without a schema registry's prefix or a byte order mark.
+pub(super) fn object(record: &[u8]) -> Option<&[u8]> {
+    let text = match record {
+        [0, _, _, _, _, text @ ..] | [0xef, 0xbb, 0xbf, text @ ..] => text,
+        text => text,
+    };
+    text.trim_ascii_start().starts_with(b"{").then_some(text)
+}
+
+impl Node {
+    /// The child of this name, which is added if it is missing.
+    fn child(&mut self, name: &str) -> &mut Node {
+        let at = *self.by_name.entry(name.to_owned()).or_insert(self.children.len());
+        if at == self.children.len() {
+            self.children.push(Node { name: name.to_owned(), ..Node::default() });
+        }
+        &mut self.children[at]
+    }
+
+    /// The index of a child. Most writers keep the order of the columns, so trying `expected` first saves the hash.
+    fn find(&self, name: &str, expected: usize) -> Option<usize> {
+        let is_expected = self.children.get(expected).is_some_and(|child| child.name == name);
+        if is_expected { Some(expected) } else { self.by_name.get(name).copied() }
+    }
+}
+
+impl Fields for Members<'_> {
+    fn get(&self, input: &Input) -> Result<Option<Field<'_>>> {
+        let field = self.slots[2 * input.index..][..2].iter().flatten().next();
+        match field {
+            Some(Field::Scalar(Scalar::F64(number))) => {
+                self.wide.check(&input.name, &Value::from(*number))?
+            }
+            Some(Field::Json(value)) => self.wide.check(&input.name, value)?,
+            _ => {}
+        }
+        Ok(field.cloned())
+    }
+}
+
+/// Reads the value of one member into its slots.
+struct Seed<'s, 'de> {
+    node: &'s Node,
+    slots: &'s mut [Option<Field<'de>>],
+}
+
+/// A member's name: borrowed, unless it has escapes.
+#[derive(Deserialize)]
+struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
+
+impl<'de> Seed<'_, 'de> {
+    fn keep<E>(self, field: Field<'de>) -> std::result::Result<(), E> {
+        if let Some(leaf) = self.node.leaf {
+            self.slots[leaf.slot] = Some(field);
+        }
+        Ok(())
+    }
+}
+
+impl<'de> DeserializeSeed<'de> for Seed<'_, 'de> {
+    type Value = ();
+
+    fn deserialize<D: Deserializer<'de>>(self, json: D) -> std::result::Result<(), D::Error> {
+        json.deserialize_any(self)
+    }
+}
+
+impl<'de> Visitor<'de> for Seed<'_, 'de> {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a JSON value")
+    }
+
+    /// The members of a null object are null.
+    fn visit_unit<E: de::Error>(self) -> std::result::Result<(), E> {
+        for node in &self.node.children {
+            Seed { node, slots: &mut *self.slots }.visit_unit::<E>()?;
+        }
+        self.keep(Field::Scalar(Scalar::Null))
+    }
+
+    fn visit_bool<E>(self, value: bool) -> std::result::Result<(), E> {
+        self.keep(Field::Scalar(Scalar::Bool(value)))
+    }
+
+    fn visit_i64<E>(self, value: i64) -> std::result::Result<(), E> {
+        self.keep(Field::Scalar(Scalar::I64(value)))
+    }
+
+    fn visit_u64<E>(self, value: u64) -> std::result::Result<(), E> {
+        self.keep(Field::unsigned(value))
+    }
+
+    fn visit_f64<E>(self, value: f64) -> std::result::Result<(), E> {
+        self.keep(Field::Scalar(Scalar::F64(value)))
+    }
+
+    fn visit_borrowed_str<E: de::Error>(self, text: &'de str) -> std::result::Result<(), E> {
+        match self.node.leaf {
+            Some(Leaf { is_encoded: true, .. }) => self.visit_str(text),
+            _ => self.keep(Field::Scalar(Scalar::Str(text))),
+        }
+    }
+
+    fn visit_str<E>(self, text: &str) -> std::result::Result<(), E> {
+        self.keep(Field::Json(text.into()))
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, array: A) -> std::result::Result<(), A::Error> {
+        let value = self.node.leaf.map_or(Depth::Scalar, |leaf| leaf.depth).visit_seq(array)?;
+        self.keep(Field::Json(value))
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> std::result::Result<(), A::Error> {
+        let mut expected = 0;
+        while let Some(Name(name)) = members.next_key()? {
+            let Some(at) = self.node.find(&name, expected) else {
+                members.next_value::<IgnoredAny>()?;
+                continue;
+            };
+            members.next_value_seed(Seed { node: &self.node.children[at], slots: &mut *self.slots })?;
+            expected = at + 1;
+        }
+        self.keep(Field::Json(Map::new().into()))
+    }
+}

@@ -1,0 +1,171 @@
+//! From a record to its row. Values convert as in `map load`, by the same code.
+//!
+//! The key and each column read the field of their own name, unless the source's `columns` names another: a field, a path
+//! such as `total.value`, or one of `@key`, `@time`, `@topic` and `@id`. A key without a name is called `key` there. Other
+//! fields are ignored, and so are those of generated columns, so a source can read the output of a sink.
+//!
+//! - A **put** needs the key, every column that cannot be null, and every input of a model, be it as an explicit null.
+//! - An **update** needs the key and the affinity, and sets the columns whose fields the record has.
+//! - A **plain map** stores the bytes of the record unchanged. They are parsed only if the key is one of their fields.
+//! - A key is a string or an integer, and never empty. `@key` is UTF-8 text, unless its key or column is of type `bytes`.
+//! - A **tombstone** removes the row of `@key`. If the row's key is a field and `@key` is a JSON object, that object gives
+//!   the key and the affinity.
+//!
+//! | encoding | record |
+//! |---|---|
+//! | `json` | One object, after an optional 5-byte prefix of a schema registry. The members of a null object are null. |
+//! | `csv` | One record. An empty cell is null, and a vector is a JSON array or the cells `v_0`, `v_1` and so on. A file's header shows the delimiter (`,`, `;`, `\|` or tab); with `header` it is a comma. |
+//! | `text` | A line of up to 64 KiB that `pattern` matches. Named groups convert like cells of CSV. |
+//! | `protobuf` | A message of up to 1 MiB, with or without Confluent's prefix. Enums are their names, a `Timestamp` is a time, a wrapper is its value, and repeated numbers are a vector. A field without presence has its default. |
+//!
+//! An optional group that takes no part in the match, an unset Protobuf field with presence, and an empty repeated field
+//! are null in a put, and leave their column alone in an update.
+//!
+//! The error for a record may quote its values, so it belongs only in the record's dead letter.
+
+mod csv;
+mod field;
+mod json;
+mod mapping;
+mod protobuf;
+#[cfg(test)]
+mod testing;
+#[cfg(test)]
+mod tests;
+mod text;
+
+use self::{
+    csv::CsvReader,
+    field::NoFields,
+    json::JsonReader,
+    protobuf::{MAX_DESCRIPTOR_BYTES, ProtobufReader},
+    text::TextReader,
+};
+pub(crate) use self::{
+    field::{Field, Fields, Input, Metadata},
+    mapping::Mapping,
+};
+use crate::{definition::SourceDefinition, source::Decoded};
+use embergrid_base::{
+    resource::source::Encoding,
+    types::{Error, Result},
+};
+
+/// The largest record that is decoded.
+const MAX_RECORD_BYTES: usize = 4 << 20;
+
+/// Decodes the records of the encodings `json`, `csv`, `text` and `protobuf`.
+pub(crate) struct Decoder {
+    mapping: Mapping,
+    reader: Reader,
+}
+
+enum Reader {
+    /// No field is read.
+    Opaque,
+    Json(JsonReader),
+    /// CSV with the header of the source's spec.
+    Csv(Box<CsvReader>),
+    /// CSV with the header of the current file, once that is read.
+    CsvFile(Option<Box<CsvReader>>),
+    Text(TextReader),
+    Protobuf(ProtobufReader),
+}
+
+impl Decoder {
+    /// Fails if the source's `columns`, `pattern` or `descriptor` cannot work. For `protobuf` it reads a file.
+    pub(crate) fn new(source: &SourceDefinition) -> Result<Self> {
+        let mapping = Mapping::of_any_map(source)?;
+        let reader = Reader::new(source, &mapping)?;
+        let is_opaque =
+            mapping.is_plain() && mapping.inputs().is_empty() && !matches!(reader, Reader::CsvFile(_));
+        Ok(Decoder { reader: if is_opaque { Reader::Opaque } else { reader }, mapping })
+    }
+
+    /// Whether the first record of each file is a header: `csv` without `header`.
+    pub(crate) fn needs_header(&self) -> bool {
+        matches!(self.reader, Reader::CsvFile(_))
+    }
+
+    /// Takes the header of a file, for the records that follow. Fails if a required field is not in it.
+    pub(crate) fn read_header(&mut self, record: &[u8]) -> Result<()> {
+        if let Reader::CsvFile(reader) = &mut self.reader {
+            *reader = None;
+            *reader = Some(Box::new(CsvReader::from_header(&self.mapping, record)?));
+        }
+        Ok(())
+    }
+
+    /// Decodes one record, without its line break. A record of `csv` may have line breaks within quotes.
+    pub(crate) fn decode(&mut self, metadata: &Metadata<'_>, record: &[u8]) -> Result<Decoded> {
+        check_size(record)?;
+        let write = |fields: &dyn Fields| self.mapping.write_record(metadata, fields, record);
+        match &mut self.reader {
+            Reader::Opaque => write(&NoFields),
+            Reader::Json(reader) => reader.read(record, &write),
+            Reader::Csv(reader) | Reader::CsvFile(Some(reader)) => write(&reader.read(record)?),
+            Reader::CsvFile(None) => Err(Error::invalid("the CSV record has no header")
+                .hint("name its fields in the source's `header`")),
+            Reader::Text(reader) => write(&reader.read(record)?),
+            Reader::Protobuf(reader) => write(&reader.read(record)?),
+        }
+    }
+
+    /// The removal that a Kafka record without a value stands for.
+    pub(crate) fn tombstone(&mut self, metadata: &Metadata<'_>) -> Result<Decoded> {
+        let mapping = &self.mapping;
+        match metadata.key.filter(|key| mapping.is_key_a_field() && json::object(key).is_some()) {
+            Some(key) => {
+                check_size(key)?;
+                let remove = |fields: &dyn Fields| mapping.remove(metadata, fields);
+                match &self.reader {
+                    Reader::Json(reader) => reader.read(key, &remove),
+                    _ => JsonReader::new(mapping).read(key, &remove),
+                }
+            }
+            None => mapping.tombstone(metadata),
+        }
+    }
+}
+
+impl Reader {
+    fn new(source: &SourceDefinition, mapping: &Mapping) -> Result<Self> {
+        let spec = &source.entry.spec;
+        let missing =
+            |encoding: &str, keys: &str| Error::invalid(format!("the encoding `{encoding}` needs {keys}"));
+        Ok(match spec.encoding.unwrap_or_default() {
+            Encoding::Json => Reader::Json(JsonReader::new(mapping)),
+            Encoding::Csv => match &spec.header {
+                Some(header) => Reader::Csv(Box::new(CsvReader::new(mapping, header, b',')?)),
+                None => Reader::CsvFile(None),
+            },
+            Encoding::Text => {
+                let pattern = spec.pattern.as_deref().ok_or_else(|| missing("text", "a `pattern`"))?;
+                Reader::Text(TextReader::new(mapping, pattern)?)
+            }
+            Encoding::Protobuf => {
+                let (Some(path), Some(message)) = (&spec.descriptor, &spec.message) else {
+                    return Err(missing("protobuf", "a `descriptor` and a `message`"));
+                };
+                let descriptor_set = source
+                    .options
+                    .read_file(path, MAX_DESCRIPTOR_BYTES)
+                    .map_err(|error| error.within("`descriptor`"))?;
+                Reader::Protobuf(ProtobufReader::new(mapping, &descriptor_set, message)?)
+            }
+            Encoding::Avro | Encoding::Parquet => {
+                return Err(Error::invalid("expected the encoding `json`, `csv`, `text` or `protobuf`"));
+            }
+        })
+    }
+}
+
+pub(crate) fn check_size(record: &[u8]) -> Result<()> {
+    if record.len() > MAX_RECORD_BYTES {
+        return Err(Error::invalid(format!(
+            "the record has {} bytes, more than the limit of {MAX_RECORD_BYTES}",
+            record.len()
+        )));
+    }
+    Ok(())
+}

@@ -1,0 +1,58 @@
+//! Definitions of sources for unit tests.
+
+use std::sync::Arc;
+
+use crate::definition::SourceDefinition;
+use embergrid_base::{
+    resource::{
+        self,
+        connection::{ConnectionSpec, FilesConnection},
+        source::SourceSpec,
+    },
+    types::{ConnectorId, NodeId, read_toml},
+};
+use embergrid_core::{
+    binding::admit,
+    catalog::{Catalog, ChangeSet, Command, Connector, Founding, Node, RunState, Source},
+    partition::MapView,
+};
+
+impl SourceDefinition {
+    /// A source of the map `m`. `map` and `source` are the bodies of their TOML tables; `source` has neither `map` nor
+    /// `connection`, and the catalog does not check it.
+    pub(crate) fn from_toml(map: &str, source: &str) -> Self {
+        let mut catalog = Catalog::default();
+        let node = Node { id: NodeId(1), name: "n1".into(), address: "a:1".into(), ..Node::default() };
+        catalog.apply(&Command::Found(Founding::alone(5, 1, node))).unwrap();
+        let document = resource::Source { place: "map.toml".into(), text: format!("[map.m]\n{map}") };
+        let catalog = admit(&catalog, &Command::Apply(ChangeSet::parse(&[document], None).unwrap())).unwrap();
+        let map = catalog.map("m").unwrap();
+        let spec: SourceSpec =
+            read_toml("source.toml", &format!("connection = 'c'\nmap = 'm'\n{source}")).unwrap();
+        let connector = Connector {
+            id: ConnectorId(1),
+            name: "s".into(),
+            map: map.id,
+            dead_letters: map.id,
+            revision: 1,
+            state: RunState::Running,
+        };
+        let entry = Source {
+            connector,
+            spec,
+            seek: None,
+            splits: Default::default(),
+            finished: Arc::default(),
+            generations: Vec::new(),
+        };
+        let connection = FilesConnection { directory: "/".into(), node: None, shared: true };
+        SourceDefinition {
+            entry: Arc::new(entry),
+            connection: Arc::new(ConnectionSpec::Files(connection)),
+            map: Arc::new(MapView::compile(&catalog, map).unwrap()),
+            options: Arc::default(),
+            cluster: catalog.cluster,
+            partition_count: 1,
+        }
+    }
+}

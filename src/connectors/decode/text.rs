@@ -1,0 +1,89 @@
+//! Lines of text, whose fields are the named groups of a regular expression.
+
+use regex_automata::{PatternID, meta::Regex, nfa::thompson::NFA, util::captures::Captures};
+
+use super::{Field, Fields, Input, Mapping};
+use embergrid_base::{
+    row::Scalar,
+    types::{Error, Result},
+};
+
+/// The longest line. A search takes time proportional to the line's length times the pattern's size, at worst.
+const MAX_LINE_BYTES: usize = 64 << 10;
+/// The most memory for a compiled pattern, and again for its lazy DFA.
+const MAX_PATTERN_BYTES: usize = 1 << 20;
+/// The most states times groups of a pattern: a search keeps the offsets of every group for every state.
+const MAX_GROUP_STATES: usize = 1 << 19;
+
+/// Finds the inputs of a mapping in lines.
+pub(super) struct TextReader {
+    regex: Regex,
+    captures: Captures,
+    /// The group of each input, by the input's index.
+    groups: Vec<Option<usize>>,
+    /// The value of a group that has not taken part in the match.
+    unset: Option<Field<'static>>,
+}
+
+/// The groups of one line.
+pub(super) struct Groups<'a> {
+    reader: &'a TextReader,
+    line: &'a str,
+}
+
+impl TextReader {
+    /// Fails if the pattern is invalid or too large, or lacks the group of a required field.
+    pub(super) fn new(mapping: &Mapping, pattern: &str) -> Result<Self> {
+        let regex = compile(pattern)?;
+        let groups = mapping
+            .resolve("`pattern`", |input| regex.group_info().to_index(PatternID::ZERO, &input.name))
+            .map_err(|error| error.hint("a field is a named group, such as `(?<amount>[0-9.]+)`"))?;
+        Ok(TextReader { captures: regex.create_captures(), regex, groups, unset: mapping.unset() })
+    }
+
+    pub(super) fn read<'a>(&'a mut self, record: &'a [u8]) -> Result<Groups<'a>> {
+        if record.len() > MAX_LINE_BYTES {
+            return Err(Error::invalid(format!(
+                "the line has {} bytes, more than the limit of {MAX_LINE_BYTES}",
+                record.len()
+            )));
+        }
+        let line = str::from_utf8(record).map_err(|_| Error::invalid("the line is not UTF-8"))?;
+        self.regex.captures(line, &mut self.captures);
+        if !self.captures.is_match() {
+            return Err(Error::invalid("the line does not match the source's `pattern`"));
+        }
+        Ok(Groups { reader: self, line })
+    }
+}
+
+fn compile(pattern: &str) -> Result<Regex> {
+    let too_large = || {
+        Error::invalid("`pattern` is too large")
+            .hint("use ASCII classes such as `[0-9]`, and `+` in place of counts")
+    };
+    let limit = Some(MAX_PATTERN_BYTES);
+    let nfa =
+        NFA::compiler().configure(NFA::config().nfa_size_limit(limit)).build(pattern).map_err(|error| {
+            match std::error::Error::source(&error) {
+                Some(cause) => Error::invalid(format!("`pattern` is not a regular expression: {cause}")),
+                None => too_large(),
+            }
+        })?;
+    if nfa.states().len().saturating_mul(nfa.group_info().all_group_len()) > MAX_GROUP_STATES {
+        return Err(too_large());
+    }
+    let config = Regex::config().hybrid_cache_capacity(MAX_PATTERN_BYTES);
+    Regex::builder().configure(config).build(pattern).map_err(|_| too_large())
+}
+
+impl Fields for Groups<'_> {
+    fn get(&self, input: &Input) -> Result<Option<Field<'_>>> {
+        let Some(group) = self.reader.groups[input.index] else { return Ok(None) };
+        Ok(match self.reader.captures.get_group(group).and_then(|span| self.line.get(span.range())) {
+            None => self.reader.unset.clone(),
+            Some("") => Some(Field::Scalar(Scalar::Null)),
+            Some(text) => Some(Field::Text(text.into())),
+        })
+    }
+}

@@ -1,0 +1,69 @@
+//! A connector together with everything that it refers to.
+
+use std::sync::Arc;
+
+use crate::Options;
+use embergrid_base::{resource::connection::ConnectionSpec, types::Result};
+use embergrid_core::{
+    catalog::{Catalog, Connector, Sink, Source},
+    partition::MapView,
+};
+
+/// A source or a sink as of one catalog, which for a check is the one that an apply would make.
+#[derive(Clone)]
+pub(crate) struct Definition<C> {
+    pub(crate) entry: Arc<C>,
+    pub(crate) connection: Arc<ConnectionSpec>,
+    pub(crate) map: Arc<MapView>,
+    pub(crate) options: Arc<Options>,
+    pub(crate) cluster: u64,
+    pub(crate) partition_count: u16,
+}
+
+pub(crate) type SourceDefinition = Definition<Source>;
+pub(crate) type SinkDefinition = Definition<Sink>;
+
+impl<C> Definition<C> {
+    fn resolve(
+        entry: &Arc<C>,
+        connection: &str,
+        map: &str,
+        catalog: &Catalog,
+        options: &Arc<Options>,
+    ) -> Result<Self> {
+        Ok(Definition {
+            entry: entry.clone(),
+            connection: catalog.connection(connection)?.clone(),
+            map: Arc::new(MapView::compile(catalog, catalog.map(map)?)?),
+            options: options.clone(),
+            cluster: catalog.cluster,
+            partition_count: catalog.partition_count,
+        })
+    }
+
+    fn name_after(&self, connector: &Connector) -> String {
+        format!("embergrid_{:016x}_{}", self.cluster, connector.id)
+    }
+}
+
+impl SourceDefinition {
+    pub(crate) fn of_source(source: &Arc<Source>, catalog: &Catalog, options: &Arc<Options>) -> Result<Self> {
+        Self::resolve(source, &source.spec.connection, &source.spec.map, catalog, options)
+    }
+
+    /// Names its replication slot, consumer group or session: unique among all clusters, and of `[a-z0-9_]` only.
+    pub(crate) fn external_name(&self) -> String {
+        self.name_after(&self.entry.connector)
+    }
+}
+
+impl SinkDefinition {
+    pub(crate) fn of_sink(sink: &Arc<Sink>, catalog: &Catalog, options: &Arc<Options>) -> Result<Self> {
+        Self::resolve(sink, &sink.spec.connection, &sink.spec.map, catalog, options)
+    }
+
+    /// Names its checkpoint in the target: unique among all clusters, and of `[a-z0-9_]` only.
+    pub(crate) fn external_name(&self) -> String {
+        self.name_after(&self.entry.connector)
+    }
+}

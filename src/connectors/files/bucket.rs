@@ -1,0 +1,248 @@
+//! The bucket of an `s3` connection.
+
+use std::{error::Error as _, ops::Range, time::Duration};
+
+use bytes::Bytes;
+use futures_util::TryStreamExt;
+use object_store::{
+    Certificate, ClientOptions, GetOptions, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, RetryConfig,
+    aws::{AmazonS3, AmazonS3Builder},
+    path::Path,
+};
+
+use super::{Object, directory::optional, pattern::Pattern};
+use crate::Options;
+use embergrid_base::{
+    resource::connection::S3Connection,
+    types::{Error, Result},
+};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Allows for the upload of a sink's largest file.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
+/// The client retries only briefly: the task does the rest, where the status shows it.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(2);
+
+const CHECK_KEY: &str = "check `access_key_id` and the secret that `secret_access_key` names";
+const CHECK_REGION: &str = "set `region` to that of the bucket";
+/// Causes and remedies, by a part of the client's error. The reply itself is not shown: it may quote a signed request.
+const DIAGNOSES: [(&str, &str, &str); 11] = [
+    ("NoSuchBucket", "the bucket does not exist", "create it, or correct `bucket`"),
+    ("InvalidAccessKeyId", "the access key is unknown", CHECK_KEY),
+    ("SignatureDoesNotMatch", "the secret access key is wrong", CHECK_KEY),
+    ("RequestTimeTooSkewed", "the clocks of node and store differ too much", "set the node's clock"),
+    ("AuthorizationHeaderMalformed", "the region is wrong", CHECK_REGION),
+    ("redirect", "the bucket is in another region", CHECK_REGION),
+    ("/latest/api/token", "the machine has no role", "set `access_key_id` and `secret_access_key`"),
+    (
+        "peer certificate",
+        "its certificate is not trusted",
+        "check the host in `endpoint`, and name its CA in `ca`",
+    ),
+    ("corrupt message", "it does not speak TLS", "check the scheme and the port in `endpoint`"),
+    (
+        "403 Forbidden",
+        "access is denied",
+        "check the key, and allow it to list, get and, for a sink, put objects",
+    ),
+    ("401 Unauthorized", "the login is refused", CHECK_KEY),
+];
+
+/// A client of one bucket.
+#[derive(Clone)]
+pub(super) struct Bucket {
+    client: AmazonS3,
+    name: String,
+}
+
+impl Bucket {
+    pub(super) fn new(options: &Options, spec: &S3Connection) -> Result<Self> {
+        // reqwest takes the provider of the process. This fails only if one is installed already.
+        drop(rustls::crypto::ring::default_provider().install_default());
+        let mut http = ClientOptions::new()
+            .with_connect_timeout(CONNECT_TIMEOUT)
+            .with_timeout(REQUEST_TIMEOUT)
+            .with_allow_http(spec.endpoint.as_ref().is_some_and(|url| url.starts_with("http://")));
+        if let Some(ca) = &spec.ca {
+            let bundle = Certificate::from_pem_bundle(options.secret(ca)?.as_bytes()).unwrap_or_default();
+            if bundle.is_empty() {
+                return Err(Error::invalid(format!(
+                    "the secret `{}` is not a certificate in PEM",
+                    ca.secret
+                )));
+            }
+            http = bundle.into_iter().fold(http, ClientOptions::with_root_certificate);
+        }
+        let mut builder = match (&spec.access_key_id, &spec.secret_access_key) {
+            (Some(id), Some(secret)) => {
+                check_header_value("access_key_id", id)?;
+                AmazonS3Builder::new().with_access_key_id(id).with_secret_access_key(options.secret(secret)?)
+            }
+            // The environment names the role of a container or a pod.
+            (None, None) => AmazonS3Builder::from_env(),
+            _ => {
+                return Err(Error::invalid(
+                    "expected both `access_key_id` and `secret_access_key`, or neither",
+                ));
+            }
+        };
+        if let Some(endpoint) = &spec.endpoint {
+            check_endpoint(endpoint)?;
+            builder = builder.with_endpoint(endpoint);
+        }
+        let region = spec.region.as_deref().unwrap_or("us-east-1");
+        check_url_part("region", region)?;
+        check_url_part("bucket", &spec.bucket)?;
+        let client = builder
+            .with_bucket_name(&spec.bucket)
+            .with_region(region)
+            .with_client_options(http)
+            .with_disable_bulk_delete(true)
+            .with_retry(RetryConfig {
+                max_retries: 2,
+                retry_timeout: RETRY_TIMEOUT,
+                ..RetryConfig::default()
+            })
+            .build()
+            .map_err(|error| Error::invalid(format!("failed to set up the S3 client: {error}")))?;
+        Ok(Bucket { client, name: spec.bucket.clone() })
+    }
+
+    /// Checks host, key and bucket. A policy may allow listing only under the prefixes of the connectors.
+    pub(super) async fn check(&self) -> Result<()> {
+        match self.client.list(None).try_next().await {
+            Err(error) if !error.to_string().contains("<Code>AccessDenied") => {
+                Err(self.failed("list", "", &error))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) async fn list(&self, pattern: &Pattern) -> Result<Vec<Object>> {
+        let (mut listing, mut objects) = (self.client.list(Some(&key(&pattern.prefix)?)), Vec::new());
+        while let Some(meta) =
+            listing.try_next().await.map_err(|error| self.failed("list", &pattern.prefix, &error))?
+        {
+            if pattern.matches(meta.location.as_ref()) {
+                objects.push(self.object(meta)?);
+                pattern.check_count(objects.len())?;
+            }
+        }
+        objects.sort_unstable_by(|a, b| a.path.cmp(&b.path));
+        Ok(objects)
+    }
+
+    pub(super) async fn find(&self, path: &str) -> Result<Option<Object>> {
+        let found = self.client.head(&key(path)?).await.map_err(|error| self.failed("find", path, &error));
+        optional(found)?.map(|meta| self.object(meta)).transpose()
+    }
+
+    pub(super) async fn read(&self, object: &Object, range: Range<u64>) -> Result<Bytes> {
+        let range = range.start..range.end.min(object.size);
+        if range.is_empty() {
+            return Ok(Bytes::new());
+        }
+        let options = GetOptions {
+            if_match: Some(object.version.clone()),
+            range: Some(range.into()),
+            ..GetOptions::default()
+        };
+        let unread = |error| self.failed("read", &object.path, &error);
+        self.client
+            .get_opts(&key(&object.path)?, options)
+            .await
+            .map_err(unread)?
+            .bytes()
+            .await
+            .map_err(unread)
+    }
+
+    pub(super) async fn create(&self, path: &str, content: Bytes) -> Result<bool> {
+        match self.client.put_opts(&key(path)?, content.into(), PutMode::Create.into()).await {
+            Ok(_) => Ok(true),
+            Err(object_store::Error::AlreadyExists { .. }) => Ok(false),
+            Err(error) => Err(self.failed("create", path, &error)),
+        }
+    }
+
+    /// Creates a hidden object twice, for a store that ignores `If-None-Match` would not fence a stale sink.
+    pub(super) async fn check_writable(&self, directory: &str) -> Result<()> {
+        let path = format!("{}/.embergrid-{:016x}.tmp", directory.trim_end_matches('/'), fastrand::u64(..));
+        self.create(&path, Bytes::new()).await?;
+        let is_replaced = self.create(&path, Bytes::new()).await;
+        // MinIO resets the connection after a failed precondition, which the client does not retry. A sink needs no permission
+        // to delete.
+        let key = key(&path)?;
+        if self.client.delete(&key).await.is_err()
+            && let Err(error) = self.client.delete(&key).await
+        {
+            tracing::warn!(error = %self.failed("delete", &path, &error), "failed to remove an empty test object");
+        }
+        if is_replaced? {
+            return Err(Error::invalid("the object store ignores conditional writes (`If-None-Match`)")
+                .hint("a sink needs them; upgrade the store"));
+        }
+        Ok(())
+    }
+
+    fn object(&self, meta: ObjectMeta) -> Result<Object> {
+        let path = meta.location.to_string();
+        let version =
+            meta.e_tag.ok_or_else(|| Error::invalid(format!("s3://{}/{path} has no ETag", self.name)))?;
+        Ok(Object { path, size: meta.size, version })
+    }
+
+    fn failed(&self, verb: &str, path: &str, error: &object_store::Error) -> Error {
+        let what = format!("failed to {verb} s3://{}/{path}", self.name);
+        let causes = std::iter::successors(error.source(), |&cause| cause.source());
+        let innermost = causes.last().map(ToString::to_string).unwrap_or_default();
+        let text = format!("{error} {innermost}");
+        let text = if path.is_empty() { text } else { text.replace(path, "") };
+        match (error, DIAGNOSES.iter().find(|(mark, ..)| text.contains(mark))) {
+            (object_store::Error::Precondition { .. }, _) => {
+                Error::conflict(format!("{what}: it has changed"))
+            }
+            (_, Some((_, cause, remedy))) => Error::invalid(format!("{what}: {cause}")).hint(*remedy),
+            (object_store::Error::NotFound { .. }, _) => {
+                Error::not_found(format!("{what}: it does not exist"))
+            }
+            _ => {
+                let cause: String =
+                    innermost.chars().take_while(|c| !matches!(c, '<' | '\n')).take(200).collect();
+                Error::unavailable(format!("{what}: {}", cause.trim_end_matches([' ', ':'])))
+                    .hint("check `endpoint` and `region`, and that the node can reach the store")
+            }
+        }
+    }
+}
+
+fn key(path: &str) -> Result<Path> {
+    Path::parse(path).map_err(|error| Error::invalid(format!("`{path}` is not a path in a bucket: {error}")))
+}
+
+// The client panics on a request that it cannot sign, so these are checked first.
+
+fn check_endpoint(endpoint: &str) -> Result<()> {
+    let is_http = endpoint.starts_with("http://") || endpoint.starts_with("https://");
+    if is_http
+        && endpoint.bytes().all(|byte| byte.is_ascii_graphic())
+        && reqwest::Url::parse(endpoint).is_ok()
+    {
+        return Ok(());
+    }
+    Err(Error::invalid("expected a URL such as `https://minio:9000` in `endpoint`"))
+}
+
+fn check_header_value(setting: &str, value: &str) -> Result<()> {
+    if value.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return Ok(());
+    }
+    Err(Error::invalid(format!("expected printable ASCII without spaces in `{setting}`")))
+}
+
+fn check_url_part(setting: &str, value: &str) -> Result<()> {
+    if value.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte)) {
+        return Ok(());
+    }
+    Err(Error::invalid(format!("expected only letters, digits, `-`, `.` and `_` in `{setting}`")))
+}

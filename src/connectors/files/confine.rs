@@ -1,0 +1,149 @@
+//! Confines file access to `connectors.roots`.
+//!
+//! A path is resolved and checked, and then opened component by component without following links. So the check holds for the
+//! opened file, even if a link is swapped in meanwhile.
+
+use std::{
+    fs::File,
+    io::{self, ErrorKind, Read},
+    os::fd::OwnedFd,
+    path::{Path, PathBuf},
+};
+
+use rustix::fs::{Mode, OFlags, openat};
+
+use crate::Options;
+use embergrid_base::types::{Error, Result};
+
+/// Without `NONBLOCK`, opening a FIFO would wait for a writer.
+const READ: OFlags = OFlags::RDONLY.union(OFlags::CLOEXEC).union(OFlags::NOFOLLOW).union(OFlags::NONBLOCK);
+
+/// The resolved directories that connectors may and may not use.
+pub(super) struct Confinement {
+    roots: Vec<PathBuf>,
+    private: Vec<PathBuf>,
+}
+
+impl Confinement {
+    pub(super) fn new(options: &Options) -> Self {
+        let resolve = |path: &PathBuf| path.canonicalize().unwrap_or_else(|_| path.clone());
+        Confinement {
+            roots: options.roots.iter().map(resolve).collect(),
+            private: options.data_dir.iter().chain(&options.secrets_dir).map(resolve).collect(),
+        }
+    }
+
+    /// Whether a resolved path is in the data or the secrets directory.
+    pub(super) fn is_private(&self, path: &Path) -> bool {
+        self.private.iter().any(|private| path.starts_with(private))
+    }
+
+    /// The root that contains `resolved`. Errors show `path`, and not where its links lead.
+    fn root_of(&self, resolved: &Path, path: &Path) -> Result<&Path> {
+        if self.is_private(resolved) {
+            return Err(Error::invalid(format!(
+                "{} is in the node's data or secrets directory",
+                path.display()
+            ))
+            .hint("connectors never use those; choose another directory"));
+        }
+        let root = self.roots.iter().find(|root| resolved.starts_with(root)).ok_or_else(|| {
+            Error::invalid(format!("{} is not under `connectors.roots`", path.display()))
+                .hint("add its directory to `roots` in the `[connectors]` settings of the node, and restart the node")
+        })?;
+        Ok(root)
+    }
+
+    /// The path without links. Errors do not tell whether a file outside the roots exists.
+    pub(super) fn resolve(&self, path: &Path) -> Result<PathBuf> {
+        let resolved = path.canonicalize();
+        let existing = match &resolved {
+            Ok(resolved) => resolved.clone(),
+            Err(_) => path.ancestors().find_map(|above| above.canonicalize().ok()).unwrap_or_default(),
+        };
+        if resolved.is_ok() || !self.roots.iter().any(|root| root == path) {
+            self.root_of(&existing, path)?;
+        }
+        resolved.map_err(|error| failed("open", path, error))
+    }
+
+    /// Opens a file or a directory for reading.
+    pub(super) fn open(&self, path: &Path) -> Result<OwnedFd> {
+        let resolved = self.resolve(path)?;
+        let root = self.root_of(&resolved, path)?;
+        let mut below = resolved.components().skip(root.components().count());
+        rustix::fs::open(root, READ, Mode::empty())
+            .and_then(|root| {
+                below.try_fold(root, |at, name| openat(at, name.as_os_str(), READ, Mode::empty()))
+            })
+            .map_err(|error| failed("open", path, error))
+    }
+
+    /// Opens a regular file for reading.
+    pub(super) fn open_file(&self, path: &Path) -> Result<File> {
+        let file = File::from(self.open(path)?);
+        if !file.metadata().map_err(|error| failed("open", path, error))?.is_file() {
+            return Err(Error::invalid(format!("{} is not a regular file", path.display())));
+        }
+        Ok(file)
+    }
+}
+
+/// The error of a file operation: `not_found` for a missing file.
+pub(super) fn failed(verb: &str, path: &Path, error: impl Into<io::Error>) -> Error {
+    let error = error.into();
+    let message = format!("failed to {verb} {}: {error}", path.display());
+    match error.kind() {
+        ErrorKind::NotFound => {
+            Error::not_found(message).hint("check the path, and that it exists on this node")
+        }
+        ErrorKind::PermissionDenied => Error::invalid(message).hint("give the node's user access to it"),
+        _ => Error::unavailable(message),
+    }
+}
+
+impl Options {
+    /// The content of the file at an absolute path under `roots`, of at most `max_bytes`.
+    pub(crate) fn read_file(&self, path: &str, max_bytes: u64) -> Result<Vec<u8>> {
+        if !Path::new(path).is_absolute() {
+            return Err(Error::invalid(format!("expected an absolute path, got `{path}`")));
+        }
+        let (file, mut content) = (Confinement::new(self).open_file(path.as_ref())?, Vec::new());
+        let read = file.take(max_bytes.saturating_add(1)).read_to_end(&mut content);
+        if read.map_err(|error| failed("read", path.as_ref(), error))? as u64 > max_bytes {
+            return Err(Error::invalid(format!("{path} is larger than the limit of {max_bytes} bytes")));
+        }
+        Ok(content)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{fs, os::unix::fs::symlink};
+
+    use super::*;
+
+    #[test]
+    fn only_regular_files_under_a_root_are_read() {
+        let top = tempfile::tempdir().unwrap();
+        let at = |path: &str| top.path().join(path);
+        fs::create_dir_all(at("root/data")).unwrap();
+        for file in ["outside", "root/inside", "root/data/log"] {
+            fs::write(at(file), "abc").unwrap();
+        }
+        for (link, target) in
+            [("root/out", "outside"), ("root/in", "root/inside"), ("root/log", "root/data/log")]
+        {
+            symlink(at(target), at(link)).unwrap();
+        }
+        let options =
+            Options { roots: vec![at("root")], data_dir: Some(at("root/data")), ..Options::default() };
+        let read = |path: &str, max_bytes| options.read_file(at(path).to_str().unwrap(), max_bytes);
+        assert_eq!(read("root/in", 3).unwrap(), b"abc");
+        assert!(read("root/inside", 2).is_err());
+        for path in ["outside", "missing", "root/../outside", "root/out", "root/data/log", "root/log", "root"]
+        {
+            assert_eq!(read(path, 3).unwrap_err().class, embergrid_base::types::Class::Invalid, "{path}");
+        }
+    }
+}

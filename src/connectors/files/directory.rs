@@ -1,0 +1,226 @@
+//! The directory of a `files` connection. All calls block.
+
+use std::{
+    fs::{self, File, Metadata},
+    io::{self, ErrorKind, Read, Seek, SeekFrom, Write},
+    ops::Range,
+    os::{fd::OwnedFd, unix::fs::MetadataExt},
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use bytes::Bytes;
+use rustix::{
+    fs::{AtFlags, Mode, OFlags, fsync, linkat, mkdirat, openat, unlinkat},
+    io::Errno,
+};
+
+use super::{
+    Object,
+    confine::{Confinement, failed},
+    pattern::{Pattern, check_relative, is_hidden},
+};
+use crate::Options;
+use embergrid_base::types::{Class, Error, Result};
+
+/// A directory under `connectors.roots`.
+#[derive(Clone)]
+pub(super) struct Directory {
+    options: Arc<Options>,
+    path: Arc<Path>,
+}
+
+impl Directory {
+    pub(super) fn new(options: &Arc<Options>, path: &str) -> Self {
+        Directory { options: options.clone(), path: Path::new(path).into() }
+    }
+
+    /// Runs blocking calls off the runtime's threads.
+    pub(super) async fn run<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Directory) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let directory = self.clone();
+        let done = tokio::task::spawn_blocking(move || work(&directory)).await;
+        done.map_err(|_| Error::internal("a file operation has panicked or was cancelled"))?
+    }
+
+    /// Checks that it exists and may be read.
+    pub(super) fn check(&self) -> Result<()> {
+        let resolved = Confinement::new(&self.options).resolve(&self.path)?;
+        fs::read_dir(resolved).map(drop).map_err(|error| failed("list", &self.path, error))
+    }
+
+    fn join(&self, path: &str) -> Result<PathBuf> {
+        check_relative(path).map(|()| self.path.join(path))
+    }
+
+    /// The regular files that match, by path. Wildcards follow links to files, but not to directories.
+    pub(super) fn list(&self, pattern: &Pattern) -> Result<Vec<(String, Metadata)>> {
+        // A directory that is not mounted must not look like one whose files were deleted.
+        self.check()?;
+        let confinement = Confinement::new(&self.options);
+        let Some(top) = optional(confinement.resolve(&self.join(&pattern.prefix)?))? else {
+            return Ok(Vec::new());
+        };
+        let (mut files, mut pending) = (Vec::new(), vec![(top, pattern.prefix.clone(), 0)]);
+        while let Some((directory, prefix, depth)) = pending.pop() {
+            let unlisted = |error| failed("list", &directory, error);
+            for entry in optional(fs::read_dir(&directory).map_err(unlisted))?.into_iter().flatten() {
+                let entry = entry.map_err(unlisted)?;
+                let name = entry.file_name();
+                let Some(name) = name.to_str().filter(|name| !is_hidden(name)) else { continue };
+                let (path, full) = (format!("{prefix}{name}"), entry.path());
+                if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+                    if depth < pattern.depth && !confinement.is_private(&full) {
+                        pending.push((full, path + "/", depth + 1));
+                    }
+                } else if pattern.matches(&path) {
+                    let metadata =
+                        optional(fs::metadata(&full).map_err(|error| failed("open", &full, error)))?;
+                    files.extend(metadata.filter(Metadata::is_file).map(|metadata| (path, metadata)));
+                    pattern.check_count(files.len())?;
+                }
+            }
+        }
+        files.sort_unstable_by(|a, b| a.0.cmp(&b.0));
+        Ok(files)
+    }
+
+    pub(super) fn open(&self, path: &str) -> Result<OpenFile> {
+        let path = self.join(path)?;
+        Ok(OpenFile { file: Confinement::new(&self.options).open_file(&path)?, path })
+    }
+
+    pub(super) fn find(&self, path: &str) -> Result<Option<Object>> {
+        self.check()?;
+        optional(self.open(path))?.map(|file| Ok(object(path.to_owned(), &file.metadata()?))).transpose()
+    }
+
+    pub(super) fn read(&self, expected: &Object, range: Range<u64>) -> Result<Bytes> {
+        let file = self.open(&expected.path)?;
+        let bytes = file.read(range.start..range.end.min(expected.size))?;
+        if version(&file.metadata()?) != expected.version {
+            return Err(Error::conflict(format!("the file `{}` has changed", expected.path)));
+        }
+        Ok(bytes.into())
+    }
+
+    /// Writes a hidden file and links it to its name, which fails if that exists.
+    pub(super) fn create(&self, path: &str, content: &[u8]) -> Result<bool> {
+        let (parent, name) = path.rsplit_once('/').unwrap_or(("", path));
+        let (full, directory) = (self.join(path)?, self.create_directories(parent)?);
+        let linked = with_temporary(&directory, |mut file, temporary| {
+            file.write_all(content)?;
+            file.sync_all()?;
+            let is_new = match linkat(&directory, temporary, &directory, name, AtFlags::empty()) {
+                Err(Errno::EXIST) => false,
+                linked => linked.map(|()| true)?,
+            };
+            fsync(&directory)?;
+            Ok(is_new)
+        });
+        linked.map_err(|error| failed("create", &full, error))
+    }
+
+    fn create_directories(&self, path: &str) -> Result<OwnedFd> {
+        let (confinement, mut full) = (Confinement::new(&self.options), self.path.to_path_buf());
+        let mut directory = confinement.open(&full)?;
+        for name in path.split('/').filter(|name| !name.is_empty()) {
+            full.push(name);
+            match mkdirat(&directory, name, Mode::from_raw_mode(0o777)) {
+                Err(Errno::EXIST) => {}
+                made => {
+                    made.and_then(|()| fsync(&directory)).map_err(|error| failed("create", &full, error))?
+                }
+            }
+            directory = confinement.open(&full)?;
+        }
+        Ok(directory)
+    }
+
+    /// Tries a file and a hard link in the directory, or in the nearest one above it that exists.
+    pub(super) fn check_writable(&self, path: &str) -> Result<()> {
+        self.check()?;
+        let full = self.join(path)?;
+        let existing = full.ancestors().find(|above| above.exists()).unwrap_or(&self.path);
+        let directory = Confinement::new(&self.options).open(existing)?;
+        let tried = with_temporary(&directory, |_, temporary| {
+            let link = format!("{temporary}.link");
+            linkat(&directory, temporary, &directory, &link, AtFlags::empty())?;
+            Ok(unlinkat(&directory, &link, AtFlags::empty())?)
+        });
+        tried.map_err(|error| failed("create a file and a hard link in", existing, error))
+    }
+}
+
+/// Calls `work` with a new hidden file and its name, and then removes that name.
+fn with_temporary<T>(directory: &OwnedFd, work: impl FnOnce(File, &str) -> io::Result<T>) -> io::Result<T> {
+    let name = format!(".embergrid-{:016x}.tmp", fastrand::u64(..));
+    let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
+    let done = work(openat(directory, &name, flags, Mode::from_raw_mode(0o666))?.into(), &name);
+    match unlinkat(directory, &name, AtFlags::empty()).map_err(io::Error::from) {
+        Err(error) if done.is_ok() && error.kind() != ErrorKind::NotFound => Err(error),
+        _ => done,
+    }
+}
+
+/// A regular file, with its path for errors.
+pub(super) struct OpenFile {
+    file: File,
+    path: PathBuf,
+}
+
+impl OpenFile {
+    pub(super) fn metadata(&self) -> Result<Metadata> {
+        self.file.metadata().map_err(|error| failed("read", &self.path, error))
+    }
+
+    /// The bytes of a range; fewer if the file ends before.
+    pub(super) fn read(&self, range: Range<u64>) -> Result<Vec<u8>> {
+        let (mut file, length) = (&self.file, range.end.saturating_sub(range.start));
+        let mut bytes = Vec::with_capacity(length as usize);
+        file.seek(SeekFrom::Start(range.start))
+            .and_then(|_| file.take(length).read_to_end(&mut bytes))
+            .map_err(|error| failed("read", &self.path, error))?;
+        Ok(bytes)
+    }
+}
+
+pub(super) fn object(path: String, metadata: &Metadata) -> Object {
+    Object { path, size: metadata.len(), version: version(metadata) }
+}
+
+fn version(metadata: &Metadata) -> String {
+    format!("{}-{}.{:09}", metadata.len(), metadata.mtime(), metadata.mtime_nsec())
+}
+
+/// Turns `not_found` into `None`.
+pub(super) fn optional<T>(result: Result<T>) -> Result<Option<T>> {
+    match result {
+        Err(error) if error.class == Class::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_is_created_once_and_read_by_its_version() {
+        let top = tempfile::tempdir().unwrap();
+        let options = Arc::new(Options { roots: vec![top.path().into()], ..Options::default() });
+        let directory = Directory::new(&options, top.path().to_str().unwrap());
+        directory.check_writable("a/b").unwrap();
+        assert_eq!(fs::read_dir(top.path()).unwrap().count(), 0);
+        assert!(directory.create("a/b/1", b"first").unwrap());
+        assert!(!directory.create("a/b/1", b"second").unwrap());
+        assert_eq!(directory.list(&Pattern::new("a/**/*").unwrap()).unwrap()[0].0, "a/b/1");
+        let found = directory.find("a/b/1").unwrap().unwrap();
+        assert_eq!(directory.read(&found, 1..4).unwrap(), "irs");
+        fs::write(top.path().join("a/b/1"), "changed").unwrap();
+        assert_eq!(directory.read(&found, 1..4).unwrap_err().class, Class::Conflict);
+        assert_eq!(directory.find("a/c/1").unwrap(), None);
+    }
+}

@@ -1,0 +1,142 @@
+//! Lists and reads log files, which grow and are rotated meanwhile.
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet, HashMap},
+    ops::Range,
+    os::unix::fs::MetadataExt,
+    sync::Arc,
+};
+
+use parking_lot::Mutex;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{
+    directory::{Directory, OpenFile, optional},
+    framing::Framer,
+    is_compressed,
+    pattern::Pattern,
+    plan::{Content, File, Listing, inode_tag, log_key, log_order, same_head},
+    records::Layout,
+};
+use embergrid_base::types::{Error, Result};
+
+/// The bytes that are tried first, and the most, for the hash of a file's first record.
+const HEAD_BYTES: [u64; 2] = [4 << 10, 64 << 10];
+/// The bytes at the end of a file that are compared with its possible original, or searched for a line break.
+const TAIL_BYTES: u64 = 64 << 10;
+/// The most files that a possible copy is compared with: the latest ones that begin alike.
+const MAX_ORIGINALS: usize = 8;
+
+/// Inode, time of the last write, and size. A file is read again only when they change.
+type Stamp = (u64, (i64, i64), u64);
+
+/// The log files of a source. All calls but those of `directory` block.
+pub(super) struct Logs {
+    pub(super) directory: Directory,
+    pattern: Pattern,
+    layout: Layout,
+    /// The keys of the last listing.
+    keys: Mutex<HashMap<Stamp, Option<u64>>>,
+}
+
+impl Logs {
+    pub(super) fn new(directory: Directory, pattern: &str, layout: Layout) -> Result<Arc<Self>> {
+        Ok(Arc::new(Logs { directory, pattern: Pattern::new(pattern)?, layout, keys: Mutex::default() }))
+    }
+
+    /// Lists all files beside those that match, for a rotation may give a file a name that does not.
+    pub(super) fn list(&self, known: &BTreeSet<u64>) -> Result<Listing> {
+        let cached = std::mem::take(&mut *self.keys.lock());
+        let (mut listing, mut keys, mut files) = (Listing::default(), HashMap::new(), BTreeMap::new());
+        let mut entries = self.directory.list(&self.pattern.siblings()?)?;
+        // Of several names of one file, the last counts.
+        entries.sort_by_cached_key(|(path, _)| self.pattern.matches(path));
+        for (path, metadata) in entries.into_iter().filter(|(path, _)| !is_compressed(path)) {
+            let (inode, size, is_wanted) = (metadata.ino(), metadata.len(), self.pattern.matches(&path));
+            let stamp = (inode, (metadata.mtime(), metadata.mtime_nsec()), size);
+            let key =
+                match cached.get(&stamp).map_or_else(|| self.identify(&path, inode), |key| Ok(Some(*key))) {
+                    Ok(Some(key)) => key,
+                    Err(error) if is_wanted => return Err(error),
+                    _ => continue,
+                };
+            keys.insert(stamp, key);
+            listing.inodes.insert(inode_tag(inode));
+            files.extend(
+                key.map(|key| (key, (File { path, key, size, content: Content::Log, is_wanted }, stamp.1))),
+            );
+        }
+        *self.keys.lock() = keys;
+        for (file, _) in files.values() {
+            let mut originals = Vec::new();
+            if file.is_wanted && !known.contains(&file.key) {
+                originals.extend(known.range(same_head(file.key)).filter_map(|key| files.get(key)));
+                originals.sort_unstable_by_key(|(_, written)| Reverse(*written));
+            }
+            let mut is_wanted = file.is_wanted;
+            for (original, _) in originals.into_iter().take(MAX_ORIGINALS) {
+                is_wanted = is_wanted && self.differs(file, original)?;
+            }
+            listing.files.push(File { is_wanted, ..file.clone() });
+        }
+        let matches = |file: &File| self.pattern.matches(&file.path);
+        listing.files.sort_by(|a, b| (matches(a), log_order(&a.path)).cmp(&(matches(b), log_order(&b.path))));
+        Ok(listing)
+    }
+
+    /// The key of a listed file, if it has one yet. The outer option is none if the path now names another file.
+    fn identify(&self, path: &str, inode: u64) -> Result<Option<Option<u64>>> {
+        match optional(self.directory.open(path))? {
+            Some(file) if file.metadata()?.ino() == inode => self.key(&file).map(Some),
+            _ => Ok(None),
+        }
+    }
+
+    /// None until the first record after the header is whole.
+    fn key(&self, file: &OpenFile) -> Result<Option<u64>> {
+        let inode = file.metadata()?.ino();
+        for limit in HEAD_BYTES {
+            let head = file.read(0..limit)?;
+            let (mut framer, mut input) = (Framer::new(self.layout.is_csv, 0), &head[..]);
+            let first =
+                std::iter::from_fn(|| framer.next(&mut input)).nth(usize::from(self.layout.has_header));
+            match first {
+                Some(record) => return Ok(Some(log_key(xxh3_64(&head[..record.end as usize]), inode))),
+                None if head.len() as u64 == HEAD_BYTES[1] => {
+                    return Ok(Some(log_key(xxh3_64(&head), inode)));
+                }
+                None => {}
+            }
+        }
+        Ok(None)
+    }
+
+    /// Whether a file is certainly not a copy of another. Between copy and truncation, `copytruncate` shows both.
+    fn differs(&self, file: &File, original: &File) -> Result<bool> {
+        let tail = file.size.saturating_sub(TAIL_BYTES)..file.size;
+        let read = |file| match self.read(file, tail.clone()) {
+            Err(error) if super::is_outdated(&error) => Ok(None),
+            read => read.map(Some),
+        };
+        Ok(read(file)?.zip(read(original)?).is_some_and(|(ours, theirs)| ours != theirs))
+    }
+
+    /// Some bytes of a file; fewer if it ends before. Fails with `conflict` or `not_found` if it has been rotated.
+    pub(super) fn read(&self, file: &File, range: Range<u64>) -> Result<Vec<u8>> {
+        let opened = self.directory.open(&file.path)?;
+        let bytes = opened.read(range)?;
+        // After the read, so that the bytes cannot be those of a file that was truncated and written again.
+        if self.key(&opened)? != Some(file.key) {
+            return Err(Error::conflict(format!("the file `{}` was rotated while it was read", file.path)));
+        }
+        Ok(bytes)
+    }
+
+    /// The position after the last line break.
+    pub(super) fn last_boundary(&self, file: &File) -> Result<u64> {
+        let start = file.size.saturating_sub(TAIL_BYTES);
+        let tail = self.read(file, start..file.size)?;
+        Ok(tail.iter().rposition(|byte| *byte == b'\n').map_or(file.size, |at| start + at as u64 + 1))
+    }
+}

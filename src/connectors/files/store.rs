@@ -1,0 +1,122 @@
+//! A directory or a bucket, as a store of immutable files.
+
+use std::{ops::Range, sync::Arc};
+
+use bytes::Bytes;
+
+#[cfg(feature = "s3")]
+use super::bucket::Bucket;
+use super::{
+    directory::{Directory, object},
+    pattern::Pattern,
+};
+use crate::Options;
+use embergrid_base::{
+    resource::connection::ConnectionSpec,
+    types::{Error, Result},
+};
+
+/// The files of a connection of type `files` or `s3`. Paths are relative to it, with `/`. Clones share the client.
+#[derive(Clone)]
+pub(crate) struct Store(Backend);
+
+#[derive(Clone)]
+enum Backend {
+    Directory(Directory),
+    #[cfg(feature = "s3")]
+    Bucket(Bucket),
+}
+
+/// One version of a file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Object {
+    pub(crate) path: String,
+    pub(crate) size: u64,
+    /// The ETag; on disk, the size and the time of the last change.
+    pub(crate) version: String,
+}
+
+impl Store {
+    pub(crate) fn open(options: &Arc<Options>, connection: &ConnectionSpec) -> Result<Self> {
+        match connection {
+            ConnectionSpec::Files(files) => {
+                Ok(Store(Backend::Directory(Directory::new(options, &files.directory))))
+            }
+            #[cfg(feature = "s3")]
+            ConnectionSpec::S3(s3) => Ok(Store(Backend::Bucket(Bucket::new(options, s3)?))),
+            other => Err(Error::invalid(format!(
+                "this build cannot use the files of a connection of type `{}`",
+                other.type_name()
+            ))
+            .hint("build it with `--features s3`")),
+        }
+    }
+
+    /// Checks that the directory or the bucket can be reached.
+    pub(super) async fn check(&self) -> Result<()> {
+        match &self.0 {
+            Backend::Directory(directory) => directory.run(Directory::check).await,
+            #[cfg(feature = "s3")]
+            Backend::Bucket(bucket) => bucket.check().await,
+        }
+    }
+
+    /// The files that match a glob pattern, by path. Names that begin with `.` or `_` are hidden.
+    pub(crate) async fn list(&self, pattern: &str) -> Result<Vec<Object>> {
+        let pattern = Pattern::new(pattern)?;
+        match &self.0 {
+            Backend::Directory(directory) => {
+                let files = directory.run(move |directory| directory.list(&pattern)).await?;
+                Ok(files.into_iter().map(|(path, metadata)| object(path, &metadata)).collect())
+            }
+            #[cfg(feature = "s3")]
+            Backend::Bucket(bucket) => bucket.list(&pattern).await,
+        }
+    }
+
+    /// The file of this path, if there is one.
+    pub(crate) async fn find(&self, path: &str) -> Result<Option<Object>> {
+        let path = path.to_owned();
+        match &self.0 {
+            Backend::Directory(directory) => directory.run(move |directory| directory.find(&path)).await,
+            #[cfg(feature = "s3")]
+            Backend::Bucket(bucket) => bucket.find(&path).await,
+        }
+    }
+
+    /// Some bytes of a file. Fails with `conflict` if it has another version now, and with `not_found` if it is gone.
+    pub(crate) async fn read(&self, object: &Object, range: Range<u64>) -> Result<Bytes> {
+        let object = object.clone();
+        match &self.0 {
+            Backend::Directory(directory) => {
+                directory.run(move |directory| directory.read(&object, range)).await
+            }
+            #[cfg(feature = "s3")]
+            Backend::Bucket(bucket) => bucket.read(&object, range).await,
+        }
+    }
+
+    /// Creates a file with its directories, atomically and durably. Returns false, without a change, if it exists.
+    pub(crate) async fn create(&self, path: &str, content: Bytes) -> Result<bool> {
+        let path = path.to_owned();
+        match &self.0 {
+            Backend::Directory(directory) => {
+                directory.run(move |directory| directory.create(&path, &content)).await
+            }
+            #[cfg(feature = "s3")]
+            Backend::Bucket(bucket) => bucket.create(&path, content).await,
+        }
+    }
+
+    /// Checks that files can be created in a directory. It leaves nothing behind.
+    pub(crate) async fn check_writable(&self, directory: &str) -> Result<()> {
+        let path = directory.to_owned();
+        match &self.0 {
+            Backend::Directory(directory) => {
+                directory.run(move |directory| directory.check_writable(&path)).await
+            }
+            #[cfg(feature = "s3")]
+            Backend::Bucket(bucket) => bucket.check_writable(&path).await,
+        }
+    }
+}

@@ -1,0 +1,208 @@
+//! The service's view of the connectors: probes and task reports.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    fmt,
+    sync::Arc,
+    time::Duration,
+};
+
+use futures_util::{FutureExt, future::BoxFuture};
+use parking_lot::Mutex;
+use serde_json::Value;
+use tokio::task::JoinSet;
+
+use crate::{
+    Connectors, Options, adapter,
+    definition::Definition,
+    source::{Decoded, Item},
+    supervisor::Shared,
+};
+use embergrid_base::{
+    resource::connector::ConnectorLag,
+    row::{RowRef, scalar_to_json, to_json},
+    types::{ConnectorId, Error, Result},
+};
+use embergrid_core::{
+    catalog::{Catalog, Map},
+    partition::RecordOp,
+};
+use embergrid_node::runtime::Grid;
+use embergrid_service::{
+    connectors::{ConnectorHost, Probe, TaskReport},
+    row_json::keyed,
+};
+
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
+/// The samples that a rate spans: five intervals.
+const RATE_SAMPLES: usize = 6;
+/// The most characters of a previewed record.
+const PREVIEW_CHARS: usize = 2000;
+
+impl Connectors {
+    /// The host to give to the node's service. Call it once: it starts the sampling of rates.
+    pub fn host(&self, grid: &Grid) -> Arc<dyn ConnectorHost> {
+        let host = Arc::new(Host { shared: self.shared.clone(), rates: Mutex::default() });
+        let (sampled, grid) = (host.clone(), grid.clone());
+        self.shared.runtime.spawn(async move {
+            loop {
+                sampled.sample(grid.mono_us());
+                tokio::time::sleep(SAMPLE_INTERVAL).await;
+            }
+        });
+        host
+    }
+}
+
+struct Host {
+    shared: Arc<Shared>,
+    rates: Mutex<BTreeMap<ConnectorId, Rate>>,
+}
+
+impl Host {
+    fn sample(&self, now_us: u64) {
+        let tasks = self.shared.tasks.lock().clone();
+        let mut rates = self.rates.lock();
+        rates.retain(|id, _| tasks.contains_key(id));
+        for (id, status) in tasks {
+            rates.entry(id).or_default().sample(now_us, status.observed().records);
+        }
+    }
+}
+
+impl fmt::Debug for Host {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Host").finish_non_exhaustive()
+    }
+}
+
+impl ConnectorHost for Host {
+    fn probe(&self, catalog: Arc<Catalog>, probe: Probe) -> BoxFuture<'static, Result<Vec<String>>> {
+        // The set aborts the task when the caller gives up.
+        let mut task = JoinSet::new();
+        task.spawn_on(run(self.shared.options.clone(), catalog, probe).boxed(), &self.shared.runtime);
+        Box::pin(async move {
+            let ended = task.join_next().await.and_then(|joined| joined.ok());
+            ended.unwrap_or_else(|| Err(Error::internal("the check was aborted").hint("see the node's log")))
+        })
+    }
+
+    fn tasks(&self) -> BTreeMap<ConnectorId, TaskReport> {
+        let tasks = self.shared.tasks.lock().clone();
+        let rates = self.rates.lock();
+        let reports = tasks.into_iter().map(|(id, status)| {
+            let observed = status.observed();
+            let report = TaskReport {
+                is_connected: observed.is_connected,
+                error: observed.error.or(observed.stall).map(|error| error.to_string()),
+                records: observed.records,
+                records_per_second: rates.get(&id).map_or(0.0, Rate::per_second),
+                repeats: observed.repeats,
+                dead_letters: observed.dead_letters,
+                overruns: observed.overruns,
+                lag: ConnectorLag {
+                    records: observed.lag.records,
+                    bytes: observed.lag.bytes,
+                    seconds: observed.lag.seconds,
+                    wal_bytes: observed.lag.retained_bytes,
+                },
+                entities: observed.entities,
+                has_scattered_entity: observed.has_scattered_entity,
+            };
+            (id, report)
+        });
+        reports.collect()
+    }
+}
+
+async fn run(options: Arc<Options>, catalog: Arc<Catalog>, probe: Probe) -> Result<Vec<String>> {
+    let missing = || Error::not_found("it is not in the catalog");
+    match probe {
+        Probe::Connection(name) => adapter::check_connection(&options, catalog.connection(&name)?).await?,
+        Probe::Source { name, preview } => {
+            let source = catalog.sources().get(&name).ok_or_else(missing)?;
+            let source = Definition::of_source(source, &catalog, &options)?;
+            let items = adapter::check_source(&source, preview).await?;
+            return Ok(items
+                .into_iter()
+                .take(preview)
+                .map(|item| preview_line(&source.map.map, item))
+                .collect());
+        }
+        Probe::Sink(name) => {
+            let sink = catalog.sinks().get(&name).ok_or_else(missing)?;
+            adapter::check_sink(&Definition::of_sink(sink, &catalog, &options)?).await?;
+        }
+        Probe::CleanUp(source) => {
+            adapter::clean_up_source(&Definition::of_source(&source, &catalog, &options)?).await?;
+        }
+    }
+    Ok(Vec::new())
+}
+
+/// A record as a dry run shows it.
+fn preview_line(map: &Map, item: Item) -> String {
+    let line = item.decoded.and_then(|decoded| describe(map, &decoded));
+    let mut line = line.unwrap_or_else(|error| format!("dead letter: {error}"));
+    if let Some((end, _)) = line.char_indices().nth(PREVIEW_CHARS) {
+        line.replace_range(end.., "...");
+    }
+    line
+}
+
+fn describe(map: &Map, Decoded { key, op }: &Decoded) -> Result<String> {
+    let key = serde_json::json!(keyed(key, serde_json::Map::new()));
+    Ok(match (op, map.schema()) {
+        (RecordOp::Put(row), Some(schema)) => {
+            format!("row {key}: {}", Value::Object(to_json(RowRef::trusted(schema, row)?)))
+        }
+        (RecordOp::Put(value), None) => format!("row {key}: {:?}", String::from_utf8_lossy(value)),
+        (RecordOp::Update(patch), Some(schema)) => {
+            let values = RowRef::trusted(schema, &patch.values)?;
+            let assigned = (0..schema.data_columns()).filter(|at| patch.assigns(schema, *at));
+            let columns =
+                assigned.map(|at| (schema.columns()[at].name.to_string(), scalar_to_json(values.value(at))));
+            format!("update {key}: {}", Value::Object(columns.collect()))
+        }
+        (RecordOp::Update(_), None) => format!("update {key}"),
+        (RecordOp::Remove, _) => format!("removal {key}"),
+    })
+}
+
+/// A rate over a sliding window: the latest samples of a counter, each with its time in microseconds.
+#[derive(Default)]
+struct Rate(VecDeque<(u64, u64)>);
+
+impl Rate {
+    fn sample(&mut self, now_us: u64, count: u64) {
+        if self.0.len() == RATE_SAMPLES {
+            self.0.pop_front();
+        }
+        self.0.push_back((now_us, count));
+    }
+
+    fn per_second(&self) -> f64 {
+        match self.0.front().zip(self.0.back()) {
+            Some((first, last)) if last.0 > first.0 => {
+                last.1.saturating_sub(first.1) as f64 * 1e6 / (last.0 - first.0) as f64
+            }
+            _ => 0.0,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rate_covers_the_last_five_seconds() {
+        let mut rate = Rate::default();
+        let mut rates = Vec::new();
+        for (second, count) in (0..).zip([0, 100, 100, 100, 100, 100, 100]) {
+            rate.sample(second * 1_000_000, count);
+            rates.push(rate.per_second() as u64);
+        }
+        assert_eq!(rates, [0, 100, 50, 33, 25, 20, 0]);
+    }
+}

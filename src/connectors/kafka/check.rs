@@ -1,0 +1,92 @@
+//! The checks of `apply`. They change nothing in Kafka.
+
+use std::{sync::Arc, time::Duration};
+
+use super::{
+    admin::{self, Admin, End},
+    checkpoints::Checkpoints,
+    client::Endpoint,
+    reader::Reader,
+    records::RecordDecoder,
+    registry::Registry,
+    splits,
+};
+use crate::{
+    Options,
+    definition::{SinkDefinition, SourceDefinition},
+    source::Item,
+};
+use embergrid_base::{
+    resource::{connection::KafkaConnection, sink::Delivery, source::Start},
+    types::{Error, Result},
+};
+use embergrid_core::catalog::MAX_SPLITS;
+
+/// A preview shows the records that have come within this time.
+const PREVIEW_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Logs in to a broker, and to the schema registry.
+pub(crate) async fn check_connection(options: &Arc<Options>, connection: &KafkaConnection) -> Result<()> {
+    admin::ping(&Endpoint::new(options, connection)?).await?;
+    match Registry::new(options, connection)? {
+        Some(registry) => registry.ping().await,
+        None => Ok(()),
+    }
+}
+
+/// Checks the topic, and returns up to `preview` records from the source's start.
+pub(crate) async fn check_source(
+    source: &SourceDefinition,
+    connection: &KafkaConnection,
+    preview: usize,
+) -> Result<Vec<Item>> {
+    let (name, mut decoder) = (source.entry.spec.location(), RecordDecoder::new(source, connection)?);
+    let endpoint = Endpoint::new(&source.options, connection)?;
+    let admin = Admin::new(&endpoint, name, End::Stable)?;
+    let topic = admin.require().await?;
+    if topic.partitions > MAX_SPLITS {
+        return Err(Error::invalid(format!(
+            "expected a Kafka topic of at most {MAX_SPLITS} partitions, but `{name}` has {}",
+            topic.partitions
+        )));
+    }
+    let mut items = Vec::new();
+    if preview == 0 {
+        return Ok(items);
+    }
+    let starts = admin.offsets(topic.partitions, source.entry.spec.start).await?;
+    let ends = admin.offsets(topic.partitions, Start::Latest).await?;
+    let mut unread: Vec<_> =
+        (0..).zip(starts).filter(|(partition, start)| *start < ends[*partition as usize]).collect();
+    let (reader, mut batches) =
+        Reader::start(&endpoint, &source.external_name(), name, unread.clone()).await?;
+    let read = async {
+        while items.len() < preview && !unread.is_empty() {
+            let batch = batches.next().await?;
+            for record in batch.records.iter().take(preview) {
+                let split = splits::identity(name, topic, record.partition as usize);
+                items.extend(decoder.decode(&split, std::slice::from_ref(record)).await?);
+            }
+            if let Some(failure) = batch.failure.filter(|failure| !failure.is_unreachable()) {
+                return Err(reader.explain(failure));
+            }
+            for (partition, position) in batch.positions {
+                unread.retain(|(other, _)| *other != partition || position < ends[partition as usize]);
+            }
+        }
+        Ok(())
+    };
+    tokio::time::timeout(PREVIEW_TIMEOUT, read).await.unwrap_or(Ok(()))?;
+    items.truncate(preview);
+    Ok(items)
+}
+
+/// Checks that the topic exists, and that the checkpoint topic exists or can be created.
+pub(crate) async fn check_sink(sink: &SinkDefinition, connection: &KafkaConnection) -> Result<()> {
+    let endpoint = Endpoint::new(&sink.options, connection)?;
+    Admin::new(&endpoint, sink.entry.spec.location(), End::Stable)?.require().await?;
+    match sink.entry.spec.delivery {
+        Delivery::ExactlyOnce => Checkpoints::new(endpoint, sink.external_name()).check().await,
+        Delivery::AtLeastOnce => Ok(()),
+    }
+}

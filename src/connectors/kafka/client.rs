@@ -1,0 +1,194 @@
+//! A librdkafka client with a thread of its own, which serves its events and finally drops it: that can hang.
+
+use std::{
+    convert::Infallible,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+        mpsc::{self, TryRecvError},
+    },
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+use rdkafka::{
+    ClientConfig, ClientContext,
+    client::OAuthToken,
+    config::{FromClientConfigAndContext, RDKafkaLogLevel},
+    consumer::ConsumerContext,
+    error::{KafkaError, RDKafkaErrorCode as Code},
+    producer::{DeliveryResult, ProducerContext},
+};
+use tokio::sync::Notify;
+
+use super::{
+    errors::{Failure, bad_settings},
+    oauth::TokenSource,
+    settings,
+};
+use crate::Options;
+use embergrid_base::{
+    resource::connection::KafkaConnection,
+    types::{Error, Result},
+};
+
+/// The longest time for which a client's thread waits for an event.
+pub(super) const POLL: Duration = Duration::from_millis(100);
+
+/// Everything that is needed to create clients of a connection, with the values of its secrets.
+#[derive(Clone)]
+pub(super) struct Endpoint {
+    config: ClientConfig,
+    tokens: Option<Arc<TokenSource>>,
+}
+
+impl Endpoint {
+    pub(super) fn new(options: &Options, connection: &KafkaConnection) -> Result<Self> {
+        let tokens = TokenSource::new(options, connection)?.map(Arc::new);
+        Ok(Endpoint { config: settings::config(options, connection)?, tokens })
+    }
+
+    /// The value of a setting, unless it is librdkafka's default.
+    pub(super) fn setting(&self, name: &str) -> Option<&str> {
+        self.config.get(name)
+    }
+
+    /// Creates a client with further settings. Its thread calls `poll`, which waits for about [`POLL`], until the client is
+    /// dropped, and then `close`.
+    pub(super) fn client<C: FromClientConfigAndContext<Context> + Send + Sync + 'static>(
+        &self,
+        settings: &[(&str, &str)],
+        mut poll: impl FnMut(&C) + Send + 'static,
+        close: fn(&C),
+    ) -> Result<Client<C>> {
+        let mut config = self.config.clone();
+        for (name, value) in settings {
+            config.set(*name, *value);
+        }
+        let events = Arc::new(Events::default());
+        let context = Context { events: events.clone(), tokens: self.tokens.clone() };
+        let native: Arc<C> = Arc::new(config.create_with_context(context).map_err(bad_settings)?);
+        let ((alive, dropped), polled) = (mpsc::channel(), native.clone());
+        let serve = move || {
+            while dropped.try_recv() == Err(TryRecvError::Empty) {
+                poll(&polled);
+            }
+            close(&polled);
+        };
+        std::thread::Builder::new().name("kafka".to_owned()).spawn(serve).map_err(|error| {
+            Error::internal(format!("failed to start the thread of a Kafka client: {error}"))
+        })?;
+        Ok(Client { native, events, _alive: alive })
+    }
+}
+
+/// A consumer or a producer.
+pub(super) struct Client<C> {
+    /// Dropped before `_alive`, so that it is never the last reference.
+    pub(super) native: Arc<C>,
+    pub(super) events: Arc<Events>,
+    _alive: mpsc::Sender<Infallible>,
+}
+
+impl<C: Send + Sync + 'static> Client<C> {
+    /// Makes a blocking call, which must have a timeout. `action` completes "failed to".
+    pub(super) async fn call<T: Send + 'static>(
+        &self,
+        action: &str,
+        call: impl FnOnce(&C) -> std::result::Result<T, Failure> + Send + 'static,
+    ) -> Result<T> {
+        let native = self.native.clone();
+        let result = tokio::task::spawn_blocking(move || call(&native))
+            .await
+            .map_err(|error| Error::internal(format!("failed to {action}: {error}")))?;
+        let value = result.map_err(|failure| self.events.explain(failure, action))?;
+        *self.events.cause.lock() = None;
+        Ok(value)
+    }
+}
+
+/// The state that a client's callbacks report.
+#[derive(Default)]
+pub(super) struct Events {
+    /// The reason why connections fail. Only the error callback tells a wrong password from a wrong CA or port.
+    cause: Mutex<Option<Failure>>,
+    /// The number of delivery reports, successful or not.
+    pub(super) reports: AtomicUsize,
+    /// The first failed delivery. It is set before its report is counted.
+    pub(super) undelivered: Mutex<Option<Failure>>,
+    pub(super) reported: Notify,
+}
+
+impl Events {
+    /// The error for a failure, with the underlying cause if the brokers did not answer.
+    pub(super) fn explain(&self, failure: Failure, action: &str) -> Error {
+        self.cause.lock().clone().filter(|_| failure.is_unreachable()).unwrap_or(failure).explain(action)
+    }
+
+    fn note(&self, failure: Failure) {
+        let mut cause = self.cause.lock();
+        let is_vaguer = |known: &Failure| {
+            failure.code == Code::AllBrokersDown || (failure.is_unreachable() && !known.is_unreachable())
+        };
+        if !cause.as_ref().is_some_and(is_vaguer) {
+            *cause = Some(failure);
+        }
+    }
+}
+
+/// The callbacks of a client.
+pub(super) struct Context {
+    events: Arc<Events>,
+    tokens: Option<Arc<TokenSource>>,
+}
+
+impl ClientContext for Context {
+    const ENABLE_REFRESH_OAUTH_TOKEN: bool = true;
+
+    fn log(&self, _: RDKafkaLogLevel, facility: &str, message: &str) {
+        tracing::debug!(facility, "librdkafka: {message}");
+    }
+
+    fn error(&self, error: KafkaError, reason: &str) {
+        tracing::debug!(%error, "librdkafka: {reason}");
+        self.events.note(Failure { reason: reason.to_owned(), ..error.into() });
+    }
+
+    fn generate_oauth_token(
+        &self,
+        _: Option<&str>,
+    ) -> std::result::Result<OAuthToken, Box<dyn std::error::Error>> {
+        Ok(self.tokens.as_ref().ok_or("the connection has no token endpoint")?.fetch_blocking()?)
+    }
+}
+
+impl ConsumerContext for Context {}
+
+impl ProducerContext for Context {
+    type DeliveryOpaque = ();
+
+    fn delivery(&self, result: &DeliveryResult<'_>, (): ()) {
+        if let Err((error, _)) = result {
+            self.events.undelivered.lock().get_or_insert_with(|| error.clone().into());
+        }
+        self.events.reports.fetch_add(1, Ordering::Release);
+        self.events.reported.notify_one();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_timeout_is_explained_by_the_most_specific_cause() {
+        let events = Events::default();
+        for code in [Code::BrokerTransportFailure, Code::Authentication, Code::AllBrokersDown, Code::Resolve]
+        {
+            events.note(code.into());
+        }
+        let hint = |code: Code| events.explain(code.into(), "connect").hint.unwrap();
+        assert!(hint(Code::OperationTimedOut).contains("password"));
+        assert!(hint(Code::TopicAuthorizationFailed).contains("grant"));
+    }
+}

@@ -1,0 +1,78 @@
+//! Tokens for SASL OAUTHBEARER, by the OAuth 2 client credentials grant (RFC 6749, section 4.4).
+
+use std::{
+    sync::{Arc, mpsc},
+    time::UNIX_EPOCH,
+};
+
+use rdkafka::client::OAuthToken;
+use tokio::runtime::Handle;
+
+use super::http::{Http, escape};
+use crate::Options;
+use embergrid_base::{
+    resource::connection::{KafkaConnection, SaslMechanism},
+    types::{Error, Result},
+};
+
+/// The lifetime of a token whose endpoint states none. It is short, since renewing early does no harm.
+const DEFAULT_LIFETIME_S: u64 = 60;
+
+/// A token endpoint with the credentials of a client. librdkafka asks it again before a token expires.
+pub(super) struct TokenSource {
+    http: Http,
+    url: String,
+    form: String,
+    client_id: String,
+    runtime: Handle,
+}
+
+impl TokenSource {
+    /// None unless the connection uses OAUTHBEARER.
+    pub(super) fn new(options: &Options, connection: &KafkaConnection) -> Result<Option<Self>> {
+        let Some(sasl) = connection.sasl.as_ref().filter(|sasl| sasl.mechanism == SaslMechanism::OauthBearer)
+        else {
+            return Ok(None);
+        };
+        let url =
+            sasl.token_url.clone().ok_or_else(|| Error::invalid("OAUTHBEARER needs `sasl.token_url`"))?;
+        let (id, secret) = (escape(&sasl.user), escape(&options.secret(&sasl.password)?));
+        let scope =
+            sasl.scope.as_deref().map(|scope| format!("&scope={}", escape(scope))).unwrap_or_default();
+        Ok(Some(TokenSource {
+            http: Http::new(options, connection.ca.as_ref(), Some((&id, &secret)))?,
+            url,
+            form: format!("grant_type=client_credentials{scope}"),
+            client_id: sasl.user.clone(),
+            runtime: Handle::current(),
+        }))
+    }
+
+    /// Fetches a token, for the thread of a client.
+    pub(super) fn fetch_blocking(self: &Arc<Self>) -> Result<OAuthToken> {
+        // `block_on` would panic while the runtime shuts down.
+        let ((sender, receiver), source) = (mpsc::channel(), self.clone());
+        self.runtime.spawn(async move { drop(sender.send(source.fetch().await)) });
+        receiver.recv().map_err(|_| Error::unavailable("the node is stopping"))?
+    }
+
+    async fn fetch(&self) -> Result<OAuthToken> {
+        let answer = self.http.request(&self.url, Some(self.form.clone())).await;
+        let (status, body) = answer.map_err(|error| error.within("failed to reach `sasl.token_url`"))?;
+        let token = body["access_token"].as_str().filter(|_| status.is_success()).ok_or_else(|| {
+            Error::invalid(format!(
+                "expected an access token from `sasl.token_url`, got the status {status} without one"
+            ))
+        })?;
+        let lifetime = &body["expires_in"];
+        let lifetime_s =
+            lifetime.as_u64().or_else(|| lifetime.as_str()?.parse().ok()).unwrap_or(DEFAULT_LIFETIME_S);
+        // librdkafka compares the expiry with the system's clock, not with cluster time.
+        let now_s = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+        Ok(OAuthToken {
+            token: token.to_owned(),
+            principal_name: self.client_id.clone(),
+            lifetime_ms: ((now_s + lifetime_s.min(86_400)) * 1_000).cast_signed(),
+        })
+    }
+}

@@ -1,0 +1,190 @@
+//! A `read_committed` consumer with assigned partitions, whose thread passes on batches of records.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use rdkafka::{
+    Message, Offset, TopicPartitionList,
+    consumer::{BaseConsumer, CommitMode, Consumer},
+    error::{KafkaResult, RDKafkaErrorCode as Code},
+    message::BorrowedMessage,
+};
+use tokio::sync::mpsc;
+
+use super::{
+    admin::absolute,
+    client::{Client, Context, Endpoint, POLL},
+    errors::Failure,
+    ffi,
+};
+use embergrid_base::types::{Error, Result, Timestamp};
+
+/// The size at which a batch is full. Three exist at a time: one is filled, one queued, one decoded.
+const BATCH_BYTES: usize = 256 << 10;
+/// A busy consumer looks up its positions after so many batches; an idle one after each poll.
+const POSITIONS_EVERY: u32 = 64;
+
+const SETTINGS: &[(&str, &str)] = &[
+    ("isolation.level", "read_committed"),
+    ("auto.offset.reset", "error"),
+    ("enable.auto.commit", "false"),
+    ("enable.auto.offset.store", "false"),
+    // The prefetch queue holds 2 MiB, and one more response of each broker.
+    ("queued.max.messages.kbytes", "2048"),
+    ("queued.min.messages", "8192"),
+    ("message.max.bytes", "1000000"),
+    ("fetch.max.bytes", "1048576"),
+    // By default a full queue stops fetching for a second, although it is drained in milliseconds.
+    ("fetch.queue.backoff.ms", "2"),
+];
+
+/// A record, copied out of librdkafka's buffers.
+pub(super) struct Record {
+    pub(super) partition: i32,
+    pub(super) offset: u64,
+    pub(super) time: Option<Timestamp>,
+    pub(super) key: Option<Box<[u8]>>,
+    /// None for a tombstone.
+    pub(super) value: Option<Bytes>,
+    /// The header `__value_schema_id`.
+    pub(super) schema_id: Option<Box<[u8]>>,
+}
+
+impl Record {
+    fn copy(message: &BorrowedMessage<'_>) -> Self {
+        Record {
+            partition: message.partition(),
+            offset: message.offset().cast_unsigned(),
+            time: message.timestamp().to_millis().map(Timestamp).filter(|time| time.is_in_range()),
+            key: message.key().map(Box::from),
+            value: message.payload().map(Bytes::copy_from_slice),
+            schema_id: ffi::last_header(message, c"__value_schema_id"),
+        }
+    }
+
+    fn size(&self) -> usize {
+        let parts = [self.key.as_deref(), self.value.as_deref(), self.schema_id.as_deref()];
+        size_of::<Self>() + parts.iter().flatten().map(|part| part.len()).sum::<usize>()
+    }
+}
+
+/// The result of some polls.
+#[derive(Default)]
+pub(super) struct Batch {
+    pub(super) records: Vec<Record>,
+    /// The next offset of partitions after these records. It counts transaction markers and aborted records.
+    pub(super) positions: Vec<(i32, u64)>,
+    /// The failure that followed the records.
+    pub(super) failure: Option<Failure>,
+}
+
+/// The receiving end of a [`Reader`].
+pub(super) struct Batches(mpsc::Receiver<Batch>);
+
+impl Batches {
+    pub(super) async fn next(&mut self) -> Result<Batch> {
+        self.0.recv().await.ok_or_else(|| Error::internal("the thread of a Kafka consumer has ended"))
+    }
+}
+
+/// A consumer of one topic. It never joins its group.
+pub(super) struct Reader {
+    client: Client<BaseConsumer<Context>>,
+    topic: String,
+}
+
+impl Reader {
+    /// Reads partitions, each from an offset.
+    pub(super) async fn start(
+        endpoint: &Endpoint,
+        group: &str,
+        topic: &str,
+        offsets: Vec<(i32, u64)>,
+    ) -> Result<(Self, Batches)> {
+        let (sender, receiver) = mpsc::channel(1);
+        let mut poller = Poller { sender, positions: Vec::new(), batches: 0 };
+        let settings = [SETTINGS, &[("group.id", group)]].concat();
+        let client = endpoint.client(&settings, move |consumer| poller.poll(consumer), |_| {})?;
+        let name = topic.to_owned();
+        client
+            .call("assign Kafka partitions", move |consumer| Ok(consumer.assign(&list(&name, &offsets)?)?))
+            .await?;
+        Ok((Reader { client, topic: topic.to_owned() }, Batches(receiver)))
+    }
+
+    /// The error for the failure of a batch.
+    pub(super) fn explain(&self, failure: Failure) -> Error {
+        self.client.events.explain(failure, &format!("read the Kafka topic `{}`", self.topic))
+    }
+
+    pub(super) fn high_watermark(&self, partition: i32) -> Option<u64> {
+        ffi::cached_high_watermark(&self.client.native, &self.topic, partition)
+    }
+
+    /// Commits offsets to the group, without waiting. Only lag monitors read them.
+    pub(super) fn publish(&self, offsets: &[(i32, u64)]) {
+        let sent =
+            list(&self.topic, offsets).and_then(|list| self.client.native.commit(&list, CommitMode::Async));
+        if let Err(error) = sent {
+            tracing::debug!(%error, "failed to commit offsets to the consumer group");
+        }
+    }
+}
+
+fn list(topic: &str, offsets: &[(i32, u64)]) -> KafkaResult<TopicPartitionList> {
+    let mut list = TopicPartitionList::new();
+    for (partition, offset) in offsets {
+        list.add_partition_offset(topic, *partition, Offset::Offset(offset.cast_signed()))?;
+    }
+    Ok(list)
+}
+
+struct Poller {
+    sender: mpsc::Sender<Batch>,
+    /// The positions that were last passed on.
+    positions: Vec<(i32, u64)>,
+    batches: u32,
+}
+
+impl Poller {
+    /// Waits for one record, and takes those that have come with it.
+    fn poll(&mut self, consumer: &BaseConsumer<Context>) {
+        let (mut batch, mut bytes, mut wait) = (Batch::default(), 0, POLL);
+        while bytes < BATCH_BYTES
+            && batch.failure.is_none()
+            && let Some(polled) = consumer.poll(std::mem::replace(&mut wait, Duration::ZERO))
+        {
+            match polled {
+                Ok(message) => {
+                    let record = Record::copy(&message);
+                    bytes += record.size();
+                    batch.records.push(record);
+                }
+                // Reading needs no access to the group.
+                Err(error) => {
+                    batch.failure = Some(Failure::from(error))
+                        .filter(|failure| failure.code != Code::GroupAuthorizationFailed)
+                }
+            }
+        }
+        self.batches = self.batches.wrapping_add(1);
+        if batch.records.is_empty() || self.batches.is_multiple_of(POSITIONS_EVERY) {
+            batch.positions = self.changed_positions(consumer);
+        }
+        if !batch.records.is_empty() || !batch.positions.is_empty() || batch.failure.is_some() {
+            // This fails only while the reader is being dropped.
+            drop(self.sender.blocking_send(batch));
+        }
+    }
+
+    fn changed_positions(&mut self, consumer: &BaseConsumer<Context>) -> Vec<(i32, u64)> {
+        let Ok(list) = consumer.position() else { return Vec::new() };
+        let positions: Vec<_> =
+            list.elements().iter().filter_map(|at| Some((at.partition(), absolute(at.offset())?))).collect();
+        if positions == self.positions {
+            return Vec::new();
+        }
+        self.positions.clone_from(&positions);
+        positions
+    }
+}

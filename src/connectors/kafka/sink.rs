@@ -1,0 +1,264 @@
+//! The target of a Kafka sink.
+
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+
+use futures_util::{FutureExt, future::BoxFuture};
+use rdkafka::{
+    error::{KafkaError, RDKafkaErrorCode as Code},
+    producer::{BaseProducer, BaseRecord, Producer as _, PurgeConfig},
+};
+
+use super::{
+    admin::{Admin, End},
+    checkpoints::{self, Checkpoints},
+    client::{Client, Context, Endpoint, POLL},
+    message::{Encoder, Message},
+};
+use crate::{
+    definition::SinkDefinition,
+    fault::Fallible,
+    sink::{Item, Policy, Rejected, Target},
+    status::TaskStatus,
+};
+use embergrid_base::{
+    resource::{connection::KafkaConnection, sink::Delivery},
+    types::{Error, Result},
+};
+use embergrid_core::catalog::Checkpoint;
+
+/// The timeout of the calls that begin and end transactions.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// The sink is `retrying` after so long without an acknowledgement.
+const STALL: Duration = Duration::from_secs(3);
+/// librdkafka's default of `message.max.bytes`.
+const DEFAULT_MAX_BYTES: usize = 1_000_000;
+/// The size of the producer's queue, unless a single record may be larger.
+const QUEUE_BYTES: usize = 8 << 20;
+
+/// Connects, and for exactly-once delivery creates the checkpoint topic.
+pub(crate) async fn open_target(
+    sink: &SinkDefinition,
+    connection: &KafkaConnection,
+    status: &Arc<TaskStatus>,
+) -> Fallible<Box<dyn Target>> {
+    let (endpoint, topic) =
+        (Endpoint::new(&sink.options, connection)?, sink.entry.spec.location().to_owned());
+    let admin = Admin::new(&endpoint, &topic, End::Stable)?;
+    admin.require().await?;
+    let configured = endpoint.setting("message.max.bytes").and_then(|bytes| bytes.parse().ok());
+    let limits = admin.max_message_bytes().await?.into_iter().chain(configured);
+    let max_bytes = limits.min().unwrap_or(DEFAULT_MAX_BYTES).clamp(1, 100_000_000);
+    let checkpoints = (sink.entry.spec.delivery == Delivery::ExactlyOnce)
+        .then(|| Checkpoints::new(endpoint.clone(), sink.external_name()));
+    if let Some(checkpoints) = &checkpoints {
+        checkpoints.create().await?;
+    }
+    let transactional_id = checkpoints.as_ref().map(|checkpoints| &*checkpoints.topic);
+    let producer = Producer::new(&endpoint, transactional_id, max_bytes, status)?;
+    Ok(Box::new(KafkaTarget { producer, encoder: Encoder::new(sink), topic, max_bytes, checkpoints }))
+}
+
+struct KafkaTarget {
+    producer: Producer,
+    encoder: Encoder,
+    topic: String,
+    /// The size of the largest batch that the topic takes.
+    max_bytes: usize,
+    /// None for at-least-once delivery.
+    checkpoints: Option<Checkpoints>,
+}
+
+impl Target for KafkaTarget {
+    fn policy(&self) -> Policy {
+        let stores_checkpoint = self.checkpoints.is_some();
+        // Without transactions, consumers see a record as soon as it is written.
+        let max_age = Duration::from_millis(if stores_checkpoint { 50 } else { 1_000 });
+        Policy { max_bytes: 16 << 20, max_age, stores_checkpoint, commits_empty: true }
+    }
+
+    fn fence(&mut self) -> BoxFuture<'_, Fallible<()>> {
+        async move {
+            if self.checkpoints.is_some() {
+                let init = |producer: &BaseProducer<Context>| {
+                    producer.init_transactions(TIMEOUT)?;
+                    Ok(producer.begin_transaction()?)
+                };
+                self.producer.client.call("initialize Kafka transactions", init).await?;
+            }
+            Ok(())
+        }
+        .boxed()
+    }
+
+    fn read_checkpoint<'a>(
+        &'a mut self,
+        reported: Option<&'a Checkpoint>,
+    ) -> BoxFuture<'a, Fallible<Option<Checkpoint>>> {
+        async move {
+            match &self.checkpoints {
+                Some(checkpoints) => Ok(checkpoints.last().await?),
+                None => Ok(reported.cloned()),
+            }
+        }
+        .boxed()
+    }
+
+    fn write(&mut self, items: Vec<Item>) -> BoxFuture<'_, Fallible<Vec<Rejected>>> {
+        async move {
+            let mut rejected = Vec::new();
+            for item in items {
+                let Item::Change(change) = item else { continue };
+                let message = self.encoder.encode(&change)?;
+                if message.size() > self.max_bytes {
+                    rejected.push(Rejected { error: too_large(message.size(), self.max_bytes), change });
+                    continue;
+                }
+                let Message { key, value, headers } = message;
+                let record = BaseRecord { payload: value, ..BaseRecord::to(&self.topic) };
+                self.producer.send(record.key(key).headers(headers)).await?;
+            }
+            Ok(rejected)
+        }
+        .boxed()
+    }
+
+    /// The producer's epoch takes the place of a comparison with the expected checkpoint.
+    fn commit<'a>(
+        &'a mut self,
+        _: Option<&'a Checkpoint>,
+        next: &'a Checkpoint,
+    ) -> BoxFuture<'a, Fallible<()>> {
+        async move {
+            let Some(Checkpoints { topic, .. }) = &self.checkpoints else {
+                return Ok(self.producer.flush().await?);
+            };
+            let value = serde_json::to_vec(next)
+                .map_err(|error| Error::internal(format!("failed to encode a checkpoint: {error}")))?;
+            self.producer
+                .send(BaseRecord::to(topic).partition(0).key(checkpoints::KEY).payload(&value[..]))
+                .await?;
+            self.producer.flush().await?;
+            Ok(self.producer.commit().await?)
+        }
+        .boxed()
+    }
+}
+
+fn too_large(bytes: usize, max_bytes: usize) -> Error {
+    Error::invalid(format!("the record is too large: expected at most {max_bytes} bytes, got {bytes}"))
+        .hint("raise the topic's `max.message.bytes`")
+}
+
+/// An idempotent producer that counts its acknowledgements.
+struct Producer {
+    client: Client<BaseProducer<Context>>,
+    status: Arc<TaskStatus>,
+    sent: usize,
+}
+
+impl Producer {
+    fn new(
+        endpoint: &Endpoint,
+        transactional_id: Option<&str>,
+        max_bytes: usize,
+        status: &Arc<TaskStatus>,
+    ) -> Result<Self> {
+        // A checkpoint may be larger than the records that the sink's topic takes.
+        let [batch, message, queue] = [
+            max_bytes.min(DEFAULT_MAX_BYTES),
+            max_bytes.max(DEFAULT_MAX_BYTES),
+            max_bytes.max(QUEUE_BYTES).div_ceil(1024),
+        ]
+        .map(|number| number.to_string());
+        let settings = [
+            ("enable.idempotence", "true"),
+            ("partitioner", "murmur2_random"),
+            ("batch.size", &batch),
+            ("message.max.bytes", &message),
+            ("queue.buffering.max.kbytes", &queue),
+            transactional_id.map_or(("message.timeout.ms", "0"), |id| ("transactional.id", id)),
+        ];
+        let client =
+            endpoint.client(&settings, |producer: &BaseProducer<Context>| producer.poll(POLL), abort)?;
+        Ok(Producer { client, status: status.clone(), sent: 0 })
+    }
+
+    /// Queues a record. It waits while the queue is full.
+    async fn send(&mut self, mut record: BaseRecord<'_, [u8], [u8]>) -> Result<()> {
+        loop {
+            match self.client.native.send(record) {
+                Ok(()) => break,
+                Err((KafkaError::MessageProduction(Code::QueueFull), returned)) => record = returned,
+                Err((error, _)) => {
+                    self.check_deliveries()?;
+                    return Err(self.client.events.explain(error.into(), "write to Kafka"));
+                }
+            }
+            self.await_reports(self.sent.min(self.reports() + 1)).await?;
+        }
+        self.sent += 1;
+        Ok(())
+    }
+
+    /// Waits until all records are acknowledged.
+    async fn flush(&self) -> Result<()> {
+        self.await_reports(self.sent).await
+    }
+
+    fn reports(&self) -> usize {
+        self.client.events.reports.load(Ordering::Acquire)
+    }
+
+    async fn await_reports(&self, count: usize) -> Result<()> {
+        let (events, mut has_stalled) = (&self.client.events, false);
+        while self.reports() < count {
+            self.check_deliveries()?;
+            if tokio::time::timeout(STALL, events.reported.notified()).await.is_err() {
+                let error = events.explain(Code::MessageTimedOut.into(), "write to Kafka");
+                // A refused login needs a new client, which reads the secrets again.
+                if !error.is_transient() {
+                    return Err(error);
+                }
+                self.status.retrying(error);
+                has_stalled = true;
+            }
+        }
+        self.check_deliveries()?;
+        if has_stalled {
+            self.status.connected();
+        }
+        Ok(())
+    }
+
+    fn check_deliveries(&self) -> Result<()> {
+        let failure = self.client.events.undelivered.lock().clone();
+        failure.map_or(Ok(()), |failure| Err(self.client.events.explain(failure, "write to Kafka")))
+    }
+
+    /// Commits the transaction, whose records are acknowledged, and begins the next. Brokers learn of that with its first record.
+    async fn commit(&self) -> Result<()> {
+        let commit = |producer: &BaseProducer<Context>| {
+            // `commit_transaction` sleeps for 100 ms unless the polling thread has freed the last delivery reports.
+            for _ in 0..1_000 {
+                if producer.flush(Duration::ZERO).is_ok() {
+                    break;
+                }
+                std::thread::sleep(Duration::from_micros(100));
+            }
+            producer.commit_transaction(TIMEOUT)?;
+            Ok(producer.begin_transaction()?)
+        };
+        self.client.call("commit a Kafka transaction", commit).await
+    }
+}
+
+/// Aborts the open transaction, if any: it would hold back `read_committed` consumers until its timeout.
+fn abort(producer: &BaseProducer<Context>) {
+    producer.purge(PurgeConfig::default().queue().inflight());
+    if let Err(error) = producer.flush(STALL).and_then(|()| producer.abort_transaction(STALL)) {
+        tracing::debug!(%error, "no Kafka transaction was aborted");
+    }
+}

@@ -1,0 +1,247 @@
+//! The task of a Kafka source on one node.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use parking_lot::Mutex;
+use rdkafka::error::RDKafkaErrorCode as Code;
+use tokio::time::sleep;
+
+use super::{
+    admin::{Admin, End},
+    client::Endpoint,
+    errors::{Failure, missing_topic},
+    ffi::Topic,
+    progress::Progress,
+    reader::{Batches, Reader, Record},
+    records::RecordDecoder,
+    splits,
+};
+use crate::{
+    fault::{Fallible, Fault},
+    source::{SourceTask, SplitWriter},
+    status::Lag,
+};
+use embergrid_base::{
+    resource::{connection::KafkaConnection, source::Start},
+    types::{Error, Offset},
+};
+use embergrid_core::catalog::{Seek, SplitChange};
+
+const METADATA_INTERVAL: Duration = Duration::from_secs(10);
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+/// Records are written only this soon after the topic's id was verified. librdkafka follows a re-created topic silently, but
+/// its fetch fails first, and it then backs off for 500 ms.
+const VERIFIED_FOR_US: u64 = 100_000;
+
+/// Reads this node's partitions. The home task also opens the splits.
+pub(crate) async fn run_source(task: &SourceTask, connection: &KafkaConnection) -> Fallible<()> {
+    let endpoint = Endpoint::new(&task.definition.options, connection)?;
+    let name = task.definition.entry.spec.location();
+    let source = KafkaSource { task, name, admin: Admin::new(&endpoint, name, End::Stable)? };
+    match task.seek() {
+        Some(seek) if task.is_home => source.seek(seek).await?,
+        Some(_) => return Ok(()),
+        None => {}
+    }
+    tokio::try_join!(source.watch(), source.read(&endpoint, connection)).map(drop)
+}
+
+struct KafkaSource<'a> {
+    task: &'a SourceTask,
+    /// The name of the topic.
+    name: &'a str,
+    admin: Admin,
+}
+
+/// A partition that this node reads.
+struct Partition {
+    identity: String,
+    writer: SplitWriter,
+    progress: Mutex<Progress>,
+}
+
+type Partitions = BTreeMap<i32, Partition>;
+
+impl KafkaSource<'_> {
+    async fn seek(&self, seek: Seek) -> Fallible<()> {
+        let mut open = self.task.source().splits.clone();
+        let change = match (seek, self.admin.describe().await?) {
+            (Seek::To(_), None) => return Err(missing_topic(self.name).into()),
+            (Seek::To(start), Some(topic)) => splits::open_missing(
+                self.name,
+                topic,
+                &open,
+                &self.admin.offsets(topic.partitions, start).await?,
+            ),
+            (Seek::Skip, None) => SplitChange { close: open.into_keys().collect(), ..SplitChange::default() },
+            (Seek::Skip, Some(topic)) => {
+                for (id, split) in &mut open {
+                    split.start = self.task.kept_position(*id, split).await?;
+                }
+                let starts = self.admin.offsets(topic.partitions, Start::Earliest).await?;
+                let ends = self.admin.offsets(topic.partitions, Start::Latest).await?;
+                splits::skip(self.name, topic, &open, &starts, &ends)
+            }
+        };
+        self.task.change_splits(change).await?;
+        Ok(())
+    }
+
+    /// Refreshes the metadata, and on the home task opens new partitions at their start.
+    async fn watch(&self) -> Fallible<()> {
+        loop {
+            let (topic, source) = (self.verify().await?, self.task.source());
+            if self.task.is_home && source.splits.len() < topic.partitions {
+                let starts = self.admin.offsets(topic.partitions, Start::Earliest).await?;
+                self.task
+                    .change_splits(splits::open_missing(self.name, topic, &source.splits, &starts))
+                    .await?;
+            }
+            sleep(METADATA_INTERVAL).await;
+        }
+    }
+
+    /// Waits until the brokers answer, and checks that the topic is the one that the splits belong to.
+    async fn verify(&self) -> Fallible<Topic> {
+        let mut is_suspect = false;
+        loop {
+            let source = self.task.source();
+            let has_all = |topic| {
+                source.splits.values().all(|split| splits::partition(self.name, topic, split).is_some())
+            };
+            match self.admin.describe().await {
+                Ok(Some(topic)) if has_all(topic) => {
+                    self.task.status.connected();
+                    return Ok(topic);
+                }
+                Ok(None) if source.splits.is_empty() => self.task.status.retrying(missing_topic(self.name)),
+                Ok(Some(_)) if is_suspect => return Err(self.data_loss("was deleted and created again")),
+                Ok(None) if is_suspect => return Err(self.data_loss("was deleted")),
+                // One broker's metadata may be a moment behind.
+                Ok(_) => is_suspect = true,
+                // A new attempt reads the secrets again.
+                Err(error) if !error.is_transient() => return Err(error.into()),
+                Err(error) => self.task.status.retrying(error),
+            }
+            sleep(RETRY_DELAY).await;
+        }
+    }
+
+    fn data_loss(&self, what: &str) -> Fault {
+        let name = &self.task.definition.entry.connector.name;
+        Fault::Fatal(Error::conflict(format!("the Kafka topic `{}` {what}", self.name)).hint(format!(
+            "`embergrid connector resume {name} --skip` goes on without the missing records; `embergrid connector reset {name} --to earliest` starts again"
+        )))
+    }
+
+    async fn read(&self, endpoint: &Endpoint, connection: &KafkaConnection) -> Fallible<()> {
+        let assigned = self.task.splits();
+        if assigned.is_empty() {
+            return Ok(());
+        }
+        let (topic, mut partitions) = (self.verify().await?, Partitions::new());
+        for (id, split) in assigned {
+            let number = splits::partition(self.name, topic, &split)
+                .ok_or_else(|| Error::unavailable("the splits of the source have changed"))?;
+            let writer = self.task.open(id, &split).await?;
+            let progress = Mutex::new(Progress::new(writer.start().major));
+            partitions.insert(number as i32, Partition { identity: split.identity, writer, progress });
+        }
+        let decoder = RecordDecoder::new(&self.task.definition, connection)?;
+        let offsets =
+            partitions.iter().map(|(number, partition)| (*number, partition.writer.start().major)).collect();
+        let (reader, batches) =
+            Reader::start(endpoint, &self.task.definition.external_name(), self.name, offsets).await?;
+        tokio::try_join!(
+            self.forward(&reader, batches, decoder, &partitions),
+            self.report(&reader, &partitions)
+        )
+        .map(drop)
+    }
+
+    /// Passes the consumer's batches to the writers.
+    async fn forward(
+        &self,
+        reader: &Reader,
+        mut batches: Batches,
+        mut decoder: RecordDecoder,
+        partitions: &Partitions,
+    ) -> Fallible<()> {
+        let mut verified_until_us = 0;
+        loop {
+            let mut batch = batches.next().await?;
+            let now_us = self.task.mono_us();
+            if verified_until_us <= now_us || batch.failure.is_some() {
+                self.verify().await?;
+                verified_until_us = now_us + VERIFIED_FOR_US;
+            }
+            batch.records.sort_by_key(|record| record.partition);
+            for records in batch.records.chunk_by(|a, b| a.partition == b.partition) {
+                if let Some(partition) = partitions.get(&records[0].partition) {
+                    self.write(partition, records, &mut decoder).await?;
+                }
+            }
+            for (number, position) in batch.positions {
+                if let Some(partition) = partitions.get(&number) {
+                    partition.advance(position);
+                }
+            }
+            match batch.failure {
+                Some(Failure {
+                    code: Code::AutoOffsetReset | Code::OffsetOutOfRange | Code::LogTruncation,
+                    ..
+                }) => {
+                    return Err(self.data_loss("no longer has the source's next offset: it is out of range after retention or a truncation"));
+                }
+                Some(failure) if !failure.is_unreachable() => return Err(reader.explain(failure).into()),
+                // librdkafka reconnects by itself.
+                _ => {}
+            }
+        }
+    }
+
+    async fn write(
+        &self,
+        partition: &Partition,
+        records: &[Record],
+        decoder: &mut RecordDecoder,
+    ) -> Fallible<()> {
+        let (Some(first), Some(last)) = (records.first(), records.last()) else { return Ok(()) };
+        partition.progress.lock().received(last.offset + 1, first.time.unwrap_or_else(|| self.task.now()));
+        partition.writer.send(decoder.decode(&partition.identity, records).await?).await;
+        partition.advance(last.offset + 1);
+        Ok(())
+    }
+
+    /// Reports the lag to the status, and the committed offsets to the consumer group.
+    async fn report(&self, reader: &Reader, partitions: &Partitions) -> Fallible<()> {
+        let mut published = Vec::new();
+        loop {
+            sleep(REPORT_INTERVAL).await;
+            let (now, mut offsets, mut records, mut age_ms) = (self.task.now(), Vec::new(), Some(0), 0);
+            for (number, partition) in partitions {
+                let first_pending =
+                    partition.writer.first_pending().map(|after| after.major.saturating_sub(1));
+                let (committed, oldest) = partition.progress.lock().committed(first_pending);
+                records = records
+                    .zip(reader.high_watermark(*number))
+                    .map(|(sum, end)| sum + end.saturating_sub(committed));
+                age_ms = age_ms.max(oldest.map_or(0, |oldest| now.0.saturating_sub(oldest.0)));
+                offsets.push((*number, committed));
+            }
+            self.task.status.set_lag(Lag { records, seconds: Some(age_ms as f64 / 1e3), ..Lag::default() });
+            if offsets != published {
+                reader.publish(&offsets);
+                published = offsets;
+            }
+        }
+    }
+}
+
+impl Partition {
+    fn advance(&self, next: u64) {
+        self.writer.advance(Offset::new(next));
+        self.progress.lock().queued(next);
+    }
+}

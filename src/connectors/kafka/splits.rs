@@ -1,0 +1,89 @@
+//! The splits of a topic: one for each partition. The offset of a split is Kafka's offset of the next record.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::ffi::Topic;
+use embergrid_base::types::{Offset, SplitId};
+use embergrid_core::catalog::{Split, SplitChange};
+
+/// The identity of a split: `TOPIC/TOPIC_ID/PARTITION`.
+pub(super) fn identity(name: &str, topic: Topic, partition: usize) -> String {
+    format!("{name}/{:032x}/{partition}", topic.id)
+}
+
+/// The partition of a split; none if the split belongs to an earlier topic of that name.
+pub(super) fn partition(name: &str, topic: Topic, split: &Split) -> Option<usize> {
+    let partition = split.identity.rsplit('/').next()?.parse().ok()?;
+    (partition < topic.partitions && split.identity == identity(name, topic, partition)).then_some(partition)
+}
+
+fn split(name: &str, topic: Topic, partition: usize, start: u64) -> Split {
+    Split {
+        name: format!("{name}/{partition}"),
+        identity: identity(name, topic, partition),
+        start: Offset::new(start),
+    }
+}
+
+/// Opens the partitions that have no split, each at its offset in `starts`.
+pub(super) fn open_missing(
+    name: &str,
+    topic: Topic,
+    open: &BTreeMap<SplitId, Split>,
+    starts: &[u64],
+) -> SplitChange {
+    let known: BTreeSet<_> = open.values().filter_map(|split| partition(name, topic, split)).collect();
+    let missing = starts.iter().enumerate().filter(|(partition, _)| !known.contains(partition));
+    SplitChange {
+        open: missing.map(|(partition, start)| split(name, topic, partition, *start)).collect(),
+        ..SplitChange::default()
+    }
+}
+
+/// The change for `resume --skip`. `open` has the kept position of each split as its start; `starts` and `ends` bound the partitions.
+pub(super) fn skip(
+    name: &str,
+    topic: Topic,
+    open: &BTreeMap<SplitId, Split>,
+    starts: &[u64],
+    ends: &[u64],
+) -> SplitChange {
+    let mut change = open_missing(name, topic, open, starts);
+    for (id, kept) in open {
+        match partition(name, topic, kept) {
+            None => change.close.push(*id),
+            // The partition was truncated. Watermarks never fall, so it needs a new split.
+            Some(partition) if kept.start.major > ends[partition] => {
+                change.close.push(*id);
+                change.open.push(split(name, topic, partition, ends[partition]));
+            }
+            Some(partition) => change.skip.push((*id, kept.start.max(Offset::new(starts[partition])))),
+        }
+    }
+    change
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TOPIC: Topic = Topic { id: 7, partitions: 4 };
+
+    #[test]
+    fn skipping_keeps_raises_reopens_and_adds() {
+        let open = [(0, 50), (1, 5), (2, 200)]
+            .map(|(at, kept)| (SplitId(at as _), split("t", TOPIC, at, kept)))
+            .into();
+        let change = skip("t", TOPIC, &open, &[10; 4], &[100; 4]);
+        assert_eq!(change.skip, [(SplitId(0), Offset::new(50)), (SplitId(1), Offset::new(10))]);
+        assert_eq!(change.close, [SplitId(2)]);
+        assert_eq!(change.open, [split("t", TOPIC, 3, 10), split("t", TOPIC, 2, 100)]);
+    }
+
+    #[test]
+    fn a_recreated_topic_is_read_from_its_start() {
+        let (open, new) = ([(SplitId(1), split("t", TOPIC, 0, 50))].into(), Topic { id: 8, partitions: 1 });
+        let change = skip("t", new, &open, &[0], &[100]);
+        assert_eq!((change.close, change.open), (vec![SplitId(1)], vec![split("t", new, 0, 0)]));
+    }
+}

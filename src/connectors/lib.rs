@@ -1,0 +1,44 @@
+//! Sources and sinks: the I/O around the state machines of [`embergrid_core::ingest`].
+//!
+//! [`Connectors::start`] runs, on threads of their own, the tasks that the catalog places on this node.
+//!
+//! | module | subject |
+//! |---|---|
+//! | `supervisor` | starts, restarts and stops the tasks |
+//! | `host` | checks and task reports for the service |
+//! | `source`, `sink` | the part of a task that is the same for all systems |
+//! | `decode` | from the bytes of a record to its row |
+//! | `adapter` | the one place that chooses among the systems below |
+//! | `files`, `parquet`, `kafka`, `postgres`, `mqtt` | the systems |
+//!
+//! No error, status or log line here may show a record or a secret: those who see them may not be allowed to read the map.
+
+// The common part also serves the systems that a build leaves out. The build with all of them finds dead code.
+#![cfg_attr(
+    not(all(feature = "kafka", feature = "postgres", feature = "s3")),
+    allow(dead_code, unused_imports)
+)]
+
+mod adapter;
+mod dead_letters;
+mod decode;
+mod definition;
+mod fault;
+mod files;
+mod host;
+#[cfg(feature = "kafka")]
+mod kafka;
+mod mqtt;
+mod options;
+mod parquet;
+#[cfg(feature = "postgres")]
+mod postgres;
+mod secrets;
+mod sink;
+mod source;
+mod status;
+mod supervisor;
+mod tls;
+
+pub use options::Options;
+pub use supervisor::Connectors;

@@ -1,0 +1,124 @@
+//! The checks of `apply`. They connect under a client id of their own, so they never disturb a running source.
+
+use std::{sync::Arc, time::Duration};
+
+use super::{
+    client::{Client, Session},
+    reader,
+};
+use crate::{Options, decode::Decoder, definition::SourceDefinition, source::Item};
+use embergrid_base::{
+    resource::{
+        connection::MqttConnection,
+        source::{SourceSpec, Start},
+    },
+    row::Expiry,
+    types::{Error, Result},
+};
+use embergrid_node::runtime::Clock;
+
+/// The time for which a dry run listens for messages.
+const PREVIEW_TIME: Duration = Duration::from_secs(2);
+
+pub(crate) async fn check_connection(options: &Arc<Options>, connection: &MqttConnection) -> Result<()> {
+    connect(options, connection).await?.disconnect().await
+}
+
+/// The preview has the messages that are published while it listens.
+pub(crate) async fn check_source(
+    source: &SourceDefinition,
+    connection: &MqttConnection,
+    preview: usize,
+) -> Result<Vec<Item>> {
+    let mut decoder = checked_decoder(source, connection)?;
+    let mut client = connect(&source.options, connection).await?;
+    client.subscribe(source.entry.spec.location(), Vec::new()).await?;
+    let mut items = Vec::new();
+    let mut deadline = std::pin::pin!(tokio::time::sleep(PREVIEW_TIME));
+    while items.len() < preview {
+        let mut messages = tokio::select! {
+            messages = client.receiver.messages() => messages?,
+            () = &mut deadline => break,
+        };
+        messages.truncate(preview - items.len());
+        let now = Clock::start().now().wall;
+        items.extend(reader::decode(&mut decoder, messages, items.len() as u64, now));
+    }
+    client.disconnect().await?;
+    Ok(items)
+}
+
+async fn connect(options: &Options, connection: &MqttConnection) -> Result<Client> {
+    let client_id = format!("embergrid_check_{:016x}", fastrand::u64(..));
+    Client::connect(options, connection, Session::transient(client_id)).await
+}
+
+/// The decoder of a source whose definition can work with MQTT.
+pub(super) fn checked_decoder(source: &SourceDefinition, connection: &MqttConnection) -> Result<Decoder> {
+    check_spec(&source.entry.spec)?;
+    if source.map.rolling.is_some() {
+        check_lifetime(source.map.map.expiry, connection.session_expiry_ms()?)?;
+    }
+    let decoder = Decoder::new(source)?;
+    if decoder.needs_header() {
+        return Err(Error::invalid("MQTT messages have no CSV header").hint("name the fields in `header`"));
+    }
+    Ok(decoder)
+}
+
+fn check_spec(spec: &SourceSpec) -> Result<()> {
+    if let Some((column, field)) =
+        spec.columns.iter().find(|(_, field)| matches!(field.as_str(), "@id" | "@key"))
+    {
+        return Err(Error::invalid(format!(
+            "`{column}` cannot be `{field}`: an MQTT message has no key or lasting id"
+        ))
+        .hint(
+            "take it from a field of the message, or from `@topic`, so that a repeated message finds its row",
+        ));
+    }
+    if spec.location().starts_with("$share/") {
+        return Err(Error::invalid("a shared subscription does not keep the order of a topic")
+            .hint("leave `$share/GROUP/` out of `topic`"));
+    }
+    if matches!(spec.start, Start::At(_)) {
+        return Err(Error::invalid("an MQTT source cannot start at a time: the broker keeps no history")
+            .hint("leave `start` out"));
+    }
+    Ok(())
+}
+
+/// A repeated message is no new event only while its row exists, and it may come as late as the session lasts.
+fn check_lifetime(expiry: Expiry, session_ms: u64) -> Result<()> {
+    match expiry.ttl_ms.into_iter().chain(expiry.max_idle_ms).min() {
+        Some(row_ms) if row_ms <= session_ms => Err(Error::invalid(format!(
+            "rows expire after {} s, but a message may be repeated for {} s, and would then count twice in rolling features",
+            row_ms as f64 / 1e3,
+            session_ms as f64 / 1e3
+        ))
+        .hint("raise the map's `ttl` and `max_idle` above the connection's `session_expiry`, or lower that")),
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rows_must_outlive_the_session() {
+        let check = |ttl_ms, max_idle_ms| check_lifetime(Expiry { ttl_ms, max_idle_ms }, 1_000).is_ok();
+        assert!(check(None, None) && check(Some(1_001), None));
+        assert!(!check(Some(1_000), None) && !check(Some(5_000), Some(500)));
+    }
+
+    #[test]
+    fn the_key_must_come_from_the_message() {
+        let keyed = |field: &str| SourceSpec {
+            columns: [("id".to_owned(), field.to_owned())].into(),
+            ..SourceSpec::default()
+        };
+        assert!(check_spec(&keyed("@topic")).is_ok());
+        assert!(check_spec(&keyed("@id")).is_err());
+    }
+}

@@ -1,0 +1,92 @@
+//! The MQTT source: version 5, at least once, in order for each topic.
+//!
+//! A source is one client with a fixed id and a persistent session. It subscribes with QoS 1, and acknowledges messages in order
+//! once their rows or dead letters are committed. After a failure the broker repeats the others; a repeat overwrites its row and
+//! is no new event. So the key must come from the message (`@id` is refused), and the rows of a map with rolling features must
+//! outlive `session_expiry`. `@topic` is the topic of a message, and `@time` the time of its arrival.
+//!
+//! - A source reads what is published after its `apply` or `reset`, whatever `start` says. It takes no retained messages, and no
+//!   shared subscription. Messages that are published with QoS 0 are delivered at most once.
+//! - While it is paused, down or slow, the broker queues the messages. **mosquitto by default drops them silently beyond 1,000**:
+//!   raise `max_queued_messages`, and set `persistence true`. The lag covers only the messages that have arrived.
+//! - If the broker has lost the session, by its expiry or by a restart, messages may be missing. The source then fails until
+//!   `connector resume --skip` or `connector reset`.
+//! - A reset discards the session with its queue, and so does deleting the source.
+//! - A message above 4 MiB is a dead letter.
+
+mod check;
+mod client;
+mod frame;
+mod reader;
+
+pub(crate) use self::check::{check_connection, check_source};
+use self::client::{Client, Session};
+use crate::{
+    definition::SourceDefinition,
+    fault::{Fallible, Fault},
+    source::{SourceTask, SplitWriter},
+};
+use embergrid_base::{
+    resource::connection::MqttConnection,
+    types::{Error, Offset, Result},
+};
+use embergrid_core::catalog::{Seek, Split, SplitChange};
+
+pub(crate) async fn run_source(task: &SourceTask, connection: &MqttConnection) -> Fallible<()> {
+    let decoder = check::checked_decoder(&task.definition, connection)?;
+    // The subscription comes first: `apply` returns as soon as the split is open.
+    let client = subscribe(task, connection).await?;
+    let writer = open_split(task).await?;
+    task.status.connected();
+    Ok(reader::read(task, client, decoder, &writer).await?)
+}
+
+/// Ends the session of a source.
+pub(crate) async fn clean_up_source(source: &SourceDefinition, connection: &MqttConnection) -> Result<()> {
+    let session = Session::transient(source.external_name());
+    Client::connect(&source.options, connection, session).await?.disconnect().await
+}
+
+async fn subscribe(task: &SourceTask, connection: &MqttConnection) -> Fallible<Client> {
+    let (definition, source) = (&task.definition, task.source());
+    let session = Session {
+        client_id: definition.external_name(),
+        clean_start: matches!(source.seek, Some(Seek::To(_))),
+        expiry_seconds: u32::try_from(connection.session_expiry_ms()?.div_ceil(1000)).unwrap_or(u32::MAX),
+    };
+    // Connecting takes the session away from any other node.
+    task.require_lease()?;
+    let mut client = Client::connect(&definition.options, connection, session).await?;
+    if !client.is_resumed && source.seek.is_none() {
+        // The next attempt must not mistake the session that has just begun for the lost one.
+        drop(client);
+        drop(clean_up_source(definition, connection).await);
+        return Err(Fault::Fatal(lost_session(&source.connector.name)));
+    }
+    let filter = source.spec.location();
+    let outdated =
+        source.splits.values().map(|split| split.name.clone()).filter(|name| name != filter).collect();
+    client.subscribe(filter, outdated).await?;
+    Ok(client)
+}
+
+/// Opens a split that counts the messages of this connection, and closes the one before. Its name is the topic filter.
+async fn open_split(task: &SourceTask) -> Result<SplitWriter> {
+    let source = task.source();
+    let identity = format!("{:032x}", fastrand::u128(..));
+    let split = Split { name: source.spec.location().to_owned(), identity, start: Offset::ZERO };
+    let close = source.splits.keys().copied().collect();
+    let source = task
+        .change_splits(SplitChange { close, open: vec![split.clone()], ..SplitChange::default() })
+        .await?;
+    let opened = source.splits.iter().find(|(_, open)| open.identity == split.identity);
+    let (id, _) = opened.ok_or_else(|| Error::unavailable("another task has taken over the source"))?;
+    task.open(*id, &split).await
+}
+
+fn lost_session(name: &str) -> Error {
+    Error::conflict("the MQTT broker has lost the source's session, and with it any queued messages").hint(format!(
+        "`embergrid connector resume {name} --skip` goes on without them; to prevent this, raise `session_expiry` and \
+         let the broker persist its sessions"
+    ))
+}

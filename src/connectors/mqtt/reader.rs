@@ -1,0 +1,109 @@
+//! Passes messages on to their split, and acknowledges them in order once they are committed.
+
+use std::time::Duration;
+
+use rumqttc::{Packet, PubAck};
+use tokio::{sync::mpsc, time::MissedTickBehavior};
+
+use super::{
+    client::{Client, RECEIVE_MAXIMUM, Receiver, Sender},
+    frame::{MAX_PACKET_BYTES, Message},
+};
+use crate::{
+    decode::{Decoder, Metadata},
+    source::{Item, SourceTask, SplitWriter},
+    status::Lag,
+};
+use embergrid_base::types::{Error, Offset, Result, Timestamp};
+
+/// The interval at which the lag is updated, and a ping is sent if one is due.
+const TICK: Duration = Duration::from_millis(500);
+
+/// Messages that arrived together, and are not yet acknowledged.
+struct Unacknowledged {
+    upto: Offset,
+    ids: Vec<u16>,
+    received_us: u64,
+}
+
+/// Reads until the connection fails.
+pub(super) async fn read(
+    task: &SourceTask,
+    client: Client,
+    decoder: Decoder,
+    writer: &SplitWriter,
+) -> Result<()> {
+    let (received, pending) = mpsc::channel(usize::from(RECEIVE_MAXIMUM));
+    tokio::select! {
+        ended = receive(task, client.receiver, decoder, writer, received) => ended,
+        ended = acknowledge(task, client.sender, client.ping_interval_us, writer, pending) => ended,
+    }
+}
+
+async fn receive(
+    task: &SourceTask,
+    mut receiver: Receiver,
+    mut decoder: Decoder,
+    writer: &SplitWriter,
+    received: mpsc::Sender<Unacknowledged>,
+) -> Result<()> {
+    let mut count = writer.start().major;
+    loop {
+        let messages = receiver.messages().await?;
+        let (now, received_us) = (task.now(), task.mono_us());
+        let ids = messages.iter().filter_map(|message| message.id).collect();
+        let items = decode(&mut decoder, messages, count, now);
+        count += items.len() as u64;
+        // `committed` knows only queued records, so the acknowledgement must not be pending before this returns.
+        writer.send(items).await;
+        if received.send(Unacknowledged { upto: Offset::new(count), ids, received_us }).await.is_err() {
+            return Ok(());
+        }
+    }
+}
+
+async fn acknowledge(
+    task: &SourceTask,
+    mut sender: Sender,
+    ping_interval_us: u64,
+    writer: &SplitWriter,
+    mut pending: mpsc::Receiver<Unacknowledged>,
+) -> Result<()> {
+    let (mut oldest, mut pinged_us) = (None::<Unacknowledged>, task.mono_us());
+    let mut ticks = tokio::time::interval(TICK);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        let upto = oldest.as_ref().map(|oldest| oldest.upto);
+        tokio::select! {
+            Some(next) = pending.recv(), if upto.is_none() => oldest = Some(next),
+            () = writer.committed(upto.unwrap_or_default()), if upto.is_some() => {
+                let ids = oldest.take().into_iter().flat_map(|oldest| oldest.ids);
+                let packets = ids.map(|id| Packet::PubAck(PubAck::new(id, None))).collect();
+                sender.send(packets).await?;
+            }
+            _ = ticks.tick() => {
+                let now_us = task.mono_us();
+                let lag_us = oldest.as_ref().map_or(0, |oldest| now_us.saturating_sub(oldest.received_us));
+                task.status.set_lag(Lag { seconds: Some(lag_us as f64 / 1e6), ..Lag::default() });
+                if now_us >= pinged_us + ping_interval_us {
+                    pinged_us = now_us;
+                    sender.send(vec![Packet::PingReq]).await?;
+                }
+            }
+        }
+    }
+}
+
+/// The records of the messages that follow the first `count` of a split.
+pub(super) fn decode(decoder: &mut Decoder, messages: Vec<Message>, count: u64, now: Timestamp) -> Vec<Item> {
+    let item = |(Message { topic, payload, is_truncated, .. }, number)| {
+        let decoded = if is_truncated {
+            Err(Error::invalid(format!("the message is longer than {} MiB", MAX_PACKET_BYTES >> 20)))
+        } else {
+            let topic = String::from_utf8_lossy(&topic);
+            decoder.decode(&Metadata { key: None, time: Some(now), topic: &topic, id: None }, &payload)
+        };
+        Item { offset: Offset::new(number), decoded, payload }
+    };
+    messages.into_iter().zip(count + 1..).map(item).collect()
+}

@@ -1,0 +1,58 @@
+//! Parquet files as the records of a source, and as the target of a sink.
+//!
+//! # Source
+//! Each row is a record, whose offset is its number from 1. Only the columns that the map needs are fetched, by ranged reads, and a
+//! restart skips the row groups before its position. [`embergrid_service::row_files::parquet`] lists the types. A row that does not
+//! fit the map is a dead letter; a file that is corrupt or lacks a required column is an error.
+//!
+//! # Sink
+//! A sink writes `00000000000000000001.parquet`, `00000000000000000002.parquet` and so on into a directory of its own; a directory
+//! with the files of another sink, even a deleted one, is refused. A file appears atomically, is never empty, and closes at 128 MiB of
+//! rows or after `max_age`. Its columns are the key, the map's columns, `__op` (`snapshot`, `insert`, `update` or `delete`) and
+//! `__position` (null for the rows of a snapshot). The changes of a row are in order, by file and within each file.
+//!
+//! Each change is written exactly once: a file's footer holds the checkpoint that follows its rows, and a file is created only if
+//! its number is free, which fences a stale task. Files may be moved or deleted once the cluster has recorded their number.
+
+mod source;
+mod target;
+
+use std::{ops::Range, sync::Arc};
+
+use bytes::Bytes;
+use tokio::runtime::Handle;
+
+pub(crate) use self::{
+    source::ParquetFile,
+    target::{check_sink, open_target},
+};
+use crate::files::{Object, Store};
+use embergrid_base::types::{Error, Result};
+use embergrid_service::row_files::parquet::{Footer, RandomAccess};
+
+/// A file of a store, for use on a blocking thread.
+struct StoredFile {
+    store: Store,
+    object: Object,
+    runtime: Handle,
+}
+
+impl RandomAccess for StoredFile {
+    fn size(&self) -> u64 {
+        self.object.size
+    }
+
+    fn read(&self, range: Range<u64>) -> Result<Bytes> {
+        self.runtime.block_on(self.store.read(&self.object, range))
+    }
+}
+
+async fn read_footer(store: &Store, object: &Object) -> Result<Footer> {
+    let file = StoredFile { store: store.clone(), object: object.clone(), runtime: Handle::current() };
+    blocking(move || Footer::read(Arc::new(file))).await
+}
+
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
+    let ended = tokio::task::spawn_blocking(work).await;
+    ended.map_err(|error| Error::internal(format!("failed to process a Parquet file: {error}")))?
+}

@@ -1,0 +1,202 @@
+//! A directory of numbered Parquet files as the target of a sink.
+
+use std::{sync::Arc, time::Duration};
+
+use futures_util::future::BoxFuture;
+
+use super::{blocking, read_footer};
+use crate::{
+    definition::SinkDefinition,
+    fault::{Fallible, Fault},
+    files::{Object, Store},
+    sink::{Change, Item, Policy, Rejected, Target},
+    status::TaskStatus,
+};
+use embergrid_base::{
+    row::{Kind, RowRef, Scalar, Schema},
+    types::{Error, KeyRef, Result},
+};
+use embergrid_core::catalog::Checkpoint;
+use embergrid_service::row_files::parquet::{Writer, key_column};
+
+/// The key in a footer of the sink's external name.
+const OWNER: &str = "embergrid.sink";
+/// The key in a footer of the checkpoint, as JSON.
+const CHECKPOINT: &str = "embergrid.checkpoint";
+/// The digits in the name of a file: enough for any `u64`, so that names sort as numbers do.
+const DIGITS: usize = 20;
+const MAX_FILE_BYTES: usize = 128 << 20;
+
+/// Checks that the directory is writable, and not that of another sink.
+pub(crate) async fn check_sink(sink: &SinkDefinition) -> Result<()> {
+    let directory = Directory::open(sink)?;
+    directory.store.check_writable(sink.entry.spec.location()).await?;
+    Ok(directory.check_owner().await?)
+}
+
+pub(crate) async fn open_target(
+    sink: &SinkDefinition,
+    _status: &Arc<TaskStatus>,
+) -> Fallible<Box<dyn Target>> {
+    let map = &sink.map.map;
+    let schema =
+        map.schema().ok_or_else(|| Error::invalid(format!("the map `{}` has no schema", map.name)))?;
+    let key = (map.key_name.as_deref().unwrap_or("__key").to_owned(), key_column(map.key_kind));
+    Ok(Box::new(Files {
+        directory: Directory::open(sink)?,
+        layout: Arc::new(Layout { key, schema: schema.clone() }),
+        max_age: Duration::from_millis(sink.entry.spec.max_age_ms()?),
+        writer: None,
+    }))
+}
+
+/// The committed files of a sink.
+struct Directory {
+    store: Store,
+    /// Empty, or ends with `/`.
+    prefix: String,
+    owner: String,
+}
+
+impl Directory {
+    fn open(sink: &SinkDefinition) -> Result<Self> {
+        let parts = sink.entry.spec.location().split('/').filter(|part| !matches!(*part, "" | "."));
+        Ok(Directory {
+            store: Store::open(&sink.options, &sink.connection)?,
+            prefix: parts.flat_map(|part| [part, "/"]).collect(),
+            owner: sink.external_name(),
+        })
+    }
+
+    fn path(&self, sequence: u64) -> String {
+        format!("{}{sequence:0DIGITS$}.parquet", self.prefix)
+    }
+
+    /// Fails if the last numbered file is another sink's.
+    async fn check_owner(&self) -> Fallible<()> {
+        let pattern = format!("{}{}.parquet", glob::Pattern::escape(&self.prefix), "[0-9]".repeat(DIGITS));
+        match self.store.list(&pattern).await?.last() {
+            Some(last) => self.checkpoint_of(last).await.map(drop),
+            None => Ok(()),
+        }
+    }
+
+    /// Reads on from the reported file, which need not exist any more.
+    async fn last_checkpoint(&self, reported: Option<&Checkpoint>) -> Fallible<Option<Checkpoint>> {
+        if reported.is_none() {
+            self.check_owner().await?;
+        }
+        let (mut sequence, mut last) = (reported.map_or(0, |reported| reported.sequence), None);
+        while let Some(file) = self.store.find(&self.path(sequence + 1)).await? {
+            (sequence, last) = (sequence + 1, Some(file));
+        }
+        let Some(last) = last else { return Ok(reported.cloned()) };
+        let checkpoint = self.checkpoint_of(&last).await?;
+        if checkpoint.sequence != sequence {
+            let error = Error::conflict(format!("{} was written as file {}", last.path, checkpoint.sequence));
+            return Err(Fault::Fatal(error.hint("restore its name or move it away, and resume the sink")));
+        }
+        Ok(Some(checkpoint))
+    }
+
+    async fn checkpoint_of(&self, file: &Object) -> Fallible<Checkpoint> {
+        let footer = read_footer(&self.store, file).await.map_err(|error| error.within(&file.path))?;
+        let json = footer.property(CHECKPOINT).filter(|_| footer.property(OWNER) == Some(&self.owner));
+        json.and_then(|json| serde_json::from_str(json).ok()).ok_or_else(|| {
+            let error = Error::conflict(format!("{} was not written by this sink", file.path));
+            Fault::Fatal(
+                error.hint("give each sink a directory of its own: move the files away, or delete the sink and apply it with another `path`"),
+            )
+        })
+    }
+}
+
+/// The columns of the files.
+struct Layout {
+    key: (String, Kind),
+    schema: Arc<Schema>,
+}
+
+impl Layout {
+    fn begin_file(&self) -> Result<Writer> {
+        let stored = self.schema.columns().iter().filter(|column| !column.is_internal());
+        let mut columns = vec![(self.key.0.as_str(), self.key.1)];
+        columns.extend(stored.map(|column| (column.name.as_str(), column.kind)));
+        columns.extend([("__op", Kind::Str), ("__position", Kind::Str)]);
+        Writer::new(&columns)
+    }
+
+    fn push(&self, writer: &mut Writer, change: &Change) -> Result<()> {
+        let row = RowRef::trusted(&self.schema, change.row.value())?;
+        let position = change.position.map(|position| position.to_string());
+        let stored = self.schema.columns().iter().enumerate().filter(|(_, column)| !column.is_internal());
+        let mut values: Vec<_> = stored.map(|(at, _)| row.value(at)).collect();
+        values.extend([Scalar::Str(change.op.name()), position.as_deref().map_or(Scalar::Null, Scalar::Str)]);
+        writer.push(KeyRef::from_packed(change.row.key())?, &values)
+    }
+}
+
+struct Files {
+    directory: Directory,
+    layout: Arc<Layout>,
+    max_age: Duration,
+    /// The next file, in memory, from its first row on.
+    writer: Option<Writer>,
+}
+
+impl Target for Files {
+    fn policy(&self) -> Policy {
+        Policy {
+            max_bytes: MAX_FILE_BYTES,
+            max_age: self.max_age,
+            stores_checkpoint: true,
+            commits_empty: false,
+        }
+    }
+
+    fn read_checkpoint<'a>(
+        &'a mut self,
+        reported: Option<&'a Checkpoint>,
+    ) -> BoxFuture<'a, Fallible<Option<Checkpoint>>> {
+        Box::pin(self.directory.last_checkpoint(reported))
+    }
+
+    fn write(&mut self, items: Vec<Item>) -> BoxFuture<'_, Fallible<Vec<Rejected>>> {
+        let (layout, mut writer) = (self.layout.clone(), self.writer.take());
+        let encode = move || {
+            for item in &items {
+                let Item::Change(change) = item else { continue };
+                let writer = match &mut writer {
+                    Some(writer) => writer,
+                    none => none.insert(layout.begin_file()?),
+                };
+                layout.push(writer, change)?;
+            }
+            Ok(writer)
+        };
+        Box::pin(async move {
+            self.writer = blocking(encode).await?;
+            Ok(Vec::new())
+        })
+    }
+
+    /// The compare-and-set is the creation of the file: its name is taken if another task has committed since `expected`.
+    fn commit<'a>(
+        &'a mut self,
+        _expected: Option<&'a Checkpoint>,
+        next: &'a Checkpoint,
+    ) -> BoxFuture<'a, Fallible<()>> {
+        Box::pin(async move {
+            let writer = self.writer.take().ok_or_else(|| Error::internal("a Parquet file has no rows"))?;
+            let checkpoint = serde_json::to_string(next)
+                .map_err(|error| Error::internal(format!("failed to encode a checkpoint: {error}")))?;
+            let (owner, path) = (self.directory.owner.clone(), self.directory.path(next.sequence));
+            let content =
+                blocking(move || writer.finish(&[(OWNER, &owner), (CHECKPOINT, &checkpoint)])).await?;
+            if !self.directory.store.create(&path, content.into()).await? {
+                return Err(Error::conflict(format!("another task has created {path}")).into());
+            }
+            Ok(())
+        })
+    }
+}

@@ -1,0 +1,55 @@
+//! PostgreSQL, version 13 or later: a source of a table's changes, and a sink into a table.
+//!
+//! Names are taken literally, as if quoted. With `tls`, the server's certificate and name are verified. A message of the server
+//! that may quote a row reaches only a dead letter; status and logs get its SQLSTATE.
+//!
+//! # Source
+//!
+//! It needs `wal_level = logical`, a table with `REPLICA IDENTITY FULL`, and a role that has `REPLICATION`, has `CREATE` on the
+//! database and owns the table. It creates a publication and a replication slot named `embergrid_CLUSTER_ID`, which waits for
+//! the open transactions that have written. A reset creates them again, and deleting the source drops them. **A slot keeps WAL
+//! while its source is paused or has failed**; otherwise it is confirmed about a minute after the rows are committed.
+//!
+//! - With `start = "earliest"` the present rows come first, sorted by event time for a rolling map. They are upserts, and an
+//!   interrupted snapshot is read again. In a rolling map with `ttl` or `max_idle` that would count events twice, so the source
+//!   fails instead. For these rows `@time` is the beginning of the snapshot, and there is no `@id`.
+//! - Changes are applied exactly once, in commit order per row and entity. `@time` is the time of the commit.
+//! - A delete removes the row, and an update of the key or the affinity removes the old row. With `write = "update"` no row is
+//!   removed.
+//! - `TRUNCATE`, a lost slot and a dropped table fail the source, until `resume --skip` or `reset`.
+//! - `boolean`, `bytea` and timestamps keep their type; one without a zone is UTC. An array becomes JSON text, which fits a
+//!   vector. All else is parsed from its text by the map's column. `columns` may name a path into a `json` or `jsonb` column.
+//!   Generated columns are not replicated. A change above 4 MiB, old row included, is a dead letter.
+//!
+//! # Sink
+//!
+//! Rows and resume token commit in one transaction, by compare-and-set on a row of `embergrid_sinks` in the table's schema. So
+//! each change is written once, and a stale task cannot commit; one that stalls loses its locks after 10 s. Of the changes of a
+//! key in one batch only the last is written.
+//!
+//! - A missing table is created, with the key and the affinity as its primary key, and later gets the map's new columns. Any other
+//!   table is never altered: it needs a unique index on these, and gets the columns that it has. A map without columns has `value`.
+//! - A row that a type, a constraint or a trigger refuses is a dead letter.
+//! - With `removals = "delete"` the table is a mirror: after a snapshot, the rows that it lacked are deleted, whoever wrote them.
+//!   The table's key type must then keep the text of a key as it is, since that tells its partition.
+
+mod error;
+mod session;
+mod sink;
+mod source;
+mod table;
+mod text;
+
+use std::sync::Arc;
+
+pub(crate) use self::{
+    sink::{check_sink, open_target},
+    source::{check_source, clean_up_source, run_source},
+};
+use crate::Options;
+use embergrid_base::{resource::connection::PostgresConnection, types::Result};
+
+/// Checks that the role can log in to the database.
+pub(crate) async fn check_connection(options: &Arc<Options>, connection: &PostgresConnection) -> Result<()> {
+    session::Server::new(options, connection)?.connect().await.map(drop)
+}

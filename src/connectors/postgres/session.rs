@@ -1,0 +1,119 @@
+//! An ordinary SQL connection.
+
+use std::{ops::Deref, time::Duration};
+
+use rustls::ClientConfig;
+use tokio::task::JoinSet;
+use tokio_postgres::{Client, Config, NoTls, config::SslMode};
+use tokio_postgres_rustls::MakeRustlsConnect;
+
+use super::error::{failed, lost};
+use crate::Options;
+use embergrid_base::{resource::connection::PostgresConnection, types::Result};
+
+/// The longest time for connecting and logging in.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// A server that is silent for so long is taken to be gone.
+pub(super) const SILENCE: Duration = Duration::from_secs(30);
+/// The name of our sessions in `pg_stat_activity`.
+pub(super) const APPLICATION: &str = "embergrid";
+/// Fixes the text form of values, whatever the defaults of the database and the role are.
+pub(super) const SETTINGS: &str = "-c TimeZone=UTC -c DateStyle=ISO,YMD -c IntervalStyle=iso_8601 \
+     -c extra_float_digits=3 -c bytea_output=hex -c standard_conforming_strings=on";
+
+/// The address and the credentials of a server, with the values of its secrets.
+pub(super) struct Server<'a> {
+    pub(super) spec: &'a PostgresConnection,
+    pub(super) password: Option<String>,
+    pub(super) tls: Option<ClientConfig>,
+}
+
+impl<'a> Server<'a> {
+    /// Reads the secrets of a connection.
+    pub(super) fn new(options: &Options, spec: &'a PostgresConnection) -> Result<Self> {
+        let password = spec.password.as_ref().map(|secret| options.secret(secret)).transpose()?;
+        let identity = spec.cert.as_ref().zip(spec.key.as_ref());
+        let tls = spec.tls.then(|| options.tls(spec.ca.as_ref(), identity)).transpose()?;
+        Ok(Server { spec, password, tls })
+    }
+
+    pub(super) fn port(&self) -> u16 {
+        self.spec.port.unwrap_or(5432)
+    }
+
+    /// Opens a session.
+    pub(super) async fn connect(&self) -> Result<Session> {
+        self.in_time(self.log_in()).await
+    }
+
+    /// Bounds the time of a login, and adds the address to its error.
+    pub(super) async fn in_time<T>(&self, login: impl Future<Output = Result<T>>) -> Result<T> {
+        let late = |_| Err(lost(format_args!("no answer within {} s", CONNECT_TIMEOUT.as_secs())));
+        let result = tokio::time::timeout(CONNECT_TIMEOUT, login).await.unwrap_or_else(late);
+        result.map_err(|error| error.within(format_args!("{}:{}", self.spec.host, self.port())))
+    }
+
+    async fn log_in(&self) -> Result<Session> {
+        let mut config = Config::new();
+        config
+            .host(&self.spec.host)
+            .port(self.port())
+            .dbname(&self.spec.database)
+            .user(&self.spec.user)
+            .application_name(APPLICATION)
+            .options(SETTINGS)
+            .keepalives_idle(SILENCE / 3)
+            .keepalives_interval(SILENCE / 6)
+            .keepalives_retries(4)
+            .tcp_user_timeout(SILENCE);
+        if let Some(password) = &self.password {
+            config.password(password);
+        }
+        let mut socket = JoinSet::new();
+        let client = if let Some(tls) = &self.tls {
+            let tls = MakeRustlsConnect::new(tls.clone());
+            let (client, connection) =
+                config.ssl_mode(SslMode::Require).connect(tls).await.map_err(failed)?;
+            socket.spawn(connection);
+            client
+        } else {
+            let (client, connection) = config.connect(NoTls).await.map_err(failed)?;
+            socket.spawn(connection);
+            client
+        };
+        Ok(Session { client, _socket: socket })
+    }
+}
+
+/// A session. Dropping it closes the socket at once, which rolls its transaction back.
+pub(super) struct Session {
+    client: Client,
+    _socket: JoinSet<std::result::Result<(), tokio_postgres::Error>>,
+}
+
+impl Session {
+    /// Runs statements that have no parameters.
+    pub(super) async fn run(&self, sql: &str) -> Result<()> {
+        self.client.batch_execute(sql).await.map_err(failed)
+    }
+
+    /// Runs a query whose parameters are text.
+    pub(super) async fn rows(&self, sql: &str, parameters: &[&str]) -> Result<Vec<tokio_postgres::Row>> {
+        let parameters: Vec<_> =
+            parameters.iter().map(|text| (text as _, tokio_postgres::types::Type::TEXT)).collect();
+        self.client.query_typed(sql, &parameters).await.map_err(failed)
+    }
+
+    /// Whether a query has any rows.
+    pub(super) async fn exists(&self, sql: &str, parameters: &[&str]) -> Result<bool> {
+        Ok(!self.rows(sql, parameters).await?.is_empty())
+    }
+}
+
+impl Deref for Session {
+    type Target = Client;
+
+    fn deref(&self) -> &Client {
+        &self.client
+    }
+}

@@ -1,0 +1,205 @@
+//! The columns that a sink writes, and its statements. It does no I/O.
+
+use crate::postgres::{
+    table::{Table, check_identifier, quote},
+    text,
+};
+use embergrid_base::{
+    row::{Kind, RowRef, Scalar},
+    types::{Error, Key, KeyKind, KeyRef, Result},
+};
+use embergrid_core::{catalog::Map, store::Record};
+
+/// The text of each column of a row; none for null.
+pub(super) type Cells = Vec<Option<String>>;
+
+/// A column that a sink writes.
+pub(super) struct Output {
+    pub(super) name: String,
+    /// Its type in SQL.
+    pub(super) type_name: String,
+    origin: Origin,
+}
+
+#[derive(Clone, Copy)]
+enum Origin {
+    Key,
+    Column(usize),
+    /// The value of a map without columns.
+    Value,
+}
+
+/// The columns of a sink. The primary key comes first: the key, then the affinity if the map has one.
+pub(super) struct Layout {
+    pub(super) columns: Vec<Output>,
+    /// The number of columns of the primary key.
+    pub(super) keys: usize,
+}
+
+impl Layout {
+    /// All columns of a map, with the types of a table that the sink creates.
+    pub(super) fn of_map(map: &Map) -> Self {
+        let output = |name: &str, kind, origin| Output {
+            name: name.into(),
+            type_name: type_name(kind).into(),
+            origin,
+        };
+        let key_kind = match map.key_kind {
+            Some(KeyKind::I64) => Kind::I64,
+            Some(KeyKind::Bytes) => Kind::Bytes,
+            Some(KeyKind::Str) | None => Kind::Str,
+        };
+        let mut columns = vec![output(map.key_name.as_deref().unwrap_or("__key"), key_kind, Origin::Key)];
+        let Some(schema) = map.schema() else {
+            columns.push(output("value", Kind::Bytes, Origin::Value));
+            return Layout { columns, keys: 1 };
+        };
+        for (at, column) in schema.columns().iter().enumerate().filter(|(_, column)| !column.is_internal()) {
+            let place = if column.is_affinity { 1 } else { columns.len() };
+            columns.insert(place, output(&column.name, column.kind, Origin::Column(at)));
+        }
+        Layout { columns, keys: 1 + usize::from(schema.affinity().is_some()) }
+    }
+
+    /// Refuses names that the server would cut.
+    pub(super) fn check_names(&self) -> Result<()> {
+        self.columns.iter().try_for_each(|column| check_identifier(&column.name))
+    }
+
+    /// The columns that a table has, with its types. Fails if it lacks one of the primary key.
+    pub(super) fn within(self, table: &Table) -> Result<Self> {
+        if let Some(key) = self.key_columns().iter().find(|key| table.column(&key.name).is_none()) {
+            return Err(Error::invalid(format!("the table {} has no column `{}`", table.name, key.name))
+                .hint("add it as part of the primary key, or name a table that the sink can create"));
+        }
+        let typed = |output: Output| {
+            Some(Output { type_name: table.column(&output.name)?.type_name.clone(), ..output })
+        };
+        Ok(Layout { columns: self.columns.into_iter().filter_map(typed).collect(), keys: self.keys })
+    }
+
+    pub(super) fn key_columns(&self) -> &[Output] {
+        &self.columns[..self.keys]
+    }
+
+    pub(super) fn create_table(&self, table: &str) -> String {
+        let columns =
+            list(&self.columns, |_, column| format!("{} {}", quote(&column.name), column.type_name));
+        format!("CREATE TABLE {table} ({columns}, PRIMARY KEY ({}))", names(self.key_columns()))
+    }
+
+    /// Takes an array of text for each column.
+    pub(super) fn upsert(&self, table: &str) -> String {
+        let action = match &self.columns[self.keys..] {
+            [] => "NOTHING".to_owned(),
+            values => {
+                format!(
+                    "UPDATE SET {}",
+                    list(values, |_, value| format!("{0} = excluded.{0}", quote(&value.name)))
+                )
+            }
+        };
+        format!(
+            "INSERT INTO {table} ({}) OVERRIDING SYSTEM VALUE {} ON CONFLICT ({}) DO {action}",
+            names(&self.columns),
+            unnest(&self.columns),
+            names(self.key_columns())
+        )
+    }
+
+    /// Takes an array of text for each column of the primary key.
+    pub(super) fn delete(&self, table: &str) -> String {
+        format!(
+            "DELETE FROM {table} WHERE ({}) IN ({})",
+            names(self.key_columns()),
+            unnest(self.key_columns())
+        )
+    }
+
+    /// The cells of a row of the map.
+    pub(super) fn cells(&self, map: &Map, record: &Record) -> Result<Cells> {
+        let key = match KeyRef::from_packed(record.key())? {
+            KeyRef::I64(number) => Scalar::I64(number),
+            KeyRef::Str(text) => Scalar::Str(text),
+            KeyRef::Bytes(bytes) => Scalar::Bytes(bytes),
+        };
+        let row = map.schema().map(|schema| RowRef::trusted(schema, record.value())).transpose()?;
+        let cell = |column: &Output| {
+            let value = match column.origin {
+                Origin::Key => key,
+                Origin::Column(at) => row.as_ref().map_or(Scalar::Null, |row| row.value(at)),
+                Origin::Value => Scalar::Bytes(record.value()),
+            };
+            text::format(value, column.type_name.ends_with("[]"))
+        };
+        Ok(self.columns.iter().map(cell).collect())
+    }
+}
+
+/// The map's key for the cells of a primary key; none if the map cannot have it, or if the text does not tell its type.
+pub(super) fn parse_key(kind: Option<KeyKind>, cells: &[Option<String>]) -> Option<Key> {
+    let key = cells.first()?.as_deref()?;
+    let affinity = cells.get(1).and_then(Option::as_deref).map(str::as_bytes);
+    let bytes = text::parse_bytes(key);
+    let payload = match kind {
+        Some(KeyKind::I64) => KeyRef::I64(key.parse().ok()?),
+        Some(KeyKind::Bytes) => KeyRef::Bytes(bytes.as_deref()?),
+        None if bytes.is_some() || key.parse::<i64>().is_ok() => return None,
+        Some(KeyKind::Str) | None => KeyRef::Str(key),
+    };
+    Key::new(payload, affinity).ok()
+}
+
+fn type_name(kind: Kind) -> &'static str {
+    match kind {
+        Kind::Bool => "boolean",
+        Kind::I32 => "integer",
+        Kind::I64 => "bigint",
+        Kind::F32 => "real",
+        Kind::F64 => "double precision",
+        Kind::Str => "text",
+        Kind::Bytes => "bytea",
+        Kind::Timestamp => "timestamptz",
+        Kind::Vector(_) => "real[]",
+    }
+}
+
+/// A list with commas of one expression for each column, given its number from 1.
+pub(super) fn list(columns: &[Output], expression: impl Fn(usize, &Output) -> String) -> String {
+    (1..).zip(columns).map(|(number, column)| expression(number, column)).collect::<Vec<_>>().join(", ")
+}
+
+pub(super) fn names(columns: &[Output]) -> String {
+    list(columns, |_, column| quote(&column.name))
+}
+
+fn unnest(columns: &[Output]) -> String {
+    format!(
+        "SELECT {} FROM unnest({}) AS batch ({})",
+        list(columns, |number, column| format!("c{number}::{}", column.type_name)),
+        list(columns, |number, _| format!("${number}::text[]")),
+        list(columns, |number, _| format!("c{number}"))
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_table_of_keys_alone_has_nothing_to_update() {
+        let key = Output { name: "id".into(), type_name: "bigint".into(), origin: Origin::Key };
+        assert_eq!(
+            Layout { columns: vec![key], keys: 1 }.upsert("t"),
+            "INSERT INTO t (\"id\") OVERRIDING SYSTEM VALUE SELECT c1::bigint FROM unnest($1::text[]) AS batch (c1) \
+             ON CONFLICT (\"id\") DO NOTHING"
+        );
+    }
+
+    #[test]
+    fn a_key_is_parsed_only_if_its_type_is_certain() {
+        let cells = [Some("7".to_owned()), Some("card".to_owned())];
+        assert_eq!(parse_key(Some(KeyKind::I64), &cells), Key::new(KeyRef::I64(7), Some(b"card")).ok());
+        assert_eq!(parse_key(None, &cells), None);
+    }
+}

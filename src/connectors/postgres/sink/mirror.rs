@@ -1,0 +1,127 @@
+//! Mark and sweep: a mirror drops the rows that a snapshot lacks.
+//!
+//! From the beginning of a partition's snapshot, the key of each row that is written there is marked in `embergrid_sink_marks`.
+//! At the end, the unmarked rows of those partitions are deleted. Marks and partitions commit with the rows and the checkpoint, so
+//! another task can finish the sweep.
+
+use std::collections::BTreeSet;
+
+use tokio_postgres::Statement;
+
+use super::{
+    batch,
+    layout::{Cells, list, names, parse_key},
+    setup::Tables,
+};
+use crate::{
+    definition::SinkDefinition,
+    postgres::{error::failed, session::Session, table::quote},
+};
+use embergrid_base::{
+    topology::partition_of,
+    types::{PartitionId, Result},
+};
+
+/// The columns of the table of marks: `c1` is the key, and `c2` the affinity.
+pub(super) const MARKS: &str = "(sink text NOT NULL, partition integer NOT NULL, c1 text, c2 text)";
+const FETCH: &str = "FETCH 4096 FROM unmarked";
+
+/// The marks of one sink.
+pub(super) struct Mirror {
+    id: String,
+    marks: String,
+    pub(super) delete: Statement,
+    /// The partitions whose snapshot has begun, as of the open transaction.
+    pub(super) sweeping: BTreeSet<i32>,
+}
+
+impl Mirror {
+    pub(super) fn new(id: String, marks: String, delete: Statement) -> Self {
+        Mirror { id, marks, delete, sweeping: BTreeSet::new() }
+    }
+
+    /// Begins the snapshot of a partition, maybe not for the first time.
+    pub(super) async fn begin(&mut self, session: &Session, partition: PartitionId) -> Result<()> {
+        let partition = i32::from(partition.0);
+        if !self.sweeping.insert(partition) {
+            let forget = format!("DELETE FROM {} WHERE sink = $1 AND partition = $2", self.marks);
+            session.execute(&forget, &[&self.id, &partition]).await.map_err(failed)?;
+        }
+        Ok(())
+    }
+
+    /// Marks the rows that were written, given the cells of their primary keys.
+    pub(super) async fn mark(
+        &self,
+        session: &Session,
+        written: &[(PartitionId, &[Option<String>])],
+    ) -> Result<()> {
+        let (mut partitions, mut keys, mut affinities) = (Vec::new(), Vec::new(), Vec::new());
+        for (partition, cells) in
+            written.iter().filter(|(partition, _)| self.sweeping.contains(&partition.0.into()))
+        {
+            partitions.push(i32::from(partition.0));
+            keys.push(cells.first().and_then(Option::as_deref));
+            affinities.push(cells.get(1).and_then(Option::as_deref));
+        }
+        if !partitions.is_empty() {
+            let insert = format!(
+                "INSERT INTO {} SELECT $1::text, * FROM unnest($2::int[], $3::text[], $4::text[])",
+                self.marks
+            );
+            session.execute(&insert, &[&self.id, &partitions, &keys, &affinities]).await.map_err(failed)?;
+        }
+        Ok(())
+    }
+
+    /// Deletes the unmarked rows of the partitions whose snapshot has begun.
+    pub(super) async fn sweep(
+        &mut self,
+        session: &Session,
+        sink: &SinkDefinition,
+        tables: &Tables,
+    ) -> Result<()> {
+        if self.sweeping.is_empty() {
+            return Ok(());
+        }
+        let keys = tables.layout.key_columns();
+        // `EXCEPT` hashes or sorts. An anti-join could be planned as a nested loop, for the marks have no statistics.
+        let declare = format!(
+            "DECLARE unmarked NO SCROLL CURSOR FOR SELECT {} FROM (SELECT {} FROM {} EXCEPT SELECT {} FROM {} WHERE sink = '{}') AS rest",
+            list(keys, |_, key| format!("{}::text", quote(&key.name))),
+            names(keys),
+            tables.target,
+            list(keys, |number, key| format!("c{number}::{}", key.type_name)),
+            self.marks,
+            self.id
+        );
+        session.run(&declare).await?;
+        let mut kept = 0;
+        while let rows = session.rows(FETCH, &[]).await?
+            && !rows.is_empty()
+        {
+            let cells = rows.iter().map(|row| (0..keys.len()).map(|at| row.try_get(at)).collect());
+            let mut stale: Vec<Cells> = cells.collect::<std::result::Result<_, _>>().map_err(failed)?;
+            stale.retain(|cells| self.covers(sink, cells));
+            kept += batch::execute(session, &self.delete, &stale).await?.len();
+        }
+        if kept > 0 {
+            tracing::warn!(sink = %sink.entry.connector.name, rows = kept, "failed to delete rows that the snapshot lacks");
+        }
+        session.run("CLOSE unmarked").await?;
+        self.clear(session).await
+    }
+
+    /// Forgets all marks.
+    pub(super) async fn clear(&mut self, session: &Session) -> Result<()> {
+        self.sweeping.clear();
+        session.rows(&format!("DELETE FROM {} WHERE sink = $1", self.marks), &[&self.id]).await.map(drop)
+    }
+
+    /// Whether a row of the table would have been in the snapshots, if the map had it.
+    fn covers(&self, sink: &SinkDefinition, cells: &[Option<String>]) -> bool {
+        self.sweeping.len() == usize::from(sink.partition_count)
+            || parse_key(sink.map.map.key_kind, cells)
+                .is_some_and(|key| self.sweeping.contains(&partition_of(&key, sink.partition_count).0.into()))
+    }
+}

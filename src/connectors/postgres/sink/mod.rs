@@ -1,0 +1,235 @@
+//! The sink: rows and checkpoint commit in one transaction (protocol rules 76 and 77).
+
+mod batch;
+mod layout;
+mod mirror;
+mod setup;
+
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use tokio_postgres::{Statement, types::Type};
+
+use self::{layout::Cells, mirror::Mirror, setup::Tables};
+use super::{
+    error::failed,
+    session::{Server, Session},
+};
+use crate::{
+    definition::SinkDefinition,
+    fault::Fallible,
+    sink::{Change, Item, Op, Policy, Rejected, Target},
+};
+use embergrid_base::{
+    resource::connection::PostgresConnection,
+    types::{Error, Result},
+};
+use embergrid_core::catalog::Checkpoint;
+
+const POLICY: Policy = Policy {
+    max_bytes: 4 << 20,
+    max_age: Duration::from_millis(50),
+    stores_checkpoint: true,
+    commits_empty: true,
+};
+
+/// The server ends the transaction of a task that has stalled, and so frees the checkpoint for its successor.
+const TIMEOUTS: &str = "SET idle_in_transaction_session_timeout = '10s'; SET lock_timeout = '30s'; \
+     SET default_transaction_isolation = 'read committed'";
+
+/// Checks that the tables exist or can be created, and that they can be written.
+pub(crate) async fn check_sink(sink: &SinkDefinition, connection: &PostgresConnection) -> Result<()> {
+    let session = Server::new(&sink.options, connection)?.connect().await?;
+    session.run(&format!("{TIMEOUTS}; SET lock_timeout = '3s'")).await?;
+    setup::prepare(&session, sink).await?;
+    session.run("ROLLBACK").await
+}
+
+/// Connects, and creates the tables and columns that are missing.
+pub(crate) async fn open_target(
+    sink: &SinkDefinition,
+    connection: &PostgresConnection,
+) -> Fallible<Box<dyn Target>> {
+    let session = Server::new(&sink.options, connection)?.connect().await?;
+    session.run(TIMEOUTS).await?;
+    // A commit that a crash of the server undoes would look like a lost checkpoint.
+    session
+        .run("SELECT set_config('synchronous_commit', 'local', false) WHERE current_setting('synchronous_commit') = 'off'")
+        .await?;
+    let tables = setup::prepare(&session, sink).await?;
+    session.run("COMMIT").await?;
+    let id = sink.external_name();
+    let register =
+        format!("INSERT INTO {} (id, name) VALUES ($1, $2) ON CONFLICT DO NOTHING", tables.checkpoints);
+    session.rows(&register, &[&id, &sink.entry.connector.name]).await?;
+    let upsert = session.prepare(&tables.layout.upsert(&tables.target)).await.map_err(failed)?;
+    let mut mirror = None;
+    if let Some(marks) = &tables.marks {
+        let delete = session.prepare(&tables.layout.delete(&tables.target)).await.map_err(failed)?;
+        mirror = Some(Mirror::new(id.clone(), marks.clone(), delete));
+    }
+    let sink = sink.clone();
+    Ok(Box::new(TableTarget { session, sink, id, tables, upsert, mirror, sequence: 0, is_open: false }))
+}
+
+struct TableTarget {
+    session: Session,
+    sink: SinkDefinition,
+    /// The key of its row in `embergrid_sinks`.
+    id: String,
+    tables: Tables,
+    upsert: Statement,
+    mirror: Option<Mirror>,
+    /// The sequence number that was last read or committed.
+    sequence: i64,
+    /// Whether a transaction is open, and holds the lock of the checkpoint.
+    is_open: bool,
+}
+
+impl Target for TableTarget {
+    fn policy(&self) -> Policy {
+        POLICY
+    }
+
+    fn read_checkpoint<'a>(
+        &'a mut self,
+        _: Option<&'a Checkpoint>,
+    ) -> BoxFuture<'a, Fallible<Option<Checkpoint>>> {
+        Box::pin(async { Ok(self.load().await?) })
+    }
+
+    fn write(&mut self, items: Vec<Item>) -> BoxFuture<'_, Fallible<Vec<Rejected>>> {
+        Box::pin(async { Ok(self.write_items(items).await?) })
+    }
+
+    fn commit<'a>(
+        &'a mut self,
+        expected: Option<&'a Checkpoint>,
+        next: &'a Checkpoint,
+    ) -> BoxFuture<'a, Fallible<()>> {
+        Box::pin(async move { Ok(self.store(expected, next).await?) })
+    }
+}
+
+impl TableTarget {
+    /// Reads the checkpoint. The lock makes it wait for a commit that is in flight.
+    async fn load(&mut self) -> Result<Option<Checkpoint>> {
+        let select = format!(
+            "SELECT generation, sequence, token FROM {} WHERE id = $1 FOR SHARE",
+            self.tables.checkpoints
+        );
+        let row = self.session.rows(&select, &[&self.id]).await?.pop().ok_or_else(superseded)?;
+        let generation: i64 = row.try_get(0).map_err(failed)?;
+        self.sequence = row.try_get(1).map_err(failed)?;
+        let damaged =
+            |_| Error::invalid("the sink's row in `embergrid_sinks` has a number that is out of range");
+        let checkpoint = Checkpoint {
+            generation: generation.try_into().map_err(damaged)?,
+            sequence: self.sequence.try_into().map_err(damaged)?,
+            token: row.try_get(2).map_err(failed)?,
+        };
+        Ok((checkpoint.sequence > 0).then_some(checkpoint))
+    }
+
+    /// Opens a transaction unless one is open. It locks the checkpoint first, so that a stale task never locks a row.
+    async fn begin(&mut self) -> Result<()> {
+        if self.is_open {
+            return Ok(());
+        }
+        // A deferred constraint would fail the commit, where no row can be blamed.
+        self.session.run("BEGIN; SET CONSTRAINTS ALL IMMEDIATE").await?;
+        let lock = format!(
+            "SELECT generation, sweeping FROM {} WHERE id = $1 AND sequence = {} FOR UPDATE",
+            self.tables.checkpoints, self.sequence
+        );
+        let row = self.session.rows(&lock, &[&self.id]).await?.pop().ok_or_else(superseded)?;
+        if let Some(mirror) = &mut self.mirror {
+            mirror.sweeping = row.try_get::<_, Vec<i32>>(1).map_err(failed)?.into_iter().collect();
+            // The snapshots from before a reset will never be complete.
+            if row.try_get::<_, i64>(0).map_err(failed)? != i64::from(self.sink.entry.generation) {
+                mirror.clear(&self.session).await?;
+            }
+        }
+        self.is_open = true;
+        Ok(())
+    }
+
+    async fn write_items(&mut self, items: Vec<Item>) -> Result<Vec<Rejected>> {
+        self.begin().await?;
+        let (mut changes, mut rejected) = (Vec::new(), Vec::new());
+        for item in items {
+            let begun = match item {
+                Item::Change(change) => {
+                    changes.push(change);
+                    continue;
+                }
+                Item::SnapshotBegin(partition) => Some(partition),
+                Item::SnapshotEnd => None,
+            };
+            rejected.extend(self.write_changes(std::mem::take(&mut changes)).await?);
+            match (&mut self.mirror, begun) {
+                (Some(mirror), Some(partition)) => mirror.begin(&self.session, partition).await?,
+                (Some(mirror), None) => mirror.sweep(&self.session, &self.sink, &self.tables).await?,
+                (None, _) => {}
+            }
+        }
+        rejected.extend(self.write_changes(changes).await?);
+        Ok(rejected)
+    }
+
+    async fn write_changes(&self, mut changes: Vec<Change>) -> Result<Vec<Rejected>> {
+        changes.retain(|change| change.op != Op::Delete || self.mirror.is_some());
+        let changes = batch::last_of_each_key(changes, |change| change.row.key());
+        let (deletes, upserts): (Vec<_>, Vec<_>) =
+            changes.into_iter().partition(|change| change.op == Op::Delete);
+        let mut rejected = Vec::new();
+        // Deletes come first, for they may free a unique value that another row takes.
+        if let Some(mirror) = &self.mirror {
+            let refused = batch::execute(&self.session, &mirror.delete, &self.cells(&deletes)?).await?;
+            rejected.extend(blame(&deletes, refused));
+        }
+        let rows = self.cells(&upserts)?;
+        let refused = batch::execute(&self.session, &self.upsert, &rows).await?;
+        if let Some(mirror) = self.mirror.as_ref().filter(|mirror| !mirror.sweeping.is_empty()) {
+            let taken = (0..rows.len()).filter(|at| refused.binary_search_by_key(at, |(at, _)| *at).is_err());
+            let written: Vec<_> =
+                taken.map(|at| (upserts[at].partition, &rows[at][..self.tables.layout.keys])).collect();
+            mirror.mark(&self.session, &written).await?;
+        }
+        rejected.extend(blame(&upserts, refused));
+        Ok(rejected)
+    }
+
+    fn cells(&self, changes: &[Change]) -> Result<Vec<Cells>> {
+        changes.iter().map(|change| self.tables.layout.cells(&self.sink.map.map, &change.row)).collect()
+    }
+
+    async fn store(&mut self, expected: Option<&Checkpoint>, next: &Checkpoint) -> Result<()> {
+        self.begin().await?;
+        let update = format!(
+            "UPDATE {} SET generation = {}, sequence = {}, token = $2, sweeping = $3, committed_at = now() \
+             WHERE id = $1 AND sequence = {} RETURNING 1",
+            self.tables.checkpoints,
+            next.generation,
+            next.sequence,
+            expected.map_or(0, |expected| expected.sequence)
+        );
+        let sweeping: Vec<i32> = self.mirror.iter().flat_map(|mirror| &mirror.sweeping).copied().collect();
+        let parameters =
+            [(&self.id as _, Type::TEXT), (&next.token as _, Type::TEXT), (&sweeping as _, Type::INT4_ARRAY)];
+        if self.session.query_typed(&update, &parameters).await.map_err(failed)?.is_empty() {
+            return Err(superseded());
+        }
+        self.session.run("COMMIT").await?;
+        (self.sequence, self.is_open) = (next.sequence.cast_signed(), false);
+        Ok(())
+    }
+}
+
+fn blame(changes: &[Change], refused: Vec<(usize, Error)>) -> impl Iterator<Item = Rejected> {
+    refused.into_iter().map(|(at, error)| Rejected { change: changes[at].clone(), error })
+}
+
+fn superseded() -> Error {
+    Error::conflict("the sink's checkpoint in `embergrid_sinks` was changed by another task")
+}

@@ -1,0 +1,207 @@
+//! From the messages of `pgoutput` to records. It does no I/O.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use pg_walstream::protocol::{LogicalReplicationMessage as Message, LogicalReplicationParser, TupleData};
+
+use super::{
+    Reading,
+    position::{self, Step},
+    replication::Event,
+    rows::{Layout, Row, too_long},
+};
+use crate::{
+    decode::Metadata,
+    postgres::error::unexpected,
+    source::{Decoded, Item},
+};
+use embergrid_base::{
+    resource::source::WriteMode,
+    types::{Error, Offset, Result, Timestamp},
+};
+
+/// PostgreSQL counts microseconds from the year 2000.
+const EPOCH_MS: i64 = 946_684_800_000;
+
+/// The decoder of one replication stream.
+pub(super) struct Changes<'a> {
+    reading: &'a Reading<'a>,
+    parser: LogicalReplicationParser,
+    layouts: BTreeMap<u32, Layout>,
+    transaction: Option<Transaction>,
+    /// The records that were decoded and not yet taken.
+    pub(super) items: Vec<Item>,
+    /// The stream has no further records up to here.
+    pub(super) reached: Offset,
+    /// The commit time of the latest transaction.
+    pub(super) time: Option<Timestamp>,
+    /// Whether the stream has come to a `TRUNCATE` that was not skipped. No event may follow.
+    pub(super) is_truncated: bool,
+}
+
+/// The transaction that is being received.
+#[derive(Clone, Copy)]
+struct Transaction {
+    commit_lsn: u64,
+    /// The number of its present change.
+    change: u64,
+}
+
+impl Transaction {
+    fn offset(self, step: Step) -> Offset {
+        position::offset(self.commit_lsn, self.change, step)
+    }
+}
+
+impl<'a> Changes<'a> {
+    /// Decodes the records after `start`.
+    pub(super) fn new(reading: &'a Reading<'a>, start: Offset) -> Self {
+        Changes {
+            reading,
+            parser: LogicalReplicationParser::with_protocol_version(1),
+            layouts: BTreeMap::new(),
+            transaction: None,
+            items: Vec::new(),
+            reached: start,
+            time: None,
+            is_truncated: false,
+        }
+    }
+
+    pub(super) fn handle(&mut self, event: Event) -> Result<()> {
+        match event {
+            Event::Keepalive(lsn) if self.transaction.is_none() => self.reach(Offset::new(lsn)),
+            Event::Keepalive(_) => {}
+            Event::Oversized(payload) => {
+                let offset = self.next_change()?.offset(Step::Write);
+                self.push(Item { offset, decoded: Err(too_long()), payload });
+            }
+            Event::Data(data) => {
+                // The parser's own error might quote a row.
+                let parsed = self.parser.parse_wal_message_bytes(data);
+                self.handle_message(parsed.map_err(|_| unexpected("a malformed change"))?.message)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn handle_message(&mut self, message: Message) -> Result<()> {
+        match message {
+            Message::Begin { final_lsn, timestamp, .. } => {
+                self.transaction = Some(Transaction { commit_lsn: final_lsn, change: 0 });
+                self.time = Some(Timestamp(timestamp.div_euclid(1_000) + EPOCH_MS));
+            }
+            Message::Commit { end_lsn, .. } => {
+                self.transaction = None;
+                self.reach(Offset::new(end_lsn));
+            }
+            Message::Relation { relation_id, columns, .. } => {
+                let columns: Vec<_> = columns.iter().map(|column| (&*column.name, column.type_id)).collect();
+                self.layouts.insert(relation_id, self.reading.layout(&columns));
+            }
+            Message::Insert { relation_id, tuple } => self.change(relation_id, None, Some(&tuple))?,
+            Message::Update { relation_id, old_tuple: Some(old), new_tuple, key_type: Some('O') } => {
+                self.change(relation_id, Some(&old), Some(&new_tuple))?;
+            }
+            Message::Delete { relation_id, old_tuple, key_type: 'O' } => {
+                self.change(relation_id, Some(&old_tuple), None)?;
+            }
+            Message::Update { relation_id, new_tuple: tuple, .. }
+            | Message::Delete { relation_id, old_tuple: tuple, .. } => {
+                let offset = self.next_change()?.offset(Step::Write);
+                let payload = row(self.layout(relation_id)?, &tuple, None).to_json();
+                let error =
+                    Error::invalid("the change lacks the old row: the table's REPLICA IDENTITY was not FULL");
+                self.push(Item { offset, decoded: Err(error), payload });
+            }
+            Message::Truncate { .. } => {
+                let at = self.next_change()?;
+                self.is_truncated = at.offset(Step::Truncate) > self.reached;
+                self.reach(at.offset(Step::BeforeTruncate));
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Decodes an insert, an update or a delete.
+    fn change(&mut self, relation: u32, old: Option<&TupleData>, new: Option<&TupleData>) -> Result<()> {
+        let at = self.next_change()?;
+        let Reading { source, mapping, .. } = self.reading;
+        let (layout, spec) = (self.layout(relation)?, &source.entry.spec);
+        let id = Id { table: spec.location(), offset: at.offset(Step::Write) };
+        let metadata = Metadata { key: None, time: self.time, topic: spec.location(), id: Some(&id) };
+        let write = new.map(|new| {
+            let row = row(layout, new, old);
+            item(at.offset(Step::Write), mapping.write(&metadata, &row), &row)
+        });
+        // A source that only sets columns does not own the rows, and removes none.
+        let removal = old.filter(|_| spec.write == WriteMode::Put).map(|old| {
+            let row = row(layout, old, None);
+            item(at.offset(Step::Remove), mapping.remove(&metadata, &row), &row)
+        });
+        let removal = removal.filter(|removal| match (&removal.decoded, new) {
+            (_, None) => true,
+            // The old row never was in the map.
+            (Err(_), Some(_)) => false,
+            (Ok(removal), Some(new)) => match &write {
+                Some(Item { decoded: Ok(written), .. }) => written.key != removal.key,
+                _ => {
+                    !mapping.remove(&metadata, &row(layout, new, old)).is_ok_and(|new| new.key == removal.key)
+                }
+            },
+        });
+        removal.into_iter().chain(write).for_each(|item| self.push(item));
+        Ok(())
+    }
+
+    fn layout(&self, relation: u32) -> Result<&Layout> {
+        self.layouts.get(&relation).ok_or_else(|| unexpected("a change of a table that it has not described"))
+    }
+
+    fn next_change(&mut self) -> Result<Transaction> {
+        let transaction =
+            self.transaction.as_mut().ok_or_else(|| unexpected("a change outside a transaction"))?;
+        let at = *transaction;
+        transaction.change += 1;
+        Ok(at)
+    }
+
+    fn push(&mut self, item: Item) {
+        if item.offset > self.reached {
+            self.reached = item.offset;
+            self.items.push(item);
+        }
+    }
+
+    fn reach(&mut self, offset: Offset) {
+        self.reached = self.reached.max(offset);
+    }
+}
+
+/// The `@id` of a change.
+struct Id<'a> {
+    table: &'a str,
+    offset: Offset,
+}
+
+impl std::fmt::Display for Id<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}:{}", self.table, self.offset)
+    }
+}
+
+/// The row of a tuple. An update leaves out the TOAST values that it has not changed, and `old` has them.
+fn row<'a>(layout: &'a Layout, tuple: &'a TupleData, old: Option<&'a TupleData>) -> Row<'a> {
+    layout.row(tuple.columns.iter().enumerate().map(|(at, column)| {
+        let column = if column.is_unchanged() { old?.get_column(at)? } else { column };
+        column.is_text().then(|| column.as_bytes())
+    }))
+}
+
+/// A record. Only one that cannot be decoded needs its text.
+pub(super) fn item(offset: Offset, decoded: Result<Decoded>, row: &Row<'_>) -> Item {
+    let payload = if decoded.is_ok() { Bytes::new() } else { row.to_json() };
+    Item { offset, decoded, payload }
+}

@@ -1,0 +1,202 @@
+//! The source: it creates the slot, then reads the snapshot, then streams.
+
+mod changes;
+mod check;
+mod position;
+mod replication;
+mod rows;
+mod slot;
+mod snapshot;
+mod stream;
+
+use self::{
+    rows::{Domains, Layout},
+    slot::Slot,
+    snapshot::Scan,
+};
+use super::{
+    session::{Server, Session},
+    table::Table,
+};
+use crate::{
+    decode::Mapping,
+    definition::SourceDefinition,
+    fault::{Fallible, Fault},
+    source::{Item, SourceTask, SplitWriter},
+};
+use embergrid_base::{
+    resource::{connection::PostgresConnection, source::Start},
+    types::{Error, Offset, Result, SplitId, Timestamp},
+};
+use embergrid_core::catalog::{Seek, Split, SplitChange};
+
+/// Checks the server, the role and the table. Returns up to `preview` of the table's rows.
+pub(crate) async fn check_source(
+    source: &SourceDefinition,
+    connection: &PostgresConnection,
+    preview: usize,
+) -> Result<Vec<Item>> {
+    let spec = &source.entry.spec;
+    if spec.start == Start::Earliest && spec.columns.values().any(|field| field == "@id") {
+        return Err(Error::invalid("the rows of a snapshot have no `@id`")
+            .hint("take the key from a column of the table, or set `start = \"latest\"`"));
+    }
+    let session = Server::new(&source.options, connection)?.connect().await?;
+    session.run("SET lock_timeout = '3s'").await?;
+    let reading = Reading::new(&session, source).await?.ok_or_else(|| no_table(source))?;
+    check::server(&session, &reading, &connection.user).await?;
+    check::table(&session, &reading).await?;
+    Scan::begin(&session, &reading, Some(preview), Some(PREVIEW_TIME)).await?.next_batch().await
+}
+
+/// The `@time` of a preview's rows. A check has no clock.
+const PREVIEW_TIME: Timestamp = Timestamp(0);
+
+/// Reads a table until an error.
+pub(crate) async fn run_source(task: &SourceTask, connection: &PostgresConnection) -> Fallible<()> {
+    let source = &task.definition;
+    let server = Server::new(&source.options, connection)?;
+    let session = server.connect().await?;
+    let Some(reading) = Reading::new(&session, source).await? else {
+        return Err(if task.seek().is_some() { no_table(source).into() } else { slot_lost(task) });
+    };
+    // Not only for us: without a replica identity, a published table refuses updates.
+    check::table(&session, &reading).await?;
+    let slot = Slot::new(&session, source);
+    if let Some(seek) = task.seek() {
+        // A stale task must not drop the slot of its successor.
+        task.require_lease()?;
+        let change = match seek {
+            Seek::To(start) => begin(&reading, &slot, start).await?,
+            Seek::Skip => skip(task, &reading, &slot).await?,
+        };
+        task.change_splits(change).await?;
+    }
+    let (id, split) = find_stream(task).ok_or_else(|| slot_lost(task))?;
+    let writer = task.open(id, &split).await?;
+    verify(task, &slot, &writer).await?;
+    task.status.connected();
+    let _snapshot = snapshot::run(task, &session, &reading).await?;
+    stream::run(task, &server, &reading, &slot, &writer).await
+}
+
+/// Drops the slot and the publication of a source that was deleted.
+pub(crate) async fn clean_up_source(
+    source: &SourceDefinition,
+    connection: &PostgresConnection,
+) -> Result<()> {
+    let session = Server::new(&source.options, connection)?.connect().await?;
+    Slot::new(&session, source).remove().await
+}
+
+/// A source with its table: all that is needed to decode rows.
+struct Reading<'a> {
+    source: &'a SourceDefinition,
+    table: Table,
+    mapping: Mapping,
+    domains: Domains,
+}
+
+impl<'a> Reading<'a> {
+    /// None if the table does not exist.
+    async fn new(session: &Session, source: &'a SourceDefinition) -> Result<Option<Self>> {
+        let Some(table) = Table::find(session, source.entry.spec.location()).await? else { return Ok(None) };
+        let domains = Domains::load(session).await?;
+        Ok(Some(Reading { source, table, domains, mapping: Mapping::new(source)? }))
+    }
+
+    fn location(&self) -> &'a str {
+        self.source.entry.spec.location()
+    }
+
+    fn layout(&self, columns: &[(&str, u32)]) -> Layout {
+        Layout::new(&self.mapping, &self.domains, columns)
+    }
+
+    fn table_layout(&self) -> Layout {
+        let columns = self.table.columns.iter().map(|column| (column.name.as_str(), column.type_id));
+        self.layout(&columns.collect::<Vec<_>>())
+    }
+}
+
+/// Creates the slot. Returns the splits of a source that begins at `start`.
+async fn begin(reading: &Reading<'_>, slot: &Slot<'_>, start: Start) -> Fallible<SplitChange> {
+    if let Start::At(_) = start {
+        let name = &reading.source.entry.connector.name;
+        let remedy = format!("run `embergrid connector reset {name} --to earliest`, or `--to latest`");
+        return Err(Fault::Fatal(Error::invalid("a PostgreSQL source cannot start at a time").hint(remedy)));
+    }
+    let mut open = vec![new_stream(reading, slot).await?];
+    open.extend((start == Start::Earliest).then(|| snapshot::split(reading.location(), 0)));
+    Ok(SplitChange { open, ..SplitChange::default() })
+}
+
+/// Gives up what is missing: the changes that the slot no longer has, a `TRUNCATE`, a snapshot that may not be repeated.
+async fn skip(task: &SourceTask, reading: &Reading<'_>, slot: &Slot<'_>) -> Result<SplitChange> {
+    let mut change = SplitChange::default();
+    match (find_stream(task), slot.state().await?) {
+        (Some((id, split)), Some(state)) => {
+            let kept = position::past_truncate(task.kept_position(id, &split).await?);
+            change.skip.push((id, kept.max(Offset::new(state.confirmed))));
+        }
+        (stream, _) => {
+            change.close.extend(stream.map(|(id, _)| id));
+            change.open.push(new_stream(reading, slot).await?);
+        }
+    }
+    if let Some((id, split, attempts)) = snapshot::find(task)
+        && (attempts > 0 && !snapshot::may_repeat(reading.source)
+            || task.kept_position(id, &split).await? == snapshot::COMPLETE)
+    {
+        change.close.push(id);
+    }
+    Ok(change)
+}
+
+async fn new_stream(reading: &Reading<'_>, slot: &Slot<'_>) -> Result<Split> {
+    let lsn = slot.create(&reading.table).await?;
+    Ok(Split {
+        name: reading.location().to_owned(),
+        identity: format!("slot:{lsn}"),
+        start: Offset::new(lsn),
+    })
+}
+
+fn find_stream(task: &SourceTask) -> Option<(SplitId, Split)> {
+    let source = task.source();
+    source
+        .splits
+        .iter()
+        .find(|(_, split)| snapshot::attempt(split).is_none())
+        .map(|(id, split)| (*id, split.clone()))
+}
+
+/// Fails unless the slot has all changes that the writer wants.
+async fn verify(task: &SourceTask, slot: &Slot<'_>, writer: &SplitWriter) -> Fallible<()> {
+    let state = slot.state().await?.ok_or_else(|| slot_lost(task))?;
+    if state.confirmed > writer.start().major {
+        return Err(missing(task, "the replication slot has moved past changes that the map does not have"));
+    }
+    Ok(())
+}
+
+fn slot_lost(task: &SourceTask) -> Fault {
+    let slot = task.definition.external_name();
+    missing(
+        task,
+        &format!("the replication slot `{slot}` is lost, or its publication or its table was dropped"),
+    )
+}
+
+fn missing(task: &SourceTask, problem: &str) -> Fault {
+    let name = &task.definition.entry.connector.name;
+    Fault::Fatal(Error::conflict(problem.to_owned()).hint(format!(
+        "`embergrid connector resume {name} --skip` goes on with the next change, and leaves the map as it is; \
+         `embergrid connector reset {name} --to earliest` reads the table again"
+    )))
+}
+
+fn no_table(source: &SourceDefinition) -> Error {
+    Error::invalid(format!("the table `{}` does not exist", source.entry.spec.location()))
+        .hint("check `table` and the connection's `database`; names are case-sensitive")
+}

@@ -1,0 +1,183 @@
+//! From the text of a table's columns to the fields of a record.
+
+use std::{borrow::Cow, cell::OnceCell, collections::BTreeMap};
+
+use bytes::Bytes;
+use serde_json::Value;
+use tokio_postgres::types::{Kind, Type};
+
+use crate::{
+    decode::{Field, Fields, Input, Mapping},
+    postgres::{error::failed, session::Session, text},
+};
+use embergrid_base::{
+    row::Scalar,
+    types::{Error, Result},
+};
+
+/// A longer record is a dead letter.
+pub(super) const MAX_RECORD_BYTES: usize = 4 << 20;
+
+/// The reason for that dead letter.
+pub(super) fn too_long() -> Error {
+    Error::invalid(format!("the record has more than {} MiB", MAX_RECORD_BYTES >> 20))
+}
+
+/// The base type of each domain of a database.
+#[derive(Default)]
+pub(super) struct Domains(BTreeMap<u32, u32>);
+
+impl Domains {
+    pub(super) async fn load(session: &Session) -> Result<Self> {
+        let rows = session.rows("SELECT oid, typbasetype FROM pg_type WHERE typtype = 'd'", &[]).await?;
+        let pairs = rows.iter().map(|row| Ok((row.try_get(0)?, row.try_get(1)?)));
+        pairs.collect::<std::result::Result<_, _>>().map(Domains).map_err(failed)
+    }
+
+    /// The built-in type that values are parsed as. Any other is text.
+    fn resolve(&self, type_id: u32) -> Type {
+        let bases = std::iter::successors(Some(type_id), |id| self.0.get(id).copied());
+        bases.take(self.0.len() + 1).find_map(Type::from_oid).unwrap_or(Type::TEXT)
+    }
+}
+
+/// The columns of a row, and the one that each input of a mapping reads.
+pub(super) struct Layout {
+    columns: Vec<(String, Type)>,
+    by_input: Vec<Option<usize>>,
+}
+
+impl Layout {
+    pub(super) fn new(mapping: &Mapping, domains: &Domains, columns: &[(&str, u32)]) -> Self {
+        let columns: Vec<_> =
+            columns.iter().map(|(name, id)| ((*name).to_owned(), domains.resolve(*id))).collect();
+        let by_input = mapping.inputs().iter().map(|input| locate(&columns, &input.name)).collect();
+        Layout { columns, by_input }
+    }
+
+    /// Whether the table has a column for an input.
+    pub(super) fn has(&self, input: &Input) -> bool {
+        self.by_input[input.index].is_some()
+    }
+
+    /// Whether any input reads a column.
+    pub(super) fn reads(&self, column: usize) -> bool {
+        self.by_input.contains(&Some(column))
+    }
+
+    /// The row of these cells: the text of each column, or none for null.
+    pub(super) fn row<'a>(&'a self, cells: impl Iterator<Item = Option<&'a [u8]>>) -> Row<'a> {
+        Row { layout: self, cells: cells.map(|text| Cell { text, bytes: OnceCell::new() }).collect() }
+    }
+}
+
+/// The column of this name, or else the JSON column with which this path begins.
+fn locate(columns: &[(String, Type)], field: &str) -> Option<usize> {
+    let holds = |(name, kind): &(String, Type)| {
+        matches!(*kind, Type::JSON | Type::JSONB)
+            && field.strip_prefix(name.as_str()).is_some_and(|path| path.starts_with('.'))
+    };
+    columns.iter().position(|(name, _)| name == field).or_else(|| columns.iter().position(holds))
+}
+
+/// One row of a table.
+pub(super) struct Row<'a> {
+    layout: &'a Layout,
+    cells: Vec<Cell<'a>>,
+}
+
+struct Cell<'a> {
+    text: Option<&'a [u8]>,
+    /// The value of a `bytea`, for a field to borrow.
+    bytes: OnceCell<Option<Vec<u8>>>,
+}
+
+impl Row<'_> {
+    /// The bytes of its text.
+    pub(super) fn size(&self) -> usize {
+        self.cells.iter().filter_map(|cell| cell.text).map(<[u8]>::len).sum()
+    }
+
+    /// The columns that the mapping reads as a JSON object, for a dead letter.
+    pub(super) fn to_json(&self) -> Bytes {
+        let columns = self.layout.columns.iter().zip(&self.cells).enumerate();
+        let members = columns.filter(|(at, _)| self.layout.reads(*at)).map(|(_, ((name, _), cell))| {
+            let text =
+                cell.text.map(|text| String::from_utf8_lossy(&text[..text.len().min(MAX_RECORD_BYTES)]));
+            (name.clone(), Value::from(text))
+        });
+        Value::Object(members.collect()).to_string().into()
+    }
+}
+
+impl Fields for Row<'_> {
+    fn get(&self, input: &Input) -> Result<Option<Field<'_>>> {
+        let Some(at) = self.layout.by_input[input.index] else { return Ok(None) };
+        let (name, kind) = &self.layout.columns[at];
+        let invalid = || {
+            Error::invalid(format!("the column `{name}` has a value of type {kind} that cannot be converted"))
+        };
+        let cell = self.cells.get(at).ok_or_else(invalid)?;
+        let Some(text) = cell.text else { return Ok(Some(Field::Scalar(Scalar::Null))) };
+        let text = str::from_utf8(text).map_err(|_| invalid())?;
+        let Some(path) = input.name.get(name.len() + 1..) else {
+            return convert(kind, text, &cell.bytes).map(Some).ok_or_else(invalid);
+        };
+        let mut document: Value = serde_json::from_str(text).map_err(|_| invalid())?;
+        let member = path.split('.').try_fold(&mut document, |value, step| value.get_mut(step));
+        Ok(member.map(|member| Field::Json(member.take())))
+    }
+}
+
+/// Numbers and documents stay text, which the map's column parses: no digit is lost on the way.
+fn convert<'a>(kind: &Type, text: &'a str, bytes: &'a OnceCell<Option<Vec<u8>>>) -> Option<Field<'a>> {
+    Some(match (kind, kind.kind()) {
+        (&Type::BOOL, _) => Field::Scalar(Scalar::Bool(text == "t")),
+        (&Type::BYTEA, _) => {
+            Field::Scalar(Scalar::Bytes(bytes.get_or_init(|| text::parse_bytes(text)).as_ref()?))
+        }
+        (&Type::TIMESTAMP | &Type::TIMESTAMPTZ, _) => {
+            Field::Scalar(Scalar::Timestamp(text::parse_time(text)?))
+        }
+        (_, Kind::Array(of)) => {
+            Field::Text(text::parse_array(text, &|text| element(of, text))?.to_string().into())
+        }
+        _ => Field::Text(Cow::Borrowed(text)),
+    })
+}
+
+fn element(kind: &Type, text: String) -> Value {
+    match *kind {
+        Type::BOOL => Value::Bool(text == "t"),
+        Type::INT2
+        | Type::INT4
+        | Type::INT8
+        | Type::FLOAT4
+        | Type::FLOAT8
+        | Type::NUMERIC
+        | Type::JSON
+        | Type::JSONB => serde_json::from_str(&text).unwrap_or(Value::String(text)),
+        _ => Value::String(text),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fields_are_found_by_name_and_by_path() {
+        let columns = [("doc", Type::JSONB), ("ok", Type::BOOL), ("v", Type::FLOAT4_ARRAY)];
+        let columns = columns.map(|(name, kind)| (name.to_owned(), kind)).to_vec();
+        let names = ["doc.a.b", "doc.c", "ok", "v", "ok.x"];
+        let layout = Layout { by_input: names.iter().map(|name| locate(&columns, name)).collect(), columns };
+        let row =
+            layout.row([r#"{"a":{"b":7}}"#, "t", "{1.5,2}"].into_iter().map(|text| Some(text.as_bytes())));
+        let get =
+            |index: usize| row.get(&Input { index, name: names[index].into(), is_required: false }).unwrap();
+        assert!(matches!(get(0), Some(Field::Json(value)) if value == 7));
+        assert!(matches!(get(2), Some(Field::Scalar(Scalar::Bool(true)))));
+        assert!(matches!(get(3), Some(Field::Text(text)) if text == "[1.5,2]"));
+        assert!(get(1).is_none() && get(4).is_none());
+    }
+}

@@ -1,0 +1,172 @@
+//! The snapshot: the rows that the table has after the slot was created.
+//!
+//! Its split counts the rows, and is replaced by each attempt. A complete snapshot is marked by the watermark [`COMPLETE`] and
+//! not in the catalog: a power loss that takes rows then takes the mark too, and the snapshot is read again.
+
+use std::pin::Pin;
+
+use futures_util::TryStreamExt;
+use tokio_postgres::{SimpleQueryMessage, SimpleQueryStream};
+
+use super::{
+    Reading,
+    changes::item,
+    rows::{Layout, MAX_RECORD_BYTES, too_long},
+};
+use crate::{
+    decode::Metadata,
+    definition::SourceDefinition,
+    fault::{Fallible, Fault},
+    postgres::{error::failed, session::Session, table::quote},
+    source::{Item, SourceTask, SplitWriter},
+};
+use embergrid_base::types::{Error, Offset, Result, SplitId, Timestamp};
+use embergrid_core::catalog::{Split, SplitChange};
+
+/// The watermark of a partition that has all its rows of the snapshot.
+pub(super) const COMPLETE: Offset = Offset::new(i64::MAX as u64);
+const IDENTITY: &str = "snapshot:";
+const BATCH_ROWS: usize = 1024;
+const BATCH_BYTES: usize = 256 << 10;
+
+/// The split of an attempt. That of attempt 0 never has records: it says that a snapshot is due.
+pub(super) fn split(location: &str, attempt: u64) -> Split {
+    Split {
+        name: format!("{location}/snapshot"),
+        identity: format!("{IDENTITY}{attempt}"),
+        start: Offset::ZERO,
+    }
+}
+
+/// The number of a split's attempt; none if it is not a snapshot.
+pub(super) fn attempt(split: &Split) -> Option<u64> {
+    split.identity.strip_prefix(IDENTITY)?.parse().ok()
+}
+
+/// Whether rows may be read twice. In a rolling map, one that has expired in between would be a second event.
+pub(super) fn may_repeat(source: &SourceDefinition) -> bool {
+    let map = &source.map.map;
+    map.rolling.is_none() || (map.expiry.ttl_ms.is_none() && map.expiry.max_idle_ms.is_none())
+}
+
+/// Commits the snapshot, unless it is complete. The writer has to be kept, so that its mark reaches all partitions.
+pub(super) async fn run(
+    task: &SourceTask,
+    session: &Session,
+    reading: &Reading<'_>,
+) -> Fallible<Option<SplitWriter>> {
+    let Some((id, earlier, attempts)) = find(task) else { return Ok(None) };
+    if task.open(id, &earlier).await?.start() == COMPLETE {
+        return Ok(None);
+    }
+    if attempts > 0 && !may_repeat(reading.source) {
+        let name = &reading.source.entry.connector.name;
+        let error = Error::conflict(
+            "the snapshot was interrupted, and its expired rows would count twice in rolling features",
+        );
+        return Err(Fault::Fatal(error.hint(format!(
+            "`embergrid connector reset {name} --to earliest --force` reads it again; `embergrid connector resume {name} --skip` goes on without the rest"
+        ))));
+    }
+    let mut scan = Scan::begin(session, reading, None, Some(task.now())).await?;
+    let mut items = scan.next_batch().await?;
+    let open = if items.is_empty() { Vec::new() } else { vec![split(reading.location(), attempts + 1)] };
+    task.change_splits(SplitChange { close: vec![id], open, ..SplitChange::default() }).await?;
+    if items.is_empty() {
+        return Ok(None);
+    }
+    let (id, split, _) = find(task)
+        .filter(|(_, _, attempt)| *attempt == attempts + 1)
+        .ok_or_else(|| Error::unavailable("another node has taken over the snapshot"))?;
+    let writer = task.open(id, &split).await?;
+    while !items.is_empty() {
+        writer.send(items).await;
+        items = scan.next_batch().await?;
+    }
+    writer.advance(COMPLETE);
+    // Splits have no order among each other, and no row of the snapshot may overwrite a change.
+    writer.settle(COMPLETE).await;
+    Ok(Some(writer))
+}
+
+/// The open split of the snapshot, with its attempt.
+pub(super) fn find(task: &SourceTask) -> Option<(SplitId, Split, u64)> {
+    task.source().splits.iter().find_map(|(id, split)| Some((*id, split.clone(), attempt(split)?)))
+}
+
+/// A query of the table's rows. They are read from the socket as they are taken.
+pub(super) struct Scan<'a> {
+    reading: &'a Reading<'a>,
+    layout: Layout,
+    /// None after the last row.
+    rows: Option<Pin<Box<SimpleQueryStream>>>,
+    time: Option<Timestamp>,
+    count: u64,
+}
+
+impl<'a> Scan<'a> {
+    /// Reads any `limit` rows, or else all, which for a rolling map are sorted by event time. `time` is their `@time`.
+    pub(super) async fn begin(
+        session: &Session,
+        reading: &'a Reading<'a>,
+        limit: Option<usize>,
+        time: Option<Timestamp>,
+    ) -> Result<Self> {
+        let (layout, table) = (reading.table_layout(), &reading.table);
+        let columns = table.columns.iter().enumerate();
+        let columns: Vec<_> = columns
+            .map(|(at, column)| if layout.reads(at) { quote(&column.name) } else { "NULL".into() })
+            .collect();
+        let tail = match limit {
+            Some(limit) => format!("LIMIT {limit}"),
+            None => event_time(reading).map(|time| format!("ORDER BY {time}")).unwrap_or_default(),
+        };
+        // With a policy that hides rows, the query fails instead of leaving them out.
+        session.run("SET row_security = off; SET statement_timeout = 0").await?;
+        let query = format!("SELECT {} FROM {} {tail}", columns.join(", "), table.own_rows());
+        let rows = Some(Box::pin(session.simple_query_raw(&query).await.map_err(failed)?));
+        Ok(Scan { reading, layout, rows, time, count: 0 })
+    }
+
+    /// The next records; none at the end.
+    pub(super) async fn next_batch(&mut self) -> Result<Vec<Item>> {
+        let (mut items, mut bytes) = (Vec::new(), 0);
+        let (mapping, topic) = (&self.reading.mapping, self.reading.location());
+        while items.len() < BATCH_ROWS
+            && bytes < BATCH_BYTES
+            && let Some(rows) = &mut self.rows
+        {
+            match rows.try_next().await.map_err(failed)? {
+                Some(SimpleQueryMessage::Row(cells)) => {
+                    let cells =
+                        (0..cells.len()).map(|at| cells.try_get(at).ok().flatten().map(str::as_bytes));
+                    let row = self.layout.row(cells);
+                    let metadata = Metadata { key: None, time: self.time, topic, id: None };
+                    let size = row.size();
+                    let decoded = if size > MAX_RECORD_BYTES {
+                        Err(too_long())
+                    } else {
+                        mapping.write(&metadata, &row)
+                    };
+                    (self.count, bytes) = (self.count + 1, bytes + size);
+                    items.push(item(Offset::new(self.count), decoded, &row));
+                }
+                Some(_) => {}
+                None => self.rows = None,
+            }
+        }
+        Ok(items)
+    }
+}
+
+/// The SQL expression of a rolling map's event time, if the table has it in a column or in a document.
+fn event_time(reading: &Reading<'_>) -> Option<String> {
+    let time = &reading.source.map.map.rolling.as_ref()?.time;
+    let field = reading.source.entry.spec.columns.get(time).unwrap_or(time);
+    if reading.table.column(field).is_some() {
+        return Some(quote(field));
+    }
+    let (column, path) = field.split_once('.')?;
+    let document = format!("to_jsonb({})", quote(&reading.table.column(column)?.name));
+    Some(path.split('.').fold(document, |value, step| format!("{value} -> '{}'", step.replace('\'', "''"))))
+}

@@ -1,0 +1,130 @@
+//! Streams the changes of a slot, and tells the server what it may drop.
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::{
+    Reading,
+    changes::Changes,
+    missing,
+    replication::{self, Event, Receiver, Sender},
+    slot::Slot,
+    slot_lost,
+};
+use crate::{
+    fault::Fallible,
+    postgres::session::Server,
+    source::{SourceTask, SplitWriter},
+    status::Lag,
+};
+use embergrid_base::types::{Offset, Timestamp};
+
+/// The interval of status updates and of measuring the lag.
+const TICK: Duration = Duration::from_secs(1);
+
+/// The stream of one attempt.
+struct Stream<'a> {
+    task: &'a SourceTask,
+    writer: &'a SplitWriter,
+    progress: Mutex<Progress>,
+    /// Wakes the reporter, for the server may be waiting for an answer.
+    keepalive: Notify,
+}
+
+#[derive(Clone, Copy)]
+struct Progress {
+    /// The end of what was received.
+    reached: Offset,
+    /// The commit time of the latest transaction, until a keepalive says that no other one was waiting.
+    time: Option<Timestamp>,
+}
+
+/// Runs until an error. Its three parts are concurrent, so back-pressure does not hold up the status updates.
+pub(super) async fn run(
+    task: &SourceTask,
+    server: &Server<'_>,
+    reading: &Reading<'_>,
+    slot: &Slot<'_>,
+    writer: &SplitWriter,
+) -> Fallible<()> {
+    task.require_lease()?;
+    slot.evict().await?;
+    let (receiver, sender) = replication::start(server, &slot.name, writer.start().major).await?;
+    // The server silently begins at the confirmed LSN if that is later. Now that the slot is ours, nobody can move it.
+    super::verify(task, slot, writer).await?;
+    task.status.connected();
+    let progress = Mutex::new(Progress { reached: writer.start(), time: None });
+    let stream = Stream { task, writer, progress, keepalive: Notify::new() };
+    tokio::select! {
+        ended = stream.receive(receiver, reading) => ended,
+        ended = stream.report(sender) => ended,
+        ended = stream.measure(slot) => ended,
+    }
+}
+
+impl Stream<'_> {
+    async fn receive(&self, mut receiver: Receiver, reading: &Reading<'_>) -> Fallible<()> {
+        let mut changes = Changes::new(reading, self.writer.start());
+        loop {
+            let mut is_idle = false;
+            while !changes.is_truncated
+                && let Some(event) = receiver.buffered()?
+            {
+                is_idle = matches!(event, Event::Keepalive(_));
+                changes.handle(event)?;
+            }
+            let time = changes.time.filter(|_| !is_idle || !changes.items.is_empty());
+            self.progress.lock().time = time;
+            self.writer.send(std::mem::take(&mut changes.items)).await;
+            self.writer.advance(changes.reached);
+            self.progress.lock().reached = changes.reached;
+            if is_idle {
+                self.keepalive.notify_one();
+            }
+            if changes.is_truncated {
+                // `resume --skip` finds the place in the watermarks.
+                self.writer.settle(changes.reached).await;
+                return Err(missing(self.task, &format!("the table `{}` was truncated", reading.location())));
+            }
+            receiver.fill().await?;
+        }
+    }
+
+    /// Sends each flushed LSN only once. A server that shuts down waits until its client has flushed everything, or without a
+    /// flushed LSN has received it, and the release is a minute late.
+    async fn report(&self, mut sender: Sender) -> Fallible<()> {
+        let (mut ticks, mut confirmed) = (tokio::time::interval(TICK), 0);
+        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        loop {
+            let is_tick = tokio::select! {
+                _ = ticks.tick() => true,
+                () = self.keepalive.notified() => false,
+            };
+            let flushed =
+                self.writer.released().map(|released| released.major).filter(|lsn| *lsn > confirmed);
+            confirmed = flushed.unwrap_or(confirmed);
+            let received = self.progress.lock().reached.major;
+            sender.report(received, flushed, is_tick).await?;
+        }
+    }
+
+    /// Also notices a table that was dropped, of which the stream says nothing.
+    async fn measure(&self, slot: &Slot<'_>) -> Fallible<()> {
+        loop {
+            let state = slot.state().await?.ok_or_else(|| slot_lost(self.task))?;
+            let Progress { reached, time } = *self.progress.lock();
+            let pending = self.writer.first_pending();
+            let bytes = state.end.saturating_sub(pending.unwrap_or(reached).major);
+            let now = self.task.now().known().ok();
+            let seconds = match time.filter(|_| bytes > 0) {
+                Some(time) => now.map(|now| now.0.saturating_sub(time.0).max(0) as f64 / 1e3),
+                None => pending.is_none().then_some(0.0),
+            };
+            let retained_bytes = Some(state.end.saturating_sub(state.restart));
+            self.task.status.set_lag(Lag { records: None, bytes: Some(bytes), seconds, retained_bytes });
+            tokio::time::sleep(TICK).await;
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! The names of tables and columns, and their description in the server's catalog.
+
+use super::{error::failed, session::Session};
+use embergrid_base::types::{Error, Result};
+
+/// The server cuts longer identifiers.
+const MAX_IDENTIFIER_BYTES: usize = 63;
+
+/// Quotes an identifier, so that it is taken literally.
+pub(super) fn quote(identifier: &str) -> String {
+    format!("\"{}\"", identifier.replace('"', "\"\""))
+}
+
+/// Refuses an identifier that the server would not keep as it is.
+pub(super) fn check_identifier(identifier: &str) -> Result<()> {
+    if (1..=MAX_IDENTIFIER_BYTES).contains(&identifier.len()) && !identifier.contains('\0') {
+        return Ok(());
+    }
+    Err(Error::invalid(format!(
+        "expected a PostgreSQL name of 1 to {MAX_IDENTIFIER_BYTES} bytes, got `{}`",
+        identifier.escape_debug()
+    )))
+}
+
+/// The name of a table in SQL, from `name` or `schema.name`.
+pub(super) fn qualified(location: &str) -> Result<String> {
+    let parts = location.splitn(2, '.').map(|part| check_identifier(part).map(|()| quote(part)));
+    Ok(parts.collect::<Result<Vec<_>>>()?.join("."))
+}
+
+/// A table that exists.
+pub(super) struct Table {
+    /// Its name in SQL.
+    pub(super) name: String,
+    pub(super) is_partitioned: bool,
+    pub(super) comment: Option<String>,
+    /// Its columns without the generated ones, which are neither replicated nor writable.
+    pub(super) columns: Vec<TableColumn>,
+}
+
+/// A column of a table.
+pub(super) struct TableColumn {
+    pub(super) name: String,
+    pub(super) type_id: u32,
+    /// Its type in SQL, without a length: a cast to `varchar(5)` would cut a value that an assignment refuses.
+    pub(super) type_name: String,
+}
+
+impl Table {
+    /// Describes the table of a connector, if it exists.
+    pub(super) async fn find(session: &Session, location: &str) -> Result<Option<Table>> {
+        const TABLE: &str = "SELECT relkind::text, obj_description(oid, 'pg_class') FROM pg_class WHERE oid = to_regclass($1)";
+        const COLUMNS: &str = "SELECT attname::text, atttypid, format_type(atttypid, -1) FROM pg_attribute \
+             WHERE attrelid = to_regclass($1) AND attnum > 0 AND NOT attisdropped AND attgenerated = '' ORDER BY attnum";
+        let name = qualified(location)?;
+        let Some(table) = session.rows(TABLE, &[&name]).await?.pop() else { return Ok(None) };
+        let is_partitioned = match table.try_get(0).map_err(failed)? {
+            "r" => false,
+            "p" => true,
+            _ => {
+                return Err(
+                    Error::invalid(format!("`{location}` is not a table")).hint("name a table, not a view")
+                );
+            }
+        };
+        let column = |row: &tokio_postgres::Row| {
+            Ok(TableColumn { name: row.try_get(0)?, type_id: row.try_get(1)?, type_name: row.try_get(2)? })
+        };
+        let rows = session.rows(COLUMNS, &[&name]).await?;
+        let columns = rows.iter().map(column).collect::<std::result::Result<_, _>>().map_err(failed)?;
+        Ok(Some(Table { name, is_partitioned, comment: table.try_get(1).map_err(failed)?, columns }))
+    }
+
+    pub(super) fn column(&self, name: &str) -> Option<&TableColumn> {
+        self.columns.iter().find(|column| column.name == name)
+    }
+
+    /// The table after `FROM`: with its partitions, and without the tables that inherit from it.
+    pub(super) fn own_rows(&self) -> String {
+        if self.is_partitioned { self.name.clone() } else { format!("ONLY {}", self.name) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_taken_literally() {
+        assert_eq!(qualified("Sales.a\"; DROP").unwrap(), r#""Sales"."a""; DROP""#);
+        assert!(qualified("sales.").is_err() && qualified(&"x".repeat(64)).is_err());
+    }
+}

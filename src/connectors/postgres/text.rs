@@ -1,0 +1,117 @@
+//! PostgreSQL's text forms of values, under the settings of our sessions.
+
+use std::{fmt::Write, iter::Peekable, str::Chars};
+
+use serde_json::Value;
+
+use embergrid_base::{row::Scalar, types::Timestamp};
+
+/// The most dimensions of an array in PostgreSQL.
+const MAX_DIMENSIONS: usize = 6;
+
+/// Parses a `bytea`.
+pub(super) fn parse_bytes(text: &str) -> Option<Vec<u8>> {
+    let digit = |byte: &u8| char::from(*byte).to_digit(16);
+    let pairs = text.strip_prefix("\\x")?.as_bytes().chunks(2);
+    pairs.map(|pair| u8::try_from(digit(pair.first()?)? * 16 + digit(pair.get(1)?)?).ok()).collect()
+}
+
+/// Parses a `timestamptz`, or a `timestamp` as UTC. None for `infinity` and for years outside 1 to 9999.
+pub(super) fn parse_time(text: &str) -> Option<Timestamp> {
+    let (date, time) = text.strip_suffix("+00").unwrap_or(text).split_once(' ')?;
+    Timestamp::from_rfc3339(&format!("{date}T{time}Z"))
+}
+
+/// Parses an array, such as `{{1,NULL},{"a b",c}}`.
+pub(super) fn parse_array(text: &str, element: &dyn Fn(String) -> Value) -> Option<Value> {
+    // Bounds precede an array that does not begin at 1: `[0:1]={1,2}`.
+    let text = if text.starts_with('[') { text.split_once('=')?.1 } else { text };
+    let mut chars = text.chars().peekable();
+    parse_dimension(&mut chars, element, MAX_DIMENSIONS).filter(|_| chars.next().is_none())
+}
+
+fn parse_dimension(
+    chars: &mut Peekable<Chars<'_>>,
+    element: &dyn Fn(String) -> Value,
+    depth: usize,
+) -> Option<Value> {
+    chars.next_if_eq(&'{')?;
+    let mut values = Vec::new();
+    while chars.next_if_eq(&'}').is_none() {
+        if !values.is_empty() {
+            chars.next_if_eq(&',')?;
+        }
+        values.push(match chars.peek()? {
+            '{' => parse_dimension(chars, element, depth.checked_sub(1)?)?,
+            '"' => element(parse_quoted(chars)?),
+            _ => {
+                let bare: String =
+                    std::iter::from_fn(|| chars.next_if(|next| !matches!(next, ',' | '}'))).collect();
+                if bare == "NULL" { Value::Null } else { element(bare) }
+            }
+        });
+    }
+    Some(Value::Array(values))
+}
+
+fn parse_quoted(chars: &mut Peekable<Chars<'_>>) -> Option<String> {
+    chars.next();
+    let mut text = String::new();
+    loop {
+        match chars.next()? {
+            '"' => return Some(text),
+            '\\' => text.push(chars.next()?),
+            other => text.push(other),
+        }
+    }
+}
+
+/// Formats a value; none for null. A vector is an array if `is_array`, or else in the form of JSON and of pgvector.
+pub(super) fn format(value: Scalar<'_>, is_array: bool) -> Option<String> {
+    Some(match value {
+        Scalar::Null => return None,
+        Scalar::Bool(value) => value.to_string(),
+        Scalar::I32(value) => value.to_string(),
+        Scalar::I64(value) => value.to_string(),
+        Scalar::F32(value) => value.to_string(),
+        Scalar::F64(value) => value.to_string(),
+        Scalar::Str(text) => text.to_owned(),
+        Scalar::Bytes(bytes) => bytes.iter().fold(String::from("\\x"), |mut text, byte| {
+            let _ = write!(text, "{byte:02x}");
+            text
+        }),
+        Scalar::Timestamp(time) => time.to_string(),
+        Scalar::Vector(vector) => {
+            let elements = vector.iter().map(|element| element.to_string()).collect::<Vec<_>>().join(",");
+            if is_array { format!("{{{elements}}}") } else { format!("[{elements}]") }
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn arrays_are_parsed() {
+        let parse = |text: &str| parse_array(text, &Value::String);
+        assert_eq!(parse(r#"{{a,NULL},{"NULL","b,\"}"}}"#), Some(json!([["a", null], ["NULL", "b,\"}"]])));
+        assert_eq!(parse("[0:0]={1}"), Some(json!(["1"])));
+        assert_eq!(parse("{}"), Some(json!([])));
+        for malformed in ["{1", "{1}}", "{\"a", &"{".repeat(100_000)] {
+            assert_eq!(parse(malformed), None);
+        }
+    }
+
+    #[test]
+    fn bytes_and_times_are_parsed() {
+        let text = format(Scalar::Bytes(&[0, 171]), false).unwrap();
+        assert_eq!((text.as_str(), parse_bytes(&text)), ("\\x00ab", Some(vec![0, 171])));
+        assert_eq!(parse_bytes("\\x0"), None);
+        assert_eq!(parse_time("1970-01-01 00:00:01.5+00"), Some(Timestamp(1_500)));
+        assert_eq!(parse_time("1970-01-01 00:00:02"), Some(Timestamp(2_000)));
+        assert_eq!(parse_time("infinity"), None);
+    }
+}

@@ -1,0 +1,46 @@
+//! Reports checkpoints to the catalog, beside the flow of rows.
+
+use std::time::Duration;
+
+use tokio::sync::watch;
+
+use super::Policy;
+use embergrid_core::catalog::{Checkpoint, Command, ConnectorCommand, Sink};
+use embergrid_node::runtime::Grid;
+
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// Reports the latest checkpoint, the first one at once. Returns if the catalog refuses the task.
+pub(super) async fn keep_reporting(
+    grid: &Grid,
+    sink: &Sink,
+    policy: Policy,
+    mut checkpoints: watch::Receiver<Option<Checkpoint>>,
+) {
+    let task = sink.connector.task_on(grid.me());
+    while checkpoints.changed().await.is_ok() {
+        let Some(checkpoint) = checkpoints.borrow_and_update().clone() else { continue };
+        match grid.propose(Command::Connector(ConnectorCommand::Checkpoint(task, checkpoint))).await {
+            Ok(_) => tokio::time::sleep(interval(policy)).await,
+            Err(error) if error.is_transient() => {
+                checkpoints.mark_changed();
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+            Err(error) => {
+                tracing::warn!(connector = sink.connector.name, %error, "failed to report a checkpoint");
+                return;
+            }
+        }
+    }
+}
+
+/// The least time between two reports.
+fn interval(policy: Policy) -> Duration {
+    match policy {
+        // The catalog has the only copy, so this bounds the changes that repeat.
+        Policy { stores_checkpoint: false, .. } => Duration::from_secs(1),
+        // Each commit is a file, and the next task searches on from the last one reported.
+        Policy { commits_empty: false, .. } => Duration::ZERO,
+        Policy { .. } => Duration::from_secs(10),
+    }
+}

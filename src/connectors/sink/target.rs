@@ -1,0 +1,113 @@
+//! The interface between the task of a sink and the system that it writes to.
+
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+
+use crate::fault::Fallible;
+use embergrid_base::types::{Error, PartitionId, Position, RowVersion};
+use embergrid_core::{catalog::Checkpoint, store::Record};
+
+/// A connection to the target of a sink.
+///
+/// The task calls [`fence`](Self::fence), then [`read_checkpoint`](Self::read_checkpoint), then any number of
+/// [`write`](Self::write)s before each [`commit`](Self::commit). After an error it drops the target, and connects again. Dropping it,
+/// at any `await`, gives up what is not committed.
+pub(crate) trait Target: Send {
+    /// When to commit.
+    fn policy(&self) -> Policy;
+
+    /// Prevents every earlier task from committing. A target whose commit is a compare-and-set has nothing to do.
+    fn fence(&mut self) -> BoxFuture<'_, Fallible<()>> {
+        Box::pin(async { Ok(()) })
+    }
+
+    /// The last committed checkpoint, of whatever generation; none if there is none. `reported` is the catalog's, from which a
+    /// target may begin its search.
+    fn read_checkpoint<'a>(
+        &'a mut self,
+        reported: Option<&'a Checkpoint>,
+    ) -> BoxFuture<'a, Fallible<Option<Checkpoint>>>;
+
+    /// Adds items to the open transaction or file, in order. Returns the changes that the target will never take, and has left
+    /// out. They are committed as dead letters before the next commit.
+    fn write(&mut self, items: Vec<Item>) -> BoxFuture<'_, Fallible<Vec<Rejected>>>;
+
+    /// Commits what was written together with `next`, or neither. `expected` is the checkpoint that the target must have, as it
+    /// was read or last committed; if it has another, the error is transient. `next.sequence` is above that of `expected`, and of
+    /// `reported`: by one, unless the target has lost checkpoints.
+    fn commit<'a>(
+        &'a mut self,
+        expected: Option<&'a Checkpoint>,
+        next: &'a Checkpoint,
+    ) -> BoxFuture<'a, Fallible<()>>;
+}
+
+/// The times at which a sink commits, and the place of its checkpoint.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Policy {
+    /// It commits once the uncommitted rows have so many bytes.
+    pub(crate) max_bytes: usize,
+    /// It commits once the first uncommitted row has waited so long.
+    pub(crate) max_age: Duration,
+    /// Whether [`Target::commit`] stores the checkpoint. If not, it only waits for acknowledgements, the checkpoint goes to the
+    /// catalog afterwards, and `read_checkpoint` returns the reported one.
+    pub(crate) stores_checkpoint: bool,
+    /// Whether it can commit a checkpoint without rows. If not, the catalog takes a later token for the last sequence number.
+    pub(crate) commits_empty: bool,
+}
+
+/// One step of a map's history.
+#[derive(Clone, Debug)]
+pub(crate) enum Item {
+    /// The change of a row.
+    Change(Change),
+    /// A snapshot of this partition follows, the first or after an overrun. It may begin again before it ends.
+    SnapshotBegin(PartitionId),
+    /// All snapshots that have begun, in this task or an earlier one, are complete. A mirror drops the rows that they lacked.
+    SnapshotEnd,
+}
+
+/// The change of one row.
+#[derive(Clone, Debug)]
+pub(crate) struct Change {
+    pub(crate) op: Op,
+    /// The row with its key; for a deletion, as it last was. The schema of the sink's definition can read it.
+    pub(crate) row: Record,
+    pub(crate) version: RowVersion,
+    pub(crate) partition: PartitionId,
+    /// The entry that has made the change; none for a row of a snapshot.
+    pub(crate) position: Option<Position>,
+}
+
+/// The kind of a change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Op {
+    /// The row of a snapshot.
+    Snapshot,
+    /// The row has entered the condition.
+    Insert,
+    /// It has changed within the condition.
+    Update,
+    /// It has left the condition, or is gone.
+    Delete,
+}
+
+impl Op {
+    /// Its name in files and in the headers of records.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Op::Snapshot => "snapshot",
+            Op::Insert => "insert",
+            Op::Update => "update",
+            Op::Delete => "delete",
+        }
+    }
+}
+
+/// A change that a target refuses for good, such as by a constraint.
+#[derive(Debug)]
+pub(crate) struct Rejected {
+    pub(crate) change: Change,
+    pub(crate) error: Error,
+}

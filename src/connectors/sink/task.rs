@@ -1,0 +1,158 @@
+//! Moves changes from a subscription to a target, as a [`SinkWriter`] decides.
+
+use std::ops::ControlFlow;
+
+use futures_util::FutureExt;
+use tokio::sync::watch;
+
+use super::{Item, Target, batch::Batch, letter::dead_letter};
+use crate::{
+    dead_letters::DeadLetters,
+    definition::SinkDefinition,
+    fault::{Fallible, Fault},
+    status::TaskStatus,
+};
+use embergrid_base::{
+    row::RowRef,
+    types::{Error, PartitionId},
+};
+use embergrid_core::{
+    catalog::Checkpoint,
+    feed::Event,
+    ingest::{Commit, Committed, SinkWriter},
+};
+use embergrid_node::runtime::{Grid, Notice, Subscription};
+
+/// The longest wait for a notice, in microseconds. After it the sink knows that it has no backlog.
+const QUIET_US: u64 = 1_000_000;
+
+/// A sink that has resumed.
+pub(super) struct Task<'a> {
+    pub(super) grid: &'a Grid,
+    pub(super) definition: &'a SinkDefinition,
+    pub(super) status: &'a TaskStatus,
+    pub(super) target: Box<dyn Target>,
+    pub(super) subscription: Subscription,
+    pub(super) writer: SinkWriter,
+    pub(super) dead_letters: DeadLetters,
+    pub(super) reports: watch::Sender<Option<Checkpoint>>,
+}
+
+impl Task<'_> {
+    /// Returns `Ok` at a row of a newer schema, which needs a new definition.
+    pub(super) async fn run(mut self) -> Fallible<()> {
+        let mut batch = Batch::default();
+        for partition in self.subscription.in_snapshot() {
+            self.writer.snapshot_begun();
+            batch.items.push(Item::SnapshotBegin(partition));
+        }
+        loop {
+            // Every notice that was read is written before a commit, so the token covers exactly the rows.
+            self.write(batch).await?;
+            if self.writer.commit_due_us() <= self.grid.mono_us() {
+                self.commit().await?;
+            }
+            match self.read().await? {
+                ControlFlow::Continue(next) => batch = next,
+                ControlFlow::Break(()) => return Ok(()),
+            }
+        }
+    }
+
+    /// Waits for a notice, at most until the next commit, and gathers those that are ready.
+    async fn read(&mut self) -> Fallible<ControlFlow<(), Batch>> {
+        // A target may never wait, and the lag and the reports need their turn.
+        tokio::task::yield_now().await;
+        let (mut batch, mut overruns) = (Batch::default(), self.subscription.overruns());
+        let due_us = self.writer.commit_due_us().min(self.grid.mono_us() + QUIET_US);
+        let mut next = tokio::select! {
+            biased;
+            notice = self.subscription.next() => Some(notice),
+            () = self.grid.sleep_until(due_us) => None,
+        };
+        while let Some(notice) = next {
+            match notice? {
+                Notice::Events { events, .. } if !self.can_read(&events) => {
+                    return Ok(ControlFlow::Break(()));
+                }
+                Notice::Events { partition, events, .. } => batch.add(partition, events),
+                Notice::Overrun { partition } => {
+                    if std::mem::replace(&mut overruns, self.subscription.overruns()) < overruns {
+                        self.overrun(partition)?;
+                    }
+                    self.writer.snapshot_begun();
+                    batch.items.push(Item::SnapshotBegin(partition));
+                }
+                Notice::SnapshotEnd => {
+                    self.writer.snapshots_ended();
+                    batch.items.push(Item::SnapshotEnd);
+                }
+                Notice::Bookmark => {}
+            }
+            next = if batch.is_full() { None } else { self.subscription.next().now_or_never() };
+        }
+        let is_drained = !batch.leaves_backlog(self.subscription.window());
+        self.writer.read(batch.rows > 0, is_drained, self.grid.mono_us());
+        self.publish_lag();
+        Ok(ControlFlow::Continue(batch))
+    }
+
+    fn can_read(&self, events: &[Event]) -> bool {
+        let schema = self.definition.map.map.schema();
+        schema.is_none_or(|schema| {
+            events.iter().all(|event| RowRef::trusted(schema, event.row.value()).is_ok())
+        })
+    }
+
+    fn overrun(&self, partition: PartitionId) -> Fallible<()> {
+        let connector = &self.definition.entry.connector.name;
+        self.status.update(|observed| observed.overruns += 1);
+        if self.writer.tolerates_overrun() {
+            tracing::warn!(connector, %partition, "a sink has missed changes, and writes a snapshot instead");
+            return Ok(());
+        }
+        Err(Fault::Fatal(
+            Error::conflict(format!(
+                "overrun: changes of partition {partition} left the log before the sink read them"
+            ))
+            .hint(format!(
+                "`embergrid connector resume {connector} --skip` writes the present rows instead; raise \
+                     `storage.retain_bytes` to outlast longer outages"
+            )),
+        ))
+    }
+
+    async fn write(&mut self, Batch { items, rows, bytes, .. }: Batch) -> Fallible<()> {
+        if items.is_empty() {
+            return Ok(());
+        }
+        let read_us = self.grid.mono_us();
+        let rejected = self.target.write(items).await?;
+        let letters = rejected.iter().map(|one| dead_letter(&self.definition.map.map, one)).collect();
+        self.dead_letters.store(letters).await?;
+        self.writer.written(rows.saturating_sub(rejected.len() as u64), bytes, read_us);
+        Ok(())
+    }
+
+    async fn commit(&mut self) -> Fallible<()> {
+        let commit = self.writer.begin_commit(self.subscription.partial_token(), self.grid.mono_us());
+        self.publish_lag();
+        if let Commit::Target(next) = &commit {
+            self.target.commit(self.writer.stored(), next).await?;
+        }
+        let Committed { rows, report } = self.writer.end_commit(commit, self.grid.mono_us());
+        self.publish_lag();
+        if rows > 0 {
+            self.status.update(|observed| observed.records += rows);
+            self.status.connected();
+        }
+        if report.is_some() {
+            self.reports.send_replace(report);
+        }
+        Ok(())
+    }
+
+    fn publish_lag(&self) {
+        self.status.update(|observed| observed.behind_since_us = self.writer.behind_since_us());
+    }
+}

@@ -1,0 +1,274 @@
+//! Drives a [`SourceReader`]: sends its batches, and stores its dead letters.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use bytes::Bytes;
+use futures_util::{
+    FutureExt, StreamExt,
+    future::{BoxFuture, OptionFuture},
+    stream::FuturesUnordered,
+};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::{
+    calls::{self, Batches},
+    rate::RateLimit,
+};
+use crate::{
+    dead_letters::DeadLetters,
+    definition::SourceDefinition,
+    fault::{Fallible, Fault},
+    status::TaskStatus,
+};
+use embergrid_base::{
+    row::{RowRef, to_json},
+    types::{Error, NodeId, Offset, PartitionId, Result, SplitId},
+};
+use embergrid_core::{
+    ingest::{DeadLetter, Progress, Refused, SourceReader},
+    partition::{BatchReply, MapView, RecordOp, SourceBatch},
+};
+use embergrid_node::runtime::Grid;
+
+/// A source stops reading while its uncommitted records have so many bytes. Its client's buffers may take twice that, and the
+/// rest of its 16 MiB is for the batches in flight.
+const BUFFER_BYTES: usize = 4 << 20;
+/// The same for its uncommitted dead letters.
+const LETTER_BYTES: usize = 256 << 10;
+/// The most calls in flight. They share the streams to a peer with the cluster's own calls.
+const MAX_CALLS: usize = 12;
+/// The records, and their bytes, at which the calls of one round are full. A worker takes a call in one tick.
+const ROUND_RECORDS: usize = 1024;
+const ROUND_BYTES: usize = 1 << 20;
+/// A partition counts as stalled after so many failures in a row, which take longer than a failover.
+const STALLED_AFTER: u32 = 12;
+
+type Replies = Vec<(PartitionId, Result<BatchReply>)>;
+
+/// The state that the writers of a source's splits share with the task that sends their records.
+pub(super) struct Driver {
+    pub(super) grid: Grid,
+    pub(super) state: Mutex<State>,
+    /// Wakes the sending task.
+    pub(super) pushed: Notify,
+    /// Wakes the writers when records or letters are committed.
+    pub(super) committed: Notify,
+    pub(super) status: Arc<TaskStatus>,
+    /// Whether splits are read side by side into a map whose events have an order.
+    pub(super) samples_entities: bool,
+    map: Arc<MapView>,
+    dead_letters: DeadLetters,
+}
+
+pub(super) struct State {
+    pub(super) reader: SourceReader,
+    pub(super) rate: Option<RateLimit>,
+    pub(super) names: BTreeMap<SplitId, String>,
+    /// The letters that are yet to be stored.
+    letters: Vec<(SplitId, Offset, DeadLetter)>,
+    /// The bytes of the letters that are not committed.
+    letter_bytes: usize,
+    /// Set once the map of dead letters is full. The source takes no further record, and fails when the watermarks have passed
+    /// those that it has: else it would meet the same ones after every resume.
+    failure: Option<Error>,
+}
+
+impl State {
+    /// Whether a writer may queue another record.
+    pub(super) fn has_capacity(&self) -> bool {
+        self.reader.bytes() < BUFFER_BYTES && self.letter_bytes < LETTER_BYTES && self.failure.is_none()
+    }
+
+    /// The failure, once all records and letters are committed.
+    fn due_failure(&self) -> Option<Error> {
+        self.failure.clone().filter(|_| self.reader.bytes() + self.letter_bytes == 0)
+    }
+
+    pub(super) fn add_letter(&mut self, split: SplitId, offset: Offset, error: &Error, record: &[u8]) {
+        let letter = DeadLetter {
+            id: format!("{split}:{offset}"),
+            split: self.names.get(&split).cloned().unwrap_or_default(),
+            offset: offset.to_string(),
+            error: error.to_string(),
+            record: Bytes::copy_from_slice(&record[..record.len().min(DeadLetter::RECORD_BYTES)]),
+        };
+        self.letter_bytes += letter_size(&letter);
+        self.letters.push((split, offset, letter));
+    }
+}
+
+fn letter_size(letter: &DeadLetter) -> usize {
+    2 * size_of::<DeadLetter>() + letter.error.len() + letter.record.len()
+}
+
+impl Driver {
+    pub(super) fn new(
+        grid: &Grid,
+        definition: &SourceDefinition,
+        rate: Option<RateLimit>,
+        dead_letters: DeadLetters,
+        status: &Arc<TaskStatus>,
+    ) -> Self {
+        let reader = SourceReader::new(definition.entry.connector.revision, grid.partition_count());
+        Driver {
+            grid: grid.clone(),
+            state: Mutex::new(State {
+                reader,
+                rate,
+                names: BTreeMap::new(),
+                letters: Vec::new(),
+                letter_bytes: 0,
+                failure: None,
+            }),
+            pushed: Notify::new(),
+            committed: Notify::new(),
+            status: status.clone(),
+            samples_entities: definition.connection.spreads_splits() && definition.map.rolling.is_some(),
+            map: definition.map.clone(),
+            dead_letters,
+        }
+    }
+
+    /// Returns `Ok` if a partition has lost records, which a new reader sends again.
+    pub(super) async fn run(self: Arc<Self>) -> Fallible<()> {
+        let mut calls: FuturesUnordered<BoxFuture<'static, Replies>> = FuturesUnordered::new();
+        let mut storing = None;
+        let mut catch_up_us = self.grid.mono_us() + SourceReader::CATCH_UP_US;
+        let mut failure = None;
+        loop {
+            let now_us = self.grid.mono_us();
+            if failure.is_none()
+                && let Some(due) = self.state.lock().due_failure()
+            {
+                (failure, catch_up_us) = (Some(due), now_us);
+            }
+            if catch_up_us <= now_us {
+                self.state.lock().reader.catch_up(now_us);
+                catch_up_us = now_us + SourceReader::CATCH_UP_US;
+            }
+            while calls.len() < MAX_CALLS
+                && let Some(round) = Some(self.next_round(now_us)).filter(|round| !round.is_empty())
+            {
+                calls.extend(
+                    round
+                        .into_iter()
+                        .map(|(node, batches)| calls::ingest(self.grid.clone(), node, batches).boxed()),
+                );
+            }
+            storing = storing.or_else(|| self.store_letters());
+            let retry_us = self.state.lock().reader.next_deadline_us().filter(|_| calls.len() < MAX_CALLS);
+            if let Some(failure) = failure.take_if(|_| calls.is_empty() && retry_us.is_none()) {
+                return Err(Fault::Fatal(failure));
+            }
+            tokio::select! {
+                Some(replies) = calls.next() => {
+                    if !self.handle_replies(replies) {
+                        return Ok(());
+                    }
+                }
+                Some(stored) = OptionFuture::from(storing.as_mut()) => {
+                    storing = None;
+                    stored?;
+                }
+                () = self.pushed.notified() => continue,
+                () = self.grid.sleep_until(retry_us.map_or(catch_up_us, |due_us| due_us.min(catch_up_us))) => continue,
+            }
+            self.committed.notify_waiters();
+        }
+    }
+
+    /// The next batches, by the node of their primary.
+    fn next_round(&self, now_us: u64) -> BTreeMap<Option<NodeId>, Batches> {
+        let (primaries, mut state) = (self.grid.primaries(), self.state.lock());
+        let (mut round, mut records, mut bytes) = (BTreeMap::<_, Batches>::new(), 0, 0);
+        while records < ROUND_RECORDS
+            && bytes < ROUND_BYTES
+            && let Some((partition, batch)) = state.reader.next_batch(now_us)
+        {
+            (records, bytes) = (records + batch.records.len(), bytes + batch_size(&batch));
+            round.entry(primaries.node(partition)).or_default().push((partition, batch));
+        }
+        round
+    }
+
+    /// Returns false if there is a gap.
+    fn handle_replies(&self, replies: Replies) -> bool {
+        let (now_us, mut state) = (self.grid.mono_us(), self.state.lock());
+        let (mut applied, mut repeated, mut failure) = (0, 0, None);
+        for (partition, reply) in replies {
+            match state.reader.handle_reply(partition, reply, now_us, fastrand::u64(..)) {
+                Progress::Committed { records, repeats } => {
+                    (applied, repeated) = (applied + records, repeated + repeats)
+                }
+                Progress::Retrying(error) => failure = Some(error),
+                Progress::Refused(refused) => {
+                    state.add_letter(
+                        refused.record.split,
+                        refused.record.offset,
+                        &refused.error,
+                        &self.shown(&refused),
+                    );
+                }
+                Progress::Gap => return false,
+            }
+        }
+        self.status.update(|observed| {
+            observed.records += u64::from(applied);
+            observed.repeats += u64::from(repeated);
+            if failure.is_some() || observed.stall.is_some() {
+                observed.stall =
+                    failure.or(observed.stall.take()).filter(|_| state.reader.failures() >= STALLED_AFTER);
+            }
+        });
+        true
+    }
+
+    /// The record for its letter: its bytes, or else its key and row as JSON.
+    fn shown(&self, Refused { record, payload, .. }: &Refused) -> Bytes {
+        if !payload.is_empty() {
+            return payload.clone();
+        }
+        let packed = match &record.op {
+            RecordOp::Put(value) => &value[..],
+            RecordOp::Update(patch) => &patch.values,
+            RecordOp::Remove => &[],
+        };
+        let mut members = self
+            .map
+            .map
+            .schema()
+            .and_then(|schema| RowRef::trusted(schema, packed).ok())
+            .map(to_json)
+            .unwrap_or_default();
+        members.retain(|_, value| !value.is_null());
+        let key_name = self.map.map.key_name.as_deref().unwrap_or("__key");
+        members.insert(key_name.to_owned(), serde_json::to_value(record.key.payload()).unwrap_or_default());
+        serde_json::Value::Object(members).to_string().into()
+    }
+
+    /// Stores the letters that have come since the last call, if any.
+    fn store_letters(&self) -> Option<BoxFuture<'_, Fallible<()>>> {
+        let waiting = std::mem::take(&mut self.state.lock().letters);
+        let bytes: usize = waiting.iter().map(|(.., letter)| letter_size(letter)).sum();
+        let (records, letters): (Vec<_>, Vec<_>) =
+            waiting.into_iter().map(|(split, offset, letter)| ((split, offset), letter)).unzip();
+        (!letters.is_empty()).then(|| {
+            async move {
+                let refusal = self.dead_letters.refusal().await?;
+                self.dead_letters.put(letters).await?;
+                let mut state = self.state.lock();
+                state.failure = state.failure.take().or(refusal);
+                records.into_iter().for_each(|(split, offset)| state.reader.letter_stored(split, offset));
+                state.letter_bytes -= bytes;
+                Ok(())
+            }
+            .boxed()
+        })
+    }
+}
+
+fn batch_size(batch: &SourceBatch) -> usize {
+    size_of_val(&*batch.ranges)
+        + batch.records.iter().map(|record| record.key.packed().len() + record.op.size()).sum::<usize>()
+}

@@ -1,0 +1,145 @@
+//! The part of a source that is the same for all systems.
+//!
+//! An adapter gets a [`SourceTask`]. It finds splits and [changes](SourceTask::change_splits) them in the catalog, and hands the
+//! records of each to a [`SplitWriter`]. Its future is dropped whenever the task has to start again, at any `await`.
+
+mod calls;
+mod driver;
+mod rate;
+mod writer;
+
+use std::sync::Arc;
+
+pub(crate) use self::{
+    calls::serve,
+    writer::{Decoded, Item, SplitWriter},
+};
+use self::{driver::Driver, rate::RateLimit};
+use crate::{
+    adapter,
+    dead_letters::DeadLetters,
+    definition::SourceDefinition,
+    fault::{Fallible, Fault},
+    status::TaskStatus,
+};
+use embergrid_base::types::{Error, Offset, Result, SplitId, Timestamp};
+use embergrid_core::catalog::{Catalog, Command, ConnectorCommand, Seek, Source, Split, SplitChange};
+use embergrid_node::runtime::Grid;
+
+/// One attempt to run a source on this node. Clones share all state.
+#[derive(Clone)]
+pub(crate) struct SourceTask {
+    /// The source as it was when the attempt began.
+    pub(crate) definition: SourceDefinition,
+    /// Whether this node finds the splits. Only a Kafka source has other tasks.
+    pub(crate) is_home: bool,
+    pub(crate) status: Arc<TaskStatus>,
+    grid: Grid,
+    driver: Arc<Driver>,
+}
+
+/// Runs a source until it has to start again.
+pub(crate) async fn run(
+    grid: &Grid,
+    catalog: &Catalog,
+    definition: SourceDefinition,
+    is_home: bool,
+    status: &Arc<TaskStatus>,
+) -> Fallible<()> {
+    let source = &definition.entry;
+    if catalog.has_lost_watermarks(source) {
+        return Err(Fault::Fatal(lost_watermarks(&source.connector.name)));
+    }
+    let here =
+        source.splits.keys().filter(|split| catalog.split_node(source, **split) == Some(grid.me())).count();
+    let share = if definition.connection.spreads_splits() {
+        here.max(1) as f64 / source.splits.len().max(1) as f64
+    } else {
+        1.0
+    };
+    let rate = source.spec.max_rate.map(|rate| RateLimit::new(f64::from(rate) * share));
+    let letters = DeadLetters::new(grid, &source.connector, status);
+    let driver = Arc::new(Driver::new(grid, &definition, rate, letters, status));
+    // A task of its own, so that records are decoded while partitions take the earlier ones.
+    let mut sending = tokio::task::JoinSet::from_iter([driver.clone().run()]);
+    let task = SourceTask { definition, is_home, status: status.clone(), grid: grid.clone(), driver };
+    tokio::select! {
+        ended = adapter::run_source(&task) => ended,
+        Some(ended) = sending.join_next() => match ended.map_err(tokio::task::JoinError::try_into_panic) {
+            Ok(ended) => ended,
+            Err(Ok(panic)) => std::panic::resume_unwind(panic),
+            Err(Err(_)) => Ok(()),
+        },
+    }
+}
+
+fn lost_watermarks(name: &str) -> Error {
+    Error::conflict("partitions have lost their rows, and with them the source's position").hint(format!(
+        "`embergrid connector resume {name}` reads their records again as far as they are kept and their splits are open; with `--skip` it goes on without them"
+    ))
+}
+
+impl SourceTask {
+    /// The source in the latest catalog, with its present splits, finished files and pending seek.
+    pub(crate) fn source(&self) -> Arc<Source> {
+        let known = &self.definition.entry;
+        let catalog = self.grid.catalog();
+        let latest =
+            catalog.sources().get(&known.connector.name).filter(|source| source.connector == known.connector);
+        latest.unwrap_or(known).clone()
+    }
+
+    /// The position that the home task has to find, and to commit by [`change_splits`](Self::change_splits), before it reads.
+    pub(crate) fn seek(&self) -> Option<Seek> {
+        self.source().seek
+    }
+
+    /// The open splits that this node reads, in the order of their opening.
+    pub(crate) fn splits(&self) -> Vec<(SplitId, Split)> {
+        let (catalog, source) = (self.grid.catalog(), self.source());
+        let here =
+            source.splits.iter().filter(|(id, _)| catalog.split_node(&source, **id) == Some(self.grid.me()));
+        here.map(|(id, split)| (*id, split.clone())).collect()
+    }
+
+    /// Changes the splits and ends a seek. Drop the writer of a split before it is closed. Returns the source after the change,
+    /// which the partitions know by then.
+    pub(crate) async fn change_splits(&self, change: SplitChange) -> Result<Arc<Source>> {
+        let task = self.definition.entry.connector.task_on(self.grid.me());
+        self.grid.propose(Command::Connector(ConnectorCommand::Splits(task, change))).await?;
+        Ok(self.source())
+    }
+
+    /// For [`Seek::Skip`]: the least watermark of a split among the partitions that have kept theirs. Skip to this offset, or to
+    /// the first one that upstream still has, whichever is later.
+    pub(crate) async fn kept_position(&self, id: SplitId, split: &Split) -> Result<Offset> {
+        let (known, present) = (&self.definition.entry.generations, self.grid.catalog().generations());
+        let watermarks = calls::watermarks(&self.grid, id, split.start).await?;
+        let kept = watermarks
+            .iter()
+            .zip(known.iter().zip(&present))
+            .filter(|(_, (known, present))| known == present);
+        Ok(kept.map(|(watermark, _)| *watermark).min().unwrap_or(split.start))
+    }
+
+    /// Begins to read a split. Its records are wanted after [`SplitWriter::start`].
+    pub(crate) async fn open(&self, id: SplitId, split: &Split) -> Result<SplitWriter> {
+        let watermarks = calls::watermarks(&self.grid, id, split.start).await?;
+        Ok(SplitWriter::open(&self.driver, id, &split.name, watermarks))
+    }
+
+    /// Fails unless this node holds its lease. Call it before a step that would displace the task of a successor.
+    pub(crate) fn require_lease(&self) -> Result<()> {
+        crate::supervisor::require_lease(&self.grid)
+    }
+
+    /// The time of day.
+    pub(crate) fn now(&self) -> Timestamp {
+        self.grid.time_of_day()
+    }
+
+    /// Microseconds on a monotonic clock.
+    pub(crate) fn mono_us(&self) -> u64 {
+        self.grid.mono_us()
+    }
+}

@@ -1,0 +1,147 @@
+//! The handle through which an adapter passes on the records of one split.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::driver::{Driver, State};
+use embergrid_base::types::{Key, Offset, Result, SplitId};
+use embergrid_core::partition::{RecordOp, SourceRecord};
+
+/// The most records that are queued under one lock.
+const STEP_RECORDS: usize = 256;
+
+/// The row that a record is about, and its effect on it.
+#[derive(Clone, Debug)]
+pub(crate) struct Decoded {
+    /// With the affinity, and of the map's key type.
+    pub(crate) key: Key,
+    pub(crate) op: RecordOp,
+}
+
+/// One record of a split.
+#[derive(Debug)]
+pub(crate) struct Item {
+    /// Above that of the record before.
+    pub(crate) offset: Offset,
+    /// An error makes it a dead letter.
+    pub(crate) decoded: Result<Decoded>,
+    /// The record for its dead letter. If it is empty, the letter of a refused row shows that row.
+    pub(crate) payload: Bytes,
+}
+
+/// Writes the records of one split to their partitions. No method fails: if the source has to start again, the adapter's future
+/// is dropped. Keep the writer until its split is closed, so that the watermarks catch up.
+pub(crate) struct SplitWriter {
+    driver: Arc<Driver>,
+    id: SplitId,
+    start: Offset,
+}
+
+impl SplitWriter {
+    pub(super) fn open(driver: &Arc<Driver>, id: SplitId, name: &str, watermarks: Box<[Offset]>) -> Self {
+        let mut state = driver.state.lock();
+        state.names.insert(id, name.to_owned());
+        SplitWriter { driver: driver.clone(), id, start: state.reader.open(id, watermarks) }
+    }
+
+    /// The least watermark: the records after it are wanted. It is the start of the split, or an offset that a writer was given.
+    pub(crate) fn start(&self) -> Offset {
+        self.start
+    }
+
+    /// Queues records. It waits while the source's buffer is full, and for `max_rate`. It is not cancel-safe.
+    pub(crate) async fn send(&self, items: Vec<Item>) {
+        let (grid, mut items) = (&self.driver.grid, items.into_iter());
+        while items.len() > 0 {
+            self.until(State::has_capacity).await;
+            let next_us = self.queue(&mut items);
+            self.driver.pushed.notify_one();
+            match next_us.filter(|next_us| *next_us > grid.mono_us()) {
+                Some(next_us) => grid.sleep_until(next_us).await,
+                None => tokio::task::consume_budget().await,
+            }
+        }
+    }
+
+    /// Queues some of the records. Returns when the rate allows more.
+    fn queue(&self, items: &mut impl Iterator<Item = Item>) -> Option<u64> {
+        let (Driver { grid, status, samples_entities, .. }, split) = (&*self.driver, self.id);
+        let mut state = self.driver.state.lock();
+        let step = state.rate.as_ref().map_or(STEP_RECORDS, |rate| rate.step().min(STEP_RECORDS));
+        let mut queued = 0;
+        status.update(|observed| {
+            while queued < step
+                && state.has_capacity()
+                && let Some(Item { offset, decoded, payload }) = items.next()
+            {
+                match decoded {
+                    Ok(Decoded { key, op }) => {
+                        if let Some(entity) = key.affinity().filter(|_| *samples_entities) {
+                            observed.sample_entity(xxh3_64(entity), split);
+                        }
+                        let is_new = state.reader.push(
+                            grid.partition_of(&key),
+                            SourceRecord { split, offset, key, op },
+                            payload,
+                        );
+                        queued += usize::from(is_new);
+                        observed.repeats += u64::from(!is_new);
+                    }
+                    Err(error) if state.reader.reject(split, offset) => {
+                        state.add_letter(split, offset, &error, &payload)
+                    }
+                    Err(_) => {}
+                }
+            }
+        });
+        state.rate.as_mut().map(|rate| rate.spend(queued, grid.mono_us()))
+    }
+
+    /// Notes that the split has no further records up to an offset: transaction markers, changes of other tables, blank lines.
+    pub(crate) fn advance(&self, to: Offset) {
+        self.driver.state.lock().reader.advance(self.id, to);
+    }
+
+    /// The offset of the first record that was queued and is not committed, as a row or as a dead letter.
+    pub(crate) fn first_pending(&self) -> Option<Offset> {
+        self.driver.state.lock().reader.first_pending(self.id)
+    }
+
+    /// Waits until the queued records up to an offset are committed. It is cancel-safe.
+    pub(crate) async fn committed(&self, upto: Offset) {
+        self.until(|state| state.reader.first_pending(self.id).is_none_or(|first| first > upto)).await;
+    }
+
+    /// Waits until the watermarks of all partitions have reached an offset that was given, so that no new task reads up to it again.
+    pub(crate) async fn settle(&self, upto: Offset) {
+        self.committed(upto).await;
+        self.driver.state.lock().reader.catch_up(self.driver.grid.mono_us());
+        self.driver.pushed.notify_one();
+        self.until(|state| state.reader.least_watermark(self.id).is_none_or(|least| least >= upto)).await;
+    }
+
+    /// The offset up to which upstream may drop the records, about a minute after they are committed (protocol rule 74).
+    pub(crate) fn released(&self) -> Option<Offset> {
+        self.driver.state.lock().reader.released(self.id)
+    }
+
+    async fn until(&self, is_reached: impl Fn(&State) -> bool) {
+        loop {
+            let committed = self.driver.committed.notified();
+            if is_reached(&self.driver.state.lock()) {
+                return;
+            }
+            committed.await;
+        }
+    }
+}
+
+impl Drop for SplitWriter {
+    fn drop(&mut self) {
+        let mut state = self.driver.state.lock();
+        state.reader.close(self.id);
+        state.names.remove(&self.id);
+    }
+}

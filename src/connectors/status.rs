@@ -1,0 +1,93 @@
+//! The live status of a connector's task on this node.
+
+use std::collections::BTreeMap;
+
+use parking_lot::Mutex;
+
+use embergrid_base::types::{Error, SplitId};
+
+/// The number of entities in [`Observed::entities`].
+const SAMPLED_ENTITIES: usize = 64;
+
+/// The status that a task updates, and others read. It outlives the task's retries.
+#[derive(Debug, Default)]
+pub(crate) struct TaskStatus(Mutex<Observed>);
+
+/// The observations of a task.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Observed {
+    /// Whether it has reached the other system since it last started.
+    pub(crate) is_connected: bool,
+    /// The reason why it last started again, until it is connected; or why the other system is out of reach now.
+    pub(crate) error: Option<Error>,
+    /// The reason why a partition has not been taking its records.
+    pub(crate) stall: Option<Error>,
+    /// Records that are committed: to the map by a source, to the target by a sink.
+    pub(crate) records: u64,
+    /// Records that were read again and skipped.
+    pub(crate) repeats: u64,
+    pub(crate) dead_letters: u64,
+    pub(crate) overruns: u64,
+    pub(crate) lag: Lag,
+    /// The monotonic time since which a sink has been behind, in microseconds. Its lag grows from there over all retries.
+    pub(crate) behind_since_us: Option<u64>,
+    /// The split of each of the entities with the least hashes: a sample that all nodes share.
+    pub(crate) entities: BTreeMap<u64, SplitId>,
+    /// Whether one of them has come in two splits, so that the order of its events is not defined.
+    pub(crate) has_scattered_entity: bool,
+}
+
+/// The distance between a task and the end of its input. Each part is none where the system cannot tell.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Lag {
+    pub(crate) records: Option<u64>,
+    pub(crate) bytes: Option<u64>,
+    /// The age of the oldest record that is not committed; 0 if there is none.
+    pub(crate) seconds: Option<f64>,
+    /// The bytes of WAL that PostgreSQL keeps for the slot.
+    pub(crate) retained_bytes: Option<u64>,
+}
+
+impl TaskStatus {
+    pub(crate) fn observed(&self) -> Observed {
+        self.0.lock().clone()
+    }
+
+    pub(crate) fn update(&self, change: impl FnOnce(&mut Observed)) {
+        change(&mut self.0.lock());
+    }
+
+    /// The other system answers.
+    pub(crate) fn connected(&self) {
+        self.update(|observed| (observed.is_connected, observed.error) = (true, None));
+    }
+
+    /// The other system is out of reach, and the task or its client library retries.
+    pub(crate) fn retrying(&self, error: Error) {
+        self.update(|observed| (observed.is_connected, observed.error) = (false, Some(error)));
+    }
+
+    pub(crate) fn set_lag(&self, lag: Lag) {
+        self.update(|observed| observed.lag = lag);
+    }
+}
+
+impl Observed {
+    /// Forgets everything but the counts, when a task gets another assignment.
+    pub(crate) fn restart(&mut self) {
+        let Observed { records, repeats, dead_letters, overruns, .. } = *self;
+        *self = Observed { records, repeats, dead_letters, overruns, ..Observed::default() };
+    }
+
+    /// Notes that an entity with this hash has come in a split.
+    pub(crate) fn sample_entity(&mut self, hash: u64, split: SplitId) {
+        let is_full = self.entities.len() == SAMPLED_ENTITIES;
+        if is_full && self.entities.last_key_value().is_some_and(|(greatest, _)| *greatest < hash) {
+            return;
+        }
+        self.has_scattered_entity |= *self.entities.entry(hash).or_insert(split) != split;
+        if self.entities.len() > SAMPLED_ENTITIES {
+            self.entities.pop_last();
+        }
+    }
+}

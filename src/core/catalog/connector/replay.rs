@@ -1,0 +1,77 @@
+//! The rules for sources that read old records, or records that a map has seen before.
+
+use crate::catalog::Map;
+use embergrid_base::{
+    resource::{
+        connection::ConnectionSpec,
+        source::{SourceSpec, Start, WriteMode},
+    },
+    row::duration,
+    types::{Error, Result},
+};
+
+/// A source with the map that it writes and the connection that it reads.
+pub(in crate::catalog) struct Replay<'a> {
+    pub(in crate::catalog) spec: &'a SourceSpec,
+    pub(in crate::catalog) connection: &'a ConnectionSpec,
+    pub(in crate::catalog) map: &'a Map,
+}
+
+impl Replay<'_> {
+    /// Refuses a backlog in a map with `[context]`, unless the source is `live`: splits are not aligned by time.
+    pub(in crate::catalog) fn check_live(&self, start: Start) -> Result<()> {
+        let enrichment = &self.map.enrichment;
+        let has_context = enrichment.windows().next().is_some() || enrichment.lookups().next().is_some();
+        if !has_context || self.spec.live || !self.reads_backlog(start) {
+            return Ok(());
+        }
+        Err(Error::conflict(format!(
+            "the map `{}` has `[context]`, so records from the past would be scored with the wrong state of other entities",
+            self.map.name
+        ))
+        .hint(
+            "load the past with `embergrid map load --history` and start at `latest`, or accept that with `live = true` in the source",
+        ))
+    }
+
+    /// Refuses a start from which records may be read again after their rows have expired (protocol rule 28).
+    pub(in crate::catalog) fn check_repeats(&self, start: Start) -> Result<()> {
+        if self.row_lifetime_ms().is_none() || !self.reads_backlog(start) {
+            return Ok(());
+        }
+        Err(Error::conflict(format!(
+            "the rows of the map `{}` expire, so a record that it has seen before may count twice in its rolling features",
+            self.map.name
+        ))
+        .hint("start at `latest`, or accept that with `--force`"))
+    }
+
+    /// Refuses rows that expire while an MQTT broker may still deliver their messages again.
+    pub(in crate::catalog) fn check_redelivery(&self) -> Result<()> {
+        let (ConnectionSpec::Mqtt(mqtt), Some(lifetime_ms)) = (self.connection, self.row_lifetime_ms())
+        else {
+            return Ok(());
+        };
+        let session_ms = mqtt.session_expiry_ms()?;
+        if lifetime_ms > session_ms {
+            return Ok(());
+        }
+        let [lifetime, session] = [lifetime_ms, session_ms].map(|ms| duration::format(ms.cast_signed()));
+        Err(Error::conflict(format!(
+            "the rows of the map `{}` expire after {lifetime}, but the broker may repeat a message for {session}, which would count twice",
+            self.map.name
+        ))
+        .hint("lower the connection's `session_expiry`, or raise the map's `ttl` and `max_idle`"))
+    }
+
+    /// An MQTT broker has no past to start from.
+    fn reads_backlog(&self, start: Start) -> bool {
+        start != Start::Latest && !matches!(self.connection, ConnectionSpec::Mqtt(_))
+    }
+
+    /// The time after which a repeated record is a new event; none if it never is. An update creates no row.
+    fn row_lifetime_ms(&self) -> Option<u64> {
+        let lifetime_ms = [self.map.expiry.ttl_ms, self.map.expiry.max_idle_ms].into_iter().flatten().min();
+        lifetime_ms.filter(|_| self.map.rolling.is_some() && self.spec.write == WriteMode::Put)
+    }
+}

@@ -1,0 +1,112 @@
+//! Rules 72 to 74, on a reader of one split into two partitions.
+
+use super::*;
+use crate::partition::RecordOp;
+use embergrid_base::types::Key;
+
+const SPLIT: SplitId = SplitId(1);
+const SECOND: u64 = 1_000_000;
+
+fn reader(watermarks: [u64; 2]) -> SourceReader {
+    let mut reader = SourceReader::new(1, 2);
+    reader.open(SPLIT, watermarks.map(Offset::new).into());
+    reader
+}
+
+fn push(reader: &mut SourceReader, partition: u16, offset: u64) -> bool {
+    let record =
+        SourceRecord { split: SPLIT, offset: Offset::new(offset), key: Key::from(1), op: RecordOp::Remove };
+    reader.push(PartitionId(partition), record, Bytes::new())
+}
+
+/// The batches that are due, each as `partition (after, upto] offsets`.
+fn sent(reader: &mut SourceReader, now_us: u64) -> Vec<String> {
+    let line = |(partition, batch): (PartitionId, SourceBatch)| {
+        let offsets: Vec<_> = batch.records.iter().map(|record| record.offset.major).collect();
+        format!("{partition} ({}, {}] {offsets:?}", batch.ranges[0].after, batch.ranges[0].upto)
+    };
+    std::iter::from_fn(|| reader.next_batch(now_us)).map(line).collect()
+}
+
+fn take(reader: &mut SourceReader, partition: u16, records: u32) {
+    reader.handle_reply(PartitionId(partition), Ok(BatchReply::Taken { records, repeats: 0 }), 0, 0);
+}
+
+#[test]
+fn it_starts_at_the_least_watermark_and_drops_what_a_partition_has() {
+    let mut reader = reader([2, 5]);
+    assert_eq!(reader.least_watermark(SPLIT), Some(Offset::new(2)));
+    assert_eq!(
+        [(0, 3), (1, 4), (1, 6)].map(|(to, offset)| push(&mut reader, to, offset)),
+        [true, false, true]
+    );
+    assert_eq!(sent(&mut reader, 0), ["0 (2, 3] [3]", "1 (5, 6] [6]"]);
+}
+
+#[test]
+fn a_partition_has_one_batch_in_flight_and_gets_it_again_after_a_failure() {
+    let mut reader = reader([0, 0]);
+    push(&mut reader, 0, 1);
+    assert_eq!(sent(&mut reader, 0), ["0 (0, 1] [1]"]);
+    push(&mut reader, 0, 2);
+    assert!(sent(&mut reader, 0).is_empty());
+    reader.handle_reply(PartitionId(0), Err(Error::overloaded("full")), 0, 0);
+    assert!(sent(&mut reader, 0).is_empty());
+    let due_us = reader.next_deadline_us().unwrap();
+    assert_eq!(sent(&mut reader, due_us), ["0 (0, 2] [1, 2]"]);
+    take(&mut reader, 0, 2);
+    assert_eq!((reader.bytes(), reader.first_pending(SPLIT), reader.failures()), (0, None, 0));
+}
+
+#[test]
+fn nothing_passes_a_record_before_its_dead_letter_is_committed() {
+    let mut reader = reader([0, 0]);
+    (1..=3).for_each(|offset| assert!(push(&mut reader, 0, offset)));
+    sent(&mut reader, 0);
+    take(&mut reader, 0, 1);
+    assert_eq!(sent(&mut reader, 0), ["0 (1, 3] [2, 3]"]);
+    let refusal = reader.handle_reply(PartitionId(0), Err(Error::invalid("NaN")), 0, 0);
+    assert!(matches!(refusal, Progress::Refused(refused) if refused.record.offset.major == 2));
+    assert!(reader.reject(SPLIT, Offset::new(4)));
+    reader.catch_up(0);
+    reader.letter_stored(SPLIT, Offset::new(2));
+    assert!(sent(&mut reader, 0).is_empty());
+    reader.letter_stored(SPLIT, Offset::new(4));
+    assert_eq!(sent(&mut reader, 0), ["0 (1, 4] [3]", "1 (0, 4] []"]);
+}
+
+#[test]
+fn an_empty_range_passes_no_record_that_is_still_queued() {
+    let mut reader = reader([0, 0]);
+    (1..=300).for_each(|offset| assert!(push(&mut reader, 0, offset)));
+    reader.catch_up(0);
+    let batches = sent(&mut reader, 0);
+    assert!(batches[0].starts_with("0 (0, 256] "), "{batches:?}");
+    assert_eq!(batches[1], "1 (0, 300] []");
+}
+
+#[test]
+fn upstream_is_released_only_after_all_partitions_have_kept_the_records_for_a_while() {
+    let mut reader = reader([0, 0]);
+    reader.advance(SPLIT, Offset::new(7));
+    let mut round = |second: u64, answering: &[u16]| {
+        reader.catch_up(second * SECOND);
+        sent(&mut reader, second * SECOND);
+        answering.iter().for_each(|partition| take(&mut reader, *partition, 0));
+        reader.released(SPLIT).unwrap_or_default().major
+    };
+    assert_eq!([10, 20, 30, 40].map(|second| round(second, &[0, 1])), [0; 4]);
+    assert_eq!([50, 60, 70].map(|second| round(second, &[0])), [0; 3]);
+    assert_eq!([80, 90].map(|second| round(second, &[0, 1])), [0, 7]);
+}
+
+#[test]
+fn the_records_of_a_closed_split_are_not_sent_with_those_of_another() {
+    let mut reader = reader([0, 0]);
+    reader.open(SplitId(2), [Offset::ZERO; 2].into());
+    push(&mut reader, 0, 1);
+    reader.close(SPLIT);
+    reader.catch_up(0);
+    assert_eq!(sent(&mut reader, 0), ["0 (0, 0] []", "1 (0, 0] []"]);
+    assert_eq!(reader.bytes(), 0);
+}

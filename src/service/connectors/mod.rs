@@ -1,0 +1,83 @@
+//! The administration of sources and sinks.
+//!
+//! An apply first *probes* each connection, source and sink that it creates or changes, on the node that would run it, and is
+//! refused with `invalid` if one cannot work. After the commit it waits up to 15 s until they have found their first position;
+//! so do a resume and a reset. The status of a connector merges the reports of its tasks on all nodes.
+//!
+//! The I/O is in a crate above this one, behind [`ConnectorHost`].
+
+mod control;
+mod probe;
+mod status;
+
+use std::{collections::BTreeMap, fmt::Debug, sync::Arc};
+
+use futures_util::future::BoxFuture;
+use serde::{Deserialize, Serialize};
+
+use embergrid_base::{
+    resource::connector::ConnectorLag,
+    types::{ConnectorId, Result, SplitId},
+};
+use embergrid_core::catalog::{Catalog, Source};
+use embergrid_node::runtime::Grid;
+
+/// The connectors of one node. It must not keep the [`Grid`] alive.
+pub trait ConnectorHost: Debug + Send + Sync {
+    /// Runs a probe on the connectors' threads, until the future is dropped. Returns one line for each previewed record.
+    fn probe(&self, catalog: Arc<Catalog>, probe: Probe) -> BoxFuture<'static, Result<Vec<String>>>;
+
+    /// The tasks that run on this node.
+    fn tasks(&self) -> BTreeMap<ConnectorId, TaskReport>;
+}
+
+/// A single request to the external system of a connection.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Probe {
+    /// Checks the connection of this name.
+    Connection(String),
+    /// Checks a source.
+    Source {
+        /// Its name.
+        name: String,
+        /// The most records to preview.
+        preview: usize,
+    },
+    /// Checks the sink of this name.
+    Sink(String),
+    /// Frees what the system keeps for this deleted source.
+    CleanUp(Arc<Source>),
+}
+
+/// The observations of a connector's task on one node.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct TaskReport {
+    /// Whether it has reached the external system.
+    pub is_connected: bool,
+    /// The reason why it is retrying.
+    pub error: Option<String>,
+    /// Records committed.
+    pub records: u64,
+    /// Records committed per second, recently.
+    pub records_per_second: f64,
+    /// Records that were read again and skipped.
+    pub repeats: u64,
+    /// Dead letters written.
+    pub dead_letters: u64,
+    /// Overruns of a sink's subscription.
+    pub overruns: u64,
+    /// The distance from the end of its input.
+    pub lag: ConnectorLag,
+    /// The split of each sampled entity, by the entity's hash. All nodes sample the least hashes.
+    pub entities: BTreeMap<u64, SplitId>,
+    /// Whether it has seen an entity in two splits.
+    pub has_scattered_entity: bool,
+}
+
+/// Answers the probes and status requests of other nodes from now on.
+pub(crate) fn serve(grid: &Grid, host: Option<&Arc<dyn ConnectorHost>>) {
+    if let (Some(net), Some(host)) = (grid.net(), host) {
+        probe::serve(grid, net, host.clone());
+        status::serve(net, host.clone());
+    }
+}

@@ -1,0 +1,246 @@
+//! The live status of connectors, and their metrics.
+
+use std::{collections::BTreeMap, ops::Add, sync::Arc, time::Duration};
+
+use futures_util::future::{join, join_all};
+use serde::{Deserialize, Serialize};
+
+use super::{
+    ConnectorHost, TaskReport,
+    control::{NO_POSITION, is_connector, is_seeking},
+};
+use crate::{Service, size::size};
+use embergrid_base::{
+    resource::{
+        Json, Resource,
+        connector::{ConnectorLag, ConnectorState, ConnectorStatus},
+    },
+    types::{ConnectorId, MapId, NodeId, Result},
+};
+use embergrid_core::catalog::{Catalog, RunState};
+use embergrid_net::{Call, Lane, Net, telemetry::ConnectorSample};
+
+/// The time limit for a node's report, and for a count of dead letters. A status is shown without them.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+
+type Reports = BTreeMap<ConnectorId, TaskReport>;
+
+/// Asks a node for the reports of its tasks.
+#[derive(Serialize, Deserialize)]
+struct ReportTasks;
+
+impl Call for ReportTasks {
+    const NAME: &'static str = "connectors.report";
+    const LANE: Lane = Lane::Bulk;
+    type Answer = Reports;
+}
+
+pub(super) fn serve(net: &Net, host: Arc<dyn ConnectorHost>) {
+    net.answer(move |_, _: ReportTasks| std::future::ready(Ok(host.tasks())));
+}
+
+impl Service {
+    /// Completes the status of the sources and sinks among `resources` with the reports of all nodes.
+    pub(crate) async fn observe_connectors(
+        &self,
+        catalog: &Catalog,
+        resources: &mut [Resource],
+    ) -> Result<()> {
+        let mut counts = Vec::new();
+        for resource in resources.iter().filter(|resource| is_connector(resource)) {
+            counts.push(self.count_dead_letters(catalog.connector(&resource.name)?.dead_letters));
+        }
+        if counts.is_empty() {
+            return Ok(());
+        }
+        let (mut names, mut reports) = (Vec::new(), Vec::new());
+        for member in catalog.members().filter(|member| member.is_up() && member.node.connectors.is_enabled) {
+            names.push(&member.node.name);
+            reports.push(self.reports_of(member.node.id));
+        }
+        let (counts, reports) = join(join_all(counts), join_all(reports)).await;
+        for (resource, count) in resources.iter_mut().filter(|resource| is_connector(resource)).zip(counts) {
+            let id = catalog.connector(&resource.name)?.id;
+            let mut status = ConnectorStatus { dead_letters: count, ..resource.status.parse()? };
+            let mut tasks = Vec::new();
+            for (node, reports) in names.iter().zip(&reports) {
+                match reports {
+                    Ok(reports) => tasks.extend(reports.get(&id).map(|task| (node.as_str(), task))),
+                    Err(_) => {
+                        status.warnings.push(format!("{node} did not report: figures may be incomplete"))
+                    }
+                }
+            }
+            merge(&mut status, &tasks);
+            add_placement(&mut status, catalog, &resource.name);
+            resource.status = Json::of(&status);
+        }
+        Ok(())
+    }
+
+    async fn count_dead_letters(&self, map: MapId) -> Option<u64> {
+        tokio::time::timeout(REPORT_TIMEOUT, size(&self.grid, map)).await.ok()?.ok()
+    }
+
+    async fn reports_of(&self, node: NodeId) -> Result<Reports> {
+        if node == self.grid.me() {
+            return Ok(self.local_reports());
+        }
+        self.grid.call_node(node, &ReportTasks, REPORT_TIMEOUT).await
+    }
+
+    fn local_reports(&self) -> Reports {
+        self.connectors.as_ref().map(|host| host.tasks()).unwrap_or_default()
+    }
+
+    /// Updates this node's metrics of connectors; call it before rendering them.
+    pub fn measure_connectors(&self) {
+        let (catalog, reports, idle) = (self.grid.catalog(), self.local_reports(), TaskReport::default());
+        let sources = catalog.sources().values().map(|one| (&one.connector, catalog.source_node(one)));
+        let sinks = catalog.sinks().values().map(|one| (&one.connector, catalog.sink_node(one)));
+        let mut samples = Vec::new();
+        for (connector, node) in sources.chain(sinks) {
+            let report = reports.get(&connector.id);
+            let state = match connector.state {
+                RunState::Paused => Some(ConnectorState::Paused),
+                RunState::Failed(_) => Some(ConnectorState::Failed),
+                RunState::Running if node.is_none() => Some(ConnectorState::Retrying),
+                RunState::Running => report.map(task_state),
+            };
+            let &TaskReport { records, repeats, dead_letters, overruns, lag, .. } = report.unwrap_or(&idle);
+            samples.push(ConnectorSample {
+                name: &connector.name,
+                states: ConnectorState::ALL.map(|one| (one.name(), Some(one) == state)).to_vec(),
+                records,
+                repeats,
+                dead_letters,
+                overruns,
+                lag_records: lag.records,
+                lag_bytes: lag.bytes,
+                lag_seconds: lag.seconds.map(|seconds| seconds as u64),
+                wal_bytes: lag.wal_bytes,
+            });
+        }
+        self.grid.metrics().connectors().observe(&samples);
+    }
+}
+
+fn task_state(task: &TaskReport) -> ConnectorState {
+    match task {
+        TaskReport { error: Some(_), .. } => ConnectorState::Retrying,
+        TaskReport { is_connected: true, .. } => ConnectorState::Running,
+        _ => ConnectorState::Starting,
+    }
+}
+
+fn should_run(status: &ConnectorStatus) -> bool {
+    !matches!(status.state, ConnectorState::Paused | ConnectorState::Failed)
+}
+
+/// Adds the reports of a connector's tasks, each with the name of its node, to the catalog's status.
+fn merge(status: &mut ConnectorStatus, tasks: &[(&str, &TaskReport)]) {
+    let (mut entities, mut is_scattered) = (BTreeMap::new(), false);
+    for (node, task) in tasks {
+        status.nodes.push((*node).to_owned());
+        status.records += task.records;
+        status.records_per_second += task.records_per_second;
+        status.repeats += task.repeats;
+        status.overruns += task.overruns;
+        status.lag = ConnectorLag {
+            records: combine(status.lag.records, task.lag.records, Add::add),
+            bytes: combine(status.lag.bytes, task.lag.bytes, Add::add),
+            seconds: combine(status.lag.seconds, task.lag.seconds, f64::max),
+            wal_bytes: combine(status.lag.wal_bytes, task.lag.wal_bytes, Ord::max),
+        };
+        is_scattered |= task.has_scattered_entity;
+        for (entity, split) in &task.entities {
+            is_scattered |= *entities.entry(entity).or_insert(split) != split;
+        }
+    }
+    if is_scattered {
+        let warning = "an entity arrives in several splits, so its events have no defined order: key the topic by the entity";
+        status.warnings.push(warning.to_owned());
+    }
+    if !should_run(status) {
+        return;
+    }
+    if let Some(error) = tasks.iter().find_map(|(_, task)| task.error.clone()) {
+        (status.state, status.error) = (ConnectorState::Retrying, Some(error));
+    } else if !tasks.iter().any(|(_, task)| task.is_connected) {
+        status.state = ConnectorState::Starting;
+    }
+}
+
+fn combine<T: Copy>(a: Option<T>, b: Option<T>, both: fn(T, T) -> T) -> Option<T> {
+    a.zip(b).map(|(a, b)| both(a, b)).or(a).or(b)
+}
+
+/// Adds the splits of a connector, and the reasons in the catalog why it does not run.
+fn add_placement(status: &mut ConnectorStatus, catalog: &Catalog, name: &str) {
+    let source = catalog.sources().get(name);
+    status.splits = source.map_or(0, |source| source.splits.len());
+    if !should_run(status) {
+        return;
+    }
+    let node = match source {
+        Some(source) => catalog.source_node(source),
+        None => catalog.sinks().get(name).and_then(|sink| catalog.sink_node(sink)),
+    };
+    if node.is_none() {
+        status.state = ConnectorState::Retrying;
+        let warning =
+            "no node can run it: those that could are down, have `--no-connectors`, or lack its feature";
+        status.warnings.push(warning.to_owned());
+    }
+    if let Some(sink) = source.and_then(|source| catalog.awaited_sink(source)) {
+        status
+            .warnings
+            .push(format!("it waits for the sink `{}` to find its first position", sink.connector.name));
+    } else if is_seeking(catalog, name) {
+        status.warnings.push(NO_POSITION.to_owned());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use embergrid_base::types::SplitId;
+
+    fn task(split: u64, seconds: f64) -> TaskReport {
+        TaskReport {
+            is_connected: true,
+            records: 10,
+            lag: ConnectorLag { records: Some(3), seconds: Some(seconds), ..ConnectorLag::default() },
+            entities: BTreeMap::from([(7, SplitId(split))]),
+            ..TaskReport::default()
+        }
+    }
+
+    fn merged(state: ConnectorState, tasks: &[(&str, &TaskReport)]) -> ConnectorStatus {
+        let mut status = ConnectorStatus::new(state, None, "in-dead".to_owned());
+        merge(&mut status, tasks);
+        status
+    }
+
+    #[test]
+    fn counts_add_up_and_the_oldest_record_sets_the_lag() {
+        let status = merged(ConnectorState::Running, &[("a", &task(1, 4.0)), ("b", &task(1, 2.0))]);
+        assert_eq!((status.state, status.records, status.warnings.len()), (ConnectorState::Running, 20, 0));
+        assert_eq!((status.lag.records, status.lag.seconds, status.lag.bytes), (Some(6), Some(4.0), None));
+    }
+
+    #[test]
+    fn an_entity_in_the_splits_of_two_nodes_is_a_warning() {
+        let status = merged(ConnectorState::Running, &[("a", &task(1, 0.0)), ("b", &task(2, 0.0))]);
+        assert!(status.warnings[0].contains("several splits"));
+    }
+
+    #[test]
+    fn one_retrying_task_shows_unless_the_connector_has_stopped() {
+        let (good, bad) = (task(1, 0.0), TaskReport { error: Some("refused".into()), ..task(1, 0.0) });
+        let tasks = [("a", &good), ("b", &bad)];
+        assert_eq!(merged(ConnectorState::Running, &tasks).state, ConnectorState::Retrying);
+        assert_eq!(merged(ConnectorState::Paused, &tasks).state, ConnectorState::Paused);
+        assert_eq!(merged(ConnectorState::Running, &[]).state, ConnectorState::Starting);
+    }
+}

@@ -1,0 +1,242 @@
+//! Decodes one column: physical values and their levels become one cell per row.
+
+use ::parquet::{
+    column::reader::{ColumnReader, ColumnReaderImpl, get_column_reader},
+    data_type::{ByteArray, DataType},
+    errors::ParquetError,
+    schema::types::ColumnDescPtr,
+};
+
+use super::{corrupt, external, field::Logical, pages::Pages};
+use embergrid_base::{
+    row::{Scalar, VectorRef},
+    types::Timestamp,
+};
+
+const DAY_MS: i64 = 86_400_000;
+
+/// The value of one column in one row.
+#[derive(Clone, Copy, Debug)]
+pub enum Value<'a> {
+    /// A value of a type that columns have, or null.
+    Scalar(Scalar<'a>),
+    /// A decimal, a UUID or an integer beyond `i64`, to be parsed by the type of its column.
+    Text(&'a str),
+}
+
+/// An owned [`Value`].
+pub(super) enum Cell {
+    Fixed(Scalar<'static>),
+    Str(ByteArray),
+    Bytes(ByteArray),
+    Text(String),
+    /// Little-endian floats.
+    Vector(Vec<u8>),
+    /// The reason why only this row cannot be read.
+    Invalid(&'static str),
+}
+
+impl Cell {
+    pub(super) fn value(&self) -> Result<Value<'_>, &'static str> {
+        Ok(Value::Scalar(match self {
+            Cell::Fixed(scalar) => *scalar,
+            Cell::Str(text) => Scalar::Str(str::from_utf8(text.data()).map_err(|_| "the text is not UTF-8")?),
+            Cell::Bytes(bytes) => Scalar::Bytes(bytes.data()),
+            Cell::Vector(bytes) => Scalar::Vector(VectorRef::from_le_bytes(bytes)),
+            Cell::Text(text) => return Ok(Value::Text(text)),
+            Cell::Invalid(why) => return Err(why),
+        }))
+    }
+
+    /// Appends an element to a vector.
+    fn push(&mut self, element: Option<Cell>) {
+        let Cell::Vector(bytes) = self else { return };
+        let number = match element {
+            Some(Cell::Fixed(number)) => number.as_f64(),
+            Some(Cell::Text(number)) => number.parse().ok(),
+            _ => None,
+        };
+        match number {
+            Some(number) if (number as f32).is_finite() || !number.is_finite() => {
+                bytes.extend_from_slice(&(number as f32).to_le_bytes());
+            }
+            Some(_) => *self = Cell::Invalid("an element of the list is beyond the range of f32"),
+            None => *self = Cell::Invalid("an element of the list is null"),
+        }
+    }
+}
+
+/// The decoder of one column chunk.
+pub(super) struct Column {
+    reader: ColumnReader,
+    descriptor: ColumnDescPtr,
+    logical: Logical,
+}
+
+/// The definition and repetition levels of a batch. Each is empty if its maximum is 0.
+#[derive(Default)]
+struct Levels {
+    definition: Vec<i16>,
+    repetition: Vec<i16>,
+}
+
+impl Levels {
+    fn read<T: DataType>(
+        &mut self,
+        reader: &mut ColumnReaderImpl<T>,
+        rows: usize,
+        convert: impl Fn(T::T) -> Cell,
+    ) -> Result<Vec<Cell>, ParquetError> {
+        let mut values = Vec::with_capacity(rows);
+        reader.read_records(rows, Some(&mut self.definition), Some(&mut self.repetition), &mut values)?;
+        Ok(values.into_iter().map(convert).collect())
+    }
+}
+
+impl Column {
+    pub(super) fn new(descriptor: ColumnDescPtr, logical: Logical, pages: Pages) -> Self {
+        Column { reader: get_column_reader(descriptor.clone(), Box::new(pages)), descriptor, logical }
+    }
+
+    /// Reads exactly `rows` rows.
+    pub(super) fn read(&mut self, rows: usize) -> Result<Vec<Cell>, ParquetError> {
+        use ColumnReader as R;
+        let (logical, mut levels) = (self.logical, Levels::default());
+        let values = match &mut self.reader {
+            R::BoolColumnReader(from) => levels.read(from, rows, |it| Cell::Fixed(Scalar::Bool(it))),
+            R::Int32ColumnReader(from) => levels.read(from, rows, |it| int32(logical, it)),
+            R::Int64ColumnReader(from) => levels.read(from, rows, |it| int64(logical, it)),
+            R::Int96ColumnReader(from) => levels.read(from, rows, |it| timestamp(it.to_millis())),
+            R::FloatColumnReader(from) => levels.read(from, rows, |it| Cell::Fixed(Scalar::F32(it))),
+            R::DoubleColumnReader(from) => levels.read(from, rows, |it| Cell::Fixed(Scalar::F64(it))),
+            R::ByteArrayColumnReader(from) => levels.read(from, rows, |it| binary(logical, it)),
+            R::FixedLenByteArrayColumnReader(from) => {
+                levels.read(from, rows, |it| binary(logical, it.into()))
+            }
+        }?;
+        let cells = self.assemble(&levels, values);
+        if cells.len() != rows {
+            return Err(external(corrupt("a column has fewer rows than its row group")));
+        }
+        Ok(cells)
+    }
+
+    /// Adds the nulls, and groups the elements of lists.
+    fn assemble(&self, levels: &Levels, values: Vec<Cell>) -> Vec<Cell> {
+        let defined = self.descriptor.max_def_level();
+        if defined == 0 {
+            return values;
+        }
+        let mut values = values.into_iter();
+        let mut next = |level: i16| if level == defined { values.next() } else { None };
+        if self.descriptor.max_rep_level() == 0 {
+            return levels
+                .definition
+                .iter()
+                .map(|it| next(*it).unwrap_or(Cell::Fixed(Scalar::Null)))
+                .collect();
+        }
+        // One level below that of an element is the empty list.
+        let element = self.descriptor.repeated_ancestor_def_level();
+        let mut lists = Vec::new();
+        for (&level, &repetition) in levels.definition.iter().zip(&levels.repetition) {
+            if repetition == 0 {
+                lists.push(if level < element - 1 {
+                    Cell::Fixed(Scalar::Null)
+                } else {
+                    Cell::Vector(Vec::new())
+                });
+            }
+            if let Some(list) = lists.last_mut().filter(|_| level >= element) {
+                list.push(next(level));
+            }
+        }
+        lists
+    }
+}
+
+fn timestamp(millis: i64) -> Cell {
+    Cell::Fixed(Scalar::Timestamp(Timestamp(millis)))
+}
+
+fn int32(logical: Logical, value: i32) -> Cell {
+    match logical {
+        Logical::Unsigned => Cell::Fixed(Scalar::I64(value.cast_unsigned().into())),
+        Logical::Date => timestamp(i64::from(value) * DAY_MS),
+        Logical::Decimal { scale } => decimal(value.into(), scale),
+        _ => Cell::Fixed(Scalar::I32(value)),
+    }
+}
+
+fn int64(logical: Logical, value: i64) -> Cell {
+    match logical {
+        Logical::Unsigned if value < 0 => Cell::Text(value.cast_unsigned().to_string()),
+        Logical::Timestamp { ticks_per_ms, .. } => timestamp(value.div_euclid(ticks_per_ms)),
+        Logical::Decimal { scale } => decimal(value.into(), scale),
+        _ => Cell::Fixed(Scalar::I64(value)),
+    }
+}
+
+fn binary(logical: Logical, value: ByteArray) -> Cell {
+    match (logical, value.data()) {
+        (Logical::Str, _) => Cell::Str(value),
+        (Logical::Float16, &[low, high]) => {
+            Cell::Fixed(Scalar::F32(float16(u16::from_le_bytes([low, high]))))
+        }
+        (Logical::Uuid, bytes) => {
+            let hex = format!("{:032x}", big_endian(bytes));
+            Cell::Text([&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-"))
+        }
+        (Logical::Decimal { scale }, bytes) => decimal(big_endian(bytes), scale),
+        _ => Cell::Bytes(value),
+    }
+}
+
+/// A two's complement integer. Beyond 16 bytes, a decimal of 38 digits has only copies of its sign.
+fn big_endian(bytes: &[u8]) -> i128 {
+    let sign = -i128::from(bytes.first().is_some_and(|byte| *byte >= 0x80));
+    bytes.iter().fold(sign, |value, byte| value << 8 | i128::from(*byte))
+}
+
+fn decimal(unscaled: i128, scale: u8) -> Cell {
+    let scale = usize::from(scale);
+    let mut text = format!("{:01$}", unscaled, scale + 1 + usize::from(unscaled < 0));
+    if scale > 0 {
+        text.insert(text.len() - scale, '.');
+    }
+    Cell::Text(text)
+}
+
+/// Widens an IEEE 754 half-precision float.
+fn float16(bits: u16) -> f32 {
+    let (exponent, fraction) = (u32::from(bits >> 10 & 0x1f), bits & 0x3ff);
+    let magnitude = match exponent {
+        0 => f32::from(fraction) / 16_777_216.0,
+        0x1f => f32::from_bits(0xff << 23 | u32::from(fraction) << 13),
+        _ => f32::from_bits((exponent + 127 - 15) << 23 | u32::from(fraction) << 13),
+    };
+    if bits >> 15 == 1 { -magnitude } else { magnitude }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn logical_types_convert_exactly() {
+        let text = |cell: Cell| match cell {
+            Cell::Text(text) => text,
+            _ => panic!("expected text"),
+        };
+        assert_eq!(text(binary(Logical::Decimal { scale: 3 }, vec![0xff, 0xfb].into())), "-0.005");
+        assert_eq!(text(int32(Logical::Decimal { scale: 2 }, 1250)), "12.50");
+        assert_eq!(text(int64(Logical::Unsigned, -1)), u64::MAX.to_string());
+        assert_eq!(
+            text(binary(Logical::Uuid, vec![0xab; 16].into())),
+            "abababab-abab-abab-abab-abababababab"
+        );
+        assert_eq!([0x3c00, 0xc100, 0x7c00, 1].map(float16), [1.0, -2.5, f32::INFINITY, 1.0 / 16_777_216.0]);
+        let micros = Logical::Timestamp { ticks_per_ms: 1_000, is_utc: true };
+        assert!(matches!(int64(micros, -1), Cell::Fixed(Scalar::Timestamp(Timestamp(-1)))));
+    }
+}

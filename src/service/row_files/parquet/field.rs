@@ -1,0 +1,104 @@
+//! The fields of a file's schema: their names and logical types.
+
+use ::parquet::{
+    basic::{ConvertedType, LogicalType, Repetition, TimeUnit, Type},
+    schema::types::{ColumnDescriptor, SchemaDescriptor},
+};
+
+/// The meaning of a column's physical values.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Logical {
+    /// A boolean, a signed integer, a float, binary data, or an INT96 timestamp.
+    Plain,
+    Unsigned,
+    Float16,
+    Decimal {
+        scale: u8,
+    },
+    Date,
+    Timestamp {
+        ticks_per_ms: i64,
+        is_utc: bool,
+    },
+    Str,
+    Uuid,
+}
+
+/// A column of a file.
+#[derive(Debug)]
+pub(super) struct Field {
+    /// The dotted path, without the inner levels of a list.
+    pub(super) name: String,
+    pub(super) is_nested: bool,
+    /// Its index among the leaves of the schema.
+    pub(super) leaf: usize,
+    /// The type of its values or elements, or else the description of an unsupported type.
+    pub(super) logical: Result<Logical, String>,
+}
+
+/// The fields of a schema. A map or a list of structs is one field.
+pub(super) fn fields(schema: &SchemaDescriptor) -> Vec<Field> {
+    let mut fields: Vec<_> = (0..schema.num_columns()).map(|leaf| field(schema, leaf)).collect();
+    fields.dedup_by(|one, other| one.name == other.name && one.logical.is_err() && other.logical.is_err());
+    fields
+}
+
+fn field(schema: &SchemaDescriptor, leaf: usize) -> Field {
+    let column = &schema.columns()[leaf];
+    let path = column.path().parts();
+    let named =
+        |parts: usize, logical| Field { name: path[..parts].join("."), is_nested: parts > 1, leaf, logical };
+    if column.max_rep_level() == 0 {
+        return named(path.len(), logical(column));
+    }
+    let (mut node, mut parts) = (schema.get_column_root(leaf), 1);
+    let mut annotation = ConvertedType::NONE;
+    while node.get_basic_info().repetition() != Repetition::REPEATED && parts < path.len() {
+        let Some(child) = node.get_fields().iter().find(|child| child.name() == path[parts]) else { break };
+        (annotation, node, parts) = (node.get_basic_info().converted_type(), child, parts + 1);
+    }
+    let has_one_leaf = node.is_primitive() || (node.get_fields().len() == 1 && parts + 1 == path.len());
+    let is_numeric = |logical: &Logical| match logical {
+        Logical::Plain => {
+            matches!(column.physical_type(), Type::INT32 | Type::INT64 | Type::FLOAT | Type::DOUBLE)
+        }
+        other => matches!(other, Logical::Unsigned | Logical::Float16 | Logical::Decimal { .. }),
+    };
+    let elements = logical(column)
+        .ok()
+        .filter(|logical| has_one_leaf && column.max_rep_level() == 1 && is_numeric(logical))
+        .ok_or_else(|| "a map, or a list of other than numbers".to_owned());
+    named(parts - usize::from(annotation != ConvertedType::NONE), elements)
+}
+
+/// The library derives the legacy annotation from the modern one wherever there is an equivalent.
+fn logical(column: &ColumnDescriptor) -> Result<Logical, String> {
+    use ConvertedType as Legacy;
+    Ok(match (column.logical_type_ref(), column.converted_type()) {
+        (Some(LogicalType::Timestamp(timestamp)), _) => Logical::Timestamp {
+            ticks_per_ms: match timestamp.unit {
+                TimeUnit::MILLIS => 1,
+                TimeUnit::MICROS => 1_000,
+                TimeUnit::NANOS => 1_000_000,
+            },
+            is_utc: timestamp.is_adjusted_to_u_t_c,
+        },
+        (Some(LogicalType::Uuid), _) => Logical::Uuid,
+        (Some(LogicalType::Float16), _) => Logical::Float16,
+        // `Unknown` is the type of a column that is always null.
+        (None | Some(LogicalType::Unknown), Legacy::NONE)
+        | (_, Legacy::INT_8 | Legacy::INT_16 | Legacy::INT_32 | Legacy::INT_64) => Logical::Plain,
+        (_, Legacy::UINT_8 | Legacy::UINT_16 | Legacy::UINT_32 | Legacy::UINT_64) => Logical::Unsigned,
+        (_, Legacy::UTF8 | Legacy::ENUM | Legacy::JSON) => Logical::Str,
+        (_, Legacy::DATE) => Logical::Date,
+        (_, Legacy::TIMESTAMP_MILLIS) => Logical::Timestamp { ticks_per_ms: 1, is_utc: true },
+        (_, Legacy::TIMESTAMP_MICROS) => Logical::Timestamp { ticks_per_ms: 1_000, is_utc: true },
+        (_, Legacy::DECIMAL) => match u8::try_from(column.type_scale()) {
+            Ok(scale) if column.type_precision() <= 38 => Logical::Decimal { scale },
+            _ => return Err("a decimal of more than 38 digits".to_owned()),
+        },
+        (Some(LogicalType::Time(_)), _) => return Err("a time of day".to_owned()),
+        (Some(other), _) => return Err(format!("{other:?}")),
+        (None, other) => return Err(other.to_string()),
+    })
+}

@@ -1,0 +1,56 @@
+//! Apache Parquet files, read and written column by column, without Arrow.
+//!
+//! | Parquet type | is read as | is written for |
+//! |---|---|---|
+//! | boolean | `bool` | `bool` |
+//! | integers of any width and sign | `i32`, `i64` | `i32`, `i64` |
+//! | float16, float, double | `f32`, `f64` | `f32`, `f64` |
+//! | decimal of up to 38 digits, UUID | text, parsed by the type of its column | |
+//! | string, enum, JSON | `str` | `str` |
+//! | binary | `bytes` | `bytes` |
+//! | timestamp in any unit, INT96, date | `timestamp`, rounded down to milliseconds | `timestamp` (milliseconds, UTC) |
+//! | list of numbers | vector | vector (list of floats) |
+//!
+//! A field of a struct is named by its dotted path. A timestamp without a time zone is read as UTC, unless `map load` is given
+//! `--timezone`; a date is its midnight in UTC. Other types are refused only if their column is needed. Files may be uncompressed or
+//! use Snappy, gzip or Zstandard; they are written with Snappy.
+
+mod column;
+mod field;
+mod lines;
+mod pages;
+mod reader;
+mod thrift;
+mod writer;
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use ::parquet::errors::ParquetError;
+
+pub use column::Value;
+use embergrid_base::types::{Error, Result};
+pub(super) use lines::Lines;
+pub use reader::{Batch, Footer, RandomAccess, Reader};
+pub use writer::{Writer, key_column};
+
+fn corrupt(why: impl std::fmt::Display) -> Error {
+    Error::invalid(format!("not a valid Parquet file: {why}"))
+}
+
+/// Carries an error through the library, so that a failure of the storage keeps its class.
+fn external(error: Error) -> ParquetError {
+    ParquetError::External(Box::new(error))
+}
+
+/// Runs a decoder of the library, which panics on some corrupt input. Its state must be dropped after an error.
+fn guarded<T>(decode: impl FnOnce() -> std::result::Result<T, ParquetError>) -> Result<T> {
+    match catch_unwind(AssertUnwindSafe(decode)) {
+        Ok(Ok(decoded)) => Ok(decoded),
+        Ok(Err(ParquetError::External(error))) => Err(error.downcast().map_or_else(corrupt, |error| *error)),
+        Ok(Err(error)) => Err(corrupt(error)),
+        Err(_) => Err(corrupt("its data is inconsistent")),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,192 @@
+//! The pages of a column chunk: read ahead, and charged to a memory budget.
+
+use std::{ops::Range, sync::Arc};
+
+use ::parquet::{
+    basic::{Compression, Encoding},
+    column::page::{Page, PageMetadata, PageReader},
+    errors::Result,
+    file::{
+        metadata::ColumnChunkMetaData,
+        reader::{ChunkReader, Length},
+        serialized_reader::SerializedPageReader,
+    },
+};
+use bytes::{Buf, Bytes};
+use parking_lot::Mutex;
+
+use super::{RandomAccess, corrupt, external, thrift};
+use embergrid_base::types::Error;
+
+/// The maximum size of a page header, whose statistics may hold values.
+const MAX_HEADER_BYTES: u64 = 32 << 10;
+/// The maximum size of a page. Most writers aim at 1 MiB, DuckDB at 100 MiB.
+const MAX_PAGE_BYTES: u64 = 256 << 20;
+/// The maximum size of the pages of all columns that are in use for one batch.
+const MAX_BATCH_BYTES: u64 = 1 << 30;
+/// The size of a decoded entry of a dictionary.
+const ENTRY_BYTES: u64 = 32;
+/// The charge for an element of a list: run-length encoding lets a tiny page hold a huge row.
+const ELEMENT_BYTES: u64 = 16;
+
+/// The memory of the pages of one row group, in bytes.
+#[derive(Default)]
+pub(super) struct Budget {
+    used: u64,
+    /// The part of `used` for pages that only the current batch refers to.
+    finished: u64,
+}
+
+impl Budget {
+    pub(super) fn begin_batch(&mut self) {
+        self.used -= std::mem::take(&mut self.finished);
+    }
+}
+
+fn too_large(what: &str, limit: u64) -> Error {
+    Error::invalid(format!("{what} more than the limit of {} MiB", limit >> 20))
+        .hint("write the file with smaller pages or row groups")
+}
+
+/// The bytes of one column chunk.
+struct Chunk {
+    file: Arc<dyn RandomAccess>,
+    end: u64,
+    read_ahead: u64,
+    /// The bytes of the last read, and their offset.
+    buffer: Mutex<(u64, Bytes)>,
+}
+
+impl Chunk {
+    fn read(&self, Range { start, end }: Range<u64>) -> Result<Bytes> {
+        if start > end || end > self.end {
+            return Err(external(corrupt("a page ends after its column")));
+        }
+        let (offset, bytes) = &mut *self.buffer.lock();
+        if start < *offset || end > *offset + bytes.len() as u64 {
+            let ahead = end.max(start + self.read_ahead).min(self.end);
+            (*offset, *bytes) = (start, self.file.read(start..ahead).map_err(external)?);
+        }
+        Ok(bytes.slice((start - *offset) as usize..(end - *offset) as usize))
+    }
+}
+
+impl Length for Chunk {
+    fn len(&self) -> u64 {
+        self.end
+    }
+}
+
+impl ChunkReader for Chunk {
+    type T = bytes::buf::Reader<Bytes>;
+
+    /// Reads a page header: [`Pages`] never lets the library peek, so it asks for nothing else.
+    fn get_read(&self, start: u64) -> Result<Self::T> {
+        let header = self.read(start..self.end.min(start + MAX_HEADER_BYTES))?;
+        match thrift::page_size(&header) {
+            Some(..=MAX_PAGE_BYTES) => Ok(header.reader()),
+            Some(_) => Err(external(too_large("a page has", MAX_PAGE_BYTES))),
+            None => Err(external(corrupt("a page header is malformed or larger than 32 KiB"))),
+        }
+    }
+
+    fn get_bytes(&self, start: u64, length: usize) -> Result<Bytes> {
+        self.read(start..start + length as u64)
+    }
+}
+
+/// The decompressed pages of one column chunk.
+pub(super) struct Pages {
+    inner: SerializedPageReader<Chunk>,
+    peeked: Option<Page>,
+    is_list: bool,
+    budget: Arc<Mutex<Budget>>,
+    /// The charge for the last data page.
+    charged: u64,
+}
+
+impl Pages {
+    /// Each read of the file takes at least `read_ahead` bytes, if the chunk has them.
+    pub(super) fn open(
+        file: &Arc<dyn RandomAccess>,
+        chunk: &ColumnChunkMetaData,
+        rows: usize,
+        read_ahead: u64,
+        budget: &Arc<Mutex<Budget>>,
+    ) -> Result<Self> {
+        use Compression::{GZIP, SNAPPY, UNCOMPRESSED, ZSTD};
+        if !matches!(chunk.compression(), UNCOMPRESSED | SNAPPY | GZIP(_) | ZSTD(_)) {
+            let error = Error::invalid(format!("the compression {} is not supported", chunk.compression()));
+            return Err(external(error.hint("write the file with snappy, gzip or zstd")));
+        }
+        let (start, len) = chunk.byte_range();
+        if start + len > file.size() {
+            return Err(external(corrupt("a column ends after the file")));
+        }
+        let read_ahead = read_ahead.max(2 * MAX_HEADER_BYTES);
+        let bytes = Chunk { file: file.clone(), end: start + len, read_ahead, buffer: Mutex::default() };
+        Ok(Pages {
+            inner: SerializedPageReader::new(Arc::new(bytes), chunk, rows, None)?,
+            peeked: None,
+            is_list: chunk.column_descr().max_rep_level() > 0,
+            budget: budget.clone(),
+            charged: 0,
+        })
+    }
+
+    fn charge(&mut self, page: &Page) -> Result<()> {
+        // The library allocates by a count in such a page that it does not check, and a failed allocation ends the process.
+        if matches!(page.encoding(), Encoding::DELTA_LENGTH_BYTE_ARRAY | Encoding::DELTA_BYTE_ARRAY) {
+            let error = Error::invalid(format!("the encoding {} is not supported", page.encoding()));
+            return Err(external(
+                error.hint("write the file in version 1 of the format, with plain or dictionary encoding"),
+            ));
+        }
+        let mut budget = self.budget.lock();
+        let (bytes, values) = (page.buffer().len() as u64, u64::from(page.num_values()));
+        if page.is_dictionary_page() {
+            budget.used += bytes + values * ENTRY_BYTES;
+        } else {
+            budget.finished += self.charged;
+            self.charged = bytes + if self.is_list { values * ELEMENT_BYTES } else { 0 };
+            budget.used += self.charged;
+        }
+        if budget.used > MAX_BATCH_BYTES {
+            return Err(external(too_large("the pages of some rows need", MAX_BATCH_BYTES)));
+        }
+        Ok(())
+    }
+}
+
+impl PageReader for Pages {
+    fn get_next_page(&mut self) -> Result<Option<Page>> {
+        if let Some(page) = self.peeked.take() {
+            return Ok(Some(page));
+        }
+        self.inner.get_next_page()?.map(|page| self.charge(&page).map(|()| page)).transpose()
+    }
+
+    fn peek_next_page(&mut self) -> Result<Option<PageMetadata>> {
+        self.peeked = self.get_next_page()?;
+        Ok(self.peeked.as_ref().map(|page| PageMetadata {
+            num_rows: match page {
+                Page::DataPageV2 { num_rows, .. } => Some(*num_rows as usize),
+                _ => None,
+            },
+            num_levels: page.is_data_page().then(|| page.num_values() as usize),
+            is_dict: page.is_dictionary_page(),
+        }))
+    }
+
+    fn skip_next_page(&mut self) -> Result<()> {
+        self.get_next_page().map(drop)
+    }
+}
+
+impl Iterator for Pages {
+    type Item = Result<Page>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.get_next_page().transpose()
+    }
+}

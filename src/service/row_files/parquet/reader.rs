@@ -1,0 +1,243 @@
+//! Reads some columns of a file in batches of rows. It holds about one page and the dictionary of each.
+
+use std::{
+    fs::File,
+    io::{Read, Seek, SeekFrom},
+    ops::Range,
+    sync::Arc,
+};
+
+use ::parquet::{
+    errors::ParquetError,
+    file::metadata::{ParquetMetaData, ParquetMetaDataReader, RowGroupMetaData},
+};
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use super::{
+    Value,
+    column::{Cell, Column},
+    corrupt,
+    field::{Field, Logical, fields},
+    guarded,
+    pages::{Budget, Pages},
+    thrift,
+};
+use embergrid_base::types::{Error, Result};
+
+const MAX_FOOTER_BYTES: u64 = 64 << 20;
+const MAX_BATCH_ROWS: u64 = 512;
+/// A batch of wide rows has about this size, judging by the average of its row group.
+const BATCH_BYTES: u64 = 2 << 20;
+/// The read-ahead of all columns together.
+const READ_AHEAD_BYTES: u64 = 4 << 20;
+
+/// An immutable file that can be read at any offset.
+pub trait RandomAccess: Send + Sync {
+    /// Its size in bytes.
+    fn size(&self) -> u64;
+
+    /// Reads all bytes of a range within the file. It may block.
+    fn read(&self, range: Range<u64>) -> Result<Bytes>;
+}
+
+/// A regular file on disk.
+pub(super) struct LocalFile {
+    pub(super) file: Mutex<File>,
+    pub(super) size: u64,
+}
+
+impl RandomAccess for LocalFile {
+    fn size(&self) -> u64 {
+        self.size
+    }
+
+    fn read(&self, range: Range<u64>) -> Result<Bytes> {
+        let (mut file, mut bytes) = (self.file.lock(), vec![0; (range.end - range.start) as usize]);
+        file.seek(SeekFrom::Start(range.start))
+            .and_then(|_| file.read_exact(&mut bytes))
+            .map_err(|error| Error::invalid(format!("cannot be read: {error}")))?;
+        Ok(bytes.into())
+    }
+}
+
+/// A file whose metadata has been read.
+pub struct Footer {
+    file: Arc<dyn RandomAccess>,
+    metadata: ParquetMetaData,
+    fields: Vec<Field>,
+    /// The number of rows up to the end of each row group.
+    ends: Vec<u64>,
+}
+
+impl Footer {
+    /// Fails with `invalid` if the file is not Parquet; other errors are the file's.
+    pub fn read(file: Arc<dyn RandomAccess>) -> Result<Self> {
+        let end = file.size().checked_sub(8).ok_or_else(|| corrupt("it is too short"))?;
+        let len = match file.read(end..end + 8)?[..] {
+            [a, b, c, d, b'P', b'A', b'R', b'1'] => u64::from(u32::from_le_bytes([a, b, c, d])),
+            [.., b'P', b'A', b'R', b'E'] => return Err(Error::invalid("encrypted Parquet is not supported")),
+            _ => return Err(corrupt("it does not end with `PAR1`").hint("is the file complete?")),
+        };
+        if len > end.min(MAX_FOOTER_BYTES) {
+            return Err(corrupt("its footer is larger than the file, or than 64 MiB"));
+        }
+        let bytes = file.read(end - len..end)?;
+        thrift::check_footer(&bytes)
+            .ok_or_else(|| corrupt("its footer is malformed or nested too deeply"))?;
+        let metadata = guarded(|| ParquetMetaDataReader::decode_metadata(&bytes))?;
+        let fields = guarded(|| Ok(fields(metadata.file_metadata().schema_descr())))?;
+        let mut rows = 0_u64;
+        let ends = metadata.row_groups().iter().map(|group| {
+            rows = rows.checked_add(group.num_rows().try_into().ok()?)?;
+            Some(rows)
+        });
+        let ends =
+            ends.collect::<Option<_>>().ok_or_else(|| corrupt("its number of rows is out of range"))?;
+        Ok(Footer { file, metadata, fields, ends })
+    }
+
+    /// The number of rows.
+    pub fn rows(&self) -> u64 {
+        self.ends.last().copied().unwrap_or(0)
+    }
+
+    /// The names of the fields, in the order of their indices.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.fields.iter().map(|field| field.name.as_str())
+    }
+
+    /// The index of a field. One of exactly this name comes before a nested one with this path.
+    pub fn find(&self, name: &str) -> Option<usize> {
+        let matches = self.fields.iter().enumerate().filter(|(_, field)| field.name == name);
+        matches.min_by_key(|(_, field)| field.is_nested).map(|(at, _)| at)
+    }
+
+    /// A value of the key-value metadata.
+    pub fn property(&self, key: &str) -> Option<&str> {
+        let pairs = self.metadata.file_metadata().key_value_metadata()?;
+        pairs.iter().find(|pair| pair.key == key)?.value.as_deref()
+    }
+
+    /// Whether a field has timestamps without a time zone.
+    pub(super) fn is_local_time(&self, field: usize) -> bool {
+        matches!(self.fields[field].logical, Ok(Logical::Timestamp { is_utc: false, .. }))
+    }
+
+    /// A reader of the fields of these indices. Fails if one has an unsupported type.
+    pub fn select(self, fields: impl IntoIterator<Item = usize>) -> Result<Reader> {
+        let mut selected = Vec::new();
+        for at in fields {
+            let Field { name, logical, .. } = &self.fields[at];
+            let logical = logical.as_ref().map_err(|what| {
+                Error::invalid(format!("the column `{name}` has an unsupported type: {what}"))
+                    .hint("cast it to a number, a string or a timestamp, or leave it out")
+            })?;
+            selected.push((at, *logical));
+        }
+        selected.sort_by_key(|(at, _)| *at);
+        selected.dedup();
+        Ok(Reader { footer: Arc::new(self), selected, row: 0, group: None })
+    }
+}
+
+/// Reads the selected fields of a file.
+pub struct Reader {
+    footer: Arc<Footer>,
+    selected: Vec<(usize, Logical)>,
+    /// The index of the next row.
+    row: u64,
+    group: Option<RowGroup>,
+}
+
+/// The decoders of a row group.
+struct RowGroup {
+    columns: Vec<Column>,
+    /// The rows that are not decoded yet, as indices in the file.
+    rows: Range<u64>,
+    batch_rows: u64,
+    budget: Arc<Mutex<Budget>>,
+}
+
+impl Reader {
+    /// Continues at the row of this index. Earlier row groups are not read.
+    pub fn seek(&mut self, row: u64) {
+        if row != self.row {
+            (self.row, self.group) = (row, None);
+        }
+    }
+
+    /// Reads up to 512 further rows; `None` at the end. After an error, the next call tries the same rows again.
+    pub fn next_batch(&mut self) -> Result<Option<Batch>> {
+        if self.row >= self.footer.rows() {
+            return Ok(None);
+        }
+        let mut group = match self.group.take().filter(|group| !group.rows.is_empty()) {
+            Some(group) => group,
+            None => guarded(|| self.open_group())?,
+        };
+        let cells = guarded(|| group.read(group.rows.end))?;
+        let mut columns: Vec<_> = self.footer.fields.iter().map(|_| Vec::new()).collect();
+        self.selected.iter().zip(cells).for_each(|((at, _), cells)| columns[*at] = cells);
+        let rows = self.row..group.rows.start;
+        (self.row, self.group) = (rows.end, Some(group));
+        Ok(Some(Batch { footer: self.footer.clone(), rows, columns }))
+    }
+
+    /// Opens the row group of the next row, and decodes up to that row.
+    fn open_group(&self) -> std::result::Result<RowGroup, ParquetError> {
+        let Footer { file, metadata, fields, ends } = &*self.footer;
+        let index = ends.partition_point(|end| *end <= self.row);
+        let group: &RowGroupMetaData = metadata.row_group(index);
+        let rows = group.num_rows().unsigned_abs();
+        let read_ahead = READ_AHEAD_BYTES / self.selected.len().max(1) as u64;
+        let (budget, mut columns, mut bytes) = (Arc::default(), Vec::new(), 0_u64);
+        for (at, logical) in &self.selected {
+            let chunk = group.column(fields[*at].leaf);
+            let pages = Pages::open(file, chunk, rows as usize, read_ahead, &budget)?;
+            columns.push(Column::new(chunk.column_descr_ptr(), *logical, pages));
+            bytes = bytes.saturating_add(chunk.uncompressed_size().unsigned_abs());
+        }
+        let batch_rows = (BATCH_BYTES / (bytes / rows).max(1)).clamp(1, MAX_BATCH_ROWS);
+        let mut group = RowGroup { columns, rows: ends[index] - rows..ends[index], batch_rows, budget };
+        while group.rows.start < self.row {
+            group.read(self.row)?;
+        }
+        Ok(group)
+    }
+}
+
+impl RowGroup {
+    /// Decodes one batch, which ends before the row `end` at the latest.
+    fn read(&mut self, end: u64) -> std::result::Result<Vec<Vec<Cell>>, ParquetError> {
+        let rows = self.batch_rows.min(end - self.rows.start);
+        self.rows.start += rows;
+        self.budget.lock().begin_batch();
+        self.columns.iter_mut().map(|column| column.read(rows as usize)).collect()
+    }
+}
+
+/// Consecutive rows of a file.
+pub struct Batch {
+    footer: Arc<Footer>,
+    rows: Range<u64>,
+    /// By the index of the field; empty unless it is selected.
+    columns: Vec<Vec<Cell>>,
+}
+
+impl Batch {
+    /// The indices of its rows in the file, from 0.
+    pub fn rows(&self) -> Range<u64> {
+        self.rows.clone()
+    }
+
+    /// The value of a field in a row. An error concerns only this row.
+    ///
+    /// # Panics
+    /// If the field is not selected, or the row is not among [`rows`](Self::rows).
+    pub fn value(&self, field: usize, row: u64) -> Result<Value<'_>> {
+        self.columns[field][(row - self.rows.start) as usize]
+            .value()
+            .map_err(|why| Error::invalid(format!("column `{}`: {why}", self.footer.fields[field].name)))
+    }
+}

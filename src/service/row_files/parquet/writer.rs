@@ -1,0 +1,221 @@
+//! Encodes rows as a Parquet file, one row group at a time.
+
+use std::{borrow::Cow, sync::Arc};
+
+use ::parquet::{
+    basic::{Compression, LogicalType, Repetition, TimeUnit, Type as Physical},
+    column::writer::ColumnWriter,
+    data_type::ByteArray,
+    errors::ParquetError,
+    file::{metadata::KeyValue, properties::WriterProperties, writer::SerializedFileWriter},
+    schema::types::Type,
+};
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+
+use embergrid_base::{
+    row::{Kind, Scalar},
+    types::{Error, KeyKind, KeyRef, Result},
+};
+
+/// A row group is encoded once its buffered values have this size.
+const ROW_GROUP_BYTES: usize = 16 << 20;
+
+/// The type of the column for keys of this kind. Keys of any kind are written as text, as in a CSV file.
+pub fn key_column(kind: Option<KeyKind>) -> Kind {
+    match kind {
+        Some(KeyKind::I64) => Kind::I64,
+        Some(KeyKind::Bytes) => Kind::Bytes,
+        Some(KeyKind::Str) | None => Kind::Str,
+    }
+}
+
+/// Writes one file, whose first column is a key. All columns are optional. It must be dropped after an error.
+pub struct Writer {
+    file: SerializedFileWriter<Vec<u8>>,
+    columns: Vec<Buffer>,
+    buffered_bytes: usize,
+}
+
+/// The values of one column in the open row group. Only the vector of its physical type is used.
+struct Buffer {
+    kind: Kind,
+    definition: Vec<i16>,
+    repetition: Vec<i16>,
+    values: Values,
+}
+
+#[derive(Default)]
+struct Values {
+    bools: Vec<bool>,
+    ints: Vec<i32>,
+    longs: Vec<i64>,
+    floats: Vec<f32>,
+    doubles: Vec<f64>,
+    binaries: Vec<ByteArray>,
+}
+
+impl Writer {
+    /// Begins a file with columns of these names and types. The first is a [`key_column`].
+    pub fn new(columns: &[(&str, Kind)]) -> Result<Self> {
+        let fields = columns.iter().map(|(name, kind)| field(name, *kind).map(Arc::new));
+        let fields = fields.collect::<std::result::Result<_, _>>().map_err(failed)?;
+        let schema = Type::group_type_builder("schema").with_fields(fields).build().map_err(failed)?;
+        let properties = WriterProperties::builder().set_compression(Compression::SNAPPY).build();
+        Ok(Writer {
+            file: SerializedFileWriter::new(Vec::new(), schema.into(), properties.into()).map_err(failed)?,
+            columns: columns.iter().map(|(_, kind)| Buffer::new(*kind)).collect(),
+            buffered_bytes: 0,
+        })
+    }
+
+    /// Adds a row: its key, and a value of the right type or null for each other column.
+    pub fn push(&mut self, key: KeyRef<'_>, values: &[Scalar<'_>]) -> Result<()> {
+        if values.len() + 1 != self.columns.len() {
+            return Err(failed(format_args!(
+                "expected {} columns, got {}",
+                self.columns.len(),
+                values.len() + 1
+            )));
+        }
+        let text: Cow<'_, str>;
+        let key = match (self.columns[0].kind, key) {
+            (Kind::I64, KeyRef::I64(number)) => Scalar::I64(number),
+            (Kind::Bytes, KeyRef::Bytes(bytes)) => Scalar::Bytes(bytes),
+            (_, key) => {
+                text = match key {
+                    KeyRef::Str(text) => text.into(),
+                    KeyRef::I64(number) => number.to_string().into(),
+                    KeyRef::Bytes(bytes) => STANDARD.encode(bytes).into(),
+                };
+                Scalar::Str(&text)
+            }
+        };
+        for (column, value) in self.columns.iter_mut().zip([key].into_iter().chain(values.iter().copied())) {
+            self.buffered_bytes += column.push(value)?;
+        }
+        if self.buffered_bytes >= ROW_GROUP_BYTES {
+            self.flush().map_err(failed)?;
+        }
+        Ok(())
+    }
+
+    /// Takes the next bytes of the file, as far as they are encoded.
+    pub fn take_encoded(&mut self) -> Vec<u8> {
+        std::mem::take(self.file.inner_mut())
+    }
+
+    /// Ends the file with this key-value metadata. Returns the bytes that have not been taken.
+    pub fn finish(mut self, properties: &[(&str, &str)]) -> Result<Vec<u8>> {
+        if self.buffered_bytes > 0 {
+            self.flush().map_err(failed)?;
+        }
+        for (key, value) in properties {
+            self.file.append_key_value_metadata(KeyValue::new((*key).to_owned(), (*value).to_owned()));
+        }
+        self.file.into_inner().map_err(failed)
+    }
+
+    fn flush(&mut self) -> std::result::Result<(), ParquetError> {
+        let (mut group, mut buffers) = (self.file.next_row_group()?, self.columns.iter_mut());
+        while let (Some(mut column), Some(buffer)) = (group.next_column()?, buffers.next()) {
+            std::mem::replace(buffer, Buffer::new(buffer.kind)).write(column.untyped())?;
+            column.close()?;
+        }
+        self.buffered_bytes = 0;
+        group.close().map(drop)
+    }
+}
+
+impl Buffer {
+    fn new(kind: Kind) -> Self {
+        Buffer { kind, definition: Vec::new(), repetition: Vec::new(), values: Values::default() }
+    }
+
+    /// Returns the memory that the value takes, roughly, in bytes.
+    fn push(&mut self, value: Scalar<'_>) -> Result<usize> {
+        if let Some(kind) = value.kind().filter(|kind| *kind != self.kind) {
+            return Err(failed(format_args!("expected {}, got {kind}", self.kind)));
+        }
+        let (values, mut bytes) = (&mut self.values, size_of::<i64>());
+        let mut binary = |value: &[u8]| {
+            bytes += size_of::<ByteArray>() + value.len();
+            ByteArray::from(value.to_vec())
+        };
+        self.definition.push(i16::from(!value.is_null()));
+        if matches!(self.kind, Kind::Vector(_)) {
+            self.repetition.push(0);
+        }
+        match value {
+            Scalar::Null => {}
+            Scalar::Bool(value) => values.bools.push(value),
+            Scalar::I32(value) => values.ints.push(value),
+            Scalar::I64(value) => values.longs.push(value),
+            Scalar::Timestamp(time) => values.longs.push(time.0),
+            Scalar::F32(value) => values.floats.push(value),
+            Scalar::F64(value) => values.doubles.push(value),
+            Scalar::Str(text) => values.binaries.push(binary(text.as_bytes())),
+            Scalar::Bytes(value) => values.binaries.push(binary(value)),
+            Scalar::Vector(vector) => {
+                // Each element has the definition level 2; all but the first have the repetition level 1.
+                self.definition.pop();
+                self.definition.resize(self.definition.len() + vector.len(), 2);
+                self.repetition.resize(self.definition.len(), 1);
+                values.floats.extend(vector.iter());
+                bytes *= vector.len();
+            }
+        }
+        Ok(bytes)
+    }
+
+    fn write(&self, column: &mut ColumnWriter<'_>) -> std::result::Result<usize, ParquetError> {
+        let (values, levels) = (&self.values, Some(&self.definition[..]));
+        let repetition = (!self.repetition.is_empty()).then_some(&self.repetition[..]);
+        match column {
+            ColumnWriter::BoolColumnWriter(to) => to.write_batch(&values.bools, levels, None),
+            ColumnWriter::Int32ColumnWriter(to) => to.write_batch(&values.ints, levels, None),
+            ColumnWriter::Int64ColumnWriter(to) => to.write_batch(&values.longs, levels, None),
+            ColumnWriter::FloatColumnWriter(to) => to.write_batch(&values.floats, levels, repetition),
+            ColumnWriter::DoubleColumnWriter(to) => to.write_batch(&values.doubles, levels, None),
+            ColumnWriter::ByteArrayColumnWriter(to) => to.write_batch(&values.binaries, levels, None),
+            _ => Err(ParquetError::General(format!("unexpected physical type for {}", self.kind))),
+        }
+    }
+}
+
+fn field(name: &str, kind: Kind) -> std::result::Result<Type, ParquetError> {
+    let (physical, logical) = match kind {
+        Kind::Bool => (Physical::BOOLEAN, None),
+        Kind::I32 => (Physical::INT32, None),
+        Kind::I64 => (Physical::INT64, None),
+        Kind::F32 => (Physical::FLOAT, None),
+        Kind::F64 => (Physical::DOUBLE, None),
+        Kind::Str => (Physical::BYTE_ARRAY, Some(LogicalType::String)),
+        Kind::Bytes => (Physical::BYTE_ARRAY, None),
+        Kind::Timestamp => (Physical::INT64, Some(LogicalType::timestamp(true, TimeUnit::MILLIS))),
+        Kind::Vector(_) => return list_of_floats(name),
+    };
+    Type::primitive_type_builder(name, physical)
+        .with_repetition(Repetition::OPTIONAL)
+        .with_logical_type(logical)
+        .build()
+}
+
+/// The standard three-level list.
+fn list_of_floats(name: &str) -> std::result::Result<Type, ParquetError> {
+    let element = Type::primitive_type_builder("element", Physical::FLOAT)
+        .with_repetition(Repetition::REQUIRED)
+        .build()?;
+    let list = Type::group_type_builder("list")
+        .with_repetition(Repetition::REPEATED)
+        .with_fields(vec![element.into()])
+        .build()?;
+    Type::group_type_builder(name)
+        .with_repetition(Repetition::OPTIONAL)
+        .with_logical_type(Some(LogicalType::List))
+        .with_fields(vec![list.into()])
+        .build()
+}
+
+fn failed(error: impl std::fmt::Display) -> Error {
+    Error::internal(format!("failed to write Parquet: {error}"))
+}
