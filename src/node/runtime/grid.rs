@@ -8,7 +8,6 @@ use std::{
 
 use smallvec::SmallVec;
 use tokio::sync::{oneshot, watch};
-use xxhash_rust::xxh3::xxh3_64;
 
 use super::backup::OpenSnapshots;
 use super::{
@@ -21,7 +20,6 @@ use super::{
     receive_budget::ReceiveBudget,
     sessions::Sessions,
     shared::Shared,
-    subscription::{IN_SNAPSHOT, Subscription, Target},
 };
 use embergrid_base::{
     topology::partition_of,
@@ -29,9 +27,7 @@ use embergrid_base::{
 };
 use embergrid_control::Control;
 use embergrid_core::{
-    catalog::{Catalog, ClusterHealth, Command, Map, Observations, Replica, Response, supervisor::MemoryUse},
-    feed::{EventKinds, Start, Token},
-    filter::RowFilter,
+    catalog::{Catalog, ClusterHealth, Command, Observations, Replica, Response, supervisor::MemoryUse},
     partition::{Account, BatchReply, Origin, Outcome, Request, SourceBatch, View},
     store::{Cursor, NotServing, PREFETCH_BATCH, Record, prefetch},
     worker::{Input, Primaries},
@@ -173,16 +169,8 @@ impl Grid {
     /// Whether this node has the lease for the partitions that it leads, if it leads any. Without the lease, its catalog may
     /// be outdated, and another node may have taken over its work.
     pub fn holds_lease(&self) -> bool {
-        let shared = &self.inner.shared;
-        let is_served = |partition| {
-            let checked = shared.read(partition, |reader| {
-                reader.check(shared.clock.mono_us())?;
-                Ok::<_, NotServing>(())
-            });
-            checked.is_ok()
-        };
-        let mut led = self.partitions().filter(|partition| self.is_here(*partition)).peekable();
-        led.peek().is_none() || led.any(is_served)
+        let mut led = self.led().peekable();
+        led.peek().is_none() || led.any(|partition| self.inner.shared.serves(partition))
     }
 
     /// The other members: all of them, or only those that are up.
@@ -400,74 +388,6 @@ impl Grid {
         Ok(response)
     }
 
-    /// Opens a continuous query over the rows of a map that satisfy `condition`, for some kinds of events.
-    pub fn subscribe(
-        &self,
-        map: &str,
-        condition: Option<&str>,
-        kinds: EventKinds,
-        from: Option<&str>,
-        snapshot: bool,
-    ) -> Result<Subscription> {
-        let map = self.catalog().map(map)?.clone();
-        let filter = RowFilter::compile(&map, condition)?;
-        let start = match from {
-            Some(text) => self.resume(text, &map, Some(condition_hash(condition)))?,
-            None => {
-                let start = if snapshot { Start::Snapshot } else { Start::Now };
-                vec![start; usize::from(self.partition_count())]
-            }
-        };
-        Ok(self.open_subscription(filter, condition, kinds, start))
-    }
-
-    /// Opens a continuous query at the positions of a token, which may be [partial](Subscription::partial_token) and may
-    /// belong to another condition.
-    pub fn resubscribe(
-        &self,
-        map: &str,
-        condition: Option<&str>,
-        kinds: EventKinds,
-        token: &str,
-    ) -> Result<Subscription> {
-        let map = self.catalog().map(map)?.clone();
-        let filter = RowFilter::compile(&map, condition)?;
-        let restart = |start| if start == Start::After(IN_SNAPSHOT) { Start::Snapshot } else { start };
-        let start = self.resume(token, &map, None)?.into_iter().map(restart).collect();
-        Ok(self.open_subscription(filter, condition, kinds, start))
-    }
-
-    fn open_subscription(
-        &self,
-        filter: RowFilter,
-        condition: Option<&str>,
-        kinds: EventKinds,
-        start: Vec<Start>,
-    ) -> Subscription {
-        let (filter_hash, condition) = (condition_hash(condition), condition.map(str::to_owned));
-        let target = Target { filter, condition, kinds, filter_hash, start };
-        Subscription::open(&self.inner.shared, target, self.inner.options.subscriber_credits)
-    }
-
-    /// Validates a resume token, and returns the start position of every partition.
-    fn resume(&self, text: &str, map: &Map, filter: Option<u64>) -> Result<Vec<Start>> {
-        let token = Token::decode(text, &self.inner.shared.token_key)?;
-        let refuse = |what: &str| {
-            Err(Error::invalid(format!("the token belongs to another {what}"))
-                .hint("subscribe without a token"))
-        };
-        if token.map != map.id {
-            return refuse("map");
-        }
-        if filter.is_some_and(|filter| token.filter != filter) {
-            return refuse("condition");
-        }
-        if token.cluster != self.cluster() || token.positions.len() != usize::from(self.partition_count()) {
-            return refuse("cluster");
-        }
-        Ok(token.positions.into_iter().map(Start::After).collect())
-    }
-
     /// Watches the catalog for changes of metadata and placement.
     pub fn follow(&self) -> watch::Receiver<Arc<Catalog>> {
         self.inner.catalog.clone()
@@ -477,11 +397,6 @@ impl Grid {
     pub fn adopted(&self) -> CatalogVersion {
         self.inner.view.borrow().version
     }
-}
-
-/// Identifies a subscription's condition in its tokens.
-fn condition_hash(condition: Option<&str>) -> u64 {
-    xxh3_64(condition.unwrap_or_default().as_bytes())
 }
 
 /// One shard of a map within one partition.

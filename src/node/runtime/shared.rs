@@ -159,13 +159,16 @@ impl Shared {
         }
     }
 
+    /// Whether this node is the primary of the partition, and has the lease for it.
+    pub(super) fn serves(&self, partition: PartitionId) -> bool {
+        self.read(partition, |reader| reader.check(self.clock.mono_us())).is_ok()
+    }
+
     /// The partitions that this node leads in the catalog, but cannot serve now because it has no lease.
     pub(super) fn unserved(&self, catalog: &Catalog) -> Vec<PartitionId> {
-        let now_us = self.clock.mono_us();
-        let is_served = |partition| self.read(partition, |reader| reader.check(now_us)).is_ok();
         let held = (0..).map(PartitionId).zip(catalog.configurations());
         let led = held.filter(|(_, held)| held.primary_node() == Some(self.me));
-        led.map(|(partition, _)| partition).filter(|partition| !is_served(*partition)).collect()
+        led.map(|(partition, _)| partition).filter(|partition| !self.serves(*partition)).collect()
     }
 
     /// Sets or clears the reader of a partition.

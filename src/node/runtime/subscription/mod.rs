@@ -1,5 +1,6 @@
 //! Subscriptions over all partitions: a snapshot of the rows, then every change, read from the primaries.
 //!
+//! - [`open`]: opens a subscription, and validates its resume token;
 //! - [`queue`]: the queue of a subscriber, and the registry of this node's subscribers;
 //! - [`loans`]: extra flow control credits for large rows;
 //! - [`parts`]: the progress and the source of a subscription in each partition;
@@ -11,6 +12,7 @@
 //! current primary, after the last delivered position. The subscriber notices only a pause.
 
 mod loans;
+mod open;
 mod parts;
 mod pump;
 mod queue;
@@ -39,8 +41,7 @@ use embergrid_core::{
 };
 
 /// Stands in a token for the position of a partition whose snapshot is unfinished. No log reaches it.
-pub(super) const IN_SNAPSHOT: Position =
-    Position { generation: Generation(u32::MAX), epoch: Epoch(0), seq: Seq(0) };
+const IN_SNAPSHOT: Position = Position { generation: Generation(u32::MAX), epoch: Epoch(0), seq: Seq(0) };
 
 /// The next item of a subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,12 +67,12 @@ pub enum Notice {
 }
 
 /// The parameters of a subscription.
-pub(super) struct Target {
-    pub(super) filter: RowFilter,
-    pub(super) condition: Option<String>,
-    pub(super) kinds: EventKinds,
-    pub(super) filter_hash: u64,
-    pub(super) start: Vec<Start>,
+struct Target {
+    filter: RowFilter,
+    condition: Option<String>,
+    kinds: EventKinds,
+    filter_hash: u64,
+    start: Vec<Start>,
 }
 
 /// A continuous query: rows, then every change, of all partitions. Ends when dropped.
@@ -99,7 +100,7 @@ pub struct Subscription {
 }
 
 impl Subscription {
-    pub(super) fn open(shared: &Arc<Shared>, target: Target, credits: u32) -> Subscription {
+    fn open(shared: &Arc<Shared>, target: Target, credits: u32) -> Subscription {
         let (id, queue) = shared.subscribers.add();
         let position = |start: &Start| match start {
             Start::After(position) => *position,

@@ -1,0 +1,87 @@
+//! Opens subscriptions, and validates their resume tokens.
+
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{IN_SNAPSHOT, Subscription, Target};
+use crate::runtime::Grid;
+use embergrid_base::types::{Error, Result};
+use embergrid_core::{
+    catalog::Map,
+    feed::{EventKinds, Start, Token},
+    filter::RowFilter,
+};
+
+impl Grid {
+    /// Opens a continuous query over the rows of a map that satisfy `condition`, for some kinds of events.
+    pub fn subscribe(
+        &self,
+        map: &str,
+        condition: Option<&str>,
+        kinds: EventKinds,
+        from: Option<&str>,
+        snapshot: bool,
+    ) -> Result<Subscription> {
+        let map = self.catalog().map(map)?.clone();
+        let filter = RowFilter::compile(&map, condition)?;
+        let start = match from {
+            Some(text) => self.resume(text, &map, Some(condition_hash(condition)))?,
+            None => {
+                let start = if snapshot { Start::Snapshot } else { Start::Now };
+                vec![start; usize::from(self.partition_count())]
+            }
+        };
+        Ok(self.open_subscription(filter, condition, kinds, start))
+    }
+
+    /// Opens a continuous query at the positions of a token, which may be [partial](Subscription::partial_token) and may
+    /// belong to another condition.
+    pub fn resubscribe(
+        &self,
+        map: &str,
+        condition: Option<&str>,
+        kinds: EventKinds,
+        token: &str,
+    ) -> Result<Subscription> {
+        let map = self.catalog().map(map)?.clone();
+        let filter = RowFilter::compile(&map, condition)?;
+        let restart = |start| if start == Start::After(IN_SNAPSHOT) { Start::Snapshot } else { start };
+        let start = self.resume(token, &map, None)?.into_iter().map(restart).collect();
+        Ok(self.open_subscription(filter, condition, kinds, start))
+    }
+
+    fn open_subscription(
+        &self,
+        filter: RowFilter,
+        condition: Option<&str>,
+        kinds: EventKinds,
+        start: Vec<Start>,
+    ) -> Subscription {
+        let (filter_hash, condition) = (condition_hash(condition), condition.map(str::to_owned));
+        let target = Target { filter, condition, kinds, filter_hash, start };
+        Subscription::open(&self.inner.shared, target, self.inner.options.subscriber_credits)
+    }
+
+    /// Validates a resume token, and returns the start position of every partition.
+    fn resume(&self, text: &str, map: &Map, filter: Option<u64>) -> Result<Vec<Start>> {
+        let token = Token::decode(text, &self.inner.shared.token_key)?;
+        let refuse = |what: &str| {
+            Err(Error::invalid(format!("the token belongs to another {what}"))
+                .hint("subscribe without a token"))
+        };
+        if token.map != map.id {
+            return refuse("map");
+        }
+        if filter.is_some_and(|filter| token.filter != filter) {
+            return refuse("condition");
+        }
+        if token.cluster != self.cluster() || token.positions.len() != usize::from(self.partition_count()) {
+            return refuse("cluster");
+        }
+        Ok(token.positions.into_iter().map(Start::After).collect())
+    }
+}
+
+/// Identifies a subscription's condition in its tokens.
+fn condition_hash(condition: Option<&str>) -> u64 {
+    xxh3_64(condition.unwrap_or_default().as_bytes())
+}
