@@ -151,10 +151,12 @@ fn explain(error: &toml::de::Error, text: &str) -> Error {
     }
 }
 
-/// The parser's words; for a wrong value also the value.
+/// The parser's words; for a wrong value also the value, unless it may be a password that lacks its quotes.
 fn plain(message: &str, error: &toml::de::Error, text: &str) -> String {
     let shown = error.span().and_then(|span| text.get(span)).unwrap_or_default();
+    let line = error.span().and_then(|span| text.get(..span.start)?.rsplit('\n').next()).unwrap_or_default();
     if shown.is_empty()
+        || ["password", "secret"].iter().any(|key| line.contains(key))
         || shown.len() > 60
         || shown.contains('\n')
         || message.contains(shown.trim_matches('"'))
