@@ -276,6 +276,7 @@ mod tests {
             ("at", Scalar::F64(1_709_251_198.25), "`--time-unit s`"),
             ("at", Scalar::I64(1_709_251_198_250_000), "looks like microseconds"),
             ("at", Scalar::Str("9999-12-31T23:00:00-05:00"), "is out of range"),
+            ("at", Scalar::Timestamp(Timestamp(i64::MAX)), "is out of range, which is the years 1 to 9999"),
             ("flag", Scalar::I32(1), "the column `flag` is bool: 1 is of another type"),
             ("name", Scalar::Null, "the column `name` is missing (it is str and not nullable)"),
             ("score", Scalar::F32(0.5), "the column `score` is a score, which clients cannot write"),

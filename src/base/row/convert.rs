@@ -22,6 +22,10 @@ pub(super) fn fit<'a>(column: &Column, value: Scalar<'a>, unit: Option<TimeUnit>
         true => value,
         false => cast(column.kind, value, unit).map_err(|why| misfit(column, value, why))?,
     };
+    // A time that the grid has computed is kept: its row is not at fault.
+    if matches!(stored, Scalar::Timestamp(at) if !at.is_in_range()) && !column.is_generated() {
+        return Err(misfit(column, value, Misfit::Range));
+    }
     if column.min.is_some() || column.max.is_some() {
         in_range(column, stored)?;
     }
@@ -35,7 +39,8 @@ fn misfit(column: &Column, value: impl fmt::Display, why: Misfit) -> Error {
         (_, Misfit::Rounded) => error.hint("write large integers without a decimal point or an exponent"),
         (_, Misfit::Inexact) => error.hint(INEXACT_HINT),
         (_, Misfit::Unit(WrongUnit(likely))) => error.hint(format!(
-            "write RFC 3339 text, or give the unit: `--time-unit {0}`, over HTTP and in Python `time_unit={0}`",
+            "write RFC 3339 text, or give the unit: `--time-unit {0}`, over HTTP and in Python `time_unit={0}`, in a source \
+             `time_unit = \"{0}\"`",
             likely.symbol()
         )),
         (Kind::Timestamp, Misfit::Type | Misfit::Fraction) => {

@@ -132,11 +132,9 @@ impl Packer {
 
     fn set(&self, builder: &mut Builder<'_>, column: usize, field: usize, value: Value<'_>) -> Result<()> {
         match value {
-            Value::Scalar(Scalar::Timestamp(time)) if !time.is_in_range() => Err(Error::invalid(format!(
-                "the column `{}`: the time is out of range, which is the years 1 to 9999",
-                builder.schema().columns()[column].name
-            ))),
-            Value::Scalar(Scalar::Timestamp(time)) if self.local_times.contains(&field) => {
+            Value::Scalar(Scalar::Timestamp(time))
+                if self.local_times.contains(&field) && time.is_in_range() =>
+            {
                 let civil = time.to_string();
                 set_text(builder, column, &self.cells.read(civil.trim_end_matches('Z'), Kind::Timestamp)?)
             }

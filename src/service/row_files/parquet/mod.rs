@@ -17,6 +17,7 @@
 
 mod column;
 mod field;
+mod gzip;
 mod lines;
 mod pages;
 mod reader;

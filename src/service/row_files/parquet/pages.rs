@@ -1,9 +1,15 @@
 //! The pages of a column chunk: read ahead, and charged to a memory budget.
 
-use std::{ops::Range, sync::Arc};
+use std::{
+    ops::Range,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+};
 
 use ::parquet::{
-    basic::{Compression, Encoding},
+    basic::{Compression, Encoding, Type},
     column::page::{Page, PageMetadata, PageReader},
     errors::Result,
     file::{
@@ -15,7 +21,7 @@ use ::parquet::{
 use bytes::{Buf, Bytes};
 use parking_lot::Mutex;
 
-use super::{RandomAccess, corrupt, external, thrift};
+use super::{RandomAccess, corrupt, external, gzip, thrift};
 use embergrid_base::types::Error;
 
 /// The maximum size of a page header, whose statistics may hold values.
@@ -24,6 +30,8 @@ const MAX_HEADER_BYTES: u64 = 32 << 10;
 const MAX_PAGE_BYTES: u64 = 256 << 20;
 /// The maximum size of the pages of all columns that are in use for one batch.
 const MAX_BATCH_BYTES: u64 = 1 << 30;
+/// The maximum size of a fixed-size value. The library allocates it for a whole batch before it looks at the page.
+const MAX_FIXED_BYTES: i32 = 64 << 10;
 /// The size of a decoded entry of a dictionary.
 const ENTRY_BYTES: u64 = 32;
 /// The charge for an element of a list: run-length encoding lets a tiny page hold a huge row.
@@ -55,6 +63,8 @@ struct Chunk {
     read_ahead: u64,
     /// The bytes of the last read, and their offset.
     buffer: Mutex<(u64, Bytes)>,
+    /// The size that the last header declares for its page.
+    page_bytes: AtomicUsize,
 }
 
 impl Chunk {
@@ -62,9 +72,13 @@ impl Chunk {
         if start > end || end > self.end {
             return Err(external(corrupt("a page ends after its column")));
         }
+        // A large page is not kept beside its decompressed copy.
+        if end - start > self.read_ahead {
+            return self.file.read(start..end).map_err(external);
+        }
         let (offset, bytes) = &mut *self.buffer.lock();
         if start < *offset || end > *offset + bytes.len() as u64 {
-            let ahead = end.max(start + self.read_ahead).min(self.end);
+            let ahead = self.end.min(start + self.read_ahead);
             (*offset, *bytes) = (start, self.file.read(start..ahead).map_err(external)?);
         }
         Ok(bytes.slice((start - *offset) as usize..(end - *offset) as usize))
@@ -84,7 +98,10 @@ impl ChunkReader for Chunk {
     fn get_read(&self, start: u64) -> Result<Self::T> {
         let header = self.read(start..self.end.min(start + MAX_HEADER_BYTES))?;
         match thrift::page_size(&header) {
-            Some(..=MAX_PAGE_BYTES) => Ok(header.reader()),
+            Some(bytes @ ..=MAX_PAGE_BYTES) => {
+                self.page_bytes.store(bytes as usize, Relaxed);
+                Ok(header.reader())
+            }
             Some(_) => Err(external(too_large("a page has", MAX_PAGE_BYTES))),
             None => Err(external(corrupt("a page header is malformed or larger than 32 KiB"))),
         }
@@ -98,6 +115,8 @@ impl ChunkReader for Chunk {
 /// The decompressed pages of one column chunk.
 pub(super) struct Pages {
     inner: SerializedPageReader<Chunk>,
+    /// The chunk, if its pages are gzip. `inner` then returns them as they are stored.
+    gzip: Option<Arc<Chunk>>,
     peeked: Option<Page>,
     is_list: bool,
     budget: Arc<Mutex<Budget>>,
@@ -119,14 +138,32 @@ impl Pages {
             let error = Error::invalid(format!("the compression {} is not supported", chunk.compression()));
             return Err(external(error.hint("write the file with snappy, gzip or zstd")));
         }
+        let column = chunk.column_descr();
+        if column.physical_type() == Type::FIXED_LEN_BYTE_ARRAY && column.type_length() > MAX_FIXED_BYTES {
+            let error =
+                Error::invalid(format!("the column `{}` has a fixed size above 64 KiB", column.name()));
+            return Err(external(error.hint("write it as a byte array of variable size")));
+        }
         let (start, len) = chunk.byte_range();
         if start + len > file.size() {
             return Err(external(corrupt("a column ends after the file")));
         }
         let read_ahead = read_ahead.max(2 * MAX_HEADER_BYTES);
-        let bytes = Chunk { file: file.clone(), end: start + len, read_ahead, buffer: Mutex::default() };
+        let bytes = Arc::new(Chunk {
+            file: file.clone(),
+            end: start + len,
+            read_ahead,
+            buffer: Mutex::default(),
+            page_bytes: AtomicUsize::new(0),
+        });
+        let (gzip, compression) = match chunk.compression() {
+            GZIP(_) => (Some(bytes.clone()), UNCOMPRESSED),
+            other => (None, other),
+        };
+        let stored = chunk.clone().into_builder().set_compression(compression).build()?;
         Ok(Pages {
-            inner: SerializedPageReader::new(Arc::new(bytes), chunk, rows, None)?,
+            inner: SerializedPageReader::new(bytes, &stored, rows, None)?,
+            gzip,
             peeked: None,
             is_list: chunk.column_descr().max_rep_level() > 0,
             budget: budget.clone(),
@@ -163,7 +200,12 @@ impl PageReader for Pages {
         if let Some(page) = self.peeked.take() {
             return Ok(Some(page));
         }
-        self.inner.get_next_page()?.map(|page| self.charge(&page).map(|()| page)).transpose()
+        let Some(mut page) = self.inner.get_next_page()? else { return Ok(None) };
+        if let Some(chunk) = &self.gzip {
+            gzip::inflate(&mut page, chunk.page_bytes.load(Relaxed)).map_err(external)?;
+        }
+        self.charge(&page)?;
+        Ok(Some(page))
     }
 
     fn peek_next_page(&mut self) -> Result<Option<PageMetadata>> {

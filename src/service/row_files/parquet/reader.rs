@@ -9,7 +9,7 @@ use std::{
 
 use ::parquet::{
     errors::ParquetError,
-    file::metadata::{ParquetMetaData, ParquetMetaDataReader, RowGroupMetaData},
+    file::metadata::{ParquetMetaData, ParquetMetaDataOptions, ParquetMetaDataReader, RowGroupMetaData},
 };
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -84,8 +84,13 @@ impl Footer {
         }
         let bytes = file.read(end - len..end)?;
         thrift::check_footer(&bytes)
-            .ok_or_else(|| corrupt("its footer is malformed or nested too deeply"))?;
-        let metadata = guarded(|| ParquetMetaDataReader::decode_metadata(&bytes))?;
+            .ok_or_else(|| corrupt("its footer is malformed, or its schema too deep or too large"))?;
+        let metadata = guarded(|| {
+            // Only `decode_schema` skips the fields before the schema as the check did, and so finds the same one.
+            let options =
+                ParquetMetaDataOptions::new().with_schema(ParquetMetaDataReader::decode_schema(&bytes)?);
+            ParquetMetaDataReader::decode_metadata_with_options(&bytes, Some(&options))
+        })?;
         let fields = guarded(|| Ok(fields(metadata.file_metadata().schema_descr())))?;
         let mut rows = 0_u64;
         let ends = metadata.row_groups().iter().map(|group| {
@@ -170,6 +175,7 @@ impl Reader {
     /// Reads up to 512 further rows; `None` at the end. After an error, the next call tries the same rows again.
     pub fn next_batch(&mut self) -> Result<Option<Batch>> {
         if self.row >= self.footer.rows() {
+            self.group = None;
             return Ok(None);
         }
         let mut group = match self.group.take().filter(|group| !group.rows.is_empty()) {

@@ -1,5 +1,14 @@
 use std::{ops::Range, sync::Arc};
 
+use ::parquet::{
+    basic::{Compression, Encoding},
+    data_type::Int64Type,
+    file::{
+        properties::{WriterProperties, WriterVersion},
+        writer::SerializedFileWriter,
+    },
+    schema::parser::parse_message_type,
+};
 use bytes::Bytes;
 
 use super::*;
@@ -85,10 +94,61 @@ fn a_corrupt_file_is_invalid() {
     assert!(!errors.is_empty() && errors.iter().all(|error| error.class == Class::Invalid));
 }
 
+/// One page of 10,000 sevens, and a null.
+fn compressed(compression: Compression, version: WriterVersion) -> Vec<u8> {
+    let schema = Arc::new(parse_message_type("message m { optional int64 a; }").unwrap());
+    let properties = WriterProperties::builder()
+        .set_compression(compression)
+        .set_writer_version(version)
+        .set_dictionary_enabled(false)
+        .set_encoding(Encoding::PLAIN);
+    let mut file = SerializedFileWriter::new(Vec::new(), schema, Arc::new(properties.build())).unwrap();
+    let mut group = file.next_row_group().unwrap();
+    let mut column = group.next_column().unwrap().unwrap();
+    let levels = [vec![1; 10_000], vec![0]].concat();
+    column.typed::<Int64Type>().write_batch(&vec![7; 10_000], Some(&levels), None).unwrap();
+    column.close().unwrap();
+    group.close().unwrap();
+    file.into_inner().unwrap()
+}
+
+#[test]
+fn no_page_inflates_beyond_its_declared_size() {
+    let first_batch = |bytes: Vec<u8>| Footer::read(Arc::new(bytes))?.select([0])?.next_batch();
+    let gzip = Compression::GZIP(Default::default());
+    for compression in [gzip, Compression::SNAPPY, Compression::ZSTD(Default::default())] {
+        for version in [WriterVersion::PARQUET_1_0, WriterVersion::PARQUET_2_0] {
+            let mut bytes = compressed(compression, version);
+            let batch = first_batch(bytes.clone()).unwrap().unwrap();
+            assert!(matches!(batch.value(0, 511), Ok(Value::Scalar(Scalar::I64(7)))));
+            // The second field of the first page header is its size, a varint of three bytes. It becomes 1,000.
+            assert!(bytes[6] == 0x15 && bytes[8] >= 0x80 && bytes[9] < 0x80);
+            bytes[7..10].copy_from_slice(&[0xd0, 0x8f, 0]);
+            let error = first_batch(bytes).map(drop).unwrap_err();
+            assert_eq!(error.class, Class::Invalid);
+            assert_eq!(error.message.contains("inflates beyond"), compression == gzip, "{error}");
+        }
+    }
+}
+
 #[test]
 fn a_deep_schema_is_refused() {
     let footer =
         |depth: u8| [&[0x29, 0xfc, depth + 1][..], &[0x55, 2, 0].repeat(depth.into()), &[0, 0]].concat();
     assert_eq!(thrift::check_footer(&footer(5)), Some(()));
     assert_eq!(thrift::check_footer(&footer(100)), None);
+}
+
+#[test]
+fn metadata_that_would_expand_or_hides_bytes_is_refused() {
+    // A root with a name of 16 KiB and 127 * 128 leaves, each of which would get a copy of it.
+    let wide = |name: &[u8]| {
+        let root = [&[0x48][..], name, &[0x15, 0x80, 0xfe, 0x01, 0]].concat();
+        [&[0x29, 0xfc, 0x81, 0x7f][..], &root, &[0; 127 * 128], &[0]].concat()
+    };
+    assert_eq!(thrift::check_footer(&wide(&[1, b'a'])), Some(()));
+    assert_eq!(thrift::check_footer(&wide(&[&[0x80, 0x80, 0x01][..], &[b'a'; 1 << 14]].concat())), None);
+    // The page's type is declared as binary, whose bytes the library would read as its size.
+    assert_eq!(thrift::page_size(&[0x15, 0, 0x15, 0x7e, 0]), Some(63));
+    assert_eq!(thrift::page_size(&[0x18, 2, 0x15, 0x7e, 0]), None);
 }

@@ -1,18 +1,52 @@
 //! Checks of Thrift metadata (compact protocol) before the library sees it, which trusts sizes and recurses without a limit.
 
+use Shape::{Binary, Bool, Byte, Int, Size, Struct, Unread};
+
+/// The maximum size of the paths of all columns together. The library copies the names of all its groups for each.
+const MAX_PATHS_BYTES: u64 = 64 << 20;
 /// The maximum nesting of a schema, and of Thrift values.
 const MAX_DEPTH: usize = 32;
 
 const I32: u8 = 5;
+const BINARY: u8 = 8;
 const LIST: u8 = 9;
 const STRUCT: u8 = 12;
 
-/// The larger of a page's compressed and uncompressed size; `None` if `header` does not begin with a page header.
-pub(super) fn page_size(header: &[u8]) -> Option<u64> {
-    Cursor(header).max_of(&[2, 3])
+/// The type of a field in `parquet.thrift`. The library reads a field as that type whatever the file declares, so a field of
+/// another type could hide bytes from these checks. The fields of a struct are listed by id, from 1.
+#[derive(Clone, Copy)]
+enum Shape {
+    Bool,
+    Byte,
+    Int,
+    /// An integer that is not negative.
+    Size,
+    Binary,
+    Struct(&'static [Shape]),
+    /// The library skips it.
+    Unread,
 }
 
-/// Checks that a footer is well-formed, and that its schema is a tree of limited depth.
+const EMPTY: Shape = Struct(&[]);
+const TIME: Shape = Struct(&[Bool, Struct(&[EMPTY; 3])]);
+#[rustfmt::skip]
+const LOGICAL_TYPE: Shape = Struct(&[
+    EMPTY, EMPTY, EMPTY, EMPTY, Struct(&[Int, Int]), EMPTY, TIME, TIME, Unread, Struct(&[Byte, Bool]),
+    EMPTY, EMPTY, EMPTY, EMPTY, EMPTY, Struct(&[Byte]), Struct(&[Binary]), Struct(&[Binary, Int]), EMPTY,
+]);
+const SCHEMA_ELEMENT: &[Shape] = &[Int, Int, Int, Binary, Size, Int, Int, Int, Int, LOGICAL_TYPE];
+const DATA_PAGE_V2: Shape = Struct(&[Int, Int, Int, Int, Int, Int, Bool]);
+const PAGE_HEADER: &[Shape] =
+    &[Int, Size, Size, Int, Struct(&[Int; 4]), EMPTY, Struct(&[Int, Int, Bool]), DATA_PAGE_V2];
+
+/// The larger of a page's compressed and uncompressed size; `None` if `header` does not begin with a page header.
+pub(super) fn page_size(header: &[u8]) -> Option<u64> {
+    let mut max = 0;
+    Cursor(header).typed(PAGE_HEADER, &mut |_, size| max = max.max(size))?;
+    Some(max)
+}
+
+/// Checks that a footer is well-formed, and that its schema is a tree of limited depth and size.
 pub(super) fn check_footer(footer: &[u8]) -> Option<()> {
     Cursor(footer).fields(&mut |cursor, id, kind| match (id, kind) {
         (2, LIST) => cursor.schema(),
@@ -69,34 +103,51 @@ impl Cursor<'_> {
         }
     }
 
-    /// Reads a struct, and returns the largest of the integer fields `ids`, or 0.
-    fn max_of(&mut self, ids: &[u16]) -> Option<u64> {
-        let mut max = 0;
+    /// Reads a struct whose known fields must have their declared types. Visits the id and value of each size, and the
+    /// id and length of each binary.
+    fn typed(&mut self, known: &[Shape], visit: &mut dyn FnMut(u16, u64)) -> Option<()> {
         self.fields(&mut |cursor, id, kind| {
-            if !ids.contains(&id) {
-                return cursor.skip(kind, 0);
+            match (usize::from(id).checked_sub(1).and_then(|at| known.get(at)), kind) {
+                (None | Some(Unread), _) | (Some(Bool), 1 | 2) | (Some(Byte), 3) => cursor.skip(kind, 0)?,
+                (Some(Int), I32) => drop(cursor.varint()?),
+                (Some(Size), I32) => visit(id, cursor.natural().filter(|size| *size <= i32::MAX as u64)?),
+                (Some(Binary), BINARY) => {
+                    let len = cursor.varint()?;
+                    cursor.advance(len)?;
+                    visit(id, len);
+                }
+                (Some(Struct(known)), STRUCT) => cursor.typed(known, &mut |_, _| {})?,
+                _ => return None,
             }
-            max = max.max(cursor.natural().filter(|_| kind == I32)?);
             Some(())
-        })?;
-        Some(max)
+        })
     }
 
     /// Reads the elements of a schema, which are in depth-first order and each have their number of children.
     fn schema(&mut self) -> Option<()> {
         let (elements, _) = self.list()?;
-        let mut missing_children: Vec<u64> = Vec::new();
+        // For each open group: the children that have not come yet, and the size of its path.
+        let mut groups: Vec<(u64, u64)> = Vec::new();
+        let mut paths_bytes = 0;
         for _ in 0..elements {
-            if let Some(missing) = missing_children.last_mut() {
+            let (mut children, mut path_bytes) = (0, size_of::<String>() as u64);
+            self.typed(SCHEMA_ELEMENT, &mut |id, value| match id {
+                4 => path_bytes += value,
+                5 => children = value,
+                _ => {}
+            })?;
+            if let Some((missing, parent_bytes)) = groups.last_mut() {
                 *missing -= 1;
+                path_bytes += *parent_bytes;
             }
-            missing_children.push(self.max_of(&[5])?);
-            if missing_children.len() > MAX_DEPTH {
+            groups.push((children, path_bytes));
+            paths_bytes += path_bytes;
+            if groups.len() > MAX_DEPTH || paths_bytes > MAX_PATHS_BYTES {
                 return None;
             }
-            while missing_children.pop_if(|missing| *missing == 0).is_some() {}
+            while groups.pop_if(|(missing, _)| *missing == 0).is_some() {}
         }
-        missing_children.is_empty().then_some(())
+        groups.is_empty().then_some(())
     }
 
     fn skip(&mut self, kind: u8, depth: usize) -> Option<()> {
@@ -107,7 +158,7 @@ impl Cursor<'_> {
             3 => self.advance(1),
             4..=6 => self.varint().map(drop),
             7 => self.advance(8),
-            8 => self.varint().and_then(|bytes| self.advance(bytes)),
+            BINARY => self.varint().and_then(|bytes| self.advance(bytes)),
             LIST => match self.list()? {
                 (len, 1 | 2) => self.advance(len),
                 (len, kind) => (0..len).try_for_each(|_| self.skip(kind, depth + 1)),
