@@ -311,6 +311,24 @@ mutants! {
     /// Rule 67: the seed does not mark a row, so a repeated step sends its events again.
     SeedsTwice,
 
+    // Sources and sinks.
+    /// Rule 70: a record is applied although it is at or below the watermark.
+    AppliesRepeats,
+    /// Rule 71: a record is appended when its scores come, before earlier ones of its batch.
+    AppendsAsScored,
+    /// Rule 71: a batch goes on after a record that is refused.
+    GoesOnAfterRefusal,
+    /// Rule 71: a batch is taken although its range begins above the watermark.
+    IgnoresGaps,
+    /// Rule 72: a reader stores its offset in the catalog, and the next one starts there.
+    StartsFromCatalog,
+    /// Rule 73: later records are sent while a dead letter is not committed.
+    OvertakesDeadLetters,
+    /// Rule 77: a sink commits to a table without comparing the checkpoint.
+    CommitsWithoutCompare,
+    /// Rule 77: a sink reads its checkpoint before it fences other tasks.
+    ReadsBeforeFencing,
+
     // Time.
     /// Rule 55: a node trusts its own wall clock, even if the others disagree.
     TrustsOwnClock,

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::source::Start;
 
-/// The status of a source or a sink. Counts are those of its present tasks: they restart when a task stops or moves.
+/// The status of a source or a sink. Counts are the sums of the nodes that are up, each since the node started.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ConnectorStatus {
     /// Its state.

@@ -43,7 +43,7 @@ pub struct SourceSpec {
     /// The effect of a record.
     #[serde(default)]
     pub write: WriteMode,
-    /// Where a new source begins: `earliest`, `latest`, or for Kafka a time such as `2027-01-31T08:00:00Z`.
+    /// The start position of a new source: `earliest`, `latest`, or for Kafka a time such as `2027-01-31T08:00:00Z`.
     #[serde(default)]
     #[schemars(with = "String")]
     pub start: Start,
@@ -126,7 +126,7 @@ pub enum Tombstones {
     Remove,
 }
 
-/// Where a connector begins.
+/// The start position of a connector.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub enum Start {

@@ -1,11 +1,14 @@
 //! The part of the catalog that a backup has, and the steps that restore it.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use embergrid_base::types::{MapId, Seq};
 use serde::{Deserialize, Serialize};
 
 use super::{Catalog, resource::Stored};
+
+/// The most finished files in one step of a restore: less than 500 KB of JSON.
+const FILES_PER_STEP: usize = 10_000;
 
 /// The resources with their ids, which rows refer to. Users and authorities belong to the cluster, and are left out.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -24,6 +27,22 @@ impl Metadata {
         aligned.stored.connectors.clone_from(&self.stored.connectors);
         *self == aligned && self.stored.connectors.has_same_specs(&other.stored.connectors)
     }
+
+    /// Moves the finished files of all sources into steps that follow [`RestoreStep::Begin`]: together they may exceed the size
+    /// limit of a command.
+    pub fn split_off_finished_files(&mut self, backup: u64) -> Vec<RestoreStep> {
+        let mut steps = Vec::new();
+        for (name, source) in &mut self.stored.connectors.sources {
+            let finished = std::mem::take(&mut Arc::make_mut(source).finished);
+            let files: Vec<_> = finished.iter().map(|(key, mark)| (*key, *mark)).collect();
+            steps.extend(files.chunks(FILES_PER_STEP).map(|files| RestoreStep::FinishedFiles {
+                backup,
+                source: name.clone(),
+                files: files.to_vec(),
+            }));
+        }
+        steps
+    }
 }
 
 /// A step of a restore.
@@ -40,6 +59,15 @@ pub enum RestoreStep {
         metadata: Box<Metadata>,
         /// For each map whose features await a backfill, the number of series that do not.
         ready_series: BTreeMap<MapId, usize>,
+    },
+    /// A source takes some of its finished files. It is idempotent.
+    FinishedFiles {
+        /// The backup's id.
+        backup: u64,
+        /// The source's name.
+        source: String,
+        /// Entries of [`Source::finished`](super::Source::finished).
+        files: Vec<(u64, u64)>,
     },
     /// All rows are there.
     End,

@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize};
 
 use embergrid_base::{
     row::{Builder, Scalar, Schema},
-    types::{Key, KeyRef, Result, Timestamp},
+    topology::partition_of,
+    types::{Key, KeyRef, Offset, PartitionId, Result, SplitId, Timestamp},
 };
 
 /// A record that a source could not write to its map, or a sink to its target.
@@ -32,6 +33,23 @@ impl DeadLetter {
     pub const MAX_ROWS: u64 = 10_000;
     /// The same limit in bytes.
     pub const MAX_BYTES: u64 = 64 << 20;
+
+    /// The id for a record that cannot be decoded. No watermark passes the record before its letter is committed, so a partition
+    /// that loses the letter has the record read again.
+    pub fn id_of_rejected(split: SplitId, offset: Offset) -> String {
+        format!("{split}:{offset}")
+    }
+
+    /// The id for a record that a partition has refused. Its last number is chosen so that the letter is stored in that partition:
+    /// any other could lose it in a power loss, while this one keeps a watermark beyond the record (protocol rule 73).
+    pub fn id_of_refused(split: SplitId, offset: Offset, partition: PartitionId, partitions: u16) -> String {
+        let is_there = |id: &String| {
+            Key::new(KeyRef::Str(id), None).is_ok_and(|key| partition_of(&key, partitions) == partition)
+        };
+        // All of these miss with a probability of e^-64.
+        let mut ids = (0..64 * u32::from(partitions)).map(|number| format!("{split}:{offset}:{number}"));
+        ids.find(is_there).unwrap_or_else(|| Self::id_of_rejected(split, offset))
+    }
 
     /// The key of its row.
     ///

@@ -71,6 +71,7 @@ pub use limits::Limits;
 pub use log::{Gone, Log, LogRange};
 pub use persistence::{DiskWrite, Receipt};
 pub use primary::{Backlog, Evicted, Eviction};
+pub use redaction::redact_error;
 pub use replication::{Body, FillKind, Frame, Part, Proposal, RoleKind, Snapshot, Standing, Timing, Verdict};
 pub use revise::{
     EventPage, EventQuery, ReplayMode, ReplayResults, ReplayStatus, ReviseStep, Revision, RowCounts, Seed,

@@ -56,7 +56,8 @@ impl MapView {
     }
 }
 
-fn redact_error(error: Error) -> Error {
+/// The error of a write without the reasons that may quote context or computed columns.
+pub fn redact_error(error: Error) -> Error {
     match error.message.split_once(CANNOT_SCORE) {
         Some((binding, _)) => Error::new(error.class, format!("{binding}{CANNOT_SCORE}")).hint(WITHHELD),
         None => error,

@@ -7,7 +7,7 @@ use super::{
     series::{Counter, Gauge},
 };
 
-/// One connector as a node sees it. The counts are those of the node's own task, and 0 if it runs none.
+/// One connector as a node sees it. The counts are those of the node's own tasks since it started.
 #[derive(Clone, Debug, Default)]
 pub struct ConnectorSample<'a> {
     /// Its name.

@@ -25,7 +25,7 @@ use crate::{
     replication,
 };
 
-/// The maximum size of a block, and of the metadata.
+/// The size limit of a block, and of the metadata, unless that of a model is higher.
 const MAX_BYTES: usize = 8 << 20;
 
 /// A request to primaries to store their rows of a block.
@@ -173,14 +173,24 @@ impl Restore {
                 .hint("restore it with the release that wrote it"));
         }
         let Summary {
-            id, seq, records, skipped_models, ready_series, metadata: MetadataJson(metadata), ..
+            id,
+            seq,
+            records,
+            skipped_models,
+            ready_series,
+            metadata: MetadataJson(mut metadata),
+            ..
         } = serde_json::from_slice(json).map_err(unreadable)?;
+        let finished_files = metadata.split_off_finished_files(id);
         if self.grid.catalog().restoring != Some(id) {
             let begin = RestoreStep::Begin { backup: id, metadata: Box::new(metadata), ready_series };
             let begin = Command::Restore(begin);
             self.grid.try_restore(&begin, &skipped_models).await?;
             self.raise_versions(seq).await?;
             self.grid.propose(begin).await?;
+        }
+        for step in finished_files {
+            self.grid.propose(Command::Restore(step)).await?;
         }
         (self.backup, self.expected) = (Some(id), records);
         Ok(())

@@ -154,7 +154,7 @@ fn change_splits(catalog: &mut Catalog, task: TaskId, change: &SplitChange) -> C
     check_node(task, catalog.source_node(&before))?;
     let (mut source, mut last_id) = (before.clone(), catalog.stored.connectors.last_id);
     open_and_close(&mut source, change, &mut last_id)?;
-    remember_files(&mut source, change)?;
+    remember_files(&mut source, &change.forget, &change.finish)?;
     if source.seek.take().is_some() {
         source.generations = catalog.generations();
     }
@@ -187,15 +187,15 @@ fn open_and_close(source: &mut Source, change: &SplitChange, last_id: &mut u64) 
     Ok(())
 }
 
-fn remember_files(source: &mut Source, change: &SplitChange) -> Result<()> {
-    if change.forget.is_empty() && change.finish.is_empty() {
+pub(super) fn remember_files(source: &mut Source, forget: &[u64], finish: &[(u64, u64)]) -> Result<()> {
+    if forget.is_empty() && finish.is_empty() {
         return Ok(());
     }
     let finished = Arc::make_mut(&mut source.finished);
-    for file in &change.forget {
+    for file in forget {
         finished.remove(file);
     }
-    finished.extend(change.finish.iter().copied());
+    finished.extend(finish.iter().copied());
     if finished.len() > MAX_FINISHED_FILES {
         return Err(Error::invalid(format!(
             "a source remembers at most {MAX_FINISHED_FILES} finished files"

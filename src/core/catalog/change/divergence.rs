@@ -9,7 +9,7 @@ use super::{
     configurations::{check_up, no_such_role},
     reset::fresh_replica,
 };
-use crate::catalog::{Catalog, Configuration, Divergence, FormerHolder, Keep, Response};
+use crate::catalog::{Catalog, Configuration, Divergence, FormerHolder, Keep, Response, connector::GIVEN_UP};
 
 /// Promotes the copy on a node that has more than the primary. Safe because only the primary proposes this, before it serves.
 pub(super) fn yield_to(catalog: &mut Catalog, next: &mut Configuration, node: NodeId) -> Result<()> {
@@ -78,7 +78,7 @@ pub(super) fn resolve(catalog: &mut Catalog, keep: Keep) -> Change {
             .map_err(|error| error.hint("start it: it has the rows to keep"))?;
     }
     let mut partitions = 0;
-    for held in Arc::make_mut(&mut catalog.configurations) {
+    for (partition, held) in Arc::make_mut(&mut catalog.configurations).iter_mut().enumerate() {
         if !held.former.iter().any(FormerHolder::has_diverged) {
             continue;
         }
@@ -87,6 +87,7 @@ pub(super) fn resolve(catalog: &mut Catalog, keep: Keep) -> Change {
             held.former.iter_mut().for_each(|former| former.divergence = None);
             held.lose();
             held.is_recovering = true;
+            catalog.stored.connectors.pass_on_watermarks(partition, held.generation, GIVEN_UP);
         }
         held.begin_epoch();
         partitions += 1;

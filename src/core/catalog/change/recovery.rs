@@ -87,6 +87,7 @@ pub(super) fn decide(catalog: &mut Catalog) {
             },
             None => Configuration { is_recovering: false, ..held.clone() },
         };
+        catalog.stored.connectors.pass_on_watermarks(partition, held.generation, next.generation);
         Arc::make_mut(&mut catalog.configurations)[partition] = next;
     }
 }

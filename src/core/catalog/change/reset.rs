@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use super::{Change, bump_placement, recovery::next_start};
-use crate::catalog::{Catalog, Configuration, Offer, Replica, Response};
+use crate::catalog::{Catalog, Configuration, Offer, Replica, Response, connector::GIVEN_UP};
 use embergrid_base::types::{Epoch, Error, Generation, JoinId, NodeId};
 
 pub(super) fn lost(catalog: &mut Catalog, unavailable: bool) -> Change {
@@ -24,6 +24,8 @@ pub(super) fn lost(catalog: &mut Catalog, unavailable: bool) -> Change {
     let next_join = &mut catalog.next.join;
     let configurations = Arc::make_mut(&mut catalog.configurations);
     for partition in &partitions {
+        let generation = configurations[*partition].generation;
+        catalog.stored.connectors.pass_on_watermarks(*partition, generation, GIVEN_UP);
         if configurations[*partition].former.iter().any(|former| up.contains(&former.node)) {
             recover_among(&mut configurations[*partition], &up);
             continue;

@@ -6,10 +6,11 @@ use embergrid_base::types::{Error, MapId, Result, Seq};
 
 use super::{
     Change, bump_placement,
+    connectors::remember_files,
     reset::{fresh_replica, renewed},
 };
 use crate::catalog::{
-    Catalog, Command, GenerationStart, Metadata, RESTORING, Response, RestoreStep, WHILE_RESTORING,
+    Catalog, Command, GenerationStart, Metadata, RESTORING, Response, RestoreStep, Source, WHILE_RESTORING,
     connector::Connectors, resource::Stored,
 };
 
@@ -19,6 +20,7 @@ pub(super) fn take(catalog: &mut Catalog, step: &RestoreStep) -> Change {
         RestoreStep::Begin { backup, metadata, ready_series } => {
             begin(catalog, *backup, metadata, ready_series)?
         }
+        RestoreStep::FinishedFiles { backup, source, files } => add_files(catalog, *backup, source, files)?,
         RestoreStep::End => close(catalog)?,
         RestoreStep::Abort => abort(catalog)?,
     }
@@ -108,6 +110,16 @@ fn begin(
     catalog.restoring = Some(backup);
     catalog.restored_series = ready_series.clone();
     catalog.aborted_below = None;
+    Ok(())
+}
+
+fn add_files(catalog: &mut Catalog, backup: u64, source: &str, files: &[(u64, u64)]) -> Result<()> {
+    let is_open = catalog.restoring == Some(backup);
+    let source = catalog.stored.connectors.sources.get_mut(source).filter(|_| is_open);
+    let source = source.ok_or_else(|| Error::conflict("this backup is not being restored"))?;
+    let mut extended = Source::clone(source);
+    remember_files(&mut extended, &[], files)?;
+    *source = Arc::new(extended);
     Ok(())
 }
 

@@ -77,7 +77,24 @@ impl Connectors {
             self.awaiting_reset.insert(sink.connector.id);
         }
     }
+
+    /// Has the sources that trust one generation of a partition trust another instead (protocol rule 72).
+    pub(in crate::catalog) fn pass_on_watermarks(
+        &mut self,
+        partition: usize,
+        from: Generation,
+        to: Generation,
+    ) {
+        for source in self.sources.values_mut() {
+            if source.generations.get(partition) == Some(&from) {
+                Arc::make_mut(source).generations[partition] = to;
+            }
+        }
+    }
 }
+
+/// The generation of no partition. An operator has accepted a copy that may lack records which upstream no longer has.
+pub(in crate::catalog) const GIVEN_UP: Generation = Generation(0);
 
 /// The part that sources and sinks share.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -121,7 +138,7 @@ pub struct Source {
     pub splits: BTreeMap<SplitId, Split>,
     /// The files that were read to their end: the hash of each one's identity, and a number for its version or length.
     pub finished: Arc<BTreeMap<u64, u64>>,
-    /// The generation of each partition when the source last sought or resumed. A later one has given up watermarks.
+    /// For each partition, the generation whose watermarks the source trusts, or 0 if an operator has given them up.
     pub generations: Vec<Generation>,
 }
 
@@ -155,7 +172,7 @@ pub struct Sink {
     pub spec: SinkSpec,
     /// Rises with each reset. A checkpoint of an earlier generation has no valid token.
     pub generation: u32,
-    /// Where this generation begins.
+    /// The start position of this generation.
     pub start: SinkStart,
     /// The last checkpoint that a task has reported. The target has this sequence number or a later one, or it has lost it.
     pub checkpoint: Option<Checkpoint>,
@@ -163,7 +180,7 @@ pub struct Sink {
     pub may_skip: bool,
 }
 
-/// Where a generation of a sink begins.
+/// The start position of one generation of a sink.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SinkStart {
@@ -216,7 +233,7 @@ impl Catalog {
         &self.stored.connectors.sinks
     }
 
-    /// Whether a partition has begun a new generation since a source last sought or resumed, and so has given up its watermarks.
+    /// Whether a partition has lost more than a power loss can take since a source last sought or resumed.
     pub fn has_lost_watermarks(&self, source: &Source) -> bool {
         source.seek.is_none() && source.generations != self.generations()
     }

@@ -2,12 +2,16 @@ use std::collections::BTreeMap;
 
 use super::{ChangeSet, kind_named, kinds, resource_events};
 use crate::catalog::{
-    Catalog, Checkpoint, Command, ConnectorCommand, ConnectorSupport, Founding, MAX_SPLITS, Need, Node,
-    Response, RestoreStep, RunState, Seek, SinkStart, Split, SplitChange, TaskId, User,
+    Catalog, Checkpoint, Command, ConnectorCommand, ConnectorSupport, Durability, Founding, Integrity,
+    Inventory, MAX_FINISHED_FILES, MAX_SPLITS, Need, Node, Offer, Response, RestoreStep, RunState, Seek,
+    SinkStart, Split, SplitChange, Step, TaskId, User,
 };
 use embergrid_base::{
     resource::{Source, source::Start, toml_file},
-    types::{Class, Digest, Error, NodeId, Offset, Result, Timestamp},
+    types::{
+        Class, Digest, Epoch, Error, Generation, NodeId, Offset, PartitionId, Position, Result, Seq,
+        Timestamp,
+    },
 };
 
 const MAP: &str = "
@@ -36,12 +40,15 @@ where = 'amount > 9'
 topic = 'alerts'
 ";
 
-fn founded(partitions: u16) -> Catalog {
+fn node() -> Node {
     let connectors = ConnectorSupport { is_enabled: true, features: vec!["kafka".into()] };
-    let node =
-        Node { id: NodeId(1), name: "n1".into(), address: "a:1".into(), connectors, ..Node::default() };
+    let (name, address, durability) = ("n1".into(), "a:1".into(), Durability::Async);
+    Node { id: NodeId(1), name, address, connectors, durability, ..Node::default() }
+}
+
+fn founded(partitions: u16) -> Catalog {
     let mut catalog = Catalog::default();
-    let founding = Founding::alone(5, partitions, node);
+    let founding = Founding::alone(5, partitions, node());
     catalog.apply(&Command::Found(founding)).unwrap();
     catalog
 }
@@ -79,6 +86,7 @@ fn errors_in_specs_name_their_line_and_quote_no_password() {
         ("brokers", "brokres", "a.toml:4: connection `prod`: there is no key `brokres`"),
         ("kafka:9093", "u:hunter2@kafka:9093", "a.toml:4: connection `prod`: `brokers.0`: expected"),
         ("{ secret = 'kafka' }", "'hunter2'", "a.toml:5: connection `prod`: expected the name of a secret"),
+        ("{ secret = 'kafka' }", "hunter2", "a.toml:5: "),
         ("topic = 'payments'", "path = '../x'", "a.toml:9: source `in`: `path`: expected"),
     ] {
         let error = parse(&CONNECTORS.replace(from, to)).unwrap_err().to_string();
@@ -97,6 +105,7 @@ fn what_cannot_work_is_refused() {
         (CONNECTORS.replace("'payments'", "'payments'\ncolumns = { card = 'c' }"), "affinity cannot change"),
         (CONNECTORS.replace("'payments'", "'payments'\nencoding = 'parquet'"), "`parquet`"),
         (CONNECTORS.replace("'payments'", "'payments'\nencoding = 'avro'"), "needs a schema registry"),
+        (CONNECTORS.replace("'alerts'", "'alerts'\ndelivery = 'at_least_once'"), "`delivery` cannot change"),
         (CONNECTORS.replace("amount > 9", "amuont > 9"), "`where`"),
         (CONNECTORS.replace("> 9'", "> 1'\nremovals = 'delete'"), "`where` cannot change"),
         (CONNECTORS.replace("source.in", "source.again"), "`--force`"),
@@ -191,6 +200,47 @@ fn the_progress_of_a_sink_causes_no_cut_over_and_fails_no_backup() {
     assert!(catalog.metadata().has_same_definitions(&before.metadata()));
     apply(&mut catalog, &CONNECTORS.replace("> 9", "> 1")).unwrap();
     assert!(!catalog.metadata().has_same_definitions(&before.metadata()));
+}
+
+#[test]
+fn a_source_goes_on_after_a_power_loss_but_not_after_an_operator_has_accepted_a_loss() {
+    let end = Offer::UpTo(Position { generation: Generation(1), epoch: Epoch(1), seq: Seq(5) });
+    for (integrity, offer, fails) in [
+        (Integrity::Unsynced, end, false),
+        (Integrity::Unsynced, Offer::Nothing, false),
+        (Integrity::Damaged, end, true),
+    ] {
+        let mut catalog = defined();
+        let source = task(&catalog, "in");
+        run(&mut catalog, ConnectorCommand::Splits(source, opening(1))).unwrap();
+        let found = Some(Inventory { others: integrity, ..Inventory::missing() });
+        catalog.apply(&Command::StartNode { node: node(), after: None, found }).unwrap();
+        if integrity == Integrity::Damaged {
+            catalog.apply(&Command::ResetLost { unavailable: false }).unwrap();
+        }
+        let change =
+            catalog.configurations()[0].change(PartitionId(0), Step::Offer { node: NodeId(1), offer });
+        catalog.apply(&Command::Configure(vec![change])).unwrap();
+        assert_eq!(catalog.generations(), [Generation(2)]);
+        assert_eq!(catalog.has_lost_watermarks(&catalog.sources()["in"]), fails, "{integrity:?}, {offer:?}");
+    }
+}
+
+#[test]
+fn finished_files_are_restored_in_small_steps_that_may_repeat() {
+    let mut original = defined();
+    let finish = (0..MAX_FINISHED_FILES as u64).map(|file| (u64::MAX - file, u64::MAX)).collect();
+    let source = task(&original, "in");
+    run(&mut original, ConnectorCommand::Splits(source, SplitChange { finish, ..opening(1) })).unwrap();
+    let (mut catalog, mut metadata) = (founded(1), Box::new(original.metadata()));
+    let files = metadata.split_off_finished_files(1);
+    let begin = RestoreStep::Begin { backup: 1, metadata, ready_series: BTreeMap::new() };
+    for step in [&begin].into_iter().chain(&files).chain(&files).chain([&RestoreStep::End]) {
+        assert!(serde_json::to_vec(step).unwrap().len() < 500_000);
+        catalog.apply(&Command::Restore(step.clone())).unwrap();
+    }
+    assert_eq!(catalog.sources()["in"].finished, original.sources()["in"].finished);
+    assert_eq!(catalog.apply(&Command::Restore(files[0].clone())).unwrap_err().class, Class::Conflict);
 }
 
 #[test]

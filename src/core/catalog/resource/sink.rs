@@ -170,6 +170,7 @@ fn check_change(name: &str, old: &SinkSpec, new: &SinkSpec) -> Result<()> {
         ("`topic`", old.topic == new.topic),
         ("`table`", old.table == new.table),
         ("`path`", old.path == new.path),
+        ("`delivery`", old.delivery == new.delivery),
         (
             "with `removals = \"delete\"`, `where`",
             old.condition == new.condition || new.removals != Removals::Delete,

@@ -8,7 +8,10 @@ use std::{
 use bytes::Bytes;
 
 use crate::partition::{BatchReply, SourceBatch, SourceRecord, SplitRange};
-use embergrid_base::types::{Backoff, Class, Error, Offset, PartitionId, Result, SplitId};
+use embergrid_base::{
+    mutant::Mutant,
+    types::{Backoff, Class, Error, Offset, PartitionId, Result, SplitId},
+};
 
 /// The most records of a batch, and the bytes at which it is full. A primary admits all of them in one step.
 const BATCH_RECORDS: usize = 256;
@@ -212,7 +215,7 @@ impl SourceReader {
             self.pausing.pop_first();
             self.ready.push_back(partition);
         }
-        while self.letters.is_empty() {
+        while self.letters.is_empty() || Mutant::OvertakesDeadLetters.is_on() {
             let partition = self.ready.pop_front()?;
             let verifies_us = self.lanes[usize::from(partition.0)].is_lagging.then_some(now_us);
             let batch = self.batch_of(usize::from(partition.0));

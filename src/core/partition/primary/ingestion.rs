@@ -6,7 +6,10 @@
 
 use std::collections::VecDeque;
 
-use embergrid_base::types::{Error, MapId, Offset, Precedence, Result, RowVersion, SplitId};
+use embergrid_base::{
+    mutant::Mutant,
+    types::{Error, MapId, Offset, Precedence, Result, RowVersion, SplitId},
+};
 use smallvec::{SmallVec, smallvec};
 
 use super::{
@@ -57,7 +60,7 @@ impl Ingestion {
     /// Whether no earlier record waits to be appended, for the record that is parked under `held`, or is being admitted.
     pub(super) fn is_next(&self, held: Option<OpId>) -> bool {
         let first = self.running.as_ref().and_then(|run| run.waiting.front().copied());
-        first.is_none() || first == held
+        first.is_none() || first == held || Mutant::AppendsAsScored.is_on()
     }
 
     /// Puts a record in line.
@@ -75,6 +78,7 @@ impl Run {
     fn is_repeat(&self, record: &SourceRecord) -> bool {
         let mut ranges = self.batch.ranges.iter().zip(&self.watermarks);
         ranges.any(|(range, watermark)| range.split == record.split && record.offset <= *watermark)
+            && !Mutant::AppliesRepeats.is_on()
     }
 
     /// The next record to admit, past the repeats.
@@ -135,7 +139,7 @@ impl Requests<'_> {
                         |(range, split): (&SplitRange, &SplitView)| log.watermark(range.split, split.start);
                     let watermarks: SmallVec<_> = batch.ranges.iter().zip(&splits).map(watermark).collect();
                     let has_gap = batch.ranges.iter().zip(&watermarks).any(|(range, at)| *at < range.after);
-                    if !has_gap {
+                    if !has_gap || Mutant::IgnoresGaps.is_on() {
                         let (map, waiting) =
                             (splits.first().map_or(MapId(0), |split| split.map), VecDeque::new());
                         let run = Run {
@@ -250,7 +254,7 @@ impl Operations<'_> {
             ),
             answer => answer.err().map(|error| *error),
         };
-        if let Some(error) = refusal {
+        if let Some(error) = refusal.filter(|_| !Mutant::GoesOnAfterRefusal.is_on()) {
             return self.stop_batch(index, held, error);
         }
         changes.extend(self.log.raise_watermark(record.split, record.offset));

@@ -5,7 +5,7 @@ use std::{collections::VecDeque, sync::Arc};
 use embergrid_base::{
     mutant::Mutant,
     row::{Scalar, with_scores},
-    types::{Error, Key, MapId},
+    types::{Class, Error, Key, MapId},
 };
 use smallvec::{SmallVec, smallvec};
 
@@ -120,10 +120,16 @@ impl Scoring<'_> {
                 scores.refuse(ticket, &error);
                 None
             }
-            Err(error) => Some(match scores.binding(ticket) {
-                Some(binding) => map.mark_refusal(binding, error),
-                None => error,
-            }),
+            Err(mut error) => {
+                // A source would send a record on which the model fails for ever, instead of storing a dead letter.
+                if op.record.is_some() && error.class == Class::Internal {
+                    error.class = Class::Invalid;
+                }
+                Some(match scores.binding(ticket) {
+                    Some(binding) => map.mark_refusal(binding, error),
+                    None => error,
+                })
+            }
         };
         if refusal.is_none() && !scores.is_complete() {
             return;

@@ -56,7 +56,14 @@ fn a_write_that_is_not_admitted_does_not_count() {
     assert_eq!(map.request(with_mode(PutMode::IfAbsent, map.payment("a1", 0, 1.0))), ["not applied"]);
     assert_eq!(map.request(with_mode(PutMode::IfPresent, map.payment("a2", 0, 1.0))), ["not applied"]);
     assert_eq!(map.pay("a3", 0), ["invalid"]);
-    assert_eq!(map.pay("a4", i64::MIN / 2).last().unwrap(), "invalid");
+    // The builder refuses a time before the year 1, but a client may pack its rows itself.
+    let mut ancient = map.payment("a4", 0, 1.0);
+    let Op::Put { value, .. } = &mut ancient.op else { unreachable!() };
+    let mut bytes = value.to_vec();
+    let at = bytes.windows(8).position(|cell| cell == WALL.to_le_bytes()).unwrap();
+    bytes[at..at + 8].copy_from_slice(&(i64::MIN / 2).to_le_bytes());
+    *value = bytes.into();
+    assert_eq!(map.request(ancient).last().unwrap(), "invalid");
     assert_eq!(map.pay("a5", 0), ["a5 n=1"]);
 }
 
