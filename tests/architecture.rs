@@ -31,7 +31,8 @@ const IMPURE: &[&str] = &[
 ];
 
 /// Reading a clock, which belongs to one file.
-const CLOCKS: &[&str] = &["Instant::now", "SystemTime::now", "Timestamp::now", "Zoned::now"];
+const CLOCKS: &[&str] =
+    &["Instant::now", "SystemTime::now", "Timestamp::now", "UNIX_EPOCH.elapsed", "Zoned::now"];
 
 /// The one file that may read the clock without saying why.
 const CLOCK: &str = "src/node/runtime/clock.rs";

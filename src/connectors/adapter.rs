@@ -38,10 +38,20 @@ pub(crate) async fn check_connection(options: &Arc<Options>, connection: &Connec
     }
 }
 
-/// Checks a source. Returns up to `preview` of its first records, as far as they can be read without consuming them.
-pub(crate) async fn check_source(source: &SourceDefinition, preview: usize) -> Result<Vec<Item>> {
-    match &*source.connection {
-        ConnectionSpec::Files(_) | ConnectionSpec::S3(_) => files::check_source(source, preview).await,
+/// The findings about a source that can work.
+pub(crate) struct Checked {
+    /// Its first records, as far as they can be read without consuming them.
+    pub(crate) items: Vec<Item>,
+    /// A sign that it is not defined as intended.
+    pub(crate) warning: Option<String>,
+}
+
+/// Checks a source, and reads up to `preview` records.
+pub(crate) async fn check_source(source: &SourceDefinition, preview: usize) -> Result<Checked> {
+    let items = match &*source.connection {
+        ConnectionSpec::Files(_) | ConnectionSpec::S3(_) => {
+            return files::check_source(source, preview).await;
+        }
         ConnectionSpec::Mqtt(mqtt) => mqtt::check_source(source, mqtt, preview).await,
         #[cfg(feature = "kafka")]
         ConnectionSpec::Kafka(kafka) => kafka::check_source(source, kafka, preview).await,
@@ -49,7 +59,8 @@ pub(crate) async fn check_source(source: &SourceDefinition, preview: usize) -> R
         ConnectionSpec::Postgres(postgres) => postgres::check_source(source, postgres, preview).await,
         #[cfg(not(all(feature = "kafka", feature = "postgres")))]
         other => Err(unsupported(other)),
-    }
+    }?;
+    Ok(Checked { items, warning: None })
 }
 
 /// Reads a source. `Ok` asks for a new attempt, without an error to show.
@@ -63,6 +74,20 @@ pub(crate) async fn run_source(task: &SourceTask) -> Fallible<()> {
         ConnectionSpec::Postgres(postgres) => postgres::run_source(task, postgres).await,
         #[cfg(not(all(feature = "kafka", feature = "postgres")))]
         other => Err(unsupported(other).into()),
+    }
+}
+
+/// Whether the other system has to be watched also while a source is paused or has failed.
+pub(crate) fn is_watched(connection: &ConnectionSpec) -> bool {
+    matches!(connection, ConnectionSpec::Postgres(_))
+}
+
+/// Measures what the other system keeps for a source. Returns at once unless it [is watched](is_watched).
+#[cfg_attr(not(feature = "postgres"), allow(unused_variables, clippy::unused_async))]
+pub(crate) async fn watch_source(source: &SourceDefinition, status: &TaskStatus) {
+    #[cfg(feature = "postgres")]
+    if let ConnectionSpec::Postgres(postgres) = &*source.connection {
+        postgres::watch_source(source, postgres, status).await;
     }
 }
 

@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use futures_util::future::try_join_all;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -23,12 +24,12 @@ use embergrid_service::gather::{self, PartitionRequest, Parts, gather};
 const LETTERS_PER_CALL: usize = 64;
 
 /// The dead letters of one connector.
-#[derive(Clone)]
 pub(crate) struct DeadLetters {
     grid: Grid,
     name: String,
     map: MapId,
     status: Arc<TaskStatus>,
+    allowance: Mutex<Allowance>,
 }
 
 impl DeadLetters {
@@ -38,6 +39,7 @@ impl DeadLetters {
             name: connector.name.clone(),
             map: connector.dead_letters,
             status: status.clone(),
+            allowance: Mutex::default(),
         }
     }
 
@@ -57,6 +59,7 @@ impl DeadLetters {
     /// The same, whether or not the map is full.
     pub(crate) async fn put(&self, mut letters: Vec<DeadLetter>) -> Result<()> {
         letters.iter_mut().for_each(|letter| letter.record.truncate(DeadLetter::RECORD_BYTES));
+        self.allowance.lock().spend(&letters);
         for letters in letters.chunks(LETTERS_PER_CALL) {
             let partitions = letters.iter().map(|letter| Ok(self.grid.partition_of(&letter.key()?)));
             let partitions = partitions.collect::<Result<BTreeSet<_>>>()?;
@@ -72,8 +75,12 @@ impl DeadLetters {
 
     /// The failure of the connector, if the map is full.
     pub(crate) async fn refusal(&self) -> Result<Option<Error>> {
+        if !self.allowance.lock().is_spent() {
+            return Ok(None);
+        }
         let (rows, bytes) = usage(&self.grid, self.map).await?;
         if rows < DeadLetter::MAX_ROWS && bytes < DeadLetter::MAX_BYTES {
+            *self.allowance.lock() = Allowance::new(rows, bytes, self.grid.others().len() as u64 + 1);
             return Ok(None);
         }
         let (name, mib) = (&self.name, bytes >> 20);
@@ -86,8 +93,34 @@ impl DeadLetters {
     }
 }
 
+/// The letters that a task may store before it measures their map again, which takes a call to every node.
+#[derive(Default)]
+struct Allowance {
+    rows: u64,
+    bytes: u64,
+}
+
+impl Allowance {
+    /// A share of the free space of a map with so many rows and bytes. Each node may run a task of the connector, so together
+    /// they are allowed an eighth of it.
+    fn new(rows: u64, bytes: u64, nodes: u64) -> Self {
+        let share = |limit: u64, used: u64| limit.saturating_sub(used) / (8 * nodes);
+        Allowance { rows: share(DeadLetter::MAX_ROWS, rows), bytes: share(DeadLetter::MAX_BYTES, bytes) }
+    }
+
+    fn spend(&mut self, letters: &[DeadLetter]) {
+        let bytes: usize = letters.iter().map(|letter| letter.error.len() + letter.record.len()).sum();
+        self.rows = self.rows.saturating_sub(letters.len() as u64);
+        self.bytes = self.bytes.saturating_sub(bytes as u64);
+    }
+
+    fn is_spent(&self) -> bool {
+        self.rows == 0 || self.bytes == 0
+    }
+}
+
 /// The rows of a map of dead letters, and their bytes.
-pub(crate) async fn usage(grid: &Grid, map: MapId) -> Result<(u64, u64)> {
+async fn usage(grid: &Grid, map: MapId) -> Result<(u64, u64)> {
     let mut total = (0, 0);
     gather(grid, &Usage(map), grid.partitions(), |_, (rows, bytes)| {
         total = (total.0 + rows, total.1 + bytes)
@@ -155,5 +188,42 @@ impl PartitionRequest for Usage {
     async fn answer(&self, grid: &Grid, partitions: Vec<PartitionId>) -> Parts<(u64, u64)> {
         let usage = |partition| Ok((grid.size_of(self.0, partition)?, grid.bytes_of(self.0, partition)?));
         partitions.into_iter().map(|partition| (partition, usage(partition))).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Stores single letters until the map is found full. Returns their number, and that of the measurements.
+    fn fill(record_bytes: usize) -> (u64, u32) {
+        let letter = [DeadLetter {
+            id: String::new(),
+            split: String::new(),
+            offset: String::new(),
+            error: String::new(),
+            record: vec![0; record_bytes].into(),
+        }];
+        let (mut allowance, mut rows, mut measurements) = (Allowance::default(), 0, 0);
+        loop {
+            if allowance.is_spent() {
+                let bytes = rows * record_bytes as u64;
+                if rows >= DeadLetter::MAX_ROWS || bytes >= DeadLetter::MAX_BYTES {
+                    return (rows, measurements);
+                }
+                (allowance, measurements) = (Allowance::new(rows, bytes, 1), measurements + 1);
+            }
+            allowance.spend(&letter);
+            rows += 1;
+        }
+    }
+
+    #[test]
+    fn few_measurements_find_either_limit() {
+        for (record_bytes, limit) in [(10, 10_000), (DeadLetter::RECORD_BYTES, 1024)] {
+            let (rows, measurements) = fill(record_bytes);
+            assert_eq!(rows, limit);
+            assert!(measurements < 100, "{measurements}");
+        }
     }
 }

@@ -17,6 +17,7 @@ pub(crate) struct Definition<C> {
     pub(crate) map: Arc<MapView>,
     pub(crate) options: Arc<Options>,
     pub(crate) cluster: u64,
+    #[cfg_attr(not(feature = "postgres"), expect(dead_code))]
     pub(crate) partition_count: u16,
 }
 
@@ -27,14 +28,14 @@ impl<C> Definition<C> {
     fn resolve(
         entry: &Arc<C>,
         connection: &str,
-        map: &str,
+        map: Arc<MapView>,
         catalog: &Catalog,
         options: &Arc<Options>,
     ) -> Result<Self> {
         Ok(Definition {
             entry: entry.clone(),
             connection: catalog.connection(connection)?.clone(),
-            map: Arc::new(MapView::compile(catalog, catalog.map(map)?)?),
+            map,
             options: options.clone(),
             cluster: catalog.cluster,
             partition_count: catalog.partition_count,
@@ -47,8 +48,13 @@ impl<C> Definition<C> {
 }
 
 impl SourceDefinition {
-    pub(crate) fn of_source(source: &Arc<Source>, catalog: &Catalog, options: &Arc<Options>) -> Result<Self> {
-        Self::resolve(source, &source.spec.connection, &source.spec.map, catalog, options)
+    pub(crate) fn of_source(
+        source: &Arc<Source>,
+        map: Arc<MapView>,
+        catalog: &Catalog,
+        options: &Arc<Options>,
+    ) -> Result<Self> {
+        Self::resolve(source, &source.spec.connection, map, catalog, options)
     }
 
     /// Names its replication slot, consumer group or session: unique among all clusters, and of `[a-z0-9_]` only.
@@ -58,8 +64,13 @@ impl SourceDefinition {
 }
 
 impl SinkDefinition {
-    pub(crate) fn of_sink(sink: &Arc<Sink>, catalog: &Catalog, options: &Arc<Options>) -> Result<Self> {
-        Self::resolve(sink, &sink.spec.connection, &sink.spec.map, catalog, options)
+    pub(crate) fn of_sink(
+        sink: &Arc<Sink>,
+        map: Arc<MapView>,
+        catalog: &Catalog,
+        options: &Arc<Options>,
+    ) -> Result<Self> {
+        Self::resolve(sink, &sink.spec.connection, map, catalog, options)
     }
 
     /// Names its checkpoint in the target: unique among all clusters, and of `[a-z0-9_]` only.

@@ -25,7 +25,7 @@ use embergrid_base::{
 };
 use embergrid_core::{
     catalog::{Catalog, Map},
-    partition::RecordOp,
+    partition::{MapView, RecordOp},
 };
 use embergrid_node::runtime::Grid;
 use embergrid_service::{
@@ -93,8 +93,10 @@ impl ConnectorHost for Host {
         let reports = tasks.into_iter().map(|(id, status)| {
             let observed = status.observed();
             let report = TaskReport {
+                is_assigned: observed.is_assigned,
                 is_connected: observed.is_connected,
                 error: observed.error.or(observed.stall).map(|error| error.to_string()),
+                warnings: observed.warnings,
                 records: observed.records,
                 records_per_second: rates.get(&id).map_or(0.0, Rate::per_second),
                 repeats: observed.repeats,
@@ -104,7 +106,7 @@ impl ConnectorHost for Host {
                     records: observed.lag.records,
                     bytes: observed.lag.bytes,
                     seconds: observed.lag.seconds,
-                    wal_bytes: observed.lag.retained_bytes,
+                    wal_bytes: observed.wal_bytes,
                 },
                 entities: observed.entities,
                 has_scattered_entity: observed.has_scattered_entity,
@@ -117,24 +119,25 @@ impl ConnectorHost for Host {
 
 async fn run(options: Arc<Options>, catalog: Arc<Catalog>, probe: Probe) -> Result<Vec<String>> {
     let missing = || Error::not_found("it is not in the catalog");
+    // No view has the maps of a catalog that is not committed yet.
+    let compile = |map: &str| MapView::compile(&catalog, catalog.map(map)?).map(Arc::new);
     match probe {
         Probe::Connection(name) => adapter::check_connection(&options, catalog.connection(&name)?).await?,
         Probe::Source { name, preview } => {
             let source = catalog.sources().get(&name).ok_or_else(missing)?;
-            let source = Definition::of_source(source, &catalog, &options)?;
-            let items = adapter::check_source(&source, preview).await?;
-            return Ok(items
-                .into_iter()
-                .take(preview)
-                .map(|item| preview_line(&source.map.map, item))
-                .collect());
+            let source = Definition::of_source(source, compile(&source.spec.map)?, &catalog, &options)?;
+            let adapter::Checked { items, warning } = adapter::check_source(&source, preview).await?;
+            let lines = items.into_iter().take(preview).map(|item| preview_line(&source.map.map, item));
+            return Ok(lines.chain(warning.map(|warning| format!("warning: {warning}"))).collect());
         }
         Probe::Sink(name) => {
             let sink = catalog.sinks().get(&name).ok_or_else(missing)?;
-            adapter::check_sink(&Definition::of_sink(sink, &catalog, &options)?).await?;
+            let sink = Definition::of_sink(sink, compile(&sink.spec.map)?, &catalog, &options)?;
+            adapter::check_sink(&sink).await?;
         }
         Probe::CleanUp(source) => {
-            adapter::clean_up_source(&Definition::of_source(&source, &catalog, &options)?).await?;
+            let source = Definition::of_source(&source, compile(&source.spec.map)?, &catalog, &options)?;
+            adapter::clean_up_source(&source).await?;
         }
     }
     Ok(Vec::new())

@@ -13,12 +13,6 @@
 //!
 //! No error, status or log line here may show a record or a secret: those who see them may not be allowed to read the map.
 
-// The common part also serves the systems that a build leaves out. The build with all of them finds dead code.
-#![cfg_attr(
-    not(all(feature = "kafka", feature = "postgres", feature = "s3")),
-    allow(dead_code, unused_imports)
-)]
-
 mod adapter;
 mod dead_letters;
 mod decode;
@@ -40,5 +34,7 @@ mod status;
 mod supervisor;
 mod tls;
 
+#[doc(hidden)]
+pub use decode::Probe;
 pub use options::Options;
 pub use supervisor::Connectors;

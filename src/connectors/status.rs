@@ -9,19 +9,24 @@ use embergrid_base::types::{Error, SplitId};
 /// The number of entities in [`Observed::entities`].
 const SAMPLED_ENTITIES: usize = 64;
 
-/// The status that a task updates, and others read. It outlives the task's retries.
+/// The status that a task updates, and others read. It lasts as long as the connector, so that the counts of a task
+/// that has failed or moved still reach the metrics.
 #[derive(Debug, Default)]
 pub(crate) struct TaskStatus(Mutex<Observed>);
 
 /// The observations of a task.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Observed {
+    /// Whether the catalog places the task on this node now. If not, only the counts are valid.
+    pub(crate) is_assigned: bool,
     /// Whether it has reached the other system since it last started.
     pub(crate) is_connected: bool,
     /// The reason why it last started again, until it is connected; or why the other system is out of reach now.
     pub(crate) error: Option<Error>,
     /// The reason why a partition has not been taking its records.
     pub(crate) stall: Option<Error>,
+    /// The conditions that do not stop it, but need its user's attention.
+    pub(crate) warnings: Vec<String>,
     /// Records that are committed: to the map by a source, to the target by a sink.
     pub(crate) records: u64,
     /// Records that were read again and skipped.
@@ -29,6 +34,8 @@ pub(crate) struct Observed {
     pub(crate) dead_letters: u64,
     pub(crate) overruns: u64,
     pub(crate) lag: Lag,
+    /// The bytes of WAL that PostgreSQL keeps for the slot.
+    pub(crate) wal_bytes: Option<u64>,
     /// The monotonic time since which a sink has been behind, in microseconds. Its lag grows from there over all retries.
     pub(crate) behind_since_us: Option<u64>,
     /// The split of each of the entities with the least hashes: a sample that all nodes share.
@@ -44,8 +51,6 @@ pub(crate) struct Lag {
     pub(crate) bytes: Option<u64>,
     /// The age of the oldest record that is not committed; 0 if there is none.
     pub(crate) seconds: Option<f64>,
-    /// The bytes of WAL that PostgreSQL keeps for the slot.
-    pub(crate) retained_bytes: Option<u64>,
 }
 
 impl TaskStatus {
@@ -73,10 +78,18 @@ impl TaskStatus {
 }
 
 impl Observed {
-    /// Forgets everything but the counts, when a task gets another assignment.
+    /// Forgets everything but the counts and the WAL, when a task gets a new assignment.
     pub(crate) fn restart(&mut self) {
-        let Observed { records, repeats, dead_letters, overruns, .. } = *self;
-        *self = Observed { records, repeats, dead_letters, overruns, ..Observed::default() };
+        let Observed { records, repeats, dead_letters, overruns, wal_bytes, .. } = *self;
+        *self = Observed {
+            is_assigned: true,
+            records,
+            repeats,
+            dead_letters,
+            overruns,
+            wal_bytes,
+            ..Observed::default()
+        };
     }
 
     /// Notes that an entity with this hash has come in a split.

@@ -1,6 +1,11 @@
 //! Runs the tasks that the catalog places on this node, and restarts them.
 
-use std::{collections::BTreeMap, panic::AssertUnwindSafe, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    panic::AssertUnwindSafe,
+    sync::Arc,
+    time::Duration,
+};
 
 use futures_util::FutureExt;
 use parking_lot::Mutex;
@@ -10,13 +15,13 @@ use tokio::{
 };
 
 use crate::{
-    Options, dead_letters,
-    definition::Definition,
+    Options, adapter, dead_letters,
+    definition::{Definition, SourceDefinition},
     fault::{Fallible, Fault},
     sink, source,
-    status::TaskStatus,
+    status::{Observed, TaskStatus},
 };
-use embergrid_base::types::{Backoff, ConnectorId, Error, Result, SplitId};
+use embergrid_base::types::{Backoff, ConnectorId, Error, Generation, Result, SplitId};
 use embergrid_core::{
     catalog::{Catalog, Command, Connector, ConnectorCommand, Map, RunState, Sink, Source, TaskId},
     partition::View,
@@ -41,7 +46,7 @@ pub(crate) struct Shared {
     pub(crate) options: Arc<Options>,
     /// The threads of the connectors.
     pub(crate) runtime: Handle,
-    /// The status of each task that runs here.
+    /// The status of each task that runs or has run here.
     pub(crate) tasks: Mutex<BTreeMap<ConnectorId, Arc<TaskStatus>>>,
 }
 
@@ -104,21 +109,28 @@ enum Role {
         /// The splits here, if nodes share them. A task that reads all splits opens and closes them as it goes.
         splits: Vec<SplitId>,
         model_inputs: Vec<usize>,
-        has_lost_watermarks: bool,
+        /// After a recovery a new reader reads the lost records again. After a reset the task fails.
+        generations: Vec<Generation>,
     },
+    /// A source that is paused or has failed, and is only watched.
+    Stopped,
     Sink,
 }
 
 impl Assignment {
     fn new(grid: &Grid, view: &View, connector: &Connector, role: Role) -> Option<Self> {
-        let map = view.maps.get(&connector.map).filter(|_| connector.state == RunState::Running)?.map.clone();
+        let is_due = connector.state == RunState::Running || role == Role::Stopped;
+        let map = view.maps.get(&connector.map).filter(|_| is_due)?.map.clone();
         Some(Assignment { name: connector.name.clone(), task: connector.task_on(grid.me()), map, role })
     }
 
     fn of_source(grid: &Grid, catalog: &Catalog, view: &View, source: &Source) -> Option<Self> {
         let is_home = catalog.source_node(source) == Some(grid.me());
-        let is_spread =
-            catalog.connection(&source.spec.connection).is_ok_and(|connection| connection.spreads_splits());
+        let connection = catalog.connection(&source.spec.connection).ok()?;
+        if is_home && source.connector.state != RunState::Running && adapter::is_watched(connection) {
+            return Self::new(grid, view, &source.connector, Role::Stopped);
+        }
+        let is_spread = connection.spreads_splits();
         let is_here = |split: &SplitId| {
             is_spread && source.seek.is_none() && catalog.split_node(source, *split) == Some(grid.me())
         };
@@ -127,13 +139,8 @@ impl Assignment {
             return None;
         }
         let model_inputs = view.maps.get(&source.connector.map)?.model_inputs();
-        let has_lost_watermarks = catalog.has_lost_watermarks(source);
-        Self::new(
-            grid,
-            view,
-            &source.connector,
-            Role::Source { is_home, splits, model_inputs, has_lost_watermarks },
-        )
+        let generations = catalog.generations();
+        Self::new(grid, view, &source.connector, Role::Source { is_home, splits, model_inputs, generations })
     }
 
     fn of_sink(grid: &Grid, catalog: &Catalog, view: &View, sink: &Sink) -> Option<Self> {
@@ -166,17 +173,22 @@ async fn supervise(grid: Grid, shared: Arc<Shared>) {
             drop(task.await);
         }
         let mut statuses = shared.tasks.lock().clone();
-        statuses.retain(|id, _| wanted.contains_key(id));
+        let defined = connector_ids(&catalog);
+        statuses.retain(|id, _| defined.contains(id));
+        for (_, status) in statuses.iter().filter(|(id, _)| !wanted.contains_key(id)) {
+            status.update(|observed| observed.is_assigned = false);
+        }
         for (id, assignment) in wanted {
             let status = statuses.entry(id).or_default().clone();
             running.entry(id).or_insert_with(|| {
+                status.update(Observed::restart);
                 let task = Task {
                     grid: grid.clone(),
                     options: shared.options.clone(),
                     assignment: assignment.clone(),
                     status,
                 };
-                (assignment, tokio::spawn(task.keep_running()))
+                (assignment, tokio::spawn(task.start()))
             });
         }
         *shared.tasks.lock() = statuses;
@@ -184,6 +196,11 @@ async fn supervise(grid: Grid, shared: Arc<Shared>) {
             return;
         }
     }
+}
+
+fn connector_ids(catalog: &Catalog) -> BTreeSet<ConnectorId> {
+    let sources = catalog.sources().values().map(|source| source.connector.id);
+    sources.chain(catalog.sinks().values().map(|sink| sink.connector.id)).collect()
 }
 
 struct Task {
@@ -194,10 +211,34 @@ struct Task {
 }
 
 impl Task {
+    async fn start(self) {
+        match self.assignment.role {
+            Role::Source { .. } => {
+                tokio::join!(self.keep_running(), self.watch());
+            }
+            Role::Stopped => self.watch().await,
+            Role::Sink => self.keep_running().await,
+        }
+    }
+
+    /// Watches the other system of a source, apart from the attempts to read it.
+    async fn watch(&self) {
+        if let Some(source) = self.source() {
+            adapter::watch_source(&source, &self.status).boxed().await;
+        }
+    }
+
+    /// None if it has just been deleted.
+    fn source(&self) -> Option<SourceDefinition> {
+        let map = self.grid.view().maps.get(&self.assignment.map.id).cloned()?;
+        let catalog = self.grid.catalog();
+        Definition::of_source(catalog.sources().get(&self.assignment.name)?, map, &catalog, &self.options)
+            .ok()
+    }
+
     /// Runs until it is aborted, which a failure leads to by way of the catalog.
-    async fn keep_running(self) {
+    async fn keep_running(&self) {
         let (connector, mut backoff, mut logged) = (&self.assignment.name, RETRY, None);
-        self.status.update(|observed| observed.restart());
         loop {
             let started_us = self.grid.mono_us();
             let ended = AssertUnwindSafe(self.run()).catch_unwind().await;
@@ -226,7 +267,8 @@ impl Task {
 
     /// One attempt, from the latest catalog. `Ok` asks for another one, and is no error to show.
     async fn run(&self) -> Fallible<()> {
-        let Task { grid, options, assignment: Assignment { name, task, role, .. }, status } = self;
+        let Task { grid, options, assignment: Assignment { name, task, map, role }, status } = self;
+        let Some(map) = grid.view().maps.get(&map.id).cloned() else { return Ok(()) };
         let catalog = grid.catalog();
         let is_current = |connector: &Connector| connector.task_on(grid.me()) == *task;
         match role {
@@ -238,18 +280,19 @@ impl Task {
                 source::run(
                     grid,
                     &catalog,
-                    Definition::of_source(source, &catalog, options)?,
+                    Definition::of_source(source, map, &catalog, options)?,
                     *is_home,
                     status,
                 )
                 .boxed()
                 .await
             }
+            Role::Stopped => Ok(()),
             Role::Sink => {
                 let Some(sink) = catalog.sinks().get(name).filter(|sink| is_current(&sink.connector)) else {
                     return Ok(());
                 };
-                sink::run(grid, Definition::of_sink(sink, &catalog, options)?, status).boxed().await
+                sink::run(grid, Definition::of_sink(sink, map, &catalog, options)?, status).boxed().await
             }
         }
     }

@@ -76,10 +76,6 @@ impl Field<'_> {
     pub(super) fn set(&self, builder: &mut Builder<'_>, at: usize) -> Result<()> {
         let column = &builder.schema().columns()[at];
         match self {
-            Field::Scalar(Scalar::Timestamp(time)) if !time.is_in_range() => Err(Error::invalid(format!(
-                "the column `{}`: the time is out of range, which is the years 1 to 9999",
-                column.name
-            ))),
             Field::Scalar(value) => builder.set(at, *value),
             Field::Json(value) => set_json(builder, at, value),
             Field::Text(text) => match column.kind {

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use super::{
-    Field, Fields, Input, Metadata,
+    Field, Fields, Input, Metadata, check_size,
     field::{NoFields, Property},
+    json::{self, JsonReader},
 };
 use crate::{definition::SourceDefinition, source::Decoded};
 use embergrid_base::{
@@ -144,17 +145,27 @@ impl Mapping {
         self.removal(self.key(self.key, metadata, fields)?, metadata, fields)
     }
 
-    /// The removal of the row whose key is `@key`, for a record that has no fields.
+    /// The removal of the row that `@key` identifies, for a record without a value.
     pub(crate) fn tombstone(&self, metadata: &Metadata<'_>) -> Result<Decoded> {
-        let key = self.key(Origin::Property(Property::Key), metadata, &NoFields)?;
-        self.removal(key, metadata, &NoFields).map_err(|error| {
-            error
-                .hint("the key of a tombstone must identify its row: write a JSON object of key and affinity")
-        })
+        let hint = "the key of a tombstone must identify its row: write a JSON object of key and affinity";
+        match metadata.key.filter(|_| self.is_key_a_field()) {
+            Some(key) if json::object(key).is_some() => {
+                check_size(key)?;
+                JsonReader::new(self).read(key, &|fields| self.remove(metadata, fields))
+            }
+            // The output of a serializer may well be UTF-8, and would silently match no row.
+            Some([first, ..]) if first.is_ascii_control() && self.key_kind != Some(KeyKind::Bytes) => {
+                Err(Error::invalid("the key of the tombstone is binary").hint(hint))
+            }
+            _ => {
+                let key = self.key(Origin::Property(Property::Key), metadata, &NoFields)?;
+                self.removal(key, metadata, &NoFields).map_err(|error| error.hint(hint))
+            }
+        }
     }
 
     /// Whether the row's key is a field of the record, and not one of its properties.
-    pub(super) fn is_key_a_field(&self) -> bool {
+    pub(crate) fn is_key_a_field(&self) -> bool {
         matches!(self.key, Origin::Input(_))
     }
 

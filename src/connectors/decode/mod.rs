@@ -9,7 +9,7 @@
 //! - A **plain map** stores the bytes of the record unchanged. They are parsed only if the key is one of their fields.
 //! - A key is a string or an integer, and never empty. `@key` is UTF-8 text, unless its key or column is of type `bytes`.
 //! - A **tombstone** removes the row of `@key`. If the row's key is a field and `@key` is a JSON object, that object gives
-//!   the key and the affinity.
+//!   the key and the affinity; a binary `@key` is refused then, unless keys are of type `bytes`.
 //!
 //! | encoding | record |
 //! |---|---|
@@ -27,13 +27,14 @@ mod csv;
 mod field;
 mod json;
 mod mapping;
+mod probe;
 mod protobuf;
-#[cfg(test)]
 mod testing;
 #[cfg(test)]
 mod tests;
 mod text;
 
+pub use self::probe::Probe;
 use self::{
     csv::CsvReader,
     field::NoFields,
@@ -52,7 +53,7 @@ use embergrid_base::{
 };
 
 /// The largest record that is decoded.
-const MAX_RECORD_BYTES: usize = 4 << 20;
+pub(crate) const MAX_RECORD_BYTES: usize = 4 << 20;
 
 /// Decodes the records of the encodings `json`, `csv`, `text` and `protobuf`.
 pub(crate) struct Decoder {
@@ -111,20 +112,18 @@ impl Decoder {
         }
     }
 
-    /// The removal that a Kafka record without a value stands for.
-    pub(crate) fn tombstone(&mut self, metadata: &Metadata<'_>) -> Result<Decoded> {
-        let mapping = &self.mapping;
-        match metadata.key.filter(|key| mapping.is_key_a_field() && json::object(key).is_some()) {
-            Some(key) => {
-                check_size(key)?;
-                let remove = |fields: &dyn Fields| mapping.remove(metadata, fields);
-                match &self.reader {
-                    Reader::Json(reader) => reader.read(key, &remove),
-                    _ => JsonReader::new(mapping).read(key, &remove),
-                }
-            }
-            None => mapping.tombstone(metadata),
+    /// Fails if Protobuf's message indexes, which came apart from their record, are not those of the source's `message`.
+    #[cfg(any(test, feature = "kafka"))]
+    pub(crate) fn check_message_indexes(&self, indexes: &[u8]) -> Result<()> {
+        match &self.reader {
+            Reader::Protobuf(reader) => reader.skip_indexes(indexes).map(drop),
+            _ => Ok(()),
         }
+    }
+
+    /// The removal that a Kafka record without a value stands for.
+    pub(crate) fn tombstone(&self, metadata: &Metadata<'_>) -> Result<Decoded> {
+        self.mapping.tombstone(metadata)
     }
 }
 

@@ -1,10 +1,11 @@
 //! Protocol Buffers, decoded by a descriptor set.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, fmt::Display};
 
-use prost::encoding::decode_varint;
+use prost::{Message as _, encoding::decode_varint};
 use prost_reflect::{
     DescriptorPool, DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, ReflectMessage, Value,
+    prost_types::FileDescriptorSet,
 };
 use serde_json::{Map, Value as Json};
 
@@ -37,10 +38,7 @@ pub(super) struct Message<'a> {
 impl ProtobufReader {
     /// Fails if the descriptor set is invalid, lacks the message `name`, or the message lacks a required field.
     pub(super) fn new(mapping: &Mapping, descriptor_set: &[u8], name: &str) -> Result<Self> {
-        let pool = DescriptorPool::decode(descriptor_set).map_err(|error| {
-            Error::invalid(format!("`descriptor` is not a valid descriptor set: {error}"))
-                .hint("write it with `protoc --include_imports -o FILE`")
-        })?;
+        let pool = pool(descriptor_set)?;
         let descriptor = pool.get_message_by_name(name).ok_or_else(|| no_message(&pool, name))?;
         let paths =
             mapping.resolve(&format!("the message `{name}`"), |input| path(&descriptor, &input.name))?;
@@ -61,28 +59,52 @@ impl ProtobufReader {
         Ok(Message { reader: self, message })
     }
 
-    /// Strips Confluent's prefix: a zero, which no message begins with, the schema id, and the indexes that locate the
-    /// message's type in its file. Their count and the indexes are zigzag varints, and a count of 0 stands for `[0]`.
+    /// Strips Confluent's prefix: a zero, which no message begins with, the schema id, and the message indexes.
     fn payload<'r>(&self, record: &'r [u8]) -> Result<&'r [u8]> {
-        let [0, _, _, _, _, rest @ ..] = record else { return Ok(record) };
-        let mut rest = rest;
+        match record {
+            [0, _, _, _, _, rest @ ..] => self.skip_indexes(rest),
+            _ => Ok(record),
+        }
+    }
+
+    /// Skips the indexes that locate a message's type in its file, and fails if they are those of another type. Their count and
+    /// the indexes are zigzag varints, and a count of 0 stands for `[0]`.
+    pub(super) fn skip_indexes<'r>(&self, bytes: &'r [u8]) -> Result<&'r [u8]> {
+        let mut rest = bytes;
         let mut next_is = |number: u64| decode_varint(&mut rest).is_ok_and(|zigzag| zigzag == number << 1);
         // A descriptor's path alternates between field numbers and indexes.
         let mut indexes =
             self.descriptor.path().iter().skip(1).step_by(2).map(|index| u64::from(index.unsigned_abs()));
-        let is_expected = match record.get(5) {
+        let is_expected = match bytes.first() {
             Some(0) => next_is(0) && indexes.eq([0]),
             _ => next_is(indexes.len() as u64) && indexes.all(next_is),
         };
         if !is_expected {
             return Err(Error::invalid(format!(
-                "the record's prefix names another message than `{}`",
+                "the record's message indexes name another message than `{}`",
                 self.descriptor.full_name()
             ))
             .hint("build `descriptor` from the same .proto file as the producer's schema"));
         }
         Ok(rest)
     }
+}
+
+fn pool(descriptor_set: &[u8]) -> Result<DescriptorPool> {
+    let invalid = |error: &dyn Display| {
+        Error::invalid(format!("`descriptor` is not a valid descriptor set: {error}"))
+            .hint("write it with `protoc --include_imports -o FILE`")
+    };
+    let files = FileDescriptorSet::decode(descriptor_set).map_err(|error| invalid(&error))?.file;
+    // The library panics at any other syntax, such as that of editions.
+    if let Some(file) =
+        files.iter().find(|file| !matches!(file.syntax.as_deref(), None | Some("proto2" | "proto3")))
+    {
+        let (name, syntax) = (shown_name(file.name()), shown_name(file.syntax()));
+        return Err(Error::invalid(format!("`descriptor`: the file `{name}` has the syntax `{syntax}`"))
+            .hint("describe the message in `proto2` or `proto3`"));
+    }
+    DescriptorPool::decode(descriptor_set).map_err(|error| invalid(&error))
 }
 
 fn no_message(pool: &DescriptorPool, name: &str) -> Error {

@@ -1,4 +1,4 @@
-//! Definitions of sources for unit tests.
+//! Definitions of sources for unit tests and fuzzing.
 
 use std::sync::Arc;
 
@@ -19,16 +19,17 @@ use embergrid_core::{
 
 impl SourceDefinition {
     /// A source of the map `m`. `map` and `source` are the bodies of their TOML tables; `source` has neither `map` nor
-    /// `connection`, and the catalog does not check it.
+    /// `connection`, and the catalog does not check it. Panics if either is invalid.
     pub(crate) fn from_toml(map: &str, source: &str) -> Self {
         let mut catalog = Catalog::default();
         let node = Node { id: NodeId(1), name: "n1".into(), address: "a:1".into(), ..Node::default() };
-        catalog.apply(&Command::Found(Founding::alone(5, 1, node))).unwrap();
+        catalog.apply(&Command::Found(Founding::alone(5, 1, node))).expect("a new cluster");
         let document = resource::Source { place: "map.toml".into(), text: format!("[map.m]\n{map}") };
-        let catalog = admit(&catalog, &Command::Apply(ChangeSet::parse(&[document], None).unwrap())).unwrap();
-        let map = catalog.map("m").unwrap();
-        let spec: SourceSpec =
-            read_toml("source.toml", &format!("connection = 'c'\nmap = 'm'\n{source}")).unwrap();
+        let changes = ChangeSet::parse(&[document], None).expect("a map in TOML");
+        let catalog = admit(&catalog, &Command::Apply(changes)).expect("a valid map");
+        let map = catalog.map("m").expect("the applied map");
+        let spec: SourceSpec = read_toml("source.toml", &format!("connection = 'c'\nmap = 'm'\n{source}"))
+            .expect("a source in TOML");
         let connector = Connector {
             id: ConnectorId(1),
             name: "s".into(),
@@ -49,7 +50,7 @@ impl SourceDefinition {
         SourceDefinition {
             entry: Arc::new(entry),
             connection: Arc::new(ConnectionSpec::Files(connection)),
-            map: Arc::new(MapView::compile(&catalog, map).unwrap()),
+            map: Arc::new(MapView::compile(&catalog, map).expect("a valid map")),
             options: Arc::default(),
             cluster: catalog.cluster,
             partition_count: 1,

@@ -209,6 +209,27 @@ fn a_tombstone_needs_key_and_affinity() {
 }
 
 #[test]
+fn a_tombstone_with_a_serialized_key_is_refused() {
+    let map = "key = { name = 'id', type = 'str' }\ncolumns = [{ name = 'n', type = 'i64' }]";
+    let decoder = Decoder::new(&SourceDefinition::from_toml(map, "")).unwrap();
+    assert_eq!(decoder.tombstone(&metadata(b"abc")).unwrap().key.payload(), KeyRef::Str("abc"));
+    for key in [&b"\0\0\0\0\x07\x06abc"[..], b"\x0a\x03abc"] {
+        assert!(decoder.tombstone(&metadata(key)).unwrap_err().message.contains("binary"));
+    }
+}
+
+#[test]
+fn the_hint_for_a_time_in_another_unit_names_the_setting() {
+    let record = br#"{"id": 7, "card": "c", "amount": 1, "at": 1709208000}"#;
+    let hint = decoder("").decode(&metadata(b""), record).unwrap_err().hint.unwrap();
+    assert!(hint.contains(r#"in a source `time_unit = "s"`"#), "{hint}");
+    assert_eq!(
+        values(decoder("time_unit = 's'").decode(&metadata(b""), record))["at"],
+        "2024-02-29T12:00:00Z"
+    );
+}
+
+#[test]
 fn text_takes_the_named_groups() {
     let mut decoder = decoder(TEXT);
     let mut decode = |line: &str| decoder.decode(&metadata(b""), line.as_bytes());
@@ -281,6 +302,19 @@ fn protobuf_has_defaults_enums_and_well_known_types() {
     assert_eq!(values(decode(&PAYMENT[7..])), full);
     assert_eq!(values(decode(b"\x12\x01c")), json!({"card": "c", "amount": 0.0, "note": "WEB"}));
     assert!(decode(b"\0\0\0\0\x09\0\x12\x01c").unwrap_err().message.contains("another message"));
+    assert!(decoder.check_message_indexes(&[2, 2]).is_ok());
+    for indexes in [&[][..], &[0], &[2, 4], &[4, 2, 0]] {
+        assert!(decoder.check_message_indexes(indexes).is_err(), "{indexes:?}");
+    }
+}
+
+#[test]
+fn a_descriptor_set_of_an_edition_is_refused() {
+    let mut set = FileDescriptorSet::decode(&descriptor_set()[..]).unwrap();
+    set.file[1].syntax = Some("editions".into());
+    let mapping = Mapping::new(&source("")).unwrap();
+    let error = ProtobufReader::new(&mapping, &set.encode_to_vec(), "shop.Payment").err().unwrap();
+    assert!(error.message.contains("`shop.proto` has the syntax `editions`"), "{error}");
 }
 
 #[test]

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 
-/// The longest record. Of a longer one, only so many bytes are kept.
-pub(super) const MAX_RECORD_BYTES: usize = 4 << 20;
+use crate::decode::MAX_RECORD_BYTES;
+
 const BOM: &[u8] = b"\xEF\xBB\xBF";
 
 /// A record that is not blank.
@@ -13,6 +13,7 @@ pub(super) struct Record {
     pub(super) end: u64,
     /// Without line break and byte order mark.
     pub(super) bytes: Bytes,
+    /// Whether only its first [`MAX_RECORD_BYTES`] were kept.
     pub(super) is_overlong: bool,
 }
 

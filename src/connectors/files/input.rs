@@ -77,7 +77,11 @@ impl Input {
             content: Content::Immutable(xxh3_64(object.version.as_bytes())),
             is_wanted: object.size > 0,
         };
-        Ok(Listing { files: self.objects.iter().map(file).collect(), ..Listing::default() })
+        Ok(Listing {
+            files: self.objects.iter().map(file).collect(),
+            has_match: !self.objects.is_empty(),
+            ..Listing::default()
+        })
     }
 
     /// The entry that marks the present records of a file as read; none if it is still incomplete.

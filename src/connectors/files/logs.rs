@@ -16,7 +16,7 @@ use super::{
     framing::Framer,
     is_compressed,
     pattern::Pattern,
-    plan::{Content, File, Listing, inode_tag, log_key, log_order, same_head},
+    plan::{Content, File, Listing, Tail, inode_tag, log_key, log_order, same_head},
     records::Layout,
 };
 use embergrid_base::types::{Error, Result};
@@ -31,43 +31,61 @@ const MAX_ORIGINALS: usize = 8;
 /// Inode, time of the last write, and size. A file is read again only when they change.
 type Stamp = (u64, (i64, i64), u64);
 
+/// The beginning of a file.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Head {
+    /// It has a whole record after its header, and so this key.
+    Key(u64),
+    /// It has none. Its header and blank lines end at this position.
+    Incomplete(u64),
+}
+
 /// The log files of a source. All calls but those of `directory` block.
 pub(super) struct Logs {
     pub(super) directory: Directory,
     pattern: Pattern,
     layout: Layout,
-    /// The keys of the last listing.
-    keys: Mutex<HashMap<Stamp, Option<u64>>>,
+    /// The heads of the last listing.
+    heads: Mutex<HashMap<Stamp, Head>>,
 }
 
 impl Logs {
     pub(super) fn new(directory: Directory, pattern: &str, layout: Layout) -> Result<Arc<Self>> {
-        Ok(Arc::new(Logs { directory, pattern: Pattern::new(pattern)?, layout, keys: Mutex::default() }))
+        Ok(Arc::new(Logs { directory, pattern: Pattern::new(pattern)?, layout, heads: Mutex::default() }))
     }
 
     /// Lists all files beside those that match, for a rotation may give a file a name that does not.
     pub(super) fn list(&self, known: &BTreeSet<u64>) -> Result<Listing> {
-        let cached = std::mem::take(&mut *self.keys.lock());
-        let (mut listing, mut keys, mut files) = (Listing::default(), HashMap::new(), BTreeMap::new());
+        let cached = std::mem::take(&mut *self.heads.lock());
+        let (mut listing, mut heads, mut files) = (Listing::default(), HashMap::new(), BTreeMap::new());
         let mut entries = self.directory.list(&self.pattern.siblings()?)?;
         // Of several names of one file, the last counts.
         entries.sort_by_cached_key(|(path, _)| self.pattern.matches(path));
         for (path, metadata) in entries.into_iter().filter(|(path, _)| !is_compressed(path)) {
             let (inode, size, is_wanted) = (metadata.ino(), metadata.len(), self.pattern.matches(&path));
             let stamp = (inode, (metadata.mtime(), metadata.mtime_nsec()), size);
-            let key =
-                match cached.get(&stamp).map_or_else(|| self.identify(&path, inode), |key| Ok(Some(*key))) {
-                    Ok(Some(key)) => key,
-                    Err(error) if is_wanted => return Err(error),
-                    _ => continue,
-                };
-            keys.insert(stamp, key);
+            let head = match cached
+                .get(&stamp)
+                .map_or_else(|| self.identify(&path, inode), |head| Ok(Some(*head)))
+            {
+                Ok(Some(head)) => head,
+                Err(error) if is_wanted => return Err(error),
+                _ => continue,
+            };
+            heads.insert(stamp, head);
             listing.inodes.insert(inode_tag(inode));
-            files.extend(
-                key.map(|key| (key, (File { path, key, size, content: Content::Log, is_wanted }, stamp.1))),
-            );
+            listing.has_match |= is_wanted;
+            match head {
+                Head::Key(key) => {
+                    files.insert(key, (File { path, key, size, content: Content::Log, is_wanted }, stamp.1));
+                }
+                Head::Incomplete(start) if is_wanted && size > start => {
+                    listing.tails.push(Tail { path, start })
+                }
+                Head::Incomplete(_) => {}
+            }
         }
-        *self.keys.lock() = keys;
+        *self.heads.lock() = heads;
         for (file, _) in files.values() {
             let mut originals = Vec::new();
             if file.is_wanted && !known.contains(&file.key) {
@@ -85,31 +103,30 @@ impl Logs {
         Ok(listing)
     }
 
-    /// The key of a listed file, if it has one yet. The outer option is none if the path now names another file.
-    fn identify(&self, path: &str, inode: u64) -> Result<Option<Option<u64>>> {
+    /// The head of a listed file; none if the path now names another file.
+    fn identify(&self, path: &str, inode: u64) -> Result<Option<Head>> {
         match optional(self.directory.open(path))? {
-            Some(file) if file.metadata()?.ino() == inode => self.key(&file).map(Some),
+            Some(file) if file.metadata()?.ino() == inode => self.head(&file).map(Some),
             _ => Ok(None),
         }
     }
 
-    /// None until the first record after the header is whole.
-    fn key(&self, file: &OpenFile) -> Result<Option<u64>> {
-        let inode = file.metadata()?.ino();
+    fn head(&self, file: &OpenFile) -> Result<Head> {
+        let (inode, mut end) = (file.metadata()?.ino(), 0);
         for limit in HEAD_BYTES {
             let head = file.read(0..limit)?;
             let (mut framer, mut input) = (Framer::new(self.layout.is_csv, 0), &head[..]);
             let first =
                 std::iter::from_fn(|| framer.next(&mut input)).nth(usize::from(self.layout.has_header));
             match first {
-                Some(record) => return Ok(Some(log_key(xxh3_64(&head[..record.end as usize]), inode))),
+                Some(record) => return Ok(Head::Key(log_key(xxh3_64(&head[..record.end as usize]), inode))),
                 None if head.len() as u64 == HEAD_BYTES[1] => {
-                    return Ok(Some(log_key(xxh3_64(&head), inode)));
+                    return Ok(Head::Key(log_key(xxh3_64(&head), inode)));
                 }
-                None => {}
+                None => end = framer.end(),
             }
         }
-        Ok(None)
+        Ok(Head::Incomplete(end))
     }
 
     /// Whether a file is certainly not a copy of another. Between copy and truncation, `copytruncate` shows both.
@@ -127,7 +144,7 @@ impl Logs {
         let opened = self.directory.open(&file.path)?;
         let bytes = opened.read(range)?;
         // After the read, so that the bytes cannot be those of a file that was truncated and written again.
-        if self.key(&opened)? != Some(file.key) {
+        if self.head(&opened)? != Head::Key(file.key) {
             return Err(Error::conflict(format!("the file `{}` was rotated while it was read", file.path)));
         }
         Ok(bytes)

@@ -11,7 +11,8 @@
 //!
 //! # Log files: `json`, `csv` and `text` on disk
 //!
-//! They are tailed. A record is read once its line break is written. The order is by name, but `app.log.2`, `app.log.1` and
+//! They are tailed. A record is read once its line break is written; the status warns of one that stays incomplete.
+//! The order is by name, but `app.log.2`, `app.log.1` and
 //! `app.log-20270131` come before `app.log`. Compressed files (`.gz`, `.zst`, `.bz2`, `.xz`, `.lz4`, `.zip`) are ignored, so
 //! rotate with `delaycompress`. Let `path` match the rotated names too (`app.log*`): otherwise a file that is created and
 //! rotated while the source is not running is never read.
@@ -21,7 +22,8 @@
 //! - After `copytruncate`, the copy continues the old split, and the truncated file is a new one. A file that repeats the
 //!   beginning of a known file byte for byte counts as its copy, and waits until it differs.
 //! - A file that vanishes with unread bytes fails the source until `resume --skip`; so does an open file that has vanished
-//!   while the task was not running. One that shrinks but keeps its first record does too, and is then read from its start.
+//!   while the task was not running. One that shrinks but keeps its first record does too, and is then read from its start;
+//!   that is noticed only while it is shorter than what was read.
 //!
 //! # Lake files: Parquet anywhere, and every encoding on S3
 //!
@@ -43,20 +45,17 @@ mod input;
 mod logs;
 mod pattern;
 mod plan;
+mod probe;
 mod records;
 mod store;
 mod task;
+mod warnings;
 
 use std::sync::Arc;
 
 pub(crate) use self::store::{Object, Store};
 use self::{input::Input, task::FileTask};
-use crate::{
-    Options,
-    definition::SourceDefinition,
-    fault::Fallible,
-    source::{Item, SourceTask},
-};
+use crate::{Options, adapter::Checked, definition::SourceDefinition, fault::Fallible, source::SourceTask};
 use embergrid_base::{
     resource::connection::ConnectionSpec,
     types::{Class, Error, Result},
@@ -70,8 +69,8 @@ pub(crate) async fn check_connection(options: &Arc<Options>, connection: &Connec
     Store::open(options, connection)?.check().await
 }
 
-/// Checks the listing, and the header or the schema of the first file. There need not be a file yet.
-pub(crate) async fn check_source(source: &SourceDefinition, preview: usize) -> Result<Vec<Item>> {
+/// Checks the listing, and the header or the schema of the first file. It only warns if there is no file yet.
+pub(crate) async fn check_source(source: &SourceDefinition, preview: usize) -> Result<Checked> {
     let (mut input, mut items) = (Input::new(source)?, Vec::new());
     let listing = input.list(Default::default()).await?;
     for file in listing.files.iter().filter(|file| file.is_wanted).take(CHECKED_FILES) {
@@ -94,7 +93,7 @@ pub(crate) async fn check_source(source: &SourceDefinition, preview: usize) -> R
         }
     }
     items.truncate(preview);
-    Ok(items)
+    Ok(Checked { items, warning: warnings::no_match(&source.entry.spec, &listing) })
 }
 
 pub(crate) async fn run_source(task: &SourceTask) -> Fallible<()> {

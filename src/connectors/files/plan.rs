@@ -73,6 +73,18 @@ pub(super) struct Listing {
     pub(super) files: Vec<File>,
     /// The [tags](inode_tag) of all listed log files, also of those without a whole record.
     pub(super) inodes: BTreeSet<u64>,
+    /// Whether any file matches, even an empty one.
+    pub(super) has_match: bool,
+    /// The matching log files whose first record is incomplete. They have no key, and so are not among `files`.
+    pub(super) tails: Vec<Tail>,
+}
+
+/// An incomplete record at the end of a log file.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Tail {
+    pub(super) path: String,
+    /// The position of its first byte.
+    pub(super) start: u64,
 }
 
 /// The progress of an open split.
@@ -83,6 +95,8 @@ pub(super) struct Progress {
     pub(super) content: Content,
     /// The offset of the last record that was read.
     pub(super) end: u64,
+    /// The offset that an earlier task is known to have read. It is beyond `end` while records are read again.
+    pub(super) furthest: u64,
     /// The size of the file when it was last read to its end; none while it has unread records.
     pub(super) drained: Option<u64>,
     /// Whether the records up to `end` are no longer needed.
@@ -97,7 +111,23 @@ impl Progress {
             Some((key, version)) => (hex(key)?, Content::Immutable(hex(version)?)),
             None => (hex(&split.identity)?, Content::Log),
         };
-        Some(Progress { path: split.name.clone(), key, content, end, drained: None, is_released: false })
+        Some(Progress {
+            path: split.name.clone(),
+            key,
+            content,
+            end,
+            furthest: end,
+            drained: None,
+            is_released: false,
+        })
+    }
+
+    /// Its entry among the finished files, if the file itself is not listed.
+    fn finished(&self) -> (u64, u64) {
+        match self.content {
+            Content::Log => (self.key, self.end),
+            Content::Immutable(version) => (self.key, version),
+        }
     }
 }
 
@@ -120,6 +150,8 @@ pub(super) struct Plan {
     /// The unread bytes of the files that have no split yet.
     pub(super) waiting_bytes: u64,
     pub(super) losses: Vec<Loss>,
+    /// The incomplete records at which reading has stopped.
+    pub(super) tails: Vec<Tail>,
     /// Whether the file of an open split is missing for the first time. Later files must wait for another listing.
     pub(super) is_in_doubt: bool,
 }
@@ -155,7 +187,9 @@ impl Planner {
         for at in located.values() {
             starts.remove(at);
         }
-        let mut plan = Plan::default();
+        // The directory may be a mount point without its file system, so the files may come back.
+        let is_vacant = !listing.files.iter().any(|file| file.is_wanted);
+        let mut plan = Plan { tails: listing.tails.clone(), ..Plan::default() };
         for (&id, split) in open {
             match located.get(&split.key) {
                 Some(&at) => self.plan_open(&mut plan, &mut starts, (id, split), (at, &listing.files[at])),
@@ -164,7 +198,11 @@ impl Planner {
                     plan.losses.push(Loss::Vanished(split.path.clone()));
                     plan.change.close.push(id);
                 }
-                None => plan.change.close.extend(split.is_released.then_some(id)),
+                None if split.is_released => {
+                    plan.change.close.push(id);
+                    plan.change.finish.extend(is_vacant.then(|| split.finished()));
+                }
+                None => {}
             }
         }
         let open_keys: BTreeSet<_> = open.values().map(|split| split.key).collect();
@@ -173,8 +211,7 @@ impl Planner {
                 Some(&at) => {
                     self.plan_finished(&mut plan, &mut starts, (key, mark), (at, &listing.files[at]))
                 }
-                // The directory may be a mount point without its file system.
-                None if listing.files.is_empty() => {}
+                None if is_vacant => {}
                 None => plan.change.forget.extend(missed.get(&key)),
             }
         }
@@ -197,8 +234,13 @@ impl Planner {
         (id, split): (SplitId, &Progress),
         (at, file): (usize, &File),
     ) {
+        if file.content == Content::Log && split.drained.is_some_and(|size| size > split.end) {
+            plan.tails.push(Tail { path: file.path.clone(), start: split.end });
+        }
         // A copy may lack the last records that were read from its original.
-        let has_shrunk = file.content == Content::Log && file.key == split.key && file.size < split.end;
+        let has_shrunk = file.content == Content::Log
+            && file.key == split.key
+            && file.size < split.end.max(split.furthest);
         if has_shrunk || file.content != split.content {
             plan.change.close.push(id);
             give_up_changed(plan, starts, at, file);
@@ -227,7 +269,9 @@ impl Planner {
         } else if file.finished(mark).1 != mark {
             return give_up_changed(plan, starts, at, file);
         }
-        if file.content == Content::Log && file.size > mark && self.incomplete.get(&key) != Some(&file.size) {
+        if self.incomplete.get(&key) == Some(&file.size) {
+            plan.tails.push(Tail { path: file.path.clone(), start: mark });
+        } else if file.content == Content::Log && file.size > mark {
             starts.insert(at, mark);
         }
     }
@@ -293,7 +337,8 @@ mod tests {
     }
 
     fn listing(files: &[File]) -> Listing {
-        Listing { files: files.to_vec(), inodes: files.iter().map(|file| file.key & INODE_BITS).collect() }
+        let inodes = files.iter().map(|file| file.key & INODE_BITS).collect();
+        Listing { files: files.to_vec(), inodes, ..Listing::default() }
     }
 
     fn reading(
@@ -342,12 +387,41 @@ mod tests {
     }
 
     #[test]
+    fn files_are_remembered_while_none_matches() {
+        let (file, stray) = (log("a", 1, 1, 50), [File { is_wanted: false, ..log("README", 2, 2, 9) }]);
+        let closed = plan(&stray, &reading(&file, 50, Some(50), true), &[]).change;
+        assert_eq!((closed.close, &closed.finish[..]), (vec![ID], &[(file.key, 50)][..]));
+        for files in [&stray, &[file]] {
+            assert_eq!(plan(files, &BTreeMap::new(), &closed.finish).change, SplitChange::default());
+        }
+    }
+
+    #[test]
+    fn an_incomplete_record_is_reported_also_after_its_file_has_closed() {
+        let (files, tails) = ([log("a", 1, 1, 50)], [Tail { path: "a".into(), start: 40 }]);
+        assert_eq!(plan(&files, &reading(&files[0], 40, None, false), &[]).tails, []);
+        let mut planner = Planner::default();
+        let open = planner.plan(&listing(&files), &reading(&files[0], 40, Some(50), true), &BTreeMap::new());
+        let closed =
+            planner.plan(&listing(&files), &BTreeMap::new(), &open.change.finish.into_iter().collect());
+        assert_eq!((&open.tails[..], &closed.tails[..]), (&tails[..], &tails[..]));
+        assert_eq!(closed.change, SplitChange::default());
+    }
+
+    #[test]
     fn unread_bytes_are_lost_once_two_listings_lack_them() {
         let unread = reading(&log("a", 1, 1, 50), 20, None, false);
         let first = Planner::default().plan(&listing(&[]), &unread, &BTreeMap::new());
         assert!(first.is_in_doubt && first.losses.is_empty());
         assert_eq!(plan(&[], &unread, &[]).losses, [Loss::Vanished("a".into())]);
         assert_eq!(plan(&[], &reading(&log("a", 1, 1, 50), 50, Some(50), false), &[]).losses, []);
+    }
+
+    #[test]
+    fn a_log_that_is_shorter_than_any_watermark_has_changed() {
+        let file = [log("a", 1, 1, 30)];
+        let open = [(ID, Progress { furthest: 50, ..Progress::new(&file[0].split(0), 0).unwrap() })].into();
+        assert_eq!(plan(&file, &open, &[]).losses, [Loss::Changed("a".into())]);
     }
 
     #[test]

@@ -4,9 +4,9 @@ use std::fmt;
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::framing::{Framer, MAX_RECORD_BYTES, Record};
+use super::framing::{Framer, Record};
 use crate::{
-    decode::{Decoder, Metadata},
+    decode::{Decoder, MAX_RECORD_BYTES, Metadata},
     definition::SourceDefinition,
     source::Item,
 };

@@ -5,7 +5,8 @@ use std::{collections::BTreeMap, time::Duration};
 use super::{
     input::Input,
     is_outdated,
-    plan::{File, Listing, Loss, Plan, Planner, Progress},
+    plan::{Content, File, Listing, Loss, Plan, Planner, Progress},
+    warnings::{Tails, no_match},
 };
 use crate::{
     fault::{Fallible, Fault},
@@ -16,7 +17,7 @@ use embergrid_base::{
     resource::source::Start,
     types::{Class, Error, Offset, Result, SplitId},
 };
-use embergrid_core::catalog::{Seek, SplitChange};
+use embergrid_core::catalog::{Seek, Split, SplitChange};
 
 /// An idle source pauses at least so many times as long as a listing takes.
 const PAUSE_PER_LISTING: u64 = 10;
@@ -25,6 +26,7 @@ pub(super) struct FileTask<'a> {
     task: &'a SourceTask,
     input: Input,
     planner: Planner,
+    tails: Tails,
     splits: BTreeMap<SplitId, Progress>,
     writers: BTreeMap<SplitId, SplitWriter>,
     /// The split that was read last, whose records may not be committed yet.
@@ -38,6 +40,7 @@ impl<'a> FileTask<'a> {
             task,
             input,
             planner,
+            tails: Tails::default(),
             splits: BTreeMap::new(),
             writers: BTreeMap::new(),
             last_read: None,
@@ -58,6 +61,7 @@ impl<'a> FileTask<'a> {
             if let Some(loss) = plan.losses.first() {
                 return Err(self.lost(loss));
             }
+            self.publish_warnings(&listing, &plan);
             match self.hold_back_unreadable(&listing, &mut plan).await? {
                 Some(error) => self.task.status.retrying(error),
                 None => self.task.status.connected(),
@@ -103,7 +107,7 @@ impl<'a> FileTask<'a> {
         let mut skip = Vec::new();
         for (id, split) in self.task.splits() {
             let kept = self.task.kept_position(id, &split).await?;
-            self.splits.insert(id, Progress::new(&split, kept.major).ok_or_else(|| self.foreign_split())?);
+            self.track(id, &split, kept).await?;
             skip.push((id, kept));
         }
         // It takes two listings to miss a file.
@@ -118,12 +122,20 @@ impl<'a> FileTask<'a> {
         for (id, split) in self.task.source().splits.iter() {
             if !self.splits.contains_key(id) {
                 let writer = self.task.open(*id, split).await?;
-                let progress =
-                    Progress::new(split, writer.start().major).ok_or_else(|| self.foreign_split())?;
-                self.splits.insert(*id, progress);
+                self.track(*id, split, writer.start()).await?;
                 self.writers.insert(*id, writer);
             }
         }
+        Ok(())
+    }
+
+    /// Begins to track a split whose records are wanted after `start`.
+    async fn track(&mut self, id: SplitId, split: &Split, start: Offset) -> Fallible<()> {
+        let mut progress = Progress::new(split, start.major).ok_or_else(|| self.foreign_split())?;
+        if progress.content == Content::Log {
+            progress.furthest = self.task.furthest_position(id, split).await?.major;
+        }
+        self.splits.insert(id, progress);
         Ok(())
     }
 
@@ -140,6 +152,14 @@ impl<'a> FileTask<'a> {
             self.splits.entry(*id).and_modify(|split| split.drained = None);
         }
         Ok((listing, plan))
+    }
+
+    fn publish_warnings(&mut self, listing: &Listing, plan: &Plan) {
+        let (spec, now_us) = (&self.task.definition.entry.spec, self.task.mono_us());
+        self.tails.observe(&plan.tails, now_us);
+        let mut warnings = self.tails.warnings(spec.encoding, now_us);
+        warnings.extend(no_match(spec, listing));
+        self.task.status.update(|observed| observed.warnings = warnings);
     }
 
     /// Opens no split for a file that cannot be read yet, nor for those after it. Returns the reason.

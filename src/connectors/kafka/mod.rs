@@ -13,7 +13,7 @@
 //!   position after the record: its Kafka offset plus one.
 //! - Tombstones are ignored unless `tombstones = "remove"`. `@id` is `TOPIC/TOPIC_ID/PARTITION/OFFSET`.
 //! - Avro is read by the writer's schema, whose id is in the header `__value_schema_id` or in the record's prefix. JSON and
-//!   Protobuf may have that prefix too.
+//!   Protobuf may have that prefix too. Protobuf's message indexes, in the prefix or the header, must be those of `message`.
 //!
 //! # Sink
 //!
@@ -43,6 +43,7 @@ mod ffi;
 mod http;
 mod message;
 mod oauth;
+mod probe;
 mod progress;
 mod reader;
 mod records;

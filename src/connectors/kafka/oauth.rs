@@ -1,9 +1,6 @@
 //! Tokens for SASL OAUTHBEARER, by the OAuth 2 client credentials grant (RFC 6749, section 4.4).
 
-use std::{
-    sync::{Arc, mpsc},
-    time::UNIX_EPOCH,
-};
+use std::sync::{Arc, mpsc};
 
 use rdkafka::client::OAuthToken;
 use tokio::runtime::Handle;
@@ -14,6 +11,7 @@ use embergrid_base::{
     resource::connection::{KafkaConnection, SaslMechanism},
     types::{Error, Result},
 };
+use embergrid_node::runtime::Clock;
 
 /// The lifetime of a token whose endpoint states none. It is short, since renewing early does no harm.
 const DEFAULT_LIFETIME_S: u64 = 60;
@@ -68,11 +66,11 @@ impl TokenSource {
         let lifetime_s =
             lifetime.as_u64().or_else(|| lifetime.as_str()?.parse().ok()).unwrap_or(DEFAULT_LIFETIME_S);
         // librdkafka compares the expiry with the system's clock, not with cluster time.
-        let now_s = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+        let now = Clock::start().now().wall;
         Ok(OAuthToken {
             token: token.to_owned(),
             principal_name: self.client_id.clone(),
-            lifetime_ms: ((now_s + lifetime_s.min(86_400)) * 1_000).cast_signed(),
+            lifetime_ms: now.0 + (lifetime_s.min(86_400) * 1_000).cast_signed(),
         })
     }
 }

@@ -29,7 +29,8 @@ const SETTINGS: &[(&str, &str)] = &[
     ("auto.offset.reset", "error"),
     ("enable.auto.commit", "false"),
     ("enable.auto.offset.store", "false"),
-    // The prefetch queue holds 2 MiB, and one more response of each broker.
+    // The prefetch queue holds 2 MiB, and one more response of each broker, decompressed. No setting bounds that further: a broker
+    // sends its first batch whole, whatever `fetch.max.bytes` says.
     ("queued.max.messages.kbytes", "2048"),
     ("queued.min.messages", "8192"),
     ("message.max.bytes", "1000000"),
@@ -46,19 +47,20 @@ pub(super) struct Record {
     pub(super) key: Option<Box<[u8]>>,
     /// None for a tombstone.
     pub(super) value: Option<Bytes>,
-    /// The header `__value_schema_id`.
+    /// The header `__value_schema_id`, or of a tombstone `__key_schema_id`.
     pub(super) schema_id: Option<Box<[u8]>>,
 }
 
 impl Record {
     fn copy(message: &BorrowedMessage<'_>) -> Self {
+        let header = if message.payload().is_some() { c"__value_schema_id" } else { c"__key_schema_id" };
         Record {
             partition: message.partition(),
             offset: message.offset().cast_unsigned(),
             time: message.timestamp().to_millis().map(Timestamp).filter(|time| time.is_in_range()),
             key: message.key().map(Box::from),
             value: message.payload().map(Bytes::copy_from_slice),
-            schema_id: ffi::last_header(message, c"__value_schema_id"),
+            schema_id: ffi::last_header(message, header),
         }
     }
 

@@ -26,7 +26,7 @@ pub(super) struct RecordDecoder {
 
 enum Format {
     Avro(Box<(Mapping, Registry)>),
-    Other(Box<Decoder>, Encoding),
+    Other(Box<Decoder>),
 }
 
 impl RecordDecoder {
@@ -40,7 +40,7 @@ impl RecordDecoder {
                 })?;
                 Format::Avro(Box::new((Mapping::new(source)?, registry)))
             }
-            encoding => Format::Other(Box::new(Decoder::new(source)?), encoding),
+            _ => Format::Other(Box::new(Decoder::new(source)?)),
         };
         Ok(RecordDecoder { topic: spec.location().to_owned(), tombstones: spec.tombstones, format })
     }
@@ -52,8 +52,9 @@ impl RecordDecoder {
             if record.value.is_none() && self.tombstones == Tombstones::Ignore {
                 continue;
             }
-            if let (Format::Avro(avro), Some(value)) = (&mut self.format, &record.value)
-                && let Ok((id, _)) = SchemaId::split(record.schema_id.as_deref(), value)
+            if let Format::Avro(avro) = &mut self.format
+                && let Some(data) = avro_data(&avro.0, record)
+                && let Ok((id, _)) = SchemaId::split(record.schema_id.as_deref(), data)
             {
                 avro.1.load(id).await?;
             }
@@ -71,43 +72,31 @@ impl RecordDecoder {
         let metadata =
             Metadata { key: record.key.as_deref(), time: record.time, topic: &self.topic, id: Some(&id) };
         match (&mut self.format, record.value.as_deref()) {
-            (Format::Other(decoder, encoding), Some(value)) => {
-                decoder.decode(&metadata, without_prefix(*encoding, value))
+            (Format::Other(decoder), Some(value)) => {
+                if let Some((_, indexes)) = record.schema_id.as_deref().and_then(SchemaId::parse) {
+                    decoder.check_message_indexes(indexes)?;
+                }
+                decoder.decode(&metadata, value)
             }
-            (Format::Other(decoder, _), None) => decoder.tombstone(&metadata),
-            (Format::Avro(avro), Some(value)) => {
-                check_size(value)?;
+            (Format::Other(decoder), None) => decoder.tombstone(&metadata),
+            (Format::Avro(avro), value) => {
                 let (mapping, registry) = &**avro;
-                let (id, body) = SchemaId::split(record.schema_id.as_deref(), value)?;
-                mapping.write(&metadata, &registry.schema(id)?.decode(body)?)
+                let Some(data) = avro_data(mapping, record) else { return mapping.tombstone(&metadata) };
+                check_size(data)?;
+                let (id, body) = SchemaId::split(record.schema_id.as_deref(), data)?;
+                let fields = registry.schema(id)?.decode(body)?;
+                match value {
+                    Some(_) => mapping.write(&metadata, &fields),
+                    None => mapping.remove(&metadata, &fields),
+                }
             }
-            (Format::Avro(avro), None) => avro.0.tombstone(&metadata),
         }
     }
 }
 
-/// Strips the prefix of Confluent's serializers. Neither JSON nor a Protobuf message can begin with a zero byte.
-fn without_prefix(encoding: Encoding, value: &[u8]) -> &[u8] {
-    match (encoding, value) {
-        (Encoding::Json, [0, _, _, _, _, body @ ..]) => body,
-        // The message indexes follow: their number, and each of them, as zigzag varints.
-        (Encoding::Protobuf, [0, _, _, _, _, count @ 0..0x80, rest @ ..]) => {
-            let indexes = rest.split_inclusive(|byte| *byte < 0x80).take(usize::from(count / 2));
-            &rest[indexes.map(<[u8]>::len).sum()..]
-        }
-        _ => value,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_prefix_of_a_registry_is_stripped() {
-        assert_eq!(without_prefix(Encoding::Json, b"\0\0\0\0\x07{}"), b"{}");
-        assert_eq!(without_prefix(Encoding::Json, b"{\"a\":1}"), b"{\"a\":1}");
-        assert_eq!(without_prefix(Encoding::Protobuf, &[0, 0, 0, 0, 7, 0, 8, 1]), [8, 1]);
-        assert_eq!(without_prefix(Encoding::Protobuf, &[0, 0, 0, 0, 7, 4, 2, 0x80, 1, 8, 1]), [8, 1]);
-    }
+/// The part of a record whose Avro fields are read: its value, or the key of a tombstone if that has a schema id.
+fn avro_data<'a>(mapping: &Mapping, record: &'a Record) -> Option<&'a [u8]> {
+    let has_schema_id = |key: &&[u8]| record.schema_id.is_some() || key.starts_with(&[0]);
+    let key = record.key.as_deref().filter(|key| mapping.is_key_a_field() && has_schema_id(key));
+    record.value.as_deref().or(key)
 }

@@ -27,7 +27,7 @@ pub(super) enum SchemaId {
 }
 
 impl SchemaId {
-    /// The id from the header `__value_schema_id` or else from the value's prefix, and the Avro data.
+    /// The id from its header or else from the prefix of the value or key, and the Avro data.
     pub(super) fn split<'a>(header: Option<&[u8]>, value: &'a [u8]) -> Result<(Self, &'a [u8])> {
         let found = match header {
             Some(header) => Self::parse(header).map(|(id, _)| (id, value)),
@@ -38,7 +38,8 @@ impl SchemaId {
         })
     }
 
-    fn parse(bytes: &[u8]) -> Option<(Self, &[u8])> {
+    /// The id at the start of a header or a prefix, and the bytes after it.
+    pub(super) fn parse(bytes: &[u8]) -> Option<(Self, &[u8])> {
         match bytes.split_first()? {
             (0, rest) => {
                 rest.split_first_chunk().map(|(id, rest)| (Self::Number(u32::from_be_bytes(*id)), rest))

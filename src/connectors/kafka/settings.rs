@@ -1,5 +1,6 @@
 //! The librdkafka settings of a connection.
 
+use base64::{Engine as _, engine::general_purpose::STANDARD};
 use rdkafka::{ClientConfig, config::RDKafkaLogLevel};
 
 use crate::Options;
@@ -80,6 +81,9 @@ pub(super) fn config(options: &Options, connection: &KafkaConnection) -> Result<
             config.set(name, options.secret(secret)?);
         }
     }
+    if connection.tls && ca.is_none() {
+        config.set("ssl.ca.pem", system_certificates()?);
+    }
     if let Some(sasl) = &connection.sasl {
         config.set("sasl.mechanism", mechanism_name(sasl.mechanism));
         if sasl.mechanism != SaslMechanism::OauthBearer {
@@ -87,6 +91,23 @@ pub(super) fn config(options: &Options, connection: &KafkaConnection) -> Result<
         }
     }
     Ok(config)
+}
+
+/// The system's trust store as PEM, as the other connectors find it. A vendored OpenSSL would look only in `/usr/local/ssl`.
+fn system_certificates() -> Result<String> {
+    let certificates = rustls_native_certs::load_native_certs().certs;
+    if certificates.is_empty() {
+        return Err(Error::invalid("the node's system has no CA certificates")
+            .hint("install them (on Debian: `ca-certificates`), or give the connection a `ca`"));
+    }
+    let mut lines = Vec::new();
+    for certificate in &certificates {
+        lines.push("-----BEGIN CERTIFICATE-----".to_owned());
+        // 48 bytes make a line of 64 characters.
+        lines.extend(certificate.chunks(48).map(|chunk| STANDARD.encode(chunk)));
+        lines.push("-----END CERTIFICATE-----\n".to_owned());
+    }
+    Ok(lines.join("\n"))
 }
 
 fn mechanism_name(mechanism: SaslMechanism) -> &'static str {

@@ -32,7 +32,7 @@ pub(crate) async fn check_source(
 ) -> Result<Vec<Item>> {
     let mut decoder = checked_decoder(source, connection)?;
     let mut client = connect(&source.options, connection).await?;
-    client.subscribe(source.entry.spec.location(), Vec::new()).await?;
+    client.subscribe(source.entry.spec.location()).await?;
     let mut items = Vec::new();
     let mut deadline = std::pin::pin!(tokio::time::sleep(PREVIEW_TIME));
     while items.len() < preview {

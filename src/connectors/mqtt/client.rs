@@ -8,7 +8,7 @@ use std::{collections::VecDeque, io, sync::Arc, time::Duration};
 use bytes::BytesMut;
 use rumqttc::{
     ConnAck, Connect, ConnectAuth, ConnectProperties, ConnectReturnCode, Disconnect, DisconnectReasonCode,
-    Packet, QoS, RetainForwardRule, SubAck, Subscribe, SubscribeFilter, SubscribeReasonCode, Unsubscribe,
+    Packet, QoS, RetainForwardRule, SubAck, Subscribe, SubscribeFilter, SubscribeReasonCode,
 };
 use rustls::pki_types::ServerName;
 use tokio::{
@@ -18,8 +18,8 @@ use tokio::{
 };
 use tokio_rustls::TlsConnector;
 
-use super::frame::{Deframer, Frame, MAX_PACKET_BYTES, Message};
-use crate::Options;
+use super::frame::{Deframer, Frame, Message};
+use crate::{Options, decode::MAX_RECORD_BYTES};
 use embergrid_base::{
     resource::connection::MqttConnection,
     types::{Error, Result},
@@ -33,6 +33,8 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The longest silence of a broker, which answers pings.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 const READ_BYTES: usize = 64 << 10;
+/// The packet identifier of the subscription to the source's topic.
+const SUBSCRIPTION_ID: u16 = 1;
 
 trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {}
@@ -104,17 +106,8 @@ impl Client {
         })
     }
 
-    /// Subscribes with QoS 1 and without retained messages, and ends the subscriptions to `outdated` filters.
-    pub(super) async fn subscribe(&mut self, filter: &str, outdated: Vec<String>) -> Result<()> {
-        let filter = SubscribeFilter {
-            retain_forward_rule: RetainForwardRule::Never,
-            ..SubscribeFilter::new(filter, QoS::AtLeastOnce)
-        };
-        let mut packets = vec![Packet::Subscribe(Subscribe { pkid: 1, ..Subscribe::new(filter, None) })];
-        for (filter, pkid) in outdated.into_iter().zip(2..) {
-            packets.push(Packet::Unsubscribe(Unsubscribe { pkid, ..Unsubscribe::new(filter, None) }));
-        }
-        self.sender.send(packets).await?;
+    pub(super) async fn subscribe(&mut self, filter: &str) -> Result<()> {
+        self.sender.send(vec![subscription(SUBSCRIPTION_ID, [filter.to_owned()])]).await?;
         // A resumed session has its subscription, and sends its backlog before the answer, which the receiver checks then.
         if !self.is_resumed {
             let answer = timeout(HANDSHAKE_TIMEOUT, self.receiver.control()).await;
@@ -128,6 +121,15 @@ impl Client {
             .send(vec![Packet::Disconnect(Disconnect::new(DisconnectReasonCode::NormalDisconnection))])
             .await
     }
+}
+
+/// A subscription with QoS 1 and without retained messages.
+pub(super) fn subscription(pkid: u16, filters: impl IntoIterator<Item = String>) -> Packet {
+    let filters = filters.into_iter().map(|filter| SubscribeFilter {
+        retain_forward_rule: RetainForwardRule::Never,
+        ..SubscribeFilter::new(filter, QoS::AtLeastOnce)
+    });
+    Packet::Subscribe(Subscribe { pkid, ..Subscribe::new_many(filters, None) })
 }
 
 fn connect_packet(options: &Options, broker: &MqttConnection, session: Session) -> Result<Packet> {
@@ -188,10 +190,24 @@ impl Receiver {
         }
     }
 
+    /// Waits for the next packet; none if it is a message, which is kept for [`messages`](Self::messages).
+    pub(super) async fn answer(&mut self) -> Result<Option<Packet>> {
+        loop {
+            match self.deframer.next_frame()? {
+                Some(Frame::Control(packet)) => return check(&packet).map(|()| Some(*packet)),
+                Some(Frame::Message(message)) => {
+                    self.early.push_back(message);
+                    return Ok(None);
+                }
+                None => self.fill().await?,
+            }
+        }
+    }
+
     /// Waits for a packet other than a message.
     async fn control(&mut self) -> Result<Packet> {
         let mut bytes = 0;
-        while bytes <= MAX_PACKET_BYTES {
+        while bytes <= MAX_RECORD_BYTES {
             match self.deframer.next_frame()? {
                 Some(Frame::Control(packet)) => return Ok(*packet),
                 Some(Frame::Message(message)) => {
@@ -234,7 +250,7 @@ impl Sender {
 /// Fails if a packet refuses the subscription or ends the connection.
 fn check(packet: &Packet) -> Result<()> {
     match packet {
-        Packet::SubAck(SubAck { return_codes, .. }) => match return_codes.as_slice() {
+        Packet::SubAck(SubAck { pkid: SUBSCRIPTION_ID, return_codes, .. }) => match return_codes.as_slice() {
             [SubscribeReasonCode::Success(QoS::AtLeastOnce)] => Ok(()),
             codes => Err(Error::invalid(format!("expected a subscription with QoS 1, got {codes:?}"))
                 .hint("check `topic`, and that the broker lets this user subscribe to it with QoS 1")),

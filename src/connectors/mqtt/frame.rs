@@ -6,10 +6,9 @@
 use bytes::{Buf, Bytes, BytesMut};
 use rumqttc::Packet;
 
+use crate::decode::MAX_RECORD_BYTES;
 use embergrid_base::types::{Error, Result};
 
-/// The longest packet that is read whole.
-pub(super) const MAX_PACKET_BYTES: usize = 4 << 20;
 /// The part of a longer message that is kept: enough for any topic, and for its dead letter.
 const HEAD_BYTES: usize = 192 << 10;
 const PUBLISH: u8 = 3;
@@ -48,7 +47,7 @@ impl Deframer {
         let Some((&first, rest)) = self.buffer.split_first() else { return Ok(None) };
         let Some((length, digits)) = varint(rest)? else { return Ok(None) };
         let (header, is_message, is_truncated) =
-            (1 + digits, first >> 4 == PUBLISH, length > MAX_PACKET_BYTES);
+            (1 + digits, first >> 4 == PUBLISH, length > MAX_RECORD_BYTES);
         if is_truncated && !is_message {
             return Err(malformed());
         }
@@ -128,7 +127,7 @@ mod tests {
 
     #[test]
     fn a_long_message_is_truncated_and_the_next_one_is_whole() {
-        let messages = received(&[&vec![7; MAX_PACKET_BYTES], b"next"], 10_000);
+        let messages = received(&[&vec![7; MAX_RECORD_BYTES], b"next"], 10_000);
         assert_eq!((messages[0].id, messages[0].is_truncated), (Some(1), true));
         assert_eq!((messages[1].id, &messages[1].payload[..]), (Some(2), &b"next"[..]));
     }

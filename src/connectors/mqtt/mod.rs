@@ -17,6 +17,7 @@
 mod check;
 mod client;
 mod frame;
+mod marker;
 mod reader;
 
 pub(crate) use self::check::{check_connection, check_source};
@@ -49,24 +50,25 @@ pub(crate) async fn clean_up_source(source: &SourceDefinition, connection: &Mqtt
 
 async fn subscribe(task: &SourceTask, connection: &MqttConnection) -> Fallible<Client> {
     let (definition, source) = (&task.definition, task.source());
+    let client_id = definition.external_name();
     let session = Session {
-        client_id: definition.external_name(),
+        client_id: client_id.clone(),
         clean_start: matches!(source.seek, Some(Seek::To(_))),
         expiry_seconds: u32::try_from(connection.session_expiry_ms()?.div_ceil(1000)).unwrap_or(u32::MAX),
     };
     // Connecting takes the session away from any other node.
     task.require_lease()?;
     let mut client = Client::connect(&definition.options, connection, session).await?;
-    if !client.is_resumed && source.seek.is_none() {
-        // The next attempt must not mistake the session that has just begun for the lost one.
-        drop(client);
-        drop(clean_up_source(definition, connection).await);
+    if source.seek.is_none() && (!client.is_resumed || marker::is_replaced(&mut client, &client_id).await?) {
+        // Where the broker refuses markers, the next attempt would mistake the session that has just begun for the lost one.
+        if !client.is_resumed {
+            drop(client);
+            drop(clean_up_source(definition, connection).await);
+        }
         return Err(Fault::Fatal(lost_session(&source.connector.name)));
     }
-    let filter = source.spec.location();
-    let outdated =
-        source.splits.values().map(|split| split.name.clone()).filter(|name| name != filter).collect();
-    client.subscribe(filter, outdated).await?;
+    client.subscribe(source.spec.location()).await?;
+    marker::renew(&mut client, &client_id).await?;
     Ok(client)
 }
 

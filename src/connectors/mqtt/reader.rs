@@ -7,10 +7,10 @@ use tokio::{sync::mpsc, time::MissedTickBehavior};
 
 use super::{
     client::{Client, RECEIVE_MAXIMUM, Receiver, Sender},
-    frame::{MAX_PACKET_BYTES, Message},
+    frame::Message,
 };
 use crate::{
-    decode::{Decoder, Metadata},
+    decode::{Decoder, MAX_RECORD_BYTES, Metadata},
     source::{Item, SourceTask, SplitWriter},
     status::Lag,
 };
@@ -98,7 +98,7 @@ async fn acknowledge(
 pub(super) fn decode(decoder: &mut Decoder, messages: Vec<Message>, count: u64, now: Timestamp) -> Vec<Item> {
     let item = |(Message { topic, payload, is_truncated, .. }, number)| {
         let decoded = if is_truncated {
-            Err(Error::invalid(format!("the message is longer than {} MiB", MAX_PACKET_BYTES >> 20)))
+            Err(Error::invalid(format!("the message is longer than {} MiB", MAX_RECORD_BYTES >> 20)))
         } else {
             let topic = String::from_utf8_lossy(&topic);
             decoder.decode(&Metadata { key: None, time: Some(now), topic: &topic, id: None }, &payload)

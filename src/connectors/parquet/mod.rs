@@ -5,6 +5,8 @@
 //! restart skips the row groups before its position. [`embergrid_service::row_files::parquet`] lists the types. A row that does not
 //! fit the map is a dead letter; a file that is corrupt or lacks a required column is an error.
 //!
+//! A page can be decoded only as a whole, so the source holds the present page and the dictionary of each column beside its buffer.
+//!
 //! # Sink
 //! A sink writes `00000000000000000001.parquet`, `00000000000000000002.parquet` and so on into a directory of its own; a directory
 //! with the files of another sink, even a deleted one, is refused. A file appears atomically, is never empty, and closes at 128 MiB of
@@ -12,7 +14,9 @@
 //! `__position` (null for the rows of a snapshot). The changes of a row are in order, by file and within each file.
 //!
 //! Each change is written exactly once: a file's footer holds the checkpoint that follows its rows, and a file is created only if
-//! its number is free, which fences a stale task. Files may be moved or deleted once the cluster has recorded their number.
+//! its number is free, which fences a stale task. Files may be moved or deleted once the cluster has recorded their number. A task
+//! therefore also checks its node's lease before each file; one that is paused between that check and the file's creation is
+//! fenced only while the successor's file of that number is there.
 
 mod source;
 mod target;

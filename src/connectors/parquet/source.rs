@@ -20,6 +20,8 @@ use embergrid_service::row_files::parquet::{Batch, Footer, Reader, Value};
 
 /// Longer values are left out of a dead letter.
 const MAX_SHOWN_BYTES: usize = 16 << 10;
+/// The bytes of the records that are decoded at once. Those of a batch may be far more than its pages: a dictionary repeats values.
+const STEP_BYTES: usize = 1 << 20;
 
 /// The rows of one Parquet file, as records of a source. The offset of a row is its number, from 1.
 pub(crate) struct ParquetFile {
@@ -31,7 +33,8 @@ pub(crate) struct ParquetFile {
 
 /// The state that a blocking thread works on.
 struct Shared {
-    reader: Mutex<Reader>,
+    /// With the batch that it has read last.
+    reader: Mutex<(Reader, Option<Batch>)>,
     mapping: Mapping,
     /// The file's field for each input of the mapping.
     fields: Vec<Option<usize>>,
@@ -56,7 +59,7 @@ impl ParquetFile {
             .map(|input| find(&footer, &mapping, input))
             .collect::<Result<Vec<_>>>()?;
         let rows = footer.rows();
-        let reader = Mutex::new(footer.select(fields.iter().flatten().copied())?);
+        let reader = Mutex::new((footer.select(fields.iter().flatten().copied())?, None));
         let shared = Shared { reader, mapping, fields, path: object.path.clone(), id: id.to_owned() };
         Ok(ParquetFile { shared: Arc::new(shared), rows, position: 0 })
     }
@@ -70,7 +73,7 @@ impl ParquetFile {
         self.position = rows;
     }
 
-    /// Some hundred further rows; none at the end. Errors as in `open`. It is cancel safe.
+    /// Some further rows; none at the end. Errors as in `open`. It is cancel safe.
     pub(crate) async fn next(&mut self) -> Result<Option<Vec<Item>>> {
         let (shared, position) = (self.shared.clone(), self.position);
         let items = blocking(move || shared.read(position)).await?;
@@ -93,9 +96,23 @@ fn find(footer: &Footer, mapping: &Mapping, input: &Input) -> Result<Option<usiz
 
 impl Shared {
     fn read(&self, position: u64) -> Result<Option<Vec<Item>>> {
-        let mut reader = self.reader.lock();
-        reader.seek(position);
-        Ok(reader.next_batch()?.map(|batch| batch.rows().map(|row| self.item(&batch, row)).collect()))
+        let (reader, batch) = &mut *self.reader.lock();
+        batch.take_if(|batch| !batch.rows().contains(&position));
+        if batch.is_none() {
+            reader.seek(position);
+            *batch = reader.next_batch()?;
+        }
+        let Some(batch) = batch else { return Ok(None) };
+        let (mut items, mut bytes) = (Vec::new(), 0);
+        for row in position..batch.rows().end {
+            let item = self.item(batch, row);
+            bytes += item.decoded.as_ref().map_or(item.payload.len(), |decoded| decoded.op.size());
+            items.push(item);
+            if bytes >= STEP_BYTES {
+                break;
+            }
+        }
+        Ok(Some(items))
     }
 
     fn item(&self, batch: &Batch, index: u64) -> Item {

@@ -16,7 +16,7 @@
 //! - Changes are applied exactly once, in commit order per row and entity. `@time` is the time of the commit.
 //! - A delete removes the row, and an update of the key or the affinity removes the old row. With `write = "update"` no row is
 //!   removed.
-//! - `TRUNCATE`, a lost slot and a dropped table fail the source, until `resume --skip` or `reset`.
+//! - `TRUNCATE`, also of a partition, a lost slot and a dropped table fail the source, until `resume --skip` or `reset`.
 //! - `boolean`, `bytea` and timestamps keep their type; one without a zone is UTC. An array becomes JSON text, which fits a
 //!   vector. All else is parsed from its text by the map's column. `columns` may name a path into a `json` or `jsonb` column.
 //!   Generated columns are not replicated. A change above 4 MiB, old row included, is a dead letter.
@@ -29,6 +29,7 @@
 //!
 //! - A missing table is created, with the key and the affinity as its primary key, and later gets the map's new columns. Any other
 //!   table is never altered: it needs a unique index on these, and gets the columns that it has. A map without columns has `value`.
+//! - If the table is dropped or replaced, its rows are missing: the sink fails, until `resume --skip` or `reset`.
 //! - A row that a type, a constraint or a trigger refuses is a dead letter.
 //! - With `removals = "delete"` the table is a mirror: after a snapshot, the rows that it lacked are deleted, whoever wrote them.
 //!   The table's key type must then keep the text of a key as it is, since that tells its partition.
@@ -44,7 +45,7 @@ use std::sync::Arc;
 
 pub(crate) use self::{
     sink::{check_sink, open_target},
-    source::{check_source, clean_up_source, run_source},
+    source::{check_source, clean_up_source, run_source, watch_source},
 };
 use crate::Options;
 use embergrid_base::{resource::connection::PostgresConnection, types::Result};

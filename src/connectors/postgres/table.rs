@@ -30,6 +30,8 @@ pub(super) fn qualified(location: &str) -> Result<String> {
 
 /// A table that exists.
 pub(super) struct Table {
+    /// Its OID, which a later table of the same name does not have.
+    pub(super) id: u32,
     /// Its name in SQL.
     pub(super) name: String,
     pub(super) is_partitioned: bool,
@@ -42,15 +44,17 @@ pub(super) struct Table {
 pub(super) struct TableColumn {
     pub(super) name: String,
     pub(super) type_id: u32,
-    /// Its type in SQL, without a length: a cast to `varchar(5)` would cut a value that an assignment refuses.
+    /// Its type in SQL, without a length or a domain: a cast to `varchar(5)` would cut a value that an assignment refuses.
     pub(super) type_name: String,
 }
 
 impl Table {
     /// Describes the table of a connector, if it exists.
     pub(super) async fn find(session: &Session, location: &str) -> Result<Option<Table>> {
-        const TABLE: &str = "SELECT relkind::text, obj_description(oid, 'pg_class') FROM pg_class WHERE oid = to_regclass($1)";
-        const COLUMNS: &str = "SELECT attname::text, atttypid, format_type(atttypid, -1) FROM pg_attribute \
+        const TABLE: &str = "SELECT relkind::text, obj_description(oid, 'pg_class'), oid FROM pg_class WHERE oid = to_regclass($1)";
+        const COLUMNS: &str = "SELECT attname::text, atttypid, format_type((\
+               WITH RECURSIVE bases(id) AS (SELECT atttypid UNION SELECT typbasetype FROM pg_type JOIN bases ON oid = id) \
+               SELECT id FROM bases JOIN pg_type ON oid = id WHERE typtype <> 'd'), -1) FROM pg_attribute \
              WHERE attrelid = to_regclass($1) AND attnum > 0 AND NOT attisdropped AND attgenerated = '' ORDER BY attnum";
         let name = qualified(location)?;
         let Some(table) = session.rows(TABLE, &[&name]).await?.pop() else { return Ok(None) };
@@ -68,7 +72,13 @@ impl Table {
         };
         let rows = session.rows(COLUMNS, &[&name]).await?;
         let columns = rows.iter().map(column).collect::<std::result::Result<_, _>>().map_err(failed)?;
-        Ok(Some(Table { name, is_partitioned, comment: table.try_get(1).map_err(failed)?, columns }))
+        Ok(Some(Table {
+            id: table.try_get(2).map_err(failed)?,
+            name,
+            is_partitioned,
+            comment: table.try_get(1).map_err(failed)?,
+            columns,
+        }))
     }
 
     pub(super) fn column(&self, name: &str) -> Option<&TableColumn> {

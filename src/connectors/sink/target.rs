@@ -63,7 +63,7 @@ pub(crate) enum Item {
     /// The change of a row.
     Change(Change),
     /// A snapshot of this partition follows, the first or after an overrun. It may begin again before it ends.
-    SnapshotBegin(PartitionId),
+    SnapshotBegin(#[cfg_attr(not(feature = "postgres"), expect(dead_code))] PartitionId),
     /// All snapshots that have begun, in this task or an earlier one, are complete. A mirror drops the rows that they lacked.
     SnapshotEnd,
 }

@@ -13,6 +13,7 @@ use crate::{
     status::TaskStatus,
 };
 use embergrid_base::{
+    resource::connection::ConnectionSpec,
     row::RowRef,
     types::{Error, PartitionId},
 };
@@ -25,6 +26,8 @@ use embergrid_node::runtime::{Grid, Notice, Subscription};
 
 /// The longest wait for a notice, in microseconds. After it the sink knows that it has no backlog.
 const QUIET_US: u64 = 1_000_000;
+/// The interval at which a task without a lease checks for one.
+const LEASE_POLL_US: u64 = 50_000;
 
 /// A sink that has resumed.
 pub(super) struct Task<'a> {
@@ -138,6 +141,9 @@ impl Task<'_> {
         let commit = self.writer.begin_commit(self.subscription.partial_token(), self.grid.mono_us());
         self.publish_lag();
         if let Commit::Target(next) = &commit {
+            if matches!(*self.definition.connection, ConnectionSpec::Files(_) | ConnectionSpec::S3(_)) {
+                self.confirm_assignment().await?;
+            }
             self.target.commit(self.writer.stored(), next).await?;
         }
         let Committed { rows, report } = self.writer.end_commit(commit, self.grid.mono_us());
@@ -148,6 +154,18 @@ impl Task<'_> {
         }
         if report.is_some() {
             self.reports.send_replace(report);
+        }
+        Ok(())
+    }
+
+    /// Fails if another node may have taken over. Its files fence this task only until someone moves them away.
+    async fn confirm_assignment(&mut self) -> Fallible<()> {
+        // The lease of a busy node lapses briefly. To fail then would discard all rows of the file.
+        while !self.grid.holds_lease() {
+            self.grid.sleep_until(self.grid.mono_us() + LEASE_POLL_US).await;
+        }
+        if self.grid.catalog().sink_node(&self.definition.entry) != Some(self.grid.me()) {
+            return Err(Error::unavailable("the sink has moved to another node").into());
         }
         Ok(())
     }

@@ -27,7 +27,7 @@ use embergrid_base::{
 };
 use embergrid_core::{
     ingest::{DeadLetter, Progress, Refused, SourceReader},
-    partition::{BatchReply, MapView, RecordOp, SourceBatch},
+    partition::{BatchReply, MapView, RecordOp, SourceBatch, redact_error},
 };
 use embergrid_node::runtime::Grid;
 
@@ -85,9 +85,16 @@ impl State {
         self.failure.clone().filter(|_| self.reader.bytes() + self.letter_bytes == 0)
     }
 
-    pub(super) fn add_letter(&mut self, split: SplitId, offset: Offset, error: &Error, record: &[u8]) {
+    pub(super) fn add_letter(
+        &mut self,
+        id: String,
+        split: SplitId,
+        offset: Offset,
+        error: &Error,
+        record: &[u8],
+    ) {
         let letter = DeadLetter {
-            id: format!("{split}:{offset}"),
+            id,
             split: self.names.get(&split).cloned().unwrap_or_default(),
             offset: offset.to_string(),
             error: error.to_string(),
@@ -203,12 +210,11 @@ impl Driver {
                 }
                 Progress::Retrying(error) => failure = Some(error),
                 Progress::Refused(refused) => {
-                    state.add_letter(
-                        refused.record.split,
-                        refused.record.offset,
-                        &refused.error,
-                        &self.shown(&refused),
-                    );
+                    let (split, offset) = (refused.record.split, refused.record.offset);
+                    let id = DeadLetter::id_of_refused(split, offset, partition, self.grid.partition_count());
+                    // The readers of dead letters need no grant on the source's map.
+                    let error = redact_error(refused.error.clone());
+                    state.add_letter(id, split, offset, &error, &self.shown(&refused));
                 }
                 Progress::Gap => return false,
             }

@@ -32,6 +32,7 @@ pub(crate) struct SourceTask {
     /// The source as it was when the attempt began.
     pub(crate) definition: SourceDefinition,
     /// Whether this node finds the splits. Only a Kafka source has other tasks.
+    #[cfg_attr(not(feature = "kafka"), expect(dead_code))]
     pub(crate) is_home: bool,
     pub(crate) status: Arc<TaskStatus>,
     grid: Grid,
@@ -120,6 +121,12 @@ impl SourceTask {
             .zip(known.iter().zip(&present))
             .filter(|(_, (known, present))| known == present);
         Ok(kept.map(|(watermark, _)| *watermark).min().unwrap_or(split.start))
+    }
+
+    /// The greatest watermark of a split. Some partition skips the records up to there.
+    pub(crate) async fn furthest_position(&self, id: SplitId, split: &Split) -> Result<Offset> {
+        let watermarks = calls::watermarks(&self.grid, id, split.start).await?;
+        Ok(watermarks.iter().copied().max().unwrap_or(split.start))
     }
 
     /// Begins to read a split. Its records are wanted after [`SplitWriter::start`].

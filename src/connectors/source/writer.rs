@@ -7,7 +7,10 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::driver::{Driver, State};
 use embergrid_base::types::{Key, Offset, Result, SplitId};
-use embergrid_core::partition::{RecordOp, SourceRecord};
+use embergrid_core::{
+    ingest::DeadLetter,
+    partition::{RecordOp, SourceRecord},
+};
 
 /// The most records that are queued under one lock.
 const STEP_RECORDS: usize = 256;
@@ -90,7 +93,8 @@ impl SplitWriter {
                         observed.repeats += u64::from(!is_new);
                     }
                     Err(error) if state.reader.reject(split, offset) => {
-                        state.add_letter(split, offset, &error, &payload)
+                        let id = DeadLetter::id_of_rejected(split, offset);
+                        state.add_letter(id, split, offset, &error, &payload);
                     }
                     Err(_) => {}
                 }
@@ -105,6 +109,7 @@ impl SplitWriter {
     }
 
     /// The offset of the first record that was queued and is not committed, as a row or as a dead letter.
+    #[cfg(any(feature = "kafka", feature = "postgres"))]
     pub(crate) fn first_pending(&self) -> Option<Offset> {
         self.driver.state.lock().reader.first_pending(self.id)
     }
@@ -115,6 +120,7 @@ impl SplitWriter {
     }
 
     /// Waits until the watermarks of all partitions have reached an offset that was given, so that no new task reads up to it again.
+    #[cfg(feature = "postgres")]
     pub(crate) async fn settle(&self, upto: Offset) {
         self.committed(upto).await;
         self.driver.state.lock().reader.catch_up(self.driver.grid.mono_us());

@@ -24,10 +24,10 @@ use embergrid_node::runtime::Grid;
 
 /// The connectors of one node. It must not keep the [`Grid`] alive.
 pub trait ConnectorHost: Debug + Send + Sync {
-    /// Runs a probe on the connectors' threads, until the future is dropped. Returns one line for each previewed record.
+    /// Runs a probe on the connectors' threads, until the future is dropped. Returns one line for each previewed record and warning.
     fn probe(&self, catalog: Arc<Catalog>, probe: Probe) -> BoxFuture<'static, Result<Vec<String>>>;
 
-    /// The tasks that run on this node.
+    /// The tasks that run or have run on this node, of the connectors that still exist.
     fn tasks(&self) -> BTreeMap<ConnectorId, TaskReport>;
 }
 
@@ -52,10 +52,14 @@ pub enum Probe {
 /// The observations of a connector's task on one node.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct TaskReport {
+    /// Whether it runs on that node now. If not, only its counts are valid.
+    pub is_assigned: bool,
     /// Whether it has reached the external system.
     pub is_connected: bool,
     /// The reason why it is retrying.
     pub error: Option<String>,
+    /// The conditions that do not stop it, but need its user's attention.
+    pub warnings: Vec<String>,
     /// Records committed.
     pub records: u64,
     /// Records committed per second, recently.

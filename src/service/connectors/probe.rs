@@ -29,7 +29,7 @@ const CONCURRENT_PROBES: usize = 8;
 /// The records of a source that a dry run shows.
 const PREVIEW_RECORDS: usize = 5;
 
-/// The previewed records of each source, by its name.
+/// The previewed records and the warnings of each source, by its name.
 type Previews = BTreeMap<String, Vec<String>>;
 
 /// Probes for another node. The fields are JSON, because bincode cannot carry specs.
@@ -65,7 +65,7 @@ pub(super) fn serve(grid: &Grid, net: &Net, host: Arc<dyn ConnectorHost>) {
 }
 
 impl Service {
-    /// Checks the connections, sources and sinks that `set` creates or changes. A dry run adds previews to the `report`.
+    /// Checks the connections, sources and sinks that `set` creates or changes. Adds warnings to the `report`, and in a dry run previews.
     pub(crate) async fn check_connectors(
         &self,
         set: &ChangeSet,

@@ -101,13 +101,15 @@ impl Service {
         let mut samples = Vec::new();
         for (connector, node) in sources.chain(sinks) {
             let report = reports.get(&connector.id);
+            let task = report.filter(|report| report.is_assigned);
             let state = match connector.state {
                 RunState::Paused => Some(ConnectorState::Paused),
                 RunState::Failed(_) => Some(ConnectorState::Failed),
                 RunState::Running if node.is_none() => Some(ConnectorState::Retrying),
-                RunState::Running => report.map(task_state),
+                RunState::Running => task.map(task_state),
             };
-            let &TaskReport { records, repeats, dead_letters, overruns, lag, .. } = report.unwrap_or(&idle);
+            let &TaskReport { records, repeats, dead_letters, overruns, .. } = report.unwrap_or(&idle);
+            let lag = task.unwrap_or(&idle).lag;
             samples.push(ConnectorSample {
                 name: &connector.name,
                 states: ConnectorState::ALL.map(|one| (one.name(), Some(one) == state)).to_vec(),
@@ -138,14 +140,21 @@ fn should_run(status: &ConnectorStatus) -> bool {
 }
 
 /// Adds the reports of a connector's tasks, each with the name of its node, to the catalog's status.
-fn merge(status: &mut ConnectorStatus, tasks: &[(&str, &TaskReport)]) {
+fn merge(status: &mut ConnectorStatus, reports: &[(&str, &TaskReport)]) {
+    for (_, report) in reports {
+        status.records += report.records;
+        status.repeats += report.repeats;
+        status.overruns += report.overruns;
+    }
+    let tasks: Vec<_> = reports.iter().filter(|(_, report)| report.is_assigned).collect();
     let (mut entities, mut is_scattered) = (BTreeMap::new(), false);
-    for (node, task) in tasks {
-        status.nodes.push((*node).to_owned());
-        status.records += task.records;
+    for (node, task) in &tasks {
+        // The task of a stopped source only measures its WAL.
+        if should_run(status) {
+            status.nodes.push((*node).to_owned());
+        }
+        status.warnings.extend(task.warnings.iter().cloned());
         status.records_per_second += task.records_per_second;
-        status.repeats += task.repeats;
-        status.overruns += task.overruns;
         status.lag = ConnectorLag {
             records: combine(status.lag.records, task.lag.records, Add::add),
             bytes: combine(status.lag.bytes, task.lag.bytes, Add::add),
@@ -208,6 +217,7 @@ mod tests {
 
     fn task(split: u64, seconds: f64) -> TaskReport {
         TaskReport {
+            is_assigned: true,
             is_connected: true,
             records: 10,
             lag: ConnectorLag { records: Some(3), seconds: Some(seconds), ..ConnectorLag::default() },
@@ -227,6 +237,16 @@ mod tests {
         let status = merged(ConnectorState::Running, &[("a", &task(1, 4.0)), ("b", &task(1, 2.0))]);
         assert_eq!((status.state, status.records, status.warnings.len()), (ConnectorState::Running, 20, 0));
         assert_eq!((status.lag.records, status.lag.seconds, status.lag.bytes), (Some(6), Some(4.0), None));
+    }
+
+    #[test]
+    fn a_task_that_has_stopped_adds_only_its_counts() {
+        let stopped =
+            TaskReport { is_assigned: false, error: Some("overrun".into()), overruns: 1, ..task(2, 9.0) };
+        let status = merged(ConnectorState::Running, &[("a", &stopped), ("b", &task(1, 2.0))]);
+        assert_eq!((status.records, status.overruns, status.lag.seconds), (20, 1, Some(2.0)));
+        assert_eq!((status.state, status.warnings.len()), (ConnectorState::Running, 0));
+        assert_eq!(status.nodes, ["b"]);
     }
 
     #[test]

@@ -61,8 +61,10 @@ fn not_avro() -> Error {
     ))
 }
 
-fn full_name(name: &str, namespace: &str) -> String {
-    if name.contains('.') || namespace.is_empty() { name.to_owned() } else { format!("{namespace}.{name}") }
+fn full_name(name: &str, namespace: &str) -> Option<String> {
+    let is_full = name.contains('.') || namespace.is_empty();
+    let name = if is_full { name.to_owned() } else { format!("{namespace}.{name}") };
+    (name.len() <= MAX_NAME_BYTES).then_some(name)
 }
 
 fn parse_type(json: &Value, namespace: &str, named: &mut HashMap<String, Type>) -> Option<Type> {
@@ -92,7 +94,7 @@ fn parse_type(json: &Value, namespace: &str, named: &mut HashMap<String, Type>) 
         ("array", _) => Type::Array(Box::new(parse_type(json.get("items")?, namespace, named)?)),
         ("map", _) => Type::Map(Box::new(parse_type(json.get("values")?, namespace, named)?)),
         ("record" | "error" | "enum" | "fixed", _) => define(kind, json, namespace, named)?,
-        (name, _) => Type::Named(full_name(name, namespace)),
+        (name, _) => Type::Named(full_name(name, namespace)?),
     })
 }
 
@@ -108,8 +110,7 @@ fn parse_bytes(json: &Value, size: Option<usize>) -> Option<Type> {
 
 /// Adds a named type, and returns a reference to it.
 fn define(kind: &str, json: &Value, namespace: &str, named: &mut HashMap<String, Type>) -> Option<Type> {
-    let name = full_name(json["name"].as_str()?, json["namespace"].as_str().unwrap_or(namespace));
-    let name = Some(name).filter(|name| name.len() <= MAX_NAME_BYTES)?;
+    let name = full_name(json["name"].as_str()?, json["namespace"].as_str().unwrap_or(namespace))?;
     let namespace = name.rsplit_once('.').map_or("", |(namespace, _)| namespace);
     let text = |json: &Value| json.as_str().filter(|text| text.len() <= MAX_NAME_BYTES).map(str::to_owned);
     let defined = match kind {

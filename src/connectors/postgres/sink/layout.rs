@@ -173,13 +173,10 @@ pub(super) fn names(columns: &[Output]) -> String {
     list(columns, |_, column| quote(&column.name))
 }
 
+/// The rows of one array for each column. In the select list the arrays are read in step; in `FROM`, each would first be copied.
 fn unnest(columns: &[Output]) -> String {
-    format!(
-        "SELECT {} FROM unnest({}) AS batch ({})",
-        list(columns, |number, column| format!("c{number}::{}", column.type_name)),
-        list(columns, |number, _| format!("${number}::text[]")),
-        list(columns, |number, _| format!("c{number}"))
-    )
+    let cell = |number: usize, column: &Output| format!("unnest(${number}::text[])::{}", column.type_name);
+    format!("SELECT {}", list(columns, cell))
 }
 
 #[cfg(test)]
@@ -191,7 +188,7 @@ mod tests {
         let key = Output { name: "id".into(), type_name: "bigint".into(), origin: Origin::Key };
         assert_eq!(
             Layout { columns: vec![key], keys: 1 }.upsert("t"),
-            "INSERT INTO t (\"id\") OVERRIDING SYSTEM VALUE SELECT c1::bigint FROM unnest($1::text[]) AS batch (c1) \
+            "INSERT INTO t (\"id\") OVERRIDING SYSTEM VALUE SELECT unnest($1::text[])::bigint \
              ON CONFLICT (\"id\") DO NOTHING"
         );
     }

@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     definition::SinkDefinition,
-    fault::Fallible,
+    fault::{Fallible, Fault},
     sink::{Change, Item, Op, Policy, Rejected, Target},
 };
 use embergrid_base::{
@@ -57,6 +57,8 @@ pub(crate) async fn open_target(
         .run("SELECT set_config('synchronous_commit', 'local', false) WHERE current_setting('synchronous_commit') = 'off'")
         .await?;
     let tables = setup::prepare(&session, sink).await?;
+    // Before the commit, so that a sink that fails leaves no empty table.
+    require_same_table(&session, sink, &tables).await?;
     session.run("COMMIT").await?;
     let id = sink.external_name();
     let register =
@@ -70,6 +72,26 @@ pub(crate) async fn open_target(
     }
     let sink = sink.clone();
     Ok(Box::new(TableTarget { session, sink, id, tables, upsert, mirror, sequence: 0, is_open: false }))
+}
+
+/// Fails if the sink has committed to another table of this name since its last reset, unless a user has accepted that.
+async fn require_same_table(session: &Session, sink: &SinkDefinition, tables: &Tables) -> Fallible<()> {
+    let replaced = format!(
+        "SELECT 1 FROM {} WHERE id = $1 AND generation = {} AND target::oid <> '{}'",
+        tables.checkpoints, sink.entry.generation, tables.target_id
+    );
+    if sink.entry.may_skip || !session.exists(&replaced, &[&sink.external_name()]).await? {
+        return Ok(());
+    }
+    let name = &sink.entry.connector.name;
+    Err(Fault::Fatal(table_gone(sink).hint(format!(
+        "`embergrid connector resume {name} --skip` goes on without the rows that it had; \
+         `embergrid connector reset {name} --to earliest` writes the present rows again"
+    ))))
+}
+
+fn table_gone(sink: &SinkDefinition) -> Error {
+    Error::conflict(format!("the table `{}` was dropped or replaced", sink.entry.spec.location()))
 }
 
 struct TableTarget {
@@ -139,10 +161,15 @@ impl TableTarget {
         // A deferred constraint would fail the commit, where no row can be blamed.
         self.session.run("BEGIN; SET CONSTRAINTS ALL IMMEDIATE").await?;
         let lock = format!(
-            "SELECT generation, sweeping FROM {} WHERE id = $1 AND sequence = {} FOR UPDATE",
+            "SELECT generation, sweeping, to_regclass($2)::oid FROM {} WHERE id = $1 AND sequence = {} FOR UPDATE",
             self.tables.checkpoints, self.sequence
         );
-        let row = self.session.rows(&lock, &[&self.id]).await?.pop().ok_or_else(superseded)?;
+        let row =
+            self.session.rows(&lock, &[&self.id, &self.tables.target]).await?.pop().ok_or_else(superseded)?;
+        // A prepared statement would go on with any table of that name. The next attempt decides whether the sink fails.
+        if row.try_get::<_, Option<u32>>(2).map_err(failed)? != Some(self.tables.target_id) {
+            return Err(table_gone(&self.sink));
+        }
         if let Some(mirror) = &mut self.mirror {
             mirror.sweeping = row.try_get::<_, Vec<i32>>(1).map_err(failed)?.into_iter().collect();
             // The snapshots from before a reset will never be complete.
@@ -207,11 +234,12 @@ impl TableTarget {
     async fn store(&mut self, expected: Option<&Checkpoint>, next: &Checkpoint) -> Result<()> {
         self.begin().await?;
         let update = format!(
-            "UPDATE {} SET generation = {}, sequence = {}, token = $2, sweeping = $3, committed_at = now() \
-             WHERE id = $1 AND sequence = {} RETURNING 1",
+            "UPDATE {} SET generation = {}, sequence = {}, token = $2, sweeping = $3, target = '{}'::oid, \
+             committed_at = now() WHERE id = $1 AND sequence = {} RETURNING 1",
             self.tables.checkpoints,
             next.generation,
             next.sequence,
+            self.tables.target_id,
             expected.map_or(0, |expected| expected.sequence)
         );
         let sweeping: Vec<i32> = self.mirror.iter().flat_map(|mirror| &mirror.sweeping).copied().collect();

@@ -16,14 +16,17 @@ use embergrid_base::{resource::sink::Removals, types::Result};
 /// The comment of a table that a sink has created. Only such a table gets new columns.
 const MANAGED: &str = "Created by an Embergrid sink, which adds the new columns of its map.";
 
-/// `sequence` is 0 before the first commit. `sweeping` lists the partitions of a mirror whose snapshot has begun.
+/// `sequence` is 0 before the first commit. `sweeping` lists the partitions of a mirror whose snapshot has begun. `target` is
+/// the table of the last commit: a `regclass` is an OID, but is dumped and restored by name.
 const CHECKPOINTS: &str = "(id text PRIMARY KEY, name text NOT NULL, generation bigint NOT NULL DEFAULT 0, \
      sequence bigint NOT NULL DEFAULT 0, token text NOT NULL DEFAULT '', \
-     sweeping integer[] NOT NULL DEFAULT '{}', committed_at timestamptz)";
+     sweeping integer[] NOT NULL DEFAULT '{}', target regclass, committed_at timestamptz)";
 
 /// The tables of a sink, by their names in SQL. Its own ones are in the schema of the target.
 pub(super) struct Tables {
     pub(super) target: String,
+    /// The OID of the target.
+    pub(super) target_id: u32,
     pub(super) checkpoints: String,
     /// Only a mirror has it.
     pub(super) marks: Option<String>,
@@ -43,6 +46,7 @@ pub(super) async fn prepare(session: &Session, sink: &SinkDefinition) -> Result<
     let tables = Tables {
         layout: layout.within(&table)?,
         target: table.name,
+        target_id: table.id,
         checkpoints: format!("{schema}embergrid_sinks"),
         marks: is_mirror.then(|| format!("{schema}embergrid_sink_marks")),
     };

@@ -7,6 +7,7 @@ use pg_walstream::protocol::{LogicalReplicationMessage as Message, LogicalReplic
 
 use super::{
     Reading,
+    overlap::Overlap,
     position::{self, Step},
     replication::Event,
     rows::{Layout, Row, too_long},
@@ -30,6 +31,7 @@ pub(super) struct Changes<'a> {
     parser: LogicalReplicationParser,
     layouts: BTreeMap<u32, Layout>,
     transaction: Option<Transaction>,
+    overlap: Option<Overlap>,
     /// The records that were decoded and not yet taken.
     pub(super) items: Vec<Item>,
     /// The stream has no further records up to here.
@@ -46,6 +48,8 @@ struct Transaction {
     commit_lsn: u64,
     /// The number of its present change.
     change: u64,
+    /// Whether the snapshot had its rows.
+    is_known: bool,
 }
 
 impl Transaction {
@@ -55,13 +59,14 @@ impl Transaction {
 }
 
 impl<'a> Changes<'a> {
-    /// Decodes the records after `start`.
-    pub(super) fn new(reading: &'a Reading<'a>, start: Offset) -> Self {
+    /// Decodes the records after `start`, without those of the `overlap`.
+    pub(super) fn new(reading: &'a Reading<'a>, start: Offset, overlap: Option<Overlap>) -> Self {
         Changes {
             reading,
             parser: LogicalReplicationParser::with_protocol_version(1),
             layouts: BTreeMap::new(),
             transaction: None,
+            overlap,
             items: Vec::new(),
             reached: start,
             time: None,
@@ -88,8 +93,9 @@ impl<'a> Changes<'a> {
 
     fn handle_message(&mut self, message: Message) -> Result<()> {
         match message {
-            Message::Begin { final_lsn, timestamp, .. } => {
-                self.transaction = Some(Transaction { commit_lsn: final_lsn, change: 0 });
+            Message::Begin { final_lsn, timestamp, xid, .. } => {
+                let is_known = self.overlap.as_ref().is_some_and(|overlap| overlap.contains(xid, final_lsn));
+                self.transaction = Some(Transaction { commit_lsn: final_lsn, change: 0, is_known });
                 self.time = Some(Timestamp(timestamp.div_euclid(1_000) + EPOCH_MS));
             }
             Message::Commit { end_lsn, .. } => {
@@ -169,7 +175,7 @@ impl<'a> Changes<'a> {
     }
 
     fn push(&mut self, item: Item) {
-        if item.offset > self.reached {
+        if item.offset > self.reached && !self.transaction.is_some_and(|transaction| transaction.is_known) {
             self.reached = item.offset;
             self.items.push(item);
         }

@@ -31,9 +31,10 @@ pub(super) async fn server(session: &Session, reading: &Reading<'_>, user: &str)
             format!("run `ALTER TABLE {table} OWNER TO {role}`, or make the role a member of the owner"),
         ),
         (
-            "EXISTS (SELECT FROM pg_class WHERE oid = to_regclass($1) AND relpersistence = 'p')",
-            "the table is not written to the WAL",
-            format!("run `ALTER TABLE {table} SET LOGGED`"),
+            "NOT EXISTS (SELECT FROM pg_class WHERE relpersistence <> 'p' \
+             AND (oid = to_regclass($1) OR oid IN (SELECT relid FROM pg_partition_tree(to_regclass($1)))))",
+            "the table, or one of its partitions, is not written to the WAL",
+            format!("run `ALTER TABLE {table} SET LOGGED`, and the same for its partitions"),
         ),
         (
             "(SELECT count(*) FROM pg_replication_slots WHERE slot_name <> $2) \

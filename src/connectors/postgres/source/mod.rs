@@ -2,12 +2,16 @@
 
 mod changes;
 mod check;
+mod overlap;
 mod position;
+mod probe;
 mod replication;
 mod rows;
 mod slot;
 mod snapshot;
 mod stream;
+
+use std::time::Duration;
 
 use self::{
     rows::{Domains, Layout},
@@ -23,6 +27,7 @@ use crate::{
     definition::SourceDefinition,
     fault::{Fallible, Fault},
     source::{Item, SourceTask, SplitWriter},
+    status::TaskStatus,
 };
 use embergrid_base::{
     resource::{connection::PostgresConnection, source::Start},
@@ -80,6 +85,27 @@ pub(crate) async fn run_source(task: &SourceTask, connection: &PostgresConnectio
     stream::run(task, &server, &reading, &slot, &writer).await
 }
 
+/// Measures the WAL that the slot keeps, for ever. It holds no session in between, which would be in the way of the
+/// maintenance for which a source is paused.
+pub(crate) async fn watch_source(
+    source: &SourceDefinition,
+    connection: &PostgresConnection,
+    status: &TaskStatus,
+) {
+    loop {
+        let measured = async {
+            let session = Server::new(&source.options, connection)?.connect().await?;
+            Slot::new(&session, source).wal_bytes().await
+        };
+        // A running source reports the same errors.
+        let wal_bytes = measured.await.ok().flatten();
+        status.update(|observed| observed.wal_bytes = wal_bytes);
+        tokio::time::sleep(WATCH_INTERVAL).await;
+    }
+}
+
+const WATCH_INTERVAL: Duration = Duration::from_secs(5);
+
 /// Drops the slot and the publication of a source that was deleted.
 pub(crate) async fn clean_up_source(
     source: &SourceDefinition,
@@ -127,7 +153,7 @@ async fn begin(reading: &Reading<'_>, slot: &Slot<'_>, start: Start) -> Fallible
         return Err(Fault::Fatal(Error::invalid("a PostgreSQL source cannot start at a time").hint(remedy)));
     }
     let mut open = vec![new_stream(reading, slot).await?];
-    open.extend((start == Start::Earliest).then(|| snapshot::split(reading.location(), 0)));
+    open.extend((start == Start::Earliest).then(|| snapshot::split(reading.location(), 0, "")));
     Ok(SplitChange { open, ..SplitChange::default() })
 }
 

@@ -19,10 +19,12 @@ use tokio::{
 use tokio_postgres::types::PgLsn;
 use tokio_rustls::TlsConnector;
 
-use super::rows::MAX_RECORD_BYTES;
-use crate::postgres::{
-    error::{from_network, from_server, lost, unexpected},
-    session::{APPLICATION, SETTINGS, SILENCE, Server},
+use crate::{
+    decode::MAX_RECORD_BYTES,
+    postgres::{
+        error::{from_network, from_server, lost, unexpected},
+        session::{APPLICATION, SETTINGS, SILENCE, Server},
+    },
 };
 use embergrid_base::types::{Error, Result};
 

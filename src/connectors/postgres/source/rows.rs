@@ -7,18 +7,16 @@ use serde_json::Value;
 use tokio_postgres::types::{Kind, Type};
 
 use crate::{
-    decode::{Field, Fields, Input, Mapping},
+    decode::{Field, Fields, Input, MAX_RECORD_BYTES, Mapping},
     postgres::{error::failed, session::Session, text},
 };
 use embergrid_base::{
     row::Scalar,
     types::{Error, Result},
 };
+use embergrid_core::ingest::DeadLetter;
 
-/// A longer record is a dead letter.
-pub(super) const MAX_RECORD_BYTES: usize = 4 << 20;
-
-/// The reason for that dead letter.
+/// The reason for the dead letter of an oversized record.
 pub(super) fn too_long() -> Error {
     Error::invalid(format!("the record has more than {} MiB", MAX_RECORD_BYTES >> 20))
 }
@@ -102,8 +100,9 @@ impl Row<'_> {
     pub(super) fn to_json(&self) -> Bytes {
         let columns = self.layout.columns.iter().zip(&self.cells).enumerate();
         let members = columns.filter(|(at, _)| self.layout.reads(*at)).map(|(_, ((name, _), cell))| {
-            let text =
-                cell.text.map(|text| String::from_utf8_lossy(&text[..text.len().min(MAX_RECORD_BYTES)]));
+            let text = cell
+                .text
+                .map(|text| String::from_utf8_lossy(&text[..text.len().min(DeadLetter::RECORD_BYTES)]));
             (name.clone(), Value::from(text))
         });
         Value::Object(members.collect()).to_string().into()

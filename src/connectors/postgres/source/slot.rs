@@ -29,8 +29,6 @@ pub(super) struct Slot<'a> {
 pub(super) struct SlotState {
     /// The transactions that have committed before it are gone.
     pub(super) confirmed: u64,
-    /// The server keeps the WAL from here.
-    pub(super) restart: u64,
     /// The end of the WAL.
     pub(super) end: u64,
 }
@@ -42,7 +40,7 @@ impl<'a> Slot<'a> {
 
     /// None if the slot is gone or invalidated, or its publication no longer has the table.
     pub(super) async fn state(&self) -> Result<Option<SlotState>> {
-        const STATE: &str = "SELECT confirmed_flush_lsn, restart_lsn, pg_current_wal_flush_lsn() \
+        const STATE: &str = "SELECT confirmed_flush_lsn, pg_current_wal_flush_lsn() \
              FROM pg_replication_slots WHERE slot_name = $1 AND database = current_database() AND wal_status <> 'lost' \
              AND confirmed_flush_lsn IS NOT NULL AND restart_lsn IS NOT NULL AND EXISTS ( \
                  SELECT FROM pg_publication p JOIN pg_publication_rel r ON r.prpubid = p.oid \
@@ -50,20 +48,24 @@ impl<'a> Slot<'a> {
         let rows = self.session.rows(STATE, &[&self.name, &qualified(self.location)?]).await?;
         let Some(row) = rows.first() else { return Ok(None) };
         let lsn = |at: usize| row.try_get::<_, PgLsn>(at).map(u64::from).map_err(failed);
-        Ok(Some(SlotState { confirmed: lsn(0)?, restart: lsn(1)?, end: lsn(2)? }))
+        Ok(Some(SlotState { confirmed: lsn(0)?, end: lsn(1)? }))
+    }
+
+    /// The bytes of WAL that the slot keeps, also if it cannot be streamed; none if it is gone or invalidated.
+    pub(super) async fn wal_bytes(&self) -> Result<Option<u64>> {
+        const KEPT: &str = "SELECT (pg_current_wal_lsn() - restart_lsn)::bigint FROM pg_replication_slots \
+             WHERE slot_name = $1 AND restart_lsn IS NOT NULL";
+        let Some(row) = self.session.rows(KEPT, &[&self.name]).await?.pop() else { return Ok(None) };
+        Ok(Some(row.try_get::<_, i64>(0).map_err(failed)?.try_into().unwrap_or(0)))
     }
 
     /// Creates both, in place of earlier ones, and returns the first LSN. The server waits for the open transactions that have
     /// written.
     pub(super) async fn create(&self, table: &Table) -> Result<u64> {
         self.remove().await?;
-        // First, since changes are decoded with the catalog of their time.
-        let publish = format!(
-            "CREATE PUBLICATION {} FOR TABLE {} WITH (publish_via_partition_root = true)",
-            self.name,
-            table.own_rows()
-        );
-        self.session.run(&publish).await?;
+        // First, since changes are decoded with the catalog of their time. Not `publish_via_partition_root`, with which the server
+        // leaves out the `TRUNCATE` of a partition.
+        self.session.run(&format!("CREATE PUBLICATION {} FOR TABLE {}", self.name, table.own_rows())).await?;
         let create = "SELECT lsn FROM pg_create_logical_replication_slot($1::name, 'pgoutput')";
         let row =
             self.session.rows(create, &[&self.name]).await?.pop().ok_or_else(|| unexpected("no slot"))?;

@@ -11,7 +11,7 @@ use super::{
     missing,
     replication::{self, Event, Receiver, Sender},
     slot::Slot,
-    slot_lost,
+    slot_lost, snapshot,
 };
 use crate::{
     fault::Fallible,
@@ -66,7 +66,7 @@ pub(super) async fn run(
 
 impl Stream<'_> {
     async fn receive(&self, mut receiver: Receiver, reading: &Reading<'_>) -> Fallible<()> {
-        let mut changes = Changes::new(reading, self.writer.start());
+        let mut changes = Changes::new(reading, self.writer.start(), snapshot::overlap(self.task));
         loop {
             let mut is_idle = false;
             while !changes.is_truncated
@@ -86,7 +86,11 @@ impl Stream<'_> {
             if changes.is_truncated {
                 // `resume --skip` finds the place in the watermarks.
                 self.writer.settle(changes.reached).await;
-                return Err(missing(self.task, &format!("the table `{}` was truncated", reading.location())));
+                let part = if reading.table.is_partitioned { " or a partition of it" } else { "" };
+                return Err(missing(
+                    self.task,
+                    &format!("the table `{}`{part} was truncated", reading.location()),
+                ));
             }
             receiver.fill().await?;
         }
@@ -122,8 +126,7 @@ impl Stream<'_> {
                 Some(time) => now.map(|now| now.0.saturating_sub(time.0).max(0) as f64 / 1e3),
                 None => pending.is_none().then_some(0.0),
             };
-            let retained_bytes = Some(state.end.saturating_sub(state.restart));
-            self.task.status.set_lag(Lag { records: None, bytes: Some(bytes), seconds, retained_bytes });
+            self.task.status.set_lag(Lag { records: None, bytes: Some(bytes), seconds });
             tokio::time::sleep(TICK).await;
         }
     }

@@ -1,0 +1,47 @@
+//! The way into the decoders for `tests/fuzz`. Files, Kafka and PostgreSQL add their methods in their own `probe.rs`.
+
+use super::{Decoder, Mapping, Metadata, ProtobufReader, Reader};
+use crate::{definition::SourceDefinition, source::Decoded};
+use embergrid_base::{
+    row::Schema,
+    types::{Key, Result},
+};
+use embergrid_core::partition::RecordOp;
+
+/// A source that decodes the bytes that it is given, without a cluster or another system.
+pub struct Probe(pub(crate) SourceDefinition);
+
+impl Probe {
+    pub(crate) const METADATA: Metadata<'static> = Metadata { key: None, time: None, topic: "t", id: None };
+
+    /// Takes the bodies of the TOML tables of a map and its source, and panics if either is invalid.
+    pub fn new(map: &str, source: &str) -> Self {
+        Probe(SourceDefinition::from_toml(map, source))
+    }
+
+    /// The schema of the map.
+    pub fn schema(&self) -> Option<&Schema> {
+        self.0.map.map.schema().map(|schema| &**schema)
+    }
+
+    /// Decodes one record in the source's encoding.
+    pub fn record(&self, record: &[u8]) -> Result<(Key, RecordOp)> {
+        Decoder::new(&self.0)?.decode(&Self::METADATA, record).map(Self::parts)
+    }
+
+    /// Decodes the key of a tombstone.
+    pub fn tombstone(&self, key: &[u8]) -> Result<(Key, RecordOp)> {
+        Decoder::new(&self.0)?.tombstone(&Metadata { key: Some(key), ..Self::METADATA }).map(Self::parts)
+    }
+
+    /// Decodes a Protobuf message of the type `name`.
+    pub fn protobuf(&self, descriptor_set: &[u8], name: &str, record: &[u8]) -> Result<(Key, RecordOp)> {
+        let mapping = Mapping::new(&self.0)?;
+        let reader = Reader::Protobuf(ProtobufReader::new(&mapping, descriptor_set, name)?);
+        Decoder { mapping, reader }.decode(&Self::METADATA, record).map(Self::parts)
+    }
+
+    pub(crate) fn parts(Decoded { key, op }: Decoded) -> (Key, RecordOp) {
+        (key, op)
+    }
+}

@@ -1,0 +1,62 @@
+//! The overlap of snapshot and stream: the transactions that commit after the slot is created, and before the table is read.
+//!
+//! Their rows come twice. That is harmless while the first copy exists, but after it has expired the second is a new event.
+
+use crate::postgres::{
+    error::{failed, unexpected},
+    session::Session,
+};
+use embergrid_base::types::Result;
+
+/// The transactions that are visible in a snapshot. Ids have the 32 bits of the stream.
+pub(super) struct Overlap {
+    /// All have committed before this LSN, so ids that have wrapped around since are not mistaken for theirs.
+    end_lsn: u64,
+    /// The first id that had not ended.
+    xmax: u32,
+    /// The earlier ids that were in progress.
+    running: Vec<u32>,
+}
+
+impl Overlap {
+    /// Begins a transaction whose queries all see one snapshot. Returns its description, `LSN:xmin:xmax:running,...`.
+    pub(super) async fn begin(session: &Session) -> Result<String> {
+        const DESCRIBE: &str = "SELECT (pg_current_wal_insert_lsn() - '0/0'::pg_lsn)::text || ':' || pg_current_snapshot()::text";
+        session.run("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY").await?;
+        let row = session.rows(DESCRIBE, &[]).await?.pop().ok_or_else(|| unexpected("no snapshot"))?;
+        row.try_get(0).map_err(failed)
+    }
+
+    /// Reads a description.
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        let id = |text: &str| text.parse::<u64>().ok().map(|id| id as u32);
+        let mut parts = text.split(':');
+        let (end_lsn, xmax) = (parts.next()?.parse().ok()?, id(parts.nth(1)?)?);
+        let running = parts.next()?.split_terminator(',').map(id).collect::<Option<_>>()?;
+        Some(Overlap { end_lsn, xmax, running })
+    }
+
+    /// Whether the snapshot has the rows of a committed transaction.
+    pub(super) fn contains(&self, id: u32, commit_lsn: u64) -> bool {
+        commit_lsn < self.end_lsn
+            && id.wrapping_sub(self.xmax).cast_signed() < 0
+            && !self.running.contains(&id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_transactions_that_had_committed_are_in_a_snapshot() {
+        let overlap = Overlap::parse("900:10:20:10,15").unwrap();
+        assert_eq!(
+            [9, 10, 14, 15, 20].map(|id| overlap.contains(id, 899)),
+            [true, false, true, false, false]
+        );
+        assert!(!overlap.contains(14, 900));
+        let wrapped = Overlap::parse("900:4294967298:4294967298:").unwrap();
+        assert!(wrapped.contains(u32::MAX, 899) && !wrapped.contains(3, 899));
+    }
+}
