@@ -17,6 +17,8 @@ pub(crate) struct Arguments {
     rolling: bool,
     /// The clients write events and labels to a map with context.
     context: bool,
+    /// A source writes a scored map, and two sinks follow it.
+    connectors: bool,
     /// Nodes keep their rows on disks.
     durable: bool,
     /// The numbers of the troubles that come to pass; all, if none is named.
@@ -77,6 +79,7 @@ impl Arguments {
                 "--moves" => read.moves = true,
                 "--rolling" => read.rolling = true,
                 "--context" => read.context = true,
+                "--connectors" => read.connectors = true,
                 "--durable" => read.durable = true,
                 "--json" => read.json = true,
                 "--list" => read.list = true,
@@ -95,7 +98,9 @@ impl Arguments {
 
     /// What a seed of the cluster is to show.
     pub(crate) fn plan(&self) -> Plan {
-        assert!(!(self.rolling && self.context), "--rolling and --context are two workloads: choose one");
+        let workloads =
+            [self.rolling, self.context, self.connectors].into_iter().filter(|is_on| *is_on).count();
+        assert!(workloads <= 1, "--rolling, --context and --connectors are three workloads: choose one");
         let plan = if self.short { Plan::short() } else { Plan::full() };
         let storm_us = self.storm_ms.map_or(plan.storm_us, |ms| ms * 1_000);
         Plan {
@@ -103,6 +108,7 @@ impl Arguments {
             only_moves: self.moves,
             rolling: self.rolling,
             context: self.context,
+            connectors: self.connectors,
             durable: self.durable,
             only: self.only.clone(),
             chance: self.chance,

@@ -18,7 +18,7 @@ type Verdict = Result<(), String>;
 type Case = fn() -> Verdict;
 
 /// By name.
-pub(crate) const ALL: [(&str, Case); 17] = [
+pub(crate) const ALL: [(&str, Case); 18] = [
     ("the_search_for_an_order_refuses_what_cannot_be", the_search_for_an_order_refuses_what_cannot_be),
     ("the_search_for_an_order_finds_one_where_one_is", the_search_for_an_order_finds_one_where_one_is),
     ("the_promises_hold", the_promises_hold),
@@ -30,6 +30,7 @@ pub(crate) const ALL: [(&str, Case); 17] = [
     ("three_nodes_keep_the_promises", three_nodes_keep_the_promises),
     ("rolling_features_count_what_is_committed", rolling_features_count_what_is_committed),
     ("context_counts_each_event_once", context_counts_each_event_once),
+    ("connectors_move_each_record_once", connectors_move_each_record_once),
     ("rows_survive_on_disks", rows_survive_on_disks),
     ("moves_refuse_no_write", moves_refuse_no_write),
     ("a_seed_of_three_nodes_replays_to_the_same_trace", a_seed_of_three_nodes_replays_to_the_same_trace),
@@ -127,6 +128,20 @@ fn rolling_features_count_what_is_committed() -> Verdict {
 fn context_counts_each_event_once() -> Verdict {
     let common = ["labels", "lookups", "missed_reads", "promised", "early_replies", "feature_reads"];
     pass_and_reach(SEEDS / 10, &Plan { context: true, ..Plan::short() }, &common)
+}
+
+fn connectors_move_each_record_once() -> Verdict {
+    let common = [
+        "ingested",
+        "skipped_repeats",
+        "refused_records",
+        "rejected_records",
+        "sink_changes",
+        "sink_resumes",
+    ];
+    let plan = Plan { connectors: true, ..Plan::short() };
+    pass_and_reach(SEEDS / 10, &plan, &common)?;
+    pass_and_reach(SEEDS / 10, &Plan { durable: true, ..plan }, &["reread_after_recovery"])
 }
 
 fn rows_survive_on_disks() -> Verdict {

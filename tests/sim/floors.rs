@@ -77,6 +77,29 @@ const CONTEXT: [(&str, u64); 17] = [
     ("drained_when_full", 1_000),
 ];
 
+/// The same with connectors. The first is for runs without disks, and the last for those with disks.
+const CONNECTORS: [(&str, u64); 19] = [
+    ("reread_after_reset", 15_000),
+    ("promotions", 250),
+    ("handed_over", 300),
+    ("fills", 1_000),
+    ("ingested", 150_000),
+    ("skipped_repeats", 4_000),
+    ("stale_batches", 400),
+    ("lost_source_replies", 80),
+    ("overloaded_batches", 1_000),
+    ("refused_records", 2_000),
+    ("rejected_records", 2_000),
+    ("gaps", 1),
+    ("sink_changes", 250_000),
+    ("sink_overruns", 150),
+    ("sink_resumes", 600),
+    ("outdated_commits", 20),
+    ("fenced_commits", 20),
+    ("doubtful_commits", 60),
+    ("reread_after_recovery", 400),
+];
+
 /// The same where nodes have disks. The last three need a loss, which is not risked with `--rolling`.
 pub(crate) const DURABLE: [(&str, u64); 12] = [
     ("blackouts", 100),
@@ -128,6 +151,8 @@ pub(crate) fn reached(plan: &Plan, seen: &Seen, seeds: u64) -> Vec<Floor> {
     let count = |name: &str| counts.iter().find(|(of, _)| *of == name).map_or(0, |(_, count)| **count);
     let floor = |(name, least)| Floor { name, least, reached: count(name) * 100 / seeds };
     let table = match (plan.durable, plan.rolling) {
+        (true, _) if plan.connectors => &CONNECTORS[1..],
+        (false, _) if plan.connectors => &CONNECTORS[..CONNECTORS.len() - 1],
         (true, true) => &DURABLE[..DURABLE.len() - 3],
         (true, false) => &DURABLE,
         (false, true) => &ROLLING,

@@ -10,6 +10,7 @@
 //!   another throw of all that is left to chance;
 //! - `--rolling` has clients that write events to a map with rolling features, in place of the usual ones;
 //! - `--context` has clients that write events and labels to a map with windows of other entities and a lookup;
+//! - `--connectors` has a source that writes a scored map, and two sinks that follow it;
 //! - `--durable` gives the nodes disks that lose, tear, flip, fill up and fail, and has all of them down at once;
 //! - `--short` is for seeds as the cases run them, `--tell` tells on stderr what happens.
 //!
@@ -38,6 +39,7 @@ mod linear;
 mod mutants;
 mod payments;
 mod purchases;
+mod readings;
 mod seeds;
 mod shrink;
 

@@ -41,9 +41,9 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     }
     // A mutant may well make the product panic: that is a way to be caught.
     std::panic::set_hook(Box::new(|_| {}));
-    if let Some(Caught { seed, words }) = hunt(CLEAN, plan)
-        .or_else(|| [rolling, context, durable].into_iter().find_map(|plan| hunt(CLEAN / 4, plan)))
-    {
+    if let Some(Caught { seed, words }) = hunt(CLEAN, plan).or_else(|| {
+        [rolling, context, connectors, durable].into_iter().find_map(|plan| hunt(CLEAN / 4, plan))
+    }) {
         eprintln!("without a mutant, seed {seed} fails: {words}");
         return ExitCode::FAILURE;
     }
@@ -106,15 +106,16 @@ fn told(mutant: Mutant, most: u64, caught: Option<&Caught>) -> serde_json::Value
     })
 }
 
-/// A fault of rolling features or of context shows only in its workload, one of durability only where nodes have disks.
+/// A fault of rolling features, context or connectors shows only in its workload, one of durability only where nodes have disks.
 fn plans_for(mutant: Mutant) -> fn(u64) -> Plan {
     if mutant == Mutant::ShipsNoOlderLog {
         return |seed| Plan { only_moves: true, ..durable(seed) };
     }
     let breaks = |rule| mutant.rule().starts_with(&format!("Rule {rule}:"));
-    match (27..=43).chain(45..=46).chain(48..=49).chain(59..=68).find(|rule| breaks(*rule)) {
+    match (27..=43).chain(45..=46).chain(48..=49).chain(59..=77).find(|rule| breaks(*rule)) {
         Some(..=36) => rolling,
-        Some(59..) => context,
+        Some(59..=68) => context,
+        Some(69..) => connectors,
         Some(_) => durable,
         None => plan,
     }
@@ -126,6 +127,11 @@ fn rolling(seed: u64) -> Plan {
 
 fn context(seed: u64) -> Plan {
     Plan { context: true, ..plan(seed) }
+}
+
+/// Even seeds have `async` durability, with which a loss of power takes records.
+fn connectors(seed: u64) -> Plan {
+    Plan { connectors: true, durable: seed.is_multiple_of(2), ..Plan::full() }
 }
 
 fn durable(_: u64) -> Plan {

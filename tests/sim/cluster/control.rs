@@ -23,6 +23,8 @@ pub(crate) enum Asker {
     Sessions(NodeId, Incarnation),
     /// A node that starts, and which process on its machine that is.
     Start(NodeId, u64),
+    /// The task of a connector on a node.
+    Connector(NodeId),
     /// Nobody who would do anything about it.
     Operator,
 }
@@ -33,6 +35,7 @@ impl Asker {
             Asker::Supervisor(node, ..)
             | Asker::Primaries(node, ..)
             | Asker::Sessions(node, _)
+            | Asker::Connector(node)
             | Asker::Start(node, _) => Some(node),
             Asker::Operator => None,
         }

@@ -69,6 +69,11 @@ impl State {
         }
     }
 
+    /// The worst that a loss of power does to the contents of files.
+    pub(crate) fn drop_unsynced(&mut self) {
+        self.inodes.iter_mut().for_each(|inode| inode.bytes.truncate(inode.synced));
+    }
+
     /// It has free space, and responds.
     pub(crate) fn mend(&mut self) {
         (self.is_full, self.hangs) = (false, false);

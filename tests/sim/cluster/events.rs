@@ -1,9 +1,10 @@
 //! What can happen.
 
-use embergrid_base::types::{Error, Incarnation, Key, MapId, NodeId, PartitionId, SessionId};
+use embergrid_base::types::{Error, Generation, Incarnation, Key, MapId, NodeId, PartitionId, SessionId};
 use embergrid_core::feed::{self, SubscriberId};
+use embergrid_core::partition::Outcome;
 use embergrid_core::store::{Reader, Record};
-use embergrid_core::worker::{Forward, supervision};
+use embergrid_core::worker::{Forward, Input, supervision};
 
 use super::control::{Answer, Asked, Asker};
 use super::draft::{Reply, Sent, What};
@@ -11,6 +12,7 @@ use super::faults::{Flap, Swap};
 use super::oracle::reads::Expected;
 use super::process::Message;
 use super::stream::{StreamEvent, StreamId};
+use super::target::Transaction;
 
 pub(crate) enum Event {
     /// Something reaches a node, whichever start of it is there.
@@ -76,6 +78,10 @@ pub(crate) enum Event {
     Operator,
     /// The job that backfills features has its turn.
     Backfill(PartitionId),
+    /// The topic gets records.
+    Produce,
+    /// A commit reaches the target of the sink with that index.
+    Transaction(usize, Transaction),
 }
 
 /// What comes over the network.
@@ -92,6 +98,8 @@ pub(crate) enum Arrival {
         until_us: u64,
     },
     Subscriber(PartitionId, super::process::Subscription),
+    /// A source's batch, and the generation that its partition had when the reader began.
+    Records(Input, Generation),
 }
 
 /// Operations of a session that another node is to carry out.
@@ -172,6 +180,13 @@ pub(crate) enum Inner {
     Paid {
         slot: u64,
         answer: Result<What, Error>,
+    },
+    /// The tasks of connectors have a turn.
+    Connectors,
+    /// The call of a source is answered.
+    Called {
+        tag: u64,
+        answer: Result<Outcome, Error>,
     },
 }
 

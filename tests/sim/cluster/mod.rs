@@ -7,6 +7,7 @@
 //! - `network`, `control`: what lies between them;
 //! - `clients`, `subscriber`: who uses the cluster;
 //! - `connection`, `stream`, `draft`: how clients do;
+//! - `topic`, `target`: what a source reads, and sinks write;
 //! - `owed`, `places`: what nodes keep for them, and tell them;
 //! - `faults`: what goes wrong;
 //! - `oracle`: what must hold all the same;
@@ -30,6 +31,8 @@ mod process;
 mod seen;
 mod stream;
 mod subscriber;
+mod target;
+mod topic;
 mod trace;
 mod world;
 

@@ -47,6 +47,27 @@ pub(crate) fn score(
     scored
 }
 
+/// The same in runs with a source. Its records have no deadline, so every row gets a result, and each in its own time. The model
+/// refuses negative amounts.
+pub(crate) fn score_apart(
+    dice: &mut Dice,
+    tasks: Vec<(PartitionId, ScoreTask)>,
+    is_calm: bool,
+) -> Vec<(u64, Vec<Scored>)> {
+    let score = |(partition, task): (PartitionId, ScoreTask)| {
+        let fate = if is_calm { 99 } else { dice.below(100) };
+        let row = RowRef::new(task.map.map.schema().unwrap(), &task.row).unwrap();
+        let result = match fate {
+            0 => Err(Error::overloaded("the pool is full")),
+            _ if row.i64(0) < Some(0) => Err(Error::invalid("the amount is negative")),
+            _ => scores(&task, false),
+        };
+        let delay_us = if fate < 4 { dice.between(4_000, 60_000) } else { dice.between(20, 1_500) };
+        (delay_us, vec![(partition, task.ticket, result)])
+    };
+    tasks.into_iter().map(score).collect()
+}
+
 fn scores(task: &ScoreTask, is_wrong: bool) -> Result<Scores, Error> {
     let mut features = Features::new(&task.binding);
     let row = RowRef::new(task.map.map.schema().unwrap(), &task.row).unwrap();

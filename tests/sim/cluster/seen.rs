@@ -124,6 +124,31 @@ pub(crate) struct Seen {
     pub(crate) caught_up: u64,
     /// Reads of older entries from disk.
     pub(crate) disk_reads: u64,
+    /// Records that readers know to be applied, and those that primaries skipped by their watermarks.
+    pub(crate) ingested: u64,
+    pub(crate) skipped_repeats: u64,
+    /// Batches with records of a split that another node should read by then.
+    pub(crate) stale_batches: u64,
+    /// Replies to a source that the network lost, and batches that were refused for overload.
+    pub(crate) lost_source_replies: u64,
+    pub(crate) overloaded_batches: u64,
+    /// Dead letters of records that a partition refused, and of those that could not be decoded.
+    pub(crate) refused_records: u64,
+    pub(crate) rejected_records: u64,
+    /// Batches that found a gap.
+    pub(crate) gaps: u64,
+    /// Applied records that a new generation lacked.
+    pub(crate) reread_after_reset: u64,
+    pub(crate) reread_after_recovery: u64,
+    /// Changes and overruns that targets committed, and sinks that resumed from a checkpoint.
+    pub(crate) sink_changes: u64,
+    pub(crate) sink_overruns: u64,
+    pub(crate) sink_resumes: u64,
+    /// Commits of stale tasks that a table refused, and a topic.
+    pub(crate) outdated_commits: u64,
+    pub(crate) fenced_commits: u64,
+    /// Commits that their tasks took for failed.
+    pub(crate) doubtful_commits: u64,
 }
 
 impl Seen {
@@ -134,7 +159,7 @@ impl Seen {
     }
 
     /// All counts by name, without the trace.
-    pub(crate) fn each(&mut self) -> [(&'static str, &mut u64); 72] {
+    pub(crate) fn each(&mut self) -> [(&'static str, &mut u64); 88] {
         [
             ("steps", &mut self.steps),
             ("operations", &mut self.operations),
@@ -208,6 +233,22 @@ impl Seen {
             ("snapshots", &mut self.snapshots),
             ("caught_up", &mut self.caught_up),
             ("disk_reads", &mut self.disk_reads),
+            ("ingested", &mut self.ingested),
+            ("skipped_repeats", &mut self.skipped_repeats),
+            ("stale_batches", &mut self.stale_batches),
+            ("lost_source_replies", &mut self.lost_source_replies),
+            ("overloaded_batches", &mut self.overloaded_batches),
+            ("refused_records", &mut self.refused_records),
+            ("rejected_records", &mut self.rejected_records),
+            ("gaps", &mut self.gaps),
+            ("reread_after_reset", &mut self.reread_after_reset),
+            ("reread_after_recovery", &mut self.reread_after_recovery),
+            ("sink_changes", &mut self.sink_changes),
+            ("sink_overruns", &mut self.sink_overruns),
+            ("sink_resumes", &mut self.sink_resumes),
+            ("outdated_commits", &mut self.outdated_commits),
+            ("fenced_commits", &mut self.fenced_commits),
+            ("doubtful_commits", &mut self.doubtful_commits),
         ]
     }
 }

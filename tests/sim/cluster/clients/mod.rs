@@ -3,6 +3,7 @@
 mod counters;
 mod lists;
 mod members;
+mod meters;
 mod registers;
 mod scored;
 mod shops;
@@ -110,6 +111,11 @@ pub(crate) fn terminals() -> Vec<Client> {
 /// The clients of a run with context.
 pub(crate) fn shops() -> Vec<Client> {
     clients((0..6).map(|_| Box::new(shops::Shop::default()) as _).collect())
+}
+
+/// The clients of a run with connectors.
+pub(crate) fn meters() -> Vec<Client> {
+    clients(vec![Box::new(meters::Meter)])
 }
 
 /// The clients of any other run.

@@ -103,6 +103,7 @@ impl World {
         if self.control.latest().configurations().iter().any(|held| held.is_lost() && !held.is_recovering) {
             self.order(Command::ResetLost { unavailable: false });
         }
+        self.resume_connectors();
     }
 }
 

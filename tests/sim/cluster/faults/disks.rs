@@ -58,7 +58,7 @@ impl World {
     }
 
     /// The oracle of rolling features knows one generation, so no loss is risked there, nor beside a folder that is behind.
-    fn cut_power(&mut self, node: NodeId, roll: u64) {
+    pub(super) fn cut_power(&mut self, node: NodeId, roll: u64) {
         let may_lose = self.durability == Durability::Async;
         if !(may_lose && (self.plan.rolling || self.is_one_behind())) {
             self.machine(node).disk.0.lock().lose_power(&mut Dice::new(roll));

@@ -3,6 +3,7 @@
 //! Troubles are numbered, and each has dice of its own: whether one comes to pass shifts none of the others.
 
 mod alone;
+mod connectors;
 mod context;
 mod control;
 mod copies;
@@ -54,6 +55,8 @@ impl World {
             self.disturb_payments(&mut dice)
         } else if self.plan.context {
             self.disturb_purchases(&mut dice)
+        } else if self.plan.connectors {
+            self.disturb_connectors(&mut dice)
         } else {
             None
         };

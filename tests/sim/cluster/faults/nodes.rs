@@ -70,6 +70,7 @@ impl World {
         if self.control.leader == Some(node) {
             self.control.leader = None;
         }
+        self.end_connectors(node);
         self.break_links_to(node);
         self.owing.forgive(node);
     }
@@ -165,6 +166,12 @@ impl World {
         let machine = self.machine(node);
         machine.paused_until_us = machine.paused_until_us.max(until_us);
         format!("node {node} stands still until {until_us}")
+    }
+
+    pub(super) fn reach_memory_limit(&mut self, dice: &mut Dice) -> String {
+        let (node, for_us) = (self.any_node(dice), dice.between(100_000, 800_000));
+        self.machine(node).full_until_us = self.now_us + for_us;
+        format!("node {node} is at its memory limit for {for_us} us")
     }
 
     pub(super) fn set_clock(&mut self, dice: &mut Dice) -> Option<String> {

@@ -5,9 +5,9 @@ use embergrid_base::types::{Class, Error, MapId, RowVersion, Timestamp};
 use embergrid_core::partition::{Answer, Change, Entry, HistoryChange, Op, Outcome, Request, Ttl};
 use embergrid_core::store::Record;
 
-use super::{Timeline, Verdict, ensure};
+use super::{Timeline, Verdict, ensure, sources};
 use crate::asked::{condition, holds, old_is};
-use crate::grid;
+use crate::{grid, readings};
 
 /// The entry does what the request asks for.
 pub(super) fn explained(of: &Timeline, request: &Request, answer: &Answer, entry: &Entry) -> Verdict {
@@ -79,7 +79,9 @@ fn may_refuse(
     entry: &Entry,
 ) -> bool {
     let is_write = matches!(request.op, Op::Put { .. } | Op::Update(_));
-    let strict = of.view.maps.get(&request.map).is_some_and(|map| map.map.name == grid::STRICT);
+    let strict = of.view.maps.get(&request.map).is_some_and(|map| {
+        map.map.name == grid::STRICT || map.map.name == readings::MAP && map.rolling.is_none()
+    });
     match error.class {
         Class::Conflict => !condition(&request.op, before),
         Class::NotFound => matches!(request.op, Op::Update(_)) && before.is_none(),
@@ -113,7 +115,7 @@ pub(super) fn spontaneous(of: &Timeline, entry: &Entry) -> Verdict {
                 && grid::read(&of.view, *map, old.value()).0 == grid::read(&of.view, *map, new.value()).0
         }
         [Change::EvictSessions(_) | Change::EndSession(_)] => true,
-        _ => false,
+        _ => sources::explains(&of.view, entry),
     };
     ensure(expected, || format!("nobody asked for {entry:?}"))
 }

@@ -51,6 +51,11 @@ impl Follower {
         Follower { place: Place::Now(None), ..Follower::default() }
     }
 
+    /// One that resumes after a position, and does not know the rows.
+    pub(crate) fn at(place: Position) -> Self {
+        Follower { place: Place::At(place), ..Follower::default() }
+    }
+
     /// Up to where it knows everything.
     pub(crate) fn place(&self) -> Option<Position> {
         match self.place {

@@ -9,8 +9,8 @@ use embergrid_core::partition::{Answer, Change, Entry, Request, View};
 use embergrid_core::store::Record;
 
 use super::recoveries::OfferedLog;
-use super::{Verdict, cutover, effects, ensure, once, rolling, scores};
-use crate::{payments, purchases};
+use super::{Verdict, cutover, effects, ensure, once, rolling, scores, sources};
+use crate::{payments, purchases, readings};
 
 pub(crate) type Rows = BTreeMap<(MapId, Vec<u8>), Record>;
 
@@ -44,6 +44,7 @@ pub(crate) struct Timeline {
     pub(crate) scored_late: u64,
     pub(crate) expired: u64,
     pub(crate) ledger: rolling::Ledger,
+    pub(crate) sources: sources::Ledger,
 }
 
 impl History {
@@ -186,6 +187,7 @@ impl Timeline {
         ensure(entry.view == self.view.version, || format!("not at {}: {entry:?}", self.view.version))?;
         let request = entry.answered.as_ref().and_then(|answered| requests.get(&answered.id));
         self.ledger.append(&self.view, entry, request)?;
+        self.sources.append(&self.view, entry)?;
         self.entries.push(entry.clone());
         Ok(())
     }
@@ -208,6 +210,7 @@ impl Timeline {
         }
         if let Change::Put { map, new, .. } | Change::Scored { map, new, .. } = change
             && *map < MapId::HIDDEN
+            && !self.is_letters(*map)
             && !self.is_backfill(change)
         {
             let said = scores::check_kept(self, change)
@@ -227,6 +230,10 @@ impl Timeline {
 
     fn is_purchases(&self, map: MapId) -> bool {
         self.view.maps.get(&map).is_some_and(|view| view.map.name == purchases::MAP)
+    }
+
+    fn is_letters(&self, map: MapId) -> bool {
+        self.view.maps.get(&map).is_some_and(|view| view.map.name == readings::LETTERS)
     }
 
     /// The rows of the map with rolling features.

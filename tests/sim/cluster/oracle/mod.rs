@@ -25,18 +25,21 @@ pub(crate) mod restarts;
 mod rolling;
 mod scores;
 pub(crate) mod silence;
+pub(crate) mod sinks;
+pub(crate) mod sources;
 pub(crate) mod steps;
 pub(crate) mod time;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use embergrid_base::topology::partition_of;
-use embergrid_base::types::{CatalogVersion, Generation, Key, PartitionId, RequestId, Timestamp};
+use embergrid_base::types::{CatalogVersion, Generation, Key, MapId, PartitionId, RequestId, Timestamp};
 use embergrid_core::partition::{Entry, Request, View};
 
 pub(crate) use history::{History, Timeline};
 
+use super::target::Item;
 use crate::linear;
 
 pub(crate) type Verdict = Result<(), String>;
@@ -60,6 +63,10 @@ pub(crate) struct Oracles {
     pub(crate) turns: Turns,
     pub(crate) recoveries: recoveries::Recoveries,
     pub(crate) context: Option<context::Ledger>,
+    /// By sink and partition.
+    pub(crate) mirrors: BTreeMap<(usize, PartitionId), sinks::Mirror>,
+    /// The partitions that were sent a batch by a reader from before their present generation.
+    pub(crate) outlived: BTreeSet<PartitionId>,
 }
 
 impl Oracles {
@@ -77,6 +84,8 @@ impl Oracles {
             turns: Turns::default(),
             recoveries: recoveries::Recoveries::default(),
             context: None,
+            mirrors: BTreeMap::new(),
+            outlived: BTreeSet::new(),
         }
     }
 
@@ -110,6 +119,18 @@ impl Oracles {
         let Oracles { partitions, requests, views, .. } = self;
         let said = partitions[usize::from(partition.0)].published(entry, requests, views);
         said.map_err(|broken| format!("partition {partition}: {broken}"))
+    }
+
+    /// The target of a sink has committed an item.
+    pub(crate) fn delivered(
+        &mut self,
+        sink: usize,
+        partition: PartitionId,
+        item: &Item,
+        map: MapId,
+    ) -> Verdict {
+        let mirror = self.mirrors.entry((sink, partition)).or_default();
+        mirror.take(item, &self.partitions[usize::from(partition.0)], map)
     }
 
     /// Whether nothing was waived of the partition that holds the key.

@@ -9,7 +9,7 @@ use embergrid_core::store::{Lineage, Record};
 
 use super::{Timeline, Verdict, ensure};
 use crate::asked::{is_scored, keeps_lineage};
-use crate::{grid, payments, purchases};
+use crate::{grid, payments, purchases, readings};
 
 /// Checks a write that leaves the input of a score alone; none for any other change. Of the two columns that the model of
 /// payments reads, no write changes the rolling feature.
@@ -28,7 +28,8 @@ pub(super) fn check(of: &Timeline, map: MapId, record: &Record) -> Verdict {
     let lineage: Vec<_> = record.lineage().collect();
     let Some(binding) = view.bindings.first().filter(|_| !record.unscored()) else {
         let lenient = view.bindings.is_empty()
-            || [grid::LENIENT, grid::LATER, payments::MAP, purchases::MAP].contains(&view.map.name.as_str());
+            || [grid::LENIENT, grid::LATER, payments::MAP, purchases::MAP].contains(&view.map.name.as_str())
+            || view.map.name == readings::MAP && view.rolling.is_some();
         return ensure(lenient && score.is_none() && lineage.is_empty(), || "a score from nowhere".into());
     };
     let row = || RowRef::new(view.map.schema().unwrap(), record.value()).unwrap();

@@ -126,7 +126,7 @@ impl Trace {
         }
     }
 
-    fn add_input(&mut self, input: &Input) {
+    pub(super) fn add_input(&mut self, input: &Input) {
         self.add_kind(input);
         match input {
             Input::Request(partition, request) => {
@@ -135,6 +135,10 @@ impl Trace {
             }
             Input::Placement(catalog) => self.add((catalog.version, catalog.placement)),
             Input::View(view) => self.add(view.version),
+            Input::Source(partition, origin, batch) => {
+                self.add((partition, origin, batch.revision, batch.records.len()));
+                batch.ranges.iter().for_each(|range| self.add((range.split, range.after, range.upto)));
+            }
             other => self.add_text(other),
         }
     }

@@ -45,7 +45,10 @@ impl Trace {
             Event::Part { a, b, for_us } => self.add((a, b, for_us)),
             Event::Swap(swap) => self.add(swap),
             Event::Backfill(partition) => self.add(partition),
-            Event::Mend | Event::Clear | Event::Elect | Event::Operator => {}
+            Event::Transaction(sink, transaction) => {
+                self.add((sink, transaction.number, &transaction.next.token, transaction.items.len()));
+            }
+            Event::Mend | Event::Clear | Event::Elect | Event::Operator | Event::Produce => {}
         }
     }
 
@@ -66,13 +69,23 @@ impl Trace {
                 self.add(partition);
                 self.add_text(subscription);
             }
+            Arrival::Records(batch, generation) => {
+                self.add(generation);
+                self.add_input(batch);
+            }
         }
     }
 
     fn inner(&mut self, inner: &Inner) {
         self.add_kind(inner);
         match inner {
-            Inner::Work | Inner::Beat | Inner::Bookmark | Inner::Deposed | Inner::Disk | Inner::Synced => {}
+            Inner::Work
+            | Inner::Beat
+            | Inner::Bookmark
+            | Inner::Deposed
+            | Inner::Disk
+            | Inner::Synced
+            | Inner::Connectors => {}
             Inner::Wake(at_us) | Inner::SupervisorTick(at_us) => self.add(at_us),
             Inner::Post(message) => self.add_message(message),
             Inner::Look { read, reader } => self.add((read.slot, reader.epoch())),
@@ -97,6 +110,10 @@ impl Trace {
             Inner::Paid { slot, answer } => {
                 self.add(slot);
                 self.add_result(answer.as_ref());
+            }
+            Inner::Called { tag, answer } => {
+                self.add(tag);
+                self.add_answer(answer);
             }
         }
     }

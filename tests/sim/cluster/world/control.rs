@@ -37,7 +37,7 @@ impl World {
         let (id, life, applied) = (node.0, self.machine(node).life, self.machine(node).applied);
         let last = self.control.state(applied).member(node).map(|member| member.incarnation);
         let command = Command::StartNode {
-            node: super::node(id, self.durability),
+            node: super::node(id, self.durability, &self.plan),
             after: Some(last.unwrap_or(Incarnation(0))),
             found,
         };
@@ -130,6 +130,7 @@ impl World {
         self.trace.add_text((&asked.command, &answer));
         let (before, after) = (self.control.state(index - 1).clone(), self.control.state(index).clone());
         self.account(&asked.command, &answer, &before, &after)?;
+        self.check_generations(&asked.command, &before, &after)?;
         if after.version > before.version {
             self.view = self.control.view(&after);
             self.oracles.compiled(&self.view.clone());

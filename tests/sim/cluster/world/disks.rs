@@ -42,15 +42,16 @@ impl World {
         Ok((recovery, replayed))
     }
 
-    /// Small, so that segments and snapshots come and go all the time.
+    /// Small, so that segments and snapshots come and go all the time. Each of them syncs, so with connectors they are larger, and
+    /// a loss of power takes more records.
     fn storage_options(&self, node: NodeId, disk: &FaultyDisk) -> Options {
-        let mut dice = Dice::new(self.seed);
+        let (mut dice, scale) = (Dice::new(self.seed), if self.plan.connectors { 16 } else { 1 });
         Options {
             node,
             boot: Some(disk.0.lock().boot.to_string()),
             durability: self.durability,
-            segment_bytes: dice.one_of(&[2 << 10, 16 << 10]),
-            replay_bytes: dice.one_of(&[4 << 10, 64 << 10]),
+            segment_bytes: scale * dice.one_of(&[2 << 10, 16 << 10]),
+            replay_bytes: scale * dice.one_of(&[4 << 10, 64 << 10]),
             retain_ms: i64::MAX,
             retain_bytes: dice.one_of(&[0, 64 << 10, u64::MAX]),
             reserve_bytes: 1,

@@ -104,6 +104,9 @@ impl World {
         if self.lacks_seed() {
             return Some("the seed does not end".into());
         }
+        if let Some(lagging) = self.lagging_connector() {
+            return Some(lagging);
+        }
         if catalog.up().len() < self.members().count() {
             return Some("nodes are down".into());
         }
@@ -141,6 +144,7 @@ impl World {
             let late = self
                 .subscribers
                 .iter()
+                .filter(|subscriber| !subscriber.is_closed)
                 .find(|subscriber| subscriber.followers[usize::from(partition.0)].place() != end);
             late.map(|late| {
                 let place = late.followers[usize::from(partition.0)].place();
@@ -184,6 +188,7 @@ impl World {
         }
         self.oracles.check_order()?;
         self.check_rows()?;
+        self.check_connectors()?;
         self.sum_up();
         Ok(())
     }

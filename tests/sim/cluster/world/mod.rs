@@ -3,6 +3,7 @@
 mod backfills;
 mod clients;
 mod connections;
+mod connectors;
 mod context;
 mod control;
 mod disks;
@@ -21,7 +22,7 @@ use std::sync::Arc;
 
 use embergrid_base::types::{Incarnation, NodeId, PartitionId, SessionId};
 use embergrid_core::catalog::supervisor::Settings;
-use embergrid_core::catalog::{Founding, Node};
+use embergrid_core::catalog::{ConnectorSupport, Founding, Node};
 use embergrid_core::feed::SubscriberId;
 use embergrid_core::partition::{Limits, Timing, View};
 
@@ -40,7 +41,7 @@ use super::stream::{Stream, StreamId};
 use super::subscriber::Subscriber;
 use super::trace::Trace;
 use crate::dice::Dice;
-use crate::{grid, payments, purchases};
+use crate::{grid, payments, purchases, readings};
 use embergrid_core::catalog::Durability;
 
 pub(super) const PARTITIONS: u16 = 4;
@@ -68,6 +69,8 @@ pub(crate) struct Plan {
     pub(crate) rolling: bool,
     /// The clients write events and labels to a map with context.
     pub(crate) context: bool,
+    /// A source writes a scored map, and two sinks follow it.
+    pub(crate) connectors: bool,
     /// Nodes keep their rows on disks, with `async` or `sync` by the seed.
     pub(crate) durable: bool,
     /// The numbers of the troubles that come to pass; all, if none is named.
@@ -90,6 +93,7 @@ impl Plan {
             only_moves: false,
             rolling: false,
             context: false,
+            connectors: false,
             durable: false,
             only: None,
             chance: 0,
@@ -119,6 +123,9 @@ impl Plan {
         }
         if self.context {
             text += " --context";
+        }
+        if self.connectors {
+            text += " --connectors";
         }
         if self.durable {
             text += " --durable";
@@ -170,6 +177,7 @@ pub(crate) struct World {
     clients: Vec<Client>,
     backfills: [backfills::Backfill; PARTITIONS as usize],
     seed_passes: [Option<seeding::SeedPass>; PARTITIONS as usize],
+    pub(super) connectors: connectors::Connectors,
     /// Between clients and nodes.
     streams: BTreeMap<StreamId, Stream>,
     last_stream: u64,
@@ -213,7 +221,7 @@ impl World {
             (true, 0) => Durability::Async,
             (true, _) => Durability::Sync,
         };
-        let node = |id| node(id, durability);
+        let node = |id| node(id, durability, plan);
         let others = (2..=founders).map(node).collect();
         let founding =
             Founding { backup_count, min_in_sync, others, ..Founding::alone(9, PARTITIONS, node(1)) };
@@ -222,7 +230,12 @@ impl World {
         if plan.context {
             birth.extend(purchases::birth(&mut dice));
         }
-        let (clients, subscribers) = if plan.context {
+        if plan.connectors {
+            birth.extend(readings::birth(dice.percent(70)));
+        }
+        let (clients, subscribers) = if plan.connectors {
+            (users::meters(), Vec::new())
+        } else if plan.context {
             (users::shops(), vec![Subscriber::new(PURCHASES, PARTITIONS)])
         } else if plan.rolling {
             (users::terminals(), vec![Subscriber::new(PAYMENTS, PARTITIONS)])
@@ -234,7 +247,8 @@ impl World {
         let limits = Limits {
             ops: 24,
             session_answers: WINDOW as usize,
-            log_entries: dice.one_of(&[24, 64, 256]),
+            // A sink that always overruns would never resume.
+            log_entries: dice.one_of(if plan.connectors { &[64, 256, 1024] } else { &[24, 64, 256] }),
             // In some runs there are more sessions than places for them.
             sessions: if seed % 4 == 1 { 3 } else { usize::MAX },
             min_in_sync: usize::from(min_in_sync),
@@ -272,6 +286,7 @@ impl World {
             clients,
             backfills: Default::default(),
             seed_passes: Default::default(),
+            connectors: Default::default(),
             streams: BTreeMap::new(),
             last_stream: 0,
             over: BTreeSet::new(),
@@ -327,6 +342,9 @@ impl World {
         }
         self.after(600_000, Event::Trouble(0));
         self.after(1_000_000, Event::Operator);
+        if self.plan.connectors {
+            self.after(300_000, Event::Produce);
+        }
         if self.plan.rolling || self.plan.context {
             (0..PARTITIONS)
                 .for_each(|partition| self.after(600_000, Event::Backfill(PartitionId(partition))));
@@ -453,6 +471,8 @@ impl World {
             Event::Clear => self.network.weather = Default::default(),
             Event::Operator => self.operate(),
             Event::Backfill(partition) => self.backfill(partition),
+            Event::Produce => self.produce(),
+            Event::Transaction(sink, transaction) => return self.commit_to_target(sink, &transaction),
         }
         Ok(())
     }
@@ -477,13 +497,14 @@ fn size(dice: &mut Dice) -> (u64, u64) {
 }
 
 /// A node as the cluster knows it.
-fn node(id: u64, durability: Durability) -> Node {
+fn node(id: u64, durability: Durability, plan: &Plan) -> Node {
     Node {
         id: NodeId(id),
         name: format!("n{id}"),
         address: format!("10.0.0.{id}:7700"),
         peer_address: format!("10.0.0.{id}:7701"),
         durability,
+        connectors: if plan.connectors { readings::support() } else { ConnectorSupport::default() },
         ..Node::default()
     }
 }

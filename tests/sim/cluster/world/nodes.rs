@@ -16,6 +16,7 @@ use super::super::models;
 use super::super::oracle::{Verdict, copies, leases, restarts, time};
 use super::super::process::{Message, Out, Process, Setup};
 use super::backfills::JOBS;
+use super::connectors::CONNECTORS;
 use super::{PARTITIONS, World};
 use embergrid_core::partition::{Body, Part};
 
@@ -42,6 +43,7 @@ impl World {
             Arrival::Subscriber(partition, subscription) => {
                 process.post(Message::Subscribe(partition, subscription));
             }
+            Arrival::Records(batch, generation) => self.take_records(node, batch, generation),
         }
         self.perform(node, out)
     }
@@ -116,6 +118,8 @@ impl World {
             Inner::Returned { batch, replies } => self.settle_batch(batch, replies),
             Inner::Lost { batch } => self.settle_batch(batch, Vec::new()),
             Inner::Paid { slot, answer } => self.pay(node, slot, answer),
+            Inner::Connectors => return self.run_connectors(node),
+            Inner::Called { tag, answer } => self.take_reply(node, tag, answer),
         }
         self.perform(node, out)
     }
@@ -147,10 +151,15 @@ impl World {
                 }
             }
             Out::Reply { origin, answer, .. } if origin.connection == JOBS => self.answer_job(origin, answer),
+            Out::Reply { origin, answer, .. } if origin.connection == CONNECTORS => {
+                self.answer_call(node, origin.tag, answer);
+            }
             Out::Reply { origin, answer, at_once, is_early } => {
                 self.check_reply(node, &answer, is_early)?;
                 return self.reply(node, origin, answer, at_once);
             }
+            // The call of a dead letter times out, and is made again.
+            Out::Forward(forward) if forward.request.origin.connection == CONNECTORS => {}
             Out::Forward(forward) => self.forward(node, forward),
             Out::Published { partition, entry } => {
                 self.say(|| format!("node {node} commits {} of partition {partition}", entry.position));
@@ -158,7 +167,11 @@ impl World {
             }
             Out::Score(tasks) => {
                 let wrong = self.plan.wrong_scores && self.dice.percent(20);
-                for (delay_us, scored) in models::score(&mut self.dice, tasks, wrong, self.is_calm) {
+                let results = match self.plan.connectors {
+                    true => models::score_apart(&mut self.dice, tasks, self.is_calm),
+                    false => models::score(&mut self.dice, tasks, wrong, self.is_calm),
+                };
+                for (delay_us, scored) in results {
                     self.within_after(node, delay_us, Inner::Post(Message::Scored(scored)));
                 }
             }
@@ -200,6 +213,7 @@ impl World {
         if before.is_some_and(|before| before >= entry.position) {
             return Ok(());
         }
+        self.check_watermarks(partition, entry)?;
         self.check_copies(partition)?;
         for machine in &self.machines {
             let Some(process) = &machine.process else { continue };
@@ -349,6 +363,9 @@ impl World {
         if self.plan.durable {
             self.within_after(node, beat_us, Inner::Disk);
         }
+        if self.plan.connectors {
+            self.within_after(node, beat_us, Inner::Connectors);
+        }
         if self.control.leader == Some(node) {
             let term = self.control.term;
             self.within_after(node, beat_us, Inner::TakeLead { term });
@@ -391,7 +408,7 @@ impl World {
             }
             Asker::Primaries(_, _, batch) => process.answered(batch, answer, &mut out),
             Asker::Sessions(..) => process.granted(answer, &mut out),
-            Asker::Start(..) | Asker::Operator => {}
+            Asker::Start(..) | Asker::Connector(_) | Asker::Operator => {}
         }
         self.perform(node, out)
     }

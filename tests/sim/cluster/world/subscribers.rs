@@ -7,7 +7,8 @@ use embergrid_core::worker::Input;
 use super::super::events::{Arrival, Event, Inner, SubscriberEvent};
 use super::super::oracle::Verdict;
 use super::super::process::Subscription;
-use super::super::subscriber::{CREDITS, Link};
+use super::super::subscriber::{CREDITS, Link, Subscriber};
+use super::super::target::Item;
 use super::{Place, World};
 use crate::dice::Dice;
 use crate::grid;
@@ -36,12 +37,28 @@ impl World {
         Ok(())
     }
 
+    /// A sink subscribes. Returns the index of its subscriber.
+    pub(super) fn open_subscriber(&mut self, mut subscriber: Subscriber) -> usize {
+        let index = self.subscribers.len();
+        for (partition, place) in (0..).map(PartitionId).zip(&mut subscriber.places) {
+            *place = self.primary_node(partition).unwrap_or(*place);
+            self.after(0, Event::Subscriber(index, partition, SubscriberEvent::Connect));
+        }
+        self.subscribers.push(subscriber);
+        index
+    }
+
+    pub(super) fn close_subscriber(&mut self, subscriber: usize) {
+        self.subscribers[subscriber].is_closed = true;
+        (0..super::PARTITIONS).for_each(|partition| self.break_link(subscriber, PartitionId(partition)));
+    }
+
     fn is_linked(&mut self, subscriber: usize, partition: PartitionId, id: SubscriberId) -> bool {
         self.subscribers[subscriber].link(partition).is_some_and(|link| link.id == id)
     }
 
     fn connect(&mut self, subscriber: usize, partition: PartitionId) {
-        if self.subscribers[subscriber].link(partition).is_some() {
+        if self.subscribers[subscriber].link(partition).is_some() || self.subscribers[subscriber].is_closed {
             return;
         }
         let map = grid::map_id(&self.view, self.subscribers[subscriber].about.map);
@@ -59,6 +76,9 @@ impl World {
         let id = SubscriberId(self.links.len() as u64);
         self.links.insert(id, (subscriber, partition));
         let start = of.resume(partition, map, self.oracles.of(partition));
+        if start == feed::Start::Snapshot {
+            of.keep(partition, || vec![Item::SnapshotBegin]);
+        }
         let goes_on = matches!(start, feed::Start::After(_));
         let left = of.left[usize::from(partition.0)].filter(|left| *left != node);
         let is_drained = |node| self.control.latest().member(node).is_some_and(|member| member.draining);
@@ -126,6 +146,7 @@ impl World {
         let about = of.about;
         let said = of.follower(partition).take(message, &about, self.oracles.of(partition));
         said.map_err(|broken| format!("partition {partition}, subscriber {subscriber}: {broken}"))?;
+        of.keep(partition, || Item::all_of(message));
         // What it lacks it gives at once, and for good.
         let credits =
             if let feed::Message::Blocked { credits } = message { *credits } else { message.cost() };
@@ -156,7 +177,9 @@ impl World {
 
     /// A client's connection breaks: all its streams do.
     pub(in crate::cluster) fn reconnect(&mut self, dice: &mut Dice) -> Option<String> {
-        let subscriber = dice.below(self.subscribers.len() as u64) as usize;
+        let open: Vec<usize> =
+            (0..self.subscribers.len()).filter(|at| !self.subscribers[*at].is_closed).collect();
+        let subscriber = (!open.is_empty()).then(|| dice.one_of(&open))?;
         for partition in (0..super::PARTITIONS).map(PartitionId) {
             self.break_link(subscriber, partition);
         }

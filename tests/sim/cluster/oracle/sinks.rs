@@ -1,0 +1,67 @@
+//! "A sink's target holds each change exactly once, in order" (protocol rules 76 and 77). Only an overrun leaves changes out, and
+//! a snapshot follows it. The oracle reads the items that a target commits, and none of its checkpoints.
+
+use std::collections::BTreeMap;
+
+use embergrid_base::types::{MapId, Position};
+use embergrid_core::feed::{Event, EventKind};
+use embergrid_core::store::Record;
+
+use super::{History, Timeline, Verdict, ensure};
+use crate::cluster::target::Item;
+
+/// What a target holds of one partition.
+#[derive(Default)]
+pub(crate) struct Mirror {
+    /// The last change, or the end of the last snapshot; none during a snapshot.
+    place: Option<Position>,
+    rows: BTreeMap<Vec<u8>, Record>,
+}
+
+impl Mirror {
+    /// The target commits an item.
+    pub(crate) fn take(&mut self, item: &Item, history: &History, map: MapId) -> Verdict {
+        match (item, self.place) {
+            (Item::Overrun, _) | (Item::SnapshotBegin, None) => *self = Mirror::default(),
+            (Item::SnapshotRow(event), None) => self.fold(event),
+            (Item::SnapshotEnd(at), None) => self.place = Some(*at),
+            (Item::Change(event @ Event { at: Some(at), .. }), Some(place)) => {
+                let timeline = history.of(at.generation).filter(|timeline| timeline.is_here(place));
+                let next = timeline.and_then(|timeline| next_change(timeline, place, map));
+                ensure(next == Some(*at), || {
+                    format!("after {place} it gets the change at {at}, not {next:?}")
+                })?;
+                self.place = next;
+                self.fold(event);
+            }
+            (_, place) => return Err(format!("at {place:?} it gets {item:?}")),
+        }
+        Ok(())
+    }
+
+    fn fold(&mut self, Event { kind, row, .. }: &Event) {
+        match kind {
+            EventKind::Removed => self.rows.remove(row.key()),
+            _ => self.rows.insert(row.key().to_vec(), row.clone()),
+        };
+    }
+
+    /// Whether it has the last change.
+    pub(crate) fn is_current(&self, timeline: &Timeline, map: MapId) -> bool {
+        self.place.is_some_and(|place| timeline.is_here(place) && next_change(timeline, place, map).is_none())
+    }
+
+    /// In the end it has the rows of the map.
+    pub(crate) fn check(&self, timeline: &Timeline, map: MapId) -> Verdict {
+        let committed = timeline.rows.iter().filter(|((of, _), _)| *of == map).map(|(_, row)| row);
+        ensure(committed.eq(self.rows.values()), || "it has other rows than the map".into())
+    }
+}
+
+/// No entry changes more than one row of this map.
+fn next_change(timeline: &Timeline, after: Position, map: MapId) -> Option<Position> {
+    let mut later = timeline.entries[timeline.upto(after.seq).len()..].iter();
+    let next =
+        later.find(|entry| entry.changes.iter().any(|change| change.row().is_some_and(|(of, ..)| of == map)));
+    next.map(|entry| entry.position)
+}

@@ -1,0 +1,207 @@
+//! "Every record is applied exactly once, in the order of its split, or is a dead letter" (protocol rules 69 to 73).
+//!
+//! Each valid record names the one before it in its split and partition, so a repeat, a gap or a swap breaks the chain at once. A
+//! generation has a chain of its own: what it has not inherited must be read again.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use embergrid_base::row::{RowRef, Scalar};
+use embergrid_base::types::{MapId, Offset, PartitionId, SplitId};
+use embergrid_core::catalog::{Catalog, Command, Source, Split};
+use embergrid_core::partition::{Change, Entry, HistoryChange, View, Watermark};
+use embergrid_core::store::Record;
+
+use super::{History, Oracles, Timeline, Verdict, ensure};
+use crate::cluster::topic::{Content, Topic};
+use crate::payments::number;
+use crate::readings::{self, EARLIER, LETTERS, SOURCE};
+
+/// The name of a split, and an offset.
+type Letter = (String, String);
+
+/// The readings and dead letters of one generation of a partition.
+#[derive(Default)]
+pub(crate) struct Ledger {
+    /// By split: the offset of the last record that was applied.
+    last: BTreeMap<SplitId, u64>,
+    /// By sensor.
+    events: BTreeMap<i64, u64>,
+    letters: BTreeSet<Letter>,
+    /// The number of records that were applied.
+    pub(crate) applied: u64,
+}
+
+impl Ledger {
+    /// An entry is committed, which leaves the partition with this view.
+    pub(super) fn append(&mut self, view: &View, entry: &Entry) -> Verdict {
+        let Some((map, old, new)) = written(view, entry) else { return Ok(()) };
+        let of = &view.maps[&map].map;
+        let row = new.map(|new| RowRef::new(of.schema().unwrap(), new.value()).unwrap());
+        if let Some(row) = row.filter(|_| of.name == LETTERS) {
+            let letter = (text(row, "split"), text(row, "offset"));
+            return ensure(self.letters.insert(letter), || format!("a second dead letter: {row:?}"));
+        }
+        if entry.answered.is_none() {
+            self.follow(entry, row)?;
+        }
+        let Some(event) = row.filter(|_| old.is_none() && view.maps[&map].rolling.is_some()) else {
+            return Ok(());
+        };
+        let count = self.events.entry(readings::sensor(event)).or_default();
+        *count += 1;
+        ensure(number(event, EARLIER) == Some((*count - 1) as f64), || {
+            format!("wrong features of event {count} of its sensor: {event:?}")
+        })
+    }
+
+    /// A record has written this row, or removed one.
+    fn follow(&mut self, entry: &Entry, row: Option<RowRef<'_>>) -> Verdict {
+        let offsets = row.map(readings::offsets);
+        let Some((split, _, Offset { major: offset, .. })) = watermarks(entry).next() else {
+            return Err(format!("a record is applied at or below its watermark: {offsets:?}"));
+        };
+        let last = self.last.insert(split, offset).unwrap_or(0);
+        self.applied += 1;
+        ensure(offsets.is_none_or(|offsets| offsets == [offset, last]), || {
+            format!(
+                "record {offset} of split {split} follows {last}, and names itself and the one before: {offsets:?}"
+            )
+        })
+    }
+}
+
+/// Whether an entry writes one reading or dead letter, and does nothing else that a user sees.
+pub(super) fn explains(view: &View, entry: &Entry) -> bool {
+    let is_beside = |change: &Change| {
+        matches!(
+            change,
+            Change::Put { map: MapId::WATERMARKS, .. }
+                | Change::History { change: HistoryChange::Event(_), .. }
+        )
+    };
+    written(view, entry).is_some() && entry.changes[1..].iter().all(is_beside)
+}
+
+/// The reading or the dead letter that an entry writes or removes.
+fn written<'a>(view: &View, entry: &'a Entry) -> Option<(MapId, Option<&'a Record>, Option<&'a Record>)> {
+    let change =
+        entry.changes.first().filter(|first| matches!(first, Change::Put { .. } | Change::Remove { .. }))?;
+    let is_of_source =
+        |map| view.maps.get(&map).is_some_and(|of| [readings::MAP, LETTERS].contains(&&*of.map.name));
+    change.row().filter(|(map, ..)| is_of_source(*map))
+}
+
+/// The watermarks that an entry raises, with their offsets before and after it.
+fn watermarks(entry: &Entry) -> impl Iterator<Item = (SplitId, Offset, Offset)> {
+    entry.changes.iter().filter_map(|change| {
+        let Change::Put { map: MapId::WATERMARKS, old, new } = change else { return None };
+        let [before, after] = [old.as_ref(), Some(new)].map(|row| Watermark::offset(row, Offset::ZERO));
+        Some((Watermark::split(new)?, before, after))
+    })
+}
+
+fn text(row: RowRef<'_>, column: &str) -> String {
+    let Scalar::Str(text) = row.value(row.schema().column(column).unwrap()) else { panic!("{row:?}") };
+    text.to_owned()
+}
+
+fn letter(split: &Split, offset: Offset) -> Letter {
+    (split.name.clone(), offset.to_string())
+}
+
+/// The watermark of a split in the present generation.
+fn watermark(timeline: &Timeline, id: SplitId, split: &Split) -> Offset {
+    let row = timeline.rows.get(&(MapId::WATERMARKS, Watermark::key(id).packed().to_vec()));
+    Watermark::offset(row, split.start)
+}
+
+/// Only an operator's reset stops the source. After a recovery it reads the lost records again by itself.
+pub(crate) fn check_step(command: &Command, before: &Catalog, after: &Catalog) -> Verdict {
+    let has_lost = |catalog: &Catalog| catalog.has_lost_watermarks(&catalog.sources()[SOURCE]);
+    let is_operators = matches!(command, Command::ResetLost { .. } | Command::Resolve(_));
+    ensure(has_lost(before) || !has_lost(after) || is_operators, || {
+        "the source fails after a recovery".into()
+    })
+}
+
+impl Oracles {
+    fn numbered(&self) -> impl Iterator<Item = (PartitionId, &History)> {
+        (0..).map(PartitionId).zip(&self.partitions)
+    }
+
+    /// No watermark passes a bad record before its dead letter is committed.
+    pub(crate) fn check_passed(
+        &self,
+        topic: &Topic,
+        source: &Source,
+        partition: PartitionId,
+        entry: &Entry,
+    ) -> Verdict {
+        for (id, before, after) in watermarks(entry) {
+            let split = &source.splits[&id];
+            for record in topic.log(split).after(before).iter().take_while(|record| record.offset <= after) {
+                let is_bad = match &record.content {
+                    Content::Refused(write) => write.partition == partition,
+                    Content::Garbled => true,
+                    Content::Valid(_) | Content::Marker => false,
+                };
+                let is_stored = || {
+                    let letter = letter(split, record.offset);
+                    self.partitions
+                        .iter()
+                        .flat_map(History::timelines)
+                        .any(|of| of.sources.letters.contains(&letter))
+                };
+                ensure(!is_bad || is_stored(), || {
+                    format!(
+                        "partition {partition} passes record {} of split {id}, which has no dead letter",
+                        record.offset
+                    )
+                })?;
+            }
+        }
+        Ok(())
+    }
+
+    /// A watermark that has not reached the end of its split.
+    pub(crate) fn unread(&self, topic: &Topic, source: &Source) -> Option<String> {
+        if source.splits.len() < topic.logs.len() {
+            return Some("a split is not opened".into());
+        }
+        self.numbered().find_map(|(partition, history)| {
+            source.splits.iter().find_map(|(id, split)| {
+                let (at, end) = (watermark(history.timeline(), *id, split), topic.log(split).end());
+                (at < end).then(|| format!("partition {partition} has read split {id} up to {at}, not {end}"))
+            })
+        })
+    }
+
+    /// In the end every chain is complete, and the dead letters are those of the bad records, each once.
+    pub(crate) fn check_source(&self, topic: &Topic, source: &Source) -> Verdict {
+        let mut bad = BTreeSet::new();
+        for (id, split) in &source.splits {
+            let log = topic.log(split);
+            for ((partition, history), end) in self.numbered().zip(log.last_valid) {
+                let last = history.timeline().sources.last.get(id).copied().unwrap_or(0);
+                ensure(last == end, || {
+                    format!("partition {partition} has split {id} up to record {last}, not {end}")
+                })?;
+            }
+            let records = log.after(Offset::ZERO).iter();
+            let records =
+                records.filter(|record| matches!(record.content, Content::Refused(_) | Content::Garbled));
+            bad.extend(records.map(|record| letter(split, record.offset)));
+        }
+        for letter in self.partitions.iter().flat_map(|history| &history.timeline().sources.letters) {
+            ensure(bad.remove(letter), || format!("a needless dead letter: {letter:?}"))?;
+        }
+        let lost = bad.iter().find(|letter| !self.may_lose(letter));
+        ensure(lost.is_none(), || format!("the dead letter {lost:?} is lost"))
+    }
+
+    /// A reader that outlives a generation notices lost records by their watermarks, but not a letter that was lost by itself.
+    fn may_lose(&self, letter: &Letter) -> bool {
+        let mut timelines = self.outlived.iter().flat_map(|partition| self.of(*partition).timelines());
+        timelines.any(|timeline| timeline.sources.letters.contains(letter))
+    }
+}

@@ -1,0 +1,96 @@
+//! What the oracles of sources and sinks are shown.
+
+use embergrid_base::types::{MapId, PartitionId};
+use embergrid_core::catalog::{Catalog, Command, Source};
+use embergrid_core::partition::Entry;
+
+use crate::cluster::oracle::{Timeline, Verdict, sinks::Mirror, sources};
+use crate::cluster::target::{Item, Transaction};
+use crate::cluster::world::{PARTITIONS, World};
+use crate::grid;
+use crate::readings::{self, SINKS, SOURCE};
+
+impl World {
+    /// None in runs without connectors.
+    fn source(&self) -> Option<&Source> {
+        self.control.latest().sources().get(SOURCE).map(|source| &**source)
+    }
+
+    fn readings(&self) -> MapId {
+        grid::map_id(&self.view, readings::MAP)
+    }
+
+    /// An entry is committed for the first time.
+    pub(in crate::cluster::world) fn check_watermarks(
+        &self,
+        partition: PartitionId,
+        entry: &Entry,
+    ) -> Verdict {
+        let Some(source) = self.source() else { return Ok(()) };
+        self.oracles.check_passed(&self.connectors.topic, source, partition, entry)
+    }
+
+    /// A command is applied. Counts the records that new generations lack.
+    pub(in crate::cluster::world) fn check_generations(
+        &mut self,
+        command: &Command,
+        before: &Catalog,
+        after: &Catalog,
+    ) -> Verdict {
+        if !self.plan.connectors {
+            return Ok(());
+        }
+        let pairs = (0..).map(PartitionId).zip(before.configurations().iter().zip(after.configurations()));
+        for (partition, (was, is)) in pairs.filter(|(_, (was, is))| was.generation < is.generation) {
+            let applied =
+                |generation| self.oracles.of(partition).of(generation).map_or(0, |of| of.sources.applied);
+            let lost = applied(was.generation).saturating_sub(applied(is.generation));
+            match command {
+                Command::ResetLost { .. } => self.seen.reread_after_reset += lost,
+                _ => self.seen.reread_after_recovery += lost,
+            }
+        }
+        sources::check_step(command, before, after)
+    }
+
+    /// A target has committed.
+    pub(super) fn check_transaction(&mut self, sink: usize, transaction: &Transaction) -> Verdict {
+        let map = self.readings();
+        transaction.items.iter().try_for_each(|(partition, item)| {
+            self.seen.sink_changes += u64::from(matches!(item, Item::Change(_)));
+            self.seen.sink_overruns += u64::from(matches!(item, Item::Overrun));
+            let said = self.oracles.delivered(sink, *partition, item, map);
+            said.map_err(|broken| format!("the target of {}, partition {partition}: {broken}", SINKS[sink]))
+        })
+    }
+
+    /// What each target holds of each partition, and what is committed there.
+    fn mirrors(&self) -> impl Iterator<Item = (String, Option<&Mirror>, &Timeline)> {
+        let all = (0..SINKS.len()).flat_map(|sink| (0..PARTITIONS).map(move |at| (sink, PartitionId(at))));
+        all.map(|(sink, partition)| {
+            let name = format!("the target of {}, partition {partition}", SINKS[sink]);
+            (name, self.oracles.mirrors.get(&(sink, partition)), self.oracles.of(partition).timeline())
+        })
+    }
+
+    /// A connector that has not caught up.
+    pub(in crate::cluster::world) fn lagging_connector(&self) -> Option<String> {
+        self.oracles.unread(&self.connectors.topic, self.source()?).or_else(|| {
+            self.mirrors()
+                .find(|(_, mirror, timeline)| {
+                    !mirror.is_some_and(|mirror| mirror.is_current(timeline, self.readings()))
+                })
+                .map(|(name, ..)| format!("{name} is behind"))
+        })
+    }
+
+    /// All have caught up.
+    pub(in crate::cluster::world) fn check_connectors(&self) -> Verdict {
+        let Some(source) = self.source() else { return Ok(()) };
+        self.oracles.check_source(&self.connectors.topic, source)?;
+        self.mirrors().try_for_each(|(name, mirror, timeline)| {
+            let said = mirror.ok_or("it has nothing")?.check(timeline, self.readings());
+            said.map_err(|broken| format!("{name}: {broken}"))
+        })
+    }
+}

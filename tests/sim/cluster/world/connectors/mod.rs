@@ -1,0 +1,156 @@
+//! Runs with connectors. Each node runs the tasks that its catalog places on it, as `connectors::supervisor` does, and may be late
+//! in stopping them.
+//!
+//! - [`source`], [`sink`]: the tasks, around the real `SourceReader` and `SinkWriter`;
+//! - [`calls`]: the calls of a source to the primaries;
+//! - [`checks`]: what the oracles are shown.
+
+mod calls;
+mod checks;
+mod sink;
+mod source;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use embergrid_base::types::{Incarnation, NodeId};
+use embergrid_core::catalog::{Catalog, Command, ConnectorCommand, RunState};
+
+pub(super) use self::calls::CONNECTORS;
+use self::{sink::SinkTask, source::SourceTask};
+use super::World;
+use crate::cluster::control::{Asked, Asker};
+use crate::cluster::events::{Event, Inner};
+use crate::cluster::oracle::Verdict;
+use crate::cluster::process::Process;
+use crate::cluster::target::{Guard, Target};
+use crate::cluster::topic::Topic;
+use crate::grid;
+use crate::readings::{self, SINKS, SOURCE};
+
+/// The pause before a task starts again.
+const RETRY_US: u64 = 100_000;
+
+/// The tasks of all nodes, and the systems that they read and write.
+pub(in crate::cluster) struct Connectors {
+    pub(in crate::cluster) topic: Topic,
+    /// In the order of [`SINKS`].
+    targets: [Target; SINKS.len()],
+    hosts: BTreeMap<NodeId, Host>,
+    /// By the tags of the calls that have no reply yet.
+    callers: BTreeMap<u64, (NodeId, Incarnation)>,
+}
+
+impl Default for Connectors {
+    fn default() -> Self {
+        Connectors {
+            topic: Topic::default(),
+            targets: [Guard::CompareAndSet, Guard::Fence].map(Target::new),
+            hosts: BTreeMap::new(),
+            callers: BTreeMap::new(),
+        }
+    }
+}
+
+impl Connectors {
+    /// The running nodes start and stop no task before then.
+    pub(in crate::cluster) fn delay_reviews(&mut self, until_us: u64) {
+        self.hosts.values_mut().for_each(|host| host.review_us = Some(until_us));
+    }
+}
+
+/// The tasks of one node.
+#[derive(Default)]
+struct Host {
+    /// The catalog by which they were placed, and when it follows a later one.
+    catalog: Arc<Catalog>,
+    review_us: Option<u64>,
+    source: Option<SourceTask>,
+    sinks: [Option<SinkTask>; SINKS.len()],
+}
+
+impl World {
+    /// The topic gets records until the storm is over.
+    pub(super) fn produce(&mut self) {
+        if self.is_calm {
+            return;
+        }
+        let schema = grid::schema(&self.view, grid::map_id(&self.view, readings::MAP)).unwrap();
+        self.connectors.topic.produce(&mut self.dice, schema, self.now_us);
+        let pause_us = self.dice.between(self.plan.pause_us / 4, self.plan.pause_us * 3 / 2);
+        self.after(pause_us, Event::Produce);
+    }
+
+    /// The tasks of a node have a turn.
+    pub(super) fn run_connectors(&mut self, node: NodeId) -> Verdict {
+        let mut host = self.connectors.hosts.remove(&node).unwrap_or_default();
+        self.review(node, &mut host);
+        if let Some(task) = &mut host.source {
+            self.run_source(node, task);
+        }
+        for task in host.sinks.iter_mut().flatten() {
+            self.run_sink(node, task)?;
+        }
+        self.connectors.hosts.insert(node, host);
+        let pause_us = self.dice.between(4_000, 30_000);
+        self.within_after(node, pause_us, Inner::Connectors);
+        Ok(())
+    }
+
+    /// Starts and stops tasks when the catalog has changed.
+    fn review(&mut self, node: NodeId, host: &mut Host) {
+        let catalog = self.process_of(node).catalog().clone();
+        if Arc::ptr_eq(&catalog, &host.catalog) {
+            return;
+        }
+        let due_us = *host.review_us.get_or_insert_with(|| {
+            let is_slow = !self.is_calm && self.dice.percent(8);
+            self.now_us + if is_slow { self.dice.below(1_000_000) } else { 0 }
+        });
+        if self.now_us < due_us {
+            return;
+        }
+        let wanted = SourceTask::placed(&catalog, node);
+        if wanted.as_ref().map(|task| &task.assignment) != host.source.as_ref().map(|task| &task.assignment) {
+            host.source = wanted;
+        }
+        for (sink, running) in host.sinks.iter_mut().enumerate() {
+            let wanted = SinkTask::placed(&catalog, sink, node);
+            if wanted.as_ref().map(|task| task.id) != running.as_ref().map(|task| task.id)
+                && let Some(mut outdated) = std::mem::replace(running, wanted)
+            {
+                self.end_attempt(&mut outdated);
+            }
+        }
+        (host.catalog, host.review_us) = (catalog, None);
+    }
+
+    /// The tasks end with their process.
+    pub(in crate::cluster) fn end_connectors(&mut self, node: NodeId) {
+        let host = self.connectors.hosts.remove(&node).unwrap_or_default();
+        host.sinks.into_iter().flatten().for_each(|mut task| self.end_attempt(&mut task));
+    }
+
+    /// The operator resumes the connectors that are paused or have failed.
+    pub(in crate::cluster) fn resume_connectors(&mut self) {
+        let catalog = self.control.latest().clone();
+        let connectors = SINKS.into_iter().chain([SOURCE]).filter_map(|name| catalog.connector(name).ok());
+        for connector in connectors.filter(|connector| connector.state != RunState::Running) {
+            self.order(Command::Connector(ConnectorCommand::Resume { id: connector.id, skip: false }));
+        }
+    }
+
+    /// A task proposes a command. It learns of the outcome only through its node's catalog.
+    fn propose_as_task(&mut self, node: NodeId, command: ConnectorCommand) {
+        self.propose(Asked { by: Asker::Connector(node), command: Command::Connector(command) });
+    }
+
+    /// The process of a node whose task is running.
+    fn process_of(&self, node: NodeId) -> &Process {
+        self.machines[node.0 as usize - 1].process.as_ref().unwrap()
+    }
+
+    fn mono_us(&self, node: NodeId) -> u64 {
+        self.machines[node.0 as usize - 1].clock.mono_us(self.now_us)
+    }
+}

@@ -1,0 +1,327 @@
+//! The task of the source on one node. It drives a `SourceReader` as `connectors::source::driver` does, and finds and reads splits
+//! as the Kafka source does.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use embergrid_base::mutant::Mutant;
+use embergrid_base::types::{Class, Error, Generation, NodeId, Offset, PartitionId, SplitId};
+use embergrid_core::catalog::{
+    Catalog, Command, ConnectorCommand, RunState, Source, Split, SplitChange, TaskId,
+};
+use embergrid_core::ingest::{DeadLetter, Progress, Refused, SourceReader};
+use embergrid_core::partition::{BatchReply, Op, Outcome, PutMode, Request, SourceRecord};
+use embergrid_core::worker::Input;
+
+use super::RETRY_US;
+use crate::cluster::clock;
+use crate::cluster::events::Arrival;
+use crate::cluster::topic::{Content, Record, Write};
+use crate::cluster::world::{PARTITIONS, World};
+use crate::grid;
+use crate::readings::{LETTERS, SOURCE};
+
+/// It stops reading while its uncommitted records have so many bytes.
+const BUFFER_BYTES: usize = 128 << 10;
+/// The longest interval of `catch_up`. A node's is longer than most tasks live here.
+const CATCH_UP_US: u64 = 2_000_000;
+
+/// Everything that the task is restarted for when it changes.
+#[derive(PartialEq)]
+pub(super) struct Assignment {
+    id: TaskId,
+    is_home: bool,
+    splits: Vec<SplitId>,
+    generations: Vec<Generation>,
+}
+
+pub(super) struct SourceTask {
+    pub(super) assignment: Assignment,
+    /// It neither starts an attempt nor proposes anything before then.
+    retry_us: u64,
+    attempt: Option<Attempt>,
+}
+
+struct Attempt {
+    reader: SourceReader,
+    /// Those of the partitions when it began.
+    generations: Vec<Generation>,
+    splits: BTreeMap<SplitId, (Split, Cursor)>,
+    /// The letters that are yet to be sent.
+    letters: Vec<Letter>,
+    /// By tag, with the time of the timeout.
+    calls: BTreeMap<u64, (Call, u64)>,
+    catch_up_us: u64,
+}
+
+enum Cursor {
+    /// By partition: the watermarks that are known so far.
+    Opening([Option<Offset>; PARTITIONS as usize]),
+    /// The records up to here were read.
+    After(Offset),
+}
+
+enum Call {
+    Batch(PartitionId),
+    Letter(Letter),
+}
+
+struct Letter {
+    split: SplitId,
+    offset: Offset,
+    letter: DeadLetter,
+}
+
+impl SourceTask {
+    /// The task that a catalog places on a node.
+    pub(super) fn placed(catalog: &Catalog, node: NodeId) -> Option<Self> {
+        let source = &catalog.sources()[SOURCE];
+        let assignment = Assignment {
+            id: source.connector.task_on(node),
+            is_home: catalog.source_node(source) == Some(node),
+            splits: splits_on(catalog, node).map(|(id, _)| *id).collect(),
+            generations: catalog.generations(),
+        };
+        let has_work = assignment.is_home || !assignment.splits.is_empty();
+        (has_work && source.connector.state == RunState::Running).then_some(SourceTask {
+            assignment,
+            retry_us: 0,
+            attempt: None,
+        })
+    }
+}
+
+fn splits_on(catalog: &Catalog, node: NodeId) -> impl Iterator<Item = (&SplitId, &Split)> {
+    let source = &catalog.sources()[SOURCE];
+    source.splits.iter().filter(move |(id, _)| catalog.split_node(source, **id) == Some(node))
+}
+
+impl Attempt {
+    fn new(catalog: &Catalog, task: TaskId) -> Self {
+        let opening =
+            |(id, split): (&SplitId, &Split)| (*id, (split.clone(), Cursor::Opening(Default::default())));
+        Attempt {
+            reader: SourceReader::new(task.revision, PARTITIONS),
+            generations: catalog.generations(),
+            splits: splits_on(catalog, task.node).map(opening).collect(),
+            letters: Vec::new(),
+            calls: BTreeMap::new(),
+            catch_up_us: 0,
+        }
+    }
+}
+
+impl Letter {
+    fn new(id: String, (split, name): (SplitId, &str), offset: Offset, error: &Error) -> Self {
+        let (name, error) = (name.to_owned(), error.to_string());
+        let letter = DeadLetter { id, split: name, offset: offset.to_string(), error, record: Bytes::new() };
+        Letter { split, offset, letter }
+    }
+}
+
+impl World {
+    pub(super) fn run_source(&mut self, node: NodeId, task: &mut SourceTask) {
+        if task.retry_us <= self.now_us {
+            task.retry_us = self.now_us + RETRY_US;
+            self.start_and_discover(node, task);
+        }
+        let Some(attempt) = &mut task.attempt else { return };
+        let overdue: Vec<_> = attempt.calls.extract_if(.., |_, (_, due_us)| *due_us <= self.now_us).collect();
+        for (_, (call, _)) in overdue {
+            self.handle_reply(node, attempt, call, Err(Error::unavailable("the primary does not answer")));
+        }
+        self.open_splits(node, attempt);
+        self.fetch(attempt);
+        if attempt.catch_up_us <= self.now_us {
+            attempt.catch_up_us = self.now_us + self.dice.below(CATCH_UP_US);
+            attempt.reader.catch_up(self.mono_us(node));
+            if Mutant::StartsFromCatalog.is_on() {
+                self.store_offsets(attempt);
+            }
+        }
+        self.send_calls(node, attempt);
+    }
+
+    /// Begins an attempt if none is running, and on the home task opens the splits that the catalog lacks.
+    fn start_and_discover(&mut self, node: NodeId, task: &mut SourceTask) {
+        let (catalog, id) = (self.process_of(node).catalog().clone(), task.assignment.id);
+        let source = &catalog.sources()[SOURCE];
+        if task.attempt.is_none() && source.connector.task_on(node) == id {
+            if catalog.has_lost_watermarks(source) {
+                return self
+                    .propose_as_task(node, ConnectorCommand::Fail(id, Error::conflict("rows are lost")));
+            }
+            task.attempt = Some(Attempt::new(&catalog, id));
+        }
+        if task.assignment.is_home && source.splits.len() < self.connectors.topic.logs.len() {
+            let change = SplitChange { open: self.connectors.topic.splits(), ..SplitChange::default() };
+            self.propose_as_task(node, ConnectorCommand::Splits(id, change));
+        }
+    }
+
+    /// Gathers the watermarks of the splits, not all at the same moment.
+    fn open_splits(&mut self, node: NodeId, attempt: &mut Attempt) {
+        for (id, (split, cursor)) in &mut attempt.splits {
+            let Cursor::Opening(known) = cursor else { continue };
+            for (partition, known) in (0..).map(PartitionId).zip(known.iter_mut()) {
+                if known.is_none() && self.dice.percent(70) {
+                    *known = self.read_watermark(node, partition, *id).map(|stored| stored.max(split.start));
+                }
+            }
+            if let Some(watermarks) = known.iter().copied().collect() {
+                *cursor = Cursor::After(attempt.reader.open(*id, watermarks));
+            }
+        }
+    }
+
+    /// Hands the next records of each open split to the reader.
+    fn fetch(&mut self, Attempt { reader, splits, letters, .. }: &mut Attempt) {
+        for (&id, (split, cursor)) in splits {
+            let Cursor::After(read) = cursor else { continue };
+            let most = if reader.bytes() < BUFFER_BYTES { self.dice.one_of(&[3, 30, 300]) } else { 0 };
+            for &Record { offset, ref content } in
+                self.connectors.topic.log(split).after(*read).iter().take(most)
+            {
+                *read = offset;
+                match content {
+                    Content::Valid(write) | Content::Refused(write) => {
+                        let Write { partition, key, op } = write;
+                        let record = SourceRecord { split: id, offset, key: key.clone(), op: op.clone() };
+                        reader.push(*partition, record, Bytes::new());
+                    }
+                    Content::Garbled if reader.reject(id, offset) => {
+                        self.seen.rejected_records += 1;
+                        let (key, error) =
+                            (DeadLetter::id_of_rejected(id, offset), Error::invalid("garbled"));
+                        letters.push(Letter::new(key, (id, &split.name), offset, &error));
+                    }
+                    Content::Garbled => {}
+                    Content::Marker => reader.advance(id, offset),
+                }
+            }
+        }
+    }
+
+    /// The known fault that keeps offsets apart from the rows: the catalog has them even when a partition has lost its records.
+    fn store_offsets(&mut self, attempt: &Attempt) {
+        let catalog = self.control.latest().clone();
+        let source: &Source = &catalog.sources()[SOURCE];
+        let least = |id: &SplitId| Some((*id, attempt.reader.least_watermark(*id)?));
+        let change =
+            SplitChange { skip: attempt.splits.keys().filter_map(least).collect(), ..SplitChange::default() };
+        if let Some(home) = catalog.source_node(source) {
+            self.order(Command::Connector(ConnectorCommand::Splits(source.connector.task_on(home), change)));
+        }
+    }
+
+    fn send_calls(&mut self, node: NodeId, attempt: &mut Attempt) {
+        while let Some((partition, batch)) = attempt.reader.next_batch(self.mono_us(node)) {
+            let (catalog, generation) =
+                (self.control.latest(), attempt.generations[usize::from(partition.0)]);
+            let is_here = |split| catalog.split_node(&catalog.sources()[SOURCE], split) == Some(node);
+            self.seen.stale_batches += u64::from(batch.records.iter().any(|record| !is_here(record.split)));
+            let arrival = |origin| Arrival::Records(Input::Source(partition, origin, batch), generation);
+            let (tag, due_us) = self.call(node, partition, arrival);
+            attempt.calls.insert(tag, (Call::Batch(partition), due_us));
+        }
+        for letter in std::mem::take(&mut attempt.letters) {
+            let (tag, due_us) = self.send_letter(node, &letter.letter);
+            attempt.calls.insert(tag, (Call::Letter(letter), due_us));
+        }
+    }
+
+    fn send_letter(&mut self, node: NodeId, letter: &DeadLetter) -> (u64, u64) {
+        let (map, key) = (grid::map_id(&self.view, LETTERS), letter.key().unwrap());
+        let value =
+            letter.row(grid::schema(&self.view, map).unwrap(), clock::elapsed(self.now_us)).unwrap().into();
+        let op = Op::Put { value, mode: PutMode::IfAbsent, want_old: false, ttl: None };
+        let (partition, precedence) = (self.oracles.partition_of(&key), Default::default());
+        self.call(node, partition, |origin| {
+            let request = Request {
+                origin,
+                id: None,
+                acknowledged_below: 0,
+                map,
+                key,
+                op,
+                deadline_us: None,
+                precedence,
+            };
+            Arrival::Post(Input::Request(partition, Box::new(request)).into())
+        })
+    }
+
+    /// A reply arrives at a node. Its call may have timed out, or its attempt ended.
+    pub(in crate::cluster::world) fn take_reply(
+        &mut self,
+        node: NodeId,
+        tag: u64,
+        answer: Result<Outcome, Error>,
+    ) {
+        let Some(mut host) = self.connectors.hosts.remove(&node) else { return };
+        if let Some(task) = &mut host.source
+            && let Some(attempt) = &mut task.attempt
+            && let Some((call, _)) = attempt.calls.remove(&tag)
+        {
+            // After an error the next turn sends it, so that a letter is retried with a pause.
+            let is_done = answer.is_ok();
+            match self.handle_reply(node, attempt, call, answer) {
+                true if is_done => self.send_calls(node, attempt),
+                true => {}
+                false => task.attempt = None,
+            }
+        }
+        self.connectors.hosts.insert(node, host);
+    }
+
+    /// Returns false if there is a gap.
+    fn handle_reply(
+        &mut self,
+        node: NodeId,
+        attempt: &mut Attempt,
+        call: Call,
+        answer: Result<Outcome, Error>,
+    ) -> bool {
+        match call {
+            Call::Letter(letter) if answer.is_ok() => {
+                attempt.reader.letter_stored(letter.split, letter.offset)
+            }
+            Call::Letter(letter) => attempt.letters.push(letter),
+            Call::Batch(partition) => {
+                let (reply, now_us) = (answer.map(BatchReply::from), self.mono_us(node));
+                let progress = attempt.reader.handle_reply(partition, reply, now_us, self.dice.roll());
+                return self.note_progress(attempt, partition, progress);
+            }
+        }
+        true
+    }
+
+    fn note_progress(&mut self, attempt: &mut Attempt, partition: PartitionId, progress: Progress) -> bool {
+        match progress {
+            Progress::Committed { records, repeats } => {
+                self.seen.operations += u64::from(records);
+                self.seen.ingested += u64::from(records);
+                self.seen.skipped_repeats += u64::from(repeats);
+            }
+            Progress::Retrying(error) => {
+                self.seen.overloaded_batches += u64::from(error.class == Class::Overloaded)
+            }
+            Progress::Refused(refused) => {
+                let Refused { record: SourceRecord { split, offset, .. }, error, .. } = *refused;
+                self.seen.refused_records += 1;
+                let id = DeadLetter::id_of_refused(split, offset, partition, PARTITIONS);
+                attempt.letters.push(Letter::new(
+                    id,
+                    (split, &attempt.splits[&split].0.name),
+                    offset,
+                    &error,
+                ));
+            }
+            Progress::Gap => {
+                self.seen.gaps += 1;
+                return false;
+            }
+        }
+        true
+    }
+}

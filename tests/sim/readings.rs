@@ -1,0 +1,162 @@
+//! The map that a source writes and two sinks follow, with those connectors.
+
+use std::sync::Arc;
+
+use embergrid_base::resource::Source;
+use embergrid_base::row::{Builder, Patcher, RowRef, Scalar, Schema, schema_file::MapFile};
+use embergrid_base::types::{Key, KeyRef, Timestamp};
+use embergrid_core::catalog::{ChangeSet, Command, ConnectorSupport};
+use embergrid_core::partition::RecordOp;
+
+use crate::dice::Dice;
+use crate::grid;
+
+pub(crate) const MAP: &str = "readings";
+pub(crate) const SOURCE: &str = "in";
+/// The map of the source's dead letters.
+pub(crate) const LETTERS: &str = "in-dead";
+/// A sink that commits by compare-and-set, and one that fences.
+pub(crate) const SINKS: [&str; 2] = ["to-table", "to-topic"];
+/// The rolling feature: the number of earlier events of the sensor.
+pub(crate) const EARLIER: &str = "earlier";
+/// The most splits of the source.
+pub(crate) const MAX_SPLITS: usize = 4;
+
+/// Sensors in use at a time, and for how long. Each has few enough events for exact windows.
+const SENSORS: u64 = 8;
+const SENSOR_US: u64 = 250_000;
+/// The rows that a sensor has for each split.
+const ROWS: u64 = 4;
+
+/// A row.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Reading {
+    pub(crate) id: i64,
+    pub(crate) sensor: i64,
+    pub(crate) amount: i64,
+    pub(crate) time: Timestamp,
+    /// The offset of its record, and that of the last valid record before it with the same split and partition.
+    pub(crate) serial: u64,
+    pub(crate) previous: u64,
+}
+
+impl Reading {
+    /// One of the few rows that a split writes at present. All have the same time, so each event counts all earlier ones.
+    pub(crate) fn any(dice: &mut Dice, split: usize, now_us: u64, time: Timestamp) -> Self {
+        Reading {
+            id: (split as u64 * ROWS + dice.below(ROWS)) as i64,
+            sensor: (now_us / SENSOR_US * SENSORS + dice.below(SENSORS)) as i64,
+            amount: dice.below(1_000) as i64,
+            time,
+            serial: 0,
+            previous: 0,
+        }
+    }
+
+    /// The same under a key that no row has, and with values that cannot be stored: a rolling map refuses its time, and the model
+    /// its amount.
+    pub(crate) fn spoiled(self) -> Self {
+        Reading { id: -1 - self.id, amount: -1, time: Timestamp(self.time.0 + 86_400_000), ..self }
+    }
+
+    pub(crate) fn key(&self) -> Key {
+        Key::new(KeyRef::I64(self.id), Some(self.sensor.to_string().as_bytes())).unwrap()
+    }
+
+    pub(crate) fn pack(&self, schema: &Schema) -> Vec<u8> {
+        let mut row = Builder::new(schema);
+        row.set(0, Scalar::I64(self.amount)).unwrap();
+        row.set(1, Scalar::I64(self.sensor)).unwrap();
+        row.set(2, Scalar::Timestamp(self.time)).unwrap();
+        self.finish(row)
+    }
+
+    /// An update that sets only the offsets.
+    pub(crate) fn update(&self, schema: &Arc<Schema>) -> RecordOp {
+        let patcher = Patcher::new(schema.clone()).unwrap();
+        let values = self.finish(Builder::new(patcher.schema()));
+        RecordOp::Update(Box::new(patcher.patch(self.key(), &[3, 4], values).unwrap().1))
+    }
+
+    fn finish(&self, mut row: Builder<'_>) -> Vec<u8> {
+        row.set(3, Scalar::I64(self.serial as i64)).unwrap();
+        row.set(4, Scalar::I64(self.previous as i64)).unwrap();
+        row.finish().unwrap()
+    }
+}
+
+pub(crate) fn sensor(row: RowRef<'_>) -> i64 {
+    row.i64(1).unwrap()
+}
+
+/// The [`Reading::serial`] and [`Reading::previous`] of a row.
+pub(crate) fn offsets(row: RowRef<'_>) -> [u64; 2] {
+    [3, 4].map(|column| row.i64(column).unwrap() as u64)
+}
+
+/// What every node has to be built with.
+pub(crate) fn support() -> ConnectorSupport {
+    ConnectorSupport { is_enabled: true, features: vec!["kafka".into(), "postgres".into()] }
+}
+
+/// The map, its binding and its connectors. Without rolling features the binding is strict, so that a record may be refused while
+/// later ones are being scored.
+pub(crate) fn birth(is_rolling: bool) -> [Command; 3] {
+    let binding = grid::binding(MAP, if is_rolling { "store_unscored" } else { "reject" });
+    [Command::apply_map(&map(is_rolling)), Command::apply_binding(&binding), Command::Apply(connectors())]
+}
+
+fn map(is_rolling: bool) -> MapFile {
+    let mut text = format!(
+        "format = 1
+        map = '{MAP}'
+        key = {{ name = 'id', type = 'i64', affinity = 'sensor' }}
+        columns = [
+            {{ name = 'amount', type = 'i64' }},
+            {{ name = 'sensor', type = 'i64' }},
+            {{ name = 'time', type = 'timestamp' }},
+            {{ name = 'serial', type = 'i64' }},
+            {{ name = 'previous', type = 'i64' }},
+        ]
+        scores = [{{ name = 'risk', type = 'f32' }}]\n"
+    );
+    if is_rolling {
+        text += &format!(
+            "[rolling]
+            entity = 'sensor'
+            time = 'time'
+            future = 'refuse'
+            features = [{{ name = '{EARLIER}', agg = 'count', over = '1h' }}]"
+        );
+    }
+    MapFile::parse("readings.toml", &text).unwrap()
+}
+
+fn connectors() -> ChangeSet {
+    let [table, topic] = SINKS;
+    let sink = format!("map = '{MAP}'\nsnapshot = true\nremovals = 'delete'");
+    let text = format!(
+        "[connection.broker]
+        type = 'kafka'
+        brokers = ['broker:9092']
+        [connection.database]
+        type = 'postgres'
+        host = 'database'
+        database = 'grid'
+        user = 'grid'
+        [source.{SOURCE}]
+        connection = 'broker'
+        topic = 'readings'
+        map = '{MAP}'
+        start = 'earliest'
+        [sink.{table}]
+        connection = 'database'
+        table = 'readings'
+        {sink}
+        [sink.{topic}]
+        connection = 'broker'
+        topic = 'scored'
+        {sink}"
+    );
+    ChangeSet::parse(&[Source { place: "connectors.toml".into(), text }], None).unwrap()
+}
