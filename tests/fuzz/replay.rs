@@ -29,6 +29,13 @@ fn each(target: &str, read: fn(&[u8])) {
     corpus(target).iter().for_each(|(_, bytes)| read(bytes));
 }
 
+/// The files named `valid_*` must be accepted, or the fuzzer would start from nothing.
+fn each_counted(target: &str, read: fn(&[u8]) -> usize) {
+    for (name, bytes) in corpus(target) {
+        assert!(read(&bytes) > 0 || !name.contains("/valid_"), "{name}");
+    }
+}
+
 #[test]
 fn rows() {
     each("rows", checks::rows::read);
@@ -52,6 +59,31 @@ fn frames() {
 #[test]
 fn peers() {
     each("peers", checks::peers::read);
+}
+
+#[test]
+fn records() {
+    each_counted("json", checks::records::json);
+    each_counted("csv", checks::records::csv);
+    each_counted("text", checks::records::text);
+    each_counted("protobuf", checks::records::protobuf);
+}
+
+#[test]
+fn parquet() {
+    each_counted("parquet", checks::parquet::read);
+}
+
+#[cfg(feature = "kafka")]
+#[test]
+fn avro() {
+    each_counted("avro", checks::avro::read);
+}
+
+#[cfg(feature = "postgres")]
+#[test]
+fn pgoutput() {
+    each_counted("pgoutput", checks::pgoutput::read);
 }
 
 #[test]

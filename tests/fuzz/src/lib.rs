@@ -1,5 +1,8 @@
 //! What the targets share: the checks, what counts as a fault, and a mutator for protobuf.
 
+#[cfg(feature = "connectors")]
+#[path = "../checks/avro.rs"]
+pub mod avro;
 #[path = "../checks/documents.rs"]
 pub mod documents;
 #[path = "../checks/expressions.rs"]
@@ -10,10 +13,19 @@ pub mod frames;
 #[cfg(feature = "engine")]
 #[path = "../checks/models.rs"]
 pub mod models;
+#[cfg(feature = "connectors")]
+#[path = "../checks/parquet.rs"]
+pub mod parquet;
 #[cfg(feature = "net")]
 #[path = "../checks/peers.rs"]
 pub mod peers;
+#[cfg(feature = "connectors")]
+#[path = "../checks/pgoutput.rs"]
+pub mod pgoutput;
 pub mod protobuf;
+#[cfg(feature = "connectors")]
+#[path = "../checks/records.rs"]
+pub mod records;
 #[path = "../checks/rows.rs"]
 pub mod rows;
 
