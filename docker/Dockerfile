@@ -11,6 +11,9 @@ FROM ${RUNTIME} AS runtime
 LABEL org.opencontainers.image.title="Embergrid" \
       org.opencontainers.image.description="An in-memory data grid that scores" \
       org.opencontainers.image.licenses="Apache-2.0"
+# Connectors verify servers with the system's CA certificates. The image of docker/base has them, and needs no network here.
+RUN [ -s /etc/ssl/certs/ca-certificates.crt ] \
+ || { apt-get update && apt-get install -y --no-install-recommends ca-certificates && rm -rf /var/lib/apt/lists/*; }
 # A numeric user id: an orchestrator can tell that it is not root, and a volume's owner stays the same from image to image.
 RUN groupadd --gid 7700 embergrid \
  && useradd --uid 7700 --gid 7700 --no-create-home --home-dir /var/lib/embergrid --shell /usr/sbin/nologin embergrid \
@@ -40,7 +43,8 @@ COPY LICENSE bin/embergri[d] ./
 
 FROM ${BUILDER} AS build
 ARG PROFILE=dist
-ARG FEATURES=media,jemalloc
+# Besides Rust and a C compiler, these need make, g++ and Perl, which the default builder has. OpenSSL and zlib are linked statically.
+ARG FEATURES=media,jemalloc,full,ssl-vendored
 WORKDIR /src
 COPY . .
 RUN cargo build --locked --profile "$PROFILE" --features "$FEATURES" --bin embergrid \

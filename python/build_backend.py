@@ -15,6 +15,8 @@ import maturin
 HERE = Path(__file__).resolve().parent
 #: Where maturin looks for the wheel's data directory.
 DATA = HERE / "embergrid._native.data"
+#: Those of the container image. OpenSSL and zlib are linked statically, so the wheel needs neither.
+FEATURES = "media,jemalloc,full,ssl-vendored"
 
 
 def binary():
@@ -24,7 +26,9 @@ def binary():
         return given
     if not shutil.which("cargo"):
         raise SystemExit("building Embergrid takes Rust, and `cargo` is not on the PATH: see https://rustup.rs")
-    command = "cargo build --release --locked --features media,jemalloc --bin embergrid".split()
+    if missing := [tool for tool in ("make", "perl", "c++") if not shutil.which(tool)]:
+        raise SystemExit(f"building Embergrid takes make, Perl and a C++ compiler; not on the PATH: {missing}")
+    command = ["cargo", "build", "--release", "--locked", "--features", FEATURES, "--bin", "embergrid"]
     command += ["--message-format", "json-render-diagnostics"]
     messages = subprocess.check_output(command, cwd=HERE.parent).splitlines()
     return next(path for message in messages if (path := json.loads(message).get("executable")))
