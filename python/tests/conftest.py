@@ -13,10 +13,12 @@ import embergrid
 
 
 @pytest.fixture(scope="session")
-def address() -> Iterator[str]:
-    """`127.0.0.1:PORT` of a node that is started from `$EMBERGRID_BINARY`."""
+def address(tmp_path_factory) -> Iterator[str]:
+    """`127.0.0.1:PORT` of a node that is started from `$EMBERGRID_BINARY`. Its connectors may use `tmp_path`."""
     ports = ["--listen", "127.0.0.1:0", "--peer-listen", "127.0.0.1:0"]
-    with subprocess.Popen([os.environ["EMBERGRID_BINARY"], "--json", "node", *ports], stdout=subprocess.PIPE) as node:
+    command = [os.environ["EMBERGRID_BINARY"], "--json", "node", *ports]
+    roots = {"EMBERGRID_CONNECTORS__ROOTS": json.dumps([str(tmp_path_factory.getbasetemp())])}
+    with subprocess.Popen(command, stdout=subprocess.PIPE, env=os.environ | roots) as node:
         try:
             yield json.loads(node.stdout.readline())["addr"]
         finally:

@@ -5,14 +5,19 @@ import io
 import json
 import threading
 import time
+from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import fastavro
 import pytest
 from clients import consume, create_topic, produce, producer
-from confluent_kafka import TopicPartition
+from confluent_kafka import Consumer, TopicPartition
 from confluent_kafka.admin import AdminClient
-from harness import PASSWORD, PATIENCE_S, check_readings, eventually, free_port, reading, readings
+from confluent_kafka.schema_registry import SchemaRegistryClient, header_schema_id_serializer, prefix_schema_id_serializer
+from confluent_kafka.schema_registry.protobuf import ProtobufSerializer
+from confluent_kafka.serialization import MessageField, SerializationContext
+from google.protobuf import descriptor_pb2, descriptor_pool, message_factory, text_format, timestamp_pb2
+from harness import PASSWORD, PATIENCE_S, SENSORS, check_readings, eventually, free_port, reading, readings
 
 
 def connection(kafka):
@@ -27,10 +32,44 @@ def source(topic, more="", name="in"):
     return f'[source.{name}]\nconnection = "kafka"\ntopic = "{topic}"\nmap = "readings"\n{more}\n'
 
 
-@pytest.fixture
-def http():
-    """A web server that answers each path with a status and a JSON document."""
-    answers = {}
+def sink(topic, map="readings"):
+    return f'[sink.out]\nconnection = "kafka"\ntopic = "{topic}"\nmap = "{map}"\n'
+
+
+def send(kafka, topic, records):
+    """Sends records that are given as the arguments of `Producer.produce`."""
+    client = producer(kafka)
+    for record in records:
+        client.produce(topic, **record)
+    assert client.flush(PATIENCE_S) == 0
+
+
+def values(kafka, topic):
+    return [json.loads(message.value()) for message in consume(kafka, topic)]
+
+
+def letters(grid):
+    """The dead letters of the source `in`, in the order of their records."""
+    return sorted(grid.rows("in-dead"), key=lambda letter: int(letter["offset"]))
+
+
+def until_error(grid, connector, state, text):
+    def check():
+        status = grid.status(connector)
+        assert status["state"] == state and text in status["error"], status
+
+    eventually(check)
+
+
+def pause_at_the_start(grid):
+    """Pauses the source `in`, once it has found the start of its topic."""
+    eventually(lambda: grid.status("in")["splits"] > 0)
+    grid.run("connector", "pause", "in")
+
+
+@contextmanager
+def serving(answers, port=0):
+    """The URL of a web server that answers each path with a status and a JSON document."""
 
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self):
@@ -44,10 +83,19 @@ def http():
 
         do_POST = do_GET
 
-    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
-        threading.Thread(target=server.serve_forever, daemon=True).start()
-        yield f"http://127.0.0.1:{server.server_port}", answers
-        server.shutdown()
+    with ThreadingHTTPServer(("127.0.0.1", port), Handler) as server:
+        threading.Thread(target=server.serve_forever, args=[0.05], daemon=True).start()
+        try:
+            yield f"http://127.0.0.1:{server.server_port}"
+        finally:
+            server.shutdown()
+
+
+@pytest.fixture
+def http():
+    answers = {}
+    with serving(answers) as url:
+        yield url, answers
 
 
 def test_aborted_records_are_hidden_and_poison_records_stop_nothing(grid, kafka):
@@ -61,15 +109,18 @@ def test_aborted_records_are_hidden_and_poison_records_stop_nothing(grid, kafka)
         client.flush(PATIENCE_S)
         end(PATIENCE_S)
     poison = [b"{not json", {**reading(900), "value": "high"}, {**reading(901), "time": "2999-01-01T00:00:00Z"}]
+    poison.append({**reading(902), "time": int(time.time())})
     produce(kafka, "mixed", [*poison, *map(reading, range(100, 200))])
     text = readings() + connection(kafka) + source("mixed")
     assert "s1" in grid.apply(text, "--dry-run")
     grid.apply(text)
     grid.until_size("readings", 200)
     check_readings(grid.rows("readings"), 200)
-    letters = sorted(grid.rows("in-dead"), key=lambda letter: int(letter["offset"]))
-    assert len(letters) == 3 and base64.b64decode(letters[0]["record"]) == poison[0]
-    assert "value" in letters[1]["error"]
+    grid.until_size("in-dead", len(poison))
+    found = letters(grid)
+    assert base64.b64decode(found[0]["record"]) == poison[0]
+    for letter, cause in zip(found, ["not a JSON object", "`value` is f64", "in the future", 'time_unit = "s"'], strict=True):
+        assert cause in letter["error"]
     eventually(lambda: grid.status("in")["state"] == "running")
 
 
@@ -77,7 +128,7 @@ def test_missing_records_fail_a_source_until_they_are_skipped(grid, kafka):
     admin = AdminClient({"bootstrap.servers": kafka.address})
     create_topic(kafka, "lossy")
     grid.apply(readings() + connection(kafka) + source("lossy"))
-    grid.run("connector", "pause", "in")
+    pause_at_the_start(grid)
     produce(kafka, "lossy", map(reading, range(20)))
     for deleted in admin.delete_records([TopicPartition("lossy", 0, 15)]).values():
         deleted.result()
@@ -124,25 +175,94 @@ def test_apply_refuses_what_cannot_work_and_logs_in_over_tls(grid, kafka, http):
         assert not stored.is_file() or PASSWORD.encode() not in stored.read_bytes(), stored
 
 
-def test_avro_waits_for_its_registry_and_gives_up_an_unknown_schema(grid, kafka, http):
-    kinds = {"id": "long", "sensor": "string", "time": {"type": "long", "logicalType": "timestamp-millis"}, "value": ["null", "double"]}
-    schema = {"type": "record", "name": "Reading", "fields": [{"name": name, "type": kind} for name, kind in kinds.items()]}
+def avro_schema(**kinds):
+    return {"type": "record", "name": "Reading", "fields": [{"name": name, "type": kind} for name, kind in kinds.items()]}
 
-    def encoded(number, schema_id=7):
-        body = io.BytesIO()
-        fastavro.schemaless_writer(body, schema, reading(number))
-        return b"\0" + schema_id.to_bytes(4, "big") + body.getvalue()
 
-    url, answers = http
-    answers["/subjects"], answers["/schemas/types"], answers["/schemas/ids/7"] = (200, []), (200, ["AVRO"]), (503, {})
+def avro(schema_id, schema, record):
+    body = io.BytesIO()
+    fastavro.schemaless_writer(body, schema, record)
+    return b"\0" + schema_id.to_bytes(4, "big") + body.getvalue()
+
+
+def test_avro_waits_for_its_registry_gives_up_an_unknown_schema_and_removes_by_tombstones(grid, kafka):
+    schema = avro_schema(id="long", sensor="string", time={"type": "long", "logicalType": "timestamp-millis"}, value=["null", "double"])
+    key_schema = avro_schema(id="long", sensor="string")
+    answers, port = {"/schemas/ids/7": (503, {}), "/schemas/ids/9": (200, {"schema": json.dumps(key_schema)})}, free_port()
     create_topic(kafka, "avro")
-    grid.apply(readings() + connection(kafka) + f'schema_registry = {{ url = "{url}" }}\n' + source("avro", 'encoding = "avro"'))
-    produce(kafka, "avro", [encoded(0), encoded(500, schema_id=8), *map(encoded, range(1, 100))])
-    grid.until_state("in", "retrying")
-    answers["/schemas/ids/7"] = 200, {"schema": json.dumps(schema)}
-    grid.until_size("readings", 100)
-    check_readings(grid.rows("readings"), 100)
-    assert grid.size("in-dead") == 1
+    with serving(answers, port) as url:
+        registry = f'schema_registry = {{ url = "{url}" }}\n'
+        grid.apply(readings() + connection(kafka) + registry + source("avro", 'encoding = "avro"\ntombstones = "remove"'))
+    records = [avro(7, schema, reading(number)) for number in range(100)]
+    produce(kafka, "avro", [records[0], avro(8, schema, reading(500)), *records[1:]])
+    until_error(grid, "in", "retrying", "failed to reach the schema registry")
+    with serving(answers, port):
+        until_error(grid, "in", "retrying", "503")
+        assert grid.size("in-dead") == 0
+        answers["/schemas/ids/7"] = 200, {"schema": json.dumps(schema)}
+        grid.until_size("readings", 100)
+        check_readings(grid.rows("readings"), 100)
+
+        apart = avro(9, key_schema, reading(98))
+        keys = [{"key": "5"}, {"key": avro(9, key_schema, reading(99))}, {"key": json.dumps(reading(97))}]
+        send(kafka, "avro", [*keys, {"key": apart[5:], "headers": {"__key_schema_id": apart[:5]}}])
+        grid.until_size("readings", 97)
+    check_readings(grid.rows("readings"), 97)
+    unknown, without_affinity = letters(grid)
+    assert "schema id 8" in unknown["error"] and "`sensor` is missing" in without_affinity["error"]
+
+
+def protobuf_types(path):
+    """Writes a descriptor set. Its two messages have the same fields, so that each could be read as the other."""
+    fields = """
+        field { name: "id" number: 1 label: LABEL_OPTIONAL type: TYPE_INT64 }
+        field { name: "sensor" number: 2 label: LABEL_OPTIONAL type: TYPE_STRING }
+        field { name: "time" number: 3 label: LABEL_OPTIONAL type: TYPE_MESSAGE type_name: ".google.protobuf.Timestamp" }
+        field { name: "value" number: 4 label: LABEL_OPTIONAL type: TYPE_DOUBLE }"""
+    file = f"""name: "plant.proto" package: "plant" syntax: "proto3" dependency: "google/protobuf/timestamp.proto"
+        message_type {{ name: "Setpoint" {fields} }} message_type {{ name: "Reading" {fields} }}"""
+    files, pool = descriptor_pb2.FileDescriptorSet(), descriptor_pool.DescriptorPool()
+    timestamp_pb2.DESCRIPTOR.CopyToProto(files.file.add())
+    text_format.Parse(file, files.file.add())
+    path.write_bytes(files.SerializeToString())
+    for file in files.file:
+        pool.Add(file)
+    return [message_factory.GetMessageClass(pool.FindMessageTypeByName(f"plant.{name}")) for name in ("Setpoint", "Reading")]
+
+
+def test_protobuf_takes_only_its_own_message_type_and_a_sink_sends_plain_values(grid, kafka):
+    Setpoint, Reading = protobuf_types(grid.files / "plant.desc")
+    registry = SchemaRegistryClient.new_client({"url": "mock://"})
+
+    def serialized(kind, number, framing):
+        message, headers = kind(**{**reading(number), "time": None}), {}
+        message.time.FromMilliseconds(reading(number)["time"])
+        if not framing:
+            return {"key": str(number), "value": message.SerializeToString()}
+        serializer = ProtobufSerializer(kind, registry, {"schema.id.serializer": framing})
+        value = serializer(message, SerializationContext("protobuf", MessageField.VALUE, headers))
+        return {"key": str(number), "value": value, "headers": headers}
+
+    framings = [prefix_schema_id_serializer, header_schema_id_serializer, None]
+    records = [serialized(Setpoint, 500 + at, framing) for at, framing in enumerate(framings[:2])]
+    records += [serialized(Reading, number, framings[number % 3]) for number in range(60)]
+    create_topic(kafka, "protobuf")
+    create_topic(kafka, "plain")
+    send(kafka, "protobuf", records)
+    text = readings() + connection(kafka)
+    text += source("protobuf", f'encoding = "protobuf"\ndescriptor = "{grid.files}/plant.desc"\nmessage = "plant.Reading"')
+    assert "did you mean `plant.Reading`" in grid.refusal(text.replace("plant.Reading", "Reading"))
+    text += '[map.raw]\nkind = "plain"\n' + source("protobuf", 'columns = { key = "@key" }', "raw").replace("readings", "raw")
+    grid.apply(text + sink("plain", "raw"))
+
+    grid.until_size("in-dead", 2)
+    assert all("another message" in letter["error"] for letter in letters(grid))
+    grid.until_size("readings", 60)
+    check_readings(grid.rows("readings"), 60)
+
+    eventually(lambda: len(consume(kafka, "plain")) >= len(records))
+    sent = sorted((message.key().decode(), json.loads(message.value())) for message in consume(kafka, "plain"))
+    assert sent == sorted((it["key"], {"__key": it["key"], "value": base64.b64encode(it["value"]).decode()}) for it in records)
 
 
 def test_a_source_sets_labels_and_a_sink_can_leave_them_out(grid, kafka):
@@ -160,3 +280,141 @@ def test_a_source_sets_labels_and_a_sink_can_leave_them_out(grid, kafka):
     eventually(lambda: len(consume(kafka, "changed")) >= 12)
     eventually(lambda: 53 in [json.loads(message.value())["id"] for message in consume(kafka, "entered")])
     assert len(consume(kafka, "entered")) == 11
+
+
+@pytest.mark.long
+def test_an_unreachable_broker_and_a_refused_login_are_retried_without_dead_letters(grid, kafka):
+    (grid.secrets / "ca").write_text((kafka.directory / "ca.pem").read_text())
+    create_topic(kafka, "outage-in")
+    create_topic(kafka, "outage-out")
+    login = secured(kafka, 'mechanism = "SCRAM-SHA-512", user = "grid", password = { secret = "password" }')
+    grid.apply(readings() + login + source("outage-in") + sink("outage-out"))
+    produce(kafka, "outage-in", map(reading, range(10)))
+    eventually(lambda: len(consume(kafka, "outage-out")) == 10)
+
+    kafka.kill()
+    try:
+        grid.run("map", "put", "readings", 10, json.dumps({name: it for name, it in reading(10).items() if name != "id"}))
+        for connector in "in", "out":
+            until_error(grid, connector, "retrying", "check that the brokers run")
+        (grid.secrets / "password").write_text("not-the-password")
+    finally:
+        kafka.start()
+    # The tasks that are running still have the right password.
+    grid.restart()
+    produce(kafka, "outage-in", map(reading, range(11, 20)))
+    for connector in "in", "out":
+        until_error(grid, connector, "retrying", "the secret with the password")
+    assert grid.size("readings") == 11
+
+    (grid.secrets / "password").write_text(PASSWORD)
+    eventually(lambda: len(consume(kafka, "outage-out")) >= 20)
+    check_readings(values(kafka, "outage-out"), 20)
+    for connector in "in", "out":
+        assert grid.until_state(connector, "running")["dead_letters"] == 0
+
+
+@pytest.mark.long
+def test_retention_and_a_topic_that_is_recreated_while_it_is_read_fail_a_source(grid, kafka):
+    create_topic(kafka, "retained", **{"retention.ms": 3_600_000})
+    grid.apply(readings() + connection(kafka) + source("retained"))
+    pause_at_the_start(grid)
+    yesterday = reading(0)["time"]
+    send(kafka, "retained", [{"value": json.dumps(reading(number)), "timestamp": yesterday} for number in range(500, 520)])
+    client = Consumer({"bootstrap.servers": kafka.address, "group.id": "tests"})
+    eventually(lambda: client.get_watermark_offsets(TopicPartition("retained", 0), PATIENCE_S) == (20, 20))
+    client.close()
+    produce(kafka, "retained", map(reading, range(5)))
+    grid.run("connector", "resume", "in")
+    until_error(grid, "in", "failed", "out of range")
+    assert grid.size("readings") == 0
+    grid.run("connector", "resume", "in", "--skip")
+    grid.until_size("readings", 5)
+
+    admin = AdminClient({"bootstrap.servers": kafka.address})
+    admin.delete_topics(["retained"])["retained"].result()
+    create_topic(kafka, "retained")
+    # So many that the source's offset is in range again.
+    produce(kafka, "retained", map(reading, range(5, 100)))
+    until_error(grid, "in", "failed", "was deleted")
+    assert grid.size("readings") == 5
+    grid.run("connector", "resume", "in", "--skip")
+    grid.until_size("readings", 100)
+    check_readings(grid.rows("readings"), 100)
+    assert grid.size("in-dead") == 0
+
+
+@pytest.mark.long
+def test_a_sink_fails_when_its_checkpoint_topic_is_gone(grid, kafka):
+    admin = AdminClient({"bootstrap.servers": kafka.address})
+
+    def checkpoint_topics():
+        return {topic for topic in admin.list_topics(timeout=PATIENCE_S).topics if topic.startswith("embergrid_")}
+
+    create_topic(kafka, "token-in")
+    create_topic(kafka, "token-out")
+    others = checkpoint_topics()
+    grid.apply(readings() + connection(kafka) + source("token-in") + sink("token-out"))
+    produce(kafka, "token-in", map(reading, range(10)))
+    eventually(lambda: len(consume(kafka, "token-out")) == 10)
+    (topic,) = checkpoint_topics() - others
+    # The catalog hears of the first checkpoint at once, long before an idle sink stores another.
+    stored = len(consume(kafka, topic))
+    eventually(lambda: len(consume(kafka, topic)) > stored)
+
+    admin.delete_topics([topic])[topic].result()
+    produce(kafka, "token-in", map(reading, range(10, 20)))
+    until_error(grid, "out", "failed", "has lost the sink's position")
+    grid.run("connector", "resume", "out", "--skip")
+    # It goes on from the catalog's checkpoint, so rows may repeat.
+    eventually(lambda: {row["id"] for row in values(kafka, "token-out")} == set(range(20)))
+    assert grid.until_state("out", "running")["dead_letters"] == 0
+
+
+@pytest.mark.long
+def test_ten_thousand_dead_letters_fail_a_source_until_their_map_is_emptied(grid, kafka):
+    poison = 15_000
+    create_topic(kafka, "flood")
+    produce(kafka, "flood", [b"{not json"] * poison + [*map(reading, range(10))])
+    grid.apply(readings() + connection(kafka) + source("flood"))
+    until_error(grid, "in", "failed", "`embergrid map remove in-dead --where true`")
+    first = letters(grid)
+    assert 10_000 <= len(first) < poison and grid.size("readings") == 0
+
+    grid.run("map", "remove", "in-dead", "--where", "true", "--yes")
+    grid.run("connector", "resume", "in")
+    grid.until_size("readings", 10)
+    assert [int(letter["offset"]) for letter in first + letters(grid)] == list(range(1, poison + 1))
+    grid.until_state("in", "running")
+
+
+@pytest.mark.long
+def test_kills_count_no_event_twice_although_its_row_has_expired(three, kafka):
+    create_topic(kafka, "brief-in", 3)
+    create_topic(kafka, "brief-out")
+    short_lived = readings().replace("columns =", 'ttl = "2s"\ncolumns =')
+    three.apply(short_lived + connection(kafka) + source("brief-in", "max_rate = 300") + sink("brief-out"))
+
+    def kill_one():
+        name = three.until_state("in", "running")["nodes"][0]
+        node = next(node for node in three.nodes if node.name == name)
+        node.kill()
+        node.start()
+
+    def kill_all_once_the_rows_have_expired():
+        eventually(lambda: three.run("connector", "pause", "in"))
+        three.until_size("readings", 0)
+        three.restart()
+        eventually(lambda: three.run("connector", "resume", "in"))
+
+    faults, share = [kill_one, three.restart, kill_all_once_the_rows_have_expired], 1_000
+    for step, fault in enumerate(faults):
+        produce(kafka, "brief-in", map(reading, range(step * share, (step + 1) * share)), key="sensor")
+        eventually(lambda: any(row["id"] >= step * share for row in values(kafka, "brief-out")))
+        fault()
+
+    # Each sensor's last event comes after all kills, so that its count shows every repeat.
+    count = len(faults) * share + SENSORS
+    produce(kafka, "brief-in", map(reading, range(count - SENSORS, count)), key="sensor")
+    eventually(lambda: len({row["id"] for row in values(kafka, "brief-out")}) == count)
+    check_readings(values(kafka, "brief-out"), count)

@@ -1,0 +1,49 @@
+"""List, pause, resume and reset."""
+
+import time
+
+import pytest
+
+import embergrid
+
+SPEC = {"key": {"name": "id", "type": "i64"}, "columns": [{"name": "x", "type": "f64"}]}
+
+
+def wait_until(is_so):
+    for _ in range(1200):
+        if is_so():
+            return
+        time.sleep(0.1)
+    pytest.fail("the condition stays false")
+
+
+def test_a_source_is_listed_paused_resumed_and_reset(grid, name, tmp_path):
+    def status():
+        (listed,) = [each for each in grid.connectors() if each["name"] == name]
+        return listed["status"]
+
+    log = tmp_path / "app.log"
+    log.write_text('{"id": 1, "x": 0.5}\n')
+    connection = {"type": "files", "directory": str(tmp_path), "shared": True}
+    source = {"connection": name, "path": "*.log", "map": name}
+    grid.apply({"map": {name: SPEC}, "connection": {name: connection}, "source": {name: source}})
+    rows = grid.map(name)
+    wait_until(lambda: (status()["state"], status()["records"], status()["lag"]["bytes"]) == ("running", 1, 0))
+
+    assert grid.pause_connector(name)["status"]["state"] == "paused"
+    rows.remove(1)
+    with log.open("a") as file:
+        file.write('{"id": 2, "x": 1.5}\n')
+    assert grid.resume_connector(name)["status"]["state"] != "paused"
+    wait_until(lambda: rows.get(2) is not None)
+    assert rows.get(1) is None
+
+    assert grid.reset_connector(name, "earliest")["kind"] == "source"
+    wait_until(lambda: rows.size() == 2)
+    with pytest.raises(embergrid.InvalidError):
+        grid.reset_connector(name, "yesterday")
+
+    for kind in "source", "connection", "map":
+        grid.delete(kind, name)
+    with pytest.raises(embergrid.NotFoundError):
+        grid.pause_connector(name)

@@ -1,0 +1,107 @@
+//! `connector`, with files. `tests/connectors` has the systems that need a server.
+
+use std::fs;
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::process::{Ended, Node, eventually, run};
+
+const RECORDS: u64 = 2000;
+
+/// A node whose connectors may use a directory.
+struct Site {
+    node: Node,
+    directory: TempDir,
+}
+
+impl Site {
+    fn start() -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        let roots = json!([directory.path()]).to_string();
+        let settings = [("EMBERGRID_CONNECTORS__ROOTS", roots.as_str()), ("EMBERGRID_NODE__PARTITIONS", "7")];
+        Site { node: Node::start_with(&[], &settings), directory }
+    }
+
+    fn apply(&self, resources: &Value) -> Ended {
+        let file = self.directory.path().join("resources.json");
+        fs::write(&file, resources.to_string()).unwrap();
+        self.node.run(&["apply", "-f", file.to_str().unwrap()])
+    }
+
+    /// The output of `connector`, for people.
+    fn text(&self, arguments: &[&str]) -> String {
+        let ended = run(&[&["--addr", self.node.address.as_str(), "connector"], arguments].concat());
+        assert_eq!(ended.code, Some(0), "{ended:?}");
+        ended.stdout
+    }
+
+    /// The cells of the first line of `connector list` that begins with a word.
+    fn listed(&self, word: &str) -> Vec<String> {
+        let list = self.text(&["list"]);
+        let line = list.lines().find(|line| line.starts_with(word)).unwrap();
+        line.split("  ").map(str::trim).filter(|cell| !cell.is_empty()).map(str::to_owned).collect()
+    }
+
+    fn size(&self) -> u64 {
+        self.node.run(&["map", "size", "events"]).json()["size"].as_u64().unwrap()
+    }
+}
+
+#[test]
+fn a_source_shows_its_state_rate_and_lag_and_is_paused_resumed_and_reset() {
+    let site = Site::start();
+    let lines: String = (0..RECORDS).map(|id| format!("{}\n", json!({ "id": id, "x": 0.5 }))).collect();
+    fs::write(site.directory.path().join("app.log"), format!("not JSON\n{lines}")).unwrap();
+    let mut resources = json!({
+        "map": { "events": { "key": { "name": "id", "type": "i64" }, "columns": [{ "name": "x", "type": "f64" }] } },
+        "connection": { "files": { "type": "files", "directory": site.directory.path(), "shared": true } },
+        "source": { "in": { "connection": "files", "path": "*.log", "map": "events", "max_rate": 5 } },
+    });
+    site.apply(&resources).json();
+    assert_eq!(site.listed("NAME"), ["NAME", "KIND", "STATE", "RECORDS/S", "LAG", "DEAD LETTERS", "NODES"]);
+    eventually(|| {
+        let cells = site.listed("in");
+        cells[1..3] == ["source", "running"]
+            && cells[3] != "0"
+            && cells[4].ends_with("KiB")
+            && cells[5] == "1"
+    });
+
+    assert_eq!(site.text(&["pause", "in"]), "source in: paused\n");
+    eventually(|| site.listed("in")[2..] == ["paused", "0", "-", "1"]);
+    resources["source"]["in"].as_object_mut().unwrap().remove("max_rate");
+    site.apply(&resources).json();
+    site.text(&["resume", "in"]);
+    eventually(|| site.size() == RECORDS && site.listed("in")[4].starts_with("0 B"));
+    assert!(site.text(&["show", "in"]).contains("dead letters  1 in the map in-dead"));
+
+    site.node.run(&["map", "remove", "events", "7"]).json();
+    site.text(&["reset", "in", "--to", "earliest"]);
+    eventually(|| site.size() == RECORDS);
+    let refusal = site.node.run(&["connector", "show", "out"]).refusal(1);
+    assert_eq!(refusal["class"], "not_found");
+    assert!(refusal["hint"].as_str().unwrap().contains("connector list"), "{refusal}");
+}
+
+#[test]
+fn a_build_that_lacks_a_system_names_its_feature() {
+    let (site, secret) = (Site::start(), json!({ "secret": "absent" }));
+    let sasl = json!({ "mechanism": "SCRAM-SHA-512", "user": "grid", "password": secret });
+    for (is_built, connection) in [
+        (cfg!(feature = "kafka"), json!({ "type": "kafka", "brokers": ["localhost:1"], "sasl": sasl })),
+        (
+            cfg!(feature = "postgres"),
+            json!({ "type": "postgres", "host": "localhost", "database": "db", "user": "grid", "password": secret }),
+        ),
+        (
+            cfg!(feature = "s3"),
+            json!({ "type": "s3", "bucket": "lake", "access_key_id": "grid", "secret_access_key": secret }),
+        ),
+    ] {
+        let refusal = site.apply(&json!({ "connection": { "other": connection } })).refusal(1).to_string();
+        // A build that has the feature gets as far as the secret.
+        let feature = format!("--features {}", connection["type"].as_str().unwrap());
+        assert!(refusal.contains(if is_built { "EMBERGRID_SECRET_ABSENT" } else { &feature }), "{refusal}");
+    }
+}
