@@ -7,6 +7,8 @@ use crate::types::Timestamp;
 
 /// One value of a row, borrowed from it.
 #[derive(Clone, Copy, Debug, PartialEq)]
+// After a tag of one byte, the compiler moves a value by overlapping loads, which stall on the stores before them.
+#[repr(u64)]
 pub enum Scalar<'a> {
     /// No value.
     Null,
