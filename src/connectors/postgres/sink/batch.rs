@@ -24,12 +24,12 @@ pub(super) fn last_of_each_key<T>(items: Vec<T>, key: impl Fn(&T) -> &[u8]) -> V
 pub(super) async fn execute(
     session: &Session,
     statement: &Statement,
-    rows: &[Cells],
+    rows: &[Cells<'_>],
 ) -> Result<Vec<(usize, Error)>> {
     let mut refused = Vec::new();
     let mut ranges = Vec::from_iter((!rows.is_empty()).then_some(0..rows.len()));
     while let Some(range) = ranges.pop() {
-        let column = |at: usize| rows[range.clone()].iter().map(|row| row[at].as_deref()).collect::<Vec<_>>();
+        let column = |at: usize| rows[range.clone()].iter().map(|row| row[at]).collect::<Vec<_>>();
         let arrays: Vec<_> = (0..statement.params().len()).map(column).collect();
         let parameters: Vec<_> = arrays.iter().map(|array| array as &(dyn ToSql + Sync)).collect();
         session.run("SAVEPOINT batch").await?;

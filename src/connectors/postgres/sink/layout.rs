@@ -1,5 +1,6 @@
 //! The columns that a sink writes, and its statements. It does no I/O.
 
+use super::cell::Cell;
 use crate::postgres::{
     table::{Table, check_identifier, quote},
     text,
@@ -10,15 +11,26 @@ use embergrid_base::{
 };
 use embergrid_core::{catalog::Map, store::Record};
 
-/// The text of each column of a row; none for null.
-pub(super) type Cells = Vec<Option<String>>;
+/// The value of each column of a row.
+pub(super) type Cells<'a> = Vec<Cell<'a>>;
 
 /// A column that a sink writes.
 pub(super) struct Output {
     pub(super) name: String,
     /// Its type in SQL.
     pub(super) type_name: String,
+    kind: Kind,
+    /// Whether it is part of the primary key.
+    is_key: bool,
     origin: Origin,
+}
+
+impl Output {
+    /// The type in which its values are sent. Keys are always text, as a mirror reads them back.
+    fn parameter_type(&self) -> &str {
+        let is_binary = Cell::has_binary_form(self.kind) && self.type_name == type_name(self.kind);
+        if is_binary && !self.is_key { &self.type_name } else { "text" }
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -39,9 +51,11 @@ pub(super) struct Layout {
 impl Layout {
     /// All columns of a map, with the types of a table that the sink creates.
     pub(super) fn of_map(map: &Map) -> Self {
-        let output = |name: &str, kind, origin| Output {
+        let output = |name: &str, kind, is_key, origin| Output {
             name: name.into(),
             type_name: type_name(kind).into(),
+            kind,
+            is_key,
             origin,
         };
         let key_kind = match map.key_kind {
@@ -49,14 +63,15 @@ impl Layout {
             Some(KeyKind::Bytes) => Kind::Bytes,
             Some(KeyKind::Str) | None => Kind::Str,
         };
-        let mut columns = vec![output(map.key_name.as_deref().unwrap_or("__key"), key_kind, Origin::Key)];
+        let mut columns =
+            vec![output(map.key_name.as_deref().unwrap_or("__key"), key_kind, true, Origin::Key)];
         let Some(schema) = map.schema() else {
-            columns.push(output("value", Kind::Bytes, Origin::Value));
+            columns.push(output("value", Kind::Bytes, false, Origin::Value));
             return Layout { columns, keys: 1 };
         };
         for (at, column) in schema.columns().iter().enumerate().filter(|(_, column)| !column.is_internal()) {
             let place = if column.is_affinity { 1 } else { columns.len() };
-            columns.insert(place, output(&column.name, column.kind, Origin::Column(at)));
+            columns.insert(place, output(&column.name, column.kind, column.is_affinity, Origin::Column(at)));
         }
         Layout { columns, keys: 1 + usize::from(schema.affinity().is_some()) }
     }
@@ -88,7 +103,7 @@ impl Layout {
         format!("CREATE TABLE {table} ({columns}, PRIMARY KEY ({}))", names(self.key_columns()))
     }
 
-    /// Takes an array of text for each column.
+    /// Takes an array for each column.
     pub(super) fn upsert(&self, table: &str) -> String {
         let action = match &self.columns[self.keys..] {
             [] => "NOTHING".to_owned(),
@@ -117,7 +132,7 @@ impl Layout {
     }
 
     /// The cells of a row of the map.
-    pub(super) fn cells(&self, map: &Map, record: &Record) -> Result<Cells> {
+    pub(super) fn cells<'a>(&self, map: &'a Map, record: &'a Record) -> Result<Cells<'a>> {
         let key = match KeyRef::from_packed(record.key())? {
             KeyRef::I64(number) => Scalar::I64(number),
             KeyRef::Str(text) => Scalar::Str(text),
@@ -130,16 +145,16 @@ impl Layout {
                 Origin::Column(at) => row.as_ref().map_or(Scalar::Null, |row| row.value(at)),
                 Origin::Value => Scalar::Bytes(record.value()),
             };
-            text::format(value, column.type_name.ends_with("[]"))
+            Cell { value, is_array: column.type_name.ends_with("[]") }
         };
         Ok(self.columns.iter().map(cell).collect())
     }
 }
 
 /// The map's key for the cells of a primary key; none if the map cannot have it, or if the text does not tell its type.
-pub(super) fn parse_key(kind: Option<KeyKind>, cells: &[Option<String>]) -> Option<Key> {
-    let key = cells.first()?.as_deref()?;
-    let affinity = cells.get(1).and_then(Option::as_deref).map(str::as_bytes);
+pub(super) fn parse_key(kind: Option<KeyKind>, cells: &[Option<&str>]) -> Option<Key> {
+    let key = (*cells.first()?)?;
+    let affinity = cells.get(1).copied().flatten().map(str::as_bytes);
     let bytes = text::parse_bytes(key);
     let payload = match kind {
         Some(KeyKind::I64) => KeyRef::I64(key.parse().ok()?),
@@ -175,7 +190,9 @@ pub(super) fn names(columns: &[Output]) -> String {
 
 /// The rows of one array for each column. In the select list the arrays are read in step; in `FROM`, each would first be copied.
 fn unnest(columns: &[Output]) -> String {
-    let cell = |number: usize, column: &Output| format!("unnest(${number}::text[])::{}", column.type_name);
+    let cell = |number: usize, column: &Output| {
+        format!("unnest(${number}::{}[])::{}", column.parameter_type(), column.type_name)
+    };
     format!("SELECT {}", list(columns, cell))
 }
 
@@ -185,7 +202,13 @@ mod tests {
 
     #[test]
     fn a_table_of_keys_alone_has_nothing_to_update() {
-        let key = Output { name: "id".into(), type_name: "bigint".into(), origin: Origin::Key };
+        let key = Output {
+            name: "id".into(),
+            type_name: "bigint".into(),
+            kind: Kind::I64,
+            is_key: true,
+            origin: Origin::Key,
+        };
         assert_eq!(
             Layout { columns: vec![key], keys: 1 }.upsert("t"),
             "INSERT INTO t (\"id\") OVERRIDING SYSTEM VALUE SELECT unnest($1::text[])::bigint \
@@ -194,8 +217,23 @@ mod tests {
     }
 
     #[test]
+    fn a_number_is_binary_only_if_the_table_has_its_type() {
+        let score = |type_name: &str| Output {
+            name: "fraud".into(),
+            type_name: type_name.into(),
+            kind: Kind::F32,
+            is_key: false,
+            origin: Origin::Column(0),
+        };
+        assert_eq!(
+            unnest(&[score("real"), score("numeric")]),
+            "SELECT unnest($1::real[])::real, unnest($2::text[])::numeric"
+        );
+    }
+
+    #[test]
     fn a_key_is_parsed_only_if_its_type_is_certain() {
-        let cells = [Some("7".to_owned()), Some("card".to_owned())];
+        let cells = [Some("7"), Some("card")];
         assert_eq!(parse_key(Some(KeyKind::I64), &cells), Key::new(KeyRef::I64(7), Some(b"card")).ok());
         assert_eq!(parse_key(None, &cells), None);
     }

@@ -10,6 +10,7 @@ use tokio_postgres::Statement;
 
 use super::{
     batch,
+    cell::Cell,
     layout::{Cells, list, names, parse_key},
     setup::Tables,
 };
@@ -51,18 +52,14 @@ impl Mirror {
     }
 
     /// Marks the rows that were written, given the cells of their primary keys.
-    pub(super) async fn mark(
-        &self,
-        session: &Session,
-        written: &[(PartitionId, &[Option<String>])],
-    ) -> Result<()> {
+    pub(super) async fn mark(&self, session: &Session, written: &[(PartitionId, &[Cell<'_>])]) -> Result<()> {
         let (mut partitions, mut keys, mut affinities) = (Vec::new(), Vec::new(), Vec::new());
         for (partition, cells) in
             written.iter().filter(|(partition, _)| self.sweeping.contains(&partition.0.into()))
         {
             partitions.push(i32::from(partition.0));
-            keys.push(cells.first().and_then(Option::as_deref));
-            affinities.push(cells.get(1).and_then(Option::as_deref));
+            keys.push(cells.first());
+            affinities.push(cells.get(1));
         }
         if !partitions.is_empty() {
             let insert = format!(
@@ -101,8 +98,11 @@ impl Mirror {
             && !rows.is_empty()
         {
             let cells = rows.iter().map(|row| (0..keys.len()).map(|at| row.try_get(at)).collect());
-            let mut stale: Vec<Cells> = cells.collect::<std::result::Result<_, _>>().map_err(failed)?;
-            stale.retain(|cells| self.covers(sink, cells));
+            let unmarked: Vec<Vec<Option<&str>>> =
+                cells.collect::<std::result::Result<_, _>>().map_err(failed)?;
+            let stale = unmarked.into_iter().filter(|cells| self.covers(sink, cells));
+            let stale: Vec<Cells<'_>> =
+                stale.map(|cells| cells.into_iter().map(Cell::of_text).collect()).collect();
             kept += batch::execute(session, &self.delete, &stale).await?.len();
         }
         if kept > 0 {
@@ -119,7 +119,7 @@ impl Mirror {
     }
 
     /// Whether a row of the table would have been in the snapshots, if the map had it.
-    fn covers(&self, sink: &SinkDefinition, cells: &[Option<String>]) -> bool {
+    fn covers(&self, sink: &SinkDefinition, cells: &[Option<&str>]) -> bool {
         self.sweeping.len() == usize::from(sink.partition_count)
             || parse_key(sink.map.map.key_kind, cells)
                 .is_some_and(|key| self.sweeping.contains(&partition_of(&key, sink.partition_count).0.into()))

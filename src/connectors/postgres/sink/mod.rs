@@ -1,6 +1,7 @@
 //! The sink: rows and checkpoint commit in one transaction (protocol rules 76 and 77).
 
 mod batch;
+mod cell;
 mod layout;
 mod mirror;
 mod setup;
@@ -227,7 +228,7 @@ impl TableTarget {
         Ok(rejected)
     }
 
-    fn cells(&self, changes: &[Change]) -> Result<Vec<Cells>> {
+    fn cells<'a>(&'a self, changes: &'a [Change]) -> Result<Vec<Cells<'a>>> {
         changes.iter().map(|change| self.tables.layout.cells(&self.sink.map.map, &change.row)).collect()
     }
 

@@ -2,7 +2,7 @@
 
 use tokio_postgres::types::ToSql;
 
-use super::{layout::Layout, mirror};
+use super::{cell::Cell, layout::Layout, mirror};
 use crate::{
     definition::SinkDefinition,
     postgres::{
@@ -89,7 +89,7 @@ async fn create_if_missing(session: &Session, name: &str, columns: &str) -> Resu
 
 /// Plans a statement without running it, which checks privileges and the unique index.
 async fn explain(session: &Session, statement: &str, arrays: usize) -> Result<()> {
-    let empty: Vec<&str> = Vec::new();
+    let empty: Vec<Cell<'_>> = Vec::new();
     let parameters = vec![&empty as &(dyn ToSql + Sync); arrays];
     session.query(&format!("EXPLAIN {statement}"), &parameters).await.map(drop).map_err(failed)
 }
