@@ -41,6 +41,7 @@ class Stream:
         self.sent, self.arrivals = 0, []
 
     def close(self):
+        self.producer.flush(PATIENCE_S)
         self.consumer.close()
 
     def step(self, due):

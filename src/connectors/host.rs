@@ -40,7 +40,7 @@ const RATE_SAMPLES: usize = 6;
 const PREVIEW_CHARS: usize = 2000;
 
 impl Connectors {
-    /// The host to give to the node's service. Call it once: it starts the sampling of rates.
+    /// The host to give to the node's service. Call it once: it starts the sampling of rates and lags.
     pub fn host(&self, grid: &Grid) -> Arc<dyn ConnectorHost> {
         let host = Arc::new(Host { shared: self.shared.clone(), rates: Mutex::default() });
         let (sampled, grid) = (host.clone(), grid.clone());
@@ -65,7 +65,10 @@ impl Host {
         let mut rates = self.rates.lock();
         rates.retain(|id, _| tasks.contains_key(id));
         for (id, status) in tasks {
-            rates.entry(id).or_default().sample(now_us, status.observed().records);
+            status.update(|observed| {
+                observed.age_lag(now_us);
+                rates.entry(id).or_default().sample(now_us, observed.records);
+            });
         }
     }
 }

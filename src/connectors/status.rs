@@ -23,7 +23,7 @@ pub(crate) struct Observed {
     pub(crate) is_connected: bool,
     /// The reason why it last started again, until it is connected; or why the other system is out of reach now.
     pub(crate) error: Option<Error>,
-    /// The reason why a partition has not been taking its records.
+    /// The reason why a partition or a target has not been taking its records. A new connection does not end it.
     pub(crate) stall: Option<Error>,
     /// The conditions that do not stop it, but need its user's attention.
     pub(crate) warnings: Vec<String>,
@@ -36,8 +36,11 @@ pub(crate) struct Observed {
     pub(crate) lag: Lag,
     /// The bytes of WAL that PostgreSQL keeps for the slot.
     pub(crate) wal_bytes: Option<u64>,
-    /// The monotonic time since which a sink has been behind, in microseconds. Its lag grows from there over all retries.
+    /// The monotonic time since which a sink or a file source has been behind, in microseconds. Its lag grows from there over
+    /// all retries.
     pub(crate) behind_since_us: Option<u64>,
+    /// The time for which a sink is meant to gather rows, in microseconds. It does not count as lag.
+    pub(crate) max_age_us: u64,
     /// The split of each of the entities with the least hashes: a sample that all nodes share.
     pub(crate) entities: BTreeMap<u64, SplitId>,
     /// Whether one of them has come in two splits, so that the order of its events is not defined.
@@ -92,6 +95,19 @@ impl Observed {
         };
     }
 
+    /// Brings the lag of a task that is behind up to date.
+    pub(crate) fn age_lag(&mut self, now_us: u64) {
+        if let Some(since_us) = self.behind_since_us {
+            self.lag.seconds =
+                Some(now_us.saturating_sub(since_us).saturating_sub(self.max_age_us) as f64 / 1e6);
+        }
+    }
+
+    /// Notes that no record is waiting.
+    pub(crate) fn catch_up(&mut self) {
+        (self.behind_since_us, self.lag.seconds) = (None, Some(0.0));
+    }
+
     /// Notes that an entity with this hash has come in a split.
     pub(crate) fn sample_entity(&mut self, hash: u64, split: SplitId) {
         let is_full = self.entities.len() == SAMPLED_ENTITIES;
@@ -101,6 +117,21 @@ impl Observed {
         self.has_scattered_entity |= *self.entities.entry(hash).or_insert(split) != split;
         if self.entities.len() > SAMPLED_ENTITIES {
             self.entities.pop_last();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rows_that_wait_for_their_file_to_close_are_no_lag() {
+        let mut observed =
+            Observed { behind_since_us: Some(1_000_000), max_age_us: 300_000_000, ..Observed::default() };
+        for (now_us, seconds) in [(300_000_000, 0.0), (311_000_000, 10.0)] {
+            observed.age_lag(now_us);
+            assert_eq!(observed.lag.seconds, Some(seconds));
         }
     }
 }

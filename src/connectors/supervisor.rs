@@ -224,7 +224,8 @@ impl Task {
     /// Watches the other system of a source, apart from the attempts to read it.
     async fn watch(&self) {
         if let Some(source) = self.source() {
-            adapter::watch_source(&source, &self.status).boxed().await;
+            // A panic is logged by the hook, and must not end the reading too.
+            drop(AssertUnwindSafe(adapter::watch_source(&source, &self.status).boxed()).catch_unwind().await);
         }
     }
 

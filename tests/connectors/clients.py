@@ -46,7 +46,7 @@ def consume(kafka, topic):
 
 def connect(postgres):
     settings = dict(host="127.0.0.1", port=postgres.port, user="grid", password=PASSWORD, dbname="postgres", autocommit=True)
-    return eventually(lambda: psycopg.connect(**settings, row_factory=psycopg.rows.dict_row), psycopg.OperationalError)
+    return eventually(lambda: psycopg.connect(**settings, sslmode="disable", row_factory=psycopg.rows.dict_row), psycopg.OperationalError)
 
 
 def sql(postgres, statement):

@@ -13,6 +13,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 BINARY = os.environ.get("EMBERGRID_BINARY", str(ROOT / "target/debug/embergrid"))
 PASSWORD = "s3cr3t-passw0rd"
+TLS = 'tls = true\nca = { secret = "ca" }\n'
 # Bounds every wait, so that a test that hangs fails. It asserts no speed.
 PATIENCE_S = float(os.environ.get("EMBERGRID_TEST_PATIENCE_S", 180))
 
@@ -124,6 +125,10 @@ class Cluster:
         for node in self.nodes:
             eventually(lambda: self.run("health", through=node))
 
+    def trust(self, server, ca="ca"):
+        """Makes one of a server's CAs the secret `ca`."""
+        shutil.copy(server.directory / f"{ca}.pem", self.secrets / "ca")
+
     def join(self):
         self.nodes.append(Node(self, f"node{len(self.nodes) + 1}"))
         self.nodes[-1].start()
@@ -139,6 +144,7 @@ class Cluster:
     def close(self):
         for node in self.nodes:
             node.kill()
+        for node in self.nodes:
             log = node.log.read_text()
             print(f"== {node.name}\n{log[-4000:]}")
             assert PASSWORD not in log and "panicked" not in log

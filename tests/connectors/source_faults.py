@@ -2,14 +2,14 @@
 
 from contextlib import contextmanager
 
-from harness import eventually
+from harness import Node, eventually
 
 
-def reading_node(cluster):
-    """The node that runs the source, once it is the only one."""
+def node_of(cluster, connector="in"):
+    """The node that runs a connector, once it is the only one."""
 
     def check():
-        names = cluster.status("in")["nodes"]
+        names = cluster.status(connector)["nodes"]
         assert len(names) == 1, names
         return next(node for node in cluster.nodes if node.name == names[0])
 
@@ -17,20 +17,21 @@ def reading_node(cluster):
 
 
 @contextmanager
-def taken_over(cluster):
-    """Stops the reading node until the end of the block, which begins when another node has the source. Yields that node."""
-    stale = reading_node(cluster)
+def taken_over(cluster, connector="in", stop=Node.pause, start=Node.resume):
+    """Stops the node of a connector until the end of the block, which begins when another node has it. Yields a node that is up."""
+    stale = node_of(cluster, connector)
     other = next(node for node in cluster.nodes if node is not stale)
-    stale.pause()
+    stop(stale)
     try:
-        eventually(lambda: cluster.status("in", other)["nodes"] not in ([], [stale.name]))
+        eventually(lambda: cluster.status(connector, other)["nodes"] not in ([], [stale.name]))
         yield other
     finally:
-        stale.resume()
+        start(stale)
+    cluster.until_ready()
 
 
 def kill_the_reader(cluster):
-    node = reading_node(cluster)
+    node = node_of(cluster)
     node.kill()
     node.start()
     cluster.until_ready()

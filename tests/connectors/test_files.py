@@ -10,8 +10,9 @@ from pathlib import Path
 import duckdb
 import pytest
 from clients import parquet_rows
-from harness import PASSWORD, check_readings, eventually, reading, readings
+from harness import PASSWORD, Node, check_readings, eventually, reading, readings
 from minio import Minio
+from source_faults import taken_over
 
 PARQUET = 'encoding = "parquet"\n'
 # The readings that are written at once. At `SLOW`, a fault meets the source in the middle of them.
@@ -85,21 +86,6 @@ def rotate(log, by_copy):
 
 
 @contextmanager
-def taken_over(cluster, connector, stop, start):
-    """Stops the node of a connector, and enters once another node runs it."""
-    (name,) = eventually(lambda: cluster.until_state(connector, "running")["nodes"] or False)
-    node = next(node for node in cluster.nodes if node.name == name)
-    other = next(other for other in cluster.nodes if other is not node)
-    getattr(node, stop)()
-    try:
-        eventually(lambda: cluster.status(connector, other)["nodes"] not in ([], [name]))
-        yield
-    finally:
-        getattr(node, start)()
-    cluster.until_ready()
-
-
-@contextmanager
 def between(before, after):
     before()
     yield
@@ -112,8 +98,8 @@ def all_killed(cluster):
 
 def other_faults(cluster):
     return [
-        taken_over(cluster, "in", "kill", "start"),
-        taken_over(cluster, "in", "pause", "resume"),
+        taken_over(cluster, "in", Node.kill, Node.start),
+        taken_over(cluster),
         between(cluster.join, cluster.until_ready),
     ]
 
@@ -170,14 +156,21 @@ def test_parquet_on_s3_is_read_and_written_once_through_faults(three, s3, is_lon
     assert "secret_access_key" in three.refusal(bucket + 'secret_access_key = { secret = "wrong" }\n')
     upload(0)
     bucket += 'secret_access_key = { secret = "password" }\n'
-    three.apply(expiring(ttl) + bucket + source("in/*.parquet", PARQUET + SLOW * is_long) + sink())
+    text = expiring(ttl) + bucket + sink() + source("in/*.parquet", PARQUET)
+    three.apply(text + (SLOW if is_long else "max_rate = 20\n"))
     faults = [all_killed(three), between(s3.kill, s3.start)] + other_faults(three) * is_long
     for step, fault in enumerate(faults):
         if is_long:
             eventually(lambda: len(written()) > step * 2 * STEP)
+        else:
+            # Both faults meet the first file.
+            size = three.size("readings")
+            eventually(lambda: three.size("readings") > size)
         with fault:
             pass
         upload(step + 1)
+    if not is_long:
+        three.apply(text)
 
     end = (len(faults) + 1) * 2 * STEP
     eventually(lambda: check_readings(written(), end))
@@ -384,8 +377,9 @@ def test_a_stale_task_of_a_parquet_sink_repeats_no_row(three, moves_files):
     three.apply(readings() + directory(three) + source("app.log") + sink("10s"))
     append(log, 0, 500)
     three.until_size("readings", 500)
+    three.until_state("out", "running")
     # The paused task holds these rows, and its file is overdue when it wakes.
-    with taken_over(three, "out", "pause", "resume"):
+    with taken_over(three, "out"):
         eventually(lambda: len(sunk(out)) == 500)
         if moves_files:
             # The second file shows that the number of the first is recorded.

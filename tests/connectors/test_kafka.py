@@ -1,47 +1,27 @@
 """Kafka sources and sinks against the real broker. Only the schema registry and the token endpoint are stand-ins."""
 
 import base64
-import io
 import json
 import threading
 import time
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
-import fastavro
 import pytest
 from clients import consume, create_topic, produce, producer
 from confluent_kafka import Consumer, TopicPartition
 from confluent_kafka.admin import AdminClient
 from confluent_kafka.schema_registry import SchemaRegistryClient, header_schema_id_serializer, prefix_schema_id_serializer
+from confluent_kafka.schema_registry.avro import AvroSerializer
 from confluent_kafka.schema_registry.protobuf import ProtobufSerializer
 from confluent_kafka.serialization import MessageField, SerializationContext
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory, text_format, timestamp_pb2
 from harness import PASSWORD, PATIENCE_S, SENSORS, check_readings, eventually, free_port, reading, readings
-
-
-def connection(kafka):
-    return f'[connection.kafka]\ntype = "kafka"\nbrokers = ["{kafka.address}"]\n'
+from kafka_helpers import connection, send, sink, source, until_error
 
 
 def secured(kafka, sasl):
     return f'[connection.kafka]\ntype = "kafka"\nbrokers = ["127.0.0.1:{kafka.port + 1}"]\ntls = true\nca = {{ secret = "ca" }}\nsasl = {{ {sasl} }}\n'
-
-
-def source(topic, more="", name="in"):
-    return f'[source.{name}]\nconnection = "kafka"\ntopic = "{topic}"\nmap = "readings"\n{more}\n'
-
-
-def sink(topic, map="readings"):
-    return f'[sink.out]\nconnection = "kafka"\ntopic = "{topic}"\nmap = "{map}"\n'
-
-
-def send(kafka, topic, records):
-    """Sends records that are given as the arguments of `Producer.produce`."""
-    client = producer(kafka)
-    for record in records:
-        client.produce(topic, **record)
-    assert client.flush(PATIENCE_S) == 0
 
 
 def values(kafka, topic):
@@ -51,14 +31,6 @@ def values(kafka, topic):
 def letters(grid):
     """The dead letters of the source `in`, in the order of their records."""
     return sorted(grid.rows("in-dead"), key=lambda letter: int(letter["offset"]))
-
-
-def until_error(grid, connector, state, text):
-    def check():
-        status = grid.status(connector)
-        assert status["state"] == state and text in status["error"], status
-
-    eventually(check)
 
 
 def pause_at_the_start(grid):
@@ -149,7 +121,7 @@ def test_missing_records_fail_a_source_until_they_are_skipped(grid, kafka):
 
 
 def test_apply_refuses_what_cannot_work_and_logs_in_over_tls(grid, kafka, http):
-    (grid.secrets / "ca").write_text((kafka.directory / "ca.pem").read_text())
+    grid.trust(kafka)
     create_topic(kafka, "secured")
     produce(kafka, "secured", map(reading, range(10)))
     scram = 'mechanism = "SCRAM-SHA-512", user = "grid", password = { secret = "%s" }'
@@ -175,41 +147,49 @@ def test_apply_refuses_what_cannot_work_and_logs_in_over_tls(grid, kafka, http):
         assert not stored.is_file() or PASSWORD.encode() not in stored.read_bytes(), stored
 
 
-def avro_schema(**kinds):
-    return {"type": "record", "name": "Reading", "fields": [{"name": name, "type": kind} for name, kind in kinds.items()]}
+def avro_writer(registry, subject, field, **kinds):
+    """Registers a schema. Returns its entry, and a function that makes a record for `send` with a reading as its key or value."""
+    schema = json.dumps({"type": "record", "name": "Reading", "fields": [{"name": name, "type": kind} for name, kind in kinds.items()]})
+
+    def write(number, framing=prefix_schema_id_serializer):
+        serializer, headers = AvroSerializer(registry, schema, conf={"schema.id.serializer": framing}), {}
+        return {field: serializer(reading(number), SerializationContext(subject, MessageField(field), headers)), "headers": headers}
+
+    write(0)
+    return registry.get_latest_version(f"{subject}-{field}"), write
 
 
-def avro(schema_id, schema, record):
-    body = io.BytesIO()
-    fastavro.schemaless_writer(body, schema, record)
-    return b"\0" + schema_id.to_bytes(4, "big") + body.getvalue()
+def registry_answers(entry):
+    """A prefix names a schema by its id, and a header by its GUID."""
+    return dict.fromkeys([f"/schemas/ids/{entry.schema_id}", f"/schemas/guids/{entry.guid}"], (200, {"schema": entry.schema.schema_str}))
 
 
 def test_avro_waits_for_its_registry_gives_up_an_unknown_schema_and_removes_by_tombstones(grid, kafka):
-    schema = avro_schema(id="long", sensor="string", time={"type": "long", "logicalType": "timestamp-millis"}, value=["null", "double"])
-    key_schema = avro_schema(id="long", sensor="string")
-    answers, port = {"/schemas/ids/7": (503, {}), "/schemas/ids/9": (200, {"schema": json.dumps(key_schema)})}, free_port()
+    mock, millis = SchemaRegistryClient.new_client({"url": "mock://"}), {"type": "long", "logicalType": "timestamp-millis"}
+    schema, value = avro_writer(mock, "avro", "value", id="long", sensor="string", time=millis, value=["null", "double"])
+    key_schema, key = avro_writer(mock, "avro", "key", id="long", sensor="string")
+    unknown_schema, unknown_value = avro_writer(mock, "unknown", "value", id="long")
+    answers, port = {f"/schemas/ids/{schema.schema_id}": (503, {}), **registry_answers(key_schema)}, free_port()
     create_topic(kafka, "avro")
     with serving(answers, port) as url:
         registry = f'schema_registry = {{ url = "{url}" }}\n'
         grid.apply(readings() + connection(kafka) + registry + source("avro", 'encoding = "avro"\ntombstones = "remove"'))
-    records = [avro(7, schema, reading(number)) for number in range(100)]
-    produce(kafka, "avro", [records[0], avro(8, schema, reading(500)), *records[1:]])
+    with_headers = [value(number, header_schema_id_serializer) for number in range(50, 100)]
+    assert "__value_schema_id" in with_headers[0]["headers"]
+    send(kafka, "avro", [value(0), unknown_value(500), *map(value, range(1, 50)), *with_headers])
     until_error(grid, "in", "retrying", "failed to reach the schema registry")
     with serving(answers, port):
         until_error(grid, "in", "retrying", "503")
         assert grid.size("in-dead") == 0
-        answers["/schemas/ids/7"] = 200, {"schema": json.dumps(schema)}
+        answers.update(registry_answers(schema))
         grid.until_size("readings", 100)
         check_readings(grid.rows("readings"), 100)
 
-        apart = avro(9, key_schema, reading(98))
-        keys = [{"key": "5"}, {"key": avro(9, key_schema, reading(99))}, {"key": json.dumps(reading(97))}]
-        send(kafka, "avro", [*keys, {"key": apart[5:], "headers": {"__key_schema_id": apart[:5]}}])
+        send(kafka, "avro", [{"key": "5"}, key(99), {"key": json.dumps(reading(97))}, key(98, header_schema_id_serializer)])
         grid.until_size("readings", 97)
     check_readings(grid.rows("readings"), 97)
     unknown, without_affinity = letters(grid)
-    assert "schema id 8" in unknown["error"] and "`sensor` is missing" in without_affinity["error"]
+    assert f"schema id {unknown_schema.schema_id}" in unknown["error"] and "`sensor` is missing" in without_affinity["error"]
 
 
 def protobuf_types(path):
@@ -284,7 +264,7 @@ def test_a_source_sets_labels_and_a_sink_can_leave_them_out(grid, kafka):
 
 @pytest.mark.long
 def test_an_unreachable_broker_and_a_refused_login_are_retried_without_dead_letters(grid, kafka):
-    (grid.secrets / "ca").write_text((kafka.directory / "ca.pem").read_text())
+    grid.trust(kafka)
     create_topic(kafka, "outage-in")
     create_topic(kafka, "outage-out")
     login = secured(kafka, 'mechanism = "SCRAM-SHA-512", user = "grid", password = { secret = "password" }')

@@ -6,7 +6,7 @@ import re
 import signal
 
 import pytest
-from harness import PASSWORD, check_readings, eventually, free_port, reading, readings
+from harness import PASSWORD, TLS, check_readings, eventually, free_port, reading, readings
 from paho.mqtt import client, packettypes, properties, publish
 from source_faults import NODE_FAULTS
 
@@ -17,8 +17,8 @@ def connection(mqtt, secret="password"):
     return f'[connection.mqtt]\ntype = "mqtt"\nhost = "127.0.0.1"\nport = {mqtt.port}\nuser = "grid"\npassword = {{ secret = "{secret}" }}\n'
 
 
-def send(mqtt, payloads):
-    messages = [{"topic": "plant/1", "payload": payload, "qos": 1} for payload in payloads]
+def send(mqtt, payloads, retain=False):
+    messages = [{"topic": "plant/1", "payload": payload, "qos": 1, "retain": retain} for payload in payloads]
     publish.multiple(messages, "127.0.0.1", mqtt.port, auth={"username": "grid", "password": PASSWORD})
 
 
@@ -101,3 +101,25 @@ def test_a_lost_session_fails_the_source_even_if_an_empty_one_has_replaced_it(gr
     finally:
         mqtt.start()
     skip_the_loss(10)
+
+
+def test_a_retained_message_is_not_read(grid, mqtt):
+    send(mqtt, [json.dumps(reading(500))], retain=True)
+    grid.apply(readings() + connection(mqtt) + SOURCE)
+    # This one is live. It has the same sensor, and so would be written after the other.
+    send(mqtt, [json.dumps(reading(0))], retain=True)
+    eventually(lambda: 0 in [row["id"] for row in grid.rows("readings")])
+    check_readings(grid.rows("readings"), 1)
+    # An empty message removes the retained one.
+    send(mqtt, [""], retain=True)
+
+
+def test_a_source_reads_over_tls_only_from_a_verified_broker(grid, mqtt):
+    secured = connection(mqtt).replace(str(mqtt.port), str(mqtt.port + 1)) + TLS
+    grid.trust(mqtt, "other-ca")
+    assert "invalid peer certificate" in grid.refusal(secured)
+    grid.trust(mqtt)
+    assert "not valid for name" in grid.refusal(secured.replace("127.0.0.1", "localhost"))
+    grid.apply(readings() + secured + SOURCE)
+    send_readings(mqtt, 0, 10)
+    grid.until_size("readings", 10)

@@ -8,7 +8,7 @@ from urllib.request import urlopen
 import psycopg
 import pytest
 from clients import connect, sql
-from harness import PASSWORD, SENSORS, check_readings, eventually, free_port, reading, readings
+from harness import PASSWORD, SENSORS, TLS, check_readings, eventually, free_port, reading, readings
 from source_faults import NODE_FAULTS, kill_all, taken_over, until_flowing
 
 
@@ -51,6 +51,11 @@ def delete_source(cluster, postgres, table):
     cluster.run("delete", "source", "in", "--yes")
     assert sql(postgres, f"select 1 from pg_replication_slots where slot_name = '{name}'") == []
     assert sql(postgres, f"select 1 from pg_publication where pubname = '{name}'") == []
+
+
+def until_blocked(postgres, table):
+    """Waits until a session waits for a lock on a table."""
+    eventually(lambda: sql(postgres, f"select 1 from pg_locks where relation = '{table}'::regclass and not granted") != [])
 
 
 def with_a_crash(postgres, node_faults):
@@ -110,6 +115,26 @@ def test_a_snapshot_that_every_fault_interrupts_ends_as_if_none_had(three, postg
     delete_source(three, postgres, "interrupted")
 
 
+def test_a_snapshot_that_waits_for_a_rewrite_of_its_table_has_all_rows(grid, postgres):
+    create(postgres, "rewritten")
+    insert(postgres, "rewritten", 0, 1000)
+    text = readings() + connection(postgres.port) + source("rewritten")
+    grid.apply(text + "max_rate = 1\n")
+    eventually(lambda: grid.size("readings") > 0)
+    grid.run("connector", "pause", "in")
+    grid.apply(text)
+    assert grid.size("readings") < 1000
+    with connect(postgres) as rewriter:
+        # To a transaction whose snapshot is older than the commit, the table is empty.
+        rewriter.execute("begin; alter table rewritten alter value type float8")
+        grid.run("connector", "resume", "in")
+        until_blocked(postgres, "rewritten")
+        rewriter.execute("commit")
+    grid.until_size("readings", 1000)
+    check_readings(grid.rows("readings"), 1000)
+    delete_source(grid, postgres, "rewritten")
+
+
 @pytest.mark.long
 def test_changes_whose_rows_have_expired_are_not_counted_again(three, postgres):
     create(postgres, "expiring")
@@ -152,12 +177,16 @@ def test_rows_that_are_written_while_the_source_starts_count_once(grid, postgres
 
 @pytest.mark.long
 def test_a_stale_task_leaves_the_slot_of_its_successor_alone(three, postgres):
-    create(postgres, "contested")
+    create(postgres, "contested", "partition by range (id)")
+    sql(postgres, "create table contested_all partition of contested default; alter table contested_all replica identity full")
     insert(postgres, "contested", 0, 100)
+    three.apply(readings() + connection(postgres.port) + source("contested") + 'start = "latest"\n')
+    three.until_state("in", "running")
     with connect(postgres) as blocker:
-        # No slot can be created before this transaction ends, so the task is stopped while it believes that it has to create one.
-        blocker.execute("begin; select txid_current()")
-        three.apply(readings() + connection(postgres.port) + source("contested"))
+        # The task is stopped in its last query before it replaces the slot: that of the partitions. It wakes up to the answer.
+        blocker.execute("begin; lock table contested_all")
+        three.run("connector", "reset", "in", "--to", "earliest")
+        until_blocked(postgres, "contested_all")
         with taken_over(three) as other:
             blocker.execute("commit")
             eventually(lambda: three.run("map", "size", "readings", through=other).split()[0] == "100")
@@ -166,7 +195,6 @@ def test_a_stale_task_leaves_the_slot_of_its_successor_alone(three, postgres):
             # A slot that was created again would lack these, and the snapshot is over.
             three.run("connector", "pause", "in", through=other)
             insert(postgres, "contested", 100, 200)
-    three.until_ready()
     three.run("connector", "resume", "in")
     three.until_size("readings", 200)
     check_readings(three.rows("readings"), 200)
@@ -341,3 +369,29 @@ def test_a_mirror_follows_removals_and_sets_aside_what_the_table_refuses(grid, p
     grid.run("connector", "resume", "out", "--skip")
     until_mirrored(range(112, 114))
     delete_source(grid, postgres, "origin")
+
+
+def test_apply_refuses_a_misspelled_field_of_a_nullable_column(grid, postgres):
+    create(postgres, "misspelled")
+    text = readings() + connection(postgres.port) + source("misspelled")
+    assert "has no column `notte`" in grid.refusal(text + 'columns = { note = "notte" }\n')
+    # A field that `columns` does not name may be absent.
+    sql(postgres, "alter table misspelled drop note")
+    grid.apply(text, "--dry-run")
+
+
+def test_a_source_and_a_sink_use_tls_only_with_a_verified_server(grid, postgres):
+    secured = connection(postgres.port) + TLS
+    grid.trust(postgres, "other-ca")
+    assert "invalid peer certificate" in grid.refusal(secured)
+    grid.trust(postgres)
+    assert "not valid for name" in grid.refusal(secured.replace("127.0.0.1", "localhost"))
+    create(postgres, "secured")
+    insert(postgres, "secured", 0, 10)
+    grid.apply(readings() + secured + source("secured") + sink("secured_copy"))
+    grid.until_size("readings", 10)
+    insert(postgres, "secured", 10, 20)
+    eventually(lambda: ids(postgres, "secured_copy") == list(range(20)))
+    sessions = "select backend_type, ssl from pg_stat_activity join pg_stat_ssl using (pid) where application_name = 'embergrid'"
+    eventually(lambda: {tuple(row.values()) for row in sql(postgres, sessions)} == {("client backend", True), ("walsender", True)})
+    delete_source(grid, postgres, "secured")

@@ -160,11 +160,10 @@ impl Reader {
 }
 
 pub(crate) fn check_size(record: &[u8]) -> Result<()> {
-    if record.len() > MAX_RECORD_BYTES {
-        return Err(Error::invalid(format!(
-            "the record has {} bytes, more than the limit of {MAX_RECORD_BYTES}",
-            record.len()
-        )));
-    }
-    Ok(())
+    if record.len() > MAX_RECORD_BYTES { Err(too_long()) } else { Ok(()) }
+}
+
+/// The reason for the dead letter of an oversized record.
+pub(crate) fn too_long() -> Error {
+    Error::invalid(format!("the record has more than {} MiB", MAX_RECORD_BYTES >> 20))
 }

@@ -74,7 +74,7 @@ impl Input {
             path: object.path.clone(),
             key: xxh3_64(object.path.as_bytes()),
             size: object.size,
-            content: Content::Immutable(xxh3_64(object.version.as_bytes())),
+            content: Content::of_version(&object.version),
             is_wanted: object.size > 0,
         };
         Ok(Listing {
@@ -113,7 +113,7 @@ impl Input {
             Format::LakeText(records) => records.begin(name, file.key, start),
             Format::Parquet(reading, row) => {
                 *reading = None;
-                let (object, id) = (object_of(&self.objects, file)?, format!("{:016x}", file.key));
+                let (object, id) = (object_of(&self.objects, file)?, file.identity());
                 let mut parquet = ParquetFile::open(&self.source, &self.store, object, &id).await?;
                 parquet.seek(start);
                 (*reading, *row) = (Some(Box::new(parquet)), start);

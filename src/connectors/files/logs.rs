@@ -13,11 +13,10 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
     directory::{Directory, OpenFile, optional},
-    framing::Framer,
+    framing::{Framer, Layout},
     is_compressed,
     pattern::Pattern,
     plan::{Content, File, Listing, Tail, inode_tag, log_key, log_order, same_head},
-    records::Layout,
 };
 use embergrid_base::types::{Error, Result};
 
@@ -115,9 +114,9 @@ impl Logs {
         let (inode, mut end) = (file.metadata()?.ino(), 0);
         for limit in HEAD_BYTES {
             let head = file.read(0..limit)?;
-            let (mut framer, mut input) = (Framer::new(self.layout.is_csv, 0), &head[..]);
-            let first =
-                std::iter::from_fn(|| framer.next(&mut input)).nth(usize::from(self.layout.has_header));
+            let (mut framer, mut input) = (Framer::new(self.layout, 0), &head[..]);
+            let first = std::iter::from_fn(|| framer.next(&mut input))
+                .nth(usize::from(self.layout == Layout::CsvWithHeader));
             match first {
                 Some(record) => return Ok(Head::Key(log_key(xxh3_64(&head[..record.end as usize]), inode))),
                 None if head.len() as u64 == HEAD_BYTES[1] => {

@@ -12,6 +12,9 @@ use embergrid_core::catalog::{MAX_SPLITS, Split, SplitChange};
 const GROUP: usize = 64;
 /// The bits of a log file's key that come from its inode. The others come from its first record.
 const INODE_BITS: u64 = (1 << 24) - 1;
+/// Flags the entry of a finished file that was missing while no file matched. The directory may have been a mount point without
+/// its file system, so the file is not forgotten. But if it returns changed, it is a new one.
+const ABSENT: u64 = 1 << 63;
 
 /// The key of a log file. Files that begin alike have adjacent keys.
 pub(super) fn log_key(head: u64, inode: u64) -> u64 {
@@ -36,6 +39,13 @@ pub(super) enum Content {
     Immutable(u64),
 }
 
+impl Content {
+    /// The content of a lake file with this version.
+    pub(super) fn of_version(version: &str) -> Self {
+        Content::Immutable(xxhash_rust::xxh3::xxh3_64(version.as_bytes()) & !ABSENT)
+    }
+}
+
 /// A listed file.
 #[derive(Clone, Debug)]
 pub(super) struct File {
@@ -49,12 +59,16 @@ pub(super) struct File {
 }
 
 impl File {
-    fn split(&self, start: u64) -> Split {
-        let identity = match self.content {
+    /// The identity of its split. That of a lake file includes the version.
+    pub(super) fn identity(&self) -> String {
+        match self.content {
             Content::Log => format!("{:016x}", self.key),
             Content::Immutable(version) => format!("{:016x}:{version:016x}", self.key),
-        };
-        Split { name: self.path.clone(), identity, start: Offset::new(start) }
+        }
+    }
+
+    fn split(&self, start: u64) -> Split {
+        Split { name: self.path.clone(), identity: self.identity(), start: Offset::new(start) }
     }
 
     /// Its entry among the finished files, once it is read up to `end`.
@@ -123,10 +137,10 @@ impl Progress {
     }
 
     /// Its entry among the finished files, if the file itself is not listed.
-    fn finished(&self) -> (u64, u64) {
+    fn absent(&self) -> (u64, u64) {
         match self.content {
-            Content::Log => (self.key, self.end),
-            Content::Immutable(version) => (self.key, version),
+            Content::Log => (self.key, self.end.max(self.furthest) | ABSENT),
+            Content::Immutable(version) => (self.key, version | ABSENT),
         }
     }
 }
@@ -187,20 +201,16 @@ impl Planner {
         for at in located.values() {
             starts.remove(at);
         }
-        // The directory may be a mount point without its file system, so the files may come back.
         let is_vacant = !listing.files.iter().any(|file| file.is_wanted);
         let mut plan = Plan { tails: listing.tails.clone(), ..Plan::default() };
         for (&id, split) in open {
             match located.get(&split.key) {
                 Some(&at) => self.plan_open(&mut plan, &mut starts, (id, split), (at, &listing.files[at])),
                 None if !missed.contains(&split.key) => plan.is_in_doubt = true,
-                None if split.drained.is_none() => {
-                    plan.losses.push(Loss::Vanished(split.path.clone()));
+                None if split.drained.is_none() || split.is_released => {
+                    plan.losses.extend(split.drained.is_none().then(|| Loss::Vanished(split.path.clone())));
                     plan.change.close.push(id);
-                }
-                None if split.is_released => {
-                    plan.change.close.push(id);
-                    plan.change.finish.extend(is_vacant.then(|| split.finished()));
+                    plan.change.finish.extend(is_vacant.then(|| split.absent()));
                 }
                 None => {}
             }
@@ -211,8 +221,11 @@ impl Planner {
                 Some(&at) => {
                     self.plan_finished(&mut plan, &mut starts, (key, mark), (at, &listing.files[at]))
                 }
-                None if is_vacant => {}
-                None => plan.change.forget.extend(missed.get(&key)),
+                None if !missed.contains(&key) => {}
+                None if is_vacant => {
+                    plan.change.finish.extend((mark & ABSENT == 0).then_some((key, mark | ABSENT)))
+                }
+                None => plan.change.forget.push(key),
             }
         }
         let free = (MAX_SPLITS + plan.change.close.len()).saturating_sub(open.len()).min(GROUP);
@@ -263,11 +276,17 @@ impl Planner {
         (key, mark): (u64, u64),
         (at, file): (usize, &File),
     ) {
-        if file.key != key {
+        let (was_absent, mark) = (mark & ABSENT != 0, mark & !ABSENT);
+        if file.key == key && file.finished(mark).1 != mark {
+            if !was_absent {
+                return give_up_changed(plan, starts, at, file);
+            }
+            plan.change.forget.push(key);
+            return starts.extend(file.is_wanted.then_some((at, 0)));
+        }
+        if file.key != key || was_absent {
             plan.change.forget.push(key);
             plan.change.finish.push(file.finished(mark));
-        } else if file.finished(mark).1 != mark {
-            return give_up_changed(plan, starts, at, file);
         }
         if self.incomplete.get(&key) == Some(&file.size) {
             plan.tails.push(Tail { path: file.path.clone(), start: mark });
@@ -382,18 +401,30 @@ mod tests {
         for files in [[log("a", 1, 1, 70), log("b", 2, 2, 9)], [log("a.1", 1, 2, 70), log("a", 2, 1, 9)]] {
             assert_eq!(plan(&files, &BTreeMap::new(), &closed.finish).change.open[0], files[0].split(50));
         }
-        assert_eq!(plan(&[], &BTreeMap::new(), &closed.finish).change, SplitChange::default());
+        assert_eq!(plan(&[], &BTreeMap::new(), &closed.finish).change.finish, [(file[0].key, 50 | ABSENT)]);
         assert_eq!(plan(&[log("b", 2, 2, 9)], &BTreeMap::new(), &closed.finish).change.forget, [file[0].key]);
     }
 
     #[test]
     fn files_are_remembered_while_none_matches() {
         let (file, stray) = (log("a", 1, 1, 50), [File { is_wanted: false, ..log("README", 2, 2, 9) }]);
-        let closed = plan(&stray, &reading(&file, 50, Some(50), true), &[]).change;
-        assert_eq!((closed.close, &closed.finish[..]), (vec![ID], &[(file.key, 50)][..]));
-        for files in [&stray, &[file]] {
-            assert_eq!(plan(files, &BTreeMap::new(), &closed.finish).change, SplitChange::default());
+        for open in [reading(&file, 50, Some(50), true), reading(&file, 50, None, false)] {
+            let closed = plan(&stray, &open, &[]).change;
+            assert_eq!(closed.close, [ID]);
+            assert_eq!(plan(&stray, &BTreeMap::new(), &closed.finish).change, SplitChange::default());
+            let back = plan(std::slice::from_ref(&file), &BTreeMap::new(), &closed.finish).change;
+            assert_eq!((back.open, back.finish), (vec![], vec![(file.key, 50)]));
         }
+    }
+
+    #[test]
+    fn a_namesake_of_a_file_that_was_removed_is_new_even_if_no_other_file_matched() {
+        let version = |version| File { content: Content::of_version(version), ..log("a", 1, 1, 50) };
+        let absent = plan(&[], &BTreeMap::new(), &[version("monday").finished(0)]).change.finish;
+        assert_eq!(plan(&[version("monday")], &BTreeMap::new(), &absent).change.open, []);
+        let next = plan(&[version("tuesday")], &BTreeMap::new(), &absent);
+        assert_eq!((next.losses, next.change.open), (vec![], vec![version("tuesday").split(0)]));
+        assert_ne!(version("monday").identity(), version("tuesday").identity());
     }
 
     #[test]

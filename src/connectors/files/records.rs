@@ -4,26 +4,19 @@ use std::fmt;
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::framing::{Framer, Record};
+use super::framing::{Framer, Layout, Record};
 use crate::{
-    decode::{Decoder, MAX_RECORD_BYTES, Metadata},
+    decode::{Decoder, Metadata, too_long},
     definition::SourceDefinition,
     source::Item,
 };
 use embergrid_base::{
     resource::source::Encoding,
-    types::{Error, Offset, Result},
+    types::{Offset, Result},
 };
 
 /// The most records that are decoded before they are passed on.
 const BATCH_RECORDS: usize = 512;
-
-/// The rules by which a source's files divide into records.
-#[derive(Clone, Copy)]
-pub(super) struct Layout {
-    pub(super) is_csv: bool,
-    pub(super) has_header: bool,
-}
 
 /// Turns the bytes of one file after another into items. The caller reads at [`position`](Self::position).
 pub(super) struct Records {
@@ -41,11 +34,16 @@ pub(super) struct Records {
 
 impl Records {
     pub(super) fn new(source: &SourceDefinition) -> Result<Self> {
-        let (decoder, is_csv) = (Decoder::new(source)?, source.entry.spec.encoding == Some(Encoding::Csv));
+        let decoder = Decoder::new(source)?;
+        let layout = match source.entry.spec.encoding {
+            Some(Encoding::Csv) if decoder.needs_header() => Layout::CsvWithHeader,
+            Some(Encoding::Csv) => Layout::Csv(b','),
+            _ => Layout::Lines,
+        };
         Ok(Records {
-            layout: Layout { is_csv, has_header: decoder.needs_header() },
+            layout,
             decoder,
-            framer: Framer::new(is_csv, 0),
+            framer: Framer::new(layout, 0),
             header: None,
             start: 0,
             path: String::new(),
@@ -56,8 +54,8 @@ impl Records {
 
     /// Turns to the records of a file after `start`; its header is read first. `seed` stands for the file in `@id`.
     pub(super) fn begin(&mut self, path: &str, seed: u64, start: u64) {
-        let Layout { is_csv, has_header } = self.layout;
-        self.framer = Framer::new(is_csv, if has_header { 0 } else { start });
+        let has_header = self.layout == Layout::CsvWithHeader;
+        self.framer = Framer::new(self.layout, if has_header { 0 } else { start });
         self.header = (!has_header).then_some(Ok(()));
         (self.path, self.seed, self.start, self.buffer) = (path.to_owned(), seed, start, bytes::Bytes::new());
     }
@@ -94,7 +92,7 @@ impl Records {
         {
             items.extend(self.item(record));
             if self.framer.position() < self.start {
-                self.framer = Framer::new(self.layout.is_csv, self.start);
+                self.framer.seek(self.start);
                 return items;
             }
         }
@@ -115,10 +113,7 @@ impl Records {
         };
         let decoded = header.clone().and_then(|()| {
             if is_overlong {
-                return Err(Error::invalid(format!(
-                    "the record is longer than {} MiB",
-                    MAX_RECORD_BYTES >> 20
-                )));
+                return Err(too_long());
             }
             let id = RecordId { seed: self.seed, record: &bytes, end };
             self.decoder.decode(&Metadata { key: None, time: None, topic: &self.path, id: Some(&id) }, &bytes)

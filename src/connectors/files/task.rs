@@ -5,13 +5,13 @@ use std::{collections::BTreeMap, time::Duration};
 use super::{
     input::Input,
     is_outdated,
-    plan::{Content, File, Listing, Loss, Plan, Planner, Progress},
+    plan::{File, Listing, Loss, Plan, Planner, Progress},
     warnings::{Tails, no_match},
 };
 use crate::{
     fault::{Fallible, Fault},
     source::{SourceTask, SplitWriter},
-    status::Lag,
+    status::Observed,
 };
 use embergrid_base::{
     resource::source::Start,
@@ -107,7 +107,7 @@ impl<'a> FileTask<'a> {
         let mut skip = Vec::new();
         for (id, split) in self.task.splits() {
             let kept = self.task.kept_position(id, &split).await?;
-            self.track(id, &split, kept).await?;
+            self.track(id, &split, kept, self.task.furthest_position(id, &split).await?)?;
             skip.push((id, kept));
         }
         // It takes two listings to miss a file.
@@ -122,7 +122,7 @@ impl<'a> FileTask<'a> {
         for (id, split) in self.task.source().splits.iter() {
             if !self.splits.contains_key(id) {
                 let writer = self.task.open(*id, split).await?;
-                self.track(*id, split, writer.start()).await?;
+                self.track(*id, split, writer.start(), writer.furthest())?;
                 self.writers.insert(*id, writer);
             }
         }
@@ -130,12 +130,9 @@ impl<'a> FileTask<'a> {
     }
 
     /// Begins to track a split whose records are wanted after `start`.
-    async fn track(&mut self, id: SplitId, split: &Split, start: Offset) -> Fallible<()> {
-        let mut progress = Progress::new(split, start.major).ok_or_else(|| self.foreign_split())?;
-        if progress.content == Content::Log {
-            progress.furthest = self.task.furthest_position(id, split).await?.major;
-        }
-        self.splits.insert(id, progress);
+    fn track(&mut self, id: SplitId, split: &Split, start: Offset, furthest: Offset) -> Fallible<()> {
+        let progress = Progress::new(split, start.major).ok_or_else(|| self.foreign_split())?;
+        self.splits.insert(id, Progress { furthest: furthest.major, ..progress });
         Ok(())
     }
 
@@ -202,7 +199,7 @@ impl<'a> FileTask<'a> {
                 Ok(()) => {}
                 Err(error) if is_outdated(&error) => {
                     tokio::time::sleep(self.input.poll_interval()).await;
-                    break;
+                    return Ok(());
                 }
                 Err(error) if error.class == Class::Invalid && self.input.is_parquet() => {
                     // A refused login is `invalid` too, but it is no reason to give up the file.
@@ -214,6 +211,9 @@ impl<'a> FileTask<'a> {
                 }
                 Err(error) => return Err(error.into()),
             }
+        }
+        if plan.waiting_bytes == 0 {
+            self.task.status.update(Observed::catch_up);
         }
         Ok(())
     }
@@ -258,5 +258,8 @@ impl<'a> FileTask<'a> {
 }
 
 fn set_lag(task: &SourceTask, bytes: u64) {
-    task.status.set_lag(Lag { bytes: Some(bytes), seconds: (bytes == 0).then_some(0.0), ..Lag::default() });
+    task.status.update(|observed| {
+        observed.lag.bytes = Some(bytes);
+        observed.behind_since_us.get_or_insert(task.mono_us());
+    });
 }

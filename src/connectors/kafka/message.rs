@@ -1,6 +1,6 @@
 //! The Kafka record of a change.
 
-use std::{fmt::Write as _, sync::Arc};
+use std::sync::Arc;
 
 use rdkafka::message::{Header, OwnedHeaders};
 
@@ -29,7 +29,6 @@ pub(super) struct Encoder {
     members: Vec<(usize, String)>,
     key: Vec<u8>,
     value: Vec<u8>,
-    position: String,
 }
 
 /// An encoded change.
@@ -61,7 +60,6 @@ impl Encoder {
                 .collect(),
             key: Vec::new(),
             value: Vec::new(),
-            position: String::new(),
         }
     }
 
@@ -79,11 +77,8 @@ impl Encoder {
         }
         let mut headers =
             OwnedHeaders::new_with_capacity(2).insert(Header { key: "op", value: Some(change.op.name()) });
-        if let Some(position) = change.position {
-            self.position.clear();
-            // Writing to a string cannot fail.
-            let _ = write!(self.position, "{}:{position}", change.partition.0);
-            headers = headers.insert(Header { key: "position", value: Some(&self.position) });
+        if let Some(position) = change.shown_position() {
+            headers = headers.insert(Header { key: "position", value: Some(&position) });
         }
         Ok(Message { key: &self.key, value: has_value.then_some(&self.value[..]), headers })
     }

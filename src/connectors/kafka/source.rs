@@ -76,12 +76,14 @@ impl KafkaSource<'_> {
             ),
             (Seek::Skip, None) => SplitChange { close: open.into_keys().collect(), ..SplitChange::default() },
             (Seek::Skip, Some(topic)) => {
+                let mut furthest = BTreeMap::new();
                 for (id, split) in &mut open {
+                    furthest.insert(*id, self.task.furthest_position(*id, split).await?.major);
                     split.start = self.task.kept_position(*id, split).await?;
                 }
                 let starts = self.admin.offsets(topic.partitions, Start::Earliest).await?;
                 let ends = self.admin.offsets(topic.partitions, Start::Latest).await?;
-                splits::skip(self.name, topic, &open, &starts, &ends)
+                splits::skip(self.name, topic, &open, &furthest, &starts, &ends)
             }
         };
         self.task.change_splits(change).await?;
@@ -148,6 +150,7 @@ impl KafkaSource<'_> {
             let progress = Mutex::new(Progress::new(writer.start().major));
             partitions.insert(number as i32, Partition { identity: split.identity, writer, progress });
         }
+        self.check_ends(topic, &partitions).await?;
         let decoder = RecordDecoder::new(&self.task.definition, connection)?;
         let offsets =
             partitions.iter().map(|(number, partition)| (*number, partition.writer.start().major)).collect();
@@ -158,6 +161,21 @@ impl KafkaSource<'_> {
             self.report(&reader, &partitions)
         )
         .map(drop)
+    }
+
+    /// Fails if a partition ends before a watermark: its next records would be skipped as repeats. The consumer does not
+    /// notice that, since it starts at the least watermark.
+    async fn check_ends(&self, topic: Topic, partitions: &Partitions) -> Fallible<()> {
+        let ends = self.admin.offsets(topic.partitions, Start::Latest).await?;
+        match partitions
+            .iter()
+            .find(|(number, partition)| partition.writer.furthest().major > ends[**number as usize])
+        {
+            Some((number, _)) => Err(self.data_loss(&format!(
+                "was truncated: partition {number} has lost records that were already read"
+            ))),
+            None => Ok(()),
+        }
     }
 
     /// Passes the consumer's batches to the writers.

@@ -40,11 +40,13 @@ pub(super) fn open_missing(
     }
 }
 
-/// The change for `resume --skip`. `open` has the kept position of each split as its start; `starts` and `ends` bound the partitions.
+/// The change for `resume --skip`. `open` has the kept position of each split as its start, and `furthest` its greatest
+/// watermark. `starts` and `ends` bound the partitions.
 pub(super) fn skip(
     name: &str,
     topic: Topic,
     open: &BTreeMap<SplitId, Split>,
+    furthest: &BTreeMap<SplitId, u64>,
     starts: &[u64],
     ends: &[u64],
 ) -> SplitChange {
@@ -53,7 +55,7 @@ pub(super) fn skip(
         match partition(name, topic, kept) {
             None => change.close.push(*id),
             // The partition was truncated. Watermarks never fall, so it needs a new split.
-            Some(partition) if kept.start.major > ends[partition] => {
+            Some(partition) if furthest[id] > ends[partition] => {
                 change.close.push(*id);
                 change.open.push(split(name, topic, partition, ends[partition]));
             }
@@ -71,10 +73,11 @@ mod tests {
 
     #[test]
     fn skipping_keeps_raises_reopens_and_adds() {
-        let open = [(0, 50), (1, 5), (2, 200)]
+        let open = [(0, 50), (1, 5), (2, 90)]
             .map(|(at, kept)| (SplitId(at as _), split("t", TOPIC, at, kept)))
             .into();
-        let change = skip("t", TOPIC, &open, &[10; 4], &[100; 4]);
+        let furthest = [(SplitId(0), 100), (SplitId(1), 5), (SplitId(2), 101)].into();
+        let change = skip("t", TOPIC, &open, &furthest, &[10; 4], &[100; 4]);
         assert_eq!(change.skip, [(SplitId(0), Offset::new(50)), (SplitId(1), Offset::new(10))]);
         assert_eq!(change.close, [SplitId(2)]);
         assert_eq!(change.open, [split("t", TOPIC, 3, 10), split("t", TOPIC, 2, 100)]);
@@ -83,7 +86,7 @@ mod tests {
     #[test]
     fn a_recreated_topic_is_read_from_its_start() {
         let (open, new) = ([(SplitId(1), split("t", TOPIC, 0, 50))].into(), Topic { id: 8, partitions: 1 });
-        let change = skip("t", new, &open, &[0], &[100]);
+        let change = skip("t", new, &open, &[(SplitId(1), 50)].into(), &[0], &[100]);
         assert_eq!((change.close, change.open), (vec![SplitId(1)], vec![split("t", new, 0, 0)]));
     }
 }

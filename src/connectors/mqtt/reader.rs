@@ -10,7 +10,7 @@ use super::{
     frame::Message,
 };
 use crate::{
-    decode::{Decoder, MAX_RECORD_BYTES, Metadata},
+    decode::{Decoder, Metadata, too_long},
     source::{Item, SourceTask, SplitWriter},
     status::Lag,
 };
@@ -98,7 +98,7 @@ async fn acknowledge(
 pub(super) fn decode(decoder: &mut Decoder, messages: Vec<Message>, count: u64, now: Timestamp) -> Vec<Item> {
     let item = |(Message { topic, payload, is_truncated, .. }, number)| {
         let decoded = if is_truncated {
-            Err(Error::invalid(format!("the message is longer than {} MiB", MAX_RECORD_BYTES >> 20)))
+            Err(too_long())
         } else {
             let topic = String::from_utf8_lossy(&topic);
             decoder.decode(&Metadata { key: None, time: Some(now), topic: &topic, id: None }, &payload)

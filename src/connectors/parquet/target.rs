@@ -128,7 +128,7 @@ impl Layout {
 
     fn push(&self, writer: &mut Writer, change: &Change) -> Result<()> {
         let row = RowRef::trusted(&self.schema, change.row.value())?;
-        let position = change.position.map(|position| position.to_string());
+        let position = change.shown_position();
         let stored = self.schema.columns().iter().enumerate().filter(|(_, column)| !column.is_internal());
         let mut values: Vec<_> = stored.map(|(at, _)| row.value(at)).collect();
         values.extend([Scalar::Str(change.op.name()), position.as_deref().map_or(Scalar::Null, Scalar::Str)]);

@@ -13,7 +13,7 @@
 //!   sink fails. `resume --skip` goes on from the catalog's checkpoint.
 //! - **Dead letters.** A change that the target refuses for good is stored in `NAME-dead` before the commit that passes it.
 //! - **Fencing.** A task fences its predecessors and then reads the checkpoint, but only while its node holds its lease.
-//! - **Lag** is the time since the sink last had every change committed. It grows while the target is down.
+//! - **Lag** is the time since the sink last had every change committed, less the target's `max_age`. It grows while the target is down.
 
 mod batch;
 mod letter;
@@ -21,7 +21,7 @@ mod report;
 mod target;
 mod task;
 
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use tokio::sync::watch;
 
@@ -32,7 +32,7 @@ use crate::{
     dead_letters::DeadLetters,
     definition::SinkDefinition,
     fault::{Fallible, Fault},
-    status::{Lag, TaskStatus},
+    status::TaskStatus,
     supervisor::require_lease,
 };
 use embergrid_base::{
@@ -53,11 +53,7 @@ pub(crate) async fn run(grid: &Grid, definition: SinkDefinition, status: &Arc<Ta
     }
     let mut behind_since_us = grid.mono_us();
     status.update(|observed| behind_since_us = *observed.behind_since_us.get_or_insert(behind_since_us));
-    tokio::select! {
-        biased;
-        never = show_lag(grid, status) => match never {},
-        ended = resume(grid, &definition, status, behind_since_us) => ended,
-    }
+    resume(grid, &definition, status, behind_since_us).await
 }
 
 /// Stores the present position of the map as the start of the sink.
@@ -71,17 +67,6 @@ async fn find_start(grid: &Grid, sink: &Sink) -> Result<()> {
     };
     let started = ConnectorCommand::SinkStarted(sink.connector.task_on(grid.me()), token);
     grid.propose(Command::Connector(started)).await.map(drop)
-}
-
-async fn show_lag(grid: &Grid, status: &TaskStatus) -> Infallible {
-    loop {
-        let now_us = grid.mono_us();
-        status.update(|observed| {
-            let lag_us = observed.behind_since_us.map_or(0, |since_us| now_us.saturating_sub(since_us));
-            observed.lag = Lag { seconds: Some(lag_us as f64 / 1e6), ..Lag::default() };
-        });
-        tokio::time::sleep(Duration::from_secs(1)).await;
-    }
 }
 
 /// Takes over the target, and writes to it from its checkpoint on.
@@ -102,7 +87,9 @@ async fn resume(
     target.fence().await?;
     let stored = target.read_checkpoint(sink.checkpoint.as_ref()).await?;
     let policy = target.policy();
-    let writer = SinkWriter::resume(sink, stored, commit_policy(policy), behind_since_us, grid.mono_us())
+    let commits = commit_policy(policy);
+    status.update(|observed| observed.max_age_us = commits.max_age_us);
+    let writer = SinkWriter::resume(sink, stored, commits, behind_since_us, grid.mono_us())
         .map_err(|error| cannot_resume(&sink.connector.name, error))?;
     let subscription = subscribe(grid, sink, writer.start())?;
     status.connected();

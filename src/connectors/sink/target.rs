@@ -80,6 +80,13 @@ pub(crate) struct Change {
     pub(crate) position: Option<Position>,
 }
 
+impl Change {
+    /// `PARTITION:POSITION`, which with the row's key identifies the change in a target.
+    pub(crate) fn shown_position(&self) -> Option<String> {
+        self.position.map(|position| format!("{}:{position}", self.partition.0))
+    }
+}
+
 /// The kind of a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Op {

@@ -130,7 +130,7 @@ impl Task<'_> {
             return Ok(());
         }
         let read_us = self.grid.mono_us();
-        let rejected = self.target.write(items).await?;
+        let rejected = self.target.write(items).await.inspect_err(|fault| self.stall(fault))?;
         let letters = rejected.iter().map(|one| dead_letter(&self.definition.map.map, one)).collect();
         self.dead_letters.store(letters).await?;
         self.writer.written(rows.saturating_sub(rejected.len() as u64), bytes, read_us);
@@ -144,12 +144,13 @@ impl Task<'_> {
             if matches!(*self.definition.connection, ConnectionSpec::Files(_) | ConnectionSpec::S3(_)) {
                 self.confirm_assignment().await?;
             }
-            self.target.commit(self.writer.stored(), next).await?;
+            self.target.commit(self.writer.stored(), next).await.inspect_err(|fault| self.stall(fault))?;
         }
         let Committed { rows, report } = self.writer.end_commit(commit, self.grid.mono_us());
         self.publish_lag();
         if rows > 0 {
-            self.status.update(|observed| observed.records += rows);
+            self.status
+                .update(|observed| (observed.records, observed.stall) = (observed.records + rows, None));
             self.status.connected();
         }
         if report.is_some() {
@@ -170,7 +171,20 @@ impl Task<'_> {
         Ok(())
     }
 
+    /// Shows the error until rows commit or none are waiting: a target may accept every connection and no write.
+    fn stall(&self, fault: &Fault) {
+        if let Fault::Transient(error) = fault {
+            self.status.update(|observed| observed.stall = Some(error.clone()));
+        }
+    }
+
     fn publish_lag(&self) {
-        self.status.update(|observed| observed.behind_since_us = self.writer.behind_since_us());
+        self.status.update(|observed| match self.writer.behind_since_us() {
+            Some(since_us) => observed.behind_since_us = Some(since_us),
+            None => {
+                observed.catch_up();
+                observed.stall = None;
+            }
+        });
     }
 }

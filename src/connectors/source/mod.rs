@@ -123,7 +123,7 @@ impl SourceTask {
         Ok(kept.map(|(watermark, _)| *watermark).min().unwrap_or(split.start))
     }
 
-    /// The greatest watermark of a split. Some partition skips the records up to there.
+    /// For [`Seek::Skip`]: as [`SplitWriter::furthest`], without opening the split.
     pub(crate) async fn furthest_position(&self, id: SplitId, split: &Split) -> Result<Offset> {
         let watermarks = calls::watermarks(&self.grid, id, split.start).await?;
         Ok(watermarks.iter().copied().max().unwrap_or(split.start))

@@ -40,18 +40,25 @@ pub(crate) struct SplitWriter {
     driver: Arc<Driver>,
     id: SplitId,
     start: Offset,
+    furthest: Offset,
 }
 
 impl SplitWriter {
     pub(super) fn open(driver: &Arc<Driver>, id: SplitId, name: &str, watermarks: Box<[Offset]>) -> Self {
         let mut state = driver.state.lock();
         state.names.insert(id, name.to_owned());
-        SplitWriter { driver: driver.clone(), id, start: state.reader.open(id, watermarks) }
+        let furthest = watermarks.iter().copied().max().unwrap_or_default();
+        SplitWriter { driver: driver.clone(), id, start: state.reader.open(id, watermarks), furthest }
     }
 
     /// The least watermark: the records after it are wanted. It is the start of the split, or an offset that a writer was given.
     pub(crate) fn start(&self) -> Offset {
         self.start
+    }
+
+    /// The greatest watermark when the split was opened. Some partition skips the records up to there.
+    pub(crate) fn furthest(&self) -> Offset {
+        self.furthest
     }
 
     /// Queues records. It waits while the source's buffer is full, and for `max_rate`. It is not cancel-safe.

@@ -244,6 +244,9 @@ impl Grid {
 
     /// Hands batches of a source to partitions that this node leads, in one tick of each worker. Returns the replies in the same order.
     pub async fn ingest(&self, batches: Vec<(PartitionId, SourceBatch)>) -> Vec<Result<BatchReply>> {
+        if let Some(Err(error)) = batches.first().map(|(_, batch)| self.require_models_for(batch)) {
+            return batches.iter().map(|_| Err(error.clone())).collect();
+        }
         let shared = &self.inner.shared;
         let mut by_worker: Vec<Vec<Message>> = (0..self.workers()).map(|_| Vec::new()).collect();
         let mut under_way = Vec::with_capacity(batches.len());

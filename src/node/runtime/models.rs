@@ -8,7 +8,11 @@ use super::grid::{Grid, Inner};
 use crate::scoring::{Loaded, Models, format_of, options_for};
 use embergrid_base::types::{Backoff, Class, Error, Result};
 use embergrid_control::Control;
-use embergrid_core::catalog::{Catalog, ModelVersion};
+use embergrid_core::{
+    binding::Mode,
+    catalog::{Catalog, ModelVersion},
+    partition::SourceBatch,
+};
 use embergrid_engine::Model;
 
 /// The assumed cost of a model that was not measured here, until it has run, in nanoseconds per row.
@@ -80,6 +84,16 @@ impl Grid {
         let has_failed =
             |version: &&Arc<ModelVersion>| self.inner.shared.models.failure(&version.load_key()).is_some();
         self.catalog().model_versions().filter(has_failed).cloned().collect()
+    }
+
+    /// Fails if a model that the records of a source wait for is not loaded here. Unlike a client, a source can wait, so its
+    /// backlog is not stored unscored.
+    pub(super) fn require_models_for(&self, batch: &SourceBatch) -> Result<()> {
+        let view = self.view();
+        let map = batch.ranges.first().and_then(|range| view.maps.get(&view.splits.get(&range.split)?.map));
+        let mut awaited =
+            map.iter().flat_map(|map| &map.bindings).filter(|binding| binding.mode == Mode::Sync);
+        awaited.try_for_each(|binding| self.inner.shared.models.require(&binding.model.load_key).map(drop))
     }
 
     /// One line that says what executes a version on this node, or why nothing does.

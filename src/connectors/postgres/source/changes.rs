@@ -10,10 +10,10 @@ use super::{
     overlap::Overlap,
     position::{self, Step},
     replication::Event,
-    rows::{Layout, Row, too_long},
+    rows::{Layout, Row},
 };
 use crate::{
-    decode::Metadata,
+    decode::{Metadata, too_long},
     postgres::error::unexpected,
     source::{Decoded, Item},
 };
@@ -123,7 +123,7 @@ impl<'a> Changes<'a> {
             }
             Message::Truncate { .. } => {
                 let at = self.next_change()?;
-                self.is_truncated = at.offset(Step::Truncate) > self.reached;
+                self.is_truncated = !at.is_known && at.offset(Step::Truncate) > self.reached;
                 self.reach(at.offset(Step::BeforeTruncate));
             }
             _ => {}

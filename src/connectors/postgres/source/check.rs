@@ -51,7 +51,7 @@ pub(super) async fn server(session: &Session, reading: &Reading<'_>, user: &str)
     Ok(())
 }
 
-/// Refuses a table whose changes would lack the old row, or that lacks a column which every record needs.
+/// Refuses a table whose changes would lack the old row, or that lacks a column which is required or named in `columns`.
 pub(super) async fn table(session: &Session, reading: &Reading<'_>) -> Result<()> {
     const NOT_FULL: &str = "SELECT oid::regclass::text FROM pg_class WHERE relreplident <> 'f' \
          AND (oid = to_regclass($1) OR oid IN (SELECT relid FROM pg_partition_tree(to_regclass($1)))) LIMIT 1";
@@ -60,8 +60,8 @@ pub(super) async fn table(session: &Session, reading: &Reading<'_>) -> Result<()
         return Err(Error::invalid(format!("the changes of the table `{name}` lack the old row"))
             .hint(format!("run `ALTER TABLE {name} REPLICA IDENTITY FULL`")));
     }
-    let layout = reading.table_layout();
-    let Some(input) = reading.mapping.inputs().iter().find(|input| input.is_required && !layout.has(input))
+    let (mapping, layout) = (&reading.mapping, reading.table_layout());
+    let Some(input) = mapping.inputs().iter().find(|input| mapping.expects(input) && !layout.has(input))
     else {
         return Ok(());
     };

@@ -170,11 +170,13 @@ async fn skip(task: &SourceTask, reading: &Reading<'_>, slot: &Slot<'_>) -> Resu
             change.open.push(new_stream(reading, slot).await?);
         }
     }
-    if let Some((id, split, attempts)) = snapshot::find(task)
-        && (attempts > 0 && !snapshot::may_repeat(reading.source)
-            || task.kept_position(id, &split).await? == snapshot::COMPLETE)
-    {
-        change.close.push(id);
+    if let Some((id, split, attempts)) = snapshot::find(task) {
+        if task.kept_position(id, &split).await? == snapshot::COMPLETE {
+            // The split stays open, because it records the overlap with the stream.
+            change.skip.push((id, snapshot::COMPLETE));
+        } else if attempts > 0 && !snapshot::may_repeat(reading.source) {
+            change.close.push(id);
+        }
     }
     Ok(change)
 }

@@ -5,6 +5,7 @@
 use crate::postgres::{
     error::{failed, unexpected},
     session::Session,
+    table::Table,
 };
 use embergrid_base::types::Result;
 
@@ -20,9 +21,11 @@ pub(super) struct Overlap {
 
 impl Overlap {
     /// Begins a transaction whose queries all see one snapshot. Returns its description, `LSN:xmin:xmax:running,...`.
-    pub(super) async fn begin(session: &Session) -> Result<String> {
+    pub(super) async fn begin(session: &Session, table: &Table) -> Result<String> {
         const DESCRIBE: &str = "SELECT (pg_current_wal_insert_lsn() - '0/0'::pg_lsn)::text || ':' || pg_current_snapshot()::text";
         session.run("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY").await?;
+        // A table that `ALTER TABLE` has rewritten looks empty to an earlier snapshot. `LOCK` takes no snapshot.
+        session.run(&format!("LOCK TABLE {} IN ACCESS SHARE MODE", table.own_rows())).await?;
         let row = session.rows(DESCRIBE, &[]).await?.pop().ok_or_else(|| unexpected("no snapshot"))?;
         row.try_get(0).map_err(failed)
     }

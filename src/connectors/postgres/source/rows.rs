@@ -7,7 +7,7 @@ use serde_json::Value;
 use tokio_postgres::types::{Kind, Type};
 
 use crate::{
-    decode::{Field, Fields, Input, MAX_RECORD_BYTES, Mapping},
+    decode::{Field, Fields, Input, Mapping},
     postgres::{error::failed, session::Session, text},
 };
 use embergrid_base::{
@@ -15,11 +15,6 @@ use embergrid_base::{
     types::{Error, Result},
 };
 use embergrid_core::ingest::DeadLetter;
-
-/// The reason for the dead letter of an oversized record.
-pub(super) fn too_long() -> Error {
-    Error::invalid(format!("the record has more than {} MiB", MAX_RECORD_BYTES >> 20))
-}
 
 /// The base type of each domain of a database.
 #[derive(Default)]

@@ -8,14 +8,9 @@ use std::pin::Pin;
 use futures_util::TryStreamExt;
 use tokio_postgres::{SimpleQueryMessage, SimpleQueryStream};
 
-use super::{
-    Reading,
-    changes::item,
-    overlap::Overlap,
-    rows::{Layout, too_long},
-};
+use super::{Reading, changes::item, overlap::Overlap, rows::Layout};
 use crate::{
-    decode::{MAX_RECORD_BYTES, Metadata},
+    decode::{MAX_RECORD_BYTES, Metadata, too_long},
     definition::SourceDefinition,
     fault::{Fallible, Fault},
     postgres::{
@@ -82,7 +77,7 @@ pub(super) async fn run(
             "`embergrid connector reset {name} --to earliest --force` reads it again; `embergrid connector resume {name} --skip` goes on without the rest"
         ))));
     }
-    let visible = Overlap::begin(session).await?;
+    let visible = Overlap::begin(session, &reading.table).await?;
     let mut scan = Scan::begin(session, reading, None, Some(task.now())).await?;
     let mut items = scan.next_batch().await?;
     let open =
