@@ -48,19 +48,17 @@ pub(crate) struct Checked {
 
 /// Checks a source, and reads up to `preview` records.
 pub(crate) async fn check_source(source: &SourceDefinition, preview: usize) -> Result<Checked> {
-    let items = match &*source.connection {
-        ConnectionSpec::Files(_) | ConnectionSpec::S3(_) => {
-            return files::check_source(source, preview).await;
-        }
-        ConnectionSpec::Mqtt(mqtt) => mqtt::check_source(source, mqtt, preview).await,
+    let plain = |items| Checked { items, warning: None };
+    match &*source.connection {
+        ConnectionSpec::Files(_) | ConnectionSpec::S3(_) => files::check_source(source, preview).await,
+        ConnectionSpec::Mqtt(mqtt) => mqtt::check_source(source, mqtt, preview).await.map(plain),
         #[cfg(feature = "kafka")]
-        ConnectionSpec::Kafka(kafka) => kafka::check_source(source, kafka, preview).await,
+        ConnectionSpec::Kafka(kafka) => kafka::check_source(source, kafka, preview).await.map(plain),
         #[cfg(feature = "postgres")]
         ConnectionSpec::Postgres(postgres) => postgres::check_source(source, postgres, preview).await,
         #[cfg(not(all(feature = "kafka", feature = "postgres")))]
         other => Err(unsupported(other)),
-    }?;
-    Ok(Checked { items, warning: None })
+    }
 }
 
 /// Reads a source. `Ok` asks for a new attempt, without an error to show.
@@ -101,12 +99,12 @@ pub(crate) async fn clean_up_source(source: &SourceDefinition) -> Result<()> {
     }
 }
 
-/// Checks a sink.
-pub(crate) async fn check_sink(sink: &SinkDefinition) -> Result<()> {
+/// Checks a sink. Returns a warning if it may not be defined as intended.
+pub(crate) async fn check_sink(sink: &SinkDefinition) -> Result<Option<String>> {
     match &*sink.connection {
-        ConnectionSpec::Files(_) | ConnectionSpec::S3(_) => parquet::check_sink(sink).await,
+        ConnectionSpec::Files(_) | ConnectionSpec::S3(_) => parquet::check_sink(sink).await.map(|()| None),
         #[cfg(feature = "kafka")]
-        ConnectionSpec::Kafka(kafka) => kafka::check_sink(sink, kafka).await,
+        ConnectionSpec::Kafka(kafka) => kafka::check_sink(sink, kafka).await.map(|()| None),
         #[cfg(feature = "postgres")]
         ConnectionSpec::Postgres(postgres) => postgres::check_sink(sink, postgres).await,
         other => Err(unsupported(other)),
@@ -123,7 +121,7 @@ pub(crate) async fn open_target(
         #[cfg(feature = "kafka")]
         ConnectionSpec::Kafka(kafka) => kafka::open_target(sink, kafka, status).await,
         #[cfg(feature = "postgres")]
-        ConnectionSpec::Postgres(postgres) => postgres::open_target(sink, postgres).await,
+        ConnectionSpec::Postgres(postgres) => postgres::open_target(sink, postgres, status).await,
         other => Err(unsupported(other).into()),
     }
 }

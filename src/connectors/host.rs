@@ -13,7 +13,7 @@ use serde_json::Value;
 use tokio::task::JoinSet;
 
 use crate::{
-    Connectors, Options, adapter,
+    Connectors, Options, adapter, conflicts,
     definition::Definition,
     source::{Decoded, Item},
     supervisor::Shared,
@@ -98,8 +98,8 @@ impl ConnectorHost for Host {
             let report = TaskReport {
                 is_assigned: observed.is_assigned,
                 is_connected: observed.is_connected,
+                warnings: observed.all_warnings(),
                 error: observed.error.or(observed.stall).map(|error| error.to_string()),
-                warnings: observed.warnings,
                 records: observed.records,
                 records_per_second: rates.get(&id).map_or(0.0, Rate::per_second),
                 repeats: observed.repeats,
@@ -124,19 +124,22 @@ async fn run(options: Arc<Options>, catalog: Arc<Catalog>, probe: Probe) -> Resu
     let missing = || Error::not_found("it is not in the catalog");
     // No view has the maps of a catalog that is not committed yet.
     let compile = |map: &str| MapView::compile(&catalog, catalog.map(map)?).map(Arc::new);
+    let warning_line = |warning: String| format!("warning: {warning}");
     match probe {
         Probe::Connection(name) => adapter::check_connection(&options, catalog.connection(&name)?).await?,
         Probe::Source { name, preview } => {
             let source = catalog.sources().get(&name).ok_or_else(missing)?;
+            conflicts::check_source(&catalog, &source.spec)?;
             let source = Definition::of_source(source, compile(&source.spec.map)?, &catalog, &options)?;
             let adapter::Checked { items, warning } = adapter::check_source(&source, preview).await?;
             let lines = items.into_iter().take(preview).map(|item| preview_line(&source.map.map, item));
-            return Ok(lines.chain(warning.map(|warning| format!("warning: {warning}"))).collect());
+            return Ok(lines.chain(warning.map(warning_line)).collect());
         }
         Probe::Sink(name) => {
             let sink = catalog.sinks().get(&name).ok_or_else(missing)?;
+            conflicts::check_sink(&catalog, sink)?;
             let sink = Definition::of_sink(sink, compile(&sink.spec.map)?, &catalog, &options)?;
-            adapter::check_sink(&sink).await?;
+            return Ok(Vec::from_iter(adapter::check_sink(&sink).await?.map(warning_line)));
         }
         Probe::CleanUp(source) => {
             let source = Definition::of_source(&source, compile(&source.spec.map)?, &catalog, &options)?;
@@ -156,7 +159,7 @@ fn preview_line(map: &Map, item: Item) -> String {
     line
 }
 
-fn describe(map: &Map, Decoded { key, op }: &Decoded) -> Result<String> {
+fn describe(map: &Map, Decoded { key, op, .. }: &Decoded) -> Result<String> {
     let key = serde_json::json!(keyed(key, serde_json::Map::new()));
     Ok(match (op, map.schema()) {
         (RecordOp::Put(row), Some(schema)) => {

@@ -1,6 +1,6 @@
 //! The live status of a connector's task on this node.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use parking_lot::Mutex;
 
@@ -45,6 +45,10 @@ pub(crate) struct Observed {
     pub(crate) entities: BTreeMap<u64, SplitId>,
     /// Whether one of them has come in two splits, so that the order of its events is not defined.
     pub(crate) has_scattered_entity: bool,
+    /// Whether a record has come too late to get its rolling features.
+    pub(crate) has_too_late_event: bool,
+    /// The [expected fields](crate::source::Decoded::absent) that every record so far has lacked; none before the first.
+    unseen_fields: Option<Vec<Arc<str>>>,
 }
 
 /// The distance between a task and the end of its input. Each part is none where the system cannot tell.
@@ -93,6 +97,32 @@ impl Observed {
             wal_bytes,
             ..Observed::default()
         };
+    }
+
+    /// Notes the expected fields that a record lacks.
+    pub(crate) fn note_absent(&mut self, fields: Vec<Arc<str>>) {
+        match &mut self.unseen_fields {
+            Some(unseen) if *unseen == fields => {}
+            Some(unseen) => unseen.retain(|field| fields.contains(field)),
+            None => self.unseen_fields = Some(fields),
+        }
+    }
+
+    /// The adapter's warnings, and those about the records.
+    pub(crate) fn all_warnings(&self) -> Vec<String> {
+        let mut warnings = self.warnings.clone();
+        if let Some(unseen) = self.unseen_fields.as_ref().filter(|unseen| !unseen.is_empty()) {
+            warnings.push(format!(
+                "no record so far has had `{}`: if a field has another name, give it in `columns`",
+                unseen.join("`, `")
+            ));
+        }
+        if self.has_too_late_event {
+            let warning = "events came too late, and were stored without rolling features: sort the input by time, or raise the \
+                 map's `lateness`";
+            warnings.push(warning.to_owned());
+        }
+        warnings
     }
 
     /// Brings the lag of a task that is behind up to date.

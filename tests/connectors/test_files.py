@@ -69,10 +69,10 @@ def ids(cluster):
 
 
 def until_warnings(cluster, *parts, connector="in"):
-    """Waits until there is one warning for each part, and no other."""
+    """Waits until there is one warning for each part, and no other about files."""
 
     def check():
-        warnings = cluster.status(connector)["warnings"]
+        warnings = [warning for warning in cluster.status(connector)["warnings"] if "has had `note`:" not in warning]
         assert len(warnings) == len(parts) and all(part in warning for part, warning in zip(parts, warnings)), warnings
 
     eventually(check)

@@ -136,7 +136,8 @@ def test_headers_name_the_operation_and_the_position_of_a_change(grid, kafka):
     put(grid, 1, sensor="s0", note="changed")
     grid.run("map", "remove", "readings", "--where", "value > 0", "--yes")
     messages = until_consumed(kafka, "marked", 4)
-    assert [(it.key(), header(it, "op")) for it in messages] == [(b"0", "snapshot"), (b"1", "insert"), (b"1", "update"), (b"1", "delete")]
+    assert [header(it, "op") for it in messages] == ["snapshot", "insert", "update", "delete"]
+    assert [it.key() for it in messages] == [b'{"id":%d,"sensor":"s0"}' % number for number in (0, 1, 1, 1)]
     assert messages[-1].value() is None
     positions = {header(message, "position") for message in messages[1:]}
     assert len(positions) == 3 and all(re.fullmatch(r"\d+:\d+\.\d+\.\d+", position) for position in positions)

@@ -222,6 +222,13 @@ pub struct PostgresConnection {
     pub key: Option<Secret>,
 }
 
+impl PostgresConnection {
+    /// The port, or the default one.
+    pub fn port(&self) -> u16 {
+        self.port.unwrap_or(5432)
+    }
+}
+
 /// A bucket of S3 or of a compatible object store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

@@ -7,7 +7,7 @@ use super::{
     connection::{ConnectionSpec, FilesConnection, KafkaConnection, S3Connection, SaslMechanism, Secret},
     map::Checked,
     sink::{Delivery, SinkSpec},
-    source::{Encoding, SourceSpec, Start, Tombstones},
+    source::{Encoding, SourceSpec, Start, Tombstones, WriteMode},
 };
 use crate::types::{Error, Result, check_name, shown_name};
 
@@ -197,6 +197,15 @@ impl SourceSpec {
             self.descriptor.as_deref().is_none_or(is_absolute),
             "an absolute path without `..`",
         )?;
+        needs("set", self.set.is_some(), "`write = \"update\"`", self.write == WriteMode::Update)?;
+        expect("set", self.set.as_ref().is_none_or(|names| !names.is_empty()), "at least one column")?;
+        if let Some((_, format @ ("parquet" | "csv"))) =
+            self.path.as_deref().and_then(|path| path.rsplit_once('.'))
+            && self.encoding.is_none()
+        {
+            let error = Error::invalid("these files would be read as JSON");
+            return Err(SpecError::at("path")(error.hint(format!("add `encoding = \"{format}\"`"))));
+        }
         expect("max_rate", self.max_rate != Some(0), "at least 1 record a second")?;
         self.time_unit().map(drop).map_err(SpecError::at("time_unit"))
     }

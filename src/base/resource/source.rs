@@ -43,6 +43,9 @@ pub struct SourceSpec {
     /// The effect of a record.
     #[serde(default)]
     pub write: WriteMode,
+    /// With `write = "update"`: the only columns that it sets. By default it sets every column whose field a record has.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub set: Option<Vec<String>>,
     /// The start position of a new source: `earliest`, `latest`, or for Kafka a time such as `2027-01-31T08:00:00Z`.
     #[serde(default)]
     #[schemars(with = "String")]

@@ -11,8 +11,8 @@ use crate::{definition::SourceDefinition, source::Decoded};
 use embergrid_base::{
     resource::source::{SourceSpec, WriteMode},
     row::{
-        Builder, Kind, MAX_ROW_BYTES, Patcher, RowRef, Scalar, Schema, require_affinity, require_inputs,
-        text::set_elements, with_affinity,
+        Builder, Column, Kind, MAX_ROW_BYTES, Patcher, RowRef, Scalar, Schema, require_affinity,
+        require_inputs, text::set_elements, with_affinity,
     },
     types::{Error, Key, KeyKind, Result, TimeUnit, nearest, shown_name},
 };
@@ -24,13 +24,15 @@ const UNNAMED_KEY: &str = "key";
 /// The fields of the key and of each column of a source's map.
 pub(crate) struct Mapping {
     inputs: Vec<Input>,
-    /// The fields that `columns` names.
+    /// The fields that `columns` or `set` names.
     named: Vec<String>,
     key: Origin,
     key_name: String,
     key_kind: Option<KeyKind>,
-    /// The origin of each column that clients write, by the column's index.
-    columns: Vec<Origin>,
+    /// The origin of each column that clients write, by the column's index; none if `set` leaves it out.
+    columns: Vec<Option<Origin>>,
+    /// For each of those, its field, if the status should warn when no record has it.
+    expected: Vec<Option<Arc<str>>>,
     model_inputs: Vec<usize>,
     time_unit: Option<TimeUnit>,
     target: Target,
@@ -87,20 +89,27 @@ impl Mapping {
             }
         };
         let key = origin(key_name, true);
+        let is_listed = |name: &String| spec.set.as_ref().is_some_and(|set| set.contains(name));
         let written = map.schema().map_or(&[][..], |schema| &schema.columns()[..schema.data_columns()]);
         let columns = written.iter().enumerate().map(|(at, column)| {
             let is_required =
                 column.is_affinity || (is_put && !column.nullable) || model_inputs.contains(&at);
-            origin(&column.name, is_required)
+            (column.is_affinity || spec.set.is_none() || is_listed(&column.name))
+                .then(|| origin(&column.name, is_required))
         });
         let columns = columns.collect();
+        let expected = written.iter().map(|Column { name, .. }| {
+            let is_expected = if is_put { !map.enrichment.labels.contains(name) } else { is_listed(name) };
+            spec.columns.get(name).or(is_expected.then_some(name)).map(|field| field.as_str().into())
+        });
         Ok(Mapping {
             inputs,
-            named: spec.columns.values().cloned().collect(),
+            named: spec.columns.values().chain(spec.set.iter().flatten()).cloned().collect(),
             key,
             key_name: key_name.to_owned(),
             key_kind: map.key_kind,
             columns,
+            expected: expected.collect(),
             model_inputs,
             time_unit: spec.time_unit()?,
             target: Target::new(map, spec.write)?,
@@ -137,7 +146,11 @@ impl Mapping {
                 record.len()
             )));
         }
-        Ok(Decoded { key: self.key(self.key, metadata, fields)?, op: RecordOp::Put(record.to_vec().into()) })
+        Ok(Decoded {
+            key: self.key(self.key, metadata, fields)?,
+            op: RecordOp::Put(record.to_vec().into()),
+            absent: Vec::new(),
+        })
     }
 
     /// The removal of the record's row. Only the key and the affinity are read.
@@ -169,14 +182,34 @@ impl Mapping {
         matches!(self.key, Origin::Input(_))
     }
 
+    /// Whether the lack of an input deserves a warning.
+    #[cfg(feature = "postgres")]
+    pub(crate) fn warns_without(&self, input: &Input) -> bool {
+        self.expected.iter().flatten().any(|field| **field == input.name)
+    }
+
+    /// The fields of the key and the affinity.
+    #[cfg(feature = "postgres")]
+    pub(crate) fn key_fields(&self) -> impl Iterator<Item = &str> {
+        let affinity = self.schema().and_then(Schema::affinity).and_then(|at| self.columns[at]);
+        [self.key].into_iter().chain(affinity).filter_map(|origin| match origin {
+            Origin::Input(at) => Some(self.inputs[at].name.as_str()),
+            Origin::Property(_) => None,
+        })
+    }
+
     pub(super) fn is_plain(&self) -> bool {
         matches!(self.target, Target::Plain)
     }
 
     /// The types of the columns that read an input.
-    pub(super) fn kinds(&self, input: &Input) -> impl Iterator<Item = Kind> {
+    pub(crate) fn kinds(&self, input: &Input) -> impl Iterator<Item = Kind> {
         let (origin, columns) = (Origin::Input(input.index), self.schema().map_or(&[][..], Schema::columns));
-        self.columns.iter().zip(columns).filter(move |(from, _)| **from == origin).map(|(_, to)| to.kind)
+        self.columns
+            .iter()
+            .zip(columns)
+            .filter(move |(from, _)| **from == Some(origin))
+            .map(|(_, to)| to.kind)
     }
 
     /// The value of an optional field that is not set, in an encoding without null: an update leaves its column alone.
@@ -226,7 +259,7 @@ impl Mapping {
             require_inputs(schema, &self.model_inputs, |at, _| absent.binary_search(&at).is_err())?;
         }
         let key = with_affinity(key, RowRef::trusted(schema, &row)?)?;
-        Ok(Decoded { key, op: RecordOp::Put(row.into()) })
+        Ok(Decoded { key, op: RecordOp::Put(row.into()), absent: self.expected_fields(absent.into_iter()) })
     }
 
     fn update(
@@ -247,7 +280,13 @@ impl Mapping {
         let (key, patch) = patcher.patch(key, &assigned, builder.finish()?)?;
         require_affinity(schema, &key)
             .map_err(|error| error.hint("an update needs the key and the affinity"))?;
-        Ok(Decoded { key, op: RecordOp::Update(Box::new(patch)) })
+        let absent =
+            self.expected_fields((0..self.columns.len()).filter(|at| assigned.binary_search(at).is_err()));
+        Ok(Decoded { key, op: RecordOp::Update(Box::new(patch)), absent })
+    }
+
+    fn expected_fields(&self, columns: impl Iterator<Item = usize>) -> Vec<Arc<str>> {
+        columns.filter_map(|at| self.expected[at].clone()).collect()
     }
 
     fn removal(&self, mut key: Key, metadata: &Metadata<'_>, fields: &dyn Fields) -> Result<Decoded> {
@@ -258,7 +297,7 @@ impl Mapping {
             self.set(&mut builder, at, metadata, fields)?;
             key = with_affinity(key, RowRef::trusted(schema, &builder.finish_partial()?)?)?;
         }
-        Ok(Decoded { key, op: RecordOp::Remove })
+        Ok(Decoded { key, op: RecordOp::Remove, absent: Vec::new() })
     }
 
     /// The key, without its affinity.
@@ -284,7 +323,8 @@ impl Mapping {
         metadata: &Metadata<'_>,
         fields: &dyn Fields,
     ) -> Result<bool> {
-        let field = match self.columns[at] {
+        let Some(origin) = self.columns[at] else { return Ok(false) };
+        let field = match origin {
             Origin::Input(index) => {
                 let input = &self.inputs[index];
                 let field = fields.get(input)?;
@@ -328,25 +368,29 @@ fn add_input(inputs: &mut Vec<Input>, name: &str, is_required: bool) -> Origin {
     Origin::Input(index)
 }
 
-/// Checks that each entry of `columns` names the key or a column that clients write, and that an unnamed key has an entry.
+/// Checks that each entry of `columns` and `set` names the key or a column that clients write, and that an unnamed key has an entry.
 fn check_columns(spec: &SourceSpec, map: &Map, key_name: &str) -> Result<()> {
     let columns = map.schema().map_or(&[][..], |schema| schema.columns());
-    for name in spec.columns.keys().filter(|name| *name != key_name) {
+    let renamed = spec.columns.keys().filter(|name| *name != key_name).map(|name| ("columns", name));
+    for (setting, name) in renamed.chain(spec.set.iter().flatten().map(|name| ("set", name))) {
         match columns.iter().find(|column| column.name == *name) {
             Some(column) if column.is_generated() => {
-                return Err(Error::invalid(format!("`columns` names `{name}`, which only the grid writes"))
-                    .hint("leave it out"));
+                return Err(Error::invalid(format!(
+                    "`{setting}` names `{name}`, which only the grid writes"
+                ))
+                .hint("leave it out"));
             }
             Some(_) => {}
             None => {
                 let names = columns.iter().map(|column| column.name.as_str()).chain([key_name]);
                 let hint = match nearest(name, names) {
                     Some(near) => format!("did you mean `{near}`?"),
+                    None if setting == "set" => "list columns of the map".to_owned(),
                     None => format!("write `COLUMN = \"FIELD\"`, or `{key_name} = \"FIELD\"` for the key"),
                 };
                 let (name, map) = (shown_name(name), &map.name);
                 return Err(Error::invalid(format!(
-                    "`columns` names `{name}`, but the map `{map}` has no such column"
+                    "`{setting}` names `{name}`, but the map `{map}` has no such column"
                 ))
                 .hint(hint));
             }

@@ -41,7 +41,7 @@ impl Probe {
         Decoder { mapping, reader }.decode(&Self::METADATA, record).map(Self::parts)
     }
 
-    pub(crate) fn parts(Decoded { key, op }: Decoded) -> (Key, RecordOp) {
+    pub(crate) fn parts(Decoded { key, op, .. }: Decoded) -> (Key, RecordOp) {
         (key, op)
     }
 }

@@ -181,7 +181,7 @@ fn an_update_sets_only_the_columns_of_its_record() {
         panic!("wrong operations")
     };
     let patched = patch.apply(RowRef::new(source.map.map.schema().unwrap(), &row).unwrap()).unwrap();
-    let patched = Decoded { key: update.key, op: RecordOp::Put(patched.into()) };
+    let patched = Decoded { op: RecordOp::Put(patched.into()), ..update };
     assert_eq!(values(Ok(patched)), json!({"card": "c", "amount": 2.0, "n": 5}));
     assert!(decode(r#"{"id": 7, "n": 5}"#).unwrap_err().message.contains("affinity"));
     assert!(decode(r#"{"id": 7, "card": "c"}"#).unwrap_err().message.contains("sets no column"));
@@ -340,7 +340,9 @@ fn mutated_records_never_panic_nor_pass_an_invalid_row() {
                     _ => record = [&record[..at], &record[at + 1..]].concat(),
                 }
             }
-            if let Ok(Decoded { key, op: RecordOp::Put(packed) }) = decoder.decode(&metadata(b""), &record) {
+            if let Ok(Decoded { key, op: RecordOp::Put(packed), .. }) =
+                decoder.decode(&metadata(b""), &record)
+            {
                 row::check(schema, RowRef::new(schema, &packed).unwrap(), Writer::Client).unwrap();
                 row::require_affinity(schema, &key).unwrap();
                 accepted += 1;

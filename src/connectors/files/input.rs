@@ -1,6 +1,6 @@
 //! The files of a source and their records, in each of the three ways to read them.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -63,8 +63,8 @@ impl Input {
         Duration::from_millis(if self.is_on_disk() { 200 } else { 2_000 })
     }
 
-    /// `known` has the keys of the open and the finished files.
-    pub(super) async fn list(&mut self, known: BTreeSet<u64>) -> Result<Listing> {
+    /// `known` has the keys of the open and the finished files, each log file with the position up to which it was read.
+    pub(super) async fn list(&mut self, known: BTreeMap<u64, u64>) -> Result<Listing> {
         if let Format::Log(logs, _) = &self.format {
             let shared = logs.clone();
             return logs.directory.run(move |_| shared.list(&known)).await;
@@ -76,6 +76,7 @@ impl Input {
             size: object.size,
             content: Content::of_version(&object.version),
             is_wanted: object.size > 0,
+            is_rewritten: false,
         };
         Ok(Listing {
             files: self.objects.iter().map(file).collect(),
@@ -110,11 +111,12 @@ impl Input {
                 return Err(Error::invalid(format!("the file `{}` is compressed", file.path))
                     .hint("store it uncompressed or as Parquet, or narrow `path`"));
             }
-            Format::LakeText(records) => records.begin(name, file.key, start),
+            Format::LakeText(records) => records.begin(name, xxh3_64(file.identity().as_bytes()), start),
             Format::Parquet(reading, row) => {
                 *reading = None;
                 let (object, id) = (object_of(&self.objects, file)?, file.identity());
-                let mut parquet = ParquetFile::open(&self.source, &self.store, object, &id).await?;
+                let opened = ParquetFile::open(&self.source, &self.store, object, &id).await;
+                let mut parquet = opened.map_err(|error| error.within(&file.path))?;
                 parquet.seek(start);
                 (*reading, *row) = (Some(Box::new(parquet)), start);
             }

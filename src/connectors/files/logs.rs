@@ -2,7 +2,7 @@
 
 use std::{
     cmp::Reverse,
-    collections::{BTreeMap, BTreeSet, HashMap},
+    collections::{BTreeMap, HashMap},
     ops::Range,
     os::unix::fs::MetadataExt,
     sync::Arc,
@@ -18,6 +18,7 @@ use super::{
     pattern::Pattern,
     plan::{Content, File, Listing, Tail, inode_tag, log_key, log_order, same_head},
 };
+use crate::decode::MAX_RECORD_BYTES;
 use embergrid_base::types::{Error, Result};
 
 /// The bytes that are tried first, and the most, for the hash of a file's first record.
@@ -54,7 +55,7 @@ impl Logs {
     }
 
     /// Lists all files beside those that match, for a rotation may give a file a name that does not.
-    pub(super) fn list(&self, known: &BTreeSet<u64>) -> Result<Listing> {
+    pub(super) fn list(&self, known: &BTreeMap<u64, u64>) -> Result<Listing> {
         let cached = std::mem::take(&mut *self.heads.lock());
         let (mut listing, mut heads, mut files) = (Listing::default(), HashMap::new(), BTreeMap::new());
         let mut entries = self.directory.list(&self.pattern.siblings()?)?;
@@ -76,7 +77,13 @@ impl Logs {
             listing.has_match |= is_wanted;
             match head {
                 Head::Key(key) => {
-                    files.insert(key, (File { path, key, size, content: Content::Log, is_wanted }, stamp.1));
+                    files.insert(
+                        key,
+                        (
+                            File { path, key, size, content: Content::Log, is_wanted, is_rewritten: false },
+                            stamp.1,
+                        ),
+                    );
                 }
                 Head::Incomplete(start) if is_wanted && size > start => {
                     listing.tails.push(Tail { path, start })
@@ -87,15 +94,17 @@ impl Logs {
         *self.heads.lock() = heads;
         for (file, _) in files.values() {
             let mut originals = Vec::new();
-            if file.is_wanted && !known.contains(&file.key) {
-                originals.extend(known.range(same_head(file.key)).filter_map(|key| files.get(key)));
+            if file.is_wanted && !known.contains_key(&file.key) {
+                originals.extend(known.range(same_head(file.key)).filter_map(|(key, _)| files.get(key)));
                 originals.sort_unstable_by_key(|(_, written)| Reverse(*written));
             }
             let mut is_wanted = file.is_wanted;
             for (original, _) in originals.into_iter().take(MAX_ORIGINALS) {
                 is_wanted = is_wanted && self.differs(file, original)?;
             }
-            listing.files.push(File { is_wanted, ..file.clone() });
+            let is_rewritten =
+                known.get(&file.key).map_or(Ok(false), |end| self.is_within_line(file, *end))?;
+            listing.files.push(File { is_wanted, is_rewritten, ..file.clone() });
         }
         let matches = |file: &File| self.pattern.matches(&file.path);
         listing.files.sort_by(|a, b| (matches(a), log_order(&a.path)).cmp(&(matches(b), log_order(&b.path))));
@@ -131,11 +140,22 @@ impl Logs {
     /// Whether a file is certainly not a copy of another. Between copy and truncation, `copytruncate` shows both.
     fn differs(&self, file: &File, original: &File) -> Result<bool> {
         let tail = file.size.saturating_sub(TAIL_BYTES)..file.size;
-        let read = |file| match self.read(file, tail.clone()) {
+        let read = |file| self.read_if_listed(file, tail.clone());
+        Ok(read(file)?.zip(read(original)?).is_some_and(|(ours, theirs)| ours != theirs))
+    }
+
+    /// Whether reading on from a position would certainly begin in the middle of a line.
+    fn is_within_line(&self, file: &File, position: u64) -> Result<bool> {
+        Ok((1..file.size).contains(&position)
+            && self.read_if_listed(file, position - 1..position)?.is_some_and(|before| before != b"\n"))
+    }
+
+    /// As [`read`](Self::read); none if the file has been rotated.
+    fn read_if_listed(&self, file: &File, range: Range<u64>) -> Result<Option<Vec<u8>>> {
+        match self.read(file, range) {
             Err(error) if super::is_outdated(&error) => Ok(None),
             read => read.map(Some),
-        };
-        Ok(read(file)?.zip(read(original)?).is_some_and(|(ours, theirs)| ours != theirs))
+        }
     }
 
     /// Some bytes of a file; fewer if it ends before. Fails with `conflict` or `not_found` if it has been rotated.
@@ -151,8 +171,14 @@ impl Logs {
 
     /// The position after the last line break.
     pub(super) fn last_boundary(&self, file: &File) -> Result<u64> {
-        let start = file.size.saturating_sub(TAIL_BYTES);
-        let tail = self.read(file, start..file.size)?;
-        Ok(tail.iter().rposition(|byte| *byte == b'\n').map_or(file.size, |at| start + at as u64 + 1))
+        for bytes in [TAIL_BYTES, MAX_RECORD_BYTES as u64] {
+            let start = file.size.saturating_sub(bytes);
+            match self.read(file, start..file.size)?.iter().rposition(|byte| *byte == b'\n') {
+                Some(at) => return Ok(start + at as u64 + 1),
+                None if start == 0 => return Ok(0),
+                None => {}
+            }
+        }
+        Ok(file.size)
     }
 }

@@ -7,7 +7,7 @@
 //!
 //! Records above 4 MiB are dead letters, as are those of a CSV file whose header lacks a required field. Blank lines, CRLF and
 //! a byte order mark are accepted; a quoted CSV field may span lines. `@topic` is the file's path when its split was opened.
-//! `@id` depends on the offset and on content (log files) or path (lake files), so it is the same in every run.
+//! `@id` depends on the offset and on content (log files) or path and version (lake files), so it is the same in every run.
 //!
 //! # Log files: `json`, `csv` and `text` on disk
 //!
@@ -22,8 +22,8 @@
 //! - After `copytruncate`, the copy continues the old split, and the truncated file is a new one. A file that repeats the
 //!   beginning of a known file byte for byte counts as its copy, and waits until it differs.
 //! - A file that vanishes with unread bytes fails the source until `resume --skip`; so does an open file that has vanished
-//!   while the task was not running. One that shrinks but keeps its first record does too, and is then read from its start;
-//!   that is noticed only while it is shorter than what was read.
+//!   while the task was not running. One that is rewritten but keeps its first record does too, and is then read from its start;
+//!   that is noticed only while it is shorter than what was read, or has no line break where reading stopped.
 //!
 //! # Lake files: Parquet anywhere, and every encoding on S3
 //!
@@ -98,6 +98,11 @@ pub(crate) async fn check_source(source: &SourceDefinition, preview: usize) -> R
 
 pub(crate) async fn run_source(task: &SourceTask) -> Fallible<()> {
     FileTask::new(task)?.run().await
+}
+
+/// Whether a source's glob pattern matches a path.
+pub(crate) fn matches(pattern: &str, path: &str) -> bool {
+    pattern::Pattern::new(pattern).is_ok_and(|pattern| pattern.matches(path))
 }
 
 /// Whether an error says that a file is no longer as it was listed.

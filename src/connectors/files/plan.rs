@@ -56,6 +56,8 @@ pub(super) struct File {
     pub(super) content: Content,
     /// Whether it may become a new split. Otherwise it can only continue one.
     pub(super) is_wanted: bool,
+    /// Whether it is a known log file that has no line break where reading stopped.
+    pub(super) is_rewritten: bool,
 }
 
 impl File {
@@ -136,13 +138,28 @@ impl Progress {
         })
     }
 
+    /// The offset up to which any task has read.
+    fn position(&self) -> u64 {
+        self.end.max(self.furthest)
+    }
+
     /// Its entry among the finished files, if the file itself is not listed.
     fn absent(&self) -> (u64, u64) {
         match self.content {
-            Content::Log => (self.key, self.end.max(self.furthest) | ABSENT),
+            Content::Log => (self.key, self.position() | ABSENT),
             Content::Immutable(version) => (self.key, version | ABSENT),
         }
     }
+}
+
+/// The keys of all known files, each log file with the position up to which it was read.
+pub(super) fn positions(
+    open: &BTreeMap<SplitId, Progress>,
+    finished: &BTreeMap<u64, u64>,
+) -> BTreeMap<u64, u64> {
+    let mut positions: BTreeMap<_, _> = finished.iter().map(|(key, mark)| (*key, mark & !ABSENT)).collect();
+    positions.extend(open.values().map(|split| (split.key, split.position())));
+    positions
 }
 
 /// The reason why records are missing, with the path of the file.
@@ -210,7 +227,7 @@ impl Planner {
                 None if split.drained.is_none() || split.is_released => {
                     plan.losses.extend(split.drained.is_none().then(|| Loss::Vanished(split.path.clone())));
                     plan.change.close.push(id);
-                    plan.change.finish.extend(is_vacant.then(|| split.absent()));
+                    plan.change.finish.extend((is_vacant && split.position() > 0).then(|| split.absent()));
                 }
                 None => {}
             }
@@ -251,10 +268,9 @@ impl Planner {
             plan.tails.push(Tail { path: file.path.clone(), start: split.end });
         }
         // A copy may lack the last records that were read from its original.
-        let has_shrunk = file.content == Content::Log
-            && file.key == split.key
-            && file.size < split.end.max(split.furthest);
-        if has_shrunk || file.content != split.content {
+        let has_shrunk =
+            file.content == Content::Log && file.key == split.key && file.size < split.position();
+        if has_shrunk || file.is_rewritten || file.content != split.content {
             plan.change.close.push(id);
             give_up_changed(plan, starts, at, file);
         } else if split.drained != Some(file.size) {
@@ -277,7 +293,7 @@ impl Planner {
         (at, file): (usize, &File),
     ) {
         let (was_absent, mark) = (mark & ABSENT != 0, mark & !ABSENT);
-        if file.key == key && file.finished(mark).1 != mark {
+        if file.is_rewritten || file.key == key && file.finished(mark).1 != mark {
             if !was_absent {
                 return give_up_changed(plan, starts, at, file);
             }
@@ -352,6 +368,7 @@ mod tests {
             size,
             content: Content::Log,
             is_wanted: true,
+            is_rewritten: false,
         }
     }
 

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use super::{
     input::Input,
     is_outdated,
-    plan::{File, Listing, Loss, Plan, Planner, Progress},
+    plan::{File, Listing, Loss, Plan, Planner, Progress, positions},
     warnings::{Tails, no_match},
 };
 use crate::{
@@ -138,8 +138,7 @@ impl<'a> FileTask<'a> {
 
     async fn plan(&mut self) -> Result<(Listing, Plan)> {
         let finished = self.task.source().finished.clone();
-        let known = self.splits.values().map(|split| split.key).chain(finished.keys().copied()).collect();
-        let listing = self.input.list(known).await?;
+        let listing = self.input.list(positions(&self.splits, &finished)).await?;
         for (id, split) in &mut self.splits {
             let released = self.writers.get(id).and_then(SplitWriter::released);
             split.is_released = released.is_some_and(|released| released.major >= split.end);

@@ -21,7 +21,7 @@ const OVERHEAD_BYTES: usize = 200;
 /// Encodes changes into buffers that it reuses.
 pub(super) struct Encoder {
     map: Arc<MapView>,
-    /// Whether records are keyed by the row's key, as compaction needs, even if the row has an affinity.
+    /// Whether the key of a record identifies its row, as compaction needs. With an affinity, it is a JSON object of both.
     is_mirror: bool,
     /// The start of each value: `{"KEY_NAME":`.
     opening: String,
@@ -66,7 +66,8 @@ impl Encoder {
     pub(super) fn encode(&mut self, change: &Change) -> Result<Message<'_>> {
         let key = Key::from_packed(change.row.key())?;
         self.key.clear();
-        match (key.affinity().filter(|_| !self.is_mirror), key.payload()) {
+        match (key.affinity(), key.payload()) {
+            (Some(_), key) if self.is_mirror => self.write_compound_key(key, change.row.value())?,
             (Some(bytes), _) | (None, KeyRef::Bytes(bytes)) => self.key.extend_from_slice(bytes),
             (None, KeyRef::Str(text)) => self.key.extend_from_slice(text.as_bytes()),
             (None, KeyRef::I64(number)) => append(&mut self.key, &number)?,
@@ -81,6 +82,20 @@ impl Encoder {
             headers = headers.insert(Header { key: "position", value: Some(&position) });
         }
         Ok(Message { key: &self.key, value: has_value.then_some(&self.value[..]), headers })
+    }
+
+    fn write_compound_key(&mut self, key: KeyRef<'_>, packed: &[u8]) -> Result<()> {
+        self.key.extend_from_slice(self.opening.as_bytes());
+        append(&mut self.key, &key)?;
+        if let Some(schema) = self.map.map.schema()
+            && let Some((index, name)) =
+                self.members.iter().find(|(index, _)| Some(*index) == schema.affinity())
+        {
+            self.key.extend_from_slice(name.as_bytes());
+            append(&mut self.key, &RowRef::trusted(schema, packed)?.value(*index))?;
+        }
+        self.key.push(b'}');
+        Ok(())
     }
 
     fn write_value(&mut self, key: KeyRef<'_>, packed: &[u8]) -> Result<()> {

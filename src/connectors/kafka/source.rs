@@ -150,7 +150,6 @@ impl KafkaSource<'_> {
             let progress = Mutex::new(Progress::new(writer.start().major));
             partitions.insert(number as i32, Partition { identity: split.identity, writer, progress });
         }
-        self.check_ends(topic, &partitions).await?;
         let decoder = RecordDecoder::new(&self.task.definition, connection)?;
         let offsets =
             partitions.iter().map(|(number, partition)| (*number, partition.writer.start().major)).collect();
@@ -165,17 +164,20 @@ impl KafkaSource<'_> {
 
     /// Fails if a partition ends before a watermark: its next records would be skipped as repeats. The consumer does not
     /// notice that, since it starts at the least watermark.
-    async fn check_ends(&self, topic: Topic, partitions: &Partitions) -> Fallible<()> {
-        let ends = self.admin.offsets(topic.partitions, Start::Latest).await?;
-        match partitions
-            .iter()
-            .find(|(number, partition)| partition.writer.furthest().major > ends[**number as usize])
-        {
-            Some((number, _)) => Err(self.data_loss(&format!(
-                "was truncated: partition {number} has lost records that were already read"
-            ))),
-            None => Ok(()),
+    async fn check_ends(&self, reader: &Reader, partitions: &Partitions) -> Fallible<()> {
+        for (&number, partition) in partitions {
+            let is_short = |end: &u64| *end < partition.writer.furthest().major;
+            if reader.high_watermark(number).as_ref().is_some_and(is_short) {
+                // The end in a fetch may trail after an election. A listed one never does (KIP-207).
+                let ends = self.admin.offsets(number as usize + 1, Start::Latest).await?;
+                if ends.last().is_some_and(is_short) {
+                    return Err(self.data_loss(&format!(
+                        "was truncated: partition {number} has lost records that were already read"
+                    )));
+                }
+            }
         }
+        Ok(())
     }
 
     /// Passes the consumer's batches to the writers.
@@ -192,6 +194,7 @@ impl KafkaSource<'_> {
             let now_us = self.task.mono_us();
             if verified_until_us <= now_us || batch.failure.is_some() {
                 self.verify().await?;
+                self.check_ends(reader, partitions).await?;
                 verified_until_us = now_us + VERIFIED_FOR_US;
             }
             batch.records.sort_by_key(|record| record.partition);
@@ -237,6 +240,7 @@ impl KafkaSource<'_> {
         let mut published = Vec::new();
         loop {
             sleep(REPORT_INTERVAL).await;
+            self.check_ends(reader, partitions).await?;
             let (now, mut offsets, mut records, mut age_ms) = (self.task.now(), Vec::new(), Some(0), 0);
             for (number, partition) in partitions {
                 let first_pending =

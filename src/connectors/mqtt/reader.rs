@@ -14,7 +14,7 @@ use crate::{
     source::{Item, SourceTask, SplitWriter},
     status::Lag,
 };
-use embergrid_base::types::{Error, Offset, Result, Timestamp};
+use embergrid_base::types::{Offset, Result, Timestamp};
 
 /// The interval at which the lag is updated, and a ping is sent if one is due.
 const TICK: Duration = Duration::from_millis(500);

@@ -28,11 +28,14 @@ use tokio::runtime::Handle;
 
 pub(crate) use self::{
     source::ParquetFile,
-    target::{check_sink, open_target},
+    target::{check_sink, file_path, open_target},
 };
 use crate::files::{Object, Store};
 use embergrid_base::types::{Error, Result};
 use embergrid_service::row_files::parquet::{Footer, RandomAccess};
+
+/// The column in which a sink writes the kind of a change.
+const OP: &str = "__op";
 
 /// A file of a store, for use on a blocking thread.
 struct StoredFile {

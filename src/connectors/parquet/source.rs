@@ -5,14 +5,16 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::{blocking, read_footer};
+use super::{OP, blocking, read_footer};
 use crate::{
     decode::{Field, Fields, Input, Mapping, Metadata},
     definition::SourceDefinition,
     files::{Object, Store},
+    sink::Op,
     source::Item,
 };
 use embergrid_base::{
+    resource::source::WriteMode,
     row::{Scalar, scalar_to_json},
     types::{Error, Offset, Result, nearest},
 };
@@ -38,6 +40,8 @@ struct Shared {
     mapping: Mapping,
     /// The file's field for each input of the mapping.
     fields: Vec<Option<usize>>,
+    /// The field `__op` of a sink's file. A source that only sets columns does not own the rows, and ignores it.
+    op: Option<usize>,
     path: String,
     id: String,
 }
@@ -58,9 +62,10 @@ impl ParquetFile {
             .iter()
             .map(|input| find(&footer, &mapping, input))
             .collect::<Result<Vec<_>>>()?;
-        let rows = footer.rows();
-        let reader = Mutex::new((footer.select(fields.iter().flatten().copied())?, None));
-        let shared = Shared { reader, mapping, fields, path: object.path.clone(), id: id.to_owned() };
+        let (rows, op) =
+            (footer.rows(), footer.find(OP).filter(|_| source.entry.spec.write == WriteMode::Put));
+        let reader = Mutex::new((footer.select(fields.iter().flatten().copied().chain(op))?, None));
+        let shared = Shared { reader, mapping, fields, op, path: object.path.clone(), id: id.to_owned() };
         Ok(ParquetFile { shared: Arc::new(shared), rows, position: 0 })
     }
 
@@ -119,7 +124,12 @@ impl Shared {
         let (row, offset) = (Row { batch, index, fields: &self.fields }, Offset::new(index + 1));
         let id = format_args!("{}:{offset}", self.id);
         let metadata = Metadata { key: None, time: None, topic: &self.path, id: Some(&id) };
-        let decoded = self.mapping.write(&metadata, &row);
+        let decoded = match self.op.map(|op| batch.value(op, index)) {
+            Some(Ok(Value::Scalar(Scalar::Str(op)))) if op == Op::Delete.name() => {
+                self.mapping.remove(&metadata, &row)
+            }
+            _ => self.mapping.write(&metadata, &row),
+        };
         let payload = if decoded.is_ok() { Bytes::new() } else { row.to_json(self.mapping.inputs()) };
         Item { offset, decoded, payload }
     }

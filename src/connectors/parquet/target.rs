@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
 
-use super::{blocking, read_footer};
+use super::{OP, blocking, read_footer};
 use crate::{
     definition::SinkDefinition,
     fault::{Fallible, Fault},
@@ -50,6 +50,15 @@ pub(crate) async fn open_target(
     }))
 }
 
+/// The path of a numbered file in a sink's directory.
+pub(crate) fn file_path(directory: &str, sequence: u64) -> String {
+    format!("{}{sequence:0DIGITS$}.parquet", prefix(directory))
+}
+
+fn prefix(directory: &str) -> String {
+    directory.split('/').filter(|part| !matches!(*part, "" | ".")).flat_map(|part| [part, "/"]).collect()
+}
+
 /// The committed files of a sink.
 struct Directory {
     store: Store,
@@ -60,16 +69,15 @@ struct Directory {
 
 impl Directory {
     fn open(sink: &SinkDefinition) -> Result<Self> {
-        let parts = sink.entry.spec.location().split('/').filter(|part| !matches!(*part, "" | "."));
         Ok(Directory {
             store: Store::open(&sink.options, &sink.connection)?,
-            prefix: parts.flat_map(|part| [part, "/"]).collect(),
+            prefix: prefix(sink.entry.spec.location()),
             owner: sink.external_name(),
         })
     }
 
     fn path(&self, sequence: u64) -> String {
-        format!("{}{sequence:0DIGITS$}.parquet", self.prefix)
+        file_path(&self.prefix, sequence)
     }
 
     /// Fails if the last numbered file is another sink's.
@@ -105,7 +113,7 @@ impl Directory {
         json.and_then(|json| serde_json::from_str(json).ok()).ok_or_else(|| {
             let error = Error::conflict(format!("{} was not written by this sink", file.path));
             Fault::Fatal(
-                error.hint("give each sink a directory of its own: move the files away, or delete the sink and apply it with another `path`"),
+                error.hint("give each sink a directory of its own: move the files away, or apply a new sink with another `path`"),
             )
         })
     }
@@ -122,7 +130,7 @@ impl Layout {
         let stored = self.schema.columns().iter().filter(|column| !column.is_internal());
         let mut columns = vec![(self.key.0.as_str(), self.key.1)];
         columns.extend(stored.map(|column| (column.name.as_str(), column.kind)));
-        columns.extend([("__op", Kind::Str), ("__position", Kind::Str)]);
+        columns.extend([(OP, Kind::Str), ("__position", Kind::Str)]);
         Writer::new(&columns)
     }
 

@@ -25,7 +25,7 @@
 //!
 //! Rows and resume token commit in one transaction, by compare-and-set on a row of `embergrid_sinks` in the table's schema. So
 //! each change is written once, and a stale task cannot commit; one that stalls loses its locks after 10 s. Of the changes of a
-//! key in one batch only the last is written.
+//! key in one batch only the last is written, unless the table refuses that.
 //!
 //! - A missing table is created, with the key and the affinity as its primary key, and later gets the map's new columns. Any other
 //!   table is never altered: it needs a unique index on these, and gets the columns that it has. A map without columns has `value`.

@@ -38,7 +38,7 @@ impl<'a> Server<'a> {
     }
 
     pub(super) fn port(&self) -> u16 {
-        self.spec.port.unwrap_or(5432)
+        self.spec.port()
     }
 
     /// Opens a session.

@@ -5,6 +5,8 @@ use embergrid_base::types::{Error, Result};
 
 /// The server cuts longer identifiers.
 const MAX_IDENTIFIER_BYTES: usize = 63;
+/// The condition on `pg_attribute` for [`Table::columns`].
+pub(super) const WRITABLE_COLUMN: &str = "attnum > 0 AND NOT attisdropped AND attgenerated = ''";
 
 /// Quotes an identifier, so that it is taken literally.
 pub(super) fn quote(identifier: &str) -> String {
@@ -55,7 +57,7 @@ impl Table {
         const COLUMNS: &str = "SELECT attname::text, atttypid, format_type((\
                WITH RECURSIVE bases(id) AS (SELECT atttypid UNION SELECT typbasetype FROM pg_type JOIN bases ON oid = id) \
                SELECT id FROM bases JOIN pg_type ON oid = id WHERE typtype <> 'd'), -1) FROM pg_attribute \
-             WHERE attrelid = to_regclass($1) AND attnum > 0 AND NOT attisdropped AND attgenerated = '' ORDER BY attnum";
+             WHERE attrelid = to_regclass($1)";
         let name = qualified(location)?;
         let Some(table) = session.rows(TABLE, &[&name]).await?.pop() else { return Ok(None) };
         let is_partitioned = match table.try_get(0).map_err(failed)? {
@@ -70,7 +72,8 @@ impl Table {
         let column = |row: &tokio_postgres::Row| {
             Ok(TableColumn { name: row.try_get(0)?, type_id: row.try_get(1)?, type_name: row.try_get(2)? })
         };
-        let rows = session.rows(COLUMNS, &[&name]).await?;
+        let rows =
+            session.rows(&format!("{COLUMNS} AND {WRITABLE_COLUMN} ORDER BY attnum"), &[&name]).await?;
         let columns = rows.iter().map(column).collect::<std::result::Result<_, _>>().map_err(failed)?;
         Ok(Some(Table {
             id: table.try_get(2).map_err(failed)?,

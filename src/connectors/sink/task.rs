@@ -49,10 +49,13 @@ impl Task<'_> {
             self.writer.snapshot_begun();
             batch.items.push(Item::SnapshotBegin(partition));
         }
+        // After a failed write or commit, the first rows do not wait for `max_age` again.
+        let mut is_overdue = self.status.observed().stall.is_some();
         loop {
+            let is_urgent = batch.rows > 0 && std::mem::take(&mut is_overdue);
             // Every notice that was read is written before a commit, so the token covers exactly the rows.
             self.write(batch).await?;
-            if self.writer.commit_due_us() <= self.grid.mono_us() {
+            if is_urgent || self.writer.commit_due_us() <= self.grid.mono_us() {
                 self.commit().await?;
             }
             match self.read().await? {

@@ -203,6 +203,8 @@ impl Driver {
     fn handle_replies(&self, replies: Replies) -> bool {
         let (now_us, mut state) = (self.grid.mono_us(), self.state.lock());
         let (mut applied, mut repeated, mut failure) = (0, 0, None);
+        let too_late =
+            replies.iter().any(|(_, reply)| matches!(reply, Ok(BatchReply::Taken { too_late: true, .. })));
         for (partition, reply) in replies {
             match state.reader.handle_reply(partition, reply, now_us, fastrand::u64(..)) {
                 Progress::Committed { records, repeats } => {
@@ -222,6 +224,7 @@ impl Driver {
         self.status.update(|observed| {
             observed.records += u64::from(applied);
             observed.repeats += u64::from(repeated);
+            observed.has_too_late_event |= too_late;
             if failure.is_some() || observed.stall.is_some() {
                 observed.stall =
                     failure.or(observed.stall.take()).filter(|_| state.reader.failures() >= STALLED_AFTER);

@@ -21,6 +21,8 @@ pub(crate) struct Decoded {
     /// With the affinity, and of the map's key type.
     pub(crate) key: Key,
     pub(crate) op: RecordOp,
+    /// The fields that it lacks, of those that `columns` or `set` name, and of those that a put sets to null.
+    pub(crate) absent: Vec<Arc<str>>,
 }
 
 /// One record of a split.
@@ -87,7 +89,10 @@ impl SplitWriter {
                 && let Some(Item { offset, decoded, payload }) = items.next()
             {
                 match decoded {
-                    Ok(Decoded { key, op }) => {
+                    Ok(Decoded { key, op, absent }) => {
+                        if !matches!(op, RecordOp::Remove) {
+                            observed.note_absent(absent);
+                        }
                         if let Some(entity) = key.affinity().filter(|_| *samples_entities) {
                             observed.sample_entity(xxh3_64(entity), split);
                         }

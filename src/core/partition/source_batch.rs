@@ -92,6 +92,8 @@ pub enum BatchReply {
         records: u32,
         /// The number of those among them that had been applied before.
         repeats: u32,
+        /// Whether any of them came too late to get its rolling features.
+        too_late: bool,
     },
     /// A watermark is below the start of its range: the partition has lost records. Nothing was done.
     Gap,
@@ -100,16 +102,19 @@ pub enum BatchReply {
 /// Replies travel as the [`Outcome`] of a request.
 impl From<BatchReply> for Outcome {
     fn from(reply: BatchReply) -> Self {
-        let BatchReply::Taken { records, repeats } = reply else { return Outcome::default() };
+        let BatchReply::Taken { records, repeats, too_late } = reply else { return Outcome::default() };
         let counts = u64::from(records) << 32 | u64::from(repeats);
-        Outcome { applied: true, version: Some(RowVersion(counts)), ..Outcome::default() }
+        Outcome { applied: true, version: Some(RowVersion(counts)), too_late, ..Outcome::default() }
     }
 }
 
 impl From<Outcome> for BatchReply {
     fn from(outcome: Outcome) -> Self {
-        let taken =
-            |RowVersion(counts)| BatchReply::Taken { records: (counts >> 32) as u32, repeats: counts as u32 };
+        let taken = |RowVersion(counts)| BatchReply::Taken {
+            records: (counts >> 32) as u32,
+            repeats: counts as u32,
+            too_late: outcome.too_late,
+        };
         outcome.version.map_or(BatchReply::Gap, taken)
     }
 }

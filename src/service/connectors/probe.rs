@@ -5,13 +5,12 @@ use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 use futures_util::{StreamExt, TryStreamExt, future::try_join_all, stream};
 use serde::{Deserialize, Serialize};
 
-use super::{ConnectorHost, Probe};
+use super::{ConnectorHost, Probe, control::is_connector};
 use crate::{Service, offload::offload};
 use embergrid_base::{
     resource::{
         Applied, Json, Spec,
         connection::{ConnectionSpec, FilesConnection},
-        source::SourceSpec,
     },
     types::{CatalogVersion, Class, Error, NodeId, Result},
 };
@@ -29,7 +28,7 @@ const CONCURRENT_PROBES: usize = 8;
 /// The records of a source that a dry run shows.
 const PREVIEW_RECORDS: usize = 5;
 
-/// The previewed records and the warnings of each source, by its name.
+/// The previewed records and the warnings of each connector, by its name.
 type Previews = BTreeMap<String, Vec<String>>;
 
 /// Probes for another node. The fields are JSON, because bincode cannot carry specs.
@@ -99,8 +98,8 @@ impl Service {
         // Connections come first, so that an error names the resource that has to be corrected.
         self.run_probes(host, Some(set), after, connections).await?;
         let mut previews = self.run_probes(host, Some(set), after, connectors).await?;
-        // The caller is authorized only for the sources of the set, not for all users of a changed connection.
-        for applied in report.iter_mut().filter(|applied| applied.resource.kind == SourceSpec::KIND) {
+        // The caller is authorized only for the connectors of the set, not for all users of a changed connection.
+        for applied in report.iter_mut().filter(|applied| is_connector(&applied.resource)) {
             applied.changes.extend(previews.remove(&applied.resource.name).unwrap_or_default());
         }
         Ok(())
@@ -191,7 +190,7 @@ async fn run_one(host: Arc<dyn ConnectorHost>, catalog: Arc<Catalog>, probe: Pro
     });
     let lines = outcome.map_err(|error| Error { class: Class::Invalid, ..error.within(&probe) })?;
     Ok(match probe {
-        Probe::Source { name, .. } => Previews::from([(name, lines)]),
+        Probe::Source { name, .. } | Probe::Sink(name) => Previews::from([(name, lines)]),
         _ => Previews::new(),
     })
 }

@@ -153,7 +153,11 @@ fn merge(status: &mut ConnectorStatus, reports: &[(&str, &TaskReport)]) {
         if should_run(status) {
             status.nodes.push((*node).to_owned());
         }
-        status.warnings.extend(task.warnings.iter().cloned());
+        for warning in &task.warnings {
+            if !status.warnings.contains(warning) {
+                status.warnings.push(warning.clone());
+            }
+        }
         status.records_per_second += task.records_per_second;
         status.lag = ConnectorLag {
             records: combine(status.lag.records, task.lag.records, Add::add),

@@ -1,6 +1,6 @@
 //! Runs a statement for many rows at once, and finds those that the server refuses.
 
-use std::collections::HashSet;
+use std::collections::HashMap;
 
 use tokio_postgres::{Statement, types::ToSql};
 
@@ -11,10 +11,14 @@ use crate::postgres::{
 };
 use embergrid_base::types::{Error, Result};
 
-/// Keeps the last item of each key, in order.
-pub(super) fn last_of_each_key<T>(items: Vec<T>, key: impl Fn(&T) -> &[u8]) -> Vec<T> {
-    let mut seen = HashSet::with_capacity(items.len());
-    let mut is_last: Vec<_> = items.iter().rev().map(|item| seen.insert(key(item))).collect();
+/// Keeps the last `count` items of each key, in order.
+pub(super) fn last_of_each_key<T>(items: Vec<T>, count: usize, key: impl Fn(&T) -> &[u8]) -> Vec<T> {
+    let mut seen = HashMap::with_capacity(items.len());
+    let mut is_last: Vec<_> = items
+        .iter()
+        .rev()
+        .map(|item| *seen.entry(key(item)).and_modify(|later| *later += 1).or_insert(0) < count)
+        .collect();
     drop(seen);
     items.into_iter().filter(|_| is_last.pop() == Some(true)).collect()
 }
@@ -55,7 +59,8 @@ mod tests {
 
     #[test]
     fn only_the_last_change_of_a_key_is_kept() {
-        let kept = last_of_each_key(vec![("a", 1), ("b", 2), ("a", 3), ("c", 4)], |(key, _)| key.as_bytes());
+        let kept =
+            last_of_each_key(vec![("a", 1), ("b", 2), ("a", 3), ("c", 4)], 1, |(key, _)| key.as_bytes());
         assert_eq!(kept, [("b", 2), ("a", 3), ("c", 4)]);
     }
 }

@@ -93,6 +93,27 @@ impl Layout {
         Ok(Layout { columns: self.columns.into_iter().filter_map(typed).collect(), keys: self.keys })
     }
 
+    /// A warning of the columns that a table lacks. Fails if one differs only in case, as after a `CREATE TABLE` without quotes.
+    pub(super) fn omissions(&self, table: &Table) -> Result<Option<String>> {
+        let names = || self.columns.iter().map(|column| column.name.as_str());
+        let omitted: Vec<_> = names().filter(|name| table.column(name).is_none()).collect();
+        for unused in table.columns.iter().filter(|column| names().all(|name| name != column.name)) {
+            if let Some(name) = omitted.iter().find(|name| name.eq_ignore_ascii_case(&unused.name)) {
+                let (table, found) = (&table.name, &unused.name);
+                return Err(Error::invalid(format!(
+                    "the table {table} has the column `{found}`, but the map `{name}`"
+                ))
+                .hint(format!(
+                    "run `ALTER TABLE {table} RENAME {} TO {}`",
+                    quote(found),
+                    quote(name)
+                )));
+            }
+        }
+        Ok((!omitted.is_empty())
+            .then(|| format!("the table {} has no column for `{}`", table.name, omitted.join("`, `"))))
+    }
+
     pub(super) fn key_columns(&self) -> &[Output] {
         &self.columns[..self.keys]
     }

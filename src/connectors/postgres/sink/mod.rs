@@ -6,7 +6,10 @@ mod layout;
 mod mirror;
 mod setup;
 
-use std::time::Duration;
+use std::{
+    collections::{BTreeMap, HashSet},
+    time::Duration,
+};
 
 use futures_util::future::BoxFuture;
 use tokio_postgres::{Statement, types::Type};
@@ -15,11 +18,13 @@ use self::{layout::Cells, mirror::Mirror, setup::Tables};
 use super::{
     error::failed,
     session::{Server, Session},
+    table::WRITABLE_COLUMN,
 };
 use crate::{
     definition::SinkDefinition,
     fault::{Fallible, Fault},
     sink::{Change, Item, Op, Policy, Rejected, Target},
+    status::TaskStatus,
 };
 use embergrid_base::{
     resource::connection::PostgresConnection,
@@ -34,22 +39,30 @@ const POLICY: Policy = Policy {
     commits_empty: true,
 };
 
+/// The most changes of a refused key that are written one by one.
+const REPLAYED_CHANGES: usize = 8;
+
 /// The server ends the transaction of a task that has stalled, and so frees the checkpoint for its successor.
 const TIMEOUTS: &str = "SET idle_in_transaction_session_timeout = '10s'; SET lock_timeout = '30s'; \
      SET default_transaction_isolation = 'read committed'";
 
-/// Checks that the tables exist or can be created, and that they can be written.
-pub(crate) async fn check_sink(sink: &SinkDefinition, connection: &PostgresConnection) -> Result<()> {
+/// Checks that the tables exist or can be created, and that they can be written. Returns a warning of omitted columns.
+pub(crate) async fn check_sink(
+    sink: &SinkDefinition,
+    connection: &PostgresConnection,
+) -> Result<Option<String>> {
     let session = Server::new(&sink.options, connection)?.connect().await?;
     session.run(&format!("{TIMEOUTS}; SET lock_timeout = '3s'")).await?;
-    setup::prepare(&session, sink).await?;
-    session.run("ROLLBACK").await
+    let tables = setup::prepare(&session, sink).await?;
+    session.run("ROLLBACK").await?;
+    Ok(tables.warning)
 }
 
 /// Connects, and creates the tables and columns that are missing.
 pub(crate) async fn open_target(
     sink: &SinkDefinition,
     connection: &PostgresConnection,
+    status: &TaskStatus,
 ) -> Fallible<Box<dyn Target>> {
     let session = Server::new(&sink.options, connection)?.connect().await?;
     session.run(TIMEOUTS).await?;
@@ -61,6 +74,7 @@ pub(crate) async fn open_target(
     // Before the commit, so that a sink that fails leaves no empty table.
     require_same_table(&session, sink, &tables).await?;
     session.run("COMMIT").await?;
+    status.update(|observed| observed.warnings = Vec::from_iter(tables.warning.clone()));
     let id = sink.external_name();
     let register =
         format!("INSERT INTO {} (id, name) VALUES ($1, $2) ON CONFLICT DO NOTHING", tables.checkpoints);
@@ -162,7 +176,9 @@ impl TableTarget {
         // A deferred constraint would fail the commit, where no row can be blamed.
         self.session.run("BEGIN; SET CONSTRAINTS ALL IMMEDIATE").await?;
         let lock = format!(
-            "SELECT generation, sweeping, to_regclass($2)::oid FROM {} WHERE id = $1 AND sequence = {} FOR UPDATE",
+            "SELECT generation, sweeping, to_regclass($2)::oid, ARRAY(SELECT attname::text FROM pg_attribute \
+             WHERE attrelid = to_regclass($2) AND {WRITABLE_COLUMN} ORDER BY attnum) \
+             FROM {} WHERE id = $1 AND sequence = {} FOR UPDATE",
             self.tables.checkpoints, self.sequence
         );
         let row =
@@ -170,6 +186,12 @@ impl TableTarget {
         // A prepared statement would go on with any table of that name. The next attempt decides whether the sink fails.
         if row.try_get::<_, Option<u32>>(2).map_err(failed)? != Some(self.tables.target_id) {
             return Err(table_gone(&self.sink));
+        }
+        if row.try_get::<_, Vec<String>>(3).map_err(failed)? != self.tables.target_columns {
+            return Err(Error::conflict(format!(
+                "the columns of the table {} have changed",
+                self.tables.target
+            )));
         }
         if let Some(mirror) = &mut self.mirror {
             mirror.sweeping = row.try_get::<_, Vec<i32>>(1).map_err(failed)?.into_iter().collect();
@@ -205,9 +227,29 @@ impl TableTarget {
         Ok(rejected)
     }
 
+    /// Writes the last change of each key. If the table refuses some, their keys go through their last changes in order: an
+    /// earlier one may be valid, or free a unique value.
     async fn write_changes(&self, mut changes: Vec<Change>) -> Result<Vec<Rejected>> {
         changes.retain(|change| change.op != Op::Delete || self.mirror.is_some());
-        let changes = batch::last_of_each_key(changes, |change| change.row.key());
+        let last =
+            |changes, count| batch::last_of_each_key(changes, count, |change: &Change| change.row.key());
+        let rejected = self.write_distinct(last(changes.clone(), 1)).await?;
+        let refused: HashSet<_> = rejected.iter().map(|one| one.change.row.key()).collect();
+        changes.retain(|change| refused.contains(change.row.key()));
+        if changes.len() == rejected.len() {
+            return Ok(rejected);
+        }
+        // Only the outcome of a key's last change counts.
+        let mut outcomes = BTreeMap::new();
+        for change in last(changes, REPLAYED_CHANGES) {
+            let key = change.row.key().to_vec();
+            outcomes.insert(key, self.write_distinct(vec![change]).await?);
+        }
+        Ok(outcomes.into_values().flatten().collect())
+    }
+
+    /// Writes changes of distinct keys.
+    async fn write_distinct(&self, changes: Vec<Change>) -> Result<Vec<Rejected>> {
         let (deletes, upserts): (Vec<_>, Vec<_>) =
             changes.into_iter().partition(|change| change.op == Op::Delete);
         let mut rejected = Vec::new();

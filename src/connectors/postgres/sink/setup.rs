@@ -27,6 +27,10 @@ pub(super) struct Tables {
     pub(super) target: String,
     /// The OID of the target.
     pub(super) target_id: u32,
+    /// The names of all writable columns of the target, in order.
+    pub(super) target_columns: Vec<String>,
+    /// Names the columns of the map that are not written.
+    pub(super) warning: Option<String>,
     pub(super) checkpoints: String,
     /// Only a mirror has it.
     pub(super) marks: Option<String>,
@@ -44,7 +48,9 @@ pub(super) async fn prepare(session: &Session, sink: &SinkDefinition) -> Result<
     let table = prepare_target(session, location, &layout).await?;
     let is_mirror = sink.entry.spec.removals == Removals::Delete;
     let tables = Tables {
+        warning: layout.omissions(&table)?,
         layout: layout.within(&table)?,
+        target_columns: table.columns.into_iter().map(|column| column.name).collect(),
         target: table.name,
         target_id: table.id,
         checkpoints: format!("{schema}embergrid_sinks"),

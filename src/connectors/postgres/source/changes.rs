@@ -38,8 +38,18 @@ pub(super) struct Changes<'a> {
     pub(super) reached: Offset,
     /// The commit time of the latest transaction.
     pub(super) time: Option<Timestamp>,
-    /// Whether the stream has come to a `TRUNCATE` that was not skipped. No event may follow.
-    pub(super) is_truncated: bool,
+    /// The end of the WAL after the table was described. Earlier changes may have other columns.
+    described_lsn: u64,
+    /// Once it is set, no event may follow.
+    pub(super) obstacle: Option<Obstacle>,
+}
+
+/// A change of the table that needs a user's decision.
+pub(super) enum Obstacle {
+    /// A `TRUNCATE` that was not skipped.
+    Truncate,
+    /// The column of this field was renamed or dropped.
+    LostField(String),
 }
 
 /// The transaction that is being received.
@@ -60,7 +70,12 @@ impl Transaction {
 
 impl<'a> Changes<'a> {
     /// Decodes the records after `start`, without those of the `overlap`.
-    pub(super) fn new(reading: &'a Reading<'a>, start: Offset, overlap: Option<Overlap>) -> Self {
+    pub(super) fn new(
+        reading: &'a Reading<'a>,
+        start: Offset,
+        overlap: Option<Overlap>,
+        described_lsn: u64,
+    ) -> Self {
         Changes {
             reading,
             parser: LogicalReplicationParser::with_protocol_version(1),
@@ -70,7 +85,8 @@ impl<'a> Changes<'a> {
             items: Vec::new(),
             reached: start,
             time: None,
-            is_truncated: false,
+            described_lsn,
+            obstacle: None,
         }
     }
 
@@ -104,7 +120,9 @@ impl<'a> Changes<'a> {
             }
             Message::Relation { relation_id, columns, .. } => {
                 let columns: Vec<_> = columns.iter().map(|column| (&*column.name, column.type_id)).collect();
-                self.layouts.insert(relation_id, self.reading.layout(&columns));
+                let layout = self.reading.layout(&columns);
+                self.obstacle = self.lost_field(&layout).map(Obstacle::LostField);
+                self.layouts.insert(relation_id, layout);
             }
             Message::Insert { relation_id, tuple } => self.change(relation_id, None, Some(&tuple))?,
             Message::Update { relation_id, old_tuple: Some(old), new_tuple, key_type: Some('O') } => {
@@ -123,12 +141,22 @@ impl<'a> Changes<'a> {
             }
             Message::Truncate { .. } => {
                 let at = self.next_change()?;
-                self.is_truncated = !at.is_known && at.offset(Step::Truncate) > self.reached;
+                self.obstacle =
+                    (!at.is_known && at.offset(Step::Truncate) > self.reached).then_some(Obstacle::Truncate);
                 self.reach(at.offset(Step::BeforeTruncate));
             }
             _ => {}
         }
         Ok(())
+    }
+
+    /// A field that the table had when it was described, and that a later transaction lacks.
+    fn lost_field(&self, layout: &Layout) -> Option<String> {
+        self.transaction.filter(|transaction| transaction.commit_lsn >= self.described_lsn)?;
+        let described = self.reading.table_layout();
+        let lost =
+            self.reading.mapping.inputs().iter().find(|input| described.has(input) && !layout.has(input));
+        lost.map(|input| input.name.clone())
     }
 
     /// Decodes an insert, an update or a delete.

@@ -2,7 +2,10 @@
 
 use super::Reading;
 use crate::postgres::{error::failed, session::Session, table::quote};
-use embergrid_base::types::{Error, Result};
+use embergrid_base::{
+    resource::source::WriteMode,
+    types::{Error, Result},
+};
 
 /// Refuses a server or a role with which no slot can be made.
 pub(super) async fn server(session: &Session, reading: &Reading<'_>, user: &str) -> Result<()> {
@@ -67,4 +70,29 @@ pub(super) async fn table(session: &Session, reading: &Reading<'_>) -> Result<()
     };
     Err(Error::invalid(format!("the table `{}` has no column `{}`", reading.location(), input.name))
         .hint("name another one in `columns`; generated columns are not replicated"))
+}
+
+/// Warns if two rows of the table can have the key of one row of the map, even only within a statement.
+pub(super) async fn unique_key(session: &Session, reading: &Reading<'_>) -> Result<Option<String>> {
+    const UNIQUE: &str = "SELECT 1 FROM pg_index WHERE indrelid = to_regclass($1) AND indisunique AND indimmediate \
+         AND indpred IS NULL AND (indkey::int2[])[0:indnkeyatts - 1] \
+         <@ ARRAY(SELECT attnum FROM pg_attribute WHERE attrelid = indrelid AND attname::text IN ($2, $3))";
+    if reading.source.entry.spec.write == WriteMode::Update || !reading.mapping.is_key_a_field() {
+        return Ok(None);
+    }
+    let mut fields = reading.mapping.key_fields();
+    let (key, affinity) = (fields.next().unwrap_or_default(), fields.next().unwrap_or_default());
+    let is_unique = session.exists(UNIQUE, &[&reading.table.name, key, affinity]).await?;
+    Ok((!is_unique).then(|| format!(
+        "`{key}` has no unique index, or only a deferrable one: rows with one key overwrite and remove each other in the map"
+    )))
+}
+
+/// Warns of the fields that the table lacks now. Records from before a rename still have them, and so show nothing.
+pub(super) fn absent_columns(reading: &Reading<'_>) -> Option<String> {
+    let (mapping, layout) = (&reading.mapping, reading.table_layout());
+    let absent = mapping.inputs().iter().filter(|input| mapping.warns_without(input) && !layout.has(input));
+    let names: Vec<_> = absent.map(|input| input.name.as_str()).collect();
+    (!names.is_empty())
+        .then(|| format!("the table `{}` has no column for `{}`", reading.location(), names.join("`, `")))
 }

@@ -23,10 +23,11 @@ use super::{
     table::Table,
 };
 use crate::{
+    adapter::Checked,
     decode::Mapping,
     definition::SourceDefinition,
     fault::{Fallible, Fault},
-    source::{Item, SourceTask, SplitWriter},
+    source::{SourceTask, SplitWriter},
     status::TaskStatus,
 };
 use embergrid_base::{
@@ -40,7 +41,7 @@ pub(crate) async fn check_source(
     source: &SourceDefinition,
     connection: &PostgresConnection,
     preview: usize,
-) -> Result<Vec<Item>> {
+) -> Result<Checked> {
     let spec = &source.entry.spec;
     if spec.start == Start::Earliest && spec.columns.values().any(|field| field == "@id") {
         return Err(Error::invalid("the rows of a snapshot have no `@id`")
@@ -51,7 +52,10 @@ pub(crate) async fn check_source(
     let reading = Reading::new(&session, source).await?.ok_or_else(|| no_table(source))?;
     check::server(&session, &reading, &connection.user).await?;
     check::table(&session, &reading).await?;
-    Scan::begin(&session, &reading, Some(preview), Some(PREVIEW_TIME)).await?.next_batch().await
+    let warning = check::unique_key(&session, &reading).await?;
+    let items =
+        Scan::begin(&session, &reading, Some(preview), Some(PREVIEW_TIME)).await?.next_batch().await?;
+    Ok(Checked { items, warning })
 }
 
 /// The `@time` of a preview's rows. A check has no clock.
@@ -79,10 +83,11 @@ pub(crate) async fn run_source(task: &SourceTask, connection: &PostgresConnectio
     }
     let (id, split) = find_stream(task).ok_or_else(|| slot_lost(task))?;
     let writer = task.open(id, &split).await?;
-    verify(task, &slot, &writer).await?;
+    let described_lsn = verify(task, &slot, &writer).await?;
+    task.status.update(|observed| observed.warnings = Vec::from_iter(check::absent_columns(&reading)));
     task.status.connected();
     let _snapshot = snapshot::run(task, &session, &reading).await?;
-    stream::run(task, &server, &reading, &slot, &writer).await
+    stream::run(task, &server, &reading, &slot, &writer, described_lsn).await
 }
 
 /// Measures the WAL that the slot keeps, for ever. It holds no session in between, which would be in the way of the
@@ -111,8 +116,14 @@ pub(crate) async fn clean_up_source(
     source: &SourceDefinition,
     connection: &PostgresConnection,
 ) -> Result<()> {
-    let session = Server::new(&source.options, connection)?.connect().await?;
-    Slot::new(&session, source).remove().await
+    let removed = async {
+        let session = Server::new(&source.options, connection)?.connect().await?;
+        Slot::new(&session, source).remove().await
+    };
+    let name = source.external_name();
+    let remedy =
+        format!("it keeps WAL: run `SELECT pg_drop_replication_slot('{name}'); DROP PUBLICATION {name}`");
+    removed.await.map_err(|error| error.hint(remedy))
 }
 
 /// A source with its table: all that is needed to decode rows.
@@ -199,13 +210,13 @@ fn find_stream(task: &SourceTask) -> Option<(SplitId, Split)> {
         .map(|(id, split)| (*id, split.clone()))
 }
 
-/// Fails unless the slot has all changes that the writer wants.
-async fn verify(task: &SourceTask, slot: &Slot<'_>, writer: &SplitWriter) -> Fallible<()> {
+/// Fails unless the slot has all changes that the writer wants. Returns the end of the WAL.
+async fn verify(task: &SourceTask, slot: &Slot<'_>, writer: &SplitWriter) -> Fallible<u64> {
     let state = slot.state().await?.ok_or_else(|| slot_lost(task))?;
     if state.confirmed > writer.start().major {
         return Err(missing(task, "the replication slot has moved past changes that the map does not have"));
     }
-    Ok(())
+    Ok(state.end)
 }
 
 fn slot_lost(task: &SourceTask) -> Fault {
@@ -220,7 +231,7 @@ fn missing(task: &SourceTask, problem: &str) -> Fault {
     let name = &task.definition.entry.connector.name;
     Fault::Fatal(Error::conflict(problem.to_owned()).hint(format!(
         "`embergrid connector resume {name} --skip` goes on with the next change, and leaves the map as it is; \
-         `embergrid connector reset {name} --to earliest` reads the table again"
+         `embergrid connector reset {name} --to earliest` reads the table again but removes no row, so empty the map first"
     )))
 }
 

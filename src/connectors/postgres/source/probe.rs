@@ -17,9 +17,11 @@ impl Probe {
             Table { id: 0, name: String::new(), is_partitioned: false, comment: None, columns: Vec::new() };
         let reading =
             Reading { source: &self.0, table, mapping: Mapping::new(&self.0)?, domains: Domains::default() };
-        let mut changes = Changes::new(&reading, Offset::new(0), None);
+        let mut changes = Changes::new(&reading, Offset::new(0), None, 0);
         for message in messages {
-            if changes.is_truncated || changes.handle(Event::Data(Bytes::copy_from_slice(message))).is_err() {
+            if changes.obstacle.is_some()
+                || changes.handle(Event::Data(Bytes::copy_from_slice(message))).is_err()
+            {
                 break;
             }
         }

@@ -11,7 +11,7 @@ use crate::{
     postgres::{error::failed, session::Session, text},
 };
 use embergrid_base::{
-    row::Scalar,
+    row::{self, Scalar},
     types::{Error, Result},
 };
 use embergrid_core::ingest::DeadLetter;
@@ -42,9 +42,20 @@ pub(super) struct Layout {
 
 impl Layout {
     pub(super) fn new(mapping: &Mapping, domains: &Domains, columns: &[(&str, u32)]) -> Self {
-        let columns: Vec<_> =
+        let mut columns: Vec<_> =
             columns.iter().map(|(name, id)| ((*name).to_owned(), domains.resolve(*id))).collect();
         let by_input = mapping.inputs().iter().map(|input| locate(&columns, &input.name)).collect();
+        // A date stays text, unless a timestamp reads it.
+        for (name, kind) in columns.iter_mut().filter(|(_, kind)| *kind == Type::DATE) {
+            let mut readers = mapping
+                .inputs()
+                .iter()
+                .filter(|input| input.name == *name)
+                .flat_map(|input| mapping.kinds(input));
+            if !readers.any(|kind| kind == row::Kind::Timestamp) {
+                *kind = Type::TEXT;
+            }
+        }
         Layout { columns, by_input }
     }
 
@@ -133,6 +144,7 @@ fn convert<'a>(kind: &Type, text: &'a str, bytes: &'a OnceCell<Option<Vec<u8>>>)
         (&Type::TIMESTAMP | &Type::TIMESTAMPTZ, _) => {
             Field::Scalar(Scalar::Timestamp(text::parse_time(text)?))
         }
+        (&Type::DATE, _) => Field::Scalar(Scalar::Timestamp(text::parse_time(&format!("{text} 00:00:00"))?)),
         (_, Kind::Array(of)) => {
             Field::Text(text::parse_array(text, &|text| element(of, text))?.to_string().into())
         }

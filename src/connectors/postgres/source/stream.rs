@@ -7,19 +7,19 @@ use tokio::sync::Notify;
 
 use super::{
     Reading,
-    changes::Changes,
+    changes::{Changes, Obstacle},
     missing,
     replication::{self, Event, Receiver, Sender},
     slot::Slot,
     slot_lost, snapshot,
 };
 use crate::{
-    fault::Fallible,
+    fault::{Fallible, Fault},
     postgres::session::Server,
     source::{SourceTask, SplitWriter},
     status::Lag,
 };
-use embergrid_base::types::{Offset, Timestamp};
+use embergrid_base::types::{Error, Offset, Timestamp};
 
 /// The interval of status updates and of measuring the lag.
 const TICK: Duration = Duration::from_secs(1);
@@ -48,6 +48,7 @@ pub(super) async fn run(
     reading: &Reading<'_>,
     slot: &Slot<'_>,
     writer: &SplitWriter,
+    described_lsn: u64,
 ) -> Fallible<()> {
     task.require_lease()?;
     slot.evict().await?;
@@ -58,18 +59,24 @@ pub(super) async fn run(
     let progress = Mutex::new(Progress { reached: writer.start(), time: None });
     let stream = Stream { task, writer, progress, keepalive: Notify::new() };
     tokio::select! {
-        ended = stream.receive(receiver, reading) => ended,
+        ended = stream.receive(receiver, reading, described_lsn) => ended,
         ended = stream.report(sender) => ended,
         ended = stream.measure(slot) => ended,
     }
 }
 
 impl Stream<'_> {
-    async fn receive(&self, mut receiver: Receiver, reading: &Reading<'_>) -> Fallible<()> {
-        let mut changes = Changes::new(reading, self.writer.start(), snapshot::overlap(self.task));
+    async fn receive(
+        &self,
+        mut receiver: Receiver,
+        reading: &Reading<'_>,
+        described_lsn: u64,
+    ) -> Fallible<()> {
+        let mut changes =
+            Changes::new(reading, self.writer.start(), snapshot::overlap(self.task), described_lsn);
         loop {
             let mut is_idle = false;
-            while !changes.is_truncated
+            while changes.obstacle.is_none()
                 && let Some(event) = receiver.buffered()?
             {
                 is_idle = matches!(event, Event::Keepalive(_));
@@ -83,16 +90,28 @@ impl Stream<'_> {
             if is_idle {
                 self.keepalive.notify_one();
             }
-            if changes.is_truncated {
+            if let Some(obstacle) = changes.obstacle {
                 // `resume --skip` finds the place in the watermarks.
                 self.writer.settle(changes.reached).await;
-                let part = if reading.table.is_partitioned { " or a partition of it" } else { "" };
-                return Err(missing(
-                    self.task,
-                    &format!("the table `{}`{part} was truncated", reading.location()),
-                ));
+                return Err(self.explain(obstacle, reading));
             }
             receiver.fill().await?;
+        }
+    }
+
+    fn explain(&self, obstacle: Obstacle, reading: &Reading<'_>) -> Fault {
+        let (name, table) = (&self.task.definition.entry.connector.name, reading.location());
+        match obstacle {
+            Obstacle::Truncate => {
+                let part = if reading.table.is_partitioned { " or a partition of it" } else { "" };
+                missing(self.task, &format!("the table `{table}`{part} was truncated"))
+            }
+            Obstacle::LostField(field) => Fault::Fatal(
+                Error::conflict(format!("the table `{table}` no longer has `{field}`")).hint(format!(
+                    "apply the source with the new name in `columns`; `embergrid connector resume {name}` goes on with nulls, \
+                     unless the field is required or the source names it"
+                )),
+            ),
         }
     }
 

@@ -22,7 +22,9 @@ impl Replay<'_> {
     pub(in crate::catalog) fn check_live(&self, start: Start) -> Result<()> {
         let enrichment = &self.map.enrichment;
         let has_context = enrichment.windows().next().is_some() || enrichment.lookups().next().is_some();
-        if !has_context || self.spec.live || !self.reads_backlog(start) {
+        let sets_only_labels =
+            self.spec.set.as_ref().is_some_and(|set| set.iter().all(|name| enrichment.labels.contains(name)));
+        if !has_context || self.spec.live || sets_only_labels || !self.reads_backlog(start) {
             return Ok(());
         }
         Err(Error::conflict(format!(

@@ -106,6 +106,8 @@ fn what_cannot_work_is_refused() {
         (CONNECTORS.replace("'payments'", "'payments'\nencoding = 'parquet'"), "`parquet`"),
         (CONNECTORS.replace("'payments'", "'payments'\nencoding = 'avro'"), "needs a schema registry"),
         (CONNECTORS.replace("'alerts'", "'alerts'\ndelivery = 'at_least_once'"), "`delivery` cannot change"),
+        (CONNECTORS.replace("'payments'", "'payments'\nset = ['amount']"), "`write = \"update\"`"),
+        (CONNECTORS.replace("topic = 'payments'", "path = '*.parquet'"), "would be read as JSON"),
         (CONNECTORS.replace("amount > 9", "amuont > 9"), "`where`"),
         (CONNECTORS.replace("> 9'", "> 1'\nremovals = 'delete'"), "`where` cannot change"),
         (CONNECTORS.replace("source.in", "source.again"), "`--force`"),

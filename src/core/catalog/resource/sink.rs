@@ -25,7 +25,7 @@ use embergrid_base::{
 impl Kind for SinkSpec {
     const INFO: KindInfo = KindInfo {
         depends_on: &[MapSpec::KIND, ConnectionSpec::KIND],
-        owns: Some("its position and its dead letters"),
+        owns: Some("its position, its dead letters and the changes that it has not committed"),
         ..KindInfo::new(
             "Get: `read`, `write` or `admin` on its map. Delete: `admin` on its map. Apply: that, `read` on its map, and `connect` on the connection; if the map `NAME-dead` exists before the sink, also `admin` on it.",
         )

@@ -142,8 +142,12 @@ impl Kind for SourceSpec {
                 )
             }),
         };
+        let overwrites = (spec.write == WriteMode::Update && spec.set.is_none()).then(|| {
+            "it overwrites every column whose field a record has: `set` limits it to some".to_owned()
+        });
         start
             .into_iter()
+            .chain(overwrites)
             .chain([connector::consequence(before.map(|before| &before.connector), this)])
             .collect()
     }

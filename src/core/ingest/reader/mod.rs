@@ -283,7 +283,7 @@ impl SourceReader {
         };
         let (taken, progress) = match reply {
             Ok(BatchReply::Gap) => return Progress::Gap,
-            Ok(BatchReply::Taken { records, repeats }) => {
+            Ok(BatchReply::Taken { records, repeats, .. }) => {
                 let taken = sent.min(records as usize);
                 self.commit(at, taken, if taken == sent { &ranges } else { &[] });
                 (taken, Progress::Committed { records: records.saturating_sub(repeats), repeats })

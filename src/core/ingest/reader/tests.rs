@@ -29,7 +29,12 @@ fn sent(reader: &mut SourceReader, now_us: u64) -> Vec<String> {
 }
 
 fn take(reader: &mut SourceReader, partition: u16, records: u32) {
-    reader.handle_reply(PartitionId(partition), Ok(BatchReply::Taken { records, repeats: 0 }), 0, 0);
+    reader.handle_reply(
+        PartitionId(partition),
+        Ok(BatchReply::Taken { records, repeats: 0, too_late: false }),
+        0,
+        0,
+    );
 }
 
 #[test]

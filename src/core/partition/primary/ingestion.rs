@@ -50,6 +50,8 @@ struct Run {
     awaits_turn: bool,
     /// Why the batch ends before its record `next`.
     stop: Option<Error>,
+    /// Whether a record has come too late to get its rolling features.
+    too_late: bool,
 }
 
 impl Ingestion {
@@ -95,7 +97,7 @@ impl Run {
         }
         let taken = self.batch.records.iter().take(self.next as usize);
         let repeats = taken.filter(|record| self.is_repeat(record)).count() as u32;
-        Ok(BatchReply::Taken { records: self.next, repeats }.into())
+        Ok(BatchReply::Taken { records: self.next, repeats, too_late: self.too_late }.into())
     }
 }
 
@@ -151,6 +153,7 @@ impl Requests<'_> {
                             waiting,
                             awaits_turn: false,
                             stop: None,
+                            too_late: false,
                         };
                         table.ingestion.running = Some(run);
                         return;
@@ -248,6 +251,7 @@ impl Operations<'_> {
     ) {
         let Some(run) = &mut self.table.ingestion.running else { return };
         let Some(record) = run.batch.records.get(index as usize) else { return };
+        run.too_late |= answer.as_ref().is_ok_and(|outcome| outcome.too_late);
         let refusal = match answer {
             Ok(outcome) if !outcome.applied && matches!(record.op, RecordOp::Update(_)) => Some(
                 Error::not_found("there is no row to update").hint("the record may have come before its row"),

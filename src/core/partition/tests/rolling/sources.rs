@@ -51,7 +51,7 @@ fn replies(bench: &mut Bench, input: Input) -> Vec<Result<BatchReply>> {
 }
 
 fn taken(records: u32, repeats: u32) -> [Result<BatchReply>; 1] {
-    [Ok(BatchReply::Taken { records, repeats })]
+    [Ok(BatchReply::Taken { records, repeats, too_late: false })]
 }
 
 fn scored(nonce: u64, result: Result<()>) -> Input {

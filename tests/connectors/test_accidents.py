@@ -1,0 +1,142 @@
+"""Mistakes in definitions, and changes of the other system, that would lose rows or store wrong ones."""
+
+import json
+
+import duckdb
+import kafka_helpers
+import test_postgres as pg
+from clients import create_topic, sql
+from harness import eventually, reading, readings
+from test_operations import SOURCE, append, database, directory, file_sink, put
+
+MIRROR = 'removals = "delete"\nsnapshot = true\n'
+
+
+def lake_source(path, map="readings", name="in"):
+    return f'[source.{name}]\nconnection = "files"\npath = "{path}"\nencoding = "parquet"\nmap = "{map}"\n'
+
+
+def warnings(grid, connector):
+    return "\n".join(grid.status(connector)["warnings"])
+
+
+def test_a_sink_that_feeds_its_own_map_is_refused(grid, kafka, postgres):
+    create_topic(kafka, "circle")
+    pg.create(postgres, "circle")
+    grid.apply(readings() + readings("copy") + directory(grid) + database(postgres) + kafka_helpers.connection(kafka))
+    writer = database(postgres).replace("connection.db", "connection.writer") + pg.sink("public.circle").replace('"db"', '"writer"')
+    there = file_sink("out") + lake_source("out/*", "copy")
+    back = lake_source("back/*", name="again") + file_sink("back").replace("readings", "copy")
+    for loop in [
+        pg.source("circle") + writer,
+        kafka_helpers.source("circle") + kafka_helpers.sink("circle"),
+        lake_source("**/*.parquet") + file_sink("out"),
+    ]:
+        assert "without end" in grid.refusal(loop)
+    grid.apply(there)
+    assert "without end" in grid.refusal(lake_source("out/*", name="again"))
+    assert "without end" in grid.refusal(back)
+    grid.apply(back + 'updates = "ignore"')
+    grid.apply(file_sink("review", 'updates = "ignore"') + lake_source("review/*", name="labels") + 'write = "update"')
+
+
+def test_a_mirror_shares_its_table_with_no_other_sink(grid, postgres):
+    second = pg.sink("shared").replace("sink.out", "sink.second")
+    grid.apply(readings() + database(postgres) + pg.sink("shared"))
+    assert "a table of its own" in grid.refusal(second + MIRROR)
+    grid.apply(second)
+
+
+def test_a_sink_names_the_columns_that_its_table_lacks_until_they_are_added(grid, postgres):
+    sql(postgres, 'create table narrow (id bigint, sensor text, "Value" numeric, time timestamptz, primary key (id, sensor))')
+    text = readings() + database(postgres) + pg.sink("narrow") + "snapshot = true"
+    assert 'RENAME "Value" TO "value"' in grid.refusal(text)
+    sql(postgres, 'alter table narrow rename "Value" to value')
+    assert "no column for `note`, `n`" in grid.apply(text)
+    eventually(lambda: "`note`" in warnings(grid, "out"))
+    sql(postgres, "alter table narrow add note text")
+    put(grid, 1, note="new")
+    eventually(lambda: sql(postgres, "select value::text, note from narrow") == [{"value": "0.25", "note": "new"}])
+    assert "`note`" not in warnings(grid, "out")
+
+
+def test_a_batch_that_the_table_refuses_as_a_whole_is_written_change_by_change(grid, postgres):
+    sql(postgres, "create table swapped (id bigint, sensor text, note text unique check (note <> 'bad'), primary key (id, sensor))")
+    grid.apply(readings() + database(postgres) + pg.sink("swapped") + MIRROR)
+
+    def write(*notes):
+        for number, note in notes:
+            put(grid, number, sensor="s0", note=note)
+
+    grid.until_state("out", "running")
+    write((1, "a"), (2, "b"))
+    eventually(lambda: pg.ids(postgres, "swapped") == [1, 2])
+    eventually(lambda: grid.status("out")["lag"]["seconds"] == 0)
+    grid.run("connector", "pause", "out")
+    write((1, "spare"), (2, "a"), (1, "b"), (3, "good"), (3, "bad"))
+    grid.run("connector", "resume", "out")
+    eventually(lambda: [row["note"] for row in sql(postgres, "select note from swapped order by id")] == ["b", "a", "good"])
+    grid.until_size("out-dead", 1)
+
+
+def test_a_renamed_column_fails_its_source_before_it_becomes_null(grid, postgres):
+    pg.create(postgres, "renamed")
+    sql(postgres, "alter table renamed alter time type date")
+    text = readings() + database(postgres) + pg.source("renamed") + 'start = "latest"\n'
+    assert "warning" not in grid.apply(text)
+    grid.until_state("in", "running")
+    sql(postgres, "insert into renamed values (1, 's', '2024-02-29', 1, 'kept')")
+    grid.until_size("readings", 1)
+    sql(postgres, "alter table renamed rename note to remark; update renamed set value = 2")
+    assert "no longer has `note`" in grid.until_state("in", "failed")["error"]
+    grid.apply(text + 'columns = { note = "remark" }')
+    eventually(lambda: [(row["value"], row["note"], row["time"][:19]) for row in grid.rows("readings")] == [(2, "kept", "2024-02-29T00:00:00")])
+    grid.apply(text)
+    eventually(lambda: "no column for `note`" in warnings(grid, "in"))
+    grid.run("delete", "source", "in", "--yes")
+
+    sql(postgres, "alter table renamed drop constraint renamed_pkey, add primary key (id) deferrable, add unique (id, time)")
+    assert "`id` has no unique index" in grid.apply(text, "--dry-run")
+
+
+def test_a_log_that_is_rewritten_is_not_read_from_the_middle_of_a_line(grid):
+    append(grid, map(reading, range(2)))
+    grid.apply(readings() + directory(grid) + SOURCE)
+    grid.until_size("readings", 2)
+    with (grid.files / "app.log").open("r+") as log:
+        log.writelines(json.dumps(row) + "\n" for row in [reading(0), reading(1) | {"note": "longer"}, reading(2)])
+    assert "has changed" in grid.until_state("in", "failed")["error"]
+    grid.run("connector", "resume", "in", "--skip")
+    eventually(lambda: {row["id"]: row["note"] for row in grid.rows("readings")} == {0: None, 1: "longer", 2: None})
+    assert grid.size("in-dead") == 0
+
+
+def test_a_source_warns_of_a_field_that_no_record_has_and_of_events_that_are_too_late(grid):
+    append(grid, [reading(0) | {"remark": "misspelled"}])
+    grid.apply(readings() + directory(grid) + SOURCE + 'columns = { note = "remrak" }')
+    eventually(lambda: "no record so far has had `remrak`" in warnings(grid, "in"))
+    assert "too late" not in warnings(grid, "in")
+    append(grid, [reading(50), reading(100) | {"time": "2020-01-01T00:00:00Z", "remrak": None}])
+    eventually(lambda: "too late" in warnings(grid, "in"))
+    assert "remrak" not in warnings(grid, "in")
+
+
+def test_an_update_leaves_alone_the_columns_that_set_does_not_list(grid):
+    grid.apply(readings() + directory(grid))
+    put(grid, 4)
+    append(grid, [reading(4) | {"value": 99, "note": "broken"}])
+    text = SOURCE + 'write = "update"\n'
+    assert "`set` limits it" in grid.apply(text, "--dry-run")
+    assert "did you mean `note`" in grid.refusal(text + 'set = ["notte"]')
+    grid.apply(text + 'set = ["note"]')
+    eventually(lambda: [(row["value"], row["note"]) for row in grid.rows("readings")] == [(1, "broken")])
+
+
+def test_a_source_follows_the_removals_in_the_files_of_a_sink_and_names_a_foreign_file(grid):
+    grid.apply(readings() + readings("copy") + directory(grid) + file_sink("out", MIRROR) + lake_source("out/*", "copy"))
+    put(grid, 1)
+    grid.until_size("copy", 1)
+    grid.run("map", "remove", "readings", "--where", "value > 0", "--yes")
+    grid.until_size("copy", 0)
+    duckdb.sql(f"copy (select 1 as other) to '{grid.files}/out/foreign.parquet'")
+    kafka_helpers.until_error(grid, "in", "retrying", "out/foreign.parquet: the file has no column `id`")
