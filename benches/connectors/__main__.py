@@ -1,6 +1,6 @@
 """The speed and the memory of sources and sinks, against real servers.
 
-    EMBERGRID_BINARY=target/dist/embergrid python3 benches/connectors [PART ...] [--quick] [--rounds 3]
+    EMBERGRID_BINARY=target/release/embergrid python3 benches/connectors [PART ...] [--quick] [--rounds 3]
 
 It prints a Markdown table, and fails if a result is wrong or the memory exceeds its limit. It needs Linux; see benches/README.md.
 """
