@@ -69,7 +69,7 @@ class Server:
         self._script("kill")
 
     def close(self):
-        self.kill()
+        self._script("stop")
         shutil.rmtree(self.directory, ignore_errors=True)
 
 

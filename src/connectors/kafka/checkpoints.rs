@@ -18,6 +18,9 @@ pub(super) const KEY: &[u8] = b"checkpoint";
 /// The number of offsets before the end that are searched first, and the factor by which the search widens.
 const WINDOW: u64 = 16;
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
+/// The sink must not end such a transaction itself: it cannot tell which of its partitions have got their marker.
+const HANGING: &str = "if this lasts, a broker may have left a transaction hanging, there and in the sink's topic: \
+    `kafka-transactions.sh find-hanging` shows it";
 
 /// The checkpoint topic of one sink.
 pub(super) struct Checkpoints {
@@ -68,6 +71,7 @@ impl Checkpoints {
                         "failed to read the Kafka topic `{}` to its end in time",
                         self.topic
                     ))
+                    .hint(HANGING)
                 })??;
             if found.is_some() {
                 return Ok(found);
