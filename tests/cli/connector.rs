@@ -64,7 +64,7 @@ fn a_source_shows_its_state_rate_and_lag_and_is_paused_resumed_and_reset() {
         let cells = site.listed("in");
         cells[1..3] == ["source", "running"]
             && cells[3] != "0"
-            && cells[4].ends_with("KiB")
+            && cells[4].contains("KiB, ")
             && cells[5] == "1"
     });
 
