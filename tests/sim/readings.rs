@@ -94,7 +94,7 @@ pub(crate) fn offsets(row: RowRef<'_>) -> [u64; 2] {
     [3, 4].map(|column| row.i64(column).unwrap() as u64)
 }
 
-/// What every node has to be built with.
+/// The connector features that every node needs.
 pub(crate) fn support() -> ConnectorSupport {
     ConnectorSupport { is_enabled: true, features: vec!["kafka".into(), "postgres".into()] }
 }

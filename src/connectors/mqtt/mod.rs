@@ -60,7 +60,7 @@ async fn subscribe(task: &SourceTask, connection: &MqttConnection) -> Fallible<C
     task.require_lease()?;
     let mut client = Client::connect(&definition.options, connection, session).await?;
     if source.seek.is_none() && (!client.is_resumed || marker::is_replaced(&mut client, &client_id).await?) {
-        // Where the broker refuses markers, the next attempt would mistake the session that has just begun for the lost one.
+        // If the broker refuses markers, the next attempt would mistake the session that has just begun for the lost one.
         if !client.is_resumed {
             drop(client);
             drop(clean_up_source(definition, connection).await);

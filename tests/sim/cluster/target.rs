@@ -46,7 +46,7 @@ pub(crate) struct Transaction {
     pub(crate) items: Vec<(PartitionId, Item)>,
 }
 
-/// How a target keeps stale tasks from committing (protocol rule 77).
+/// The fencing by which a target keeps stale tasks from committing (protocol rule 77).
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Guard {
     CompareAndSet,

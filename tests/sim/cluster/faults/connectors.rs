@@ -1,4 +1,4 @@
-//! What happens to connectors, together with other trouble.
+//! Faults of connectors, injected together with other faults.
 
 use embergrid_base::types::PartitionId;
 use embergrid_core::catalog::{Command, ConnectorCommand, Durability};

@@ -10,7 +10,7 @@ use embergrid_core::store::Record;
 use super::{History, Timeline, Verdict, ensure};
 use crate::cluster::target::Item;
 
-/// What a target holds of one partition.
+/// The content of a target for one partition.
 #[derive(Default)]
 pub(crate) struct Mirror {
     /// The last change, or the end of the last snapshot; none during a snapshot.

@@ -1,4 +1,4 @@
-//! What the oracles of sources and sinks are shown.
+//! The inputs of the oracles of sources and sinks.
 
 use embergrid_base::types::{MapId, PartitionId};
 use embergrid_core::catalog::{Catalog, Command, Source};
@@ -64,7 +64,7 @@ impl World {
         })
     }
 
-    /// What each target holds of each partition, and what is committed there.
+    /// The content of each target for each partition, with the committed history of that partition.
     fn mirrors(&self) -> impl Iterator<Item = (String, Option<&Mirror>, &Timeline)> {
         let all = (0..SINKS.len()).flat_map(|sink| (0..PARTITIONS).map(move |at| (sink, PartitionId(at))));
         all.map(|(sink, partition)| {
