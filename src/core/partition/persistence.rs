@@ -26,13 +26,6 @@ pub enum DiskWrite {
     Confirm(Receipt),
     /// Hand back the receipt once everything before is synced.
     Sync(Receipt),
-    /// Replace what the disk has of the partition, and hand back the receipt once that is synced.
-    Replace {
-        /// The state. The entries that directly follow this write are synced with it.
-        snapshot: Box<Snapshot>,
-        /// The receipt.
-        receipt: Receipt,
-    },
     /// Start a new log, which counts once it is followed by a [`DiskWrite::Save`].
     Anchor,
     /// Save the state at the end of the log, and hand back the receipt once that is synced.
@@ -220,22 +213,23 @@ impl Persistence {
         self.push(DiskWrite::Sync(receipt));
     }
 
-    /// Replaces the state on disk by a snapshot and the entries after it.
+    /// Replaces the state on disk by a new log of `entries`, and a snapshot after them. A replay begins at the snapshot; only
+    /// subscribers and learners read the entries.
     pub(super) fn replace<'a>(
         &mut self,
-        snapshot: Snapshot,
         entries: impl Iterator<Item = &'a Arc<Entry>>,
+        snapshot: Snapshot,
         committed: Seq,
         mode: Mode,
     ) {
         self.revision += 1;
         (self.mode, self.logged, self.unconfirmed) = (mode, committed, None);
-        let receipt = self.next_save();
-        self.push(DiskWrite::Replace { snapshot: Box::new(snapshot), receipt });
+        self.push(DiskWrite::Anchor);
         for entry in entries {
             self.logged = entry.position.seq;
             self.push(DiskWrite::Entry { entry: entry.clone(), committed: committed.min(self.logged) });
         }
+        self.save(snapshot);
     }
 
     fn next_save(&mut self) -> Receipt {

@@ -6,7 +6,7 @@ use super::{
     Change, Cutover, Definitions, Entry, Limits, Log, Snapshot,
     histories::Histories,
     persistence::{Mode, Persistence},
-    replication::{share_rows, snapshot_at_floor},
+    replication::share_rows,
     sessions::Sessions,
     tail::Tail,
 };
@@ -102,7 +102,10 @@ impl ReplicaState {
     pub(super) fn save(&mut self) {
         match self.persistence.mode {
             Mode::Volatile => share_rows(self),
-            Mode::Partial | Mode::Shipping { .. } | Mode::Detached => self.replace_on_disk(Mode::Logging),
+            Mode::Partial | Mode::Shipping { .. } | Mode::Detached => {
+                share_rows(self);
+                self.replace_on_disk(Mode::Logging);
+            }
             Mode::Copying { is_whole } => {
                 self.persistence.mode = Mode::Logging;
                 // A whole log gives the state by itself, as on the primary. A snapshot would take the same space again.
@@ -113,9 +116,9 @@ impl ReplicaState {
     }
 
     pub(super) fn replace_on_disk(&mut self, mode: Mode) {
-        let (snapshot, committed) = (snapshot_at_floor(self), self.committed().seq);
+        let (snapshot, committed) = (Snapshot::of(self), self.committed().seq);
         let entries = self.log.upto(committed).chain(self.tail.iter());
-        self.persistence.replace(snapshot, entries, committed, mode);
+        self.persistence.replace(entries, snapshot, committed, mode);
     }
 
     /// Applies the entries up to the commit point without publishing them.

@@ -105,10 +105,6 @@ impl OpenWrites {
             }
             DiskWrite::Confirm(receipt) => waiting.push_back((log.end(), partition, receipt)),
             DiskWrite::Sync(receipt) => tasks.push(Task::sync(partition, receipt)),
-            DiskWrite::Replace { snapshot, receipt } => {
-                log.append(partition, &Logged::Anchor)?;
-                tasks.extend(Task::save(log, partition, *snapshot, Some(receipt)));
-            }
         }
         Ok(())
     }

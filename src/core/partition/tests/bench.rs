@@ -39,6 +39,24 @@ pub(crate) struct Bench {
     tickets: Vec<Ticket>,
 }
 
+/// The primary among so many replicas.
+pub(crate) fn setup(replicas: u64, limits: Limits) -> Setup {
+    let replica = |join| Replica { join: JoinId(join), node: NodeId(join) };
+    let configuration = Configuration {
+        in_sync: (1..=replicas).map(replica).collect(),
+        ..Configuration::sole(Generation(1), Epoch(1), replica(1))
+    };
+    Setup {
+        partitions: 1,
+        partition: PartitionId(0),
+        configuration: Arc::new(configuration),
+        me: JoinId(1),
+        limits,
+        timing: Timing::default(),
+        seed: 7,
+    }
+}
+
 impl Bench {
     /// A sole replica with a plain map and a feature map `cards(amount f64, risk f32, other f32)`, not bound yet.
     pub(crate) fn new() -> Self {
@@ -47,22 +65,8 @@ impl Bench {
 
     /// As many replicas in sync; this one is the primary.
     pub(crate) fn of(replicas: u64, limits: Limits) -> Self {
-        let replica = |join| Replica { join: JoinId(join), node: NodeId(join) };
-        let configuration = Configuration {
-            in_sync: (1..=replicas).map(replica).collect(),
-            ..Configuration::sole(Generation(1), Epoch(1), replica(1))
-        };
-        let setup = Setup {
-            partitions: 1,
-            partition: PartitionId(0),
-            configuration: Arc::new(configuration),
-            me: JoinId(1),
-            limits,
-            timing: Timing::default(),
-            seed: 7,
-        };
         let mut bench = Bench {
-            core: Core::new(setup),
+            core: Core::new(setup(replicas, limits)),
             now_us: 0,
             knows_time: true,
             catalog: Catalog::default(),

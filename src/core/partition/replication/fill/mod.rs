@@ -27,7 +27,7 @@ mod snapshot;
 use std::sync::Arc;
 
 pub(in crate::partition) use receive::Receiver;
-pub(in crate::partition) use rewind::{share_rows, snapshot_at_floor};
+pub(in crate::partition) use rewind::share_rows;
 pub(super) use send::Sender;
 pub(super) use shipping::Shipment;
 pub use snapshot::Snapshot;

@@ -9,6 +9,7 @@ mod precedence;
 mod reads;
 mod replay;
 mod sections;
+mod snapshots;
 mod sources;
 
 use std::sync::Arc;
