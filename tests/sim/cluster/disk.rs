@@ -74,6 +74,13 @@ impl State {
         self.inodes.iter_mut().for_each(|inode| inode.bytes.truncate(inode.synced));
     }
 
+    /// Sets the fuse, unless it has blown: a process that has died must not live to record the failure of its disk.
+    pub(crate) fn set_fuse(&mut self, changes: Option<u64>) {
+        if self.fuse != Some(0) {
+            self.fuse = changes;
+        }
+    }
+
     /// It has free space, and responds.
     pub(crate) fn mend(&mut self) {
         (self.is_full, self.hangs) = (false, false);

@@ -32,7 +32,7 @@ impl World {
             }
             58..85 if may_damage => format!("is damaged: {}", disk.0.lock().damage(dice)?),
             _ => {
-                disk.0.lock().fuse = Some(dice.between(1, 30));
+                disk.0.lock().set_fuse(Some(dice.between(1, 30)));
                 "sees its process die soon".to_owned()
             }
         };

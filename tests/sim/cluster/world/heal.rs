@@ -20,7 +20,8 @@ impl World {
         for at in 0..self.machines.len() {
             let machine = &mut self.machines[at];
             let mut disk = machine.disk.0.lock();
-            (disk.fuse, disk.fails_sync) = (None, false);
+            disk.set_fuse(None);
+            disk.fails_sync = false;
             drop(disk);
             machine.paused_until_us = machine.paused_until_us.min(self.now_us);
             if !machine.is_on && machine.is_member {
