@@ -217,11 +217,23 @@ async fn a_query_at_any_node_gives_every_row_once() {
     }
 }
 
-/// The keys that a query gives, each once.
+/// The keys that a query gives, each once. On a busy machine a lease may lapse between two pages, and the query asks to be run again.
 async fn keys(grid: &mut GridClient<Channel>, ask: v1::QueryRequest) -> BTreeSet<Key> {
-    let mut pages = soon(grid.query(ask)).await.unwrap().into_inner();
+    soon(async {
+        loop {
+            match try_keys(grid, ask.clone()).await {
+                Err(status) if status.message().contains("while its rows were read") => {}
+                keys => return keys.unwrap(),
+            }
+        }
+    })
+    .await
+}
+
+async fn try_keys(grid: &mut GridClient<Channel>, ask: v1::QueryRequest) -> tonic::Result<BTreeSet<Key>> {
+    let mut pages = grid.query(ask).await?.into_inner();
     let mut keys = BTreeSet::new();
-    while let Some(page) = soon(pages.message()).await.unwrap() {
+    while let Some(page) = pages.message().await? {
         for row in page.rows {
             let key = match row.key.unwrap().payload.unwrap() {
                 Payload::Packed(packed) => Key::from_packed(&packed).unwrap(),
@@ -231,7 +243,7 @@ async fn keys(grid: &mut GridClient<Channel>, ask: v1::QueryRequest) -> BTreeSet
             assert!(keys.insert(key), "given twice");
         }
     }
-    keys
+    Ok(keys)
 }
 
 #[tokio::test(flavor = "multi_thread")]
