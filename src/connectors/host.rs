@@ -13,7 +13,7 @@ use serde_json::Value;
 use tokio::task::JoinSet;
 
 use crate::{
-    Connectors, Options, adapter, conflicts,
+    Connectors, Options, adapter,
     definition::Definition,
     source::{Decoded, Item},
     supervisor::Shared,
@@ -129,7 +129,6 @@ async fn run(options: Arc<Options>, catalog: Arc<Catalog>, probe: Probe) -> Resu
         Probe::Connection(name) => adapter::check_connection(&options, catalog.connection(&name)?).await?,
         Probe::Source { name, preview } => {
             let source = catalog.sources().get(&name).ok_or_else(missing)?;
-            conflicts::check_source(&catalog, &source.spec)?;
             let source = Definition::of_source(source, compile(&source.spec.map)?, &catalog, &options)?;
             let adapter::Checked { items, warning } = adapter::check_source(&source, preview).await?;
             let lines = items.into_iter().take(preview).map(|item| preview_line(&source.map.map, item));
@@ -137,7 +136,6 @@ async fn run(options: Arc<Options>, catalog: Arc<Catalog>, probe: Probe) -> Resu
         }
         Probe::Sink(name) => {
             let sink = catalog.sinks().get(&name).ok_or_else(missing)?;
-            conflicts::check_sink(&catalog, sink)?;
             let sink = Definition::of_sink(sink, compile(&sink.spec.map)?, &catalog, &options)?;
             return Ok(Vec::from_iter(adapter::check_sink(&sink).await?.map(warning_line)));
         }

@@ -5,7 +5,7 @@
 //! | module | subject |
 //! |---|---|
 //! | `supervisor` | starts, restarts and stops the tasks |
-//! | `host`, `conflicts` | checks and task reports for the service |
+//! | `host` | checks and task reports for the service |
 //! | `source`, `sink` | the part of a task that is the same for all systems |
 //! | `decode` | from the bytes of a record to its row |
 //! | `adapter` | the one place that chooses among the systems below |
@@ -14,7 +14,6 @@
 //! No error, status or log line here may show a record or a secret: those who see them may not be allowed to read the map.
 
 mod adapter;
-mod conflicts;
 mod dead_letters;
 mod decode;
 mod definition;

@@ -242,6 +242,9 @@ impl SinkSpec {
     /// Checks everything that depends on neither the connection nor the map.
     pub fn check(&self) -> Checked<()> {
         check_connector(&self.connection, &self.map, [&self.topic, &self.table, &self.path])?;
+        let table = self.table.as_deref().and_then(|table| table.rsplit('.').next());
+        let is_reserved = matches!(table, Some("embergrid_sinks" | "embergrid_sink_marks"));
+        expect("table", !is_reserved, "a table other than those in which sinks keep their checkpoints")?;
         let max_age_ms = self.max_age_ms().map_err(SpecError::at("max_age"))?;
         expect("max_age", max_age_ms > 0, "a positive length of time")
     }

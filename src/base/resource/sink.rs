@@ -57,6 +57,17 @@ impl SinkSpec {
         self.topic.as_deref().or(self.table.as_deref()).or(self.path.as_deref()).unwrap_or_default()
     }
 
+    /// The path of the Parquet file with this number. It has 20 digits, enough for any `u64`, so that names sort as numbers do.
+    pub fn file_path(&self, sequence: u64) -> String {
+        format!("{}{sequence:020}.parquet", self.directory())
+    }
+
+    /// `path` in its canonical form: empty, or ending with `/`.
+    pub fn directory(&self) -> String {
+        let names = self.location().split('/').filter(|name| !matches!(*name, "" | "."));
+        names.flat_map(|name| [name, "/"]).collect()
+    }
+
     /// `max_age` in milliseconds.
     ///
     /// # Errors

@@ -10,12 +10,13 @@ use object_store::{
     path::Path,
 };
 
-use super::{Object, directory::optional, pattern::Pattern};
+use super::{Object, directory::optional};
 use crate::Options;
 use embergrid_base::{
     resource::connection::S3Connection,
     types::{Error, Result},
 };
+use embergrid_core::catalog::Pattern;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Allows for the upload of a sink's largest file.

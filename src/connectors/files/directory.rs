@@ -18,10 +18,10 @@ use rustix::{
 use super::{
     Object,
     confine::{Confinement, failed},
-    pattern::{Pattern, check_relative, is_hidden},
 };
 use crate::Options;
 use embergrid_base::types::{Class, Error, Result};
+use embergrid_core::catalog::Pattern;
 
 /// A directory under `connectors.roots`.
 #[derive(Clone)]
@@ -52,7 +52,7 @@ impl Directory {
     }
 
     fn join(&self, path: &str) -> Result<PathBuf> {
-        check_relative(path).map(|()| self.path.join(path))
+        Pattern::check_relative(path).map(|()| self.path.join(path))
     }
 
     /// The regular files that match, by path. Wildcards follow links to files, but not to directories.
@@ -69,7 +69,7 @@ impl Directory {
             for entry in optional(fs::read_dir(&directory).map_err(unlisted))?.into_iter().flatten() {
                 let entry = entry.map_err(unlisted)?;
                 let name = entry.file_name();
-                let Some(name) = name.to_str().filter(|name| !is_hidden(name)) else { continue };
+                let Some(name) = name.to_str().filter(|name| !Pattern::is_hidden(name)) else { continue };
                 let (path, full) = (format!("{prefix}{name}"), entry.path());
                 if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
                     if depth < pattern.depth && !confinement.is_private(&full) {

@@ -17,6 +17,7 @@ use embergrid_base::{
     resource::{connection::ConnectionSpec, source::Encoding},
     types::{Error, Result},
 };
+use embergrid_core::catalog::Pattern;
 
 /// The bytes of one read from a disk, and from a bucket.
 const LOG_CHUNK_BYTES: u64 = 256 << 10;
@@ -69,7 +70,7 @@ impl Input {
             let shared = logs.clone();
             return logs.directory.run(move |_| shared.list(&known)).await;
         }
-        self.objects = self.store.list(self.source.entry.spec.location()).await?;
+        self.objects = self.store.list(Pattern::new(self.source.entry.spec.location())?).await?;
         let file = |object: &Object| File {
             path: object.path.clone(),
             key: xxh3_64(object.path.as_bytes()),

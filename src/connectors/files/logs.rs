@@ -15,11 +15,11 @@ use super::{
     directory::{Directory, OpenFile, optional},
     framing::{Framer, Layout},
     is_compressed,
-    pattern::Pattern,
     plan::{Content, File, Listing, Tail, inode_tag, log_key, log_order, same_head},
 };
 use crate::decode::MAX_RECORD_BYTES;
 use embergrid_base::types::{Error, Result};
+use embergrid_core::catalog::Pattern;
 
 /// The bytes that are tried first, and the most, for the hash of a file's first record.
 const HEAD_BYTES: [u64; 2] = [4 << 10, 64 << 10];

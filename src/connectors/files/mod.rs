@@ -43,7 +43,6 @@ mod directory;
 mod framing;
 mod input;
 mod logs;
-mod pattern;
 mod plan;
 mod probe;
 mod records;
@@ -98,11 +97,6 @@ pub(crate) async fn check_source(source: &SourceDefinition, preview: usize) -> R
 
 pub(crate) async fn run_source(task: &SourceTask) -> Fallible<()> {
     FileTask::new(task)?.run().await
-}
-
-/// Whether a source's glob pattern matches a path.
-pub(crate) fn matches(pattern: &str, path: &str) -> bool {
-    pattern::Pattern::new(pattern).is_ok_and(|pattern| pattern.matches(path))
 }
 
 /// Whether an error says that a file is no longer as it was listed.

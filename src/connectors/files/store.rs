@@ -6,15 +6,13 @@ use bytes::Bytes;
 
 #[cfg(feature = "s3")]
 use super::bucket::Bucket;
-use super::{
-    directory::{Directory, object},
-    pattern::Pattern,
-};
+use super::directory::{Directory, object};
 use crate::Options;
 use embergrid_base::{
     resource::connection::ConnectionSpec,
     types::{Error, Result},
 };
+use embergrid_core::catalog::Pattern;
 
 /// The files of a connection of type `files` or `s3`. Paths are relative to it, with `/`. Clones share the client.
 #[derive(Clone)]
@@ -62,8 +60,7 @@ impl Store {
     }
 
     /// The files that match a glob pattern, by path. Names that begin with `.` or `_` are hidden.
-    pub(crate) async fn list(&self, pattern: &str) -> Result<Vec<Object>> {
-        let pattern = Pattern::new(pattern)?;
+    pub(crate) async fn list(&self, pattern: Pattern) -> Result<Vec<Object>> {
         match &self.0 {
             Backend::Directory(directory) => {
                 let files = directory.run(move |directory| directory.list(&pattern)).await?;

@@ -76,7 +76,13 @@ impl Target for KafkaTarget {
         let stores_checkpoint = self.checkpoints.is_some();
         // Without transactions, consumers see a record as soon as it is written.
         let max_age = Duration::from_millis(if stores_checkpoint { 50 } else { 1_000 });
-        Policy { max_bytes: 16 << 20, max_age, stores_checkpoint, commits_empty: true }
+        Policy {
+            max_bytes: 16 << 20,
+            max_age,
+            stores_checkpoint,
+            commits_empty: true,
+            is_fencing_durable: true,
+        }
     }
 
     fn fence(&mut self) -> BoxFuture<'_, Fallible<()>> {

@@ -28,7 +28,7 @@ use tokio::runtime::Handle;
 
 pub(crate) use self::{
     source::ParquetFile,
-    target::{check_sink, file_path, open_target},
+    target::{check_sink, open_target},
 };
 use crate::files::{Object, Store};
 use embergrid_base::types::{Error, Result};

@@ -13,18 +13,17 @@ use crate::{
     status::TaskStatus,
 };
 use embergrid_base::{
+    resource::sink::SinkSpec,
     row::{Kind, RowRef, Scalar, Schema},
     types::{Error, KeyRef, Result},
 };
-use embergrid_core::catalog::Checkpoint;
+use embergrid_core::catalog::{Checkpoint, Pattern};
 use embergrid_service::row_files::parquet::{Writer, key_column};
 
 /// The key in a footer of the sink's external name.
 const OWNER: &str = "embergrid.sink";
 /// The key in a footer of the checkpoint, as JSON.
 const CHECKPOINT: &str = "embergrid.checkpoint";
-/// The digits in the name of a file: enough for any `u64`, so that names sort as numbers do.
-const DIGITS: usize = 20;
 const MAX_FILE_BYTES: usize = 128 << 20;
 
 /// Checks that the directory is writable, and not that of another sink.
@@ -50,20 +49,10 @@ pub(crate) async fn open_target(
     }))
 }
 
-/// The path of a numbered file in a sink's directory.
-pub(crate) fn file_path(directory: &str, sequence: u64) -> String {
-    format!("{}{sequence:0DIGITS$}.parquet", prefix(directory))
-}
-
-fn prefix(directory: &str) -> String {
-    directory.split('/').filter(|part| !matches!(*part, "" | ".")).flat_map(|part| [part, "/"]).collect()
-}
-
 /// The committed files of a sink.
 struct Directory {
     store: Store,
-    /// Empty, or ends with `/`.
-    prefix: String,
+    spec: SinkSpec,
     owner: String,
 }
 
@@ -71,19 +60,14 @@ impl Directory {
     fn open(sink: &SinkDefinition) -> Result<Self> {
         Ok(Directory {
             store: Store::open(&sink.options, &sink.connection)?,
-            prefix: prefix(sink.entry.spec.location()),
+            spec: sink.entry.spec.clone(),
             owner: sink.external_name(),
         })
     }
 
-    fn path(&self, sequence: u64) -> String {
-        file_path(&self.prefix, sequence)
-    }
-
     /// Fails if the last numbered file is another sink's.
     async fn check_owner(&self) -> Fallible<()> {
-        let pattern = format!("{}{}.parquet", glob::Pattern::escape(&self.prefix), "[0-9]".repeat(DIGITS));
-        match self.store.list(&pattern).await?.last() {
+        match self.store.list(Pattern::of_sink(&self.spec)?).await?.last() {
             Some(last) => self.checkpoint_of(last).await.map(drop),
             None => Ok(()),
         }
@@ -95,7 +79,7 @@ impl Directory {
             self.check_owner().await?;
         }
         let (mut sequence, mut last) = (reported.map_or(0, |reported| reported.sequence), None);
-        while let Some(file) = self.store.find(&self.path(sequence + 1)).await? {
+        while let Some(file) = self.store.find(&self.spec.file_path(sequence + 1)).await? {
             (sequence, last) = (sequence + 1, Some(file));
         }
         let Some(last) = last else { return Ok(reported.cloned()) };
@@ -159,6 +143,7 @@ impl Target for Files {
             max_age: self.max_age,
             stores_checkpoint: true,
             commits_empty: false,
+            is_fencing_durable: false,
         }
     }
 
@@ -198,7 +183,7 @@ impl Target for Files {
             let writer = self.writer.take().ok_or_else(|| Error::internal("a Parquet file has no rows"))?;
             let checkpoint = serde_json::to_string(next)
                 .map_err(|error| Error::internal(format!("failed to encode a checkpoint: {error}")))?;
-            let (owner, path) = (self.directory.owner.clone(), self.directory.path(next.sequence));
+            let (owner, path) = (self.directory.owner.clone(), self.directory.spec.file_path(next.sequence));
             let content =
                 blocking(move || writer.finish(&[(OWNER, &owner), (CHECKPOINT, &checkpoint)])).await?;
             if !self.directory.store.create(&path, content.into()).await? {

@@ -55,6 +55,9 @@ pub(crate) struct Policy {
     pub(crate) stores_checkpoint: bool,
     /// Whether it can commit a checkpoint without rows. If not, the catalog takes a later token for the last sequence number.
     pub(crate) commits_empty: bool,
+    /// Whether a stale task stays fenced. Files fence it only until someone moves them away, so the task checks its assignment
+    /// before each commit.
+    pub(crate) is_fencing_durable: bool,
 }
 
 /// One step of a map's history.

@@ -13,7 +13,6 @@ use crate::{
     status::TaskStatus,
 };
 use embergrid_base::{
-    resource::connection::ConnectionSpec,
     row::RowRef,
     types::{Error, PartitionId},
 };
@@ -144,7 +143,7 @@ impl Task<'_> {
         let commit = self.writer.begin_commit(self.subscription.partial_token(), self.grid.mono_us());
         self.publish_lag();
         if let Commit::Target(next) = &commit {
-            if matches!(*self.definition.connection, ConnectionSpec::Files(_) | ConnectionSpec::S3(_)) {
+            if !self.target.policy().is_fencing_durable {
                 self.confirm_assignment().await?;
             }
             self.target.commit(self.writer.stored(), next).await.inspect_err(|fault| self.stall(fault))?;
@@ -162,7 +161,7 @@ impl Task<'_> {
         Ok(())
     }
 
-    /// Fails if another node may have taken over. Its files fence this task only until someone moves them away.
+    /// Fails if another node may have taken over.
     async fn confirm_assignment(&mut self) -> Fallible<()> {
         // The lease of a busy node lapses briefly. To fail then would discard all rows of the file.
         while !self.grid.holds_lease() {

@@ -37,6 +37,7 @@ const POLICY: Policy = Policy {
     max_age: Duration::from_millis(50),
     stores_checkpoint: true,
     commits_empty: true,
+    is_fencing_durable: true,
 };
 
 /// The most changes of a refused key that are written one by one.

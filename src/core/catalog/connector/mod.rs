@@ -1,6 +1,7 @@
 //! Connections, sources and sinks as the catalog stores them.
 
 mod command;
+mod pattern;
 mod placement;
 mod replay;
 
@@ -14,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use self::replay::Replay;
 pub use self::{
     command::{ConnectorCommand, SplitChange, TaskId},
+    pattern::Pattern,
     placement::ConnectorSupport,
 };
 use super::{Catalog, name::unknown};

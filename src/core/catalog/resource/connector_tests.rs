@@ -108,11 +108,35 @@ fn what_cannot_work_is_refused() {
         (CONNECTORS.replace("'alerts'", "'alerts'\ndelivery = 'at_least_once'"), "`delivery` cannot change"),
         (CONNECTORS.replace("'payments'", "'payments'\nset = ['amount']"), "`write = \"update\"`"),
         (CONNECTORS.replace("topic = 'payments'", "path = '*.parquet'"), "would be read as JSON"),
+        (CONNECTORS.replace("topic = 'alerts'", "table = 'a.embergrid_sinks'"), "keep their checkpoints"),
         (CONNECTORS.replace("amount > 9", "amuont > 9"), "`where`"),
         (CONNECTORS.replace("> 9'", "> 1'\nremovals = 'delete'"), "`where` cannot change"),
         (CONNECTORS.replace("source.in", "source.again"), "`--force`"),
     ] {
         let error = apply(&mut defined(), &text).unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn the_second_of_two_applies_that_passed_their_probes_cannot_close_a_loop_or_share_a_directory() {
+    let directory =
+        |name, path| format!("[connection.{name}]\ntype = 'files'\ndirectory = '{path}'\nshared = true\n");
+    let sink = |name, connection, path| {
+        format!("[sink.{name}]\nconnection = '{connection}'\nmap = 'pay'\npath = '{path}'\n")
+    };
+    let source = "[source.back]\nconnection = 'root'\nmap = 'pay'\npath = '**/*'\nencoding = 'parquet'\nstart = 'latest'\n";
+    let (lake, connections) =
+        (sink("files", "lake", "out"), directory("root", "/data") + &directory("lake", "/data/lake"));
+    for (first, second, expected) in [
+        (&*lake, source, "without end"),
+        (source, &*lake, "without end"),
+        (&*lake, &*sink("twin", "root", "lake/out/"), "a directory of its own"),
+        (&*(sink("twin", "root", "out") + &lake), &*directory("lake", "/data"), "a directory of its own"),
+    ] {
+        let mut catalog = defined();
+        apply(&mut catalog, &format!("{connections}{first}")).unwrap();
+        let error = apply(&mut catalog, second).unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");
     }
 }

@@ -5,6 +5,7 @@
 
 mod binding;
 mod change_set;
+mod conflicts;
 mod connection;
 mod connector;
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{
-    ChangeSet, Definition, KindInfo, Need,
+    ChangeSet, Definition, KindInfo, Need, conflicts,
     connector::{self, CheckedSpec},
     kind::Kind,
 };
@@ -19,7 +19,7 @@ use embergrid_base::{
         map::MapSpec,
         sink::{Removals, SinkSpec},
     },
-    types::{Error, Result, Timestamp},
+    types::{Result, Timestamp},
 };
 
 impl Kind for SinkSpec {
@@ -140,7 +140,7 @@ impl Kind for SinkSpec {
     }
 }
 
-/// Checks a sink against its connection, its map and the other sinks.
+/// Checks a sink against its connection, its map and the other connectors.
 pub(super) fn check(catalog: &Catalog, sink: &Sink) -> Result<()> {
     let spec = &sink.spec;
     spec.check_against(catalog.connection(&spec.connection)?)?;
@@ -148,18 +148,7 @@ pub(super) fn check(catalog: &Catalog, sink: &Sink) -> Result<()> {
     if let Some(condition) = &spec.condition {
         Predicate::parse(condition, &map.scope()).map_err(|error| error.within("`where`"))?;
     }
-    // Two sinks would compete for the numbers of their files.
-    let Some(path) = spec.path.as_deref().map(|path| path.trim_end_matches('/')) else { return Ok(()) };
-    let shares_path = catalog.sinks().values().any(|other| {
-        other.connector.id != sink.connector.id
-            && other.spec.connection == spec.connection
-            && other.spec.location().trim_end_matches('/') == path
-    });
-    if shares_path {
-        return Err(Error::conflict(format!("another sink writes to `{path}`"))
-            .hint("give each sink a directory of its own"));
-    }
-    Ok(())
+    conflicts::check_sink(catalog, sink)
 }
 
 /// A mirror keeps its condition, or it would lack the old rows that the new one selects, and keep those that it does not.

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use super::{
-    ChangeSet, Definition, KindInfo, Need,
+    ChangeSet, Definition, KindInfo, Need, conflicts,
     connector::{self, CheckedSpec},
     kind::Kind,
 };
@@ -153,7 +153,7 @@ impl Kind for SourceSpec {
     }
 }
 
-/// Checks a source against its connection and its map.
+/// Checks a source against its connection, its map and the sinks.
 pub(super) fn check(catalog: &Catalog, spec: &SourceSpec) -> Result<()> {
     let replay = catalog.replay(spec)?;
     spec.check_against(replay.connection)?;
@@ -161,7 +161,8 @@ pub(super) fn check(catalog: &Catalog, spec: &SourceSpec) -> Result<()> {
         return Err(Error::invalid(format!("the map `{}` is plain, and has no columns to update", spec.map))
             .hint("leave out `write`"));
     }
-    replay.check_redelivery()
+    replay.check_redelivery()?;
+    conflicts::check_source(catalog, spec)
 }
 
 /// Watermarks hold only while each offset means the same record, and each record goes to the same partition (protocol rule 70).
