@@ -47,6 +47,8 @@ pub(crate) struct Observed {
     pub(crate) has_scattered_entity: bool,
     /// Whether a record has come too late to get its rolling features.
     pub(crate) has_too_late_event: bool,
+    /// Whether a record has had a time that suggests a wrong `time_unit`.
+    pub(crate) has_time_in_1970: bool,
     /// The [expected fields](crate::source::Decoded::absent) that every record so far has lacked; none before the first.
     unseen_fields: Option<Vec<Arc<str>>>,
 }
@@ -121,6 +123,9 @@ impl Observed {
             let warning = "events came too late, and were stored without rolling features: sort the input by time, or raise the \
                  map's `lateness`";
             warnings.push(warning.to_owned());
+        }
+        if self.has_time_in_1970 {
+            warnings.push("times in January 1970 were read: check the source's `time_unit`".to_owned());
         }
         warnings
     }

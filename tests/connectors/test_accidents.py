@@ -121,6 +121,15 @@ def test_a_source_warns_of_a_field_that_no_record_has_and_of_events_that_are_too
     assert "remrak" not in warnings(grid, "in")
 
 
+def test_a_source_warns_of_a_time_unit_that_puts_its_records_into_1970(grid):
+    append(grid, [reading(0)])
+    grid.apply(readings() + directory(grid) + SOURCE + 'time_unit = "ms"')
+    grid.until_size("readings", 1)
+    assert "1970" not in warnings(grid, "in")
+    append(grid, [reading(1) | {"time": 1_700_000_000}])
+    eventually(lambda: "1970" in warnings(grid, "in"))
+
+
 def test_an_update_leaves_alone_the_columns_that_set_does_not_list(grid):
     grid.apply(readings() + directory(grid))
     put(grid, 4)
@@ -128,8 +137,10 @@ def test_an_update_leaves_alone_the_columns_that_set_does_not_list(grid):
     text = SOURCE + 'write = "update"\n'
     assert "`set` limits it" in grid.apply(text, "--dry-run")
     assert "did you mean `note`" in grid.refusal(text + 'set = ["notte"]')
-    grid.apply(text + 'set = ["note"]')
+    assert "without its key" in grid.refusal(text + 'set = ["id"]')
+    grid.apply(text + 'set = ["note"]\ncolumns = { value = "value" }')
     eventually(lambda: [(row["value"], row["note"]) for row in grid.rows("readings")] == [(1, "broken")])
+    assert not warnings(grid, "in")
 
 
 def test_a_source_follows_the_removals_in_the_files_of_a_sink_and_names_a_foreign_file(grid):
@@ -138,5 +149,8 @@ def test_a_source_follows_the_removals_in_the_files_of_a_sink_and_names_a_foreig
     grid.until_size("copy", 1)
     grid.run("map", "remove", "readings", "--where", "value > 0", "--yes")
     grid.until_size("copy", 0)
+    log = '[map.log]\nkey = { name = "change", type = "str" }\ncolumns = [{ name = "op", type = "str" }]\n'
+    grid.apply(log + lake_source("out/*", "log", "audit") + 'columns = { change = "@id", op = "__op" }')
+    eventually(lambda: "delete" in [row["op"] for row in grid.rows("log")])
     duckdb.sql(f"copy (select 1 as other) to '{grid.files}/out/foreign.parquet'")
     kafka_helpers.until_error(grid, "in", "retrying", "out/foreign.parquet: the file has no column `id`")

@@ -16,8 +16,9 @@ from confluent_kafka.schema_registry.avro import AvroSerializer
 from confluent_kafka.schema_registry.protobuf import ProtobufSerializer
 from confluent_kafka.serialization import MessageField, SerializationContext
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory, text_format, timestamp_pb2
-from harness import PASSWORD, PATIENCE_S, SENSORS, check_readings, eventually, free_port, reading, readings
+from harness import PASSWORD, PATIENCE_S, SENSORS, Node, check_readings, eventually, free_port, reading, readings
 from kafka_helpers import connection, send, sink, source, until_error
+from source_faults import taken_over
 
 
 def secured(kafka, sasl):
@@ -190,6 +191,19 @@ def test_avro_waits_for_its_registry_gives_up_an_unknown_schema_and_removes_by_t
     check_readings(grid.rows("readings"), 97)
     unknown, without_affinity = letters(grid)
     assert f"schema id {unknown_schema.schema_id}" in unknown["error"] and "`sensor` is missing" in without_affinity["error"]
+
+
+def test_a_tombstone_removes_the_row_of_a_primitive_avro_key(grid, kafka):
+    mock = SchemaRegistryClient.new_client({"url": "mock://"})
+    schema, value = avro_writer(mock, "primitive", "value", id="long", value="double")
+    keys = [AvroSerializer(mock, '"long"')(number, SerializationContext("primitive", MessageField.KEY)) for number in (0, 2)]
+    create_topic(kafka, "primitive")
+    send(kafka, "primitive", [*map(value, range(4)), *({"key": key} for key in keys), value(4)])
+    with serving(registry_answers(schema) | registry_answers(mock.get_latest_version("primitive-key"))) as url:
+        text = '[map.readings]\nkey = { name = "id", type = "i64" }\ncolumns = [{ name = "value", type = "f64" }]\n' + connection(kafka)
+        grid.apply(text + f'schema_registry = {{ url = "{url}" }}\n' + source("primitive", 'encoding = "avro"\ntombstones = "remove"'))
+        eventually(lambda: sorted(row["id"] for row in grid.rows("readings")) == [1, 3, 4])
+    assert grid.size("in-dead") == 0
 
 
 def protobuf_types(path):
@@ -398,3 +412,45 @@ def test_kills_count_no_event_twice_although_its_row_has_expired(three, kafka):
     produce(kafka, "brief-in", map(reading, range(count - SENSORS, count)), key="sensor")
     eventually(lambda: len({row["id"] for row in values(kafka, "brief-out")}) == count)
     check_readings(values(kafka, "brief-out"), count)
+
+
+@pytest.mark.long
+def test_an_at_least_once_sink_misses_no_change_through_kills(three, kafka):
+    create_topic(kafka, "repeats-in", 3)
+    create_topic(kafka, "repeats-out", 3)
+    three.apply(readings() + connection(kafka) + source("repeats-in", "max_rate = 300") + sink("repeats-out") + 'delivery = "at_least_once"')
+
+    def kill_its_node():
+        with taken_over(three, "out", Node.kill, Node.start):
+            pass
+
+    def kill_the_broker():
+        kafka.kill()
+        kafka.start()
+
+    faults, share = [kill_its_node, three.restart, kill_the_broker], 1_000
+    for step, fault in enumerate(faults):
+        produce(kafka, "repeats-in", map(reading, range(step * share, (step + 1) * share)), key="sensor")
+        eventually(lambda: any(row["id"] >= step * share for row in values(kafka, "repeats-out")))
+        fault()
+
+    count = len(faults) * share
+    eventually(lambda: len({row["id"] for row in values(kafka, "repeats-out")}) == count)
+    changes = {(message.key(), dict(message.headers())["position"], message.value()) for message in consume(kafka, "repeats-out")}
+    check_readings([json.loads(value) for *_, value in changes], count)
+
+
+@pytest.mark.long
+def test_a_sink_goes_on_in_a_topic_that_was_created_again(grid, kafka):
+    create_topic(kafka, "renewed-in")
+    create_topic(kafka, "renewed-out")
+    grid.apply(readings() + connection(kafka) + source("renewed-in") + sink("renewed-out"))
+    produce(kafka, "renewed-in", [reading(0)])
+    eventually(lambda: len(values(kafka, "renewed-out")) == 1)
+    admin = AdminClient({"bootstrap.servers": kafka.address})
+    admin.delete_topics(["renewed-out"])["renewed-out"].result()
+    produce(kafka, "renewed-in", [reading(1)])
+    grid.until_state("out", "retrying")
+    create_topic(kafka, "renewed-out")
+    produce(kafka, "renewed-in", [reading(2)])
+    eventually(lambda: [row["id"] for row in values(kafka, "renewed-out")] == [1, 2])

@@ -1,10 +1,11 @@
 """A connector that makes no progress says so, in the state and the lag that its alerts read."""
 
+import json
 import shutil
 
 from clients import sql
-from harness import eventually, reading, readings
-from test_operations import SOURCE, append, database, directory, put
+from harness import check_readings, eventually, reading, readings
+from test_operations import SOURCE, append, database, directory, file_sink, put
 
 
 def test_a_source_waits_for_a_model_that_cannot_be_loaded(grid):
@@ -35,6 +36,18 @@ def test_a_file_source_that_is_behind_has_a_lag_in_seconds(grid):
     eventually(lambda: grid.status("in")["lag"]["seconds"] == 0)
 
 
+def test_a_file_source_that_cannot_list_its_files_has_a_lag_in_seconds(grid):
+    append(grid, [reading(0)])
+    grid.apply(readings() + directory(grid) + SOURCE)
+    grid.until_size("readings", 1)
+    eventually(lambda: grid.status("in")["lag"]["seconds"] == 0)
+    grid.files.rename(grid.directory / "away")
+    grid.until_state("in", "retrying")
+    eventually(lambda: (grid.status("in")["lag"]["seconds"] or 0) > 1)
+    (grid.directory / "away").rename(grid.files)
+    eventually(lambda: grid.status("in")["lag"]["seconds"] == 0)
+
+
 def test_a_sink_that_connects_but_cannot_write_is_retrying_until_it_can(grid, postgres):
     # Each attempt lasts until the test cancels it.
     sql(
@@ -58,3 +71,24 @@ def test_a_sink_that_connects_but_cannot_write_is_retrying_until_it_can(grid, po
     sql(postgres, f"select pg_cancel_backend(pid) {hanging}")
     grid.until_state("out", "running")
     assert sql(postgres, "select id from stuck") == [{"id": 0}]
+
+
+def test_a_node_without_connectors_runs_none_and_a_source_goes_on_once_a_node_can(grid):
+    append(grid, [reading(0)])
+    grid.apply(readings() + directory(grid) + SOURCE)
+    grid.until_size("readings", 1)
+    (node,) = grid.nodes
+
+    def restart(*options):
+        node.kill()
+        node.start(*options)
+        grid.until_ready()
+
+    restart("--no-connectors")
+    append(grid, [reading(1)])
+    eventually(lambda: "--no-connectors" in json.dumps(grid.status("in")))
+    assert "--no-connectors" in grid.refusal(file_sink("out"))
+    assert grid.size("readings") == 1
+    restart()
+    grid.until_size("readings", 2)
+    check_readings(grid.rows("readings"), 2)

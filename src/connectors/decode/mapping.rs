@@ -1,6 +1,6 @@
 //! Maps the fields of a record to the key and the columns of a row.
 
-use std::sync::Arc;
+use std::{ops::Range, sync::Arc};
 
 use super::{
     Field, Fields, Input, Metadata, check_size,
@@ -20,6 +20,8 @@ use embergrid_core::{catalog::Map, partition::RecordOp};
 
 /// The name in `columns` of a key that has no name in its map.
 const UNNAMED_KEY: &str = "key";
+const TOMBSTONE_HINT: &str =
+    "the key of a tombstone must identify its row: write a JSON object or an Avro record of key and affinity";
 
 /// The fields of the key and of each column of a source's map.
 pub(crate) struct Mapping {
@@ -97,11 +99,14 @@ impl Mapping {
             (column.is_affinity || spec.set.is_none() || is_listed(&column.name))
                 .then(|| origin(&column.name, is_required))
         });
-        let columns = columns.collect();
-        let expected = written.iter().map(|Column { name, .. }| {
+        let columns: Vec<_> = columns.collect();
+        let expected = written.iter().zip(&columns).map(|(Column { name, .. }, origin)| {
             let is_expected = if is_put { !map.enrichment.labels.contains(name) } else { is_listed(name) };
-            spec.columns.get(name).or(is_expected.then_some(name)).map(|field| field.as_str().into())
+            origin
+                .and(spec.columns.get(name).or(is_expected.then_some(name)))
+                .map(|field| field.as_str().into())
         });
+        let expected = expected.collect();
         Ok(Mapping {
             inputs,
             named: spec.columns.values().chain(spec.set.iter().flatten()).cloned().collect(),
@@ -109,7 +114,7 @@ impl Mapping {
             key_name: key_name.to_owned(),
             key_kind: map.key_kind,
             columns,
-            expected: expected.collect(),
+            expected,
             model_inputs,
             time_unit: spec.time_unit()?,
             target: Target::new(map, spec.write)?,
@@ -150,6 +155,7 @@ impl Mapping {
             key: self.key(self.key, metadata, fields)?,
             op: RecordOp::Put(record.to_vec().into()),
             absent: Vec::new(),
+            has_time_in_1970: false,
         })
     }
 
@@ -160,7 +166,6 @@ impl Mapping {
 
     /// The removal of the row that `@key` identifies, for a record without a value.
     pub(crate) fn tombstone(&self, metadata: &Metadata<'_>) -> Result<Decoded> {
-        let hint = "the key of a tombstone must identify its row: write a JSON object of key and affinity";
         match metadata.key.filter(|_| self.is_key_a_field()) {
             Some(key) if json::object(key).is_some() => {
                 check_size(key)?;
@@ -168,13 +173,20 @@ impl Mapping {
             }
             // The output of a serializer may well be UTF-8, and would silently match no row.
             Some([first, ..]) if first.is_ascii_control() && self.key_kind != Some(KeyKind::Bytes) => {
-                Err(Error::invalid("the key of the tombstone is binary").hint(hint))
+                Err(Error::invalid("the key of the tombstone is binary").hint(TOMBSTONE_HINT))
             }
             _ => {
                 let key = self.key(Origin::Property(Property::Key), metadata, &NoFields)?;
-                self.removal(key, metadata, &NoFields).map_err(|error| error.hint(hint))
+                self.removal(key, metadata, &NoFields).map_err(|error| error.hint(TOMBSTONE_HINT))
             }
         }
+    }
+
+    /// The removal of the row with this key, for a tombstone whose key is a single value.
+    #[cfg(feature = "kafka")]
+    pub(crate) fn remove_key(&self, metadata: &Metadata<'_>, key: Field<'_>) -> Result<Decoded> {
+        let removal = key.into_key(self.key_kind).and_then(|key| self.removal(key, metadata, &NoFields));
+        removal.map_err(|error| error.hint(TOMBSTONE_HINT))
     }
 
     /// Whether the row's key is a field of the record, and not one of its properties.
@@ -258,8 +270,10 @@ impl Mapping {
         if !absent.is_empty() {
             require_inputs(schema, &self.model_inputs, |at, _| absent.binary_search(&at).is_err())?;
         }
-        let key = with_affinity(key, RowRef::trusted(schema, &row)?)?;
-        Ok(Decoded { key, op: RecordOp::Put(row.into()), absent: self.expected_fields(absent.into_iter()) })
+        let values = RowRef::trusted(schema, &row)?;
+        let (key, has_time_in_1970) = (with_affinity(key, values)?, self.has_time_in_1970(values));
+        let absent = self.expected_fields(absent.into_iter());
+        Ok(Decoded { key, op: RecordOp::Put(row.into()), absent, has_time_in_1970 })
     }
 
     fn update(
@@ -282,7 +296,16 @@ impl Mapping {
             .map_err(|error| error.hint("an update needs the key and the affinity"))?;
         let absent =
             self.expected_fields((0..self.columns.len()).filter(|at| assigned.binary_search(at).is_err()));
-        Ok(Decoded { key, op: RecordOp::Update(Box::new(patch)), absent })
+        let has_time_in_1970 = self.has_time_in_1970(RowRef::trusted(schema, &patch.values)?);
+        Ok(Decoded { key, op: RecordOp::Update(Box::new(patch)), absent, has_time_in_1970 })
+    }
+
+    /// A `time_unit` that is too fine moves present times into January 1970. Zero is a common placeholder.
+    fn has_time_in_1970(&self, row: RowRef<'_>) -> bool {
+        const JANUARY_1970: Range<i64> = 1..31 * 86_400_000;
+        let is_early =
+            |at| matches!(row.value(at), Scalar::Timestamp(time) if JANUARY_1970.contains(&time.0));
+        self.time_unit.is_some() && (0..self.columns.len()).any(is_early)
     }
 
     fn expected_fields(&self, columns: impl Iterator<Item = usize>) -> Vec<Arc<str>> {
@@ -297,7 +320,7 @@ impl Mapping {
             self.set(&mut builder, at, metadata, fields)?;
             key = with_affinity(key, RowRef::trusted(schema, &builder.finish_partial()?)?)?;
         }
-        Ok(Decoded { key, op: RecordOp::Remove, absent: Vec::new() })
+        Ok(Decoded { key, op: RecordOp::Remove, absent: Vec::new(), has_time_in_1970: false })
     }
 
     /// The key, without its affinity.
@@ -382,10 +405,13 @@ fn check_columns(spec: &SourceSpec, map: &Map, key_name: &str) -> Result<()> {
             }
             Some(_) => {}
             None => {
-                let names = columns.iter().map(|column| column.name.as_str()).chain([key_name]);
+                let names = columns
+                    .iter()
+                    .map(|column| column.name.as_str())
+                    .chain((setting == "columns").then_some(key_name));
                 let hint = match nearest(name, names) {
                     Some(near) => format!("did you mean `{near}`?"),
-                    None if setting == "set" => "list columns of the map".to_owned(),
+                    None if setting == "set" => "list columns of the map, without its key".to_owned(),
                     None => format!("write `COLUMN = \"FIELD\"`, or `{key_name} = \"FIELD\"` for the key"),
                 };
                 let (name, map) = (shown_name(name), &map.name);

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     fault::{Fallible, Fault},
-    source::{SourceTask, SplitWriter},
+    source::{Positions, SourceTask, SplitWriter},
     status::Observed,
 };
 use embergrid_base::{
@@ -48,6 +48,8 @@ impl<'a> FileTask<'a> {
     }
 
     pub(super) async fn run(mut self) -> Fallible<()> {
+        // It cannot know that it has caught up while listings fail.
+        self.task.status.update(|observed| _ = observed.behind_since_us.get_or_insert(self.task.mono_us()));
         match self.task.seek() {
             Some(Seek::To(start)) => self.start(start).await?,
             Some(Seek::Skip) => self.skip().await?,
@@ -106,8 +108,8 @@ impl<'a> FileTask<'a> {
     async fn skip(&mut self) -> Fallible<()> {
         let mut skip = Vec::new();
         for (id, split) in self.task.splits() {
-            let kept = self.task.kept_position(id, &split).await?;
-            self.track(id, &split, kept, self.task.furthest_position(id, &split).await?)?;
+            let Positions { kept, furthest } = self.task.positions(id, &split).await?;
+            self.track(id, &split, kept, furthest)?;
             skip.push((id, kept));
         }
         // It takes two listings to miss a file.

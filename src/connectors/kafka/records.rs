@@ -1,6 +1,7 @@
 //! From Kafka records to the items of a source.
 
 use super::{
+    avro::Datum,
     reader::Record,
     registry::{Registry, SchemaId},
 };
@@ -84,10 +85,13 @@ impl RecordDecoder {
                 let Some(data) = avro_data(mapping, record) else { return mapping.tombstone(&metadata) };
                 check_size(data)?;
                 let (id, body) = SchemaId::split(record.schema_id.as_deref(), data)?;
-                let fields = registry.schema(id)?.decode(body)?;
-                match value {
-                    Some(_) => mapping.write(&metadata, &fields),
-                    None => mapping.remove(&metadata, &fields),
+                let schema = registry.schema(id)?;
+                if value.is_some() {
+                    return mapping.write(&metadata, &schema.decode(body)?);
+                }
+                match schema.decode_any(body)? {
+                    fields @ Datum::Record(_) => mapping.remove(&metadata, &fields),
+                    key => mapping.remove_key(&metadata, key.field()),
                 }
             }
         }

@@ -78,8 +78,9 @@ impl KafkaSource<'_> {
             (Seek::Skip, Some(topic)) => {
                 let mut furthest = BTreeMap::new();
                 for (id, split) in &mut open {
-                    furthest.insert(*id, self.task.furthest_position(*id, split).await?.major);
-                    split.start = self.task.kept_position(*id, split).await?;
+                    let positions = self.task.positions(*id, split).await?;
+                    furthest.insert(*id, positions.furthest.major);
+                    split.start = positions.kept;
                 }
                 let starts = self.admin.offsets(topic.partitions, Start::Earliest).await?;
                 let ends = self.admin.offsets(topic.partitions, Start::Latest).await?;

@@ -62,8 +62,9 @@ impl ParquetFile {
             .iter()
             .map(|input| find(&footer, &mapping, input))
             .collect::<Result<Vec<_>>>()?;
-        let (rows, op) =
-            (footer.rows(), footer.find(OP).filter(|_| source.entry.spec.write == WriteMode::Put));
+        // With a key such as `@id`, each change is a row of its own, a deletion too.
+        let follows_removals = source.entry.spec.write == WriteMode::Put && mapping.is_key_a_field();
+        let (rows, op) = (footer.rows(), footer.find(OP).filter(|_| follows_removals));
         let reader = Mutex::new((footer.select(fields.iter().flatten().copied().chain(op))?, None));
         let shared = Shared { reader, mapping, fields, op, path: object.path.clone(), id: id.to_owned() };
         Ok(ParquetFile { shared: Arc::new(shared), rows, position: 0 })

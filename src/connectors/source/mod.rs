@@ -39,6 +39,15 @@ pub(crate) struct SourceTask {
     driver: Arc<Driver>,
 }
 
+/// The bounds of a split's watermarks.
+pub(crate) struct Positions {
+    /// The least one among the partitions that have kept theirs. Skip to this offset, or to the first one that upstream still has,
+    /// whichever is later.
+    pub(crate) kept: Offset,
+    /// As [`SplitWriter::furthest`].
+    pub(crate) furthest: Offset,
+}
+
 /// Runs a source until it has to start again.
 pub(crate) async fn run(
     grid: &Grid,
@@ -111,22 +120,18 @@ impl SourceTask {
         Ok(self.source())
     }
 
-    /// For [`Seek::Skip`]: the least watermark of a split among the partitions that have kept theirs. Skip to this offset, or to
-    /// the first one that upstream still has, whichever is later.
-    pub(crate) async fn kept_position(&self, id: SplitId, split: &Split) -> Result<Offset> {
+    /// For [`Seek::Skip`]: the watermarks of a split, without opening it.
+    pub(crate) async fn positions(&self, id: SplitId, split: &Split) -> Result<Positions> {
         let (known, present) = (&self.definition.entry.generations, self.grid.catalog().generations());
         let watermarks = calls::watermarks(&self.grid, id, split.start).await?;
         let kept = watermarks
             .iter()
             .zip(known.iter().zip(&present))
             .filter(|(_, (known, present))| known == present);
-        Ok(kept.map(|(watermark, _)| *watermark).min().unwrap_or(split.start))
-    }
-
-    /// For [`Seek::Skip`]: as [`SplitWriter::furthest`], without opening the split.
-    pub(crate) async fn furthest_position(&self, id: SplitId, split: &Split) -> Result<Offset> {
-        let watermarks = calls::watermarks(&self.grid, id, split.start).await?;
-        Ok(watermarks.iter().copied().max().unwrap_or(split.start))
+        Ok(Positions {
+            kept: kept.map(|(watermark, _)| *watermark).min().unwrap_or(split.start),
+            furthest: watermarks.iter().copied().max().unwrap_or(split.start),
+        })
     }
 
     /// Begins to read a split. Its records are wanted after [`SplitWriter::start`].

@@ -23,6 +23,8 @@ pub(crate) struct Decoded {
     pub(crate) op: RecordOp,
     /// The fields that it lacks, of those that `columns` or `set` name, and of those that a put sets to null.
     pub(crate) absent: Vec<Arc<str>>,
+    /// Whether one of its times suggests that the source's `time_unit` is wrong.
+    pub(crate) has_time_in_1970: bool,
 }
 
 /// One record of a split.
@@ -89,7 +91,8 @@ impl SplitWriter {
                 && let Some(Item { offset, decoded, payload }) = items.next()
             {
                 match decoded {
-                    Ok(Decoded { key, op, absent }) => {
+                    Ok(Decoded { key, op, absent, has_time_in_1970 }) => {
+                        observed.has_time_in_1970 |= has_time_in_1970;
                         if !matches!(op, RecordOp::Remove) {
                             observed.note_absent(absent);
                         }

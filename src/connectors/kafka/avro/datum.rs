@@ -29,12 +29,17 @@ pub(in crate::kafka) enum Datum<'a> {
 impl Schema {
     /// Decodes one record, which must take all the bytes.
     pub(in crate::kafka) fn decode<'a>(&'a self, bytes: &'a [u8]) -> Result<Datum<'a>> {
-        let mut cursor = Cursor { schema: self, bytes, values: 0 };
-        match cursor.datum(&self.root, 0)? {
-            _ if !cursor.bytes.is_empty() => Err(malformed("bytes follow its end")),
+        match self.decode_any(bytes)? {
             record @ Datum::Record(_) => Ok(record),
             _ => Err(malformed("its schema is not that of a record")),
         }
+    }
+
+    /// Decodes one value of any type, which must take all the bytes.
+    pub(in crate::kafka) fn decode_any<'a>(&'a self, bytes: &'a [u8]) -> Result<Datum<'a>> {
+        let mut cursor = Cursor { schema: self, bytes, values: 0 };
+        let datum = cursor.datum(&self.root, 0)?;
+        if cursor.bytes.is_empty() { Ok(datum) } else { Err(malformed("bytes follow its end")) }
     }
 }
 
@@ -186,6 +191,14 @@ impl Datum<'_> {
         members.iter().find(|(member, _)| *member == name).map(|(_, datum)| datum)
     }
 
+    pub(in crate::kafka) fn field(&self) -> Field<'_> {
+        match self {
+            Datum::Scalar(scalar) => Field::Scalar(*scalar),
+            Datum::Decimal(text) | Datum::Uuid(text) => Field::Text(Cow::Borrowed(text)),
+            Datum::Array(_) | Datum::Record(_) => Field::Json(self.to_json()),
+        }
+    }
+
     pub(super) fn to_json(&self) -> Value {
         match self {
             Datum::Scalar(scalar) => scalar_to_json(*scalar),
@@ -200,10 +213,6 @@ impl Datum<'_> {
 impl Fields for Datum<'_> {
     fn get(&self, input: &Input) -> Result<Option<Field<'_>>> {
         let found = self.member(&input.name).or_else(|| input.name.split('.').try_fold(self, Datum::member));
-        Ok(found.map(|datum| match datum {
-            Datum::Scalar(scalar) => Field::Scalar(*scalar),
-            Datum::Decimal(text) | Datum::Uuid(text) => Field::Text(Cow::Borrowed(text)),
-            Datum::Array(_) | Datum::Record(_) => Field::Json(datum.to_json()),
-        }))
+        Ok(found.map(Datum::field))
     }
 }

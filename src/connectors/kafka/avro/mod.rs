@@ -5,7 +5,10 @@
 mod datum;
 mod schema;
 
-pub(super) use self::{datum::uuid_text, schema::Schema};
+pub(super) use self::{
+    datum::{Datum, uuid_text},
+    schema::Schema,
+};
 
 #[cfg(test)]
 mod tests {

@@ -173,7 +173,7 @@ async fn skip(task: &SourceTask, reading: &Reading<'_>, slot: &Slot<'_>) -> Resu
     let mut change = SplitChange::default();
     match (find_stream(task), slot.state().await?) {
         (Some((id, split)), Some(state)) => {
-            let kept = position::past_truncate(task.kept_position(id, &split).await?);
+            let kept = position::past_truncate(task.positions(id, &split).await?.kept);
             change.skip.push((id, kept.max(Offset::new(state.confirmed))));
         }
         (stream, _) => {
@@ -182,7 +182,7 @@ async fn skip(task: &SourceTask, reading: &Reading<'_>, slot: &Slot<'_>) -> Resu
         }
     }
     if let Some((id, split, attempts)) = snapshot::find(task) {
-        if task.kept_position(id, &split).await? == snapshot::COMPLETE {
+        if task.positions(id, &split).await?.kept == snapshot::COMPLETE {
             // The split stays open, because it records the overlap with the stream.
             change.skip.push((id, snapshot::COMPLETE));
         } else if attempts > 0 && !snapshot::may_repeat(reading.source) {
