@@ -1,14 +1,16 @@
 """PostgreSQL sources and sinks against the real server."""
 
 import re
+import subprocess
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from pathlib import Path
 from urllib.request import urlopen
 
 import psycopg
 import pytest
 from clients import connect, sql
-from harness import PASSWORD, SENSORS, TLS, check_readings, eventually, free_port, reading, readings
+from harness import PASSWORD, SENSORS, TLS, Server, check_readings, eventually, free_port, reading, readings
 from source_faults import NODE_FAULTS, kill_all, taken_over, until_flowing
 
 
@@ -395,3 +397,35 @@ def test_a_source_and_a_sink_use_tls_only_with_a_verified_server(grid, postgres)
     sessions = "select backend_type, ssl from pg_stat_activity join pg_stat_ssl using (pid) where application_name = 'embergrid'"
     eventually(lambda: {tuple(row.values()) for row in sql(postgres, sessions)} == {("client backend", True), ("walsender", True)})
     delete_source(grid, postgres, "secured")
+
+
+@pytest.mark.parametrize("has_slot", [True, pytest.param(False, marks=pytest.mark.long)])
+def test_a_database_that_is_restored_from_a_copy_fails_its_source_until_it_is_skipped(grid, has_slot):
+    with closing(Server("postgres")) as postgres:
+
+        def copy(source, target):
+            postgres.kill()
+            subprocess.run(f"rm -rf {target}; cp -a {source} {target}", shell=True, check=True, cwd=postgres.directory)
+            postgres.start()
+
+        def begin():
+            # With a `ttl`, the stream leaves out the transactions that the snapshot had.
+            grid.apply(readings().replace("columns =", 'ttl = "1h"\ncolumns =') + connection(postgres.port) + source("restored"))
+            grid.until_size("readings", 1)
+
+        create(postgres, "restored")
+        insert(postgres, "restored", 0, 1)
+        if has_slot:
+            begin()
+        copy("data", "old")
+        for _ in range(50):
+            sql(postgres, "select txid_current(), pg_logical_emit_message(true, 'filler', repeat('x', 50000))")
+        begin()
+        insert(postgres, "restored", 1, 2)
+        grid.until_size("readings", 2)
+        copy("old", "data")
+        assert ("already read" if has_slot else "is lost") in grid.until_state("in", "failed")["error"]
+        grid.run("connector", "resume", "in", "--skip")
+        grid.until_state("in", "running")
+        insert(postgres, "restored", 2, 4)
+        grid.until_size("readings", 4)

@@ -114,6 +114,21 @@ impl Layout {
             .then(|| format!("the table {} has no column for `{}`", table.name, omitted.join("`, `"))))
     }
 
+    /// A warning of the columns whose values a table rounds without an error.
+    pub(super) fn roundings(&self, table: &Table) -> Option<String> {
+        let is_rounded = |output: &&Output| {
+            let stored = table.column(&output.name).map(|column| column.type_name.as_str());
+            matches!(
+                (output.kind, stored),
+                (Kind::F64 | Kind::I64 | Kind::I32, Some("real")) | (Kind::Timestamp, Some("date"))
+            )
+        };
+        let rounded: Vec<_> =
+            self.columns.iter().filter(is_rounded).map(|output| output.name.as_str()).collect();
+        (!rounded.is_empty())
+            .then(|| format!("the table {} rounds `{}` to a narrower type", table.name, rounded.join("`, `")))
+    }
+
     pub(super) fn key_columns(&self) -> &[Output] {
         &self.columns[..self.keys]
     }

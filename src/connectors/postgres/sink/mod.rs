@@ -47,7 +47,7 @@ const REPLAYED_CHANGES: usize = 8;
 const TIMEOUTS: &str = "SET idle_in_transaction_session_timeout = '10s'; SET lock_timeout = '30s'; \
      SET default_transaction_isolation = 'read committed'";
 
-/// Checks that the tables exist or can be created, and that they can be written. Returns a warning of omitted columns.
+/// Checks that the tables exist or can be created, and that they can be written. Returns a warning of omitted or rounded columns.
 pub(crate) async fn check_sink(
     sink: &SinkDefinition,
     connection: &PostgresConnection,
@@ -55,8 +55,28 @@ pub(crate) async fn check_sink(
     let session = Server::new(&sink.options, connection)?.connect().await?;
     session.run(&format!("{TIMEOUTS}; SET lock_timeout = '3s'")).await?;
     let tables = setup::prepare(&session, sink).await?;
+    if tables.marks.is_some() {
+        require_no_other_cluster(&session, sink, &tables).await?;
+    }
     session.run("ROLLBACK").await?;
     Ok(tables.warning)
+}
+
+/// Refuses a mirror whose table another cluster writes to. Even an idle sink commits every 10 s.
+async fn require_no_other_cluster(session: &Session, sink: &SinkDefinition, tables: &Tables) -> Result<()> {
+    let foreign = format!(
+        "SELECT 1 FROM {} WHERE target::oid = '{}' AND split_part(id, '_', 2) <> split_part($1, '_', 2) \
+         AND committed_at > now() - interval '1 minute'",
+        tables.checkpoints, tables.target_id
+    );
+    if !session.exists(&foreign, &[&sink.external_name()]).await? {
+        return Ok(());
+    }
+    Err(Error::conflict(format!(
+        "a sink of another cluster writes to the table {}, and a mirror deletes the rows of other writers",
+        tables.target
+    ))
+    .hint("give this sink a table of its own, or stop the other one and wait for a minute"))
 }
 
 /// Connects, and creates the tables and columns that are missing.
@@ -177,7 +197,7 @@ impl TableTarget {
         // A deferred constraint would fail the commit, where no row can be blamed.
         self.session.run("BEGIN; SET CONSTRAINTS ALL IMMEDIATE").await?;
         let lock = format!(
-            "SELECT generation, sweeping, to_regclass($2)::oid, ARRAY(SELECT attname::text FROM pg_attribute \
+            "SELECT generation, sweeping, to_regclass($2)::oid, ARRAY(SELECT attname || ':' || atttypid FROM pg_attribute \
              WHERE attrelid = to_regclass($2) AND {WRITABLE_COLUMN} ORDER BY attnum) \
              FROM {} WHERE id = $1 AND sequence = {} FOR UPDATE",
             self.tables.checkpoints, self.sequence

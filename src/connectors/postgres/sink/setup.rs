@@ -27,9 +27,9 @@ pub(super) struct Tables {
     pub(super) target: String,
     /// The OID of the target.
     pub(super) target_id: u32,
-    /// The names of all writable columns of the target, in order.
+    /// `NAME:TYPE_OID` of all writable columns of the target, in order. The prepared statements cast to these types.
     pub(super) target_columns: Vec<String>,
-    /// Names the columns of the map that are not written.
+    /// Names the columns of the map that are not written, or are rounded.
     pub(super) warning: Option<String>,
     pub(super) checkpoints: String,
     /// Only a mirror has it.
@@ -48,9 +48,17 @@ pub(super) async fn prepare(session: &Session, sink: &SinkDefinition) -> Result<
     let table = prepare_target(session, location, &layout).await?;
     let is_mirror = sink.entry.spec.removals == Removals::Delete;
     let tables = Tables {
-        warning: layout.omissions(&table)?,
+        warning: layout
+            .omissions(&table)?
+            .into_iter()
+            .chain(layout.roundings(&table))
+            .reduce(|a, b| format!("{a}; {b}")),
         layout: layout.within(&table)?,
-        target_columns: table.columns.into_iter().map(|column| column.name).collect(),
+        target_columns: table
+            .columns
+            .into_iter()
+            .map(|column| format!("{}:{}", column.name, column.type_id))
+            .collect(),
         target: table.name,
         target_id: table.id,
         checkpoints: format!("{schema}embergrid_sinks"),

@@ -29,7 +29,7 @@ const EPOCH_MS: i64 = 946_684_800_000;
 pub(super) struct Changes<'a> {
     reading: &'a Reading<'a>,
     parser: LogicalReplicationParser,
-    layouts: BTreeMap<u32, Layout>,
+    relations: BTreeMap<u32, Relation>,
     transaction: Option<Transaction>,
     overlap: Option<Overlap>,
     /// The records that were decoded and not yet taken.
@@ -42,6 +42,13 @@ pub(super) struct Changes<'a> {
     described_lsn: u64,
     /// Once it is set, no event may follow.
     pub(super) obstacle: Option<Obstacle>,
+}
+
+/// The table, or a partition of it, as the stream has last described it.
+struct Relation {
+    layout: Layout,
+    /// A field that its rows lack, and probably have under an earlier name.
+    renamed: Option<String>,
 }
 
 /// A change of the table that needs a user's decision.
@@ -79,7 +86,7 @@ impl<'a> Changes<'a> {
         Changes {
             reading,
             parser: LogicalReplicationParser::with_protocol_version(1),
-            layouts: BTreeMap::new(),
+            relations: BTreeMap::new(),
             transaction: None,
             overlap,
             items: Vec::new(),
@@ -121,8 +128,12 @@ impl<'a> Changes<'a> {
             Message::Relation { relation_id, columns, .. } => {
                 let columns: Vec<_> = columns.iter().map(|column| (&*column.name, column.type_id)).collect();
                 let layout = self.reading.layout(&columns);
-                self.obstacle = self.lost_field(&layout).map(Obstacle::LostField);
-                self.layouts.insert(relation_id, layout);
+                self.obstacle = self.lost_field(relation_id, &layout).map(Obstacle::LostField);
+                let has_former_name =
+                    columns.iter().any(|(name, _)| self.reading.table.column(name).is_none());
+                let renamed =
+                    self.lacked_field(&self.reading.table_layout(), &layout).filter(|_| has_former_name);
+                self.relations.insert(relation_id, Relation { layout, renamed });
             }
             Message::Insert { relation_id, tuple } => self.change(relation_id, None, Some(&tuple))?,
             Message::Update { relation_id, old_tuple: Some(old), new_tuple, key_type: Some('O') } => {
@@ -134,7 +145,7 @@ impl<'a> Changes<'a> {
             Message::Update { relation_id, new_tuple: tuple, .. }
             | Message::Delete { relation_id, old_tuple: tuple, .. } => {
                 let offset = self.next_change()?.offset(Step::Write);
-                let payload = row(self.layout(relation_id)?, &tuple, None).to_json();
+                let payload = row(&self.relation(relation_id)?.layout, &tuple, None).to_json();
                 let error =
                     Error::invalid("the change lacks the old row: the table's REPLICA IDENTITY was not FULL");
                 self.push(Item { offset, decoded: Err(error), payload });
@@ -150,25 +161,32 @@ impl<'a> Changes<'a> {
         Ok(())
     }
 
-    /// A field that the table had when it was described, and that a later transaction lacks.
-    fn lost_field(&self, layout: &Layout) -> Option<String> {
+    /// A field that a transaction after the table's description lacks, and that the description or the previous change had.
+    fn lost_field(&self, relation: u32, layout: &Layout) -> Option<String> {
         self.transaction.filter(|transaction| transaction.commit_lsn >= self.described_lsn)?;
-        let described = self.reading.table_layout();
-        let lost =
-            self.reading.mapping.inputs().iter().find(|input| described.has(input) && !layout.has(input));
-        lost.map(|input| input.name.clone())
+        self.lacked_field(&self.reading.table_layout(), layout)
+            .or_else(|| self.lacked_field(&self.relations.get(&relation)?.layout, layout))
+    }
+
+    fn lacked_field(&self, known: &Layout, layout: &Layout) -> Option<String> {
+        let mut inputs = self.reading.mapping.inputs().iter();
+        inputs.find(|input| known.has(input) && !layout.has(input)).map(|input| input.name.clone())
     }
 
     /// Decodes an insert, an update or a delete.
     fn change(&mut self, relation: u32, old: Option<&TupleData>, new: Option<&TupleData>) -> Result<()> {
         let at = self.next_change()?;
         let Reading { source, mapping, .. } = self.reading;
-        let (layout, spec) = (self.layout(relation)?, &source.entry.spec);
+        let (Relation { layout, renamed }, spec) = (self.relation(relation)?, &source.entry.spec);
         let id = Id { table: spec.location(), offset: at.offset(Step::Write) };
         let metadata = Metadata { key: None, time: self.time, topic: spec.location(), id: Some(&id) };
         let write = new.map(|new| {
             let row = row(layout, new, old);
-            item(at.offset(Step::Write), mapping.write(&metadata, &row), &row)
+            let decoded = match renamed {
+                Some(field) => Err(predates(field)),
+                None => mapping.write(&metadata, &row),
+            };
+            item(at.offset(Step::Write), decoded, &row)
         });
         // A source that only sets columns does not own the rows, and removes none.
         let removal = old.filter(|_| spec.write == WriteMode::Put).map(|old| {
@@ -190,8 +208,8 @@ impl<'a> Changes<'a> {
         Ok(())
     }
 
-    fn layout(&self, relation: u32) -> Result<&Layout> {
-        self.layouts.get(&relation).ok_or_else(|| unexpected("a change of a table that it has not described"))
+    fn relation(&self, id: u32) -> Result<&Relation> {
+        self.relations.get(&id).ok_or_else(|| unexpected("a change of a table that it has not described"))
     }
 
     fn next_change(&mut self) -> Result<Transaction> {
@@ -212,6 +230,12 @@ impl<'a> Changes<'a> {
     fn reach(&mut self, offset: Offset) {
         self.reached = self.reached.max(offset);
     }
+}
+
+/// The reason for the dead letter of a change that would overwrite the value of a renamed column with null.
+fn predates(field: &str) -> Error {
+    Error::invalid(format!("the change is older than the column `{field}`, which may have had another name"))
+        .hint("update the row in the table again, or reset the source")
 }
 
 /// The `@id` of a change.

@@ -84,6 +84,9 @@ pub(crate) async fn run_source(task: &SourceTask, connection: &PostgresConnectio
     let (id, split) = find_stream(task).ok_or_else(|| slot_lost(task))?;
     let writer = task.open(id, &split).await?;
     let described_lsn = verify(task, &slot, &writer).await?;
+    if described_lsn < writer.furthest().major {
+        return give_up_rewound(task, &slot).await;
+    }
     task.status.update(|observed| observed.warnings = Vec::from_iter(check::absent_columns(&reading)));
     task.status.connected();
     let _snapshot = snapshot::run(task, &session, &reading).await?;
@@ -182,10 +185,11 @@ async fn skip(task: &SourceTask, reading: &Reading<'_>, slot: &Slot<'_>) -> Resu
         }
     }
     if let Some((id, split, attempts)) = snapshot::find(task) {
-        if task.positions(id, &split).await?.kept == snapshot::COMPLETE {
-            // The split stays open, because it records the overlap with the stream.
+        let is_complete = task.positions(id, &split).await?.kept == snapshot::COMPLETE;
+        // The split records the overlap with its stream. A new slot has none, and a restored database reuses its LSNs.
+        if is_complete && change.open.is_empty() {
             change.skip.push((id, snapshot::COMPLETE));
-        } else if attempts > 0 && !snapshot::may_repeat(reading.source) {
+        } else if is_complete || (attempts > 0 && !snapshot::may_repeat(reading.source)) {
             change.close.push(id);
         }
     }
@@ -217,6 +221,17 @@ async fn verify(task: &SourceTask, slot: &Slot<'_>, writer: &SplitWriter) -> Fal
         return Err(missing(task, "the replication slot has moved past changes that the map does not have"));
     }
     Ok(state.end)
+}
+
+/// Fails because the WAL ends before a watermark, so that new changes would be skipped as repeats. It drops the slot: once the
+/// WAL has grown back, nothing else would tell a later attempt.
+async fn give_up_rewound(task: &SourceTask, slot: &Slot<'_>) -> Fallible<()> {
+    task.require_lease()?;
+    slot.remove().await?;
+    Err(missing(
+        task,
+        "the database has lost changes that were already read, as by a restore from a disk snapshot",
+    ))
 }
 
 fn slot_lost(task: &SourceTask) -> Fault {
