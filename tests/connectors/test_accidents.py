@@ -7,7 +7,7 @@ import kafka_helpers
 import test_postgres as pg
 from clients import create_topic, sql
 from harness import eventually, reading, readings
-from test_operations import SOURCE, append, database, directory, file_sink, put
+from test_operations import SOURCE, append, database, directory, file_sink, put, start  # noqa: F401
 
 MIRROR = 'removals = "delete"\nsnapshot = true\n'
 
@@ -99,6 +99,58 @@ def test_a_renamed_column_fails_its_source_before_it_becomes_null(grid, postgres
     assert "`id` has no unique index" in grid.apply(text, "--dry-run")
 
 
+def test_a_rename_stores_no_null_in_a_backlog_or_in_a_column_that_was_added_later(grid, postgres):
+    pg.create(postgres, "drifting")
+    sql(postgres, "alter table drifting drop note")
+    pg.insert(postgres, "drifting", 0, 2)
+    text = readings() + database(postgres) + pg.source("drifting")
+
+    def until_notes(*notes):
+        eventually(lambda: tuple(row["note"] for row in sorted(grid.rows("readings"), key=lambda row: row["id"])) == notes)
+
+    grid.apply(text)
+    until_notes(None, None)
+    sql(postgres, "alter table drifting add note text; update drifting set note = 'a'")
+    until_notes("a", "a")
+    sql(postgres, "alter table drifting rename note to remark; update drifting set remark = 'b' where id = 0")
+    assert "no longer has `note`" in grid.until_state("in", "failed")["error"]
+
+    sql(postgres, "alter table drifting rename remark to comment; update drifting set comment = 'c' where id = 1")
+    grid.apply(text + 'columns = { note = "comment" }')
+    until_notes("a", "c")
+    (letter,) = grid.rows("in-dead")
+    assert "older than the column `comment`" in letter["error"]
+    pg.delete_source(grid, postgres, "drifting")
+
+
+def test_a_sink_warns_of_rounding_and_follows_a_column_that_is_widened(grid, postgres):
+    sql(postgres, "create table widened (id bigint, sensor text, value real, primary key (id, sensor))")
+    assert "rounds `value`" in grid.apply(readings() + database(postgres) + pg.sink("widened") + "snapshot = true")
+    put(grid, 1)
+    eventually(lambda: pg.ids(postgres, "widened") == [1])
+    sql(postgres, "alter table widened alter value type float8")
+    put(grid, 2, value=0.1234567890123)
+    assert eventually(lambda: sql(postgres, "select value from widened where id = 2") or False) == [{"value": 0.1234567890123}]
+    assert "rounds" not in warnings(grid, "out")
+
+
+def test_a_mirror_does_not_empty_the_table_of_another_cluster(start, postgres):
+    production, staging = start(), start()
+    text = readings() + database(postgres) + pg.sink("mirrored") + MIRROR
+    production.apply(text)
+    put(production, 1)
+    eventually(lambda: pg.ids(postgres, "mirrored") == [1])
+    assert "another cluster" in staging.refusal(text)
+    production.apply(text + 'on_overrun = "fail"')
+
+
+def test_a_source_says_that_a_misspelled_field_makes_dead_letters_of_its_records(grid):
+    append(grid, map(reading, range(3)))
+    grid.apply(readings() + directory(grid) + SOURCE + 'columns = { value = "valeu" }')
+    eventually(lambda: "most records become dead letters" in warnings(grid, "in"))
+    assert "the record has no `valeu`" in grid.rows("in-dead")[0]["error"]
+
+
 def test_a_log_that_is_rewritten_is_not_read_from_the_middle_of_a_line(grid):
     append(grid, map(reading, range(2)))
     grid.apply(readings() + directory(grid) + SOURCE)
@@ -152,5 +204,6 @@ def test_a_source_follows_the_removals_in_the_files_of_a_sink_and_names_a_foreig
     log = '[map.log]\nkey = { name = "change", type = "str" }\ncolumns = [{ name = "op", type = "str" }]\n'
     grid.apply(log + lake_source("out/*", "log", "audit") + 'columns = { change = "@id", op = "__op" }')
     eventually(lambda: "delete" in [row["op"] for row in grid.rows("log")])
+    assert "log of changes" in grid.command("map", "load", "copy", min(grid.files.glob("out/*.parquet"))).stderr
     duckdb.sql(f"copy (select 1 as other) to '{grid.files}/out/foreign.parquet'")
     kafka_helpers.until_error(grid, "in", "retrying", "out/foreign.parquet: the file has no column `id`")

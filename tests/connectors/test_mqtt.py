@@ -103,6 +103,12 @@ def test_a_lost_session_fails_the_source_even_if_an_empty_one_has_replaced_it(gr
     skip_the_loss(10)
 
 
+def test_a_malformed_topic_filter_is_refused(grid, mqtt):
+    text = readings() + f'[connection.broker]\ntype = "mqtt"\nhost = "127.0.0.1"\nport = {mqtt.port}\n'
+    for topic in "a/#/b", "a+", "a#":
+        assert "not an MQTT topic filter" in grid.refusal(text + f'[source.in]\nconnection = "broker"\ntopic = "{topic}"\nmap = "readings"')
+
+
 def test_a_retained_message_is_not_read(grid, mqtt):
     send(mqtt, [json.dumps(reading(500))], retain=True)
     grid.apply(readings() + connection(mqtt) + SOURCE)

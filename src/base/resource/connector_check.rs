@@ -89,9 +89,18 @@ impl ConnectionSpec {
             (ConnectionSpec::Mqtt(_), Some(topic)) if topic.starts_with("$share/") => Err(self
                 .unfit("shared subscriptions")
                 .hint("leave out `$share/GROUP/`: one node at a time reads the topic")),
+            (ConnectionSpec::Mqtt(_), Some(topic)) if !is_topic_filter(topic) => Err(Error::invalid(
+                format!("`{}` is not an MQTT topic filter", shown_name(topic)),
+            )
+            .hint("`+` stands for one whole level, and `#` for all last ones, as in `plant/+/sensors/#`")),
             _ => Ok(()),
         }
     }
+}
+
+fn is_topic_filter(topic: &str) -> bool {
+    let mut levels = topic.strip_suffix("/#").unwrap_or(topic).split('/');
+    topic == "#" || levels.all(|level| level == "+" || !level.contains(['+', '#']))
 }
 
 fn check_files(FilesConnection { directory, node, shared }: &FilesConnection) -> Checked<()> {

@@ -266,6 +266,7 @@ impl Mapping {
                 absent.push(at);
             }
         }
+        self.require_named_fields(schema, &absent)?;
         let row = builder.finish()?;
         if !absent.is_empty() {
             require_inputs(schema, &self.model_inputs, |at, _| absent.binary_search(&at).is_err())?;
@@ -274,6 +275,23 @@ impl Mapping {
         let (key, has_time_in_1970) = (with_affinity(key, values)?, self.has_time_in_1970(values));
         let absent = self.expected_fields(absent.into_iter());
         Ok(Decoded { key, op: RecordOp::Put(row.into()), absent, has_time_in_1970 })
+    }
+
+    /// Names the field of an absent column if that is required, and `columns` has given it another name.
+    fn require_named_fields(&self, schema: &Schema, absent: &[usize]) -> Result<()> {
+        for &at in absent {
+            if let Some(Origin::Input(index)) = self.columns[at]
+                && let (Input { name, is_required: true, .. }, column) =
+                    (&self.inputs[index], &schema.columns()[at].name)
+                && name != column
+            {
+                return Err(Error::invalid(format!(
+                    "the column `{column}` is missing: the record has no `{name}`"
+                ))
+                .hint("check the source's `columns`"));
+            }
+        }
+        Ok(())
     }
 
     fn update(

@@ -174,6 +174,12 @@ fn merge(status: &mut ConnectorStatus, reports: &[(&str, &TaskReport)]) {
         let warning = "an entity arrives in several splits, so its events have no defined order: key the topic by the entity";
         status.warnings.push(warning.to_owned());
     }
+    if reports.iter().map(|(_, report)| report.dead_letters).sum::<u64>() > status.records {
+        status.warnings.push(format!(
+            "most records become dead letters: `embergrid --json map query {} --where true` shows why",
+            status.dead_letter_map
+        ));
+    }
     if !should_run(status) {
         return;
     }
@@ -201,8 +207,8 @@ fn add_placement(status: &mut ConnectorStatus, catalog: &Catalog, name: &str) {
     };
     if node.is_none() {
         status.state = ConnectorState::Retrying;
-        let warning =
-            "no node can run it: those that could are down, have `--no-connectors`, or lack its feature";
+        let warning = "no node can run it: those that could are down, lead no partition, have `--no-connectors`, or lack its feature \
+             (see `embergrid cluster status`)";
         status.warnings.push(warning.to_owned());
     }
     if let Some(sink) = source.and_then(|source| catalog.awaited_sink(source)) {

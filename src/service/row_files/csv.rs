@@ -151,6 +151,12 @@ impl Plan {
                 None => error.hint(format!("its columns are {}", header.join(", "))),
             }
         })?;
+        if header.iter().any(|name| name == "__op") && !shape.skips("__op", false) {
+            return Err(Error::invalid(
+                "the file is a sink's log of changes: its column `__op` may mark deletions",
+            )
+            .hint("read it with a source, with `encoding = \"parquet\"`"));
+        }
         let mut plan = Plan {
             key,
             affinity: None,
