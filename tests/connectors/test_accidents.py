@@ -145,7 +145,7 @@ def test_a_mirror_does_not_empty_the_table_of_another_cluster(start, postgres):
 
 
 def test_a_source_says_that_a_misspelled_field_makes_dead_letters_of_its_records(grid):
-    append(grid, map(reading, range(3)))
+    append(grid, map(reading, range(20)))
     grid.apply(readings() + directory(grid) + SOURCE + 'columns = { value = "valeu" }')
     eventually(lambda: "most records become dead letters" in warnings(grid, "in"))
     assert "the record has no `valeu`" in grid.rows("in-dead")[0]["error"]

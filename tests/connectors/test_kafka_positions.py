@@ -53,8 +53,9 @@ def test_a_source_starts_at_the_end_and_is_reset_to_a_time(grid, kafka):
     grid.until_state("in", "running")
     send(kafka, "timed", [record(30, partition=2)])
     until_ids(grid, range(10, 31))
-    grid.run("connector", "reset", "in", "--to", "2999-01-01T00:00:00Z")
-    assert "in the future" in grid.until_state("in", "failed")["error"]
+    assert "in the future" in grid.command("connector", "reset", "in", "--to", "2999-01-01T00:00:00Z").stderr
+    send(kafka, "timed", [record(31, partition=2)])
+    until_ids(grid, range(10, 32))
 
 
 def test_a_source_commits_its_offsets_to_a_group(grid, kafka):

@@ -6,7 +6,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Spec, connector::ConnectorStatus};
-use crate::types::{Error, Result, TimeUnit, Timestamp, shown_name};
+use crate::{
+    row::enrichment::MAX_AHEAD_MS,
+    types::{Error, Result, TimeUnit, Timestamp, shown_name},
+};
 
 /// Reads the records of a topic, a table or files into a map.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -140,6 +143,20 @@ pub enum Start {
     Latest,
     /// With the first record at or after this time.
     At(Timestamp),
+}
+
+impl Start {
+    /// Refuses a time more than [`MAX_AHEAD_MS`] ahead of `now`, if that is known: Kafka would answer with the end of the topic,
+    /// and so with records from before that time.
+    pub fn check_not_ahead(self, now: Timestamp) -> Result<()> {
+        match (self, now.known()) {
+            (Start::At(time), Ok(now)) if time.0.saturating_sub(now.0) > MAX_AHEAD_MS => {
+                Err(Error::invalid(format!("the start {time} is in the future"))
+                    .hint("run `embergrid connector reset` with an earlier time, or with `--to latest`"))
+            }
+            _ => Ok(()),
+        }
+    }
 }
 
 impl FromStr for Start {

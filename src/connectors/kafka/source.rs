@@ -23,14 +23,12 @@ use crate::{
 };
 use embergrid_base::{
     resource::{connection::KafkaConnection, source::Start},
-    types::{Error, Offset, Timestamp},
+    types::{Error, Offset},
 };
 use embergrid_core::catalog::{Seek, SplitChange};
 
 const METADATA_INTERVAL: Duration = Duration::from_secs(10);
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
-/// A start may be so far ahead of cluster time.
-const CLOCK_SKEW_MS: i64 = 60_000;
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Records are written only this soon after the topic's id was verified. librdkafka follows a re-created topic silently, but
 /// its fetch fails first, and it then backs off for 500 ms.
@@ -67,9 +65,11 @@ type Partitions = BTreeMap<i32, Partition>;
 
 impl KafkaSource<'_> {
     async fn seek(&self, seek: Seek) -> Fallible<()> {
+        if let Seek::To(start) = seek {
+            start.check_not_ahead(self.task.now()).map_err(Fault::Fatal)?;
+        }
         let mut open = self.task.source().splits.clone();
         let change = match (seek, self.admin.describe().await?) {
-            (Seek::To(Start::At(time)), _) if self.is_future(time) => return Err(self.future_start(time)),
             (Seek::To(_), None) => return Err(missing_topic(self.name).into()),
             (Seek::To(start), Some(topic)) => splits::open_missing(
                 self.name,
@@ -92,18 +92,6 @@ impl KafkaSource<'_> {
         };
         self.task.change_splits(change).await?;
         Ok(())
-    }
-
-    fn is_future(&self, time: Timestamp) -> bool {
-        self.task.now().known().is_ok_and(|now| time.0 > now.0.saturating_add(CLOCK_SKEW_MS))
-    }
-
-    /// Kafka would answer with the end of the topic, and so with records from before that time.
-    fn future_start(&self, time: Timestamp) -> Fault {
-        let name = &self.task.definition.entry.connector.name;
-        Fault::Fatal(Error::invalid(format!("the start {time} is in the future")).hint(format!(
-            "run `embergrid connector reset {name} --to` with an earlier time, or with `latest`"
-        )))
     }
 
     /// Refreshes the metadata, and on the home task opens new partitions at their start.

@@ -22,6 +22,8 @@ use embergrid_net::{Call, Lane, Net, telemetry::ConnectorSample};
 
 /// The time limit for a node's report, and for a count of dead letters. A status is shown without them.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+/// So few dead letters are no reason for a warning, even if there are fewer records.
+const FEW_DEAD_LETTERS: u64 = 9;
 
 type Reports = BTreeMap<ConnectorId, TaskReport>;
 
@@ -174,7 +176,9 @@ fn merge(status: &mut ConnectorStatus, reports: &[(&str, &TaskReport)]) {
         let warning = "an entity arrives in several splits, so its events have no defined order: key the topic by the entity";
         status.warnings.push(warning.to_owned());
     }
-    if reports.iter().map(|(_, report)| report.dead_letters).sum::<u64>() > status.records {
+    // The counts begin with a node's process, so the warning also ends when the letters are removed.
+    let letters = reports.iter().map(|(_, report)| report.dead_letters).sum::<u64>();
+    if letters > status.records.max(FEW_DEAD_LETTERS) && status.dead_letters != Some(0) {
         status.warnings.push(format!(
             "most records become dead letters: `embergrid --json map query {} --where true` shows why",
             status.dead_letter_map

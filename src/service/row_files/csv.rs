@@ -155,7 +155,7 @@ impl Plan {
             return Err(Error::invalid(
                 "the file is a sink's log of changes: its column `__op` may mark deletions",
             )
-            .hint("read it with a source, with `encoding = \"parquet\"`"));
+            .hint("read it with a source, with `encoding = \"parquet\"`; `--ignore-columns __op` loads every line as a row"));
         }
         let mut plan = Plan {
             key,
