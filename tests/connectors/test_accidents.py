@@ -145,10 +145,17 @@ def test_a_mirror_does_not_empty_the_table_of_another_cluster(start, postgres):
 
 
 def test_a_source_says_that_a_misspelled_field_makes_dead_letters_of_its_records(grid):
-    append(grid, map(reading, range(20)))
+    warning = "most records become dead letters"
+    append(grid, map(reading, range(9)))
     grid.apply(readings() + directory(grid) + SOURCE + 'columns = { value = "valeu" }')
-    eventually(lambda: "most records become dead letters" in warnings(grid, "in"))
+    grid.until_size("in-dead", 9)
+    assert warning not in warnings(grid, "in")
+    append(grid, map(reading, range(9, 20)))
+    grid.until_size("in-dead", 20)
+    eventually(lambda: warning in warnings(grid, "in"))
     assert "the record has no `valeu`" in grid.rows("in-dead")[0]["error"]
+    grid.run("map", "remove", "in-dead", "--where", "true", "--yes")
+    assert warning not in warnings(grid, "in")
 
 
 def test_a_log_that_is_rewritten_is_not_read_from_the_middle_of_a_line(grid):

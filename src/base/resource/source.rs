@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Spec, connector::ConnectorStatus};
 use crate::{
-    row::enrichment::MAX_AHEAD_MS,
+    row::enrichment::is_future,
     types::{Error, Result, TimeUnit, Timestamp, shown_name},
 };
 
@@ -146,13 +146,13 @@ pub enum Start {
 }
 
 impl Start {
-    /// Refuses a time more than [`MAX_AHEAD_MS`] ahead of `now`, if that is known: Kafka would answer with the end of the topic,
-    /// and so with records from before that time.
+    /// Refuses a time that [is in the future](is_future): Kafka would answer with the end of the topic, and so with records
+    /// from before that time.
     pub fn check_not_ahead(self, now: Timestamp) -> Result<()> {
-        match (self, now.known()) {
-            (Start::At(time), Ok(now)) if time.0.saturating_sub(now.0) > MAX_AHEAD_MS => {
+        match self {
+            Start::At(time) if is_future(time, now) => {
                 Err(Error::invalid(format!("the start {time} is in the future"))
-                    .hint("run `embergrid connector reset` with an earlier time, or with `--to latest`"))
+                    .hint("check its time zone, and give an earlier time or `latest`"))
             }
             _ => Ok(()),
         }

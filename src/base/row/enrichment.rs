@@ -282,9 +282,14 @@ pub fn check_label_after_row(column: &str, at: Timestamp, time: Option<Timestamp
         .hint("a label becomes known after its event: check the unit and the time zone of both"))
 }
 
-/// Refuses the time `at` in a label's `column` if it is more than [`MAX_AHEAD_MS`] ahead of `now`.
+/// Whether `time` is more than [`MAX_AHEAD_MS`] ahead of `now`, which clock skew does not explain.
+pub fn is_future(time: Timestamp, now: Timestamp) -> bool {
+    time.0.saturating_sub(now.0) > MAX_AHEAD_MS
+}
+
+/// Refuses the time `at` in a label's `column` if it [is in the future](is_future).
 pub fn check_label_not_ahead(column: &str, at: Timestamp, now: Timestamp) -> Result<()> {
-    if at.0.saturating_sub(now.0) <= MAX_AHEAD_MS {
+    if !is_future(at, now) {
         return Ok(());
     }
     Err(Error::invalid(format!("`{column}` is {at}, in the future: the time is {now}"))

@@ -65,9 +65,6 @@ type Partitions = BTreeMap<i32, Partition>;
 
 impl KafkaSource<'_> {
     async fn seek(&self, seek: Seek) -> Fallible<()> {
-        if let Seek::To(start) = seek {
-            start.check_not_ahead(self.task.now()).map_err(Fault::Fatal)?;
-        }
         let mut open = self.task.source().splits.clone();
         let change = match (seek, self.admin.describe().await?) {
             (Seek::To(_), None) => return Err(missing_topic(self.name).into()),

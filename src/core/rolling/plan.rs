@@ -5,6 +5,7 @@ use std::{ops::Range, sync::Arc};
 use embergrid_base::{
     row::{
         Kind, RowRef, Scalar, Schema,
+        enrichment::is_future,
         rolling_file::{Aggregate, FutureEvents},
     },
     types::{Error, Result, SchemaId, Timestamp},
@@ -14,7 +15,7 @@ use smallvec::SmallVec;
 use super::{
     Event, History, Layout,
     event::{MAX_SAMPLE_BYTES, push_sample},
-    layout::{MAX_AHEAD_MS, SeriesKind},
+    layout::SeriesKind,
     numbers::Scan,
     set,
     timeline::{Timeline, Window},
@@ -102,7 +103,7 @@ impl Plan {
 
     /// Classifies an event of this time at partition time `now`; none if it is in order.
     pub fn untimely(&self, history: History<'_>, time: Timestamp, now: Timestamp) -> Option<Untimely> {
-        if time.0.saturating_sub(now.0) > MAX_AHEAD_MS {
+        if is_future(time, now) {
             return Some(Untimely::Future);
         }
         let history = history.at(time.0);

@@ -60,13 +60,13 @@ impl Service {
         let act = caller.act(CONTROL, &format!("{} {}: {}", kind.name(), shown_name(name), describe(action)));
         let work = async {
             let id = catalog.connector(name)?.id;
-            if let ConnectorAction::Reset { to, .. } = action {
-                to.check_not_ahead(self.grid.time_of_day())?;
-            }
             let command = match action {
                 ConnectorAction::Pause => ConnectorCommand::Pause(id),
                 ConnectorAction::Resume { skip } => ConnectorCommand::Resume { id, skip },
-                ConnectorAction::Reset { to, force } => ConnectorCommand::Reset { id, to, force },
+                ConnectorAction::Reset { to, force } => {
+                    to.check_not_ahead(self.grid.time_of_day())?;
+                    ConnectorCommand::Reset { id, to, force }
+                }
             };
             self.grid.propose(Command::Connector(command)).await
         };

@@ -84,7 +84,12 @@ impl Service {
         }
         let preview = if dry_run { PREVIEW_RECORDS } else { 0 };
         for (name, source) in after.sources() {
-            let is_same = before.sources().get(name).is_some_and(|old| old.spec == source.spec);
+            let old = before.sources().get(name);
+            if old.is_none() {
+                let start = source.spec.start.check_not_ahead(self.grid.time_of_day());
+                start.map_err(|error| error.within(format!("source `{name}`")))?;
+            }
+            let is_same = old.is_some_and(|old| old.spec == source.spec);
             if !is_same || is_changed(&source.spec.connection) {
                 connectors.push((after.source_node(source), Probe::Source { name: name.clone(), preview }));
             }
