@@ -172,8 +172,17 @@ impl<'a> Search<'a> {
         let may_be_next = |at: &usize| self.operations[*at].asked_us <= soonest;
         // Most unanswered operations never happened, and are left over at the end. Tried first, a wrong one would be
         // taken back only after all subsets of the others.
-        let (unanswered, answered): (Vec<usize>, Vec<usize>) =
+        let (mut unanswered, answered): (Vec<usize>, Vec<usize>) =
             left.into_iter().filter(may_be_next).partition(|at| self.operations[*at].answer == Answer::None);
+        // Unanswered puts of one kind are interchangeable: trying only the first makes n + 1 subsets of 2^n.
+        let mut kinds = Vec::new();
+        unanswered.retain(|at| {
+            let What::Write(Op::Put { mode, ttl, .. }) = &self.operations[*at].what else { return true };
+            let kind = (*mode, ttl.is_some());
+            let is_first = !kinds.contains(&kind);
+            kinds.push(kind);
+            is_first
+        });
         for at in answered.into_iter().chain(unanswered) {
             let done = done | (1 << at);
             let before = match state {

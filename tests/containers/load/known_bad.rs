@@ -108,7 +108,26 @@ fn orders() -> Vec<Case> {
         ("what was overwritten", judged(&[(Some(1), 26)]), STALE),
         ("nothing, before anybody removed it", judged(&[(None, 30)]), STALE),
         ("what was removed, after nothing", judged(&[(None, 46), (Some(2), 50)]), STALE),
+        ("the old version during a write, after unanswered puts", judged_after_unanswered_puts(102), KEPT),
+        ("the old version after a write, after unanswered puts", judged_after_unanswered_puts(106), STALE),
     ]
+}
+
+/// Version 1, 40 puts without an answer, version 2 from 100 to 105 µs, and a read of version 1.
+fn judged_after_unanswered_puts(read_us: u64) -> Counts {
+    let mut histories = registers::Histories::default();
+    for (version, at_us) in [(1, 0), (2, 100)] {
+        let id = histories.asked(0, registers::put(PutMode::Always), at_us);
+        let outcome = Outcome { applied: true, version: Some(RowVersion(version)), ..Outcome::default() };
+        histories.answered(0, id, &Ok(outcome), at_us + 5);
+    }
+    for at_us in 10..50 {
+        histories.asked(0, registers::put(PutMode::Always), at_us);
+    }
+    histories.read(0, Some(RowVersion(1)), (read_us, read_us + 1));
+    let mut judgement = Judgement::default();
+    histories.judge(&mut judgement);
+    counts(&judgement)
 }
 
 fn feeds() -> Vec<Case> {
