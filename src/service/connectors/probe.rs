@@ -73,6 +73,11 @@ impl Service {
         dry_run: bool,
         report: &mut [Applied],
     ) -> Result<()> {
+        for (name, source) in after.sources().iter().filter(|(name, _)| !before.sources().contains_key(*name))
+        {
+            let start = source.spec.start.check_not_ahead(self.grid.time_of_day());
+            start.map_err(|error| error.within(format!("source `{name}`")))?;
+        }
         let Some(host) = &self.connectors else { return Ok(()) };
         let is_changed = |name: &str| before.connection(name).ok() != after.connection(name).ok();
         let (mut connections, mut connectors) = (Vec::new(), Vec::new());
@@ -84,12 +89,7 @@ impl Service {
         }
         let preview = if dry_run { PREVIEW_RECORDS } else { 0 };
         for (name, source) in after.sources() {
-            let old = before.sources().get(name);
-            if old.is_none() {
-                let start = source.spec.start.check_not_ahead(self.grid.time_of_day());
-                start.map_err(|error| error.within(format!("source `{name}`")))?;
-            }
-            let is_same = old.is_some_and(|old| old.spec == source.spec);
+            let is_same = before.sources().get(name).is_some_and(|old| old.spec == source.spec);
             if !is_same || is_changed(&source.spec.connection) {
                 connectors.push((after.source_node(source), Probe::Source { name: name.clone(), preview }));
             }
