@@ -155,7 +155,7 @@ def test_a_source_says_that_a_misspelled_field_makes_dead_letters_of_its_records
     eventually(lambda: warning in warnings(grid, "in"))
     assert "the record has no `valeu`" in grid.rows("in-dead")[0]["error"]
     grid.run("map", "remove", "in-dead", "--where", "true", "--yes")
-    assert warning not in warnings(grid, "in")
+    eventually(lambda: warning not in warnings(grid, "in"))
 
 
 def test_a_log_that_is_rewritten_is_not_read_from_the_middle_of_a_line(grid):

@@ -88,19 +88,14 @@ fn orders() -> Vec<Case> {
     let judged = |reads: &[(Option<u64>, u64)]| {
         let mut histories = registers::Histories::default();
         for version in [1, 2] {
-            let id = histories.asked(0, registers::put(PutMode::Always), 10 * version);
-            let version = RowVersion(version);
-            let outcome = Outcome { applied: true, version: Some(version), ..Outcome::default() };
-            histories.answered(0, id, &Ok(outcome), 10 * version.0 + 5);
+            add_acknowledged_put(&mut histories, version, 10 * version);
         }
         let remove = Op::Remove { expected: None, want_old: true };
         histories.asked(0, remove, 40);
         for (version, at_us) in reads {
             histories.read(0, version.map(RowVersion), (*at_us, at_us + 1));
         }
-        let mut judgement = Judgement::default();
-        histories.judge(&mut judgement);
-        counts(&judgement)
+        judged_order(&histories)
     };
     vec![
         ("what was written last", judged(&[(Some(1), 16), (Some(2), 26)]), KEPT),
@@ -116,15 +111,23 @@ fn orders() -> Vec<Case> {
 /// Version 1, 40 puts without an answer, version 2 from 100 to 105 µs, and a read of version 1.
 fn judged_after_unanswered_puts(read_us: u64) -> Counts {
     let mut histories = registers::Histories::default();
-    for (version, at_us) in [(1, 0), (2, 100)] {
-        let id = histories.asked(0, registers::put(PutMode::Always), at_us);
-        let outcome = Outcome { applied: true, version: Some(RowVersion(version)), ..Outcome::default() };
-        histories.answered(0, id, &Ok(outcome), at_us + 5);
-    }
+    add_acknowledged_put(&mut histories, 1, 0);
+    add_acknowledged_put(&mut histories, 2, 100);
     for at_us in 10..50 {
         histories.asked(0, registers::put(PutMode::Always), at_us);
     }
     histories.read(0, Some(RowVersion(1)), (read_us, read_us + 1));
+    judged_order(&histories)
+}
+
+/// Adds a put that begins at `at_us` and takes 5 µs.
+fn add_acknowledged_put(histories: &mut registers::Histories, version: u64, at_us: u64) {
+    let id = histories.asked(0, registers::put(PutMode::Always), at_us);
+    let outcome = Outcome { applied: true, version: Some(RowVersion(version)), ..Outcome::default() };
+    histories.answered(0, id, &Ok(outcome), at_us + 5);
+}
+
+fn judged_order(histories: &registers::Histories) -> Counts {
     let mut judgement = Judgement::default();
     histories.judge(&mut judgement);
     counts(&judgement)
