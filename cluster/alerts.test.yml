@@ -257,6 +257,23 @@ tests:
       - { eval_time: 6m30s, alertname: EmbergridContextMissed, exp_alerts: [] }
       - { eval_time: 6m30s, alertname: EmbergridDeliveriesLate, exp_alerts: [] }
 
+  - name: one binding falls back for 2 % of its writes, another for 0.5 %
+    interval: 15s
+    input_series:
+      - { series: 'embergrid_decisions_total{job="grid", instance="a", binding="fraud", outcome="approve", fallback="false"}', values: 0+980x60 }
+      - { series: 'embergrid_decisions_total{job="grid", instance="a", binding="fraud", outcome="review", fallback="true"}', values: 0+20x60 }
+      - { series: 'embergrid_decisions_total{job="grid", instance="a", binding="login", outcome="allow", fallback="false"}', values: 0+995x60 }
+      - { series: 'embergrid_decisions_total{job="grid", instance="a", binding="login", outcome="ask", fallback="true"}', values: 0+5x60 }
+    alert_rule_test:
+      - { eval_time: 4m, alertname: EmbergridDecisionsFallBack, exp_alerts: [] }
+      - eval_time: 10m
+        alertname: EmbergridDecisionsFallBack
+        exp_alerts:
+          - exp_labels: { job: grid, binding: fraud, severity: warning }
+            exp_annotations:
+              summary: more than 1 % of the decisions of fraud are its fallback
+              description: Scores are late or refused, reads are missed, or a rule fails. The rule column of those rows names the rule.
+
   - name: a connector has failed
     interval: 15s
     input_series:

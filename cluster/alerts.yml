@@ -151,6 +151,16 @@ groups:
           summary: "the column {{ $labels.column }} of {{ $labels.map }} may be a label"
           description: A window reads it, but it is filled after its row was scored, so training data may leak the future. Declare it with `label = true`.
 
+      - alert: EmbergridDecisionsFallBack
+        expr: |
+          sum by (job, binding) (rate(embergrid_decisions_total{fallback="true"}[5m]))
+            / sum by (job, binding) (rate(embergrid_decisions_total[5m])) > 0.01
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "more than 1 % of the decisions of {{ $labels.binding }} are its fallback"
+          description: Scores are late or refused, reads are missed, or a rule fails. The rule column of those rows names the rule.
+
       - alert: EmbergridConnectorFailed
         expr: max by (job, connector) (embergrid_connector_state{state="failed"}) == 1
         labels: { severity: critical }

@@ -19,7 +19,7 @@
 //! | | `rolling` | PURE: aggregates over the earlier events of an entity | types, row, expr |
 //! | | `enrich` | PURE: labels, context from other partitions, computed columns | types, row, topology, mutant, expr, rolling |
 //! | | `catalog` | PURE: the cluster's metadata as a state machine | types, row, resource, topology, mutant, expr, rolling, enrich |
-//! | | `binding` | PURE: a binding compiled for one catalog version | types, row, expr, catalog |
+//! | | `binding` | PURE: a binding's model inputs and rules, compiled for one catalog version | types, row, resource, mutant, expr, catalog |
 //! | | `partition` | PURE: one replica of one partition | base, expr, store, rolling, enrich, catalog, binding |
 //! | | `ingest` | PURE: a source's reader: batches, retries and dead letters | base, catalog, partition |
 //! | | `filter` | PURE: the rows of a map that satisfy a SQL condition | types, row, expr, store, catalog |
@@ -80,6 +80,14 @@ pub mod docs {
     #[doc = include_str!("docs/rolling.md")]
     pub mod rolling {}
 
+    /// [model]: models
+    /// [condition]: reference::expressions
+    /// [context]: context
+    /// [history]: history
+    /// [metrics]: reference::metrics
+    #[doc = include_str!("docs/production.md")]
+    pub mod production {}
+
     #[doc = include_str!("docs/history.md")]
     pub mod history {}
 
@@ -114,6 +122,7 @@ pub mod docs {
 
         /// [expressions]: expressions
         /// [rolling features]: super::rolling
+        /// [rules]: super::production
         /// [resources]: resources
         #[doc = include_str!("docs/reference/files.md")]
         pub mod files {}

@@ -133,6 +133,7 @@ class AsyncGrid:
             "on_deadline": "store_unscored" if present and "rolling" in present["spec"] else None,
             "features": {key: "__key"} if key in version.features else None,
             "outputs": outputs,
+            "decision": (await self.get("binding", binding))["spec"].get("decision") if owner else None,
         }
         rows = wrap(sample)
         features = await version.feature_kinds(session, _schema.feature_columns(version, rows, present))

@@ -174,7 +174,8 @@ class Grid:
 
         A regression or a binary classifier gets one score column, named like the model (`_` for `-`): the prediction,
         or the probability of the positive class. With more classes there is a column `model_class` for each.
-        A column keeps its class in later versions and later calls, unless `score` names another.
+        A column keeps its class in later versions and later calls, unless `score` names another. A binding that is
+        replaced keeps its `decision`.
 
         Args:
             key: The sample's column or index that identifies a row.

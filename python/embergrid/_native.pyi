@@ -24,8 +24,8 @@ class Keys(TypedDict):
 class BindingInfo(TypedDict):
     name: str
     map: str
-    model: str
-    model_version: int
+    model: str | None
+    model_version: int | None
     outputs: dict[str, str]
 
 class MapInfo(TypedDict):

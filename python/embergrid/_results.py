@@ -30,7 +30,7 @@ class Put:
 
     Attributes:
         version: The row's new version.
-        scores: By score column, the value.
+        scores: By score column, the value. The outcome and the rule of a decision are among them.
         model_versions: By score column, the version of the model that computed it.
         unscored: By score column, why it is null.
         too_late: Whether the row came too late to get rolling features.

@@ -28,8 +28,8 @@ pub(crate) struct MapInfo {
 pub(crate) struct BindingInfo {
     name: String,
     map: String,
-    model: String,
-    model_version: u32,
+    model: Option<String>,
+    model_version: Option<u32>,
     /// The model output of each score column.
     outputs: BTreeMap<String, String>,
 }
@@ -39,7 +39,7 @@ impl From<Resource<BindingSpec, BindingStatus>> for BindingInfo {
         BindingInfo {
             name: binding.name,
             map: binding.spec.map,
-            model: binding.spec.model.name,
+            model: binding.spec.model.map(|model| model.name),
             model_version: binding.status.model_version,
             outputs: binding.status.outputs,
         }

@@ -217,7 +217,7 @@ fn table(map: &Description, rows: &[(Key, Row)]) -> Result<Vec<OutputColumn>> {
         let affinities = keys().map(|key| key.affinity().map_or(Scalar::Null, Scalar::Bytes));
         table.push(OutputColumn::new("__affinity", Kind::Bytes, affinities));
     }
-    table.extend(map.bindings.iter().flat_map(|binding| lineage::columns(binding, &origins)));
+    table.extend(map.scoring_bindings().flat_map(|binding| lineage::columns(binding, &origins)));
     Ok(table)
 }
 
@@ -233,7 +233,9 @@ impl<'py> IntoPyObject<'py> for PyPut {
         let origin = Origin::of_put(&self.0);
         let reasons = origin.reasons();
         let nulls = reasons.keys().map(|column| (*column, Scalar::Null));
-        let scores = value::to_dict(py, self.0.scores.iter().flat_map(Score::values).chain(nulls))?;
+        let decisions = self.0.decisions.iter().map(|(column, value)| (column.as_str(), Scalar::Str(value)));
+        let scores = self.0.scores.iter().flat_map(Score::values).chain(nulls).chain(decisions);
+        let scores = value::to_dict(py, scores)?;
         (self.0.version.0, scores, origin.model_versions(), reasons, self.0.too_late, self.0.missed)
             .into_bound_py_any(py)
     }

@@ -48,7 +48,7 @@ impl Scores {
             columns.push(OutputColumn::new(&column.name, column.kind, values));
         }
         if with_lineage {
-            columns.extend(map.bindings.iter().flat_map(|binding| lineage::columns(binding, origins)));
+            columns.extend(map.scoring_bindings().flat_map(|binding| lineage::columns(binding, origins)));
         }
         let mut unscored =
             origins.iter().enumerate().filter_map(|(row, origin)| Some((row, origin.first_reason()?)));

@@ -329,6 +329,14 @@ mutants! {
     /// Rule 77: a sink reads its checkpoint before it fences other tasks.
     ReadsBeforeFencing,
 
+    // Decisions.
+    /// Rule 78: a rule that reads a missing value does not match, as if the value were an ordinary null.
+    MissingIsFalse,
+    /// Rule 78: a write that changes nothing that the binding reads is decided again.
+    DecidesEveryWrite,
+    /// Rule 78: a score that comes later changes the decision.
+    LateScoreDecides,
+
     // Time.
     /// Rule 55: a node trusts its own wall clock, even if the others disagree.
     TrustsOwnClock,

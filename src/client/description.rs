@@ -22,9 +22,9 @@ pub struct Description {
     pub key_kind: Option<KeyKind>,
     /// The schema of new rows; `None` for a plain map.
     pub schema: Option<Arc<Schema>>,
-    /// The bindings that score its rows.
+    /// The bindings that score or decide its rows.
     pub bindings: Vec<Arc<Binding>>,
-    /// The columns that clients write and models read, by their index in the schema. A bulk write must name them all.
+    /// The columns that clients write and models or rules read, by their index in the schema. A bulk write must name them all.
     pub model_inputs: Vec<usize>,
     /// The order in which bulk writes admit its rows, if it has rolling features.
     pub event_order: Option<EventOrder>,
@@ -84,6 +84,11 @@ impl Description {
             Error::invalid(format!("the map `{}` is plain: its values are bytes, not rows", self.name))
                 .hint("write bytes with `put_raw`, read them with `get_raw`")
         })
+    }
+
+    /// The bindings that have a model.
+    pub fn scoring_bindings(&self) -> impl Iterator<Item = &Arc<Binding>> {
+        self.bindings.iter().filter(|binding| !binding.model.is_empty())
     }
 
     pub(super) fn binding(&self, id: u32) -> Option<&Arc<Binding>> {

@@ -19,11 +19,11 @@ pub struct Binding {
     pub name: String,
     /// The map it scores.
     pub map: String,
-    /// The model's name.
+    /// The model's name; empty if the binding has only rules.
     pub model: String,
     /// The version of the model that is in use.
     pub model_version: u32,
-    /// The score columns that it writes.
+    /// The score columns that its model writes.
     pub columns: Vec<String>,
 }
 

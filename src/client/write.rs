@@ -40,6 +40,8 @@ pub struct Put {
     /// Whether a section of the row's context could not be read, so that its columns are null. The column `__context` names the
     /// sections. A write that keeps the row's context reports it again.
     pub missed: bool,
+    /// The outcomes and rules of the row's decisions, each after the name of its column.
+    pub decisions: Vec<(String, String)>,
 }
 
 impl Put {
@@ -56,7 +58,23 @@ impl Put {
     /// # Ok(()) }
     /// ```
     pub fn score(&self, column: &str) -> Option<Scalar<'_>> {
-        self.scores.iter().find_map(|score| score.value(column))
+        let score = self.scores.iter().find_map(|score| score.value(column));
+        score.or_else(|| self.decision(column).map(Scalar::Str))
+    }
+
+    /// The outcome or the rule in a column of a binding's `[decision]`. None for a row of history, and for the rule without the
+    /// grant `read`.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # fn example(put: embergrid_client::Put) {
+    /// if put.decision("decision") != Some("approve") {
+    ///     println!("stopped by {:?}", put.decision("rule"));
+    /// }
+    /// # }
+    /// ```
+    pub fn decision(&self, column: &str) -> Option<&str> {
+        self.decisions.iter().find(|(name, _)| name == column).map(|(_, value)| value.as_str())
     }
 
     /// Whether the row has scores, and none of them is missing.
@@ -294,6 +312,7 @@ fn put(description: &Result<Arc<Description>>, written: v1::Written) -> Result<P
         too_late: written.too_late,
         overwrote: written.overwrote,
         missed: written.missed,
+        decisions: written.decisions.into_iter().map(|one| (one.column, one.value)).collect(),
     };
     if written.old.is_some() || !written.scores.is_empty() {
         let description = description.as_ref().map_err(Clone::clone)?;

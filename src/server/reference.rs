@@ -96,7 +96,7 @@ These are fixed. [Settings] has those that can be changed. A request that exceed
 |---|---|
 ";
 
-fn limits() -> [(&'static str, usize); 19] {
+fn limits() -> [(&'static str, usize); 20] {
     [
         ("bytes of a key", MAX_KEY_BYTES),
         ("bytes of a row or value", MAX_ROW_BYTES),
@@ -113,6 +113,7 @@ fn limits() -> [(&'static str, usize); 19] {
         ("versions of a model", catalog::MAX_MODEL_VERSIONS),
         ("aliases of a model", catalog::MAX_ALIASES),
         ("bindings of a map", catalog::MAX_BINDINGS_OF_A_MAP),
+        ("rules of a binding", embergrid_base::resource::decision::MAX_RULES),
         ("jobs that run at the same time", catalog::MAX_RUNNING_JOBS),
         ("users", catalog::MAX_USERS),
         ("grants of a user", catalog::MAX_GRANTS),

@@ -3,7 +3,7 @@
 //! Each type borrows from its source and is serialized straight from the packed row. The source is a [`Record`] on a node
 //! (`of_record`), or a [`Row`] that the SDK has received (`of_row`).
 
-use std::borrow::Cow;
+use std::{borrow::Cow, collections::BTreeMap};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde::{Serialize, Serializer};
@@ -140,6 +140,8 @@ impl<'a> Old<'a> {
 pub struct Written<'a> {
     version: Option<RowVersion>,
     scores: Vec<Score<'a>>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    decisions: BTreeMap<&'a str, &'a str>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     unscored: Vec<Unscored<'a>>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -158,7 +160,16 @@ impl<'a> Written<'a> {
             None => (Vec::new(), Vec::new()),
         };
         let Outcome { version, too_late, overwrote, .. } = *outcome;
-        Ok(Written { version, scores, unscored, too_late, overwrote, missed: map.missed_read(outcome) })
+        let decisions = outcome.record.iter().flat_map(|record| map.decisions(record)).collect();
+        Ok(Written {
+            version,
+            scores,
+            decisions,
+            unscored,
+            too_late,
+            overwrote,
+            missed: map.missed_read(outcome),
+        })
     }
 
     /// The result of a put through the SDK.
@@ -166,6 +177,7 @@ impl<'a> Written<'a> {
         Written {
             version: Some(put.version),
             scores: put.scores.iter().map(Score::from).collect(),
+            decisions: put.decisions.iter().map(|(column, value)| (&**column, &**value)).collect(),
             unscored: put.unscored.iter().map(Unscored::from).collect(),
             too_late: put.too_late,
             overwrote: put.overwrote,

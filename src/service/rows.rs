@@ -4,7 +4,7 @@ use std::{borrow::Cow, collections::HashMap};
 
 use bytes::Bytes;
 
-pub use super::pipeline::{named_scores as score_values, record, stored, unscored};
+pub use super::pipeline::{decisions, named_scores as score_values, record, stored, unscored};
 use embergrid_base::{
     row::{Builder, RowRef, Scalar, Schema, VectorRef},
     types::{BindingId, Error, Key, KeyRef, Result, Timestamp},

@@ -77,13 +77,17 @@ impl Service {
         count(&self.grid, Count { condition: condition.map(str::to_owned), ..all }).await
     }
 
-    /// The number of rows of a map that have no score of one of its bindings.
+    /// The number of rows of a map that have no score of one of its bindings; 0 if that has no model.
     pub async fn count_unscored(&self, caller: &Caller, map: &Map, binding: &str) -> Result<u64> {
         caller.check("Grid/Size", Action::Read(&map.name))?;
-        let found = self.grid.catalog().bindings_of(map.id).find(|one| one.name == binding).map(|one| one.id);
+        let found = self.grid.catalog().bindings_of(map.id).find(|one| one.name == binding).cloned();
         let missing =
             || Error::not_found(format!("the map `{}` has no binding `{}`", map.name, shown_name(binding)));
-        let without_score = Some(found.ok_or_else(missing)?);
+        let found = found.ok_or_else(missing)?;
+        if found.spec.model.is_none() {
+            return Ok(0);
+        }
+        let without_score = Some(found.id);
         count(&self.grid, Count { without_score, ..Count::all(&self.grid, map.id) }).await
     }
 }

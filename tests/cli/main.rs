@@ -9,6 +9,7 @@ mod burn;
 mod challengers;
 mod connector;
 mod context;
+mod decisions;
 mod demo;
 mod drain;
 mod export;

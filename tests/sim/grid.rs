@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use embergrid_base::resource::decision::{DecisionSpec, RuleSpec};
 use embergrid_base::row::{Builder, Column, Kind, RowRef, Scalar, Schema, Writer};
 use embergrid_base::types::{Digest, Epoch, Generation, JoinId, MapId, NodeId, SchemaId};
 use embergrid_core::catalog::{
@@ -72,7 +73,7 @@ pub(crate) fn birth(founding: Founding) -> Vec<Command> {
     let plain = [PLAIN, TALLIES, MEMBERS].map(|name| Command::apply_map(&MapFile::plain(name)));
     let feature =
         [COUNTERS, LISTS, STRICT, LENIENT, LATER].map(|name| Command::apply_map(&feature_map(name)));
-    let bindings = [binding(STRICT, "reject"), binding(LENIENT, "store_unscored"), later()];
+    let bindings = [deciding(STRICT, "reject"), deciding(LENIENT, "store_unscored"), later()];
     let bindings = bindings.each_ref().map(Command::apply_binding);
     let model = Command::AddModel { version: model(1), alias: Some("champion".to_owned()) };
     std::iter::once(Command::Found(founding))
@@ -93,7 +94,11 @@ fn feature_map(name: &str) -> MapFile {
     match name {
         COUNTERS => {}
         LISTS => columns.push(Column::new("items", Kind::Str)),
-        _ => columns.push(Column::score("risk", Kind::F32)),
+        _ => columns.extend([
+            Column::score("risk", Kind::F32),
+            Column::score("decision", Kind::Str),
+            Column::score("rule", Kind::Str),
+        ]),
     }
     let schema = Some(Schema::new(SchemaId(0), columns).unwrap());
     MapFile { key_name: Some("id".into()), schema, ..MapFile::plain(name) }
@@ -128,6 +133,35 @@ pub(crate) fn binding(map: &str, on_deadline: &str) -> BindingFile {
          on_deadline = \"{on_deadline}\"\n[outputs]\nrisk = \"p.risky\"\n"
     );
     BindingFile::parse("binding.toml", &text).unwrap()
+}
+
+/// A binding with rules. An amount of 0 is approved whatever its score.
+fn deciding(map: &str, on_deadline: &str) -> BindingFile {
+    let rule = |name: &str, when: &str, then: &str| RuleSpec {
+        name: name.into(),
+        when: when.into(),
+        then: then.into(),
+    };
+    let mut file = binding(map, on_deadline);
+    file.spec.decision = Some(DecisionSpec {
+        column: "decision".into(),
+        rule_column: Some("rule".into()),
+        rules: vec![rule("free", "amount = 0", "approve"), rule("high", "risk > 1600", "decline")],
+        otherwise: "approve".into(),
+        fallback: "review".into(),
+    });
+    file
+}
+
+/// The outcome and the rule that those rules give. Each version of the model makes one revision of the binding.
+pub(crate) fn decision(amount: i64, score: Option<f32>, version: u32) -> [String; 2] {
+    let (outcome, rule, suffix) = match score {
+        _ if amount == 0 => ("approve", "free", ""),
+        None => ("review", "high", ":fallback"),
+        Some(score) if score > 1600.0 => ("decline", "high", ""),
+        Some(_) => ("approve", "otherwise", ""),
+    };
+    [outcome.to_owned(), format!("{rule}@{version}{suffix}")]
 }
 
 fn later() -> BindingFile {

@@ -1,25 +1,31 @@
 //! The kind `binding`.
 
-use std::{collections::BTreeMap, fmt, str::FromStr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    str::FromStr,
+};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Named, Spec, SpecError, file::parse_one, model::check_alias};
-use crate::types::{Error, Result, check_name};
+use super::{Named, Spec, SpecError, decision::DecisionSpec, file::parse_one, model::check_alias};
+use crate::types::{Error, Result, check_name, shown_name};
 
 /// The longest scoring deadline, in milliseconds.
 const MAX_DEADLINE_MS: u64 = 60_000;
 
-/// Ties a model to a map: when a row is written, the model scores it, and the scores are stored in the row.
+/// Ties a model to a map: when a row is written, the model scores it, and the scores are stored in the row. Rules may
+/// turn them into a decision.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BindingSpec {
     /// The map that it scores.
     pub map: String,
-    /// The model: `name@alias` follows the alias, `name@1` stays with that version.
-    #[schemars(with = "String")]
-    pub model: ModelReference,
+    /// The model: `name@alias` follows the alias, `name@1` stays with that version. A binding with a decision needs none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
+    pub model: Option<ModelReference>,
     /// Whether a write waits for its score.
     #[serde(default)]
     pub mode: Mode,
@@ -35,8 +41,12 @@ pub struct BindingSpec {
     /// The SQL expression of each feature. A feature that is not listed is read from the column of the same name.
     #[serde(default)]
     pub features: BTreeMap<String, String>,
-    /// The output element for each score column, such as `probabilities.malignant` or `prediction`.
+    /// The output element for each score column, such as `probabilities.malignant` or `prediction`. A model needs at least one.
+    #[serde(default)]
     pub outputs: BTreeMap<String, String>,
+    /// The rules that decide each write.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub decision: Option<DecisionSpec>,
 }
 
 fn default_deadline_ms() -> u64 {
@@ -52,8 +62,11 @@ impl Spec for BindingSpec {
 /// The version and the outputs that a binding uses now.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BindingStatus {
-    /// The version that `model` refers to.
-    pub model_version: u32,
+    /// The number of its present definition, from 1. Every change of the spec or of the model's version makes a new one.
+    pub revision: u32,
+    /// The version that `model` refers to; absent without a model.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub model_version: Option<u32>,
     /// The value that each score column holds. A position such as `probabilities[0]` stands for the class that it had when it was
     /// first applied.
     pub outputs: BTreeMap<String, String>,
@@ -81,12 +94,41 @@ impl BindingSpec {
                 error.hint(format!("it lies between 1 and {MAX_DEADLINE_MS}")),
             ));
         }
-        if self.outputs.is_empty() {
-            return Err(SpecError::at("outputs")(Error::invalid("the binding stores no output").hint(
-                "under [outputs] say which score column takes which output: `risk = \"probabilities.fraud\"`",
-            )));
+        self.check_model()?;
+        self.decision.as_ref().map_or(Ok(()), DecisionSpec::check)?;
+        let mut written = BTreeSet::new();
+        match self.columns().find(|column| !written.insert(*column)) {
+            Some(twice) => Err(SpecError::at("decision")(
+                Error::invalid(format!("the binding writes the column `{}` twice", shown_name(twice)))
+                    .hint("give each output, the decision and the rule a score column of its own"),
+            )),
+            None => Ok(()),
         }
-        Ok(())
+    }
+
+    fn check_model(&self) -> std::result::Result<(), SpecError> {
+        let is_for_model = !self.outputs.is_empty() || !self.features.is_empty();
+        match self.model {
+            Some(_) if self.outputs.is_empty() => {
+                Err(SpecError::at("outputs")(Error::invalid("the binding stores no output").hint(
+                    "under [outputs] say which score column takes which output: `risk = \"probabilities.fraud\"`",
+                )))
+            }
+            None if is_for_model || self.decision.is_none() => Err(Error::invalid("the binding has no `model`")
+                .hint("write `model = \"name@alias\"`; only a binding with a [decision], and no features or outputs, needs none")
+                .into()),
+            _ => Ok(()),
+        }
+    }
+
+    /// The name of its model.
+    pub fn model_name(&self) -> Option<&str> {
+        self.model.as_ref().map(|model| model.name.as_str())
+    }
+
+    /// The score columns that it writes: those of its outputs, and then those of its decision.
+    pub fn columns(&self) -> impl Iterator<Item = &String> {
+        self.outputs.keys().chain(self.decision.iter().flat_map(DecisionSpec::columns))
     }
 }
 
@@ -223,10 +265,11 @@ malignant = "probabilities.malignant"
             file.spec,
             BindingSpec {
                 map: "screening".into(),
-                model: ModelReference {
+                model: Some(ModelReference {
                     name: "breast-cancer".into(),
                     target: Target::Alias("champion".into()),
-                },
+                }),
+                decision: None,
                 mode: Mode::Sync,
                 deadline_ms: 50,
                 on_deadline: OnDeadline::StoreUnscored,

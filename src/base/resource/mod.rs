@@ -10,6 +10,7 @@ pub mod connection;
 pub mod connector;
 mod connector_check;
 pub mod context;
+pub mod decision;
 mod diff;
 mod file;
 pub mod grant;

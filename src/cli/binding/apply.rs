@@ -30,13 +30,17 @@ impl Apply {
         let Resource { name, spec, status, .. } = &binding;
         let job = format!("job score {} --binding {name}", spec.map);
         let object = json!({ "resource": binding, "unscored": unscored, "job": job });
-        let text = format!(
-            "{name} scores {} with {} version {}; stored rows without its score: {}",
-            spec.map,
-            spec.model.name,
-            status.model_version,
-            count(unscored)
-        );
+        let scores = spec.model_name().zip(status.model_version).map(|(model, version)| {
+            let (map, unscored) = (&spec.map, count(unscored));
+            format!("{name} scores {map} with {model} version {version}; stored rows without its score: {unscored}")
+        });
+        let decides = spec.decision.as_ref().map(|decision| {
+            format!(
+                "{name} decides the column {} of {}, as revision {}",
+                decision.column, spec.map, status.revision
+            )
+        });
+        let text = scores.into_iter().chain(decides).collect::<Vec<_>>().join("\n");
         context.output.answer(&object, text)?;
         if unscored > 0 {
             context.output.note(format_args!(

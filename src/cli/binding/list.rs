@@ -14,16 +14,17 @@ pub(super) struct List {}
 
 impl List {
     pub(super) async fn run(self, context: &Context) -> Result {
-        let mut table = Table::new(["BINDING", "MAP", "MODEL", "VERSION", "MODE", "COLUMNS"]);
+        let mut table = Table::new(["BINDING", "REVISION", "MAP", "MODEL", "VERSION", "MODE", "COLUMNS"]);
         let bindings = context.connect().await?.bindings().await?;
         for Resource { name, spec, status, .. } in &bindings {
             table.row([
                 name.clone(),
+                status.revision.to_string(),
                 spec.map.clone(),
-                spec.model.to_string(),
-                status.model_version.to_string(),
+                spec.model.as_ref().map_or("-".to_owned(), ToString::to_string),
+                status.model_version.map_or("-".to_owned(), |version| version.to_string()),
                 spec.mode.name().to_owned(),
-                spec.outputs.keys().cloned().collect::<Vec<_>>().join(", "),
+                spec.columns().cloned().collect::<Vec<_>>().join(", "),
             ]);
         }
         Ok(context.output.answer(&BTreeMap::from([("bindings", bindings)]), table)?)

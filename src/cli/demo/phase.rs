@@ -122,6 +122,7 @@ mod tests {
             too_late: false,
             overwrote: false,
             missed: false,
+            decisions: Vec::new(),
         };
         Answer { key: Key::from(key), due: at(due), answered: at(answered), put: Ok(put) }
     }

@@ -71,7 +71,7 @@ impl Existing {
     /// The model that the binding file names.
     pub(super) fn bound_model(&self) -> Result<Option<String>> {
         let parse = |file: &Document| BindingFile::parse(&file.path.to_string_lossy(), &file.text);
-        Ok(self.binding.as_ref().map(parse).transpose()?.map(|binding| binding.spec.model.name))
+        Ok(self.binding.as_ref().map(parse).transpose()?.and_then(|binding| Some(binding.spec.model?.name)))
     }
 
     /// Reads the latest version in a model's directory.
@@ -98,11 +98,14 @@ impl Existing {
         let answer = context.block_on(async { Ok(tokio::time::timeout(CLUSTER_TIMEOUT, asking).await) });
         let Ok(Ok(Some((described, versions, bindings)))) = answer else { return };
         let bindings = bindings.unwrap_or_default();
-        let replaced =
-            bindings.iter().find(|it| it.name == map && it.spec.map == map && it.spec.model.name == model);
-        let serving = replaced.map(|binding| binding.status.model_version);
+        let replaced = bindings
+            .iter()
+            .find(|it| it.name == map && it.spec.map == map && it.spec.model_name() == Some(model));
+        let serving = replaced.and_then(|binding| binding.status.model_version);
         self.held = replaced.map(|binding| binding.status.outputs.clone()).unwrap_or_default();
-        let following = bindings.into_iter().filter(|binding| binding.spec.model.to_string() == alias);
+        let following = bindings
+            .into_iter()
+            .filter(|binding| binding.spec.model.as_ref().is_some_and(|model| model.to_string() == alias));
         self.scored_maps = following.map(|binding| binding.spec.map).collect();
         if let Ok((map, spec)) = described {
             let map = MapFile { expiry: spec.expiry().unwrap_or_default(), ..described_map(map) };

@@ -12,7 +12,7 @@ use embergrid_base::{
     row::{Shallow, parse_json, read_json},
     types::{Error, Key, TimeUnit},
 };
-use embergrid_client::{Map, Score};
+use embergrid_client::{Map, Scalar, Score};
 use embergrid_core::store::Lineage;
 use embergrid_service::row_json::{Old, Replaced, Written, keyed, plain_value};
 
@@ -69,7 +69,9 @@ impl Put {
             keyed(&key, Replaced { written: Written::of_put(&put), old: Old::of_row(put.old.as_ref())? });
         let scores =
             put.scores.iter().filter(|score| score.model_version != Lineage::REFUSED).map(score_line);
-        let lines = scores.chain(put.unscored.iter().map(row_text::no_score));
+        let decisions =
+            put.decisions.iter().map(|(column, value)| format!("{column} = {}", Scalar::Str(value)));
+        let lines = scores.chain(put.unscored.iter().map(row_text::no_score)).chain(decisions);
         let scores: String = lines.flat_map(|line| ["\n  ".to_owned(), line]).collect();
         Ok(context.output.answer(&object, format_args!("{key}: version {}{scores}", put.version))?)
     }

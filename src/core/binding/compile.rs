@@ -43,7 +43,7 @@ fn compile_binding(binding: &Binding, map: &Map, model: &ModelVersion) -> Result
         .iter()
         .map(|input| plan_input(input, &spec.features, (map.key_kind, schema)))
         .collect::<Result<_>>()?;
-    check_readable(&inputs, map, schema)?;
+    check_inputs(&inputs, map, schema)?;
     Ok(Compiled {
         id: binding.id,
         name: binding.name.as_str().into(),
@@ -69,23 +69,29 @@ fn compile_binding(binding: &Binding, map: &Map, model: &ModelVersion) -> Result
     })
 }
 
-/// Refuses labels, which the model would see only in training, and retired columns, which are null for ever.
-fn check_readable(inputs: &[InputPlan], map: &Map, schema: &Schema) -> Result<()> {
+fn check_inputs(inputs: &[InputPlan], map: &Map, schema: &Schema) -> Result<()> {
     let active = map.active_columns();
     for feature in inputs.iter().flat_map(|input| &input.features) {
         for at in feature.source.columns() {
-            let checked = map.enrichment.check_not_label(schema, at);
-            checked.map_err(|error| error.within(format_args!("feature `{}`", feature.name)))?;
-            let Column { name, is_derived, .. } = &schema.columns()[at];
-            if *is_derived && !active.contains(name) {
-                let is_rolling = map.rolling.as_ref().is_some_and(|rolling| rolling.is_retired(name));
-                let what = if is_rolling { "rolling feature" } else { "column" };
-                return Err(Error::conflict(format!("it reads the {what} `{name}`, which the schema lacks"))
-                    .hint("keep the feature in the schema for as long as a binding reads it"));
-            }
+            check_readable(map, schema, &active, at)
+                .map_err(|error| error.within(format_args!("feature `{}`", feature.name)))?;
         }
     }
     Ok(())
+}
+
+/// Refuses labels, which a binding would see only in training, and retired columns, which are null for ever. `active` is
+/// [`Map::active_columns`].
+pub(super) fn check_readable(map: &Map, schema: &Schema, active: &BTreeSet<String>, at: usize) -> Result<()> {
+    map.enrichment.check_not_label(schema, at)?;
+    let Column { name, is_derived, .. } = &schema.columns()[at];
+    if !is_derived || active.contains(name) {
+        return Ok(());
+    }
+    let is_rolling = map.rolling.as_ref().is_some_and(|rolling| rolling.is_retired(name));
+    let what = if is_rolling { "rolling feature" } else { "column" };
+    Err(Error::conflict(format!("it reads the {what} `{name}`, which the schema lacks"))
+        .hint("keep the feature in the schema for as long as a binding reads it"))
 }
 
 /// Checks that all names under `[features]` are features of the model.

@@ -3,13 +3,14 @@
 //! A binding scores the rows of a map with a model. [`compile`] resolves the names in a binding file to
 //! positions, once: the column or expression for each element of the model's inputs, and the output element
 //! for each score column. At every write, [`Compiled::gather`] appends the row's features to a batch
-//! ([`Features`]) without any look-up by name. The results are [`Scores`].
+//! ([`Features`]) without any look-up by name. The results are [`Scores`]. A [`Decider`] has the binding's rules.
 
 mod admit;
 mod cast;
 mod codes;
 mod compile;
 mod compiled;
+mod decider;
 mod features;
 mod former;
 mod gather;
@@ -25,6 +26,7 @@ pub use admit::{admit, compile_all};
 pub use codes::Codes;
 pub use compile::compile;
 pub use compiled::{Compiled, ModelKey, OutputPlan};
+pub use decider::{Decider, Decision};
 pub use features::{Features, Matrix};
 pub use former::Former;
 pub use scores::{Score, ScoreValue, Scores};

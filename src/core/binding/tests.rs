@@ -85,7 +85,7 @@ fn compiled(spec: BindingSpec, inputs: Vec<InputSignature>) -> embergrid_base::t
     let quantities =
         Binding::resolve_outputs(&spec, &model, None).map_err(|error| error.within("binding `risk`"))?;
     let file = BindingFile { name: "risk".into(), spec };
-    compile(&Binding::new(BindingId(7), file, MapId(2), quantities, &model), &map(), &model)
+    compile(&Binding::new(BindingId(7), file, MapId(2), quantities, Some(&model)), &map(), &model)
 }
 
 fn row(values: &[(&str, Scalar<'_>)]) -> Vec<u8> {
@@ -475,11 +475,11 @@ fn cluster() -> Catalog {
 #[test]
 fn a_command_that_would_break_a_binding_is_not_admitted() {
     let mut catalog = cluster();
-    let by_alias = BindingSpec { model: "fraud@champion".parse().unwrap(), ..file() };
+    let by_alias = BindingSpec { model: "fraud@champion".parse().ok(), ..file() };
     let apply = Command::apply_binding(&BindingFile { name: "risk".into(), spec: by_alias });
     admit(&catalog, &apply).unwrap();
     catalog.apply(&apply).unwrap();
-    assert_eq!(compile_all(&catalog).unwrap()[0].model.version, 3);
+    assert_eq!(compile_all(&catalog, catalog.maps().next().unwrap()).unwrap()[0].model.version, 3);
 
     let before = catalog.clone();
     let step = Command::set_alias("fraud", "champion", 4);

@@ -20,10 +20,12 @@ pub struct Binding {
     pub name: String,
     /// Its definition.
     pub spec: BindingSpec,
+    /// The number of its definition under this name, from 1. It rises with every change of the spec or of the model's version.
+    pub revision: u32,
     /// The map it scores.
     pub map: MapId,
-    /// The model version that the reference in the spec resolves to now.
-    pub model_version: u32,
+    /// The model version that the reference in the spec resolves to now; none without a model.
+    pub model_version: Option<u32>,
     /// The quantity of each score column. It stays the same when the version changes.
     pub quantities: BTreeMap<String, Quantity>,
     /// For each feature, the lowest and the highest of its model's versions that have read it. Stored scores outlive the
@@ -47,26 +49,37 @@ pub struct FormerBinding {
 }
 
 impl Binding {
-    /// A binding that has used no other version.
+    /// The first revision of a binding.
     pub fn new(
         id: BindingId,
         file: BindingFile,
         map: MapId,
         quantities: BTreeMap<String, Quantity>,
-        model: &ModelVersion,
+        model: Option<&ModelVersion>,
     ) -> Self {
         let (read_by, former) = (BTreeMap::new(), Vec::new());
         Binding {
             id,
             name: file.name,
             spec: file.spec,
+            revision: 1,
             map,
-            model_version: model.version,
+            model_version: None,
             quantities,
             read_by,
             former,
         }
         .with_version(model)
+    }
+
+    /// The name and the version of its model.
+    pub fn model(&self) -> Option<(&str, u32)> {
+        self.spec.model_name().zip(self.model_version)
+    }
+
+    /// The number of the revision after this one.
+    pub(super) fn next_revision(&self) -> u32 {
+        self.revision.saturating_add(1)
     }
 
     /// Resolves the outputs of a spec against a version of the model. A column keeps what it holds in the binding `before` unless the spec names
@@ -91,35 +104,36 @@ impl Binding {
     /// The former definitions of the binding that replaces this one.
     pub(super) fn replaced(&self) -> Vec<FormerBinding> {
         let source = |feature: &String| self.spec.features.get(feature).unwrap_or(feature).clone();
-        let newest = FormerBinding {
+        let newest = self.spec.model_name().map(|model| FormerBinding {
             id: self.id,
-            model: self.spec.model.name.clone(),
+            model: model.to_owned(),
             columns: self.spec.outputs.keys().cloned().collect(),
             sources: self
                 .read_by
                 .iter()
                 .map(|(feature, versions)| (source(feature), versions.clone()))
                 .collect(),
-        };
-        [newest].into_iter().chain(self.former.iter().cloned()).take(MAX_FORMER).collect()
+        });
+        newest.into_iter().chain(self.former.iter().cloned()).take(MAX_FORMER).collect()
     }
 
     /// Whether another definition computes the same features for the same model, in whichever version, and stores the same
     /// quantities. It may add expressions for features that no version has read: no stored score depends on them.
     pub(super) fn has_meaning_of(&self, spec: &BindingSpec, quantities: &BTreeMap<String, Quantity>) -> bool {
         let is_unchanged = |name: &String| self.spec.features.get(name) == spec.features.get(name);
-        self.spec.model.name == spec.model.name
+        self.spec.model_name() == spec.model_name()
             && self.spec.features.keys().chain(self.read_by.keys()).all(is_unchanged)
             && self.quantities == *quantities
     }
 
     /// The binding with another version of its model.
-    pub(super) fn with_version(mut self, model: &ModelVersion) -> Self {
+    pub(super) fn with_version(mut self, model: Option<&ModelVersion>) -> Self {
+        let Some(model) = model else { return self };
         let version = model.version;
         for feature in model.inputs.iter().flat_map(|input| &input.features) {
             let versions = self.read_by.entry(feature.clone()).or_insert(version..=version);
             *versions = version.min(*versions.start())..=version.max(*versions.end());
         }
-        Binding { model_version: version, ..self }
+        Binding { model_version: Some(version), ..self }
     }
 }

@@ -61,7 +61,9 @@ impl Catalog {
         let mut names = referrer.referrers(self, kind, name);
         names.retain(|name| may(referrer.to_see(self, name).action()));
         if let Some(version) = version {
-            names.retain(|name| self.binding(name).is_ok_and(|binding| binding.model_version == version));
+            names.retain(|name| {
+                self.binding(name).is_ok_and(|binding| binding.model_version == Some(version))
+            });
         }
         let names = Some(listing(names.into_iter())).filter(|names| !names.is_empty())?;
         Some(format!("change or delete {names} first: `embergrid delete {} NAME`", referrer.name()))

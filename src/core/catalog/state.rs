@@ -197,6 +197,11 @@ impl Catalog {
         self.stored.bindings.get(name).ok_or_else(|| unknown("binding", name))
     }
 
+    /// The model version that a binding runs; none if it has only rules.
+    pub fn model_of(&self, binding: &Binding) -> Result<Option<&Arc<ModelVersion>>> {
+        binding.model().map(|(name, version)| self.model_version(name, version)).transpose()
+    }
+
     /// The jobs, oldest first.
     pub fn jobs(&self) -> Values<'_, JobId, Arc<Job>> {
         self.jobs.values()

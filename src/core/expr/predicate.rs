@@ -32,6 +32,14 @@ impl Predicate {
         self.0.columns()
     }
 
+    /// Its value in three-valued logic: none if it is null.
+    ///
+    /// # Errors
+    /// Those of [`Expr::eval`].
+    pub fn test(&self, source: &Source<'_>) -> Result<Option<bool>> {
+        self.0.eval(source).map(|value| if let Value::Bool(value) = value { Some(value) } else { None })
+    }
+
     /// Whether it is true. What is unknown (null) or an error, such as a division by zero, is not. A condition that exhausts the
     /// step budget is refused: other rows would take as long.
     pub fn matches(&self, source: &Source<'_>) -> Result<bool> {

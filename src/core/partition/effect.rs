@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Entry, Exchange, FillKind, Frame, LogRange, MapView, Origin, Proposal, Request};
+use super::{Decided, Entry, Exchange, FillKind, Frame, LogRange, MapView, Origin, Proposal, Request};
 use crate::{
     binding::Compiled,
     catalog::{Map, Replica},
@@ -80,6 +80,8 @@ pub enum Effect {
     Untimely(Arc<Map>, Untimely),
     /// Count an irregularity in the enrichment of this map.
     Incident(Arc<Map>, Incident),
+    /// Count a decision.
+    Decided(Decided),
     /// Count a fill of this replica that begins.
     Fill(FillKind),
 }

@@ -1,12 +1,12 @@
-//! A score stays for as long as the values that it was computed from (protocol rule 57).
+//! A score stays for as long as the values that it was computed from (protocol rule 57), and so does a decision (rule 78).
 
 use std::ops::RangeInclusive;
 
 use smallvec::SmallVec;
 
-use super::MapView;
+use super::{MapView, Op, PutMode};
 use crate::{
-    binding::{Compiled, Mode},
+    binding::{Compiled, Decider, Mode},
     enrich::Incident,
     store::{Lineage, Parts, Record},
 };
@@ -16,7 +16,7 @@ use embergrid_base::{
     types::{BindingId, Key, Result},
 };
 
-/// The scores that a write takes over from the row that it replaces.
+/// The scores and decisions that a write takes over from the row that it replaces.
 #[derive(Debug, Default)]
 pub(super) struct KeptScores<'a> {
     /// By score column.
@@ -24,13 +24,15 @@ pub(super) struct KeptScores<'a> {
     pub(super) lineage: Vec<Lineage<'a>>,
     /// The bindings that are not to score the row.
     pub(super) bindings: SmallVec<[BindingId; 2]>,
+    /// The bindings that are not to decide it.
+    pub(super) decided: SmallVec<[BindingId; 2]>,
 }
 
 impl<'a> KeptScores<'a> {
     /// The scores of `old` whose inputs are the same in the packed row `new`. A refusal is kept like a score, and so are the
     /// nulls of a row that is older than a binding. But the client of a put expects the scores that the row lacks.
-    pub(super) fn find(map: &'a MapView, old: &'a Record, new: &[u8], is_put: bool) -> Self {
-        let mut kept = KeptScores::default();
+    pub(super) fn find(map: &'a MapView, old: &'a Record, new: &[u8], op: &Op) -> Self {
+        let (mut kept, is_put) = (KeptScores::default(), matches!(op, Op::Put { .. }));
         let Some(schema) = map.map.schema().filter(|_| !Mutant::RescoresEveryWrite.is_on()) else {
             return kept;
         };
@@ -38,9 +40,10 @@ impl<'a> KeptScores<'a> {
         else {
             return kept;
         };
+        let redecided = kept.keep_decisions(map, old, before, after, op);
         for from in old.lineage() {
             let Some(binding) = map.bindings.iter().find(|binding| settles(binding, from)) else { continue };
-            if is_put && is_lacking(map, binding, from) {
+            if redecided.contains(&binding.id) || (is_put && is_lacking(map, binding, from)) {
                 continue;
             }
             if still_holds(binding, from, before, after) || Mutant::KeepsStaleScores.is_on() {
@@ -53,6 +56,7 @@ impl<'a> KeptScores<'a> {
         }
         let stay_null = map.bindings.iter().filter(|binding| {
             !is_put
+                && !redecided.contains(&binding.id)
                 && is_blank(binding, old, before)
                 && !is_settled(binding, old)
                 && binding.reads_same(|versions| versions.contains(&binding.model.version), before, after)
@@ -61,10 +65,60 @@ impl<'a> KeptScores<'a> {
         kept
     }
 
+    /// Keeps the decisions whose inputs are unchanged, and their nulls unless a live put expects a decision. Returns the bindings
+    /// that decide again: they also score again, so that one revision makes both.
+    fn keep_decisions(
+        &mut self,
+        map: &MapView,
+        old: &Record,
+        before: RowRef<'a>,
+        after: RowRef<'_>,
+        op: &Op,
+    ) -> SmallVec<[BindingId; 2]> {
+        let is_history = matches!(op, Op::Put { mode: PutMode::History, .. });
+        let mut redecided = SmallVec::new();
+        for decider in &map.deciders {
+            let is_expected = matches!(op, Op::Put { .. }) && !is_history && before.is_null(decider.column);
+            if !is_expected && has_same_inputs(map, decider, old, before, after) {
+                if !Mutant::DecidesEveryWrite.is_on() {
+                    self.values.extend(decider.columns().map(|column| (column, before.value(column))));
+                    self.decided.push(decider.binding);
+                }
+            } else if !is_history {
+                redecided.push(decider.binding);
+            }
+        }
+        redecided
+    }
+
     /// Whether the scores of this binding are kept.
     pub(super) fn contains(&self, binding: BindingId) -> bool {
         self.bindings.contains(&binding)
     }
+}
+
+/// Whether the rows are the same in what the rules read, and in the inputs of the binding's own scores and of those that the
+/// rules read. It does not matter whether these scores have come since.
+fn has_same_inputs(
+    map: &MapView,
+    decider: &Decider,
+    old: &Record,
+    before: RowRef<'_>,
+    after: RowRef<'_>,
+) -> bool {
+    let mut read = map.bindings.iter().filter(|binding| {
+        binding.id == decider.binding
+            || binding.outputs.iter().any(|output| decider.scores.contains(&output.column))
+    });
+    decider.inputs.iter().all(|column| before.value(*column).is_identical(after.value(*column)))
+        && read.all(|binding| {
+            match old.lineage().find(|from| binding.has_had(from.binding) && !from.is_refused()) {
+                Some(from) => still_holds(binding, from, before, after),
+                None => {
+                    binding.reads_same(|versions| versions.contains(&binding.model.version), before, after)
+                }
+            }
+        })
 }
 
 /// Whether this lineage says that the row is owed no score of the binding. The refusal of a former definition says nothing.

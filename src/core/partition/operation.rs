@@ -56,7 +56,7 @@ impl Operation {
             (Op::Put { mode: PutMode::Rescore | PutMode::DryRun, .. }, _) | (_, None) => {
                 KeptScores::default()
             }
-            (op, Some(old)) => KeptScores::find(map, old, new, matches!(op, Op::Put { .. })),
+            (op, Some(old)) => KeptScores::find(map, old, new, op),
         }
     }
 }
@@ -70,6 +70,15 @@ pub(super) struct Write {
     pub(super) event: Option<Box<AdmittedEvent>>,
     /// Its reads and its events for other partitions, in a map with enrichment.
     pub(super) context: Option<Box<WriteContext>>,
+    /// Whether it creates a row that is too late to get rolling features, or is a dry run of one.
+    pub(super) is_too_late: bool,
+}
+
+impl Write {
+    /// A write before its features and its context.
+    pub(super) fn new(value: Bytes, lifetime: Lifetime) -> Self {
+        Write { value, lifetime, event: None, context: None, is_too_late: false }
+    }
 }
 
 /// The time to live of a written row.
@@ -205,7 +214,7 @@ pub(super) fn updated(update: &Update, map: &MapView, key: &Key, old: &Record) -
     }
     let row = RowRef::trusted(schema, old.value())?;
     let value = update.apply(row, key.payload())?.into();
-    Ok(Write { value, lifetime: Lifetime::Kept(old.expires_at()), event: None, context: None })
+    Ok(Write::new(value, Lifetime::Kept(old.expires_at())))
 }
 
 /// The row that a patch makes of the current one.

@@ -1,14 +1,18 @@
 //! Redaction of replies for writers without the grant `read`.
 //!
 //! A put's reply has no columns but its scores. The reason why a binding refuses a row may still quote an input ("the feature
-//! `customer_country` is \"DE\", a category that the model does not know"), and so reveal context to any writer.
+//! `customer_country` is \"DE\", a category that the model does not know"), and so reveal context to any writer. The rule behind
+//! a decision would teach a writer how to evade it.
 
-use embergrid_base::types::{Error, Result};
+use embergrid_base::{
+    row::{Kind, RowRef, Scalar, with_scores},
+    types::{Error, Result},
+};
 
 use super::{MapView, Outcome};
 use crate::{
     binding::Compiled,
-    store::{Lineage, Record},
+    store::{Lineage, Parts, Record},
 };
 
 /// Ends the part of an error's message that every writer may see.
@@ -33,10 +37,35 @@ impl MapView {
         error.within(format_args!("the binding `{}{CANNOT_SCORE}", binding.name))
     }
 
-    /// The reply to a put without the reasons that may quote context or computed columns.
+    /// The reply to a put without the rules of its decisions, and without the reasons that may quote context or computed columns.
     pub fn redact(&self, answer: Result<Outcome>) -> Result<Outcome> {
         let outcome = answer.map_err(redact_error)?;
-        Ok(Outcome { record: outcome.record.map(|record| self.redact_reasons(record)), ..outcome })
+        let record = outcome.record.map(|record| self.redact_rules(self.redact_reasons(record)));
+        Ok(Outcome { record: record.transpose()?, ..outcome })
+    }
+
+    /// Keeps only those texts among the scores that are known to be outputs or outcomes: the partition may have rules that this
+    /// view lacks.
+    fn redact_rules(&self, record: Record) -> Result<Record> {
+        let Some(schema) = self.map.schema() else { return Ok(record) };
+        let Ok(row) = RowRef::trusted(schema, record.value()) else { return Ok(record) };
+        let is_output = |at: usize, from: Lineage<'_>| {
+            self.owner(from.binding).is_some_and(|owner| owner.columns_under(from.binding).any(|of| of == at))
+        };
+        let is_public = |at: usize| {
+            self.deciders.iter().any(|decider| decider.column == at)
+                || record.lineage().any(|from| is_output(at, from))
+        };
+        let nulls: Vec<_> = (schema.columns().iter().enumerate())
+            .filter(|(at, column)| {
+                column.is_score && column.kind == Kind::Str && !row.is_null(*at) && !is_public(*at)
+            })
+            .map(|(at, _)| (at, Scalar::Null))
+            .collect();
+        if nulls.is_empty() {
+            return Ok(record);
+        }
+        Ok(Record::new(&Parts { value: &with_scores(schema, record.value(), &nulls)?, ..record.parts() }))
     }
 
     fn redact_reasons(&self, record: Record) -> Record {

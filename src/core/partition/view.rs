@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::SplitView;
 use crate::{
-    binding::{Compiled, compile},
+    binding::{Compiled, Decider, compile_all},
     catalog::{Catalog, Connector, Map, RESTORING, RunState, Source, WHILE_RESTORING, WhenFull},
     enrich::{Enricher, Section},
     rolling::{Layout, Plan},
@@ -61,6 +61,8 @@ pub struct MapView {
     pub map: Arc<Map>,
     /// The bindings that score its rows, by id.
     pub bindings: Vec<Arc<Compiled>>,
+    /// The rules of its bindings, by the binding's name.
+    pub deciders: Vec<Arc<Decider>>,
     /// Its rolling features.
     pub rolling: Option<Arc<Plan>>,
     /// Its labels, context and computed columns.
@@ -72,17 +74,17 @@ pub struct MapView {
 impl MapView {
     /// Compiles the bindings, the rolling features and the enrichment of one map of a catalog.
     pub fn compile(catalog: &Catalog, map: &Arc<Map>) -> Result<MapView> {
-        let compiled = catalog.bindings_of(map.id).map(|binding| {
-            let model = catalog.model_version(&binding.spec.model.name, binding.model_version)?;
-            compile(binding, map, model).map(Arc::new)
-        });
-        let mut bindings = compiled.collect::<Result<Vec<_>>>()?;
+        let deciders =
+            catalog.bindings_of(map.id).filter_map(|binding| Decider::compile(catalog, binding).transpose());
+        let deciders = deciders.map(|decider| decider.map(Arc::new)).collect::<Result<_>>()?;
+        let mut bindings = compile_all(catalog, map)?;
         cold_sort_by_key(&mut bindings, |binding| binding.id);
         let plan = |(schema, rolling)| Plan::compile(schema, map.key_kind, rolling).map(Arc::new);
         let rolling = map.schema().zip(map.rolling.as_ref()).map(plan).transpose()?;
         let other = |name: &str| Ok(catalog.map(name)?.shape());
         let enricher = Enricher::compile(map.shape(), catalog.partition_count, &other)?.map(Arc::new);
-        let mut view = MapView { map: map.clone(), bindings, rolling, enricher, window_inputs: Vec::new() };
+        let mut view =
+            MapView { map: map.clone(), bindings, deciders, rolling, enricher, window_inputs: Vec::new() };
         let inputs: BTreeSet<_> = view.plans().flat_map(|(_, plan)| plan.nullable_inputs()).collect();
         view.window_inputs = inputs.into_iter().collect();
         Ok(view)
@@ -95,10 +97,11 @@ impl MapView {
         self.rolling.iter().map(|plan| (self.map.id, plan)).chain(others)
     }
 
-    /// The columns that clients write and models read, directly or through derived columns, in ascending order. None is a label.
+    /// The columns that clients write and models or rules read, directly or through derived columns, in ascending order. None is a label.
     pub fn model_inputs(&self) -> Vec<usize> {
         let Some(schema) = self.map.schema() else { return Vec::new() };
         let mut open: Vec<usize> = self.bindings.iter().flat_map(|binding| binding.input_columns()).collect();
+        open.extend(self.deciders.iter().flat_map(|decider| &decider.inputs));
         let mut read = BTreeSet::new();
         while let Some(column) = open.pop() {
             if read.insert(column) {
@@ -202,6 +205,12 @@ impl MapView {
     /// Whether both read the same context, and compute the same columns.
     pub(super) fn enriches_like(&self, other: &MapView) -> bool {
         other.enricher.is_none() || self.map == other.map
+    }
+
+    /// Whether both decide by the same revisions of their bindings.
+    pub(super) fn decides_like(&self, other: &MapView) -> bool {
+        let identity = |decider: &Arc<Decider>| (decider.binding, decider.revision);
+        self.deciders.iter().map(identity).eq(other.deciders.iter().map(identity))
     }
 
     /// Whether both score rows with the same bindings and models.

@@ -7,7 +7,7 @@ use crate::{
     catalog::Map,
     enrich::Incident,
     feed,
-    partition::{Difference, Dormant, Entry, FillKind, Origin, Outcome, Request, ScoreTask},
+    partition::{Decided, Difference, Dormant, Entry, FillKind, Origin, Outcome, Request, ScoreTask},
     rolling::Untimely,
     store::Reader,
 };
@@ -46,6 +46,8 @@ pub enum Effect {
     Untimely(Arc<Map>, Untimely),
     /// Count an irregularity in the enrichment of this map.
     Incident(Arc<Map>, Incident),
+    /// Count a decision.
+    Decided(Decided),
     /// Count a fill of a replica on this node that begins.
     Fill(FillKind),
 }

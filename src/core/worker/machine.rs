@@ -397,6 +397,7 @@ impl Worker {
                     Effect::ReadLog(LogRead { partition, range, reader: LogReader::Learner(learner) })
                 }
                 partition::Effect::Differ(difference) => Effect::Differ(difference),
+                partition::Effect::Decided(decided) => Effect::Decided(decided),
                 partition::Effect::Fill(kind) => Effect::Fill(kind),
                 partition::Effect::Incident(map, incident) => Effect::Incident(map, incident),
                 partition::Effect::Untimely(map, how) => Effect::Untimely(map, how),

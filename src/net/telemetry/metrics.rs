@@ -71,6 +71,7 @@ pub struct Metrics {
     /// The series of the two families above, looked up once.
     kinds: [KindSeries; Kind::ALL.len()],
     scores: Family<Counter>,
+    decisions: Family<Counter>,
     request_success: Family<Counter>,
     request_failure: Family<Counter>,
     inference_count: Family<Counter>,
@@ -201,6 +202,12 @@ impl Metrics {
                 "embergrid_scores_total",
                 "Rows that a binding has tried to score, by outcome.",
                 &["binding", "model", "version", "outcome"],
+                counter,
+            ),
+            decisions: Family::new(
+                "embergrid_decisions_total",
+                "Writes that a binding has decided, by outcome, and by whether that was its fallback.",
+                &["binding", "outcome", "fallback"],
                 counter,
             ),
             request_success: Family::new(
@@ -382,6 +389,11 @@ impl Metrics {
         self.untimely_events.with(&[map, kind])
     }
 
+    /// Writes that a binding has decided with this outcome.
+    pub fn decisions(&self, binding: &str, outcome: &str, is_fallback: bool) -> Arc<Counter> {
+        self.decisions.with(&[binding, outcome, if is_fallback { "true" } else { "false" }])
+    }
+
     /// The metrics of labels, context and computed columns.
     pub fn enrichment(&self) -> &EnrichmentMetrics {
         &self.enrichment
@@ -483,6 +495,7 @@ impl Metrics {
         self.operations.write(out)?;
         self.operation_durations.write(out)?;
         self.scores.write(out)?;
+        self.decisions.write(out)?;
         self.request_success.write(out)?;
         self.request_failure.write(out)?;
         self.inference_count.write(out)?;

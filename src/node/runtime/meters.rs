@@ -1,18 +1,31 @@
-//! Scoring metrics, by binding and model.
+//! Metrics of scores and decisions, by binding and model.
 
 use std::{collections::HashMap, sync::Arc};
 
 use parking_lot::RwLock;
 
 use embergrid_base::types::{BindingId, Error, Result};
-use embergrid_core::{binding::Compiled, catalog::LoadKey};
-use embergrid_net::telemetry::{BindingMetrics, Metrics, ModelMetrics, Outcome};
+use embergrid_core::{
+    binding::{Compiled, Decision},
+    catalog::LoadKey,
+    partition::Decided,
+};
+use embergrid_net::telemetry::{BindingMetrics, Counter, Metrics, ModelMetrics, Outcome};
 
 /// A cache of the counters for each pair of binding and model, looked up once per batch.
 #[derive(Debug)]
 pub(super) struct Meters {
     metrics: Arc<Metrics>,
     known: RwLock<HashMap<(BindingId, LoadKey), Arc<Meter>>>,
+    /// For the revision of each binding that has decided last.
+    decisions: RwLock<HashMap<BindingId, DecisionCounters>>,
+}
+
+#[derive(Debug)]
+struct DecisionCounters {
+    revision: u32,
+    /// One for each of its possible decisions. All are created together, so that Prometheus sees a rare one rise from 0.
+    counters: Vec<Arc<Counter>>,
 }
 
 #[derive(Debug)]
@@ -31,7 +44,7 @@ pub(super) struct Took {
 
 impl Meters {
     pub(super) fn new(metrics: &Arc<Metrics>) -> Self {
-        Meters { metrics: Arc::clone(metrics), known: RwLock::default() }
+        Meters { metrics: Arc::clone(metrics), known: RwLock::default(), decisions: RwLock::default() }
     }
 
     /// Records a batch that has run.
@@ -53,6 +66,19 @@ impl Meters {
     /// Records a row that was rejected before it reached the model.
     pub(super) fn refused(&self, binding: &Compiled, error: &Error) {
         self.of(binding).binding.count(Outcome::Refused(error.class), 1);
+    }
+
+    /// Records a decision.
+    pub(super) fn decided(&self, Decided { decider, index }: &Decided) {
+        let revision = decider.revision;
+        if let Some(known) = self.decisions.read().get(&decider.binding).filter(|of| of.revision == revision)
+        {
+            return known.counters[*index].add(1);
+        }
+        let counter = |one: &Decision| self.metrics.decisions(&decider.name, &one.outcome, one.is_fallback);
+        let counters: Vec<_> = decider.decisions.iter().map(counter).collect();
+        counters[*index].add(1);
+        self.decisions.write().insert(decider.binding, DecisionCounters { revision, counters });
     }
 
     fn of(&self, binding: &Compiled) -> Arc<Meter> {

@@ -148,6 +148,7 @@ async fn put(service: &Service, caller: &Caller, request: v1::PutRequest) -> Res
         old: old(&map, outcome.old.as_ref())?,
         scores: scores.unwrap_or_default(),
         unscored: outcome.record.as_ref().map(|record| unscored(&map, record)).unwrap_or_default(),
+        decisions: rows::decisions(&map, &outcome),
         too_late: outcome.too_late,
         overwrote: outcome.overwrote,
         missed: map.missed_read(&outcome),

@@ -82,8 +82,8 @@ fn binding(binding: &Binding) -> v1::BindingDescription {
         id: binding.id.0,
         name: binding.name.clone(),
         map: binding.spec.map.clone(),
-        model_name: binding.spec.model.name.clone(),
-        model_version: binding.model_version,
+        model_name: binding.spec.model_name().unwrap_or_default().to_owned(),
+        model_version: binding.model_version.unwrap_or_default(),
         columns: binding.spec.outputs.keys().cloned().collect(),
     }
 }

@@ -31,10 +31,19 @@ pub(super) fn written(map: &MapView, outcome: Result<Outcome>, with_row: bool) -
         scores,
         row,
         unscored,
+        decisions: decisions(map, &outcome),
         too_late: outcome.too_late,
         overwrote: outcome.overwrote,
         missed: map.missed_read(&outcome),
     })
+}
+
+/// Encodes the decisions of the row that a write has stored.
+pub fn decisions(map: &MapView, outcome: &Outcome) -> Vec<v1::DecisionValue> {
+    let values = outcome.record.iter().flat_map(|record| map.decisions(record));
+    values
+        .map(|(column, value)| v1::DecisionValue { column: column.to_owned(), value: value.to_owned() })
+        .collect()
 }
 
 /// Encodes the result of a read.

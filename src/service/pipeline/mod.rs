@@ -31,7 +31,7 @@ pub(super) use self::{
 };
 pub use self::{
     bulk::Bulk,
-    encoding::{named_scores, record, stored, unscored},
+    encoding::{decisions, named_scores, record, stored, unscored},
     operation::schema_to_update,
     single::Done,
 };

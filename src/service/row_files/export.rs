@@ -43,7 +43,7 @@ impl Exporter {
     /// Fails for a plain map.
     pub fn new(map: &Description, format: Format) -> Result<Self> {
         let schema = map.require_schema()?.clone();
-        let bindings: Vec<String> = map.bindings.iter().map(|binding| binding.name.clone()).collect();
+        let bindings: Vec<String> = map.scoring_bindings().map(|binding| binding.name.clone()).collect();
         let models: Vec<String> = bindings.iter().map(|name| format!("{MODEL}{name}")).collect();
         let key = (map.key_name.as_deref().unwrap_or("__key"), parquet::key_column(map.key_kind));
         let mut columns = vec![key, (AFFINITY, Kind::Str)];

@@ -340,6 +340,7 @@ impl<'p> World<'p> {
                 | Effect::Fill(_)
                 | Effect::Exchange { .. }
                 | Effect::Incident(..)
+                | Effect::Decided(_)
                 | Effect::Untimely(..)
                 | Effect::ReadLog { .. }
                 | Effect::Differ(_)) => {

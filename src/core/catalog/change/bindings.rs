@@ -4,34 +4,35 @@
 use std::sync::Arc;
 
 use super::{jobs, listing, models::check_deployed, take};
-use crate::catalog::{Binding, BindingFile, BindingSpec, Catalog, MAX_BINDINGS_OF_A_MAP, Map, Target};
+use crate::catalog::{
+    Binding, BindingFile, BindingSpec, Catalog, MAX_BINDINGS_OF_A_MAP, Map, ModelReference, ModelVersion,
+    Target,
+};
 use embergrid_base::types::{BindingId, Error, Result};
 
 /// Adds or replaces a binding. [`claim_columns`] completes it.
 pub(in crate::catalog) fn apply(catalog: &mut Catalog, file: BindingFile) -> Result<()> {
     let map = catalog.map(&file.spec.map)?;
-    let number = match file.spec.model.target {
-        Target::Version(number) => Some(number),
-        Target::Alias(_) => None,
-    };
-    check_deployed(catalog, &file.spec.model.name, number)?;
-    let version = catalog.resolve(&file.spec.model)?.clone();
+    let version = file.spec.model.as_ref().map(|model| resolve(catalog, model)).transpose()?;
+    let version = version.as_deref();
     let before = catalog.stored.bindings.get(&file.name).filter(|before| before.map == map.id);
     if before.is_some_and(|before| before.spec == file.spec) {
         return Ok(());
     }
     check_outputs(map, &file.spec)?;
-    let quantities = Binding::resolve_outputs(&file.spec, &version, before.map(Arc::as_ref))?;
+    let resolve = |version| Binding::resolve_outputs(&file.spec, version, before.map(Arc::as_ref));
+    let quantities = version.map(resolve).transpose()?.unwrap_or_default();
+    let revision = catalog.stored.bindings.get(&file.name).map_or(1, |before| before.next_revision());
     let map = map.id;
     let binding = match before {
         // Under the same id, the scores that rows have remain the binding's own (protocol rule 57).
         Some(present) if present.has_meaning_of(&file.spec, &quantities) => {
-            Binding { spec: file.spec, ..Binding::clone(present) }.with_version(&version)
+            Binding { spec: file.spec, revision, ..Binding::clone(present) }.with_version(version)
         }
         _ => {
             let former = before.map(|before| before.replaced()).unwrap_or_default();
             let id = BindingId(take(&mut catalog.next.binding, "binding")?);
-            Binding { former, ..Binding::new(id, file, map, quantities, &version) }
+            Binding { former, revision, ..Binding::new(id, file, map, quantities, version) }
         }
     };
     if let Some(before) = catalog.stored.bindings.insert(binding.name.clone(), Arc::new(binding)) {
@@ -40,15 +41,28 @@ pub(in crate::catalog) fn apply(catalog: &mut Catalog, file: BindingFile) -> Res
     Ok(())
 }
 
-/// Makes a binding the only owner of its columns: no other one may write them, and the others' former definitions lose them.
+fn resolve(catalog: &Catalog, model: &ModelReference) -> Result<Arc<ModelVersion>> {
+    let number = match model.target {
+        Target::Version(number) => Some(number),
+        Target::Alias(_) => None,
+    };
+    check_deployed(catalog, &model.name, number)?;
+    catalog.resolve(model).cloned()
+}
+
+/// Makes a binding the only owner of its columns: no other one may write them, and former definitions lose them. Its own keep
+/// those that hold its scores.
 pub(in crate::catalog) fn claim_columns(catalog: &mut Catalog, name: &str) -> Result<()> {
     let binding = catalog.binding(name)?.clone();
     check_owner(catalog, &binding)?;
-    let others = catalog.stored.bindings.values_mut();
-    let others =
-        others.filter(|other| other.map == binding.map && other.name != name && !other.former.is_empty());
-    for former in others.flat_map(|other| &mut Arc::make_mut(other).former) {
-        former.columns.retain(|column| !binding.spec.outputs.contains_key(column));
+    let all = catalog.stored.bindings.values_mut();
+    for other in all.filter(|other| other.map == binding.map && !other.former.is_empty()) {
+        let is_own = other.name == name;
+        let is_kept = |column: &String| {
+            (is_own && binding.spec.outputs.contains_key(column))
+                || binding.spec.columns().all(|claimed| claimed != column)
+        };
+        Arc::make_mut(other).former.iter_mut().for_each(|former| former.columns.retain(is_kept));
     }
     Ok(())
 }
@@ -59,7 +73,7 @@ fn check_outputs(map: &Map, spec: &BindingSpec) -> Result<()> {
         Error::invalid(format!("the map `{}` is plain: it has no columns to score", map.name))
             .hint("create the map with a schema")
     })?;
-    for column in spec.outputs.keys() {
+    for column in spec.columns() {
         if !schema.columns()[schema.require(column)?].is_score {
             let scores: Vec<_> = schema.columns().iter().filter(|column| column.is_score).collect();
             return Err(Error::invalid(format!("the column `{column}` is not a score")).hint(
@@ -79,7 +93,8 @@ fn check_outputs(map: &Map, spec: &BindingSpec) -> Result<()> {
 fn check_owner(catalog: &Catalog, Binding { name, spec, map, .. }: &Binding) -> Result<()> {
     let others = || catalog.bindings_of(*map).filter(|other| other.name != *name);
     for other in others() {
-        if let Some(column) = spec.outputs.keys().find(|column| other.spec.outputs.contains_key(*column)) {
+        if let Some(column) = spec.columns().find(|column| other.spec.columns().any(|taken| taken == *column))
+        {
             return Err(Error::conflict(format!(
                 "the score column `{column}` is written by the binding `{}`",
                 other.name

@@ -28,6 +28,10 @@ pub(super) fn start(catalog: &mut Catalog, asked: &Start<'_>) -> Change {
             asked.binding, asked.map
         )));
     }
+    if binding.spec.model.is_none() {
+        return Err(Error::invalid(format!("the binding `{}` has no model to score with", asked.binding))
+            .hint("a job makes no decisions: only writes do"));
+    }
     if let Some(bytes) = asked.condition.map(str::len).filter(|bytes| *bytes > MAX_CONDITION_BYTES) {
         return Err(Error::invalid(format!(
             "the condition has {bytes} bytes, more than {MAX_CONDITION_BYTES}"

@@ -7,8 +7,8 @@ use std::{
 
 use super::{Change, check_limit, listing};
 use crate::catalog::{
-    Binding, Catalog, MAX_ALIASES, MAX_MODEL_VERSIONS, MAX_MODELS, MAX_PORTS, Model, ModelVersion,
-    OutputSignature, Response, Target, check_name, name::referenced,
+    Binding, Catalog, MAX_ALIASES, MAX_MODEL_VERSIONS, MAX_MODELS, MAX_PORTS, Model, ModelReference,
+    ModelVersion, OutputSignature, Response, Target, check_name, name::referenced,
 };
 use embergrid_base::{
     resource::{Spec, binding::BindingSpec, model::check_alias},
@@ -100,11 +100,14 @@ fn point(model: &mut Model, alias: &str, version: u32) -> Result<Option<u32>> {
 /// Moves the bindings that refer to an alias of a model to the version that the alias names.
 pub(in crate::catalog) fn follow_aliases(catalog: &mut Catalog, name: &str) {
     let Some(model) = catalog.stored.models.get(name) else { return };
-    for binding in catalog.stored.bindings.values_mut().filter(|binding| binding.spec.model.name == name) {
-        let Target::Alias(alias) = &binding.spec.model.target else { continue };
+    for binding in
+        catalog.stored.bindings.values_mut().filter(|binding| binding.spec.model_name() == Some(name))
+    {
+        let Some(ModelReference { target: Target::Alias(alias), .. }) = &binding.spec.model else { continue };
         let version = model.aliases.get(alias).and_then(|version| model.versions.get(version));
-        if let Some(version) = version.filter(|version| version.version != binding.model_version) {
-            *binding = Arc::new(Binding::clone(binding).with_version(version));
+        if let Some(version) = version.filter(|version| Some(version.version) != binding.model_version) {
+            let next = Binding { revision: binding.next_revision(), ..Binding::clone(binding) };
+            *binding = Arc::new(next.with_version(Some(version)));
         }
     }
 }
@@ -126,7 +129,7 @@ pub(super) fn remove(catalog: &mut Catalog, name: &str, version: u32) -> Change 
         ))
         .hint("move the alias first: `embergrid model alias`"));
     }
-    if catalog.bindings().any(|binding| binding.spec.model.name == name && binding.model_version == version) {
+    if catalog.bindings().any(|binding| binding.model() == Some((name, version))) {
         return Err(referenced(&shown, BindingSpec::KIND));
     }
     model.versions.remove(&version);

@@ -3,11 +3,15 @@
 use std::sync::Arc;
 
 use super::{ChangeSet, Definition, KindInfo, Need, kind::Kind};
-use crate::catalog::{Action, Binding, BindingFile, Catalog, Command, change::bindings};
+use crate::catalog::{
+    Action, Binding, BindingFile, Catalog, Command,
+    change::{bindings, listing},
+};
 use embergrid_base::{
     resource::{
         Spec, SpecError,
         binding::{BindingSpec, BindingStatus},
+        decision::DecisionSpec,
         map::MapSpec,
         model::ModelSpec,
     },
@@ -43,11 +47,16 @@ impl Kind for BindingSpec {
 
     fn status(_: &Catalog, binding: &Binding, _: Timestamp) -> BindingStatus {
         let outputs = binding.quantities.iter().map(|(column, held)| (column.clone(), held.to_string()));
-        BindingStatus { model_version: binding.model_version, outputs: outputs.collect() }
+        BindingStatus {
+            revision: binding.revision,
+            model_version: binding.model_version,
+            outputs: outputs.collect(),
+        }
     }
 
     fn references<'a>(_: &'a Catalog, binding: &'a Binding) -> Vec<(&'static str, &'a str)> {
-        vec![(MapSpec::KIND, binding.spec.map.as_str()), (ModelSpec::KIND, binding.spec.model.name.as_str())]
+        let model = binding.spec.model_name().map(|name| (ModelSpec::KIND, name));
+        [(MapSpec::KIND, binding.spec.map.as_str())].into_iter().chain(model).collect()
     }
 
     fn to_see<'a>(_: &'a str, binding: Option<&'a Binding>) -> Need<'a> {
@@ -61,7 +70,7 @@ impl Kind for BindingSpec {
 
     /// Writers get the scores, so a binding runs the model on any input.
     fn to_refer<'a>(_: &Catalog, spec: &'a Self, _: Option<&Binding>) -> Vec<Action<'a>> {
-        vec![Action::Define(&spec.map), Action::Predict(&spec.model.name)]
+        [Action::Define(&spec.map)].into_iter().chain(spec.model_name().map(Action::Predict)).collect()
     }
 
     fn apply(catalog: &mut Catalog, spec: Self, definition: &Definition, _: &ChangeSet) -> Result<()> {
@@ -79,12 +88,16 @@ impl Kind for BindingSpec {
 
     fn changes(before: Option<&Binding>, after: &Binding) -> Vec<String> {
         let Binding { name, spec: BindingSpec { map, model, .. }, model_version, .. } = after;
-        let mut changes = vec![format!("it scores `{map}` with `{model}`, version {model_version}")];
-        if before.is_none_or(|before| before.id != after.id) {
+        let mut changes = Vec::new();
+        if let Some((model, version)) = model.as_ref().zip(*model_version) {
+            changes.push(format!("it scores `{map}` with `{model}`, version {version}"));
+        }
+        if model.is_some() && before.is_none_or(|before| before.id != after.id) {
             changes.push(format!(
                 "stored rows get its scores when they are written again, or from `embergrid job score {map} --binding {name}`"
             ));
         }
+        changes.extend(decision_changes(before, after));
         if let Some(before) = before.filter(|before| before.spec.map != *map) {
             changes.push(format!(
                 "it no longer scores `{}`: the scores that it has stored there stay, but lose their lineage",
@@ -93,6 +106,22 @@ impl Kind for BindingSpec {
         }
         changes
     }
+}
+
+/// The rules in their order, which a diff does not show, and the columns of decisions that are given up.
+fn decision_changes(before: Option<&Binding>, after: &Binding) -> impl Iterator<Item = String> {
+    let rules = after.spec.decision.iter().map(|decision| {
+        let rules = listing(decision.rules.iter().map(|rule| rule.name.as_str()));
+        format!("revision {} decides new writes by the rules {rules}, in this order", after.revision)
+    });
+    let written = before.and_then(|before| before.spec.decision.as_ref()).into_iter();
+    let dropped = written.flat_map(DecisionSpec::columns);
+    let dropped = dropped.filter(|column| after.spec.columns().all(|kept| kept != *column));
+    rules.chain(dropped.map(|column| {
+        format!(
+            "it no longer decides into `{column}`: a stored row loses that value when it is written again"
+        )
+    }))
 }
 
 impl Command {

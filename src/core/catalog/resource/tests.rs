@@ -154,7 +154,7 @@ fn an_alias_moves_together_with_the_binding_that_its_new_version_needs() {
     apply(&mut catalog, &moved.replace("outputs = ", "features = { area = 'radius * radius' }\noutputs = "))
         .unwrap();
     let binding = catalog.binding("screen").unwrap();
-    assert_eq!((binding.id, binding.model_version), (BindingId(1), 2));
+    assert_eq!((binding.id, binding.model_version), (BindingId(1), Some(2)));
 }
 
 #[test]

@@ -59,15 +59,14 @@ impl Primary<'_> {
         }
         let waiting = &self.primary.operations.waiting;
         let scoring = waiting.iter().filter(|(_, waiting)| waiting.scoring.is_some());
-        let is_enriched_otherwise = |map: &MapId| {
-            before
-                .maps
-                .get(map)
-                .zip(view.maps.get(map))
-                .is_some_and(|(before, after)| !before.enriches_like(after))
-        };
+        let is_computed_otherwise =
+            |map: &MapId| {
+                before.maps.get(map).zip(view.maps.get(map)).is_some_and(|(before, after)| {
+                    !before.enriches_like(after) || !before.decides_like(after)
+                })
+            };
         let affected = scoring.filter(|(_, waiting)| {
-            is_changed(waiting.op.request.map) || is_enriched_otherwise(&waiting.op.request.map)
+            is_changed(waiting.op.request.map) || is_computed_otherwise(&waiting.op.request.map)
         });
         let affected = affected.filter(|_| !Mutant::KeepsScoresAtCutover.is_on());
         let mut affected: Vec<OpId> = affected.map(|(id, _)| *id).collect();

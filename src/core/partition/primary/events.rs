@@ -110,13 +110,13 @@ impl<'a, 'b> Events<'a, 'b> {
         let value =
             with_scores(&plan.schema, &write.value, &plan.features(history, ready, time, Some(&source)))?
                 .into();
+        let is_too_late = untimely == Some(Untimely::TooLate);
         if is_dry_run {
-            return Ok(Write { value, ..write });
+            return Ok(Write { value, is_too_late, ..write });
         }
         self.log.head.entities.admit(map, record, HistoryChange::Event(event.clone()), definition.clone());
-        let is_too_late = untimely == Some(Untimely::TooLate);
         let event = AdmittedEvent { entity, event, definition, is_queued: false, is_too_late };
-        Ok(Write { value, event: Some(Box::new(event)), ..write })
+        Ok(Write { value, event: Some(Box::new(event)), is_too_late, ..write })
     }
 
     /// The features of an entity's committed events, as a row that has nothing else but their time.

@@ -306,12 +306,9 @@ impl<'a> Requests<'a> {
                 self.log().context.partition,
             )));
         }
-        if !view.bindings.is_empty() || view.rolling.is_some() || view.enricher.is_some() || is_dry_run {
-            return Step::Compute(
-                Write { value: value.clone(), lifetime, event: None, context: None },
-                view.clone(),
-                current,
-            );
+        let is_bound = !view.bindings.is_empty() || !view.deciders.is_empty();
+        if is_bound || view.rolling.is_some() || view.enricher.is_some() || is_dry_run {
+            return Step::Compute(Write::new(value.clone(), lifetime), view.clone(), current);
         }
         let new = self.scoring.operations.new_record(op, value, lifetime, false, SmallVec::new());
         Step::Complete(Completion::Change(Change::Put { map: op.request.map, old: current, new }))

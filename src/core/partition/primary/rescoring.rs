@@ -13,6 +13,7 @@ use crate::{
     binding::Scores,
     partition::{
         Change, Effect, ScoreTask, Ticket, View,
+        decisions::Undecided,
         kept::is_settled,
         rescore_queue::RowKey,
         score_requests::{Requester, ScoreSet},
@@ -106,7 +107,11 @@ impl Rescoring<'_> {
     /// Appends a score-only entry: the row version stays, and no binding runs (rule 10).
     fn add_scores(&mut self, row: &RowKey, record: &Record, mut scores: ScoreSet, effects: &mut Vec<Effect>) {
         let Some(map) = self.view.maps.get(&row.0) else { return };
-        let value = scored_or_refused(map, record.value(), &mut scores, &[]);
+        let mut value = scored_or_refused(map, record.value(), &mut scores, &[]);
+        if Mutant::LateScoreDecides.is_on() {
+            let undecided = Undecided { key: row.1.payload(), row: &value, known_series: usize::MAX };
+            value = map.decide(map.deciders.iter(), undecided).map_or(value, |(decided, _)| decided);
+        }
         let kept = record.lineage().filter(|kept| {
             let owner = map.owner(kept.binding).map_or(kept.binding, |owner| owner.id);
             scores.lineage().all(|added| added.binding != owner)

@@ -13,12 +13,14 @@ use super::operations::{Completion, Operations, WaitingOperation};
 use crate::{
     binding::{Compiled, Mode, OnDeadline, Scores},
     partition::{
-        Change, Effect, MapView, Op, Outcome, ScoreTask, Ticket,
+        Change, Effect, MapView, Op, Outcome, PutMode, ScoreTask, Ticket,
+        decisions::Undecided,
         kept::KeptScores,
         key_locks::{MapKeyHash, OpId},
         operation::{Operation, UnscoredWrite, Write},
         score_requests::{Requester, ScoreSet},
     },
+    rolling::Plan,
     store::{Lineage, Parts, Record},
 };
 
@@ -61,7 +63,7 @@ impl Scoring<'_> {
         let deadline_us = deadlines.min().filter(|_| sync_bindings().next().is_some());
         if deadline_us.is_none() && write.event.is_none() && self.is_next(&op, held) {
             let outgoing = write.take_outgoing();
-            let completion = self.assemble(&op, write, &map, ScoreSet::default(), replaced, &kept);
+            let completion = self.assemble(&op, write, &map, ScoreSet::default(), (replaced, &kept), effects);
             return self.operations.complete_with(
                 op,
                 held,
@@ -230,7 +232,7 @@ impl Scoring<'_> {
             queue.remove(index);
         }
         let outgoing = unscored.write.take_outgoing();
-        let completion = self.completion(&op, unscored).unwrap_or_else(Completion::refusal);
+        let completion = self.completion(&op, unscored, effects).unwrap_or_else(Completion::refusal);
         self.operations.complete_with(op, held, completion, outgoing, effects);
     }
 
@@ -239,21 +241,23 @@ impl Scoring<'_> {
         &self,
         op: &Operation,
         UnscoredWrite { write, map, scores }: UnscoredWrite,
+        effects: &mut Vec<Effect>,
     ) -> Result<Completion, Error> {
         let old = self.operations.log.latest(op.request.map, op.hash, op.request.key.packed());
         let kept = op.kept_scores(&map, old.as_ref(), &write.value);
-        self.assemble(op, write, &map, scores, old.as_ref(), &kept)
+        self.assemble(op, write, &map, scores, (old.as_ref(), &kept), effects)
     }
 
-    /// The row with the scores that it keeps and those that have come, or a refusal if a required one is missing.
+    /// The row with the scores that it keeps and those that have come, and with its decisions; or a refusal if a required
+    /// score is missing.
     fn assemble(
         &self,
         op: &Operation,
         write: Write,
         map: &MapView,
         mut scores: ScoreSet,
-        old: Option<&Record>,
-        kept: &KeptScores<'_>,
+        (old, kept): (Option<&Record>, &KeptScores<'_>),
+        effects: &mut Vec<Effect>,
     ) -> Result<Completion, Error> {
         scores.remove(|binding| kept.contains(binding));
         if let Some(late) = scores.missing().find(|binding| !is_optional(op, binding)) {
@@ -274,6 +278,7 @@ impl Scoring<'_> {
             }
             None => scored_value(map, &write.value, &scores, &kept.values)?,
         };
+        let value = self.with_decisions(op, &write, map, value, (old, kept), effects)?;
         let lineage: SmallVec<[Lineage<'_>; 2]> =
             kept.lineage.iter().copied().chain(scores.lineage()).collect();
         if op.request.op.is_read() {
@@ -292,6 +297,40 @@ impl Scoring<'_> {
             (None, Some(too_late)) => Completion::Overwrite { change, too_late },
             (None, None) => Completion::Scored(change),
         })
+    }
+
+    /// The scored row of a write with the decisions that it does not keep. History gets none.
+    fn with_decisions(
+        &self,
+        op: &Operation,
+        write: &Write,
+        map: &MapView,
+        scored: Vec<u8>,
+        (old, kept): (Option<&Record>, &KeptScores<'_>),
+        effects: &mut Vec<Effect>,
+    ) -> Result<Vec<u8>, Error> {
+        let is_history =
+            write.is_pending() || matches!(op.request.op, Op::Put { mode: PutMode::History, .. });
+        if is_history || map.deciders.len() == kept.decided.len() {
+            return Ok(scored);
+        }
+        let (log, id) = (&self.operations.log, op.request.map);
+        let was_too_late = |(plan, old): (&Arc<Plan>, &Record)| log.was_too_late(id, plan, old);
+        let known_series = match write.is_too_late || map.rolling.as_ref().zip(old).is_some_and(was_too_late)
+        {
+            true => 0,
+            false => log.head.definitions.get(&id).map_or(0, |definition| definition.ready),
+        };
+        let deciders = map.deciders.iter().filter(|decider| !kept.decided.contains(&decider.binding));
+        match map.decide(deciders, Undecided { key: op.request.key.payload(), row: &scored, known_series }) {
+            Ok((value, decided)) => {
+                effects.extend(decided.into_iter().filter(|_| !op.request.op.is_read()).map(Effect::Decided));
+                Ok(value)
+            }
+            // An admitted event is stored in any case (rule 29).
+            Err(_) if write.event.is_some() => Ok(scored),
+            Err(error) => Err(error),
+        }
     }
 }
 

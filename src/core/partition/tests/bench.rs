@@ -11,8 +11,8 @@ use crate::{
         ModelKind, ModelVersion, Node, NullPolicy, OutputRole, OutputSignature, Replica,
     },
     partition::{
-        Body, Change, Core, Effect, Entry, Exchange, Frame, Input, JobBatch, JobWork, Limits, MapView, Op,
-        Origin, Outcome, Part, PutMode, Request, ScoredRow, Setup, Ticket, Timing, Ttl, View,
+        Body, Change, Core, Decided, Effect, Entry, Exchange, Frame, Input, JobBatch, JobWork, Limits,
+        MapView, Op, Origin, Outcome, Part, PutMode, Request, ScoredRow, Setup, Ticket, Timing, Ttl, View,
     },
     store::Record,
 };
@@ -352,6 +352,7 @@ pub(crate) fn line(effect: &Effect) -> String {
         Effect::Incident(_, incident) => format!("{incident:?}"),
         Effect::Propose { epoch, change, .. } => format!("propose {change:?} at {epoch}"),
         Effect::Fill(kind) => kind.name().to_owned(),
+        Effect::Decided(Decided { decider, index }) => format!("decided {}", decider.decisions[*index].rule),
         Effect::Untimely(_, how) => how.name().to_owned(),
         Effect::ReadLog { range, .. } => format!("read {range:?}"),
         Effect::Differ(difference) => format!("differ {difference:?}"),

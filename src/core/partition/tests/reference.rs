@@ -149,6 +149,7 @@ impl Reference {
                 | Effect::Fill(_)
                 | Effect::Exchange { .. }
                 | Effect::Incident(..)
+                | Effect::Decided(_)
                 | Effect::Untimely(..) => {
                     panic!("it is alone")
                 }

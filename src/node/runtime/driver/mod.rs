@@ -203,6 +203,7 @@ impl Driver {
             Effect::Incident(map, incident) => {
                 incidents::count(shared.metrics.enrichment(), &map.name, &incident)
             }
+            Effect::Decided(decided) => shared.meters.decided(&decided),
             Effect::Fill(kind) => shared.metrics.fills(kind.name()).add(1),
             Effect::Differ(difference) => {
                 shared.metrics.differences().add(1);

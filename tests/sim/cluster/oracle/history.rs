@@ -9,7 +9,7 @@ use embergrid_core::partition::{Answer, Change, Entry, Request, View};
 use embergrid_core::store::Record;
 
 use super::recoveries::OfferedLog;
-use super::{Verdict, cutover, effects, ensure, once, rolling, scores, sources};
+use super::{Verdict, cutover, decisions, effects, ensure, once, rolling, scores, sources};
 use crate::{payments, purchases, readings};
 
 pub(crate) type Rows = BTreeMap<(MapId, Vec<u8>), Record>;
@@ -215,6 +215,7 @@ impl Timeline {
         {
             let said = scores::check_kept(self, change)
                 .unwrap_or_else(|| scores::check(self, *map, new).and_then(|()| cutover::note(self, new)));
+            let said = said.and_then(|()| decisions::check(self, change));
             said.map_err(|broken| format!("{broken}: {entry:?}"))?;
         }
         self.scored_late += u64::from(matches!(change, Change::Scored { .. }) && !self.is_backfill(change));

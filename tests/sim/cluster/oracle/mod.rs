@@ -7,6 +7,7 @@ mod context;
 pub(crate) mod copies;
 mod cutover;
 pub(crate) mod debts;
+mod decisions;
 mod effects;
 pub(crate) mod errors;
 pub(crate) mod expiry;

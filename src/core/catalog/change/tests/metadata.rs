@@ -86,7 +86,8 @@ pub(super) fn alias(version: u32) -> Command {
 pub(super) fn binding(name: &str, column: &str, model: &str) -> BindingFile {
     let spec = BindingSpec {
         map: "screening".into(),
-        model: model.parse().unwrap(),
+        model: Some(model.parse().unwrap()),
+        decision: None,
         mode: Mode::Sync,
         deadline_ms: 50,
         on_deadline: OnDeadline::Reject,
@@ -293,16 +294,16 @@ fn malformed_signatures_are_refused() {
 fn bindings_follow_their_alias() {
     let mut catalog = toured();
     let binding = |catalog: &Catalog| catalog.binding("screen").unwrap().clone();
-    assert_eq!((binding(&catalog).id, binding(&catalog).model_version), (BindingId(1), 1));
+    assert_eq!((binding(&catalog).id, binding(&catalog).model_version), (BindingId(1), Some(1)));
     catalog.apply(&add(2, None)).unwrap();
-    assert_eq!(binding(&catalog).model_version, 1);
+    assert_eq!(binding(&catalog).model_version, Some(1));
     assert_eq!(catalog.apply(&alias(2)), applied(Outcome::Changed));
-    assert_eq!((binding(&catalog).id, binding(&catalog).model_version), (BindingId(1), 2));
+    assert_eq!((binding(&catalog).id, binding(&catalog).model_version), (BindingId(1), Some(2)));
     let version = catalog.version;
     assert_eq!(catalog.apply(&alias(2)), applied(Outcome::Unchanged));
     assert_eq!(catalog.version, version);
     catalog.apply(&add(3, Some("champion"))).unwrap();
-    assert_eq!(binding(&catalog).model_version, 3);
+    assert_eq!(binding(&catalog).model_version, Some(3));
 }
 
 #[test]
@@ -374,11 +375,11 @@ fn a_binding_of_things_that_are_not_there_is_refused() {
         "not_found: binding `second`: there is no map `screning` (did you mean `screening`?)"
     );
     assert_eq!(
-        refusal(&|spec| spec.model = "cancr@1".parse().unwrap()),
+        refusal(&|spec| spec.model = "cancr@1".parse().ok()),
         "not_found: binding `second`: there is no model `cancr` (did you mean `cancer`?)"
     );
     assert_eq!(
-        refusal(&|spec| spec.model = "cancer@champio".parse().unwrap()),
+        refusal(&|spec| spec.model = "cancer@champio".parse().ok()),
         "not_found: binding `second`: model `cancer`: there is no alias `champio` (did you mean `champion`?)"
     );
     assert_eq!(
@@ -470,8 +471,8 @@ proptest! {
             let mut claimed = std::collections::BTreeSet::new();
             for binding in catalog.bindings() {
                 prop_assert_eq!(catalog.map(&binding.spec.map).unwrap().id, binding.map);
-                let version = catalog.resolve(&binding.spec.model).unwrap().version;
-                prop_assert_eq!(version, binding.model_version);
+                let version = catalog.resolve(binding.spec.model.as_ref().unwrap()).unwrap().version;
+                prop_assert_eq!(Some(version), binding.model_version);
                 for column in binding.spec.outputs.keys() {
                     prop_assert!(claimed.insert((binding.map, column.clone())));
                 }

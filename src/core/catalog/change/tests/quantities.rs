@@ -45,7 +45,7 @@ impl Bound {
         let mut after = self.0.clone();
         after.apply(command)?;
         let binding = after.binding("screen")?;
-        let version = after.model_version("cancer", binding.model_version)?;
+        let version = after.model_of(binding)?.unwrap();
         let location = binding.quantities["malignant"].locate(version)?;
         self.0 = after;
         Ok((location.element, location.is_complement))

@@ -2,6 +2,7 @@
 //! tests hold them back, repeat them and drop them.
 
 mod computed;
+mod decisions;
 mod definitions;
 mod deliveries;
 mod labels;
@@ -47,7 +48,7 @@ fn payments(parts: &[&str]) -> Command {
             {{ name = 'is_fraud', type = 'bool', nullable = true, label = true }},
             {{ name = 'loss', type = 'i64', nullable = true, label = true }},
         ]
-        scores = [{{ name = 'risk', type = 'f32' }}]
+        scores = [{{ name = 'risk', type = 'f32' }}, {{ name = 'decision', type = 'str' }}, {{ name = 'rule', type = 'str' }}]
         {}",
         parts.concat()
     );

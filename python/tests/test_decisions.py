@@ -1,0 +1,52 @@
+"""Decisions equal DuckDB's `CASE` over the stored rows, and are in every kind of reply."""
+
+import json
+import urllib.request
+
+import duckdb
+import pytest
+
+RULES = [
+    {"name": "small", "when": "amount < 10", "then": "approve"},
+    {"name": "high", "when": "risk > 0.6", "then": "decline"},
+    {"name": "odd", "when": "risk > 0.3 or note = 'new'", "then": "review"},
+]
+
+
+@pytest.fixture
+def noted(frame):
+    return frame.assign(note=[[None, "new", "old"][at % 3] for at in range(len(frame))])
+
+
+@pytest.fixture
+def orders(grid, name, bind, noted):
+    bind(noted)
+    stored, [binding] = grid.get("map", name), [one for one in grid.resources("binding") if one["spec"]["map"] == name]
+    stored["spec"]["scores"] += [{"name": "decision", "type": "str"}, {"name": "rule", "type": "str"}]
+    outcomes = {"otherwise": "approve", "fallback": "review"}
+    binding["spec"]["decision"] = {"column": "decision", "rule_column": "rule", "rules": RULES} | outcomes
+    grid.apply([stored, binding])
+    # Binding the model again must not drop the rules.
+    return bind(noted)
+
+
+def test_decisions_equal_sql_over_the_rows(orders, noted):
+    replied = orders.put_all(noted)
+    rows = orders.query("true").to_arrow()
+    outcome = " ".join(f"when {rule['when']} then '{rule['then']}'" for rule in RULES)
+    rule = " ".join(f"when {rule['when']} then '{rule['name']}@2'" for rule in RULES)
+    query = f"select id, decision, rule, case {outcome} else 'approve' end, case {rule} else 'otherwise@2' end from t"
+    compared = {row[0]: row[1:] for row in duckdb.from_arrow(rows).query("t", query).fetchall()}
+    assert len(compared) == len(noted)
+    assert all(row[:2] == row[2:] for row in compared.values())
+    assert {row[1] for row in compared.values()} == {"small@2", "high@2", "odd@2", "otherwise@2"}
+    assert list(zip(replied.decision, replied.rule, strict=True)) == [compared[key][:2] for key in noted.id]
+
+
+def test_one_write_has_its_decision_in_python_and_over_http(orders, name, address):
+    row, expected = {"amount": 1.0, "country": "DE"}, {"decision": "approve", "rule": "small@2"}
+    assert orders.put(1, row).scores.items() >= expected.items()
+    headers = {"Content-Type": "application/json"}
+    put = urllib.request.Request(f"http://{address}/v1/maps/{name}/rows/2", json.dumps(row).encode(), headers, method="PUT")
+    with urllib.request.urlopen(put) as reply:
+        assert json.load(reply)["decisions"] == expected

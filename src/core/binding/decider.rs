@@ -1,0 +1,159 @@
+//! The rules of a binding, compiled: a decision list with SQL's three-valued logic (protocol rule 78).
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use super::compile::check_readable;
+use crate::{
+    catalog::{Binding, Catalog, Map, Mode},
+    expr::{Predicate, Source},
+};
+use embergrid_base::{
+    mutant::Mutant,
+    resource::decision::{DecisionSpec, OTHERWISE, RuleSpec},
+    row::{CONTEXT, Kind, Schema},
+    types::{BindingId, Error, Result},
+};
+
+/// The compiled `[decision]` of one revision of a binding. Column indices refer to the map's present schema.
+#[derive(Debug)]
+pub struct Decider {
+    /// The binding's id.
+    pub binding: BindingId,
+    /// The binding's name.
+    pub name: Arc<str>,
+    /// The binding's revision.
+    pub revision: u32,
+    /// The column of the outcome.
+    pub column: usize,
+    /// The column of the rule.
+    pub rule_column: Option<usize>,
+    /// Its possible decisions: for each rule its match and then its fallback, and last that of `otherwise`.
+    pub decisions: Vec<Decision>,
+    /// The columns that its rules read, without scores, in ascending order.
+    pub inputs: Vec<usize>,
+    /// The score columns that its rules read, in ascending order.
+    pub scores: Vec<usize>,
+    conditions: Vec<Predicate>,
+}
+
+/// One possible result of a [`Decider`].
+#[derive(Debug, PartialEq, Eq)]
+pub struct Decision {
+    /// The outcome, such as `decline`.
+    pub outcome: String,
+    /// The rule and the revision: `high@7`, `high@7:fallback` or `otherwise@7`.
+    pub rule: String,
+    /// Whether the rule could not be evaluated.
+    pub is_fallback: bool,
+}
+
+impl Decider {
+    /// Compiles the rules of a binding of `catalog`; none if it has none.
+    ///
+    /// # Errors
+    /// `invalid` or `conflict` if a column of the decision is not text, or a rule is no condition or reads what is not known
+    /// when the row is written.
+    pub fn compile(catalog: &Catalog, binding: &Binding) -> Result<Option<Decider>> {
+        let compiled = binding.spec.decision.as_ref().map(|spec| compile(catalog, binding, spec));
+        compiled.transpose().map_err(|error| error.within(format_args!("binding `{}`", binding.name)))
+    }
+
+    /// The index in [`decisions`](Self::decisions) for a row. `is_missing` says whether a column is null because its value could
+    /// not be had.
+    pub fn decide(&self, row: &Source<'_>, is_missing: impl Fn(usize) -> bool) -> usize {
+        for (at, condition) in self.conditions.iter().enumerate() {
+            match condition.test(row) {
+                Ok(Some(true)) => return 2 * at,
+                Ok(Some(false)) => {}
+                Ok(None) if !condition.columns().any(&is_missing) || Mutant::MissingIsFalse.is_on() => {}
+                Ok(None) | Err(_) => return 2 * at + 1,
+            }
+        }
+        2 * self.conditions.len()
+    }
+
+    /// The columns that it writes.
+    pub fn columns(&self) -> impl Iterator<Item = usize> + use<> {
+        std::iter::once(self.column).chain(self.rule_column)
+    }
+}
+
+fn compile(catalog: &Catalog, binding: &Binding, spec: &DecisionSpec) -> Result<Decider> {
+    let map = catalog.map(&binding.spec.map)?;
+    let schema = map.schema().ok_or_else(|| Error::internal("a plain map has a binding"))?;
+    let condition = |rule: &RuleSpec| {
+        condition(catalog, map, schema, &rule.when)
+            .map_err(|error| error.within(format_args!("rule `{}`", rule.name)))
+    };
+    let conditions = spec.rules.iter().map(condition).collect::<Result<Vec<_>>>()?;
+    let read: BTreeSet<usize> = conditions.iter().flat_map(Predicate::columns).collect();
+    let (scores, inputs) = read.into_iter().partition(|at| schema.columns()[*at].is_score);
+    Ok(Decider {
+        binding: binding.id,
+        name: binding.name.as_str().into(),
+        revision: binding.revision,
+        column: text_column(schema, &spec.column)?,
+        rule_column: spec.rule_column.as_deref().map(|name| text_column(schema, name)).transpose()?,
+        decisions: decisions(spec, binding.revision),
+        inputs,
+        scores,
+        conditions,
+    })
+}
+
+fn decisions(spec: &DecisionSpec, revision: u32) -> Vec<Decision> {
+    let decision = |rule: &str, outcome: &str, is_fallback: bool| Decision {
+        outcome: outcome.to_owned(),
+        rule: format!("{rule}@{revision}{}", if is_fallback { ":fallback" } else { "" }),
+        is_fallback,
+    };
+    let of_rule = |rule: &RuleSpec| {
+        [decision(&rule.name, &rule.then, false), decision(&rule.name, &spec.fallback, true)]
+    };
+    spec.rules.iter().flat_map(of_rule).chain([decision(OTHERWISE, &spec.otherwise, false)]).collect()
+}
+
+fn text_column(schema: &Schema, name: &str) -> Result<usize> {
+    let at = schema.require(name)?;
+    match schema.columns()[at].kind {
+        Kind::Str => Ok(at),
+        kind => Err(Error::invalid(format!("[decision]: the score column `{name}` is {kind}, not str"))
+            .hint("declare another score column, of the type `str`")),
+    }
+}
+
+fn condition(catalog: &Catalog, map: &Map, schema: &Schema, text: &str) -> Result<Predicate> {
+    let condition = Predicate::parse(text, &map.scope())?;
+    let active = map.active_columns();
+    for at in condition.columns() {
+        let column = &schema.columns()[at];
+        if column.is_score {
+            check_awaited(catalog, map, &column.name)?;
+        } else if !column.is_hidden() {
+            check_readable(map, schema, &active, at)?;
+        } else if column.name != CONTEXT {
+            return Err(Error::invalid(format!("the column `{}` is hidden", column.name))
+                .hint(format!("of the hidden columns, rules may read only `{CONTEXT}`")));
+        }
+    }
+    Ok(condition)
+}
+
+/// Refuses a score column that is null whenever a write is decided.
+fn check_awaited(catalog: &Catalog, map: &Map, column: &str) -> Result<()> {
+    let mut bindings = catalog.bindings_of(map.id);
+    match bindings.find(|binding| binding.spec.columns().any(|written| written == column)) {
+        None => Err(Error::conflict(format!("no binding would write the score column `{column}`"))
+            .hint("bind a model to it with `mode = \"sync\"`, or change the rule first")),
+        Some(writer) if !writer.spec.outputs.contains_key(column) => {
+            Err(Error::invalid(format!("the column `{column}` holds a decision, which rules cannot read"))
+                .hint("repeat the condition of that decision"))
+        }
+        Some(writer) if writer.spec.mode == Mode::Async => Err(Error::conflict(format!(
+            "the score `{column}` would come after the decision, because the binding `{}` is async",
+            writer.name
+        ))
+        .hint("give that binding `mode = \"sync\"`, or change the rule first")),
+        Some(_) => Ok(()),
+    }
+}

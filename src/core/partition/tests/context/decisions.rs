@@ -1,0 +1,217 @@
+//! Rule 78: a write is decided once, and a missing value is not false.
+
+use embergrid_base::types::{Epoch, Error};
+
+use super::*;
+use crate::{
+    binding::{Score, ScoreValue, admit},
+    catalog::BindingFile,
+    partition::{Outcome, Ticket},
+};
+
+const MODEL: &str = "model = 'fraud@champion'\non_deadline = 'store_unscored'\noutputs = { risk = 'p[0]' }";
+const TWICE: &str = "computed = [{ name = 'twice', expr = '2 * sales' }]\n";
+
+/// A binding whose rules `r0`, `r1`, .. decline.
+fn binding(name: &str, head: &str, conditions: &[&str]) -> Command {
+    let rule = |(at, when)| format!("{{ name = 'r{at}', when = \"{when}\", then = 'decline' }}");
+    let rules = conditions.iter().enumerate().map(rule).collect::<Vec<_>>().join(", ");
+    let decision = format!(
+        "[decision]\ncolumn = 'decision'\nrule_column = 'rule'\nrules = [{rules}]\notherwise = 'approve'\nfallback = 'review'"
+    );
+    let decision = if conditions.is_empty() { "" } else { &decision };
+    let text = format!("format = 1\nname = '{name}'\nmap = 'payments'\n{head}\n{decision}");
+    Command::apply_binding(&BindingFile::parse("test", &text).unwrap())
+}
+
+impl Payments {
+    fn deciding(parts: &[&str], head: &str, conditions: &[&str]) -> Self {
+        let mut map = Payments::new(parts);
+        map.apply(binding("fraud", head, conditions));
+        map
+    }
+
+    fn score(&mut self, nonce: u64, risk: Result<f32, Error>) {
+        let column = self.schema().require("risk").unwrap();
+        let result = risk.map(|risk| [Score { column, value: ScoreValue::F32(risk) }].into_iter().collect());
+        self.input(Input::Scored { ticket: Ticket { epoch: Epoch(1), nonce }, result });
+    }
+
+    fn decided(&self, record: &Record) -> String {
+        let view = &self.bench.core.view().maps[&PAYMENTS];
+        view.decisions(record).map(|(_, text)| text).collect::<Vec<_>>().join(" ")
+    }
+
+    /// The outcome and the rule of a stored row.
+    fn decision(&self, row: &str) -> String {
+        self.decided(&self.record(row).unwrap())
+    }
+
+    fn risk(&self, row: &str) -> Option<f32> {
+        let (record, schema) = (self.record(row).unwrap(), self.schema());
+        RowRef::new(schema, record.value()).unwrap().f32(schema.require("risk").unwrap())
+    }
+
+    fn refusal(&self, command: &Command) -> String {
+        admit(&self.bench.catalog, command).map(drop).unwrap_err().message.into_owned()
+    }
+}
+
+#[test]
+fn the_first_true_rule_decides_and_an_ordinary_null_does_not_match() {
+    let mut map = Payments::deciding(&[], "", &["amount > 100", "amount > 10", "10 / amount > 10"]);
+    for (amount, expected) in [
+        (Scalar::I64(101), "decline r0@1"),
+        (Scalar::I64(11), "decline r1@1"),
+        (Scalar::I64(1), "approve otherwise@1"),
+        (Scalar::I64(0), "review r2@1:fallback"),
+        (Scalar::Null, "approve otherwise@1"),
+    ] {
+        map.pay("a1", &[("amount", amount)]);
+        assert_eq!(map.decision("a1"), expected, "{amount}");
+    }
+}
+
+#[test]
+fn a_score_that_is_refused_or_nan_is_missing() {
+    let mut map = Payments::deciding(&[ROLLING], MODEL, &["risk > 0.9"]);
+    let results = [Ok(0.95), Ok(0.5), Ok(f32::NAN), Err(Error::invalid("no")), Err(Error::overloaded("no"))];
+    let decide = |(nonce, risk): (u64, _)| {
+        map.begin(&format!("a{nonce}"));
+        map.score(nonce, risk);
+        map.decision(&format!("a{nonce}"))
+    };
+    let decisions: Vec<_> = (1..).zip(results).map(decide).collect();
+    assert_eq!(decisions[..2], ["decline r0@1", "approve otherwise@1"]);
+    assert_eq!(decisions[2..], ["review r0@1:fallback"; 3]);
+}
+
+#[test]
+fn a_late_score_gives_the_fallback_and_does_not_change_it() {
+    let mut map = Payments::deciding(&[], MODEL, &["risk is null and amount > 5", "risk > 0.9"]);
+    map.pay("a1", &[]);
+    map.wait_until(60);
+    assert_eq!((map.risk("a1"), &*map.decision("a1")), (None, "review r1@1:fallback"));
+    map.score(2, Ok(0.1));
+    assert_eq!((map.risk("a1"), &*map.decision("a1")), (Some(0.1), "review r1@1:fallback"));
+    map.pay("a2", &[("amount", Scalar::I64(6))]);
+    map.wait_until(120);
+    assert_eq!(map.decision("a2"), "decline r0@1", "an earlier rule refines the fallback");
+    map.update("a2", "SET loss = 6");
+    map.score(5, Ok(0.1));
+    assert_eq!((map.risk("a2"), &*map.decision("a2")), (Some(0.1), "decline r0@1"));
+}
+
+#[test]
+fn a_missed_read_is_missing_and_so_is_what_is_computed_from_it() {
+    for (when, missed) in [
+        ("blocked", "review r0@1:fallback"),
+        ("sales > 5", "review r0@1:fallback"),
+        ("twice > 5", "review r0@1:fallback"),
+        ("amount > 5 and blocked", "approve otherwise@1"),
+        ("__context <> 'served'", "decline r0@1"),
+    ] {
+        let mut map = Payments::deciding(&[TWICE, ROLLING, SALES, BLOCKED], "", &[when]);
+        map.pay("a1", &[("shop", Scalar::Null)]);
+        assert_eq!(map.decision("a1"), "approve otherwise@1", "{when}");
+        map.begin("a2");
+        map.wait_until(50);
+        assert_eq!(map.decision("a2"), missed, "{when}");
+    }
+}
+
+#[test]
+fn features_of_an_event_that_is_too_late_or_that_await_a_backfill_are_missing() {
+    let mut map = Payments::deciding(&[ROLLING], "", &["n > 5", "shop = 'x'"]);
+    map.pay("a1", &[]);
+    map.pay("a2", &[("time", at(-2_001))]);
+    assert_eq!([map.decision("a1"), map.decision("a2")], ["approve otherwise@1", "review r0@1:fallback"]);
+    map.update("a2", "SET shop = 't'");
+    assert_eq!(map.decision("a2"), "review r0@1:fallback");
+
+    map.apply(payments(&[
+        &ROLLING.replace("}]", "}, { name = 'most', agg = 'max', of = 'amount', over = '5s' }]")
+    ]));
+    map.apply(binding("fraud", "", &["most > 5"]));
+    map.pay("a3", &[]);
+    assert_eq!(map.decision("a3"), "review r0@2:fallback");
+}
+
+#[test]
+fn a_decision_is_kept_until_an_input_changes_and_is_then_scored_by_the_same_revision() {
+    let mut map = Payments::deciding(&[], MODEL, &["risk > 0.9 and shop <> 'x'"]);
+    map.begin("a1");
+    map.score(1, Ok(0.95));
+    map.bench.deploy(2);
+    map.apply(binding("fraud", MODEL, &["risk > 0.99 and shop <> 'x'"]));
+    map.update("a1", "SET loss = 1");
+    map.pay("a1", &[]);
+    assert_eq!((map.risk("a1"), &*map.decision("a1")), (Some(0.95), "decline r0@1"));
+    assert_eq!(map.update("a1", "SET shop = 't'"), ["score 2"]);
+    map.score(2, Ok(0.96));
+    assert_eq!((map.risk("a1"), &*map.decision("a1")), (Some(0.96), "approve otherwise@3"));
+}
+
+#[test]
+fn rules_follow_the_scores_of_another_binding() {
+    let mut map = Payments::deciding(&[], MODEL, &[]);
+    map.apply(binding("policy", "", &["risk > 0.9"]));
+    map.begin("a1");
+    map.score(1, Ok(0.95));
+    assert_eq!(map.decision("a1"), "decline r0@1");
+    map.update("a1", "SET amount = 2");
+    map.score(2, Ok(0.5));
+    assert_eq!(map.decision("a1"), "approve otherwise@1");
+
+    let deletion = map.refusal(&Command::delete("binding", "fraud"));
+    assert_eq!(deletion, "binding `policy`: rule `r0`: no binding would write the score column `risk`");
+    assert!(map.refusal(&binding("fraud", &format!("{MODEL}\nmode = 'async'"), &[])).contains("is async"));
+}
+
+#[test]
+fn a_write_that_waits_during_a_cut_over_gets_the_new_rules() {
+    let mut map = Payments::deciding(&[], MODEL, &["risk > 0.9"]);
+    map.begin("a1");
+    assert_eq!(map.apply(binding("fraud", MODEL, &["risk > 0.1"])), ["score 2"]);
+    map.score(2, Ok(0.5));
+    assert_eq!(map.decision("a1"), "decline r0@2");
+}
+
+#[test]
+fn history_and_older_rows_have_no_decision_until_a_live_put() {
+    let mut map = Payments::deciding(&[], "", &["amount > 0"]);
+    map.write(map.payment("a1", PutMode::History, &[]));
+    map.update("a1", "SET loss = 1");
+    assert_eq!(map.decision("a1"), "");
+    map.pay("a1", &[]);
+    map.write(map.payment("a1", PutMode::History, &[]));
+    assert_eq!(map.decision("a1"), "decline r0@1", "history that changes nothing keeps it");
+}
+
+#[test]
+fn a_redacted_reply_has_the_outcome_without_the_rule() {
+    let mut map = Payments::deciding(&[], "", &["amount > 0"]);
+    map.pay("a1", &[]);
+    let outcome = Outcome { record: map.record("a1"), ..Outcome::default() };
+    let redacted = map.bench.core.view().maps[&PAYMENTS].redact(Ok(outcome)).unwrap();
+    assert_eq!(map.decided(&redacted.record.unwrap()), "decline");
+}
+
+#[test]
+fn rules_read_only_what_is_known_at_the_write() {
+    let map = Payments::deciding(&[ROLLING], "", &["n > 5"]);
+    for (when, part) in [
+        ("is_fraud", "is a label"),
+        ("is_fraud_at is null", "the time of the label"),
+        ("amont > 1", "`amont`"),
+        ("amount", "not a condition"),
+        ("risk > 0.5", "no binding would write"),
+        ("decision = 'x'", "holds a decision"),
+        ("__created > 1", "hidden"),
+    ] {
+        let refusal = map.refusal(&binding("fraud", "", &[when]));
+        assert!(refusal.starts_with("binding `fraud`: rule `r0`: ") && refusal.contains(part), "{refusal}");
+    }
+    assert!(map.refusal(&payments(&[&ROLLING.replace("'n'", "'m'")])).contains("the rolling feature `n`"));
+    assert!(map.refusal(&binding("other", "", &["true"])).contains("is written by the binding `fraud`"));
+}

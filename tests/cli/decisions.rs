@@ -1,0 +1,89 @@
+//! Decisions on the command line, by the example of their guide.
+
+use std::fs;
+
+use serde_json::{Value, json};
+
+use crate::process::{Ended, Node, embergrid};
+
+const GUIDE: &str = include_str!("../../src/docs/production.md");
+const LARGE: &str = r#"{"card": "c-4", "amount": 2500}"#;
+
+/// Applies the first file of the guide, with one text replaced.
+fn apply(node: &Node, from: &str, to: &str) -> Ended {
+    let example = GUIDE.split("```toml\n").nth(1).unwrap().split("```").next().unwrap();
+    assert!(example.contains(from), "{from}");
+    let patient = example.replace(from, to).replace("context = {", "context = { deadline_ms = 60000,");
+    let file = tempfile::Builder::new().suffix(".toml").tempfile().unwrap();
+    fs::write(&file, patient).unwrap();
+    node.run(&["apply", "-f", file.path().to_str().unwrap()])
+}
+
+fn put(node: &Node, key: &str) -> Value {
+    node.run(&["map", "put", "orders", key, LARGE]).json()["decisions"].clone()
+}
+
+#[test]
+fn the_example_decides_counts_and_keeps_its_decisions() {
+    let node = Node::start(&[]);
+    apply(&node, "", "").json();
+    assert_eq!(put(&node, "1"), json!({ "decision": "review", "rule": "large@1" }));
+    let tried = node.run(&["map", "put", "orders", "9", LARGE, "--dry-run"]).json();
+    assert_eq!(tried["row"]["rule"], "large@1");
+
+    apply(&node, "amount > 1000", "amount > 5000").json();
+    assert_eq!(put(&node, "1")["rule"], "large@1");
+    assert_eq!(put(&node, "2"), json!({ "decision": "approve", "rule": "otherwise@2" }));
+    node.run(&["map", "put", "blocklist", "c-4", r#"{"note": "stolen"}"#]).json();
+    let labelled = node.run(&["execute", "orders", "1", "SET is_fraud = true"]).json();
+    assert_eq!(labelled["row"]["rule"], "large@1");
+    assert_eq!(put(&node, "2"), json!({ "decision": "decline", "rule": "blocked@2" }));
+
+    for outcome in ["approve", "review", "decline"] {
+        let series =
+            format!(r#"embergrid_decisions_total{{binding="policy",outcome="{outcome}",fallback="false"}}"#);
+        assert_eq!(node.metric(&series), Some(1), "{outcome}");
+    }
+    assert_eq!(node.run(&["map", "export", "orders"]).lines()[0].get("__model.policy"), None);
+    let job = node.run(&["job", "score", "orders", "--binding", "policy"]).refusal(1).to_string();
+    assert!(job.contains("has no model"), "{job}");
+}
+
+#[test]
+fn a_wrong_decision_is_refused_and_changes_nothing() {
+    let node = Node::start(&[]);
+    apply(&node, "", "").json();
+    for (from, to, part) in [
+        ("amount > 1000", "is_fraud", "rule `large`: the column `is_fraud` is a label"),
+        ("amount > 1000", "amont > 1000", "did you mean `amount`?"),
+        ("amount > 1000", "now() > TIMESTAMP '2024-01-31T12:00:00Z'", "rule `large`"),
+        ("fallback = \"review\"", "", "`fallback`"),
+        ("name = \"large\"", "name = \"blocked\"", "there are two rules `blocked`"),
+        ("name = \"large\"", "name = \"otherwise\"", "cannot name a rule"),
+        ("then = \"review\"", "then = \"\"", "an outcome has 0 bytes"),
+        ("rule_column = \"rule\"", "rule_column = \"decision\"", "twice"),
+        ("rule_column = \"rule\"", "rule_column = \"card\"", "is not a score"),
+        ("map = \"orders\"", "map = \"orders\"\noutputs = { rule = \"p\" }", "has no `model`"),
+    ] {
+        let refusal = apply(&node, from, to).refusal(1).to_string();
+        assert!(refusal.contains(part), "{refusal} lacks {part}");
+    }
+    assert_eq!(put(&node, "1")["rule"], "large@1");
+}
+
+#[test]
+fn a_writer_without_read_gets_the_outcome_without_the_rule() {
+    let node = Node::start(&[]);
+    apply(&node, "", "").json();
+    let run_as = |user: &Value, arguments: &[&str]| {
+        let mut command = embergrid(&[&["--json", "--addr", &node.address], arguments].concat());
+        Ended::from(command.env("EMBERGRID_TOKEN", user["token"].as_str().unwrap()).output().unwrap()).json()
+    };
+    let admin = node.run(&["user", "add", "ops", "--can", "all"]).json();
+    let writer = run_as(&admin, &["user", "add", "app", "--can", "write:orders"]);
+    assert_eq!(
+        run_as(&writer, &["map", "put", "orders", "1", LARGE])["decisions"],
+        json!({ "decision": "review" })
+    );
+    assert_eq!(run_as(&admin, &["map", "get", "orders", "1"])["row"]["rule"], "large@1");
+}
