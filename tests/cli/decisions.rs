@@ -63,6 +63,7 @@ fn a_wrong_decision_is_refused_and_changes_nothing() {
         ("then = \"review\"", "then = \"\"", "an outcome has 0 bytes"),
         ("rule_column = \"rule\"", "rule_column = \"decision\"", "twice"),
         ("rule_column = \"rule\"", "rule_column = \"card\"", "is not a score"),
+        ("\"decision\"\nrule_column = \"rule\"", "\"rule\"", "not outcomes"),
         ("map = \"orders\"", "map = \"orders\"\noutputs = { rule = \"p\" }", "has no `model`"),
     ] {
         let refusal = apply(&node, from, to).refusal(1).to_string();
@@ -85,5 +86,8 @@ fn a_writer_without_read_gets_the_outcome_without_the_rule() {
         run_as(&writer, &["map", "put", "orders", "1", LARGE])["decisions"],
         json!({ "decision": "review" })
     );
+    let rules = |user| run_as(user, &["binding", "list"])["bindings"][0]["spec"]["decision"]["rules"].clone();
+    assert_eq!((rules(&writer), &rules(&admin)[1]["name"]), (json!([]), &json!("large")));
+    assert!(!run_as(&writer, &["get", "binding", "policy"]).to_string().contains("amount > 1000"));
     assert_eq!(run_as(&admin, &["map", "get", "orders", "1"])["row"]["rule"], "large@1");
 }

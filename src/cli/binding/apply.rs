@@ -26,7 +26,9 @@ pub(super) struct Apply {
 impl Apply {
     pub(super) async fn run(self, context: &Context) -> Result {
         let definition = read_text(&self.file)?;
-        let (binding, unscored) = context.connect().await?.apply_binding(&definition).await?;
+        let client = context.connect().await?;
+        let before = client.bindings().await?;
+        let (binding, unscored) = client.apply_binding(&definition).await?;
         let Resource { name, spec, status, .. } = &binding;
         let job = format!("job score {} --binding {name}", spec.map);
         let object = json!({ "resource": binding, "unscored": unscored, "job": job });
@@ -42,6 +44,11 @@ impl Apply {
         });
         let text = scores.into_iter().chain(decides).collect::<Vec<_>>().join("\n");
         context.output.answer(&object, text)?;
+        if spec.decision.is_none()
+            && before.iter().any(|old| old.name == *name && old.spec.decision.is_some())
+        {
+            context.output.note(format_args!("{name} no longer decides: the file has no [decision]"));
+        }
         if unscored > 0 {
             context.output.note(format_args!(
                 "this counts rows that were refused, or scored by a former definition, too; `embergrid {job}` scores all of them"

@@ -7,7 +7,8 @@ use futures_util::FutureExt;
 use crate::{Caller, Service, access::Act, offload::offload};
 use embergrid_base::{
     resource::{
-        Applied, ApplyOptions, Json, Outcome, Resource, Source, Spec, model::ModelSpec, source::SourceSpec,
+        Applied, ApplyOptions, Json, Outcome, Resource, Source, Spec, binding::BindingSpec, model::ModelSpec,
+        source::SourceSpec,
     },
     types::{AccessToken, Error, Result, shown_name},
 };
@@ -115,7 +116,7 @@ impl Service {
     pub async fn get_resource(&self, caller: &Caller, kind: &str, name: &str) -> Result<Resource> {
         let (kind, catalog) = (kind_named(kind)?, self.grid.catalog());
         caller.check_need("Admin/Get", kind.to_see(&catalog, name))?;
-        let mut resource = self.observe(&catalog, kind, name)?;
+        let mut resource = withhold_rules(caller, self.observe(&catalog, kind, name)?)?;
         self.observe_connectors(&catalog, std::slice::from_mut(&mut resource)).boxed().await?;
         Ok(resource)
     }
@@ -148,7 +149,7 @@ impl Service {
         for kind in kinds {
             for name in kind.names(&catalog) {
                 if caller.may(kind.to_see(&catalog, name).action()) {
-                    resources.push(self.observe(&catalog, *kind, name)?);
+                    resources.push(withhold_rules(caller, self.observe(&catalog, *kind, name)?)?);
                 }
             }
         }
@@ -184,6 +185,19 @@ impl Caller {
             Need::Indirect(action) => self.check_indirect(call, action),
         }
     }
+}
+
+/// Empties the rules of a binding for a caller who may only write to its map: they would teach evasion.
+fn withhold_rules(caller: &Caller, resource: Resource) -> Result<Resource> {
+    if resource.kind != BindingSpec::KIND {
+        return Ok(resource);
+    }
+    let mut spec: BindingSpec = resource.spec.parse()?;
+    if caller.may(Action::Read(&spec.map)) || caller.may(Action::Define(&spec.map)) {
+        return Ok(resource);
+    }
+    spec.decision.iter_mut().for_each(|decision| decision.rules.clear());
+    Ok(Resource { spec: Json::of(&spec), ..resource })
 }
 
 /// A resource as the audit log names it.

@@ -20,6 +20,7 @@ pub(in crate::catalog) fn apply(catalog: &mut Catalog, file: BindingFile) -> Res
         return Ok(());
     }
     check_outputs(map, &file.spec)?;
+    before.map_or(Ok(()), |before| check_outcome_column(&before.spec, &file.spec))?;
     let resolve = |version| Binding::resolve_outputs(&file.spec, version, before.map(Arc::as_ref));
     let quantities = version.map(resolve).transpose()?.unwrap_or_default();
     let revision = catalog.stored.bindings.get(&file.name).map_or(1, |before| before.next_revision());
@@ -87,6 +88,17 @@ fn check_outputs(map: &Map, spec: &BindingSpec) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// Refuses to decide into a column that holds the binding's scores or rules: stored rows would keep those as their outcomes.
+fn check_outcome_column(before: &BindingSpec, after: &BindingSpec) -> Result<()> {
+    let Some(column) = after.decision.as_ref().map(|decision| &decision.column) else { return Ok(()) };
+    let is_same = before.decision.as_ref().is_some_and(|decision| decision.column == *column);
+    if is_same || before.columns().all(|written| written != column) {
+        return Ok(());
+    }
+    Err(Error::conflict(format!("stored rows have scores or rules in the column `{column}`, not outcomes"))
+        .hint("declare another score column for the decision"))
 }
 
 /// Checks that no other binding writes to the same score columns.

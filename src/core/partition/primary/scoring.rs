@@ -309,8 +309,7 @@ impl Scoring<'_> {
         (old, kept): (Option<&Record>, &KeptScores<'_>),
         effects: &mut Vec<Effect>,
     ) -> Result<Vec<u8>, Error> {
-        let is_history =
-            write.is_pending() || matches!(op.request.op, Op::Put { mode: PutMode::History, .. });
+        let is_history = matches!(op.request.op, Op::Put { mode: PutMode::History, .. });
         if is_history || map.deciders.len() == kept.decided.len() {
             return Ok(scored);
         }

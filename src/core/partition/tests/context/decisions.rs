@@ -186,6 +186,13 @@ fn history_and_older_rows_have_no_decision_until_a_live_put() {
     map.pay("a1", &[]);
     map.write(map.payment("a1", PutMode::History, &[]));
     assert_eq!(map.decision("a1"), "decline r0@1", "history that changes nothing keeps it");
+
+    let mut map = Payments::deciding(&[ROLLING, SALES], "", &["sales > 5"]);
+    map.write(map.payment("a1", PutMode::History, &[]));
+    map.update("a1", "SET loss = 1");
+    assert_eq!(map.decision("a1"), "");
+    map.pay("a1", &[]);
+    assert_eq!(map.decision("a1"), "review r0@1:fallback", "its context awaits the replay");
 }
 
 #[test]
