@@ -41,6 +41,7 @@ mod supervision;
 #[cfg(test)]
 mod tests;
 mod threads;
+mod throttled;
 mod time;
 mod token_request;
 mod upkeep;
