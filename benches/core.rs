@@ -219,6 +219,7 @@ fn catalog() -> Catalog {
         kind: ModelKind::Onnx,
         backend: None,
         bytes: 0,
+        reference: None,
         inputs: vec![input],
         outputs: vec![OutputSignature::new("p", ElementKind::F32, OutputRole::Prediction, vec!["0".into()])],
     };

@@ -20,6 +20,7 @@
 //! | | `enrich` | PURE: labels, context from other partitions, computed columns | types, row, topology, mutant, expr, rolling |
 //! | | `catalog` | PURE: the cluster's metadata as a state machine | types, row, resource, topology, mutant, expr, rolling, enrich |
 //! | | `binding` | PURE: a binding's model inputs and rules, compiled for one catalog version | types, row, resource, mutant, expr, catalog |
+//! | | `drift` | PURE: reference histograms, summaries of rows, and their distances | base, catalog, binding |
 //! | | `partition` | PURE: one replica of one partition | base, expr, store, rolling, enrich, catalog, binding |
 //! | | `ingest` | PURE: a source's reader: batches, retries and dead letters | base, catalog, partition |
 //! | | `filter` | PURE: the rows of a map that satisfy a SQL condition | types, row, expr, store, catalog |
@@ -32,13 +33,13 @@
 //! | `net` | `telemetry` | metrics | types |
 //! | | `net` | QUIC between nodes | types, telemetry |
 //! | `control` | `control` | consensus around catalog, its durable log | base, catalog, net, telemetry |
-//! | `node` | `scoring` | batches, pools and deadlines over models | base, catalog, binding, engine |
+//! | `node` | `scoring` | batches, pools and deadlines over models | base, catalog, binding, drift, engine |
 //! | | `runtime` | the only owner of a node's threads and tasks | base, core, engine, telemetry, net, control, node |
 //! | `service` | `service` | what a client can ask of a node, with access checks and audit; no protocol | base, core, engine, wire, telemetry, net, control, node |
-//! | | `row_files` | readers and writers of CSV, JSONL and Parquet | types, row, client |
+//! | | `row_files` | readers and writers of CSV, JSONL and Parquet | types, row, client, runtime |
 //! | | `row_json` | the JSON form of rows, scores and lineage | types, row, store, partition, client, service |
 //! | `connectors` | `connectors` | sources and sinks: the I/O with files, Kafka, PostgreSQL, Parquet and MQTT | base, core, wire, client, telemetry, net, node, service, row_files, row_json |
-//! | `server` | `server` | adapters: gRPC and HTTP | base, core, engine, wire, telemetry, net, node, service, row_json |
+//! | `server` | `server` | adapters: gRPC and HTTP | base, core, engine, wire, telemetry, net, node, service, row_files, row_json |
 //! | `cli` | `config` | one Options per component, composed | base, control, node, service, connectors, server |
 //! | | `cli` | one file a subcommand | all |
 //!

@@ -60,6 +60,7 @@ class AsyncGrid:
         model: Any,
         *,
         sample: Any,
+        reference: Any = None,
         alias: str | None = None,
         classes: Sequence[Any] | None = None,
         converters: Mapping[type, tuple[Any, ...]] | None = None,
@@ -69,6 +70,7 @@ class AsyncGrid:
     ) -> Deployed:
         """See `Grid.deploy`."""
         from ._export import export
+        from ._export.reference import Reference
         from ._export.upload import upload
 
         exported = await self._session.compute(lambda: export(model, sample, converters or {}, nulls))
@@ -77,8 +79,10 @@ class AsyncGrid:
         features = [feature for each in exported.inputs for feature in each.features]
         maps = [each for each in await self.resources("map") if _schema.has_columns(each, features)]
         _label_columns.refuse_as_inputs(features, maps)
-        version = await upload(self._session, name, replace(exported, backend=backend), alias, tolerance)
-        return Deployed(name, version.version, alias, list(version.features), list(version.scores()))
+        rows = sample if reference is None else reference
+        file = await self._session.compute(lambda: Reference.of(rows, exported, is_optional=reference is None))
+        version, drift = await upload(self._session, name, replace(exported, backend=backend), file, alias, tolerance)
+        return Deployed(name, version.version, alias, list(version.features), list(version.scores()), drift)
 
     async def set_alias(self, name: str, alias: str, version: int) -> None:
         """See `Grid.set_alias`."""

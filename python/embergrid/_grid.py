@@ -73,6 +73,7 @@ class Grid:
         model: Any,
         *,
         sample: Any,
+        reference: Any = None,
         alias: str | None = None,
         classes: Sequence[Any] | None = None,
         converters: Mapping[type, tuple[Any, ...]] | None = None,
@@ -87,6 +88,8 @@ class Grid:
                 module that takes one tensor of shape (rows, features).
             sample: Rows as the model takes them. They name the features. The first 1,000 are compared, and so are rows
                 that are generated from them. The columns of an array are called `x0`, `x1`, ..
+            reference: At least 1,000 rows that drift is measured against and explanations compare with, such as the
+                training data. By default the sample; a smaller one gives no drift report, as `Deployed.drift` says.
             alias: An alias to move to the new version. Maps that are bound to it switch at once.
             classes: The labels of the classes in the order of `predict_proba`, for a model that only numbers them,
                 as XGBoost and PyTorch do. Two labels for one output say that it is the probability of the second.
@@ -103,7 +106,7 @@ class Grid:
                 differ, or a node was built without the backend. Nothing is deployed.
             InvalidError: A map that is bound to the alias stores a class that the model lacks, or cannot feed it; or
                 `classes` contradicts the model's own; or the model reads a label or its time in every map that has
-                all of its features.
+                all of its features; or `reference` is too small, or lacks a feature.
 
         Example::
 
@@ -114,6 +117,7 @@ class Grid:
                 name,
                 model,
                 sample=sample,
+                reference=reference,
                 alias=alias,
                 classes=classes,
                 converters=converters,

@@ -95,6 +95,8 @@ class Deployed:
     alias: str | None
     features: list[str]
     scores: list[str]
+    #: A sentence that says whether it has a drift report.
+    drift: str
 
 
 @dataclass(slots=True)

@@ -158,17 +158,30 @@ impl Client {
         Call::new(async move { client.model(&name).await.map(ModelInfo::from) })
     }
 
+    /// `reference` is a path among the files, and whether its rows are optional. Gives the sentence about drift.
     fn deploy(
         &self,
         name: String,
         manifest: String,
         model_file: String,
         files: Vec<(String, Vec<u8>)>,
+        reference: (String, bool),
     ) -> Call {
         let client = self.0.clone();
         let files = files.into_iter().map(|(path, content)| (path, content.into())).collect();
-        let model = Deployment { name, manifest: Some(manifest), model_file, files, ..Deployment::default() };
-        Call::new(async move { client.deploy(model).await.map(drop) })
+        let (reference, is_reference_optional) = (Some(reference.0), reference.1);
+        let model = Deployment {
+            name,
+            manifest: Some(manifest),
+            model_file,
+            files,
+            reference,
+            is_reference_optional,
+            ..Deployment::default()
+        };
+        Call::new(
+            async move { client.deploy(model).await.map(|deployed| deployed.drift.unwrap_or_default()) },
+        )
     }
 
     fn set_alias(&self, name: String, alias: String, version: u32) -> Call {

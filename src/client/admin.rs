@@ -27,6 +27,11 @@ pub struct Deployment {
     pub model_file: String,
     /// The path within the directory and the content of each file.
     pub files: Vec<(String, Bytes)>,
+    /// The path among the files of reference rows, for drift reports and explanations: a `.csv`, `.jsonl` or `.parquet` file with at
+    /// least 1,000 rows, and a column for each feature.
+    pub reference: Option<String>,
+    /// Deploys even if those rows are too few or unfit; the reply says so.
+    pub is_reference_optional: bool,
 }
 
 impl Client {
@@ -66,6 +71,8 @@ impl Client {
             alias: model.alias,
             manifest: model.manifest,
             model_file: model.model_file,
+            reference: model.reference,
+            is_reference_optional: model.is_reference_optional,
         };
         let deployed = self.call_once(|channel| {
             let head = std::iter::once(Part::Head(head.clone()));

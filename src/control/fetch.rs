@@ -47,11 +47,11 @@ pub(super) fn answer(group: &Arc<Group>, net: &Net) {
 }
 
 impl Group {
-    /// Returns the file of a model that is in the catalog.
+    /// Returns a blob that the catalog names.
     pub(super) async fn fetch(&self, digest: Digest) -> Result<Bytes> {
         let catalog = self.catalog();
-        let version = catalog.model_versions().find(|version| version.digest == digest);
-        let bytes = version.map(|version| version.bytes).ok_or_else(|| {
+        let blob = catalog.blobs().find(|(_, blob)| blob.digest == digest);
+        let bytes = blob.map(|(_, blob)| blob.bytes).ok_or_else(|| {
             Error::not_found(format!("the cluster has no model file with the digest {digest}"))
         })?;
         self.fetch_sized(digest, bytes).await

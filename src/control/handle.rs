@@ -145,7 +145,7 @@ impl Control {
         self.dial();
         let space = Arc::clone(&self.group.disk.space);
         self.tasks.lock().spawn(wait_while_alone(space, self.started.node, self.watch()));
-        self.group.blobs.keep(catalog.model_versions().map(|version| version.digest).collect()).await?;
+        self.group.blobs.keep(catalog.blobs().map(|(_, blob)| blob.digest).collect()).await?;
         voter_reconciler::warn_if_two_nodes(&catalog);
         if self.started.new_generation {
             tracing::warn!(

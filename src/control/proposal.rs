@@ -310,6 +310,7 @@ fn is_metadata(command: &Command) -> bool {
     match command {
         Command::Apply(_) | Command::Delete { .. } => command.changes_backed_up_resources(),
         Command::AddModel { .. } | Command::RemoveModel { .. } | Command::Restore(_) => true,
+        Command::SetReference { .. } => true,
         #[cfg(feature = "next-release")]
         Command::Canary => false,
         Command::Found(_)

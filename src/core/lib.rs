@@ -5,6 +5,7 @@
 
 pub mod binding;
 pub mod catalog;
+pub mod drift;
 pub mod enrich;
 pub mod expr;
 pub mod feed;

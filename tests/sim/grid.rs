@@ -122,6 +122,7 @@ fn model(version: u32) -> ModelVersion {
         kind: ModelKind::Onnx,
         backend: None,
         bytes: 4,
+        reference: None,
         inputs: vec![input],
         outputs: vec![output],
     }

@@ -16,6 +16,7 @@ from .._session import Session
 from ..errors import Error, ExportError, InvalidError, NotFoundError
 from .package import DTYPES, FILES, Package
 from .probes import Halving, Probes, generate
+from .reference import FILE, Reference
 
 #: Probes lie up to ten times the sample's range outside it, and rounding errors grow with the values.
 PROBE_TOLERANCE = 10
@@ -23,7 +24,10 @@ PROBE_TOLERANCE = 10
 GOLDEN_MISMATCH = re.compile(r"the golden samples disagree: .*?: element (?P<index>\d+): expected .*, got (?P<got>.*)")
 
 
-async def upload(session: Session, name: str, package: Package, alias: str | None, tolerance: float) -> ModelVersion:
+async def upload(
+    session: Session, name: str, package: Package, reference: Reference, alias: str | None, tolerance: float
+) -> tuple[ModelVersion, str]:
+    """Returns the version, and the sentence that says whether it has a drift report."""
     atol = _absolute(tolerance, package)
     client, files = await session.client(), await session.compute(package.files)
     features = [feature for each in package.inputs for feature in each.features]
@@ -32,9 +36,14 @@ async def upload(session: Session, name: str, package: Package, alias: str | Non
         number = (await session.run(client.model(name)))["next_version"]
     except NotFoundError:
         number = 1
+    manifest, files = package.manifest(name, number, atol), [*files, (FILE, reference.content)]
     try:
-        await session.run(client.deploy(name, package.manifest(name, number, atol), FILES[package.kind], files))
+        drift = await session.run(
+            client.deploy(name, manifest, FILES[package.kind], files, (FILE, reference.is_optional))
+        )
     except InvalidError as error:
+        if error.message.startswith("reference: "):
+            raise
         if found := GOLDEN_MISMATCH.search(error.message):
             raise _golden_difference(package, int(found["index"]), found["got"]) from None
         raise ExportError(error.message, error.hint) from None
@@ -48,7 +57,7 @@ async def upload(session: Session, name: str, package: Package, alias: str | Non
     except Error:
         await session.run(client.remove_model(name, number))
         raise
-    return version
+    return version, drift
 
 
 def _absolute(tolerance: float, package: Package) -> float:

@@ -47,11 +47,11 @@ pub(super) async fn deploy(client: &Client) -> Result<Map> {
     let file = |(path, bytes): (&str, &'static [u8])| (path.to_owned(), Bytes::from_static(bytes));
     let deployment = Deployment {
         name: "payments".to_owned(),
-        version: None,
         alias: Some("champion".to_owned()),
         manifest: Some(MANIFEST.to_owned()),
         model_file: MODEL.0.to_owned(),
         files: [MODEL].into_iter().chain(SAMPLES).map(file).collect(),
+        ..Deployment::default()
     };
     client.deploy(deployment).await?;
     client.create_map(MAP, Some(SCHEMA)).await?;

@@ -88,6 +88,7 @@ impl Trial {
             kind: kind_of(sketch.format),
             backend: manifest.backend,
             bytes: sketch.model_bytes.len() as u64,
+            reference: None,
             inputs,
             outputs,
         };

@@ -28,12 +28,20 @@ pub(super) struct Deploy {
     /// Move this alias to the version once it is deployed.
     #[arg(long, value_name = "NAME")]
     alias: Option<String>,
+    /// Reference rows for drift reports and explanations, such as the training data: a CSV, JSONL or Parquet file with at least
+    /// 1,000 rows, and a column for each feature.
+    #[arg(long, value_name = "FILE")]
+    reference: Option<PathBuf>,
 }
 
 impl Deploy {
     pub(super) async fn run(self, context: &Context) -> Result {
         let files = package::read(&self.path)?;
-        let deployment = Deployment { name: self.name, version: self.version, alias: self.alias, ..files };
+        let mut deployment =
+            Deployment { name: self.name, version: self.version, alias: self.alias, ..files };
+        if let Some(path) = &self.reference {
+            package::add_reference(&mut deployment, path)?;
+        }
         let deployed = context.connect().await?.deploy(deployment).await?;
         let object = json!({
             "name": deployed.name,
@@ -43,6 +51,7 @@ impl Deploy {
             "nodes": deployed.nodes,
             "inherited_from": deployed.inherited_from,
             "changes": deployed.changes,
+            "drift": deployed.drift,
         });
         let alias = deployed.alias.map(|alias| format!(" as {alias}")).unwrap_or_default();
         let text =
@@ -54,6 +63,7 @@ impl Deploy {
             ));
         }
         deployed.changes.iter().for_each(|change| context.output.note(format_args!("changed: {change}")));
+        deployed.drift.iter().for_each(|drift| context.output.note(drift));
         Ok(())
     }
 }

@@ -39,6 +39,14 @@ pub(super) fn read(path: &Path) -> Result<Deployment> {
     Ok(Deployment { manifest: Some(text), model_file: manifest.file, files, ..Deployment::default() })
 }
 
+/// Adds a file of reference rows.
+pub(super) fn add_reference(deployment: &mut Deployment, path: &Path) -> Result<()> {
+    let name = format!("reference/{}", path.file_name().unwrap_or_default().to_string_lossy());
+    deployment.files.push((name.clone(), read_bytes(path)?));
+    deployment.reference = Some(name);
+    Ok(())
+}
+
 /// Finds the model file in a directory without a manifest, by its name.
 pub(super) fn bare_model(folder: &Path) -> Option<PathBuf> {
     let files = Format::ALL.into_iter().flat_map(Format::files);

@@ -239,6 +239,7 @@ fn model(name: &str, bytes: &[u8], features: Vec<String>) -> Command {
         kind: ModelKind::Onnx,
         backend: None,
         bytes: bytes.len() as u64,
+        reference: None,
         inputs: vec![input],
         outputs: vec![output],
     };

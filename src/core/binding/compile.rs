@@ -49,11 +49,7 @@ fn compile_binding(binding: &Binding, map: &Map, model: &ModelVersion) -> Result
         name: binding.name.as_str().into(),
         map: map.id,
         schema: schema.id(),
-        model: ModelKey {
-            name: model.name.as_str().into(),
-            version: model.version,
-            load_key: model.load_key(),
-        },
+        model: ModelKey::from(model),
         mode: spec.mode,
         deadline_us: spec.deadline_ms.saturating_mul(1000),
         on_deadline: spec.on_deadline,

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use super::{codes::Codes, former::Former, reads::ReadSet};
 use crate::{
-    catalog::{ElementKind, LoadKey, Mode, Nan, NullPolicy, OnDeadline},
+    catalog::{ElementKind, LoadKey, Mode, ModelVersion, Nan, NullPolicy, OnDeadline},
     expr::Expr,
 };
 use embergrid_base::{
     row::Kind,
-    types::{BindingId, MapId, SchemaId},
+    types::{BindingId, Digest, MapId, SchemaId},
 };
 
 /// A compiled binding.
@@ -52,6 +52,19 @@ pub struct ModelKey {
     pub version: u32,
     /// The loaded model that runs it.
     pub load_key: LoadKey,
+    /// The digest of the reference data that it was deployed with.
+    pub reference: Option<Digest>,
+}
+
+impl From<&ModelVersion> for ModelKey {
+    fn from(model: &ModelVersion) -> Self {
+        ModelKey {
+            name: model.name.as_str().into(),
+            version: model.version,
+            load_key: model.load_key(),
+            reference: model.reference.map(|blob| blob.digest),
+        }
+    }
 }
 
 /// Maps one element of the model's outputs to a score column.
@@ -103,6 +116,11 @@ pub(super) enum Source {
 }
 
 impl Compiled {
+    /// The names of its features, in the model's order.
+    pub fn feature_names(&self) -> impl Iterator<Item = &str> {
+        self.inputs.iter().flat_map(|input| &input.features).map(|feature| &*feature.name)
+    }
+
     /// The columns that its features read. A column may come several times.
     pub fn input_columns(&self) -> impl Iterator<Item = usize> + '_ {
         self.inputs.iter().flat_map(|input| &input.features).flat_map(|feature| feature.source.columns())

@@ -1,10 +1,12 @@
 //! A batch of rows in the form that models take.
 
+use serde::{Deserialize, Serialize};
+
 use super::Compiled;
 use crate::catalog::ElementKind;
 
 /// The inputs of a model for a batch of rows. It is reused: clearing it keeps the buffers.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Features {
     /// The number of rows.
     pub rows: usize,
@@ -13,7 +15,7 @@ pub struct Features {
 }
 
 /// One input for a batch of rows: a matrix of `rows x columns` elements in row-major order.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Matrix {
     /// 32-bit floats.
     F32 {

@@ -14,6 +14,7 @@ mod decider;
 mod features;
 mod former;
 mod gather;
+mod observe;
 mod outputs;
 mod reads;
 mod scores;
@@ -29,6 +30,7 @@ pub use compiled::{Compiled, ModelKey, OutputPlan};
 pub use decider::{Decider, Decision};
 pub use features::{Features, Matrix};
 pub use former::Former;
+pub use observe::Observation;
 pub use scores::{Score, ScoreValue, Scores};
 
 pub use crate::catalog::{Mode, Nan, OnDeadline};

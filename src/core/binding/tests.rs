@@ -66,6 +66,7 @@ fn model(inputs: Vec<InputSignature>) -> ModelVersion {
         kind: ModelKind::Onnx,
         backend: None,
         bytes: 5,
+        reference: None,
         inputs,
         outputs: vec![
             output("label", ElementKind::I64, OutputRole::Label, &["0"]),

@@ -26,11 +26,7 @@ impl Compiled {
             name: model.name.as_str().into(),
             map: MapId(0),
             schema: schema.id(),
-            model: ModelKey {
-                name: model.name.as_str().into(),
-                version: model.version,
-                load_key: model.load_key(),
-            },
+            model: ModelKey::from(model),
             mode: Mode::Sync,
             deadline_us: u64::MAX,
             on_deadline: OnDeadline::Reject,

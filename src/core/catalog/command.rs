@@ -3,12 +3,12 @@
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Authority, ChangeSet, ConfigurationChange, ConnectorCommand, Format, Founding, Inventory, JobPart,
+    Authority, Blob, ChangeSet, ConfigurationChange, ConnectorCommand, Format, Founding, Inventory, JobPart,
     JobState, Keep, ModelVersion, Node, Restart, RestoreStep,
 };
 use embergrid_base::{
     resource::Outcome,
-    types::{Digest, Epoch, Incarnation, JobId, NodeId, Result, SessionId, SupervisorTerm, Timestamp},
+    types::{Digest, Epoch, Incarnation, JobId, MapId, NodeId, Result, SessionId, SupervisorTerm, Timestamp},
 };
 
 /// A change of the cluster's metadata.
@@ -120,6 +120,19 @@ pub enum Command {
         model: String,
         /// The version.
         version: u32,
+    },
+    /// Sets the reference data for the drift of one binding under one model version.
+    SetReference {
+        /// The binding's name.
+        binding: String,
+        /// The map that the rows were taken from, which must still be the binding's.
+        map: MapId,
+        /// The model's name.
+        model: String,
+        /// The version.
+        version: u32,
+        /// The data.
+        reference: Blob,
     },
     /// Starts a job that scores the stored rows of a map. Times of day come from the node that proposes the
     /// command.

@@ -11,6 +11,7 @@ mod backend;
 mod backup;
 mod balance;
 mod binding;
+mod blob;
 mod change;
 mod cluster_health;
 mod command;
@@ -49,6 +50,7 @@ pub use backend::BackendKind;
 pub use backup::{Metadata, RestoreStep};
 pub(crate) use backup::{RESTORING, WHILE_RESTORING};
 pub use binding::{Binding, FormerBinding};
+pub use blob::Blob;
 #[cfg(test)]
 pub(crate) use change::tests::metadata::version as sample_version;
 pub use cluster_health::{ClusterHealth, NodeState, Observations};

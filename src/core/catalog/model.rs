@@ -8,7 +8,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use super::{BackendKind, OutputSignature};
+use super::{BackendKind, Blob, OutputSignature};
 use embergrid_base::types::{Categories, Digest};
 
 /// A model: its versions, and aliases that can be moved between them.
@@ -18,6 +18,9 @@ pub struct Model {
     pub(super) aliases: BTreeMap<String, u32>,
     /// The removed versions, since a number is never reused.
     pub(super) retired: BTreeSet<u32>,
+    /// By version and binding: reference data from the binding's stored rows, which replaces the version's own for drift.
+    #[serde(default)]
+    pub(super) references: BTreeMap<u32, BTreeMap<String, Blob>>,
 }
 
 impl Model {
@@ -53,6 +56,8 @@ pub struct ModelVersion {
     pub backend: Option<BackendKind>,
     /// The number of bytes.
     pub bytes: u64,
+    /// The [reference data](crate::drift::Reference) that it was deployed with.
+    pub reference: Option<Blob>,
     /// Its inputs, in the model's order.
     pub inputs: Vec<InputSignature>,
     /// Its outputs, in the model's order.

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use serde::{Deserialize, Serialize};
 use tokio::{sync::watch, task::JoinSet, time::sleep};
 
-use super::{grid::Grid, models};
+use super::{grid::Grid, models, reference};
 use embergrid_base::types::{Backoff, CatalogVersion, Error, Result};
 use embergrid_core::{catalog::Catalog, partition::View, worker::Input};
 use embergrid_net::{Call, Net};
@@ -54,6 +54,7 @@ pub(super) async fn follow(grid: Grid, view: watch::Sender<Arc<View>>) {
 /// view to the servers, so that the partitions know everything that a request was validated against.
 async fn cut_over(grid: &Grid, catalog: &Catalog, view: &watch::Sender<Arc<View>>) -> Result<()> {
     let (shared, engine) = (&grid.inner.shared, &grid.inner.options.engine);
+    reference::follow(grid, catalog).await;
     models::load_missing(&shared.models, &grid.inner.control, engine, catalog).await;
     let compiled = Arc::new(View::compile(catalog)?);
     shared.broadcast(|| Input::View(compiled.clone()));

@@ -38,6 +38,7 @@ use super::{
     pool::Pool,
     proposals,
     receive_budget::ReceiveBudget,
+    reference,
     sessions::{self, SecretKey, Sessions},
     shared::{Shared, WorkerStatus},
     subscription::{self, Subscribers},
@@ -310,6 +311,7 @@ async fn start_workers(
     if let Some(net) = &shared.net {
         peer::listen(&shared, net);
         cutover::answer(&grid, net);
+        reference::answer(&grid, net);
         subscription::answer(&grid, net);
         sessions::answer(&grid, net);
         forward::answer(&grid, net);

@@ -164,6 +164,7 @@ fn bundled(name: &str, version: u32) -> Package {
         manifest: Some(manifest),
         model_file: "model.onnx".to_owned(),
         files,
+        reference: None,
     }
 }
 

@@ -1,15 +1,19 @@
 //! The models that this node holds, ready to run.
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeSet, HashMap},
     sync::{
         Arc, RwLock,
         atomic::{AtomicU64, Ordering},
     },
 };
 
-use embergrid_base::types::{Error, Result};
-use embergrid_core::catalog::LoadKey;
+use embergrid_base::types::{Digest, Error, Result};
+use embergrid_core::{
+    binding::ModelKey,
+    catalog::LoadKey,
+    drift::{Background, Reference},
+};
 use embergrid_engine::Model;
 
 /// A model that was loaded, warmed up and measured.
@@ -46,6 +50,8 @@ pub struct Models {
     loaded: RwLock<HashMap<LoadKey, Arc<Loaded>>>,
     /// The errors of the models that failed to load.
     failures: RwLock<HashMap<LoadKey, Error>>,
+    /// Reference data by digest, or why it failed to load. Versions that share a file may differ in it.
+    references: parking_lot::RwLock<HashMap<Digest, Result<Arc<Reference>>>>,
 }
 
 impl Models {
@@ -75,6 +81,32 @@ impl Models {
     pub fn require(&self, key: &LoadKey) -> Result<Arc<Loaded>> {
         let pending = || Error::unavailable(format!("model {} is not loaded on this node", key.digest));
         self.find(key).ok_or_else(|| self.failure(key).unwrap_or_else(pending))
+    }
+
+    /// The rows that explanations of a version compare with; `None` if it was deployed without reference data.
+    pub fn background(&self, model: &ModelKey) -> Result<Option<Arc<Background>>> {
+        model.reference.map_or(Ok(None), |digest| Ok(self.reference(digest)?.background.clone()))
+    }
+
+    /// Returns reference data, or the reason why it is unavailable.
+    pub fn reference(&self, digest: Digest) -> Result<Arc<Reference>> {
+        let pending = || Err(Error::unavailable("the reference data is not loaded on this node"));
+        self.references.read().get(&digest).cloned().unwrap_or_else(pending)
+    }
+
+    /// The digests of all reference data that this node has tried to load.
+    pub fn references(&self) -> BTreeSet<Digest> {
+        self.references.read().keys().copied().collect()
+    }
+
+    /// Records the outcome of loading reference data.
+    pub fn insert_reference(&self, digest: Digest, loaded: Result<Reference>) {
+        self.references.write().insert(digest, loaded.map(Arc::new));
+    }
+
+    /// Drops reference data.
+    pub fn remove_reference(&self, digest: Digest) {
+        self.references.write().remove(&digest);
     }
 
     /// Drops all models that `keep` rejects, and returns their number.

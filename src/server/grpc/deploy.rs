@@ -9,7 +9,7 @@ use embergrid_client::wire::{
     v1::{self, deploy_request::Part},
 };
 use embergrid_node::runtime::{IncomingFiles, Package};
-use embergrid_service::{Caller, Service};
+use embergrid_service::{Caller, Service, row_files::take_reference};
 
 /// Deploys the model whose head and files arrive in `parts`.
 pub(super) async fn answer(
@@ -29,6 +29,7 @@ pub(super) async fn answer(
         nodes: deployed.nodes,
         inherited_from: deployed.inherited_from,
         changes: deployed.changes,
+        drift: deployed.drift,
     })
 }
 
@@ -53,12 +54,15 @@ async fn receive_files(
         };
         files.append(piece.path, &piece.data)?;
     }
+    let mut files = files.finish();
+    let reference = head.reference.map(|path| take_reference(&mut files, &path, head.is_reference_optional));
     Ok(Package {
         name: head.name,
         version: head.version,
         alias: head.alias,
         manifest: head.manifest,
         model_file: head.model_file,
-        files: files.finish(),
+        files,
+        reference: reference.transpose()?,
     })
 }

@@ -14,6 +14,7 @@ use serde_json::json;
 use super::{call::Call, encode::respond, route::Need};
 use embergrid_base::types::{Error, Result, check_name};
 use embergrid_node::runtime::{Deployed, IncomingFiles, Package};
+use embergrid_service::row_files::take_reference;
 
 const MANIFEST: &str = "manifest.toml";
 const UPLOAD: &str = "send multipart/form-data, as `curl -F file=@manifest.toml -F file=@model.onnx` does";
@@ -28,7 +29,7 @@ pub(super) async fn remove_version(call: Call) -> Result<Response> {
 pub(super) async fn deploy(call: Call) -> Result<Response> {
     check_name("model", call.segment("model"))?;
     let outcome = call.service.deploy(&call.caller, call.segment("model"), package(&call).boxed()).await;
-    let Deployed { name, version, digest, alias, nodes, inherited_from, changes } = outcome?;
+    let Deployed { name, version, digest, alias, nodes, inherited_from, changes, drift } = outcome?;
     respond(&json!({
         "name": name,
         "version": version,
@@ -37,6 +38,7 @@ pub(super) async fn deploy(call: Call) -> Result<Response> {
         "nodes": nodes,
         "inherited_from": inherited_from,
         "changes": changes,
+        "drift": drift,
     }))
 }
 
@@ -44,6 +46,7 @@ async fn package(call: &Call) -> Result<Package> {
     let (version, alias) = (call.parse("version")?, call.text("alias").map(str::to_owned));
     let mut files = receive(call).await?;
     call.check(Need::Deploy)?;
+    let reference = call.text("reference").map(|path| take_reference(&mut files, path, false)).transpose()?;
     let manifest = files.remove(MANIFEST).map(|bytes| String::from_utf8(bytes.into())).transpose();
     let manifest = manifest.map_err(|error| Error::invalid(format!("{MANIFEST}: {error}")))?;
     if manifest.is_none() && files.len() != 1 {
@@ -53,7 +56,15 @@ async fn package(call: &Call) -> Result<Package> {
     }
     // A manifest names the model's file itself.
     let model_file = files.keys().next().cloned().unwrap_or_default();
-    Ok(Package { name: call.segment("model").to_owned(), version, alias, manifest, model_file, files })
+    Ok(Package {
+        name: call.segment("model").to_owned(),
+        version,
+        alias,
+        manifest,
+        model_file,
+        files,
+        reference,
+    })
 }
 
 /// The files of a form. The file name of a part is its path within the version's directory.

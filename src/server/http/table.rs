@@ -191,7 +191,7 @@ fn deployed_models() -> Vec<Route> {
             .gives(200, "Predictions"),
         Route::new("POST version", "/v1/models/{model}/versions", Deploy, models::deploy)
             .says("Deploys a version from its files.")
-            .query(&["version", "alias"])
+            .query(&["version", "alias", "reference"])
             .takes("Files")
             .gives(200, "Deployed"),
         Route::new("PUT alias", "/v1/models/{model}/aliases/{alias}", Deploy, resources::put_alias)

@@ -87,7 +87,7 @@ impl Backup {
             ready_series: BTreeMap::new(),
             metadata: MetadataJson(catalog.metadata()),
         };
-        let models = catalog.model_versions().map(|version| version.digest).collect();
+        let models = catalog.blobs().map(|(_, blob)| blob.digest).collect();
         Ok(Backup {
             grid,
             skips_lost,
@@ -123,14 +123,14 @@ impl Backup {
         Ok(Some((piece, self)))
     }
 
-    /// Reads a model file; `None` if it is skipped.
+    /// Reads a model file or reference data; `None` if it is skipped.
     async fn read_model(&mut self, digest: Digest) -> Result<Option<BackupPiece>> {
         let error = match self.grid.model_bytes(digest).await {
             Ok(bytes) => return Ok(Some(whole(format!("{digest}.model"), bytes))),
             Err(error) => error,
         };
         let catalog = self.grid.catalog();
-        let versions = catalog.model_versions().filter(|version| version.digest == digest);
+        let versions = catalog.blobs().filter(|(_, blob)| blob.digest == digest).map(|(version, _)| version);
         let names: Vec<_> = versions.map(|version| format!("{}@{}", version.name, version.version)).collect();
         if !self.skips_lost {
             let error = error.within(format_args!("model {}", names.join(", ")));

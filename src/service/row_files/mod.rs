@@ -4,6 +4,7 @@ mod bounded;
 mod csv;
 mod dialect;
 mod export;
+mod features;
 mod header;
 mod jsonl;
 pub mod parquet;
@@ -24,6 +25,7 @@ use embergrid_base::{
     types::{Error, Key, KeyKind, Result},
 };
 pub use export::{Exporter, VERSION};
+pub use features::take_reference;
 pub use patches::{ParsedPatch, PatchLine, Patches, read_patches, read_patches_path};
 pub use records::{Cell, Record, RecordParser, Records, csv_line};
 pub use sort::OrderCheck;

@@ -128,5 +128,6 @@ pub(in crate::catalog) fn delete(catalog: &mut Catalog, name: &str) -> Result<()
     let id = catalog.binding(name)?.id;
     catalog.stored.bindings.remove(name);
     jobs::fail(catalog, |job| job.binding() == Some(id), "the binding was deleted");
+    super::models::forget_references(catalog, name);
     Ok(())
 }

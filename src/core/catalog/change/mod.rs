@@ -75,6 +75,9 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
             })
         }
         Command::RemoveModel { model, version } => models::remove(catalog, model, *version),
+        Command::SetReference { binding, map, model, version, reference } => {
+            models::set_reference(catalog, (binding, *map), (model, *version), *reference)
+        }
         Command::StartJob { map, binding, condition, rows, at } => {
             let condition = condition.as_deref();
             jobs::start(catalog, &jobs::Start { map, binding, condition, rows: *rows, at: *at })

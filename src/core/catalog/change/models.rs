@@ -7,12 +7,12 @@ use std::{
 
 use super::{Change, check_limit, listing};
 use crate::catalog::{
-    Binding, Catalog, MAX_ALIASES, MAX_MODEL_VERSIONS, MAX_MODELS, MAX_PORTS, Model, ModelReference,
+    Binding, Blob, Catalog, MAX_ALIASES, MAX_MODEL_VERSIONS, MAX_MODELS, MAX_PORTS, Model, ModelReference,
     ModelVersion, OutputSignature, Response, Target, check_name, name::referenced,
 };
 use embergrid_base::{
     resource::{Spec, binding::BindingSpec, model::check_alias},
-    types::{Error, Result},
+    types::{Error, MapId, Result},
 };
 
 /// The most features of a model's inputs, or elements of its outputs.
@@ -134,6 +134,7 @@ pub(super) fn remove(catalog: &mut Catalog, name: &str, version: u32) -> Change 
     }
     model.versions.remove(&version);
     model.retired.insert(version);
+    model.references.remove(&version);
     catalog.stored.models.insert(name.to_owned(), Arc::new(model));
     Ok((Response::ModelRemoved, true))
 }
@@ -149,6 +150,34 @@ pub(in crate::catalog) fn drop(catalog: &mut Catalog, name: &str) -> Result<()> 
         }
     }
     Ok(())
+}
+
+pub(super) fn set_reference(
+    catalog: &mut Catalog,
+    (binding, map): (&str, MapId),
+    (name, version): (&str, u32),
+    reference: Blob,
+) -> Change {
+    if catalog.binding(binding)?.map != map {
+        return Err(
+            Error::conflict(format!("the binding `{binding}` has moved to another map")).hint("try again")
+        );
+    }
+    catalog.model_version(name, version)?;
+    let mut model = Model::clone(catalog.model(name)?);
+    let before = model.references.entry(version).or_default().insert(binding.to_owned(), reference);
+    catalog.stored.models.insert(name.to_owned(), Arc::new(model));
+    Ok((Response::Done, before != Some(reference)))
+}
+
+/// Drops the reference data that was taken from the rows of a binding's map.
+pub(super) fn forget_references(catalog: &mut Catalog, binding: &str) {
+    for model in catalog.stored.models.values_mut().filter(|model| !model.references.is_empty()) {
+        Arc::make_mut(model).references.retain(|_, of_bindings| {
+            of_bindings.remove(binding);
+            !of_bindings.is_empty()
+        });
+    }
 }
 
 fn check_version(version: &ModelVersion) -> Result<()> {

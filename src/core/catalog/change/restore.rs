@@ -36,6 +36,7 @@ pub(super) fn check_allowed(catalog: &Catalog, command: &Command) -> Result<()> 
                 | Command::RemoveModel { .. }
                 | Command::StartJob { .. }
                 | Command::StartBackfill { .. }
+                | Command::SetReference { .. }
                 | Command::Connector(_)
         );
     if is_refused { check_closed(catalog) } else { Ok(()) }

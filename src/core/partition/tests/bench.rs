@@ -116,6 +116,7 @@ impl Bench {
             kind: ModelKind::Onnx,
             backend: None,
             bytes: 4,
+            reference: None,
             inputs: vec![InputSignature {
                 name: "X".into(),
                 kind: ElementKind::F32,

@@ -22,7 +22,7 @@ use tokio::task::JoinSet;
 
 pub use self::files::IncomingFiles;
 use self::{upload::Settle, uploads::Uploads};
-use super::{grid::Grid, memory::check_memory_for_model};
+use super::{ReferenceFile, grid::Grid, memory::check_memory_for_model};
 use crate::scoring::options_for;
 use embergrid_base::types::{Digest, Error, Incarnation, NodeId, Result};
 use embergrid_core::catalog::{Command, LoadKey, ModelVersion};
@@ -45,6 +45,8 @@ pub struct Package {
     pub model_file: String,
     /// The contents by path within the directory.
     pub files: BTreeMap<String, Bytes>,
+    /// Rows for its reference data. Only the coordinating node reads them.
+    pub reference: Option<ReferenceFile>,
 }
 
 /// The result of a deploy.
@@ -64,6 +66,8 @@ pub struct Deployed {
     pub inherited_from: Option<u32>,
     /// The differences from the previous version, one sentence each.
     pub changes: Vec<String>,
+    /// A sentence that says whether it has a drift report, if it came with reference rows or the previous version did.
+    pub drift: Option<String>,
 }
 
 /// The deploys that this node takes part in.
@@ -98,7 +102,7 @@ impl Grid {
         let others = self.others_up();
         let deployed = async {
             self.check_backend(package.clone(), &others).await?;
-            let version = self.try_model(deploy, package.clone()).await?;
+            let mut version = self.try_model(deploy, package.clone()).await?;
             // Fixes the version number, so that other nodes do not choose one.
             package.version = Some(version.version);
             self.try_elsewhere(deploy.number, &package, &version, &others).await?;
@@ -106,6 +110,17 @@ impl Grid {
             let alias = package.alias.clone();
             let model = self.catalog().models().get(&name).cloned().unwrap_or_default();
             let changes = model.changes(&version);
+            let drift = match package.reference.take() {
+                Some(file) => Some(self.attach_reference(&mut version, file).await?),
+                None => {
+                    model.version_before(number).filter(|before| before.reference.is_some()).map(|before| {
+                        format!(
+                            "no drift report: the reference of version {} is not inherited",
+                            before.version
+                        )
+                    })
+                }
+            };
             let inherited = model.version_before(number).filter(|_| package.manifest.is_none());
             let inherited_from = inherited.map(|before| before.version);
             self.propose(Command::AddModel { version, alias: alias.clone() }).await?;
@@ -117,6 +132,7 @@ impl Grid {
                 nodes: 1 + others.len() as u32,
                 inherited_from,
                 changes,
+                drift,
             })
         };
         let deployed = deployed.await;

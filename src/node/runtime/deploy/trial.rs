@@ -70,6 +70,7 @@ pub(super) fn prepare(
         kind,
         backend,
         bytes: bytes.len() as u64,
+        reference: None,
         inputs: signature.inputs,
         outputs: signature.outputs,
     };

@@ -57,6 +57,7 @@ pub(crate) fn version(number: u32) -> ModelVersion {
         kind: ModelKind::Onnx,
         backend: None,
         bytes: 9,
+        reference: None,
         inputs: vec![InputSignature {
             name: "X".into(),
             kind: ElementKind::F32,

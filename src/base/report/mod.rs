@@ -1,0 +1,3 @@
+//! Reports about models in production, as all interfaces return them. Their doc comments become the OpenAPI description.
+
+pub mod drift;

@@ -1,0 +1,41 @@
+//! Blobs: the files that the catalog names by digest. They are too large for its log.
+
+use serde::{Deserialize, Serialize};
+
+use super::{Catalog, ModelVersion};
+use embergrid_base::types::Digest;
+
+/// A model file, or reference data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Blob {
+    /// The digest of its content.
+    pub digest: Digest,
+    /// Its size.
+    pub bytes: u64,
+}
+
+impl Catalog {
+    /// All blobs, each with the version that it belongs to. Versions may share one.
+    pub fn blobs(&self) -> impl Iterator<Item = (&ModelVersion, Blob)> {
+        let files = self.model_versions().map(|it| (&**it, Blob { digest: it.digest, bytes: it.bytes }));
+        files.chain(self.reference_blobs())
+    }
+
+    /// The blobs that hold reference data.
+    pub fn reference_blobs(&self) -> impl Iterator<Item = (&ModelVersion, Blob)> {
+        self.models().values().flat_map(|model| {
+            model.versions.values().flat_map(|version| {
+                let of_bindings =
+                    model.references.get(&version.version).into_iter().flat_map(|all| all.values());
+                version.reference.iter().chain(of_bindings).map(move |blob| (&**version, *blob))
+            })
+        })
+    }
+
+    /// The reference data for the drift of a binding under a version: that which was set for it, else the version's own.
+    pub fn drift_reference(&self, binding: &str, model: &str, version: u32) -> Option<Blob> {
+        let model = self.models().get(model)?;
+        let set = model.references.get(&version).and_then(|all| all.get(binding));
+        set.copied().or(model.versions.get(&version)?.reference)
+    }
+}

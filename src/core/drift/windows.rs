@@ -1,0 +1,97 @@
+//! Sliding windows over a node's summaries: a day for distributions, so that night is no drift, and the newest rows for nulls, so
+//! that a broken column shows soon.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::{MIN_ROWS, NullCounts, Summary};
+
+const HOUR_US: u64 = 3_600_000_000;
+const HOURS: u64 = 24;
+/// Nulls are counted in slices of this length.
+const SLICE_US: u64 = 10_000_000;
+
+/// The summaries of one binding on one node. Times are on the node's monotonic clock.
+#[derive(Debug, Default)]
+pub struct Windows {
+    /// By the number of the hour.
+    hours: BTreeMap<u64, Summary>,
+    /// By the number of the slice: the newest two, and before them as many as it takes to reach [`MIN_ROWS`].
+    slices: BTreeMap<u64, NullCounts>,
+}
+
+/// The sums of the [`Windows`] of one or more nodes.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Traffic {
+    /// The current hour and the 23 before it.
+    pub summary: Summary,
+    /// The last 10 to 20 seconds, extended to 1,000 rows on each node, but to no more than an hour.
+    pub recent: NullCounts,
+}
+
+impl Windows {
+    /// Adds rows that were just scored.
+    pub fn add(&mut self, now_us: u64, summary: &Summary) {
+        self.hours.entry(now_us / HOUR_US).or_default().merge(summary);
+        self.slices.entry(now_us / SLICE_US).or_default().merge(&summary.nulls());
+        self.expire(now_us);
+    }
+
+    /// Sums both windows.
+    pub fn traffic(&mut self, now_us: u64) -> Traffic {
+        self.expire(now_us);
+        let mut traffic = Traffic::default();
+        self.hours.values().for_each(|hour| traffic.summary.merge(hour));
+        self.slices.values().for_each(|slice| traffic.recent.merge(slice));
+        traffic
+    }
+
+    fn expire(&mut self, now_us: u64) {
+        self.hours.retain(|hour, _| hour + HOURS > now_us / HOUR_US);
+        let mut later_rows: f64 = self.slices.values().map(|slice| slice.rows).sum();
+        self.slices.retain(|number, slice| {
+            later_rows -= slice.rows;
+            let age_us = now_us.saturating_sub(number * SLICE_US);
+            age_us < 2 * SLICE_US || (age_us < HOUR_US && later_rows < MIN_ROWS as f64)
+        });
+    }
+}
+
+impl Traffic {
+    /// Adds the traffic of another node.
+    pub fn merge(&mut self, other: &Traffic) {
+        self.summary.merge(&other.summary);
+        self.recent.merge(&other.recent);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND_US: u64 = 1_000_000;
+
+    fn rows(nulls: f64, values: f64) -> Summary {
+        Summary { rows: nulls + values, counts: vec![vec![nulls, values]] }
+    }
+
+    #[test]
+    fn a_broken_column_is_not_diluted_by_the_hour_before() {
+        let mut windows = Windows::default();
+        (0..3_500).for_each(|second| windows.add(second * SECOND_US, &rows(0.0, 500.0)));
+        (3_500..3_503).for_each(|second| windows.add(second * SECOND_US, &rows(500.0, 0.0)));
+        assert_eq!(windows.traffic(3_503 * SECOND_US).recent, rows(1_500.0, 5_000.0).nulls());
+    }
+
+    #[test]
+    fn slow_traffic_has_a_longer_window_and_both_windows_end() {
+        let mut windows = Windows::default();
+        (0..2 * 3_600).for_each(|second| windows.add(second * SECOND_US, &rows(0.0, 1.0)));
+        let counted = [2, 3, 23, 24, 25].map(|hour| {
+            let Traffic { summary, recent } = windows.traffic(hour * HOUR_US);
+            (summary.rows(), recent.rows)
+        });
+        assert_eq!(counted, [(7_200, 1_000.0), (7_200, 0.0), (7_200, 0.0), (3_600, 0.0), (0, 0.0)]);
+    }
+}

@@ -1,0 +1,9 @@
+//! Reference data: computed from sample rows on one node, stored as a blob on every node, and kept in memory beside the models.
+
+mod blobs;
+mod file;
+mod sample;
+
+pub(super) use blobs::{answer, follow, repair};
+pub use file::{ReferenceFile, RowFile};
+pub use sample::RowSample;

@@ -1,0 +1,117 @@
+//! A bounded sample of rows, and its run through a model.
+
+use std::sync::Arc;
+
+use crate::{
+    runtime::shared::Shared,
+    scoring::{Batch, Batcher},
+};
+use embergrid_base::{
+    row::{RowRef, Schema},
+    types::{Error, Key, Result},
+};
+use embergrid_core::{
+    binding::{Compiled, Observation},
+    drift::{Background, MIN_ROWS, Reservoir},
+};
+
+const MAX_ROWS: usize = 100_000;
+/// The most features and scores of all rows together.
+const MAX_VALUES: usize = 2_000_000;
+const MAX_BYTES: usize = 256 << 20;
+const BATCH_ROWS: usize = 64;
+/// The time limit for reading a file, and that for scoring a sample, in seconds.
+const TIME_LIMIT_S: u64 = 60;
+
+/// A uniform sample of up to 100,000 packed rows and 2 million values.
+#[derive(Debug)]
+pub struct RowSample {
+    pub(in crate::runtime) binding: Arc<Compiled>,
+    schema: Arc<Schema>,
+    rows: Reservoir<(Key, Vec<u8>)>,
+    offered: u64,
+    bytes: usize,
+}
+
+/// A sample that has been scored.
+pub(in crate::runtime) struct Scored {
+    /// The features and scores of each row. A row that the model refuses has null scores, as it has when it is written.
+    pub(in crate::runtime) observations: Vec<Vec<Observation>>,
+    /// Of the rows that the model takes; if there is none, the reason for one of them.
+    pub(in crate::runtime) background: Result<Background>,
+    /// The number of rows that the model refuses.
+    pub(super) refused: usize,
+}
+
+impl RowSample {
+    /// An empty sample for a binding that was compiled for `schema`.
+    pub(in crate::runtime) fn new(binding: Arc<Compiled>, schema: Arc<Schema>) -> Self {
+        let width = binding.feature_names().count() + binding.outputs.len();
+        let rows = Reservoir::new((MAX_VALUES / width.max(1)).clamp(MIN_ROWS, MAX_ROWS));
+        RowSample { binding, schema, rows, offered: 0, bytes: 0 }
+    }
+
+    /// Offers the next row. Fails if the sample exceeds 256 MiB.
+    pub fn offer(&mut self, key: Key, row: Vec<u8>) -> Result<()> {
+        self.bytes += row.len();
+        self.bytes -= self.rows.offer(self.offered, (key, row)).map_or(0, |(_, row)| row.len());
+        self.offered += 1;
+        if self.bytes > MAX_BYTES {
+            return Err(Error::invalid(format!("the rows take more than {} MiB", MAX_BYTES >> 20))
+                .hint("use fewer rows"));
+        }
+        Ok(())
+    }
+
+    /// The number of rows that were offered.
+    pub(in crate::runtime) fn offered(&self) -> u64 {
+        self.offered
+    }
+
+    /// Fails unless there are enough rows for a reference.
+    pub(in crate::runtime) fn require_enough(&self) -> Result<()> {
+        if self.offered >= MIN_ROWS as u64 {
+            return Ok(());
+        }
+        Err(Error::invalid(format!("a reference needs at least 1,000 rows, got {}", self.offered))
+            .hint("nothing was changed; use more rows: with fewer, sampling noise passes for drift"))
+    }
+
+    /// Scores the rows. Blocks for long: do not call it on a serving thread.
+    pub(in crate::runtime) fn score(mut self, shared: &Shared) -> Result<Scored> {
+        let (rows, since_us) = (self.rows.take(), shared.clock.mono_us());
+        let (binding, schema) = (&self.binding, &*self.schema);
+        shared.models.require(&binding.model.load_key)?;
+        let (mut observations, mut taken, mut refusal) = (Vec::new(), Vec::new(), None);
+        for batch in rows.chunks(BATCH_ROWS) {
+            check_time(shared, since_us)?;
+            let (mut batcher, mut results) = (Batcher::default(), Vec::new());
+            for keyed @ (key, row) in batch {
+                let added = batcher.add(&shared.models, binding, schema, key, row, keyed);
+                results.extend(added.err().map(|error| (keyed, Err(error))));
+            }
+            for ((key, row), scores) in results.into_iter().chain(batcher.take().flat_map(Batch::run)) {
+                let row = RowRef::trusted(schema, row)?;
+                observations.push(binding.observe(&row, key, scores.as_deref().unwrap_or_default()));
+                match scores {
+                    Ok(_) => taken.push((key, row)),
+                    Err(error) => refusal = Some(error.within("the model takes none of the rows")),
+                }
+            }
+        }
+        let refused = rows.len() - taken.len();
+        let background = match taken.is_empty() {
+            true => Err(refusal.unwrap_or_else(|| Error::invalid("there are no rows"))),
+            false => Background::of(binding, taken.into_iter()),
+        };
+        Ok(Scored { observations, background, refused })
+    }
+}
+
+/// Fails if work that began at `since_us` has exceeded the time limit.
+pub(super) fn check_time(shared: &Shared, since_us: u64) -> Result<()> {
+    if shared.clock.mono_us().saturating_sub(since_us) <= TIME_LIMIT_S * 1_000_000 {
+        return Ok(());
+    }
+    Err(Error::invalid(format!("the rows take longer than {TIME_LIMIT_S} seconds")).hint("use fewer rows"))
+}

@@ -1,0 +1,159 @@
+//! Files of features, such as a model's training data: rows without keys, whose other columns are ignored.
+
+use std::{collections::BTreeMap, io::Cursor, ops::Range, path::Path, sync::Arc};
+
+use bytes::Bytes;
+use serde_json::value::RawValue;
+
+use super::{
+    Dialect, Format, Records,
+    jsonl::without_bom,
+    parquet::{Footer, RandomAccess, Value},
+};
+use embergrid_base::{
+    row::{Builder, Column, Kind, MAX_ROW_BYTES, Scalar, Schema, parse_json, text::set_text},
+    types::{Error, Result, Timestamp, nearest, shown_name},
+};
+use embergrid_node::runtime::{ReferenceFile, RowFile};
+
+type Take<'a> = &'a mut dyn FnMut(Vec<u8>) -> Result<()>;
+
+/// Takes the file of reference rows out of the files of a deploy. Its extension gives the format.
+pub fn take_reference(
+    files: &mut BTreeMap<String, Bytes>,
+    path: &str,
+    is_optional: bool,
+) -> Result<ReferenceFile> {
+    let lacking = || Error::invalid(format!("the upload lacks the reference `{}`", shown_name(path)));
+    let content = files.remove(path).ok_or_else(lacking)?;
+    let format = Format::of(Path::new(path))
+        .map_err(|error| error.hint("a reference is a .csv, .jsonl or .parquet file"))?;
+    Ok(ReferenceFile { rows: Arc::new(FeatureFile { format, content }), is_optional })
+}
+
+#[derive(Clone, Debug)]
+struct FeatureFile {
+    format: Format,
+    content: Bytes,
+}
+
+impl RowFile for FeatureFile {
+    fn read(&self, schema: &Schema, take: Take<'_>) -> Result<()> {
+        match self.format {
+            Format::Csv => self.read_csv(schema, take),
+            Format::Jsonl => self.read_jsonl(schema, take),
+            Format::Parquet => self.read_parquet(schema, take),
+        }
+    }
+}
+
+impl RandomAccess for FeatureFile {
+    fn size(&self) -> u64 {
+        self.content.len() as u64
+    }
+
+    fn read(&self, range: Range<u64>) -> Result<Bytes> {
+        let part = self.content.get(range.start as usize..range.end as usize);
+        part.map(|part| self.content.slice_ref(part)).ok_or_else(|| Error::invalid("the file is truncated"))
+    }
+}
+
+impl FeatureFile {
+    fn read_csv(&self, schema: &Schema, take: Take<'_>) -> Result<()> {
+        let records = Records::open(Box::new(Cursor::new(&self.content)), &Dialect::default())?;
+        let cells = locate(schema, records.header.iter().map(String::as_str))?;
+        for record in records {
+            let record = record?;
+            let row = pack(schema, |builder, at| set(builder, at, Value::Text(record.cell(cells[at]).text)));
+            take(row.map_err(|error| error.within(format_args!("line {}", record.line)))?)?;
+        }
+        Ok(())
+    }
+
+    fn read_jsonl(&self, schema: &Schema, take: Take<'_>) -> Result<()> {
+        let lines = without_bom(&self.content).split(|byte| *byte == b'\n').zip(1_u64..);
+        for (line, number) in lines.filter(|(line, _)| !line.trim_ascii().is_empty()) {
+            take(pack_json(schema, line).map_err(|error| error.within(format_args!("line {number}")))?)?;
+        }
+        Ok(())
+    }
+
+    fn read_parquet(&self, schema: &Schema, take: Take<'_>) -> Result<()> {
+        let footer = Footer::read(Arc::new(self.clone()))?;
+        let fields = locate(schema, footer.names())?;
+        let mut reader = footer.select(fields.iter().copied())?;
+        while let Some(batch) = reader.next_batch()? {
+            for index in batch.rows() {
+                let row = pack(schema, |builder, at| set(builder, at, batch.value(fields[at], index)?));
+                take(row.map_err(|error| error.within(format_args!("row {}", index + 1)))?)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The position of each column of the schema among the names of a file.
+fn locate<'a>(schema: &Schema, names: impl Iterator<Item = &'a str>) -> Result<Vec<usize>> {
+    let positions: BTreeMap<&str, usize> = names.zip(0..).collect();
+    let find = |Column { name, .. }: &Column| {
+        positions.get(name.as_str()).copied().ok_or_else(|| {
+            let others = positions.keys().copied().filter(|other| schema.column(other).is_none());
+            Error::invalid(format!("there is no column for the feature `{name}`")).hint(
+                match nearest(name, others) {
+                    Some(near) => format!("is it `{near}`? Name the columns as the model names its features"),
+                    None => "give every feature that `embergrid model show` lists".to_owned(),
+                },
+            )
+        })
+    };
+    schema.columns().iter().map(find).collect()
+}
+
+fn pack(schema: &Schema, set: impl Fn(&mut Builder<'_>, usize) -> Result<()>) -> Result<Vec<u8>> {
+    let mut builder = Builder::new(schema);
+    (0..schema.columns().len()).try_for_each(|at| set(&mut builder, at))?;
+    builder.finish()
+}
+
+fn pack_json(schema: &Schema, line: &[u8]) -> Result<Vec<u8>> {
+    if line.len() > MAX_ROW_BYTES {
+        return Err(Error::invalid("it is longer than 1 MiB").hint("write one JSON object per line"));
+    }
+    let members: BTreeMap<String, Box<RawValue>> =
+        parse_json(line).map_err(|error| Error::invalid(format!("not a JSON object: {error}")))?;
+    let positions = locate(schema, members.keys().map(String::as_str))?;
+    let values: Vec<&str> = members.values().map(|value| value.get()).collect();
+    pack(schema, |builder, at| match values[positions[at]] {
+        "null" => set(builder, at, Value::Scalar(Scalar::Null)),
+        flag @ ("true" | "false") => set(builder, at, Value::Scalar(Scalar::Bool(flag == "true"))),
+        json => match serde_json::from_str::<String>(json) {
+            Ok(text) => set(builder, at, Value::Scalar(Scalar::Str(&text))),
+            Err(_) => set(builder, at, Value::Text(json)),
+        },
+    })
+}
+
+/// Sets a column that has the type of the model's input. It takes the values that a binding would cast to that type.
+fn set(builder: &mut Builder<'_>, at: usize, value: Value<'_>) -> Result<()> {
+    let is_text = builder.schema().columns()[at].kind == Kind::Str;
+    let scalar = match value {
+        Value::Text(text) | Value::Scalar(Scalar::Str(text)) if !is_text => match text.trim() {
+            "true" | "True" | "TRUE" => Scalar::Bool(true),
+            "false" | "False" | "FALSE" => Scalar::Bool(false),
+            text => match text.contains(':').then(|| Timestamp::from_rfc3339(text)).flatten() {
+                Some(time) => Scalar::Timestamp(time),
+                None => return set_text(builder, at, text),
+            },
+        },
+        Value::Text(text) => return set_text(builder, at, text),
+        Value::Scalar(scalar) => scalar,
+    };
+    match scalar {
+        Scalar::Bool(flag) if is_text => builder.set(at, Scalar::Str(if flag { "True" } else { "False" })),
+        Scalar::I32(_) | Scalar::I64(_) if is_text => builder.set(at, Scalar::Str(&scalar.to_string())),
+        Scalar::Bool(flag) => builder.set(at, Scalar::I64(flag.into())),
+        Scalar::Timestamp(time) => builder.set(at, Scalar::I64(time.0)),
+        _ if scalar.as_f64().is_some_and(f64::is_nan) => builder.set(at, Scalar::Null),
+        _ => builder.set(at, scalar),
+    }
+}
