@@ -11,6 +11,7 @@
 //! | `base` | `types` | keys, ids, positions, time, error classes | |
 //! | | `row` | schema and packed row | types |
 //! | | `resource` | specs and statuses of maps, models, bindings and users; their files | types, row |
+//! | | `report` | reports about models in production: revisions, comparisons, reasons, drift | types, row, resource |
 //! | | `topology` | PURE: key to partition to replicas | types, mutant |
 //! | | `session` | PURE: a client's session: what leaves for which node, and what is tried again | types, topology, mutant |
 //! | | `mutant` | faults that can be switched on, for the simulator to catch | |
@@ -18,7 +19,7 @@
 //! | | `store` | a partition's rows: one writer, many readers | types, row, mutant |
 //! | | `rolling` | PURE: aggregates over the earlier events of an entity | types, row, expr |
 //! | | `enrich` | PURE: labels, context from other partitions, computed columns | types, row, topology, mutant, expr, rolling |
-//! | | `catalog` | PURE: the cluster's metadata as a state machine | types, row, resource, topology, mutant, expr, rolling, enrich |
+//! | | `catalog` | PURE: the cluster's metadata as a state machine | types, row, resource, report, topology, mutant, expr, rolling, enrich |
 //! | | `binding` | PURE: a binding's model inputs and rules, compiled for one catalog version | types, row, resource, mutant, expr, catalog |
 //! | | `drift` | PURE: reference histograms, summaries of rows, and their distances | base, catalog, binding |
 //! | | `partition` | PURE: one replica of one partition | base, expr, store, rolling, enrich, catalog, binding |

@@ -12,6 +12,7 @@ from importlib.metadata import version as _version
 
 from ._async_grid import AsyncGrid, connect_async
 from ._async_map import AsyncMap
+from ._binding import AsyncBinding, Binding
 from ._grid import Grid, connect, local
 from ._map import Map
 from ._results import Applied, Defined, Deployed, Event, Put, Rows, StoredRow, Updated
@@ -35,9 +36,11 @@ from .errors import (
 __version__ = _version("embergrid")
 __all__ = [
     "Applied",
+    "AsyncBinding",
     "AsyncGrid",
     "AsyncMap",
     "AsyncSubscription",
+    "Binding",
     "ConflictError",
     "DeadlineError",
     "Defined",

@@ -14,6 +14,7 @@ import pyarrow as pa
 
 from . import _label_columns, _native, _schema, _settings
 from ._async_map import AsyncMap
+from ._binding import AsyncBinding
 from ._frames import NumpyFrame, listed, wrap
 from ._model import ModelVersion
 from ._resources import Declared, Resource, documents, to_json
@@ -206,6 +207,10 @@ class AsyncGrid:
         await self._session.run((await self._session.client()).delete(kind, name))
         if kind == "map":
             self._session.maps.pop(name, None)
+
+    def binding(self, name: str) -> AsyncBinding:
+        """See `Grid.binding`."""
+        return AsyncBinding(self._session, name)
 
     async def connectors(self) -> list[Resource]:
         """See `Grid.connectors`."""

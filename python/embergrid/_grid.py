@@ -7,6 +7,7 @@ from typing import Any, Literal
 
 from . import _settings
 from ._async_grid import AsyncGrid
+from ._binding import Binding
 from ._map import Map
 from ._node import LocalNode
 from ._resources import Declared, Resource
@@ -305,6 +306,15 @@ class Grid:
     def delete(self, kind: str, name: str) -> None:
         """Deletes a resource with its data. Raises `ConflictError` while another resource refers to it."""
         complete(self._grid.delete(kind, name))
+
+    def binding(self, name: str) -> Binding:
+        """The rollouts and reports of a binding. Its methods raise `NotFoundError` if there is none of this name.
+
+        Example::
+
+            grid.binding("fraud").shadow("payments@2")
+        """
+        return Binding(self._grid.binding(name))
 
     def connectors(self) -> list[Resource]:
         """The sources and sinks that the caller may see. Each `status` has `state`, `records_per_second` and `lag`."""

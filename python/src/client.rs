@@ -11,6 +11,7 @@ use embergrid_client::{Deployment, Error, Kind, Options, Output, Result, Scalar,
 use pyo3::prelude::*;
 
 use crate::{
+    binding::Binding,
     columns::{InputColumn, OutputColumn, Packer},
     describe::{BindingInfo, ModelInfo},
     map::Map,
@@ -144,6 +145,10 @@ impl Client {
     fn apply_binding(&self, definition: String) -> Call {
         let client = self.0.clone();
         Call::new(async move { client.apply_binding(&definition).await.map(|(_, unscored)| unscored) })
+    }
+
+    fn binding(&self, name: String) -> Binding {
+        Binding { client: ForkSafe::new(self.0.clone()), name }
     }
 
     fn bindings(&self) -> Call {

@@ -337,6 +337,16 @@ mutants! {
     /// Rule 78: a score that comes later changes the decision.
     LateScoreDecides,
 
+    // Rollouts.
+    /// Rule 80: the score of the candidate is decided by the rules of the stable revision.
+    MixesRevisions,
+    /// Rule 80: each node assigns other entities to the candidate.
+    CanaryDependsOnNode,
+    /// Rule 81: the verdict of a former control leader takes effect although its step has ended, as by a rollback.
+    TakesStaleVerdicts,
+    /// Rule 81: a step advances after its hold, however few rows were compared.
+    AdvancesWithoutRows,
+
     // Time.
     /// Rule 55: a node trusts its own wall clock, even if the others disagree.
     TrustsOwnClock,

@@ -39,6 +39,7 @@
 
 mod admin;
 mod backup;
+mod bindings;
 mod calls;
 mod channel;
 mod cluster;
@@ -75,7 +76,7 @@ pub use connectors::Connector;
 pub use description::Description;
 // Types in the SDK's signatures, re-exported so that users depend on one crate.
 pub use embergrid_base::{
-    resource,
+    report, resource,
     row::{
         Expiry, Kind, LoadMode, LoadOptions, LoadPlan, PastEvents, Patch, Patcher, RowRef, Scalar, Schema,
     },

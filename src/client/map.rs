@@ -160,6 +160,7 @@ pub(super) fn row(description: &Description, stored: v1::Stored) -> Row {
     let lineage = stored.lineage.iter().map(|from| Lineage {
         binding: binding(description, from.binding),
         model_version: from.model_version,
+        revision: from.revision,
         row_version: RowVersion(from.row_version),
     });
     let unscored = stored.unscored.into_iter().map(Unscored::new).collect();

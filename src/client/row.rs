@@ -31,6 +31,8 @@ pub struct Lineage {
     pub binding: Arc<Binding>,
     /// The version of the model that computed it; 0 if the model has refused the row.
     pub model_version: u32,
+    /// The revision of the binding; 0 if the model has refused the row.
+    pub revision: u32,
     /// The version of the row that was scored. Later writes that changed no input have kept the score.
     pub row_version: RowVersion,
 }
@@ -116,7 +118,7 @@ mod tests {
     fn a_score_of_a_former_binding_has_its_version_and_a_refusal_has_none() {
         let model = |name: &str, model_version| {
             let binding = Arc::new(Binding { model: name.to_owned(), ..Binding::deleted(3, "payments") });
-            Lineage { binding, model_version, row_version: RowVersion(1) }.model()
+            Lineage { binding, model_version, revision: 1, row_version: RowVersion(1) }.model()
         };
         assert_eq!(model("fraud", 2).as_deref(), Some("fraud@2"));
         assert_eq!(model("", 2).as_deref(), Some("a former binding, version 2"));

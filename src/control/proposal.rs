@@ -309,8 +309,11 @@ fn in_doubt(error: Error) -> Error {
 fn is_metadata(command: &Command) -> bool {
     match command {
         Command::Apply(_) | Command::Delete { .. } => command.changes_backed_up_resources(),
-        Command::AddModel { .. } | Command::RemoveModel { .. } | Command::Restore(_) => true,
-        Command::SetReference { .. } => true,
+        Command::AddModel { .. }
+        | Command::RemoveModel { .. }
+        | Command::Rollout(_)
+        | Command::SetReference { .. }
+        | Command::Restore(_) => true,
         #[cfg(feature = "next-release")]
         Command::Canary => false,
         Command::Found(_)

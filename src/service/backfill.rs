@@ -12,7 +12,6 @@ impl Service {
     pub(super) fn request_backfills(&self, set: &mut ChangeSet) {
         let maps = set.definitions.iter().filter(|definition| definition.kind == MapSpec::KIND);
         set.backfills = maps.map(|map| (map.name.clone(), 0)).collect();
-        set.at = self.grid.time_of_day();
     }
 
     /// Tries the set's rolling features on stored rows, and counts the rows for its backfills. `after` is the catalog with the set.

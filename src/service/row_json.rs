@@ -86,7 +86,13 @@ impl<'a> Stored<'a> {
         let lineage = record.lineage().map(|from| {
             let (binding, model) = names(map, from.binding);
             let row_version = from.kept_from.unwrap_or(version);
-            Lineage { binding, model, model_version: from.model_version, row_version }
+            Lineage {
+                binding,
+                model,
+                model_version: from.model_version,
+                revision: from.revision,
+                row_version,
+            }
         });
         Ok(Stored { version, row, lineage: lineage.collect(), unscored: Unscored::of_record(map, record) })
     }
@@ -102,6 +108,7 @@ impl<'a> Stored<'a> {
             binding: Cow::Borrowed(&from.binding.name),
             model: &from.binding.model,
             model_version: from.model_version,
+            revision: from.revision,
             row_version: from.row_version,
         });
         let unscored = stored.unscored.iter().map(Unscored::from).collect();
@@ -225,6 +232,7 @@ struct Lineage<'a> {
     binding: Cow<'a, str>,
     model: &'a str,
     model_version: u32,
+    revision: u32,
     row_version: RowVersion,
 }
 

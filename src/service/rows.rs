@@ -109,6 +109,7 @@ pub fn view(map: &MapView, record: &Record) -> Result<v1::RowView> {
             binding: binding.into(),
             model: model.into(),
             model_version: from.model_version,
+            revision: from.revision,
             row_version,
         }
     };

@@ -55,10 +55,10 @@ fn commands() -> Vec<Command> {
         Command::apply_map(&MapFile::plain(PLAIN)),
         Command::apply_map(&feature_map(STRICT)),
         Command::apply_map(&feature_map(LENIENT)),
-        Command::AddModel { version: model(1), alias: alias() },
+        Command::AddModel { version: model(1), alias: alias(), at: Default::default() },
         Command::apply_binding(&binding(STRICT, "reject")),
         Command::apply_binding(&binding(LENIENT, "store_unscored")),
-        Command::AddModel { version: model(2), alias: None },
+        Command::AddModel { version: model(2), alias: None, at: Default::default() },
         Command::set_alias("risk", "champion", 2),
     ]
 }
@@ -75,7 +75,8 @@ pub(crate) fn birth(founding: Founding) -> Vec<Command> {
         [COUNTERS, LISTS, STRICT, LENIENT, LATER].map(|name| Command::apply_map(&feature_map(name)));
     let bindings = [deciding(STRICT, "reject"), deciding(LENIENT, "store_unscored"), later()];
     let bindings = bindings.each_ref().map(Command::apply_binding);
-    let model = Command::AddModel { version: model(1), alias: Some("champion".to_owned()) };
+    let model =
+        Command::AddModel { version: model(1), alias: Some("champion".to_owned()), at: Default::default() };
     std::iter::once(Command::Found(founding))
         .chain(plain)
         .chain(feature)
@@ -86,7 +87,7 @@ pub(crate) fn birth(founding: Founding) -> Vec<Command> {
 
 /// Another version of the model, which takes over.
 pub(crate) fn upgrade(version: u32) -> Command {
-    Command::AddModel { version: model(version), alias: Some("champion".to_owned()) }
+    Command::AddModel { version: model(version), alias: Some("champion".to_owned()), at: Default::default() }
 }
 
 fn feature_map(name: &str) -> MapFile {

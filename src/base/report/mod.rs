@@ -1,3 +1,4 @@
 //! Reports about models in production, as all interfaces return them. Their doc comments become the OpenAPI description.
 
 pub mod drift;
+pub mod history;

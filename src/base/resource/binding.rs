@@ -9,7 +9,13 @@ use std::{
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Named, Spec, SpecError, decision::DecisionSpec, file::parse_one, model::check_alias};
+use super::{
+    Named, Spec, SpecError,
+    decision::DecisionSpec,
+    file::parse_one,
+    model::check_alias,
+    rollout::{CandidateStatus, RolloutSpec},
+};
 use crate::types::{Error, Result, check_name, shown_name};
 
 /// The longest scoring deadline, in milliseconds.
@@ -47,6 +53,9 @@ pub struct BindingSpec {
     /// The rules that decide each write.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub decision: Option<DecisionSpec>,
+    /// The steps and the guards by which it is promoted as a candidate.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rollout: Option<RolloutSpec>,
 }
 
 fn default_deadline_ms() -> u64 {
@@ -70,6 +79,9 @@ pub struct BindingStatus {
     /// The value that each score column holds. A position such as `probabilities[0]` stands for the class that it had when it was
     /// first applied.
     pub outputs: BTreeMap<String, String>,
+    /// The revision that is tried beside this one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub candidate: Option<CandidateStatus>,
 }
 
 /// The content of a binding file.
@@ -96,6 +108,7 @@ impl BindingSpec {
         }
         self.check_model()?;
         self.decision.as_ref().map_or(Ok(()), DecisionSpec::check)?;
+        self.rollout.as_ref().map_or(Ok(()), |rollout| rollout.check(self.decision.as_ref()))?;
         let mut written = BTreeSet::new();
         match self.columns().find(|column| !written.insert(*column)) {
             Some(twice) => Err(SpecError::at("decision")(
@@ -270,6 +283,7 @@ malignant = "probabilities.malignant"
                     target: Target::Alias("champion".into()),
                 }),
                 decision: None,
+                rollout: None,
                 mode: Mode::Sync,
                 deadline_ms: 50,
                 on_deadline: OnDeadline::StoreUnscored,

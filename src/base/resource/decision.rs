@@ -50,6 +50,13 @@ impl DecisionSpec {
         iter::once(&self.column).chain(&self.rule_column)
     }
 
+    /// Whether a row can get this outcome.
+    pub(super) fn has_outcome(&self, outcome: &str) -> bool {
+        self.otherwise == outcome
+            || self.fallback == outcome
+            || self.rules.iter().any(|rule| rule.then == outcome)
+    }
+
     /// Checks everything that does not depend on the catalog.
     pub(super) fn check(&self) -> Result<(), SpecError> {
         if !(1..=MAX_RULES).contains(&self.rules.len()) {

@@ -19,6 +19,7 @@ pub mod map;
 pub mod model;
 mod print;
 pub mod rolling;
+pub mod rollout;
 pub mod sink;
 pub mod source;
 mod tree;

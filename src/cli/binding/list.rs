@@ -14,7 +14,8 @@ pub(super) struct List {}
 
 impl List {
     pub(super) async fn run(self, context: &Context) -> Result {
-        let mut table = Table::new(["BINDING", "REVISION", "MAP", "MODEL", "VERSION", "MODE", "COLUMNS"]);
+        let mut table =
+            Table::new(["BINDING", "REVISION", "MAP", "MODEL", "VERSION", "MODE", "COLUMNS", "CANDIDATE"]);
         let bindings = context.connect().await?.bindings().await?;
         for Resource { name, spec, status, .. } in &bindings {
             table.row([
@@ -25,6 +26,7 @@ impl List {
                 status.model_version.map_or("-".to_owned(), |version| version.to_string()),
                 spec.mode.name().to_owned(),
                 spec.columns().cloned().collect::<Vec<_>>().join(", "),
+                status.candidate.as_ref().map_or("-".to_owned(), ToString::to_string),
             ]);
         }
         Ok(context.output.answer(&BTreeMap::from([("bindings", bindings)]), table)?)

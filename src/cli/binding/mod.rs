@@ -6,7 +6,9 @@ use super::{context::Context, failure::Result};
 
 mod apply;
 mod delete;
+mod history;
 mod list;
+mod rollout;
 
 /// Bind models to maps: when a row is written, it is scored.
 #[derive(Debug, Args)]
@@ -20,6 +22,11 @@ pub(super) struct Binding {
 enum Command {
     Apply(apply::Apply),
     List(list::List),
+    History(history::History),
+    Shadow(rollout::Shadow),
+    Canary(rollout::Canary),
+    Promote(rollout::Promote),
+    Rollback(rollout::Rollback),
     Delete(delete::Delete),
 }
 
@@ -28,6 +35,11 @@ impl Binding {
         match self.command {
             Command::Apply(command) => command.run(context).await,
             Command::List(command) => command.run(context).await,
+            Command::History(command) => command.run(context).await,
+            Command::Shadow(command) => command.run(context).await,
+            Command::Canary(command) => command.run(context).await,
+            Command::Promote(command) => command.run(context).await,
+            Command::Rollback(command) => command.run(context).await,
             Command::Delete(command) => command.run(context).await,
         }
     }

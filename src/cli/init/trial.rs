@@ -106,7 +106,7 @@ impl Trial {
         }
         for command in [
             Command::apply_map(&MapFile::parse("the schema", &dir.schema.text)?),
-            Command::AddModel { version: version.clone(), alias: Some(ALIAS.into()) },
+            Command::AddModel { version: version.clone(), alias: Some(ALIAS.into()), at: Default::default() },
             Command::apply_binding(&file),
         ] {
             catalog.apply(&command)?;

@@ -20,9 +20,11 @@ pub(super) struct Alias {
 
 impl Alias {
     pub(super) async fn run(self, context: &Context) -> Result {
-        context.connect().await?.set_alias(&self.name, &self.alias, self.version).await?;
-        let object = json!({ "name": self.name, "alias": self.alias, "version": self.version });
+        let applied = context.connect().await?.set_alias(&self.name, &self.alias, self.version).await?;
+        let object = json!({ "name": self.name, "alias": self.alias, "version": self.version, "changes": applied.changes });
         let text = format!("{}@{} is version {}", self.name, self.alias, self.version);
+        // The first one is the move itself.
+        applied.changes.iter().skip(1).for_each(|change| context.output.note(change));
         Ok(context.output.answer(&object, text)?)
     }
 }

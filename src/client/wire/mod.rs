@@ -8,6 +8,7 @@ mod frame;
 mod limits;
 mod op;
 mod raw;
+mod rollout;
 mod schema;
 
 /// The messages and services of `proto/embergrid/v1`, generated.

@@ -243,7 +243,7 @@ fn model(name: &str, bytes: &[u8], features: Vec<String>) -> Command {
         inputs: vec![input],
         outputs: vec![output],
     };
-    Command::AddModel { version, alias: None }
+    Command::AddModel { version, alias: None, at: Default::default() }
 }
 
 /// Starts nodes that bootstrap a cluster together. The first is the seed of all others.

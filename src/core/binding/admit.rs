@@ -2,9 +2,12 @@
 
 use std::sync::Arc;
 
-use super::{Compiled, Decider, compile};
+use super::{Compiled, Decider, TrafficSplit, compile};
 use crate::catalog::{Binding, Catalog, Command, Map};
-use embergrid_base::types::Result;
+use embergrid_base::{
+    resource::rollout::CandidateSource,
+    types::{Error, Result},
+};
 
 /// Compiles the bindings of one map that have a model, by name.
 pub fn compile_all(catalog: &Catalog, map: &Map) -> Result<Vec<Arc<Compiled>>> {
@@ -23,18 +26,39 @@ fn compile_one(catalog: &Catalog, binding: &Binding) -> Result<Option<Arc<Compil
 pub fn admit(catalog: &Catalog, command: &Command) -> Result<Catalog> {
     let mut after = catalog.clone();
     after.apply(command)?;
+    check_changed(catalog, &after)?;
+    for stable in after.bindings() {
+        let Some(candidate) = &stable.candidate else { continue };
+        check_changed(&after, &after.with_promoted(stable, &candidate.binding)).map_err(|error| Error {
+            message: format!("{}, in its candidate", error.message).into(),
+            ..error
+        })?;
+        TrafficSplit::compile(candidate, after.map(&stable.spec.map)?)?;
+    }
+    Ok(after)
+}
+
+/// A copy of the catalog in which `source` is the stable revision of a binding. It fails as a shadow of it would.
+pub fn preview(catalog: &Catalog, name: &str, source: &CandidateSource) -> Result<Catalog> {
+    let stable = catalog.binding(name)?;
+    let after = catalog.with_promoted(stable, &catalog.clone().define_candidate(stable, source)?);
+    check_changed(catalog, &after).map(|()| after)
+}
+
+/// Compiles the bindings of `after` that may not compile as in `catalog`.
+fn check_changed(catalog: &Catalog, after: &Catalog) -> Result<()> {
     for binding in after.bindings() {
         let name = &binding.name;
         let unchanged = catalog.binding(name).is_ok_and(|before| before == binding)
             && catalog.map(&binding.spec.map)? == after.map(&binding.spec.map)?;
         if !unchanged {
-            compile_one(&after, binding)?;
+            compile_one(after, binding)?;
         }
         // Rules also depend on the other bindings of their map, whose scores they read.
         let has_same_peers = || catalog.bindings_of(binding.map).eq(after.bindings_of(binding.map));
         if binding.spec.decision.is_some() && !(unchanged && has_same_peers()) {
-            Decider::compile(&after, binding)?;
+            Decider::compile(after, binding)?;
         }
     }
-    Ok(after)
+    Ok(())
 }

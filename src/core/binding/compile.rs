@@ -46,6 +46,7 @@ fn compile_binding(binding: &Binding, map: &Map, model: &ModelVersion) -> Result
     check_inputs(&inputs, map, schema)?;
     Ok(Compiled {
         id: binding.id,
+        revision: binding.revision,
         name: binding.name.as_str().into(),
         map: map.id,
         schema: schema.id(),

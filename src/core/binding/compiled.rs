@@ -19,6 +19,8 @@ pub struct Compiled {
     pub id: BindingId,
     /// The binding's name.
     pub name: Arc<str>,
+    /// The binding's revision.
+    pub revision: u32,
     /// The map whose rows it scores.
     pub map: MapId,
     /// The schema that it was compiled for. All column indices refer to it.

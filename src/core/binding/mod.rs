@@ -19,11 +19,12 @@ mod outputs;
 mod reads;
 mod scores;
 mod sources;
+mod split;
 #[cfg(test)]
 mod tests;
 mod unbound;
 
-pub use admit::{admit, compile_all};
+pub use admit::{admit, compile_all, preview};
 pub use codes::Codes;
 pub use compile::compile;
 pub use compiled::{Compiled, ModelKey, OutputPlan};
@@ -32,5 +33,6 @@ pub use features::{Features, Matrix};
 pub use former::Former;
 pub use observe::Observation;
 pub use scores::{Score, ScoreValue, Scores};
+pub use split::TrafficSplit;
 
 pub use crate::catalog::{Mode, Nan, OnDeadline};

@@ -464,8 +464,12 @@ fn cluster() -> Catalog {
     for command in [
         Command::Found(Founding::alone(5, 3, node)),
         Command::apply_map(&payments),
-        Command::AddModel { version: version(3, "amount"), alias: Some("champion".into()) },
-        Command::AddModel { version: version(4, "amuont"), alias: None },
+        Command::AddModel {
+            version: version(3, "amount"),
+            alias: Some("champion".into()),
+            at: Default::default(),
+        },
+        Command::AddModel { version: version(4, "amuont"), alias: None, at: Default::default() },
     ] {
         admit(&catalog, &command).unwrap();
         catalog.apply(&command).unwrap();

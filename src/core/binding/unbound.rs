@@ -23,6 +23,7 @@ impl Compiled {
             |input: &InputSignature| input.null == NullPolicy::Nan || input.kind == ElementKind::Str;
         Ok(Compiled {
             id: UNBOUND,
+            revision: 0,
             name: model.name.as_str().into(),
             map: MapId(0),
             schema: schema.id(),

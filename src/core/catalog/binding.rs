@@ -1,14 +1,14 @@
 //! Bindings as the cluster stores them.
 
-use std::{collections::BTreeMap, ops::RangeInclusive};
+use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-use super::{BindingFile, BindingSpec, ModelVersion, Quantity};
+use super::{BindingFile, BindingSpec, Candidate, ModelReference, ModelVersion, Quantity, Target};
 use embergrid_base::types::{BindingId, MapId, Result};
 
 /// The most former definitions that a binding remembers.
-const MAX_FORMER: usize = 8;
+const MAX_FORMER: usize = 32;
 
 /// A binding as the cluster stores it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,8 +31,14 @@ pub struct Binding {
     /// For each feature, the lowest and the highest of its model's versions that have read it. Stored scores outlive the
     /// version that computed them, and depend on what that version has read.
     pub read_by: BTreeMap<String, RangeInclusive<u32>>,
-    /// The definitions with other ids that it has replaced, newest first. Rows may still have their scores.
+    /// The definitions with other ids that it has replaced or served beside, newest first. Rows may still have their scores.
     pub former: Vec<FormerBinding>,
+    /// The revision that a rollback returns to.
+    pub previous: Option<u32>,
+    /// The alias that it followed until a promotion or a rollback pinned its version.
+    pub left_alias: Option<ModelReference>,
+    /// The revision that is tried beside it.
+    pub candidate: Option<Arc<Candidate>>,
 }
 
 /// A definition of a binding that another has replaced.
@@ -68,6 +74,9 @@ impl Binding {
             quantities,
             read_by,
             former,
+            previous: None,
+            left_alias: None,
+            candidate: None,
         }
         .with_version(model)
     }
@@ -77,9 +86,18 @@ impl Binding {
         self.spec.model_name().zip(self.model_version)
     }
 
-    /// The number of the revision after this one.
-    pub(super) fn next_revision(&self) -> u32 {
-        self.revision.saturating_add(1)
+    /// The alias that it follows.
+    pub(super) fn alias(&self) -> Option<&ModelReference> {
+        self.spec.model.as_ref().filter(|model| matches!(model.target, Target::Alias(_)))
+    }
+
+    /// Its spec with the number of its version in place of an alias.
+    pub(super) fn pinned_spec(&self) -> BindingSpec {
+        let pin = |(name, version): (&str, u32)| ModelReference {
+            name: name.to_owned(),
+            target: Target::Version(version),
+        };
+        BindingSpec { model: self.model().map(pin), ..self.spec.clone() }
     }
 
     /// Resolves the outputs of a spec against a version of the model. A column keeps what it holds in the binding `before` unless the spec names
@@ -101,10 +119,27 @@ impl Binding {
         spec.outputs.iter().map(resolve).collect()
     }
 
-    /// The former definitions of the binding that replaces this one.
-    pub(super) fn replaced(&self) -> Vec<FormerBinding> {
+    /// The revision `next` in the place of this one, whose stored scores it owns from then on.
+    pub(super) fn succeeded_by(&self, next: Binding) -> Binding {
+        let former = self.as_former().into_iter().chain(self.former.iter().cloned());
+        let former = former.filter(|former| former.id != next.id).take(MAX_FORMER).collect();
+        Binding { former, previous: Some(self.revision), ..next }
+    }
+
+    /// Takes the scores that a canary stores as its own, so that rows keep them after a rollback (protocol rule 57).
+    pub(super) fn adopt_scores_of(&mut self, candidate: &Binding) {
+        if candidate.id == self.id {
+            self.read_by.clone_from(&candidate.read_by);
+        } else if self.former.iter().all(|former| former.id != candidate.id) {
+            self.former =
+                candidate.as_former().into_iter().chain(self.former.drain(..)).take(MAX_FORMER).collect();
+        }
+    }
+
+    /// None without a model.
+    fn as_former(&self) -> Option<FormerBinding> {
         let source = |feature: &String| self.spec.features.get(feature).unwrap_or(feature).clone();
-        let newest = self.spec.model_name().map(|model| FormerBinding {
+        self.spec.model_name().map(|model| FormerBinding {
             id: self.id,
             model: model.to_owned(),
             columns: self.spec.outputs.keys().cloned().collect(),
@@ -113,8 +148,7 @@ impl Binding {
                 .iter()
                 .map(|(feature, versions)| (source(feature), versions.clone()))
                 .collect(),
-        });
-        newest.into_iter().chain(self.former.iter().cloned()).take(MAX_FORMER).collect()
+        })
     }
 
     /// Whether another definition computes the same features for the same model, in whichever version, and stores the same

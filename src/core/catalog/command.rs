@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Authority, Blob, ChangeSet, ConfigurationChange, ConnectorCommand, Format, Founding, Inventory, JobPart,
-    JobState, Keep, ModelVersion, Node, Restart, RestoreStep,
+    JobState, Keep, ModelVersion, Node, Restart, RestoreStep, RolloutCommand,
 };
 use embergrid_base::{
     resource::Outcome,
@@ -113,6 +113,8 @@ pub enum Command {
         version: ModelVersion,
         /// An alias to move to this version.
         alias: Option<String>,
+        /// The present time.
+        at: Timestamp,
     },
     /// Removes a model version that no alias and no binding refers to.
     RemoveModel {
@@ -134,6 +136,8 @@ pub enum Command {
         /// The data.
         reference: Blob,
     },
+    /// Adds, advances, promotes or rolls back a revision of a binding.
+    Rollout(RolloutCommand),
     /// Starts a job that scores the stored rows of a map. Times of day come from the node that proposes the
     /// command.
     StartJob {
@@ -257,7 +261,7 @@ pub enum Response {
     },
     /// The outcome for each resource of the set, in its order.
     Applied(Vec<Outcome>),
-    /// The set was not applied, because one of its resources has changed since its preview. This is not an error, so that it
+    /// The set or the rollout was not applied, because one of its resources has changed since its preview. This is not an error, so that it
     /// passes through the log: the node that proposed the set has caught up when it gets the response.
     Outdated,
     /// The model version exists.

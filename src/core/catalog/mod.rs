@@ -38,6 +38,7 @@ mod recovery;
 mod reference;
 mod resource;
 mod restart;
+mod rollout;
 mod startup;
 mod state;
 mod submission;
@@ -79,6 +80,7 @@ pub use resource::{
     resource_events,
 };
 pub use restart::Restart;
+pub use rollout::{Candidate, GuardCounts, GuardVerdict, RolloutChange, RolloutCommand};
 pub use startup::Holdup;
 pub use state::Catalog;
 pub use submission::{ResponseCache, Submission, SubmissionId};
@@ -104,6 +106,10 @@ pub const MAX_PORTS: usize = 256;
 pub const MAX_ALIASES: usize = 64;
 /// The most bindings of one map, all of which run at every write.
 pub const MAX_BINDINGS_OF_A_MAP: usize = 16;
+/// The most revisions that are kept of a binding.
+pub const MAX_REVISIONS: usize = 100;
+/// The most bytes of all revisions that are kept only as history: a restore sends the whole catalog in one command.
+pub const MAX_HISTORY_BYTES: usize = 2 << 20;
 /// The most connections of a cluster.
 pub const MAX_CONNECTIONS: usize = 256;
 /// The most sources and sinks of a cluster, together.

@@ -3,8 +3,11 @@
 //! A command is applied without knowing who has sent it, so the catalog's errors suggest no map, model or binding. The server
 //! passes each error through [`Catalog::disclose`], which knows the user.
 
-use super::{Action, Catalog, ResourceKind, User, change::listing, kind_named};
-use embergrid_base::types::{Class, Error, nearest, shown_name};
+use super::{Action, Binding, Catalog, ResourceKind, User, change::listing, kind_named};
+use embergrid_base::{
+    resource::{Spec, model::ModelSpec},
+    types::{Class, Error, nearest, shown_name},
+};
 
 /// The error for an unknown `what` of this name.
 pub(super) fn unknown(what: &str, name: &str) -> Error {
@@ -61,12 +64,17 @@ impl Catalog {
         let mut names = referrer.referrers(self, kind, name);
         names.retain(|name| may(referrer.to_see(self, name).action()));
         if let Some(version) = version {
-            names.retain(|name| {
-                self.binding(name).is_ok_and(|binding| binding.model_version == Some(version))
-            });
+            let holds = |binding: &Binding| self.models_held(binding).any(|held| held == (name, version));
+            names.retain(|name| self.binding(name).is_ok_and(|binding| holds(binding)));
         }
         let names = Some(listing(names.into_iter())).filter(|names| !names.is_empty())?;
-        Some(format!("change or delete {names} first: `embergrid delete {} NAME`", referrer.name()))
+        let held = match kind {
+            ModelSpec::KIND => {
+                "; a binding also holds its candidate, and the revision that a rollback returns to"
+            }
+            _ => "",
+        };
+        Some(format!("change or delete {names} first: `embergrid delete {} NAME`{held}", referrer.name()))
     }
 
     /// An error as a user gets it: with the nearest name that the user may list, and without the details of a binding that the

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Decided, Entry, Exchange, FillKind, Frame, LogRange, MapView, Origin, Proposal, Request};
+use super::{
+    Decided, Entry, Exchange, FillKind, Frame, LogRange, MapView, Origin, Proposal, Request, Served,
+};
 use crate::{
     binding::Compiled,
     catalog::{Map, Replica},
@@ -82,6 +84,8 @@ pub enum Effect {
     Incident(Arc<Map>, Incident),
     /// Count a decision.
     Decided(Decided),
+    /// Compare the revisions of a binding on this row, if there is time.
+    Served(Served),
     /// Count a fill of this replica that begins.
     Fill(FillKind),
 }

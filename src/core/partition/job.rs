@@ -95,7 +95,10 @@ impl ScoredRow {
         values.extend(void.map(|column| (column, Scalar::Null)));
         let value = with_scores(schema, before.value(), &values)?;
         let mut lineage = lineage_of_others(&before, map, binding);
-        lineage.push(Lineage { job: Some(job), ..Lineage::scored(binding.id, binding.model.version) });
+        lineage.push(Lineage {
+            job: Some(job),
+            ..Lineage::scored(binding.id, binding.model.version, binding.revision)
+        });
         let lacks = |other: &Arc<Compiled>| other.id != binding.id && !is_settled(other, &before);
         let unscored = before.unscored() && map.bindings.iter().any(lacks);
         let after = Record::new(&Parts { value: &value, unscored, lineage, ..before.parts() });

@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use smallvec::SmallVec;
 
-use super::{MapView, Op, PutMode};
+use super::{MapView, Op};
 use crate::{
     binding::{Compiled, Decider, Mode},
     enrich::Incident,
@@ -75,7 +75,7 @@ impl<'a> KeptScores<'a> {
         after: RowRef<'_>,
         op: &Op,
     ) -> SmallVec<[BindingId; 2]> {
-        let is_history = matches!(op, Op::Put { mode: PutMode::History, .. });
+        let is_history = op.is_history();
         let mut redecided = SmallVec::new();
         for decider in &map.deciders {
             let is_expected = matches!(op, Op::Put { .. }) && !is_history && before.is_null(decider.column);

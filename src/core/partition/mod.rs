@@ -22,6 +22,7 @@
 mod account;
 mod admission;
 mod backfill;
+mod canary;
 mod context;
 mod core;
 mod decisions;
@@ -60,6 +61,7 @@ mod written;
 
 pub use account::{Account, Progress};
 pub use backfill::{BackfillStep, Replay};
+pub use canary::{CandidateView, Served, ServedBy};
 pub use core::{Core, Setup};
 pub use decisions::Decided;
 pub use dormant::Dormant;

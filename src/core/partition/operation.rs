@@ -8,6 +8,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
     Answer, Change, MapView, Op, Origin, Outcome, PutMode, Request, Ttl,
+    canary::Assignment,
     kept::KeptScores,
     primary::{AdmittedEvent, WriteContext},
     score_requests::ScoreSet,
@@ -72,12 +73,14 @@ pub(super) struct Write {
     pub(super) context: Option<Box<WriteContext>>,
     /// Whether it creates a row that is too late to get rolling features, or is a dry run of one.
     pub(super) is_too_late: bool,
+    /// The revision that serves it, in a map with a candidate.
+    pub(super) assignment: Option<Assignment>,
 }
 
 impl Write {
     /// A write before its features and its context.
     pub(super) fn new(value: Bytes, lifetime: Lifetime) -> Self {
-        Write { value, lifetime, event: None, context: None, is_too_late: false }
+        Write { value, lifetime, event: None, context: None, is_too_late: false, assignment: None }
     }
 }
 

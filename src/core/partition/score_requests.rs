@@ -118,6 +118,12 @@ impl ScoreSet {
         self.slots.retain(|(binding, _)| !is_scored(binding.id));
     }
 
+    /// Forgets a request whose result has come, but is not used.
+    pub(super) fn discard(&mut self, ticket: Ticket) {
+        self.slots
+            .retain(|(_, slot)| !matches!(slot, ScoreSlot::Requested(requested) if *requested == ticket));
+    }
+
     /// Waits no longer for the scores that have not come.
     pub(super) fn give_up(&mut self) {
         let requested = self.slots.iter_mut().filter(|(_, slot)| matches!(slot, ScoreSlot::Requested(_)));
@@ -158,7 +164,9 @@ impl ScoreSet {
     /// The lineage of the scores that have come, or were refused.
     pub(super) fn lineage(&self) -> impl Iterator<Item = Lineage<'_>> {
         self.slots.iter().filter_map(|(binding, slot)| match slot {
-            ScoreSlot::Computed(_) => Some(Lineage::scored(binding.id, binding.model.version)),
+            ScoreSlot::Computed(_) => {
+                Some(Lineage::scored(binding.id, binding.model.version, binding.revision))
+            }
             ScoreSlot::Refused(reason) => Some(Lineage::refused(binding.id, reason)),
             ScoreSlot::Requested(_) | ScoreSlot::Missing => None,
         })

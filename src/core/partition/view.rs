@@ -8,7 +8,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use super::SplitView;
+use super::{CandidateView, SplitView};
 use crate::{
     binding::{Compiled, Decider, compile_all},
     catalog::{Catalog, Connector, Map, RESTORING, RunState, Source, WHILE_RESTORING, WhenFull},
@@ -69,6 +69,8 @@ pub struct MapView {
     pub enricher: Option<Arc<Enricher>>,
     /// The nullable columns that windows aggregate or select by, of its own entity or of others, in ascending order.
     pub window_inputs: Vec<usize>,
+    /// The candidate of one of its bindings.
+    pub candidate: Option<CandidateView>,
 }
 
 impl MapView {
@@ -83,8 +85,15 @@ impl MapView {
         let rolling = map.schema().zip(map.rolling.as_ref()).map(plan).transpose()?;
         let other = |name: &str| Ok(catalog.map(name)?.shape());
         let enricher = Enricher::compile(map.shape(), catalog.partition_count, &other)?.map(Arc::new);
-        let mut view =
-            MapView { map: map.clone(), bindings, deciders, rolling, enricher, window_inputs: Vec::new() };
+        let mut view = MapView {
+            map: map.clone(),
+            bindings,
+            deciders,
+            rolling,
+            enricher,
+            window_inputs: Vec::new(),
+            candidate: CandidateView::compile(catalog, map)?,
+        };
         let inputs: BTreeSet<_> = view.plans().flat_map(|(_, plan)| plan.nullable_inputs()).collect();
         view.window_inputs = inputs.into_iter().collect();
         Ok(view)
@@ -197,6 +206,11 @@ impl MapView {
         self.bindings.iter().find(|binding| binding.id == id)
     }
 
+    /// The binding of this name, if it has a model.
+    pub fn binding_named(&self, name: &str) -> Option<&Arc<Compiled>> {
+        self.bindings.iter().find(|binding| *binding.name == *name)
+    }
+
     /// The binding that has this id, or had it in a former definition.
     pub fn owner(&self, id: BindingId) -> Option<&Arc<Compiled>> {
         self.bindings.iter().find(|binding| binding.has_had(id))
@@ -216,7 +230,7 @@ impl MapView {
     /// Whether both score rows with the same bindings and models.
     pub fn scores_like(&self, other: &MapView) -> bool {
         let alike = |(a, b): (&Arc<Compiled>, &Arc<Compiled>)| {
-            a.id == b.id && a.model.version == b.model.version && a.schema == b.schema
+            a.id == b.id && a.revision == b.revision && a.schema == b.schema
         };
         self.bindings.len() == other.bindings.len() && self.bindings.iter().zip(&other.bindings).all(alike)
     }

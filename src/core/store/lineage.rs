@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! notes             only with NOTES: for each binding a length (1) and as many bytes; then the size of all that (2)
-//! entries           8 bytes a binding (id, model version), or 12 if a job has scored the row (and the job, 0 for none)
+//! entries           12 bytes a binding (id, model version, revision), or 16 if a job has scored the row (and the job, 0 for none)
 //! count (1)         bits 0..=6: the number of entries; then NOTES
 //! ```
 //!
@@ -13,9 +13,9 @@
 use embergrid_base::types::{BindingId, JobId, RowVersion};
 
 /// Bytes of one entry.
-const PLAIN_BYTES: usize = 8;
+const PLAIN_BYTES: usize = 12;
 /// The same with the id of a job, which only rows that a job has scored pay for.
-const JOB_BYTES: usize = 12;
+const JOB_BYTES: usize = 16;
 
 const NOTES: u8 = 0b1000_0000;
 
@@ -30,6 +30,8 @@ pub struct Lineage<'a> {
     pub binding: BindingId,
     /// The version of the model, or [`Lineage::REFUSED`].
     pub model_version: u32,
+    /// The revision of the binding; 0 with [`Lineage::REFUSED`].
+    pub revision: u32,
     /// The job that requested the score; none if a write of the row did.
     pub job: Option<JobId>,
     /// The row version that was scored, if later writes have kept the score.
@@ -44,13 +46,13 @@ impl<'a> Lineage<'a> {
     pub const REFUSED: u32 = 0;
 
     /// Of a score that a write has requested.
-    pub fn scored(binding: BindingId, model_version: u32) -> Self {
-        Lineage { binding, model_version, job: None, kept_from: None, refusal: None }
+    pub fn scored(binding: BindingId, model_version: u32, revision: u32) -> Self {
+        Lineage { binding, model_version, revision, job: None, kept_from: None, refusal: None }
     }
 
     /// Of a row that the model cannot take.
     pub fn refused(binding: BindingId, reason: &'a str) -> Self {
-        Lineage { refusal: Some(reason), ..Lineage::scored(binding, Lineage::REFUSED) }
+        Lineage { refusal: Some(reason), ..Lineage::scored(binding, Lineage::REFUSED, 0) }
     }
 
     /// Whether the row lacks the score, because the model cannot take it.
@@ -76,6 +78,7 @@ impl<'a> Lineage<'a> {
     fn pack_entry(&self, with_job: bool, packed: &mut Vec<u8>) {
         packed.extend_from_slice(&self.binding.0.to_le_bytes());
         packed.extend_from_slice(&self.model_version.to_le_bytes());
+        packed.extend_from_slice(&self.revision.to_le_bytes());
         if with_job {
             packed.extend_from_slice(&self.job.unwrap_or(JobId::NONE).0.to_le_bytes());
         }
@@ -86,7 +89,7 @@ impl<'a> Lineage<'a> {
             entry.get(at..).and_then(|rest| rest.first_chunk()).map_or(0, |bytes| u32::from_le_bytes(*bytes))
         };
         let job = Some(JobId(number(PLAIN_BYTES))).filter(|job| *job != JobId::NONE);
-        let lineage = Lineage { job, ..Lineage::scored(BindingId(number(0)), number(4)) };
+        let lineage = Lineage { job, ..Lineage::scored(BindingId(number(0)), number(4), number(8)) };
         match lineage.is_refused() {
             true => Lineage { refusal: str::from_utf8(note).ok(), ..lineage },
             false => {

@@ -111,7 +111,7 @@ mod tests {
     }
 
     fn full_by(key: &[u8], job: Option<JobId>) -> Record {
-        let kept = Lineage { job, kept_from: Some(RowVersion(9)), ..Lineage::scored(BindingId(1), 7) };
+        let kept = Lineage { job, kept_from: Some(RowVersion(9)), ..Lineage::scored(BindingId(1), 7, 3) };
         Record::new(&Parts {
             key,
             value: b"value",

@@ -290,7 +290,7 @@ mod tests {
     fn only_a_row_that_a_job_scored_pays_for_its_name() {
         let scored = |jobs: &[Option<u32>]| {
             let lineage =
-                jobs.iter().map(|job| Lineage { job: job.map(JobId), ..Lineage::scored(BindingId(1), 1) });
+                jobs.iter().map(|job| Lineage { job: job.map(JobId), ..Lineage::scored(BindingId(1), 1, 1) });
             Record::new(&Parts {
                 key: b"key",
                 value: b"value",
@@ -342,7 +342,7 @@ mod tests {
                         version => Lineage {
                             job: job.map(JobId),
                             kept_from: kept_from.map(RowVersion),
-                            ..Lineage::scored(BindingId(*binding), version)
+                            ..Lineage::scored(BindingId(*binding), version, version / 2)
                         },
                     })
                     .collect(),

@@ -7,7 +7,7 @@ use crate::{
     catalog::Map,
     enrich::Incident,
     feed,
-    partition::{Decided, Difference, Dormant, Entry, FillKind, Origin, Outcome, Request, ScoreTask},
+    partition::{Decided, Difference, Dormant, Entry, FillKind, Origin, Outcome, Request, ScoreTask, Served},
     rolling::Untimely,
     store::Reader,
 };
@@ -48,6 +48,8 @@ pub enum Effect {
     Incident(Arc<Map>, Incident),
     /// Count a decision.
     Decided(Decided),
+    /// Compare the revisions of a binding on this row, if there is time.
+    Served(Served),
     /// Count a fill of a replica on this node that begins.
     Fill(FillKind),
 }

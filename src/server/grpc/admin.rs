@@ -28,6 +28,8 @@ pub(super) fn methods() -> Methods {
         .unary("List", |adapter, request| adapter.list(request))
         .unary("Delete", |adapter, request| adapter.delete(request))
         .unary("ControlConnector", |adapter, request| adapter.control_connector(request))
+        .unary("ControlRollout", |adapter, request| adapter.control_rollout(request))
+        .unary("BindingHistory", |adapter, request| adapter.binding_history(request))
         .unary("DropMap", |adapter, request| adapter.drop_map(request))
         .unary("DescribeMap", |adapter, request| adapter.describe_map(request))
         .client_streaming("Deploy", |adapter, request| adapter.deploy(request))
@@ -98,6 +100,23 @@ impl Admin for Adapter {
             Err(error) => Err(error),
         };
         self.reply(&caller, result.map(|resource| v1::GetResourceReply { resource: json(&resource) }))
+    }
+
+    async fn control_rollout(&self, request: Request<v1::ControlRolloutRequest>) -> Reply<v1::Report> {
+        let (caller, mut request) = accept(request)?;
+        let result = match request.take_action() {
+            Ok(action) => {
+                self.service.control_rollout(&caller, &request.binding, action, request.revision).await
+            }
+            Err(error) => Err(error),
+        };
+        self.reply(&caller, result.map(|applied| v1::Report { json: json(&applied) }))
+    }
+
+    async fn binding_history(&self, request: Request<v1::BindingHistoryRequest>) -> Reply<v1::Report> {
+        let (caller, request) = accept(request)?;
+        let result = self.service.binding_history(&caller, &request.binding).await;
+        self.reply(&caller, result.map(|history| v1::Report { json: json(&history) }))
     }
 
     async fn drop_map(&self, request: Request<v1::DropMapRequest>) -> Reply<v1::DeleteResourceReply> {

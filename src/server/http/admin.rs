@@ -10,10 +10,12 @@ use schemars::{JsonSchema, SchemaGenerator};
 use serde::{Deserialize, Serialize};
 
 use super::{
+    bindings,
     call::Call,
     encode::respond,
     route::{Need, Route},
 };
+use embergrid_base::report::history::BindingHistory;
 use embergrid_base::types::{Error, JobId, Result, shown_name};
 use embergrid_client::wire::v1;
 use embergrid_service::report::{ClusterStatus, Job, JobList};
@@ -74,6 +76,10 @@ pub(super) fn request_schemas(generator: &mut SchemaGenerator) {
     generator.subschema_for::<ScoreJob>();
     generator.subschema_for::<BackfillJob>();
     generator.subschema_for::<Rotation>();
+    generator.subschema_for::<bindings::ShadowRequest>();
+    generator.subschema_for::<bindings::CanaryRequest>();
+    generator.subschema_for::<bindings::PromoteRequest>();
+    generator.subschema_for::<bindings::RollbackRequest>();
 }
 
 /// Registers the schemas of the responses.
@@ -83,6 +89,7 @@ pub(super) fn response_schemas(generator: &mut SchemaGenerator) {
     generator.subschema_for::<RotatedToken>();
     generator.subschema_for::<AffectedNode>();
     generator.subschema_for::<Identity>();
+    generator.subschema_for::<BindingHistory>();
 }
 
 pub(super) fn cluster_routes() -> Vec<Route> {

@@ -5,6 +5,7 @@
 
 mod admin;
 mod batch;
+mod bindings;
 mod body;
 mod call;
 mod connectors;

@@ -49,6 +49,8 @@ pub(super) enum Need {
     Operate,
     /// `admin` on the map of the job in the path. The service looks up the map and checks the grant.
     Job,
+    /// These grants, in words, on the map of the binding in the path. The service checks them.
+    Binding(&'static str),
     /// The grants of each resource's kind, which the service checks.
     ByKind,
 }
@@ -56,7 +58,7 @@ pub(super) enum Need {
 impl Need {
     pub(super) fn action<'a>(self, map: &'a str, model: &'a str) -> Action<'a> {
         match self {
-            Need::Connect | Need::Job | Need::ByKind => Action::Connect,
+            Need::Connect | Need::Job | Need::Binding(_) | Need::ByKind => Action::Connect,
             Need::Describe => Action::Describe(map),
             Need::Read => Action::Read(map),
             Need::Write => Action::Write(map),
@@ -133,6 +135,7 @@ impl Route {
         Some(match need {
             Need::Connect => "any",
             Need::ByKind => "by kind",
+            Need::Binding(grants) => grants,
             Need::Describe => "read, write or admin",
             Need::Read => "read",
             Need::Write => "write",

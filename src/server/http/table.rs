@@ -3,7 +3,8 @@
 use std::sync::LazyLock;
 
 use super::{
-    admin, batch, connectors, events, health, inference, models, openapi, predict, query, resources,
+    admin, batch, bindings, connectors, events, health, inference, models, openapi, predict, query,
+    resources,
     route::{Need::*, Route},
     rows,
 };
@@ -20,6 +21,7 @@ pub(crate) fn table() -> &'static [Route] {
             node,
             inference_server,
             inference_models,
+            bindings::routes,
             connectors::routes,
             admin::job_routes,
             admin::cluster_routes,

@@ -5,6 +5,7 @@ mod describe;
 mod jobs;
 mod models;
 mod resources;
+mod rollouts;
 mod users;
 
 use futures_util::{FutureExt, future::BoxFuture};

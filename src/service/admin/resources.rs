@@ -87,6 +87,7 @@ impl Service {
         let tokens = issue_tokens(&mut set)?;
         self.request_backfills(&mut set);
         let (catalog, now) = (before.clone(), self.grid.time_of_day());
+        set.at = now;
         let preview = offload(bytes, move || {
             let after = admit(&catalog, &Command::Apply(set.clone()))?;
             Ok((set.report(&catalog, &after, now)?, after, set))

@@ -67,6 +67,7 @@ pub fn stored(map: &MapView, record: &Record) -> v1::Stored {
         .map(|from| v1::Lineage {
             binding: from.binding.0,
             model_version: from.model_version,
+            revision: from.revision,
             row_version: from.kept_from.map_or(version, |scored| scored.0),
         })
         .collect();
@@ -110,7 +111,7 @@ pub fn record(map: &MapView, key: &Key, stored: &v1::Stored) -> Result<Record> {
         }
         version => store::Lineage {
             kept_from: (from.row_version != stored.version).then_some(RowVersion(from.row_version)),
-            ..store::Lineage::scored(BindingId(from.binding), version)
+            ..store::Lineage::scored(BindingId(from.binding), version, from.revision)
         },
     });
     Ok(Record::new(&Parts {

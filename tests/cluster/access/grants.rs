@@ -43,6 +43,8 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
     let (map, model, name) = (|| MAP.to_owned(), || MODEL.to_owned(), || "nobody".to_owned());
     let hello = ClientFrame { hello: Some(v1::Hello::default()), goodbye: true, ..Default::default() };
     let head = v1::DeployHead { name: model(), ..Default::default() };
+    let action = Some(v1::control_rollout_request::Action::Promote(Default::default()));
+    let promote = v1::ControlRolloutRequest { binding: BINDING.into(), revision: None, action };
     let resource =
         |kind: &str, name: &str| v1::ResourceName { kind: kind.into(), name: name.into() }.encode_to_vec();
     let apply = |text: &str| {
@@ -104,6 +106,12 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
             "definer",
         ),
         ("Admin/ControlConnector", v1::ControlConnectorRequest::default().encode_to_vec(), "users"),
+        ("Admin/ControlRollout", promote.encode_to_vec(), "definer"),
+        (
+            "Admin/BindingHistory",
+            v1::BindingHistoryRequest { binding: BINDING.into() }.encode_to_vec(),
+            "reader both definer",
+        ),
         ("Admin/ListJobs", v1::ListJobsRequest {}.encode_to_vec(), "users"),
         ("Admin/DescribeJob", v1::DescribeJobRequest { job: 1 }.encode_to_vec(), "definer"),
         ("Admin/PauseJob", v1::PauseJobRequest { job: 1 }.encode_to_vec(), "definer"),
@@ -249,8 +257,9 @@ async fn every_call_and_route_is_open_to_those_who_have_the_grant() {
                         | ("operate", "operator")
                 )
             };
-            // The service checks the grants of kinds, as the gRPC calls above show.
-            let may = (matches!(grant.as_str(), "any" | "by kind") && token.is_some())
+            // The service checks the grants of kinds and for bindings, as the gRPC calls above show.
+            let is_open = matches!(grant.as_str(), "any" | "by kind") || route.contains(" /v1/bindings/");
+            let may = (is_open && token.is_some())
                 || grant.split(" or ").flat_map(|grants| grants.split(", ")).any(holds);
             let (status, _) = soon(head(address, (&route, ""), token.as_ref(), b"")).await;
             let refused = if token.is_some() { 403 } else { 401 };

@@ -341,6 +341,7 @@ impl<'p> World<'p> {
                 | Effect::Exchange { .. }
                 | Effect::Incident(..)
                 | Effect::Decided(_)
+                | Effect::Served(_)
                 | Effect::Untimely(..)
                 | Effect::ReadLog { .. }
                 | Effect::Differ(_)) => {

@@ -1,45 +1,73 @@
 //! Bindings. Only names and score columns are checked here. The rest was checked before the command was
 //! proposed, by compiling the binding.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use super::{jobs, listing, models::check_deployed, take};
 use crate::catalog::{
-    Binding, BindingFile, BindingSpec, Catalog, MAX_BINDINGS_OF_A_MAP, Map, ModelReference, ModelVersion,
-    Target,
+    Binding, BindingFile, BindingSpec, Candidate, Catalog, MAX_BINDINGS_OF_A_MAP, Map, ModelReference,
+    ModelVersion, Target,
 };
 use embergrid_base::types::{BindingId, Error, Result};
 
 /// Adds or replaces a binding. [`claim_columns`] completes it.
 pub(in crate::catalog) fn apply(catalog: &mut Catalog, file: BindingFile) -> Result<()> {
-    let map = catalog.map(&file.spec.map)?;
-    let version = file.spec.model.as_ref().map(|model| resolve(catalog, model)).transpose()?;
-    let version = version.as_deref();
-    let before = catalog.stored.bindings.get(&file.name).filter(|before| before.map == map.id);
+    let map = catalog.map(&file.spec.map)?.id;
+    let before = catalog.stored.bindings.get(&file.name).filter(|before| before.map == map).cloned();
+    let before = before.as_deref();
     if before.is_some_and(|before| before.spec == file.spec) {
         return Ok(());
     }
+    if let Some(candidate) = catalog.candidate(&file.name) {
+        return Err(in_rollout(candidate, "its definition cannot change"));
+    }
+    let mut binding = define(catalog, file, before, before)?;
+    if let Some(before) = before {
+        let left_alias = before.left_alias.clone().filter(|_| before.spec.model == binding.spec.model);
+        binding = Binding { left_alias, ..before.succeeded_by(binding) };
+    }
+    install(catalog, binding);
+    Ok(())
+}
+
+/// The next revision of a binding, without former definitions. It takes the id of `present` if their scores mean the same, and its
+/// columns keep the quantities that they hold in `template`.
+pub(super) fn define(
+    catalog: &mut Catalog,
+    file: BindingFile,
+    present: Option<&Binding>,
+    template: Option<&Binding>,
+) -> Result<Binding> {
+    let map = catalog.map(&file.spec.map)?;
+    let version = file.spec.model.as_ref().map(|model| resolve(catalog, model)).transpose()?;
+    let version = version.as_deref();
     check_outputs(map, &file.spec)?;
-    before.map_or(Ok(()), |before| check_outcome_column(&before.spec, &file.spec))?;
-    let resolve = |version| Binding::resolve_outputs(&file.spec, version, before.map(Arc::as_ref));
+    present.map_or(Ok(()), |present| check_outcome_column(&present.spec, &file.spec))?;
+    let resolve = |version| Binding::resolve_outputs(&file.spec, version, template);
     let quantities = version.map(resolve).transpose()?.unwrap_or_default();
-    let revision = catalog.stored.bindings.get(&file.name).map_or(1, |before| before.next_revision());
-    let map = map.id;
-    let binding = match before {
+    let (map, revision) = (map.id, catalog.next_revision(&file.name));
+    let (id, read_by) = match present {
         // Under the same id, the scores that rows have remain the binding's own (protocol rule 57).
         Some(present) if present.has_meaning_of(&file.spec, &quantities) => {
-            Binding { spec: file.spec, revision, ..Binding::clone(present) }.with_version(version)
+            (present.id, present.read_by.clone())
         }
-        _ => {
-            let former = before.map(|before| before.replaced()).unwrap_or_default();
-            let id = BindingId(take(&mut catalog.next.binding, "binding")?);
-            Binding { former, revision, ..Binding::new(id, file, map, quantities, version) }
-        }
+        _ => (BindingId(take(&mut catalog.next.binding, "binding")?), BTreeMap::new()),
     };
+    Ok(Binding { revision, read_by, ..Binding::new(id, file, map, quantities, None) }.with_version(version))
+}
+
+/// Makes a revision the stable one.
+pub(super) fn install(catalog: &mut Catalog, binding: Binding) {
     if let Some(before) = catalog.stored.bindings.insert(binding.name.clone(), Arc::new(binding)) {
         jobs::fail(catalog, |job| job.binding() == Some(before.id), "the binding was redefined");
     }
-    Ok(())
+}
+
+/// The error for a change that would spoil the comparison with a candidate.
+pub(super) fn in_rollout(candidate: &Candidate, consequence: &str) -> Error {
+    let Binding { name, revision, .. } = &*candidate.binding;
+    Error::conflict(format!("binding `{name}`: revision {revision} is its candidate, and {consequence}"))
+        .hint(format!("first run `embergrid binding promote {name}` or `embergrid binding rollback {name}`"))
 }
 
 fn resolve(catalog: &Catalog, model: &ModelReference) -> Result<Arc<ModelVersion>> {

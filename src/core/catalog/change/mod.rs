@@ -19,12 +19,13 @@ mod regroup;
 mod reset;
 mod restarts;
 mod restore;
+mod rollouts;
 mod sessions;
 #[cfg(test)]
 pub(super) mod tests;
 pub(super) mod users;
 
-use super::{Catalog, Command, Response, kind_named, kinds, name::referenced};
+use super::{Catalog, Command, Response, kind_named, kinds, name::referenced, rollout::history};
 use embergrid_base::{
     resource::{Outcome, Spec, model::ModelSpec},
     types::{CatalogVersion, Error, PlacementVersion, Result},
@@ -63,14 +64,16 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
         }
         Command::Apply(set) if set.is_outdated(catalog)? => Ok((Response::Outdated, false)),
         Command::Apply(set) => set.apply(catalog).map(|outcomes| {
+            history::record_new(catalog, set.at);
             let changed = outcomes.iter().any(|outcome| *outcome != Outcome::Unchanged);
             (Response::Applied(outcomes), changed)
         }),
         Command::Delete { kind, name } => delete(catalog, kind, name),
-        Command::AddModel { version, alias } => {
+        Command::AddModel { version, alias, at } => {
             models::add(catalog, version, alias.as_deref()).inspect(|(_, changed)| {
                 if *changed {
                     catalog.revisions.record(ModelSpec::KIND, &version.name, catalog.version);
+                    history::record_new(catalog, *at);
                 }
             })
         }
@@ -78,6 +81,7 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
         Command::SetReference { binding, map, model, version, reference } => {
             models::set_reference(catalog, (binding, *map), (model, *version), *reference)
         }
+        Command::Rollout(command) => rollouts::apply(catalog, command),
         Command::StartJob { map, binding, condition, rows, at } => {
             let condition = condition.as_deref();
             jobs::start(catalog, &jobs::Start { map, binding, condition, rows: *rows, at: *at })
@@ -115,6 +119,7 @@ fn delete(catalog: &mut Catalog, kind: &str, name: &str) -> Change {
     }
     kind_named(kind)?.delete(catalog, name)?;
     catalog.revisions.remove(kind, name);
+    history::trim(catalog);
     Ok((Response::Done, true))
 }
 

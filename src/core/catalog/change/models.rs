@@ -5,10 +5,10 @@ use std::{
     sync::Arc,
 };
 
-use super::{Change, check_limit, listing};
+use super::{Change, bindings::in_rollout, check_limit, listing};
 use crate::catalog::{
-    Binding, Blob, Catalog, MAX_ALIASES, MAX_MODEL_VERSIONS, MAX_MODELS, MAX_PORTS, Model, ModelReference,
-    ModelVersion, OutputSignature, Response, Target, check_name, name::referenced,
+    Binding, Blob, Catalog, MAX_ALIASES, MAX_MODEL_VERSIONS, MAX_MODELS, MAX_PORTS, Model, ModelVersion,
+    OutputSignature, Response, check_name, name::referenced, rollout::history,
 };
 use embergrid_base::{
     resource::{Spec, binding::BindingSpec, model::check_alias},
@@ -35,8 +35,10 @@ pub(super) fn add(catalog: &mut Catalog, version: &ModelVersion, alias: Option<&
         None => false,
     };
     if added || moved {
-        catalog.stored.models.insert(version.name.clone(), Arc::new(model));
-        follow_aliases(catalog, &version.name);
+        let mut next = catalog.clone();
+        next.stored.models.insert(version.name.clone(), Arc::new(model));
+        follow_aliases(&mut next, &version.name)?;
+        *catalog = next;
     }
     let changed = added || moved;
     Ok((Response::Model { version: version.version, changed }, changed))
@@ -98,18 +100,25 @@ fn point(model: &mut Model, alias: &str, version: u32) -> Result<Option<u32>> {
 }
 
 /// Moves the bindings that refer to an alias of a model to the version that the alias names.
-pub(in crate::catalog) fn follow_aliases(catalog: &mut Catalog, name: &str) {
-    let Some(model) = catalog.stored.models.get(name) else { return };
-    for binding in
-        catalog.stored.bindings.values_mut().filter(|binding| binding.spec.model_name() == Some(name))
-    {
-        let Some(ModelReference { target: Target::Alias(alias), .. }) = &binding.spec.model else { continue };
-        let version = model.aliases.get(alias).and_then(|version| model.versions.get(version));
-        if let Some(version) = version.filter(|version| Some(version.version) != binding.model_version) {
-            let next = Binding { revision: binding.next_revision(), ..Binding::clone(binding) };
-            *binding = Arc::new(next.with_version(Some(version)));
+pub(in crate::catalog) fn follow_aliases(catalog: &mut Catalog, name: &str) -> Result<()> {
+    let mut moved = Vec::new();
+    for binding in catalog.bindings() {
+        let Some(alias) = binding.alias().filter(|alias| alias.name == name) else { continue };
+        let version = catalog.resolve(alias)?;
+        if Some(version.version) == binding.model_version {
+            continue;
         }
+        if let Some(candidate) = &binding.candidate {
+            return Err(in_rollout(
+                candidate,
+                &format!("the stable revision follows `{alias}`, which cannot move"),
+            ));
+        }
+        let next = Binding { revision: catalog.next_revision(&binding.name), ..Binding::clone(binding) };
+        moved.push((binding.name.clone(), Arc::new(binding.succeeded_by(next.with_version(Some(version))))));
     }
+    catalog.stored.bindings.extend(moved);
+    Ok(())
 }
 
 pub(super) fn remove(catalog: &mut Catalog, name: &str, version: u32) -> Change {
@@ -129,7 +138,8 @@ pub(super) fn remove(catalog: &mut Catalog, name: &str, version: u32) -> Change 
         ))
         .hint("move the alias first: `embergrid model alias`"));
     }
-    if catalog.bindings().any(|binding| binding.model() == Some((name, version))) {
+    if catalog.bindings().flat_map(|binding| catalog.models_held(binding)).any(|held| held == (name, version))
+    {
         return Err(referenced(&shown, BindingSpec::KIND));
     }
     model.versions.remove(&version);
@@ -142,6 +152,7 @@ pub(super) fn remove(catalog: &mut Catalog, name: &str, version: u32) -> Change 
 pub(in crate::catalog) fn drop(catalog: &mut Catalog, name: &str) -> Result<()> {
     catalog.model(name)?;
     catalog.stored.models.remove(name);
+    history::orphan(catalog, name);
     // Another model may take the name and its version numbers, and has not computed the scores that rows still have.
     let bindings = catalog.stored.bindings.values_mut().filter(|binding| !binding.former.is_empty());
     for former in bindings.flat_map(|binding| &mut Arc::make_mut(binding).former) {

@@ -34,6 +34,7 @@ pub(super) fn check_allowed(catalog: &Catalog, command: &Command) -> Result<()> 
             command,
             Command::AddModel { .. }
                 | Command::RemoveModel { .. }
+                | Command::Rollout(_)
                 | Command::StartJob { .. }
                 | Command::StartBackfill { .. }
                 | Command::SetReference { .. }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{ChangeSet, Definition, KindInfo, Need, kind::Kind};
 use crate::catalog::{
-    Action, Binding, BindingFile, Catalog, Command,
+    Action, Binding, BindingFile, Candidate, Catalog, Command,
     change::{bindings, listing},
 };
 use embergrid_base::{
@@ -14,6 +14,7 @@ use embergrid_base::{
         decision::DecisionSpec,
         map::MapSpec,
         model::ModelSpec,
+        rollout::RolloutSpec,
     },
     types::{Result, Timestamp},
 };
@@ -51,12 +52,13 @@ impl Kind for BindingSpec {
             revision: binding.revision,
             model_version: binding.model_version,
             outputs: outputs.collect(),
+            candidate: binding.candidate.as_deref().map(Candidate::status),
         }
     }
 
-    fn references<'a>(_: &'a Catalog, binding: &'a Binding) -> Vec<(&'static str, &'a str)> {
-        let model = binding.spec.model_name().map(|name| (ModelSpec::KIND, name));
-        [(MapSpec::KIND, binding.spec.map.as_str())].into_iter().chain(model).collect()
+    fn references<'a>(catalog: &'a Catalog, binding: &'a Binding) -> Vec<(&'static str, &'a str)> {
+        let models = catalog.models_held(binding).map(|(name, _)| (ModelSpec::KIND, name));
+        [(MapSpec::KIND, binding.spec.map.as_str())].into_iter().chain(models).collect()
     }
 
     fn to_see<'a>(_: &'a str, binding: Option<&'a Binding>) -> Need<'a> {
@@ -87,6 +89,9 @@ impl Kind for BindingSpec {
     }
 
     fn changes(before: Option<&Binding>, after: &Binding) -> Vec<String> {
+        if let Some(before) = before.filter(|before| before.revision == after.revision) {
+            return candidate_changes(before, after);
+        }
         let Binding { name, spec: BindingSpec { map, model, .. }, model_version, .. } = after;
         let mut changes = Vec::new();
         if let Some((model, version)) = model.as_ref().zip(*model_version) {
@@ -98,6 +103,7 @@ impl Kind for BindingSpec {
             ));
         }
         changes.extend(decision_changes(before, after));
+        changes.extend(before.and_then(|before| pin_change(before, after)));
         if let Some(before) = before.filter(|before| before.spec.map != *map) {
             changes.push(format!(
                 "it no longer scores `{}`: the scores that it has stored there stay, but lose their lineage",
@@ -105,6 +111,51 @@ impl Kind for BindingSpec {
             ));
         }
         changes
+    }
+}
+
+/// The stage of the candidate, and the start or the end of its guards.
+fn candidate_changes(before: &Binding, after: &Binding) -> Vec<String> {
+    let Some(candidate) = &after.candidate else {
+        let dropped = before.candidate.iter().map(|dropped| dropped.binding.revision);
+        return dropped.map(|revision| format!("revision {revision} was rolled back")).collect();
+    };
+    let mut changes = vec![format!(
+        "revision {} is a {candidate} beside revision {}",
+        candidate.binding.revision, after.revision
+    )];
+    let was_guarded = before.candidate.as_ref().is_some_and(|before| before.plan.is_some());
+    match &candidate.plan {
+        Some(plan) if !was_guarded => {
+            let later = plan.steps.iter().filter(|step| **step > candidate.percent);
+            let later: String = later.map(|step| format!("{step}, ")).collect();
+            let RolloutSpec { hold, min_rows, .. } = plan;
+            changes
+                .push(format!("next: {later}promotion; each step takes at least {hold} and {min_rows} rows"));
+            if candidate.binding.spec.rollout.is_none() {
+                changes.push("it has no [rollout], so the default limits apply".to_owned());
+            }
+            if candidate.binding.spec.decision.is_none() {
+                changes.push("it has no [decision], so the guards notice failed and late scores, but not different ones".to_owned());
+            }
+        }
+        None if was_guarded => {
+            changes.push("its guards are off: `promote --guarded` starts them again".to_owned())
+        }
+        _ => {}
+    }
+    changes
+}
+
+/// The start or the end of a pin by a promotion or a rollback. A file from before that would undo it unnoticed.
+fn pin_change(before: &Binding, after: &Binding) -> Option<String> {
+    match (&before.left_alias, &after.left_alias) {
+        (_, Some(alias)) => Some(format!("its version is pinned: it no longer follows `{alias}`")),
+        (Some(_), None) if before.model() != after.model() => Some(format!(
+            "this replaces `{}`, which a promotion or a rollback had pinned",
+            before.spec.model.as_ref()?
+        )),
+        _ => None,
     }
 }
 

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{Need, ResourceKind, kind::Kind, kind_named, kinds};
 use crate::catalog::{Catalog, Command};
 use embergrid_base::{
-    resource::{Applied, Json, Outcome, Source, Syntax, Target, declarations, diff},
+    resource::{Applied, Json, Outcome, Source, Syntax, Target, declarations},
     types::{
         CatalogVersion, Digest, Document, Error, MAX_DOCUMENT_BYTES, Result, Timestamp, check_name,
         cold_sort_by_key,
@@ -32,7 +32,7 @@ pub struct ChangeSet {
     /// The row count of each map in which added rolling features start a backfill. The job starts in the same step, so that no
     /// failure can leave the features without one.
     pub backfills: BTreeMap<String, u64>,
-    /// The start time of those jobs.
+    /// The present time, for those jobs and the history of bindings.
     pub at: Timestamp,
     /// Compare-and-set: the [`revisions`](Self::revisions) in the catalog against which the set was authorized and
     /// previewed. `None`: unconditional.
@@ -179,17 +179,7 @@ impl ChangeSet {
 
     /// Describes the effect on each resource, given the catalog before and after the set. The tokens are left to the caller.
     pub fn report(&self, before: &Catalog, after: &Catalog, now: Timestamp) -> Result<Vec<Applied>> {
-        let report = |(kind, Definition { name, .. }): (&dyn ResourceKind, &Definition)| {
-            let (old, resource) = (kind.get(before, name, now).ok(), kind.get(after, name, now)?);
-            Ok(Applied {
-                outcome: kind.outcome(before, after, name),
-                diff: diff(old.as_ref().map(|old| &old.spec), &resource.spec)?,
-                changes: kind.changes(before, after, name),
-                token: None,
-                resource,
-            })
-        };
-        self.entries()?.into_iter().map(report).collect()
+        self.entries()?.into_iter().map(|(kind, one)| kind.report(before, after, &one.name, now)).collect()
     }
 }
 

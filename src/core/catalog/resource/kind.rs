@@ -8,7 +8,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use super::{ChangeSet, Definition};
 use crate::catalog::{Action, Catalog, name::unknown};
 use embergrid_base::{
-    resource::{Declaration, Json, Outcome, Resource, Spec, SpecError, Syntax},
+    resource::{Applied, Declaration, Json, Outcome, Resource, Spec, SpecError, Syntax, diff},
     types::{Result, Timestamp},
 };
 
@@ -93,6 +93,11 @@ pub(super) trait Kind: Spec + 'static {
 
     /// One sentence for each consequence of a creation or a change.
     fn changes(before: Option<&Self::Entry>, after: &Self::Entry) -> Vec<String>;
+
+    /// One sentence for each consequence that concerns other resources.
+    fn side_effects(_before: &Catalog, _after: &Catalog, _name: &str) -> Vec<String> {
+        Vec::new()
+    }
 }
 
 /// The constant properties of a kind.
@@ -213,6 +218,18 @@ pub trait ResourceKind: Sync {
 
     /// One sentence for each consequence of that outcome.
     fn changes(&self, before: &Catalog, after: &Catalog, name: &str) -> Vec<String>;
+
+    /// The effect of a command on a resource that exists after it, without a token.
+    fn report(&self, before: &Catalog, after: &Catalog, name: &str, now: Timestamp) -> Result<Applied> {
+        let (old, resource) = (self.get(before, name, now).ok(), self.get(after, name, now)?);
+        Ok(Applied {
+            outcome: self.outcome(before, after, name),
+            diff: diff(old.as_ref().map(|old| &old.spec), &resource.spec)?,
+            changes: self.changes(before, after, name),
+            token: None,
+            resource,
+        })
+    }
 }
 
 pub(super) fn erase<K: Kind>() -> &'static dyn ResourceKind {
@@ -317,7 +334,8 @@ impl<K: Kind> ResourceKind for Erased<K> {
     fn changes(&self, before: &Catalog, after: &Catalog, name: &str) -> Vec<String> {
         match K::entry(after, name) {
             Some(entry) if self.outcome(before, after, name) != Outcome::Unchanged => {
-                K::changes(K::entry(before, name).map(Arc::as_ref), entry)
+                let own = K::changes(K::entry(before, name).map(Arc::as_ref), entry);
+                [own, K::side_effects(before, after, name)].concat()
             }
             _ => Vec::new(),
         }

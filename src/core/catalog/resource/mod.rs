@@ -38,7 +38,7 @@ pub use self::{
     events::resource_events,
     kind::{KindInfo, Need, ResourceKind},
 };
-use super::{Binding, Map, Model, connector::Connectors};
+use super::{Binding, Map, Model, connector::Connectors, rollout::history::History};
 use embergrid_base::{
     resource::{self, unknown_kind},
     types::{Class, Error, MapId, Result},
@@ -67,6 +67,7 @@ pub(super) struct Stored {
     pub(super) map_ids: BTreeMap<String, MapId>,
     pub(super) models: BTreeMap<String, Arc<Model>>,
     pub(super) bindings: BTreeMap<String, Arc<Binding>>,
+    pub(super) history: Arc<History>,
     pub(super) connectors: Connectors,
 }
 

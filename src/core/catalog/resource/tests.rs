@@ -42,7 +42,7 @@ fn deployed() -> Catalog {
     let mut catalog = Catalog::default();
     catalog.apply(&Command::Found(Founding::alone(5, 1, node))).unwrap();
     for version in [version(1), wider] {
-        catalog.apply(&Command::AddModel { version, alias: None }).unwrap();
+        catalog.apply(&Command::AddModel { version, alias: None, at: Default::default() }).unwrap();
     }
     catalog
 }
@@ -297,7 +297,11 @@ fn each_change_is_one_line_of_the_log() {
         resource_events(&before, &catalog)
     };
     assert_eq!(
-        events(Command::AddModel { version: version(3), alias: Some("champion".into()) }),
+        events(Command::AddModel {
+            version: version(3),
+            alias: Some("champion".into()),
+            at: Default::default()
+        }),
         [
             "the model `cancer` was changed; version 3 was deployed; the alias `champion` is version 3 from now on",
             "the binding `screen` was changed; it scores `screening` with `cancer@champion`, version 3"

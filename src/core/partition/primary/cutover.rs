@@ -49,7 +49,7 @@ impl Primary<'_> {
         }
         let is_kept = |map: MapId| view.maps.contains_key(&map);
         let is_changed = |map: MapId| match (before.maps.get(&map), view.maps.get(&map)) {
-            (Some(before), Some(after)) => !after.scores_like(before),
+            (Some(before), Some(after)) => !after.scores_like(before) || !after.splits_like(before),
             (None, None) => false,
             _ => true,
         };

@@ -11,7 +11,7 @@ use super::{LogWriter, log_writer::memory_limit_error, outbox::Outgoing, reads::
 use crate::{
     enrich::{Enricher, Incident, Progress, Rewrite, SectionEvent, Windows},
     expr::{Source, StepBudget},
-    partition::{Effect, MapView, Op, PutMode, Request, operation::Write},
+    partition::{Effect, MapView, Op, Request, operation::Write},
     rolling::Features,
     store::Record,
 };
@@ -126,7 +126,7 @@ impl<'a, 'b> Enrichment<'a, 'b> {
                 _ => stated,
             }
         });
-        let is_history = matches!(request.op, Op::Put { mode: PutMode::History, .. });
+        let is_history = request.op.is_history();
         let is_pending = old.is_some_and(|old| self.enricher.status(old) == Some(ContextStatus::Pending));
         let is_put = matches!(request.op, Op::Put { .. });
         Ok(Rewrite { new, old, is_put, is_history, is_pending, time, now })

@@ -1,5 +1,7 @@
 //! Asynchronous scoring: computes the missing scores of stored rows, and adds them in score-only entries.
 
+use std::sync::Arc;
+
 use embergrid_base::{
     mutant::Mutant,
     types::{Error, RowVersion},
@@ -10,15 +12,15 @@ use super::{
     scoring::scored_or_refused,
 };
 use crate::{
-    binding::Scores,
+    binding::{Compiled, Scores},
     partition::{
-        Change, Effect, ScoreTask, Ticket, View,
+        Change, Effect, MapView, ScoreTask, Ticket, View,
         decisions::Undecided,
         kept::is_settled,
         rescore_queue::RowKey,
         score_requests::{Requester, ScoreSet},
     },
-    store::{Parts, Record},
+    store::{Lineage, Parts, Record},
 };
 
 /// Works on the rescore queue.
@@ -54,20 +56,10 @@ impl Rescoring<'_> {
         let Some(map) = self.view.maps.get(&row.0).cloned() else {
             return self.log.maintenance.rescoring.remove(row);
         };
+        let serving = map.canary_for(&row.1, record.value(), self.log.context.me).unwrap_or(&map);
         let mut scores = ScoreSet::default();
-        for binding in &map.bindings {
-            if is_settled(binding, record) {
-                continue;
-            }
-            let ticket = self.log.score_requests.issue(Requester::StoredRow(row.clone()));
-            scores.add_requested(binding.clone(), ticket);
-            effects.push(Effect::Score(ScoreTask {
-                ticket,
-                binding: binding.clone(),
-                map: map.clone(),
-                key: row.1.clone(),
-                row: record.value().to_vec().into(),
-            }));
+        for binding in serving.bindings.iter().filter(|binding| !is_settled(binding, record)) {
+            scores.add_requested(binding.clone(), self.issue(row, record, serving, binding, effects));
         }
         if scores.is_complete() {
             // The binding whose score was missing has been deleted: only the row's mark has to go.
@@ -75,6 +67,45 @@ impl Rescoring<'_> {
             return self.log.maintenance.rescoring.remove(row);
         }
         self.log.maintenance.rescoring.requested(row, scores, self.log.context.now.mono_us)
+    }
+
+    /// Requests the scores of one binding.
+    fn issue(
+        &mut self,
+        row: &RowKey,
+        record: &Record,
+        map: &Arc<MapView>,
+        binding: &Arc<Compiled>,
+        effects: &mut Vec<Effect>,
+    ) -> Ticket {
+        let ticket = self.log.score_requests.issue(Requester::StoredRow(row.clone()));
+        effects.push(Effect::Score(ScoreTask {
+            ticket,
+            binding: binding.clone(),
+            map: map.clone(),
+            key: row.1.clone(),
+            row: record.value().to_vec().into(),
+        }));
+        ticket
+    }
+
+    /// Asks the stable revision instead, if this result is a failure of the candidate (rule 80). None if it is not.
+    fn fall_back(
+        &mut self,
+        row: &RowKey,
+        ticket: Ticket,
+        result: &Result<Scores, Error>,
+        effects: &mut Vec<Effect>,
+    ) -> Option<()> {
+        let map = self.view.maps.get(&row.0)?;
+        let stable =
+            map.stand_in(self.log.maintenance.rescoring.scores_mut(row)?.binding(ticket)?, result)?;
+        let record = self.log.latest(row.0, self.log.state.store.hash(row.1.packed()), row.1.packed())?;
+        let next = self.issue(row, &record, map, stable, effects);
+        let scores = self.log.maintenance.rescoring.scores_mut(row)?;
+        scores.discard(ticket);
+        scores.add_requested(stable.clone(), next);
+        Some(())
     }
 
     /// Takes the result of one score request of a stored row.
@@ -85,6 +116,9 @@ impl Rescoring<'_> {
         result: Result<Scores, Error>,
         effects: &mut Vec<Effect>,
     ) {
+        if self.fall_back(row, ticket, &result, effects).is_some() {
+            return;
+        }
         let now_us = self.log.context.now.mono_us;
         let queue = &mut self.log.maintenance.rescoring;
         let Some(scores) = queue.scores_mut(row) else { return };
@@ -112,10 +146,8 @@ impl Rescoring<'_> {
             let undecided = Undecided { key: row.1.payload(), row: &value, known_series: usize::MAX };
             value = map.decide(map.deciders.iter(), undecided).map_or(value, |(decided, _)| decided);
         }
-        let kept = record.lineage().filter(|kept| {
-            let owner = map.owner(kept.binding).map_or(kept.binding, |owner| owner.id);
-            scores.lineage().all(|added| added.binding != owner)
-        });
+        let owner = |from: Lineage<'_>| map.owner(from.binding).map_or(from.binding, |owner| owner.id);
+        let kept = record.lineage().filter(|kept| scores.lineage().all(|added| owner(added) != owner(*kept)));
         let lineage = kept.chain(scores.lineage()).collect();
         let unscored = scores.missing().next().is_some();
         let row_version = if Mutant::ScoreChangesVersion.is_on() {

@@ -13,7 +13,8 @@ use super::operations::{Completion, Operations, WaitingOperation};
 use crate::{
     binding::{Compiled, Mode, OnDeadline, Scores},
     partition::{
-        Change, Effect, MapView, Op, Outcome, PutMode, ScoreTask, Ticket,
+        Change, Effect, MapView, Op, Outcome, ScoreTask, Served, ServedBy, Ticket,
+        canary::Assignment,
         decisions::Undecided,
         kept::KeptScores,
         key_locks::{MapKeyHash, OpId},
@@ -50,7 +51,23 @@ impl Scoring<'_> {
         if let Some(value) = map.with_computed(&op.request.key, &write.value, report) {
             write.value = value.into();
         }
-        let is_pending = write.is_pending();
+        let canary = map.canary_for(&op.request.key, &write.value, self.operations.log.context.me).cloned();
+        let by = if canary.is_some() { ServedBy::Candidate } else { ServedBy::Stable };
+        write.assignment = map.candidate.is_some().then(|| Assignment { stable: map.clone(), by });
+        self.request(op, held, write, replaced, canary.unwrap_or(map), effects);
+    }
+
+    /// Requests the scores of a complete row under the view that serves it.
+    fn request(
+        &mut self,
+        op: Operation,
+        held: Option<OpId>,
+        mut write: Write,
+        replaced: Option<&Record>,
+        map: Arc<MapView>,
+        effects: &mut Vec<Effect>,
+    ) {
+        let (is_dry_run, is_pending) = (op.request.op.is_read(), write.is_pending());
         let kept = op.kept_scores(&map, replaced, &write.value);
         let is_awaited = |binding: &&Arc<Compiled>| {
             (binding.mode == Mode::Sync || is_dry_run) && !kept.contains(binding.id) && !is_pending
@@ -103,10 +120,17 @@ impl Scoring<'_> {
         effects: &mut Vec<Effect>,
     ) {
         let waiting = self.operations.table.waiting.get_mut(&id);
-        let Some(WaitingOperation { op, scoring: Some(UnscoredWrite { scores, map, .. }), .. }) = waiting
+        let Some(WaitingOperation { op, scoring: Some(UnscoredWrite { write, scores, map }), .. }) = waiting
         else {
             return;
         };
+        if let Some((Assignment { stable, .. }, binding)) =
+            write.assignment.as_ref().zip(scores.binding(ticket))
+            && stable.stand_in(binding, &result).is_some()
+        {
+            let stable = stable.clone();
+            return self.fall_back(id, stable, effects);
+        }
         let is_optional = scores.binding(ticket).is_some_and(|binding| is_optional(op, binding));
         let refusal = match result {
             Ok(computed) => {
@@ -143,6 +167,22 @@ impl Scoring<'_> {
             Some(error) => self.operations.complete(op, Some(id), Completion::refusal(error), effects),
             None => self.complete(op, Some(id), unscored, effects),
         }
+    }
+
+    /// Scores a parked write again under the stable view, because the candidate has failed on it. The deadline starts again: the
+    /// stable revision must not be late through the candidate's fault.
+    fn fall_back(&mut self, id: OpId, stable: Arc<MapView>, effects: &mut Vec<Effect>) {
+        let Some(WaitingOperation { mut op, scoring: Some(UnscoredWrite { mut write, .. }), .. }) =
+            self.operations.unpark(id)
+        else {
+            return;
+        };
+        let log = &self.operations.log;
+        op.admitted_us = log.context.now.mono_us;
+        let replaced =
+            log.latest(op.request.map, op.hash, op.request.key.packed()).filter(|_| write.event.is_none());
+        write.assignment = Some(Assignment { stable: stable.clone(), by: ServedBy::CandidateFailed });
+        self.request(op, Some(id), write, replaced.as_ref(), stable, effects);
     }
 
     /// Completes a write with the scores that have come. An event waits for the earlier ones of its entity, and takes the later
@@ -260,7 +300,17 @@ impl Scoring<'_> {
         effects: &mut Vec<Effect>,
     ) -> Result<Completion, Error> {
         scores.remove(|binding| kept.contains(binding));
+        let is_live = !op.request.op.is_read() && !op.request.op.is_history() && !write.is_pending();
+        let assignment = write.assignment.as_ref().filter(|_| is_live);
+        let served = assignment
+            .and_then(|assignment| Some((&assignment.stable, assignment.outcome(map, kept, &scores)?)));
+        let report = |record: &Record| {
+            let (stable, by) = served?;
+            let known_series = self.known_series(&write, map, old);
+            Some(Effect::Served(Served { map: stable.clone(), record: record.clone(), known_series, by }))
+        };
         if let Some(late) = scores.missing().find(|binding| !is_optional(op, binding)) {
+            effects.extend(report(&Record::new(&Parts::of(op.request.key.packed(), &write.value))));
             return Err(Error::deadline(format!(
                 "the score of the binding `{}` did not come in time",
                 late.name
@@ -288,6 +338,7 @@ impl Scoring<'_> {
         let decided = kept.bindings.len() + scores.lineage().count();
         let unscored = decided < map.bindings.len() && !write.is_pending() && !Mutant::StoresUnmarked.is_on();
         let new = self.operations.new_record(op, &value, write.lifetime, unscored, lineage);
+        effects.extend(report(&new));
         let overwritten = map.rolling.as_ref().zip(old).filter(|_| matches!(op.request.op, Op::Put { .. }));
         let was_too_late =
             overwritten.map(|(plan, old)| self.operations.log.was_too_late(op.request.map, plan, old));
@@ -309,17 +360,12 @@ impl Scoring<'_> {
         (old, kept): (Option<&Record>, &KeptScores<'_>),
         effects: &mut Vec<Effect>,
     ) -> Result<Vec<u8>, Error> {
-        let is_history = matches!(op.request.op, Op::Put { mode: PutMode::History, .. });
-        if is_history || map.deciders.len() == kept.decided.len() {
+        if op.request.op.is_history() || map.deciders.len() == kept.decided.len() {
             return Ok(scored);
         }
-        let (log, id) = (&self.operations.log, op.request.map);
-        let was_too_late = |(plan, old): (&Arc<Plan>, &Record)| log.was_too_late(id, plan, old);
-        let known_series = match write.is_too_late || map.rolling.as_ref().zip(old).is_some_and(was_too_late)
-        {
-            true => 0,
-            false => log.head.definitions.get(&id).map_or(0, |definition| definition.ready),
-        };
+        let mixed = write.assignment.as_ref().filter(|_| Mutant::MixesRevisions.is_on());
+        let map = mixed.map_or(map, |assignment| &assignment.stable);
+        let known_series = self.known_series(write, map, old);
         let deciders = map.deciders.iter().filter(|decider| !kept.decided.contains(&decider.binding));
         match map.decide(deciders, Undecided { key: op.request.key.payload(), row: &scored, known_series }) {
             Ok((value, decided)) => {
@@ -329,6 +375,16 @@ impl Scoring<'_> {
             // An admitted event is stored in any case (rule 29).
             Err(_) if write.event.is_some() => Ok(scored),
             Err(error) => Err(error),
+        }
+    }
+
+    /// See [`Undecided::known_series`].
+    fn known_series(&self, write: &Write, map: &MapView, old: Option<&Record>) -> usize {
+        let (log, id) = (&self.operations.log, map.map.id);
+        let was_too_late = |(plan, old): (&Arc<Plan>, &Record)| log.was_too_late(id, plan, old);
+        match write.is_too_late || map.rolling.as_ref().zip(old).is_some_and(was_too_late) {
+            true => 0,
+            false => log.head.definitions.get(&id).map_or(0, |definition| definition.ready),
         }
     }
 }

@@ -133,7 +133,7 @@ impl Bench {
                 vec!["0".into()],
             )],
         };
-        self.apply(Command::AddModel { version, alias: Some("champion".into()) });
+        self.apply(Command::AddModel { version, alias: Some("champion".into()), at: Default::default() });
     }
 
     /// A binding of this name, which fills the score column of this name.
@@ -353,6 +353,7 @@ pub(crate) fn line(effect: &Effect) -> String {
         Effect::Incident(_, incident) => format!("{incident:?}"),
         Effect::Propose { epoch, change, .. } => format!("propose {change:?} at {epoch}"),
         Effect::Fill(kind) => kind.name().to_owned(),
+        Effect::Served(served) => format!("served {:?}", served.by),
         Effect::Decided(Decided { decider, index }) => format!("decided {}", decider.decisions[*index].rule),
         Effect::Untimely(_, how) => how.name().to_owned(),
         Effect::ReadLog { range, .. } => format!("read {range:?}"),

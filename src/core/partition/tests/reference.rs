@@ -150,6 +150,7 @@ impl Reference {
                 | Effect::Exchange { .. }
                 | Effect::Incident(..)
                 | Effect::Decided(_)
+                | Effect::Served(_)
                 | Effect::Untimely(..) => {
                     panic!("it is alone")
                 }

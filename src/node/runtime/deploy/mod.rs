@@ -123,7 +123,7 @@ impl Grid {
             };
             let inherited = model.version_before(number).filter(|_| package.manifest.is_none());
             let inherited_from = inherited.map(|before| before.version);
-            self.propose(Command::AddModel { version, alias: alias.clone() }).await?;
+            self.propose(Command::AddModel { version, alias: alias.clone(), at: self.time_of_day() }).await?;
             Ok(Deployed {
                 name,
                 version: number,

@@ -196,7 +196,7 @@ impl Driver {
             Effect::Propose(proposed) => shared.propose(proposed),
             Effect::Read(partition, reader) => shared.publish_reader(partition, reader.map(Arc::new)),
             Effect::Feed(partition, event) => self.events.push((partition, event)),
-            Effect::Committed(..) => {}
+            Effect::Committed(..) | Effect::Served(_) => {}
             Effect::ReadLog(read) => shared.storage.iter().for_each(|handle| handle.reads.push(read)),
             Effect::Free(replica) => shared.pool.run_later(move || drop(replica)),
             Effect::Untimely(map, how) => shared.metrics.untimely_events(&map.name, how.name()).add(1),

@@ -364,7 +364,11 @@ impl Process {
                     out.push(Out::Feed { partition, effect });
                 }
                 Effect::Committed(partition, entry) => out.push(Out::Published { partition, entry }),
-                Effect::Decided(_) | Effect::Untimely(..) | Effect::Incident(..) | Effect::Fill(_) => {}
+                Effect::Decided(_)
+                | Effect::Served(_)
+                | Effect::Untimely(..)
+                | Effect::Incident(..)
+                | Effect::Fill(_) => {}
                 Effect::Free(replica) => drop(replica),
                 Effect::Differ(difference) => out.push(Out::Differ(difference)),
             }

@@ -77,7 +77,7 @@ pub(crate) fn version(number: u32) -> ModelVersion {
 }
 
 fn add(number: u32, alias: Option<&str>) -> Command {
-    Command::AddModel { version: version(number), alias: alias.map(str::to_owned) }
+    Command::AddModel { version: version(number), alias: alias.map(str::to_owned), at: Default::default() }
 }
 
 pub(super) fn alias(version: u32) -> Command {
@@ -89,6 +89,7 @@ pub(super) fn binding(name: &str, column: &str, model: &str) -> BindingFile {
         map: "screening".into(),
         model: Some(model.parse().unwrap()),
         decision: None,
+        rollout: None,
         mode: Mode::Sync,
         deadline_ms: 50,
         on_deadline: OnDeadline::Reject,
@@ -241,7 +242,7 @@ fn versions_of_a_model_are_immutable() {
     assert_eq!(catalog.apply(&add(1, Some("champion"))), answer(1, false));
     let other = ModelVersion { digest: Digest::of(b"other"), ..version(1) };
     assert_eq!(
-        refused(&mut catalog, &Command::AddModel { version: other, alias: None }),
+        refused(&mut catalog, &Command::AddModel { version: other, alias: None, at: Default::default() }),
         "conflict: version 1 of the model `cancer` is there and differs (versions are never reused: deploy it as \
          version 2)"
     );
@@ -275,7 +276,7 @@ fn malformed_signatures_are_refused() {
     let mut refusal = |edit: &dyn Fn(&mut ModelVersion)| {
         let mut version = version(1);
         edit(&mut version);
-        refused(&mut catalog, &Command::AddModel { version, alias: None })
+        refused(&mut catalog, &Command::AddModel { version, alias: None, at: Default::default() })
     };
     assert_eq!(
         refusal(&|version| version.inputs.push(version.inputs[0].clone())),
@@ -351,7 +352,7 @@ fn a_binding_is_applied_once_and_replaced_by_another_definition() {
 fn a_binding_remembers_its_last_definitions_and_whether_their_model_was_removed() {
     let mut catalog = toured();
     let version = ModelVersion { name: "challenger".into(), ..version(1) };
-    catalog.apply(&Command::AddModel { version, alias: None }).unwrap();
+    catalog.apply(&Command::AddModel { version, alias: None, at: Default::default() }).unwrap();
     let former = |catalog: &Catalog| catalog.binding("screen").unwrap().former.clone();
     catalog.apply(&Command::apply_binding(&binding("screen", "malignant", "challenger@1"))).unwrap();
     assert_eq!(former(&catalog)[0].model, "cancer");

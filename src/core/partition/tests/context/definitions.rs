@@ -69,7 +69,7 @@ fn empty() -> Catalog {
     let node = Node { id: NodeId(1), name: "n1".into(), address: "a:1".into(), ..Node::default() };
     let mut catalog = Catalog::default();
     catalog.apply(&Command::Found(Founding::alone(5, 1, node))).unwrap();
-    catalog.apply(&Command::AddModel { version: version(1), alias: None }).unwrap();
+    catalog.apply(&Command::AddModel { version: version(1), alias: None, at: Default::default() }).unwrap();
     catalog
 }
 
@@ -261,8 +261,11 @@ fn an_alias_does_not_move_to_a_model_that_reads_a_label_by_its_name() {
     apply(&mut catalog, &format!("{text}[model.cancer]\naliases = {{ live = 1 }}")).unwrap();
     let mut leaky = version(2);
     leaky.inputs[0].features = vec!["fraud".into()];
-    let error =
-        admit(&catalog, &Command::AddModel { version: leaky, alias: Some("live".into()) }).unwrap_err();
+    let error = admit(
+        &catalog,
+        &Command::AddModel { version: leaky, alias: Some("live".into()), at: Default::default() },
+    )
+    .unwrap_err();
     assert!(error.message.contains("the column `fraud` is a label"), "{error}");
 }
 

@@ -156,7 +156,11 @@ impl Cluster {
                 Effect::Score(_, task) => self.scores.push((by, task)),
                 Effect::Forward(Forward { to, request, .. }) => self.forwarded.push((to, *request)),
                 Effect::Read(_, reader) => host.readers.extend(reader),
-                Effect::Decided(_) | Effect::Untimely(..) | Effect::Incident(..) | Effect::Fill(_) => {}
+                Effect::Decided(_)
+                | Effect::Served(_)
+                | Effect::Untimely(..)
+                | Effect::Incident(..)
+                | Effect::Fill(_) => {}
                 Effect::ReadLog(_) => unreachable!("there are no disks"),
                 Effect::Differ(difference) => self.differences.push(difference),
                 Effect::Feed(_, event) => self.events.push(event),

@@ -1,0 +1,112 @@
+"""The revisions of a binding: rollouts and reports."""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Any
+
+import pandas as pd
+
+from . import _native
+from ._resources import to_json
+from ._results import Applied
+from ._session import Session, complete
+
+#: The path of a binding file, or a spec as in `grid.get("binding", name)["spec"]`.
+BindingFile = str | os.PathLike[str] | Mapping[str, Any]
+
+
+class AsyncBinding:
+    """`Binding` for asyncio, from `AsyncGrid.binding`."""
+
+    def __init__(self, session: Session, name: str) -> None:
+        self.name = name
+        self._session = session
+
+    async def history(self) -> pd.DataFrame:
+        """See `Binding.history`."""
+        revisions = pd.DataFrame((await self._call(lambda binding: binding.history()))["revisions"])
+        return revisions.assign(at=pd.to_datetime(revisions["at"], format="ISO8601")).set_index("revision")
+
+    async def shadow(self, model: str | None = None, *, file: BindingFile | None = None) -> Applied:
+        """See `Binding.shadow`."""
+        return Applied(**await self._call(lambda binding: binding.shadow(model, self._text(file))))
+
+    async def canary(self, percent: float, *, by: str | None = None, revision: int | None = None) -> Applied:
+        """See `Binding.canary`."""
+        return Applied(**await self._call(lambda binding: binding.canary(percent, by, revision)))
+
+    async def promote(self, *, guarded: bool = False, revision: int | None = None) -> Applied:
+        """See `Binding.promote`."""
+        return Applied(**await self._call(lambda binding: binding.promote(guarded, revision)))
+
+    async def rollback(self, *, revision: int | None = None) -> Applied:
+        """See `Binding.rollback`."""
+        return Applied(**await self._call(lambda binding: binding.rollback(revision)))
+
+    async def _call(self, call: Callable[[_native.Binding], _native.Call[str]]) -> Any:
+        return json.loads(await self._session.run(call((await self._session.client()).binding(self.name))))
+
+    def _text(self, file: BindingFile | None) -> str | None:
+        if isinstance(file, Mapping):
+            return to_json({"name": self.name, **file})
+        return None if file is None else Path(file).read_text(encoding="utf-8")
+
+    def __repr__(self) -> str:
+        return f"<embergrid.AsyncBinding {self.name}>"
+
+
+class Binding:
+    """A binding with its stable revision and its candidate, from `Grid.binding`.
+
+    With `revision=`, a method acts only if that is the candidate, or the stable revision of a binding without one, and
+    raises `ConflictError` otherwise. This makes a retry safe.
+    """
+
+    def __init__(self, binding: AsyncBinding) -> None:
+        self.name = binding.name
+        self._binding = binding
+
+    def history(self) -> pd.DataFrame:
+        """The last 100 revisions by number, with `state`, `model`, `spec`, and their last `event` and its time `at`."""
+        return complete(self._binding.history())
+
+    def shadow(self, model: str | None = None, *, file: BindingFile | None = None) -> Applied:
+        """Adds a candidate: it serves no row, and is compared with the stable revision on live writes.
+
+        Args:
+            model: The stable revision with this model, such as `"payments@2"`. An alias is resolved once.
+            file: Instead, the path of a binding file, or a spec.
+
+        Raises:
+            InvalidError: The candidate has another map, mode or columns, or does not fit the map.
+            ConflictError: The map has another candidate.
+        """
+        return complete(self._binding.shadow(model, file=file))
+
+    def canary(self, percent: float, *, by: str | None = None, revision: int | None = None) -> Applied:
+        """Lets the candidate serve a part of the entities. This ends a guarded rollout.
+
+        Args:
+            percent: From 0 (shadow) to 100. A higher one only adds entities.
+            by: The column that names the entity. By default it stays: at first the affinity, or else the key.
+        """
+        return complete(self._binding.canary(percent, by=by, revision=revision))
+
+    def promote(self, *, guarded: bool = False, revision: int | None = None) -> Applied:
+        """Makes the candidate the stable revision, which then follows no alias.
+
+        Args:
+            guarded: Starts the steps of the candidate's `[rollout]`, and returns. `history` shows the progress.
+        """
+        return complete(self._binding.promote(guarded=guarded, revision=revision))
+
+    def rollback(self, *, revision: int | None = None) -> Applied:
+        """Drops the candidate; without one, returns to the revision before."""
+        return complete(self._binding.rollback(revision=revision))
+
+    def __repr__(self) -> str:
+        return f"<embergrid.Binding {self.name}>"

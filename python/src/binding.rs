@@ -1,0 +1,46 @@
+//! The calls about one binding. All of them give JSON.
+
+use embergrid_base::resource::{Json, rollout::RolloutAction};
+use embergrid_client::{Client, Result};
+use pyo3::prelude::*;
+
+use crate::runtime::{Call, ForkSafe};
+
+#[pyclass(frozen)]
+pub(crate) struct Binding {
+    pub(crate) client: ForkSafe<Client>,
+    pub(crate) name: String,
+}
+
+#[pymethods]
+impl Binding {
+    fn history(&self) -> Call {
+        let (client, name) = (self.client.clone(), self.name.clone());
+        Call::new(async move { Ok(Json::of(&client.binding_history(&name).await?).to_string()) })
+    }
+
+    fn shadow(&self, model: Option<&str>, file: Option<String>) -> Call {
+        self.control(RolloutAction::shadow(model, file), None)
+    }
+
+    fn canary(&self, percent: f64, by: Option<String>, revision: Option<u32>) -> Call {
+        self.control(percent.try_into().map(|percent| RolloutAction::Canary { percent, by }), revision)
+    }
+
+    fn promote(&self, guarded: bool, revision: Option<u32>) -> Call {
+        self.control(Ok(RolloutAction::Promote { guarded }), revision)
+    }
+
+    fn rollback(&self, revision: Option<u32>) -> Call {
+        self.control(Ok(RolloutAction::Rollback), revision)
+    }
+}
+
+impl Binding {
+    fn control(&self, action: Result<RolloutAction>, revision: Option<u32>) -> Call {
+        let (client, name) = (self.client.clone(), self.name.clone());
+        Call::new(async move {
+            Ok(Json::of(&client.control_rollout(&name, action?, revision).await?).to_string())
+        })
+    }
+}

@@ -1,0 +1,47 @@
+//! `embergrid binding history`
+
+use clap::Args;
+
+use crate::{context::Context, failure::Result, table::Table};
+use embergrid_base::{
+    report::history::RevisionReport,
+    resource::{Json, binding::BindingSpec, toml_section},
+    types::Error,
+};
+
+/// List the last revisions of a binding, and what became of them.
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  embergrid binding history fraud")]
+pub(super) struct History {
+    /// The binding's name.
+    name: String,
+    /// Print this revision as a file, with the number of its model's version.
+    #[arg(long, value_name = "N")]
+    revision: Option<u32>,
+}
+
+impl History {
+    pub(super) async fn run(self, context: &Context) -> Result {
+        let history = context.connect().await?.binding_history(&self.name).await?;
+        let Some(number) = self.revision else {
+            return Ok(context.output.answer(&history, table(&history.revisions))?);
+        };
+        let revision = history.revisions.iter().find(|one| one.revision == number).ok_or_else(|| {
+            Error::not_found(format!("the binding `{}` has no revision {number}", self.name))
+                .hint("without `--revision`, this lists those that are kept")
+        })?;
+        let model = revision.model.as_deref().map(str::parse).transpose()?;
+        let spec = Json::of(&BindingSpec { model, ..revision.spec.parse()? });
+        let section = toml_section(&format!("binding.{}", self.name), &spec)?;
+        Ok(context.output.answer(revision, format!("format = 1\n\n{}", section.trim()))?)
+    }
+}
+
+fn table(revisions: &[RevisionReport]) -> Table {
+    let mut table = Table::new(["REVISION", "STATE", "MODEL", "TIME", "EVENT"]);
+    for RevisionReport { revision, state, model, at, event, .. } in revisions {
+        let model = model.clone().unwrap_or_else(|| "-".to_owned());
+        table.row([revision.to_string(), state.name().to_owned(), model, at.clone(), event.clone()]);
+    }
+    table
+}

@@ -1,0 +1,113 @@
+//! `embergrid binding shadow`, `canary`, `promote` and `rollback`
+
+use std::path::PathBuf;
+
+use clap::{ArgGroup, Args};
+
+use crate::{
+    context::{Context, read_text},
+    failure::Result,
+};
+use embergrid_base::resource::{
+    binding::BindingStatus,
+    rollout::{Percent, RolloutAction},
+};
+
+/// Add a candidate revision: it serves no row, and is compared with the stable one on live writes.
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  embergrid binding shadow fraud --model payments@2")]
+#[command(group(ArgGroup::new("candidate").required(true)))]
+pub(super) struct Shadow {
+    /// The binding's name.
+    name: String,
+    /// The stable revision with this model, as NAME@VERSION or NAME@ALIAS. An alias is resolved once.
+    #[arg(long, group = "candidate")]
+    model: Option<String>,
+    /// A binding file with the same name, map, mode and columns.
+    #[arg(long, group = "candidate")]
+    file: Option<PathBuf>,
+}
+
+/// Let the candidate serve a part of the entities. This ends a guarded rollout.
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  embergrid binding canary fraud --percent 10")]
+pub(super) struct Canary {
+    #[command(flatten)]
+    target: Target,
+    /// From 0 (shadow) to 100. A higher one only adds entities.
+    #[arg(long)]
+    percent: Percent,
+    /// The column that names the entity. By default it stays: at first the affinity, or else the key.
+    #[arg(long, value_name = "COLUMN")]
+    by: Option<String>,
+}
+
+/// Make the candidate the stable revision.
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  embergrid binding promote fraud --guarded")]
+pub(super) struct Promote {
+    #[command(flatten)]
+    target: Target,
+    /// Go through the steps of the candidate's `[rollout]` in the background, and roll back if a guard fails.
+    #[arg(long)]
+    guarded: bool,
+}
+
+/// Drop the candidate; without one, return to the revision before.
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  embergrid binding rollback fraud --revision 7")]
+pub(super) struct Rollback {
+    #[command(flatten)]
+    target: Target,
+}
+
+#[derive(Debug, Args)]
+struct Target {
+    /// The binding's name.
+    name: String,
+    /// Act only on this revision: the candidate, or the stable one if there is none. It makes a retry safe.
+    #[arg(long, value_name = "N")]
+    revision: Option<u32>,
+}
+
+impl Shadow {
+    pub(super) async fn run(self, context: &Context) -> Result {
+        let action =
+            RolloutAction::shadow(self.model.as_deref(), self.file.as_deref().map(read_text).transpose()?)?;
+        Target { name: self.name, revision: None }.run(context, action).await
+    }
+}
+
+impl Canary {
+    pub(super) async fn run(self, context: &Context) -> Result {
+        self.target.run(context, RolloutAction::Canary { percent: self.percent, by: self.by }).await
+    }
+}
+
+impl Promote {
+    pub(super) async fn run(self, context: &Context) -> Result {
+        self.target.run(context, RolloutAction::Promote { guarded: self.guarded }).await
+    }
+}
+
+impl Rollback {
+    pub(super) async fn run(self, context: &Context) -> Result {
+        self.target.run(context, RolloutAction::Rollback).await
+    }
+}
+
+impl Target {
+    async fn run(self, context: &Context, action: RolloutAction) -> Result {
+        let applied = context.connect().await?.control_rollout(&self.name, action, self.revision).await?;
+        let status: BindingStatus = applied.resource.status.parse()?;
+        let candidate = status.candidate.map_or("none".to_owned(), |candidate| candidate.to_string());
+        let head = format!(
+            "binding {}: {}; stable: revision {}; candidate: {candidate}",
+            self.name,
+            applied.outcome.name(),
+            status.revision
+        );
+        let changes: String = applied.changes.iter().map(|change| format!("\n  {change}")).collect();
+        Ok(context.output.answer(&applied, head + &changes)?)
+    }
+}

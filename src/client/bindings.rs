@@ -1,0 +1,36 @@
+//! The revisions of a binding: its history and its rollouts.
+
+use super::{Client, unary::Effect};
+use crate::wire::v1;
+use embergrid_base::{
+    report::history::BindingHistory,
+    resource::{Applied, Json, rollout::RolloutAction},
+    types::Result,
+};
+
+impl Client {
+    /// The last revisions of a binding. It takes `read` or `admin` on its map.
+    pub async fn binding_history(&self, binding: &str) -> Result<BindingHistory> {
+        let request = v1::BindingHistoryRequest { binding: binding.to_owned() };
+        let reply: v1::Report = self.admin("BindingHistory", Effect::Idempotent, request).await?;
+        Json::parse_str(&reply.json)
+    }
+
+    /// Adds a candidate to a binding, lets it serve, promotes it or rolls back. With `revision`, it acts only if that is the
+    /// candidate, or the stable revision of a binding without one.
+    ///
+    /// # Errors
+    ///
+    /// `Invalid` for a candidate that does not fit; `Conflict` if the binding is in another state than the action needs. The call is
+    /// not repeated if its connection breaks: a second rollback without `revision` would go further back.
+    pub async fn control_rollout(
+        &self,
+        binding: &str,
+        action: RolloutAction,
+        revision: Option<u32>,
+    ) -> Result<Applied> {
+        let request = v1::ControlRolloutRequest::new(binding, action, revision);
+        let reply: v1::Report = self.admin("ControlRollout", Effect::Once, request).await?;
+        Json::parse_str(&reply.json)
+    }
+}

@@ -1,0 +1,199 @@
+//! The last revisions of each binding. They outlive the binding, so that its map never has two revisions of one number.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use serde::{Deserialize, Serialize};
+
+use crate::catalog::{
+    Binding, BindingFile, BindingSpec, Catalog, MAX_HISTORY_BYTES, MAX_REVISIONS, Quantity,
+};
+use embergrid_base::{
+    report::history::{BindingHistory, RevisionReport, RevisionState},
+    resource::Json,
+    types::{BindingId, Error, MapId, Result, Timestamp},
+};
+
+/// The revisions by the binding's name, and then by number.
+pub(in crate::catalog) type History = BTreeMap<String, BTreeMap<u32, Arc<Revision>>>;
+
+/// One definition that a binding has had.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(in crate::catalog) struct Revision {
+    id: BindingId,
+    map: MapId,
+    spec: BindingSpec,
+    model_version: Option<u32>,
+    quantities: BTreeMap<String, Quantity>,
+    /// Whether its model was deleted. Another one may have taken the name.
+    is_orphaned: bool,
+    /// About its size as JSON.
+    bytes: usize,
+    event: Event,
+}
+
+/// The last event of a revision.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(in crate::catalog) struct Event {
+    pub(in crate::catalog) at: Timestamp,
+    pub(in crate::catalog) text: String,
+    pub(in crate::catalog) rolled_back_by: Option<Actor>,
+}
+
+/// The origin of a rollback.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(in crate::catalog) enum Actor {
+    User,
+    Guard,
+}
+
+impl Event {
+    /// An event other than a rollback.
+    pub(in crate::catalog) fn new(at: Timestamp, text: impl Into<String>) -> Self {
+        Event { at, text: text.into(), rolled_back_by: None }
+    }
+}
+
+impl Revision {
+    fn model(&self) -> Option<(&str, u32)> {
+        self.spec.model_name().zip(self.model_version)
+    }
+}
+
+/// Adds a revision, or replaces its event.
+pub(in crate::catalog) fn record(catalog: &mut Catalog, binding: &Binding, event: Event) {
+    let Binding { id, map, spec, model_version, quantities, .. } = binding.clone();
+    let mut revision =
+        Revision { id, map, spec, model_version, quantities, is_orphaned: false, bytes: 0, event };
+    revision.bytes = Json::of(&revision).to_string().len();
+    let revisions = Arc::make_mut(&mut catalog.stored.history).entry(binding.name.clone()).or_default();
+    revisions.insert(binding.revision, Arc::new(revision));
+}
+
+/// Adds the revisions that an apply or the move of an alias has made.
+pub(in crate::catalog) fn record_new(catalog: &mut Catalog, at: Timestamp) {
+    let is_new = |binding: &&Arc<Binding>| catalog.revision(&binding.name, binding.revision).is_none();
+    let new: Vec<_> = catalog.bindings().filter(is_new).cloned().collect();
+    for binding in &new {
+        let has_moved = catalog.previous(binding).is_some_and(|previous| previous.spec == binding.spec);
+        record(catalog, binding, Event::new(at, if has_moved { "its alias was moved" } else { "applied" }));
+    }
+    if !new.is_empty() {
+        trim(catalog);
+    }
+}
+
+/// Forgets the revisions of dropped maps, and the oldest ones beyond the limits. Those in use stay, and so does the newest one
+/// of each binding.
+pub(in crate::catalog) fn trim(catalog: &mut Catalog) {
+    let stored = &mut catalog.stored;
+    let history = Arc::make_mut(&mut stored.history);
+    let mut unused = Vec::new();
+    for (name, revisions) in history.iter_mut() {
+        revisions.retain(|_, revision| stored.maps.contains_key(&revision.map));
+        let newest = revisions.keys().next_back().copied();
+        let kept = stored
+            .bindings
+            .get(name)
+            .map_or([None; 3], |binding| [Some(binding.revision), binding.previous, newest]);
+        let numbers: Vec<u32> =
+            revisions.keys().copied().filter(|number| !kept.contains(&Some(*number))).collect();
+        let (excess, rest) = numbers.split_at(revisions.len().saturating_sub(MAX_REVISIONS));
+        revisions.retain(|number, _| !excess.contains(number));
+        let with_age = (0_usize..).zip(rest.iter().rev());
+        unused.extend(with_age.map(|(age, number)| (age, name.clone(), *number, revisions[number].bytes)));
+    }
+    // The longest histories are shortened first.
+    unused.sort_unstable();
+    let mut total = 0_usize;
+    for (_, name, number, bytes) in unused {
+        total = total.saturating_add(bytes);
+        if total > MAX_HISTORY_BYTES {
+            history.entry(name).or_default().remove(&number);
+        }
+    }
+    history.retain(|_, revisions| !revisions.is_empty());
+}
+
+/// Notes that a model was deleted.
+pub(in crate::catalog) fn orphan(catalog: &mut Catalog, model: &str) {
+    let all = Arc::make_mut(&mut catalog.stored.history).values_mut().flat_map(BTreeMap::values_mut);
+    for revision in all.filter(|revision| revision.spec.model_name() == Some(model)) {
+        Arc::make_mut(revision).is_orphaned = true;
+    }
+}
+
+impl Catalog {
+    fn revision(&self, name: &str, number: u32) -> Option<&Revision> {
+        self.stored.history.get(name)?.get(&number).map(Arc::as_ref)
+    }
+
+    fn previous(&self, binding: &Binding) -> Option<&Revision> {
+        self.revision(&binding.name, binding.previous?)
+    }
+
+    /// The number of the next revision under this name.
+    pub(in crate::catalog) fn next_revision(&self, name: &str) -> u32 {
+        let newest = self.stored.history.get(name).and_then(BTreeMap::last_key_value);
+        newest.map_or(1, |(number, _)| number.saturating_add(1))
+    }
+
+    /// The model versions that a binding keeps from being removed: the stable one, the candidate's, and that of a rollback.
+    pub(in crate::catalog) fn models_held<'a>(
+        &'a self,
+        binding: &'a Binding,
+    ) -> impl Iterator<Item = (&'a str, u32)> {
+        let candidate = binding.candidate.as_ref().and_then(|candidate| candidate.binding.model());
+        [binding.model(), candidate, self.previous(binding).and_then(Revision::model)].into_iter().flatten()
+    }
+
+    /// A binding as it was in one of its last revisions, without former definitions.
+    ///
+    /// # Errors
+    /// `not_found` if the revision is forgotten, or its model version was removed.
+    pub fn binding_at(&self, name: &str, number: u32) -> Result<Binding> {
+        let revision = self.revision(name, number).ok_or_else(|| {
+            Error::not_found(format!("the binding `{name}` has no revision {number}"))
+                .hint(format!("`embergrid binding history {name}` shows those that are kept"))
+        })?;
+        let version = revision.model().map(|(model, version)| {
+            self.model_version(model, version).ok().filter(|_| !revision.is_orphaned).ok_or_else(|| {
+                Error::not_found(format!(
+                    "{model}@{version}, the model of revision {number} of `{name}`, was removed"
+                ))
+            })
+        });
+        let version = version.transpose()?.map(Arc::as_ref);
+        let file = BindingFile { name: name.to_owned(), spec: revision.spec.clone() };
+        let binding = Binding::new(revision.id, file, revision.map, revision.quantities.clone(), version);
+        Ok(Binding { revision: number, ..binding })
+    }
+
+    /// The last revisions of a binding on its present map.
+    pub fn history(&self, binding: &Binding) -> BindingHistory {
+        let report = |(&number, revision): (&u32, &Arc<Revision>)| RevisionReport {
+            revision: number,
+            state: match revision.event.rolled_back_by {
+                Some(_) => RevisionState::RolledBack,
+                None if number == binding.revision => RevisionState::Stable,
+                None if number == binding.newest_revision() => RevisionState::Candidate,
+                None if Some(number) == binding.previous => RevisionState::Previous,
+                None => RevisionState::Replaced,
+            },
+            model: revision.model().map(|(name, version)| format!("{name}@{version}")),
+            at: revision.event.at.to_string(),
+            event: revision.event.text.clone(),
+            spec: Json::of(&revision.spec),
+        };
+        let all = self.stored.history.get(&binding.name).into_iter().flatten();
+        BindingHistory {
+            revisions: all.filter(|(_, revision)| revision.map == binding.map).map(report).collect(),
+        }
+    }
+
+    /// The last time at which a guard has rolled back a candidate of this binding.
+    pub fn last_guard_rollback(&self, name: &str) -> Option<Timestamp> {
+        let mut events = self.stored.history.get(name)?.values().map(|revision| &revision.event);
+        events.rfind(|event| event.rolled_back_by == Some(Actor::Guard)).map(|event| event.at)
+    }
+}

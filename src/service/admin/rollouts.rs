@@ -1,0 +1,112 @@
+//! Shadow, canary, promote, rollback, and the history of a binding.
+
+use std::sync::Arc;
+
+use futures_util::FutureExt;
+
+use crate::{Caller, Service, offload::offload};
+use embergrid_base::{
+    report::history::BindingHistory,
+    resource::{
+        Applied, Spec,
+        binding::BindingSpec,
+        rollout::{CandidateSource, RolloutAction},
+    },
+    types::{Error, Result},
+};
+use embergrid_core::{
+    binding::admit,
+    catalog::{Action, Binding, Catalog, Response, kind_named},
+};
+
+const CONTROL: &str = "Admin/ControlRollout";
+const HISTORY: &str = "Admin/BindingHistory";
+
+impl Service {
+    /// Changes which revision of a binding serves. With `revision`, only if that is the candidate, or the stable revision of a
+    /// binding without one. It takes `admin` on the map, and `predict` for a candidate with another model.
+    ///
+    /// # Errors
+    /// `invalid` for a candidate that does not fit; `conflict` if the binding is in another state than the action needs.
+    pub async fn control_rollout(
+        &self,
+        caller: &Caller,
+        name: &str,
+        action: RolloutAction,
+        revision: Option<u32>,
+    ) -> Result<Applied> {
+        let catalog = self.grid.catalog();
+        let binding = self.find_binding(caller, CONTROL, &catalog, name)?.clone();
+        let subject = format!("binding {name}, revision {}: {action}", binding.newest_revision());
+        let act = caller.begin_indirect(CONTROL, Action::Define(&binding.spec.map), &subject)?;
+        let (caller, now) = (caller.clone(), self.grid.time_of_day());
+        let bytes = match &action {
+            RolloutAction::Shadow(CandidateSource::File(text)) => text.len(),
+            _ => 0,
+        };
+        let preview = offload(bytes, move || {
+            if let Some(other) = revision.filter(|revision| *revision != binding.newest_revision()) {
+                return Err(outdated(
+                    &binding.name,
+                    &format!("is at revision {}, not {other}", binding.newest_revision()),
+                ));
+            }
+            if let RolloutAction::Shadow(source) = &action {
+                caller.check_candidate(CONTROL, &binding, source)?;
+            }
+            let command = binding.command(action, now);
+            let after = admit(&catalog, &command)?;
+            Ok((command, kind_named(BindingSpec::KIND)?.report(&catalog, &after, &binding.name, now)?))
+        });
+        let work = async {
+            let (command, report) = preview.await?;
+            match self.grid.propose(command).await? {
+                // No retry: after a guard's rollback, the user's would hit the stable revision.
+                Response::Outdated => Err(outdated(name, "has just changed")),
+                _ => Ok(report),
+            }
+        };
+        self.perform(act, work.boxed()).await
+    }
+
+    /// The last revisions of a binding. They show its rules, so it takes `read` or `admin` on the map.
+    pub async fn binding_history(&self, caller: &Caller, name: &str) -> Result<BindingHistory> {
+        let catalog = self.grid.catalog();
+        let binding = self.find_binding(caller, HISTORY, &catalog, name)?;
+        if !caller.may(Action::Define(&binding.spec.map)) {
+            caller.check_indirect(HISTORY, Action::Read(&binding.spec.map))?;
+        }
+        Ok(catalog.history(binding))
+    }
+
+    /// The binding that a call names. The grant for its map is yet to be checked.
+    pub(crate) fn find_binding<'a>(
+        &self,
+        caller: &Caller,
+        call: &'static str,
+        catalog: &'a Catalog,
+        name: &str,
+    ) -> Result<&'a Arc<Binding>> {
+        caller.check(call, Action::Connect)?;
+        catalog.binding(name).map_err(|error| self.disclose(caller, error))
+    }
+}
+
+impl Caller {
+    /// Checks the grant `predict` for a candidate whose model the binding does not run yet.
+    pub(crate) fn check_candidate(
+        &self,
+        call: &'static str,
+        binding: &Binding,
+        source: &CandidateSource,
+    ) -> Result<()> {
+        let spec = binding.candidate_spec(source)?;
+        let other = spec.model_name().filter(|model| Some(*model) != binding.spec.model_name());
+        other.map_or(Ok(()), |model| self.check(call, Action::Predict(model)))
+    }
+}
+
+fn outdated(name: &str, state: &str) -> Error {
+    Error::conflict(format!("the binding `{name}` {state}"))
+        .hint(format!("nothing was done: see `embergrid binding history {name}`"))
+}
