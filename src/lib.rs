@@ -25,6 +25,7 @@
 //! | | `partition` | PURE: one replica of one partition | base, expr, store, rolling, enrich, catalog, binding |
 //! | | `ingest` | PURE: a source's reader: batches, retries and dead letters | base, catalog, partition |
 //! | | `filter` | PURE: the rows of a map that satisfy a SQL condition | types, row, expr, store, catalog |
+//! | | `comparison` | PURE: two revisions of a binding on the same rows: summaries, quality against labels | base, expr, store, catalog, binding, partition, filter |
 //! | | `feed` | PURE: subscriptions over committed entries | base, expr, store, catalog, partition, filter |
 //! | | `worker` | PURE: a node's workers: which replicas it holds, and what becomes of each message for them | base, expr, rolling, enrich, binding, store, catalog, partition, filter, feed |
 //! | | `storage` | PURE: write-ahead log, snapshots and their replay, over a disk that is given | base, catalog, partition, worker |

@@ -13,6 +13,7 @@ from importlib.metadata import version as _version
 from ._async_grid import AsyncGrid, connect_async
 from ._async_map import AsyncMap
 from ._binding import AsyncBinding, Binding
+from ._comparison import Comparison, Quality
 from ._grid import Grid, connect, local
 from ._map import Map
 from ._results import Applied, Defined, Deployed, Event, Put, Rows, StoredRow, Updated
@@ -41,6 +42,8 @@ __all__ = [
     "AsyncMap",
     "AsyncSubscription",
     "Binding",
+    "Comparison",
+    "Quality",
     "ConflictError",
     "DeadlineError",
     "Defined",

@@ -8,6 +8,7 @@ import re
 import warnings
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from datetime import date
 from typing import Any, Literal
 
 import pyarrow as pa
@@ -63,6 +64,7 @@ class AsyncGrid:
         sample: Any,
         reference: Any = None,
         alias: str | None = None,
+        trained_until: date | str | None = None,
         classes: Sequence[Any] | None = None,
         converters: Mapping[type, tuple[Any, ...]] | None = None,
         nulls: Literal["auto", "reject"] = "auto",
@@ -77,6 +79,8 @@ class AsyncGrid:
         exported = await self._session.compute(lambda: export(model, sample, converters or {}, nulls))
         if classes is not None:
             exported = exported.with_classes(classes)
+        if trained_until is not None:
+            exported = replace(exported, trained_until=str(trained_until))
         features = [feature for each in exported.inputs for feature in each.features]
         maps = [each for each in await self.resources("map") if _schema.has_columns(each, features)]
         _label_columns.refuse_as_inputs(features, maps)

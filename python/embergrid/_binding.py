@@ -6,14 +6,16 @@ import json
 import os
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 
 import pandas as pd
 
 from . import _native
+from ._comparison import Comparison, to_comparison
 from ._resources import to_json
 from ._results import Applied
 from ._session import Session, complete
+from ._values import MILLISECOND, Seconds, duration
 
 #: The path of a binding file, or a spec as in `grid.get("binding", name)["spec"]`.
 BindingFile = str | os.PathLike[str] | Mapping[str, Any]
@@ -34,6 +36,26 @@ class AsyncBinding:
     async def shadow(self, model: str | None = None, *, file: BindingFile | None = None) -> Applied:
         """See `Binding.shadow`."""
         return Applied(**await self._call(lambda binding: binding.shadow(model, self._text(file))))
+
+    async def compare(self, *, since: str | Seconds | None = None) -> Comparison:
+        """See `Binding.compare`."""
+        period = since if since is None or isinstance(since, str) else f"{duration('since', since) // MILLISECOND}ms"
+        return to_comparison(await self._call(lambda binding: binding.compare(period)))
+
+    async def backtest(
+        self,
+        model: str | None = None,
+        *,
+        file: BindingFile | None = None,
+        baseline: Literal["served", "stable"] = "served",
+        where: str | None = None,
+        label: str | None = None,
+        score: str | None = None,
+        threshold: float | None = None,
+    ) -> Comparison:
+        """See `Binding.backtest`."""
+        text, judge = self._text(file), (label, score, threshold)
+        return to_comparison(await self._call(lambda binding: binding.backtest(model, text, baseline, where, judge)))
 
     async def canary(self, percent: float, *, by: str | None = None, revision: int | None = None) -> Applied:
         """See `Binding.canary`."""
@@ -86,6 +108,48 @@ class Binding:
             ConflictError: The map has another candidate.
         """
         return complete(self._binding.shadow(model, file=file))
+
+    def compare(self, *, since: str | Seconds | None = None) -> Comparison:
+        """Compares the candidate with the stable revision on live writes.
+
+        Args:
+            since: Only the writes of this last period: `"1h"`, seconds or a `timedelta`.
+
+        Raises:
+            ConflictError: The binding has no candidate.
+        """
+        return complete(self._binding.compare(since=since))
+
+    def backtest(
+        self,
+        model: str | None = None,
+        *,
+        file: BindingFile | None = None,
+        baseline: Literal["served", "stable"] = "served",
+        where: str | None = None,
+        label: str | None = None,
+        score: str | None = None,
+        threshold: float | None = None,
+    ) -> Comparison:
+        """Runs a candidate on stored rows, and changes nothing. It has no timeout.
+
+        Args:
+            model: Tests the stable revision with this model. By default: the candidate, or else the stable revision.
+            file: Instead, the path of a binding file, or a spec.
+            baseline: Compares with what was `served`, or with the `stable` revision, run on the rows again.
+            where: A SQL condition that selects the rows.
+            label: A SQL condition that is true for the positive class, and null for a row without a label.
+            score: The score column that the label judges, if the binding has several.
+            threshold: A score of at least this value predicts the positive class; 0.5 by default.
+
+        Raises:
+            InvalidError: No row is left to compare, or the label is null in every row.
+        """
+        return complete(
+            self._binding.backtest(
+                model, file=file, baseline=baseline, where=where, label=label, score=score, threshold=threshold
+            )
+        )
 
     def canary(self, percent: float, *, by: str | None = None, revision: int | None = None) -> Applied:
         """Lets the candidate serve a part of the entities. This ends a guarded rollout.

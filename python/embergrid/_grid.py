@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from datetime import date
 from typing import Any, Literal
 
 from . import _settings
@@ -76,6 +77,7 @@ class Grid:
         sample: Any,
         reference: Any = None,
         alias: str | None = None,
+        trained_until: date | str | None = None,
         classes: Sequence[Any] | None = None,
         converters: Mapping[type, tuple[Any, ...]] | None = None,
         nulls: Literal["auto", "reject"] = "auto",
@@ -92,6 +94,8 @@ class Grid:
             reference: At least 1,000 rows that drift is measured against and explanations compare with, such as the
                 training data. By default the sample; a smaller one gives no drift report, as `Deployed.drift` says.
             alias: An alias to move to the new version. Maps that are bound to it switch at once.
+            trained_until: The end of the training data: a date, or a time with its zone. Backtests leave out the
+                rows before it.
             classes: The labels of the classes in the order of `predict_proba`, for a model that only numbers them,
                 as XGBoost and PyTorch do. Two labels for one output say that it is the probability of the second.
             converters: skl2onnx's hooks for steps of your own: `{Step: (shape_calculator, converter)}`, with a parser
@@ -120,6 +124,7 @@ class Grid:
                 sample=sample,
                 reference=reference,
                 alias=alias,
+                trained_until=trained_until,
                 classes=classes,
                 converters=converters,
                 nulls=nulls,

@@ -1,7 +1,10 @@
 //! The calls about one binding. All of them give JSON.
 
-use embergrid_base::resource::{Json, rollout::RolloutAction};
-use embergrid_client::{Client, Result};
+use embergrid_base::{
+    report::comparison::BacktestOptions,
+    resource::{Json, rollout::RolloutAction},
+};
+use embergrid_client::{Client, Error, Result};
 use pyo3::prelude::*;
 
 use crate::runtime::{Call, ForkSafe};
@@ -21,6 +24,28 @@ impl Binding {
 
     fn shadow(&self, model: Option<&str>, file: Option<String>) -> Call {
         self.control(RolloutAction::shadow(model, file), None)
+    }
+
+    fn compare(&self, since: Option<String>) -> Call {
+        let (client, name) = (self.client.clone(), self.name.clone());
+        Call::new(async move { Ok(Json::of(&client.compare(&name, since.as_deref()).await?).to_string()) })
+    }
+
+    /// `judge` is the label, the score column and the threshold.
+    fn backtest(
+        &self,
+        model: Option<String>,
+        file: Option<String>,
+        baseline: String,
+        condition: Option<String>,
+        judge: (Option<String>, Option<String>, Option<f64>),
+    ) -> Call {
+        let (client, name, (label, score, threshold)) = (self.client.clone(), self.name.clone(), judge);
+        Call::new(async move {
+            let baseline = baseline.parse().map_err(Error::invalid)?;
+            let options = BacktestOptions { model, file, baseline, condition, label, score, threshold };
+            Ok(Json::of(&client.backtest(&name, options).await?).to_string())
+        })
     }
 
     fn canary(&self, percent: f64, by: Option<String>, revision: Option<u32>) -> Call {

@@ -19,6 +19,8 @@ pub struct Deployment {
     pub name: String,
     /// Its version; `None`: that of the manifest, or the next one.
     pub version: Option<u32>,
+    /// The end of its training data, which overrides the manifest's.
+    pub trained_until: Option<Timestamp>,
     /// An alias to move to this version.
     pub alias: Option<String>,
     /// The text of the manifest.
@@ -68,6 +70,7 @@ impl Client {
         let head = v1::DeployHead {
             name: model.name,
             version: model.version,
+            trained_until_ms: model.trained_until.map(|until| until.0),
             alias: model.alias,
             manifest: model.manifest,
             model_file: model.model_file,

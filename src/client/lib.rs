@@ -43,6 +43,7 @@ mod bindings;
 mod calls;
 mod channel;
 mod cluster;
+mod comparison;
 mod connection;
 mod connectors;
 mod description;

@@ -5,6 +5,7 @@
 
 pub mod binding;
 pub mod catalog;
+pub mod comparison;
 pub mod drift;
 pub mod enrich;
 pub mod expr;

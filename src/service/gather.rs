@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 
 use super::peers::CALL_TIMEOUT;
 use embergrid_base::types::{CatalogVersion, Error, NodeId, PartitionId, Result};
-use embergrid_net::{Call, Net};
+use embergrid_net::{Call, Lane, Net};
 use embergrid_node::runtime::{FanOut, Grid};
 
 /// Time limit for the retries of one partition; then the request fails.
@@ -18,6 +18,9 @@ pub(super) const RETRY_FOR: Duration = Duration::from_secs(5);
 pub trait PartitionRequest: Clone + Serialize + DeserializeOwned + Send + Sync + 'static {
     /// The name of the call between nodes: unique among all calls.
     const NAME: &'static str;
+
+    /// The lane of that call.
+    const LANE: Lane = Lane::Control;
 
     /// The answer for one partition.
     type Part: Serialize + DeserializeOwned + Send + 'static;
@@ -44,6 +47,7 @@ struct NodeRequest<R> {
 
 impl<R: PartitionRequest> Call for NodeRequest<R> {
     const NAME: &'static str = R::NAME;
+    const LANE: Lane = R::LANE;
     type Answer = Parts<R::Part>;
 }
 

@@ -12,6 +12,7 @@
 //! | models | [`Service::predict`], [`Service::infer`], [`Service::deploy`] |
 //! | resources | [`Service::apply`], [`Service::get_resource`], [`Service::list_resources`], [`Service::delete_resource`] |
 //! | models in production | [`Service::control_rollout`], [`Service::binding_history`] |
+//! | candidates | [`Service::compare`], [`Service::backtest`] |
 //! | sources and sinks | [`Service::list_connectors`], [`Service::control_connector`], [`connectors`] |
 //! | administration | [`Service::status`], [`Service::start_job`], [`Service::rotate_token`], [`Service::backup`] and others |
 //! | status and jobs as JSON | [`report`] |
@@ -32,6 +33,7 @@ mod audit;
 mod backfill;
 mod backup;
 mod busy_poll;
+mod comparison;
 pub mod connectors;
 mod forget;
 pub mod gather;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::backup;
 use super::{Limits, forget, memory, pipeline, query, replication, size, trial};
+use super::{backup, comparison};
 use embergrid_node::runtime::Grid;
 
 /// Timeout for the reply of another node.
@@ -15,6 +15,7 @@ pub(super) fn serve(grid: &Grid, limits: Limits) {
     pipeline::serve(grid, net);
     query::serve(grid, net);
     size::serve(grid, net);
+    comparison::serve(grid, net);
     forget::serve(grid, net);
     trial::serve(grid, net);
     backup::serve(grid, net);

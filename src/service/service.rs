@@ -25,6 +25,8 @@ pub struct Service {
     pub(super) access: Access,
     pub(super) queries: OpenQueries,
     pub(super) lookups: Lookups,
+    /// Held by the backtest that this node coordinates, which bounds the memory of samples.
+    pub(super) backtest_turn: Arc<tokio::sync::Mutex<()>>,
     /// Whether clients are shown a certificate that the cluster's authority has not signed.
     pub(super) has_operators_certificate: bool,
     pub(super) connectors: Option<Arc<dyn ConnectorHost>>,

@@ -57,8 +57,16 @@ impl Service {
         peers::serve(&grid, limits);
         connectors::serve(&grid, host.as_ref());
         let (queries, lookups) = (OpenQueries::default(), Lookups::default());
-        let service =
-            Service { grid, limits, access, queries, lookups, has_operators_certificate, connectors: host };
+        let service = Service {
+            grid,
+            limits,
+            access,
+            queries,
+            lookups,
+            backtest_turn: Arc::default(),
+            has_operators_certificate,
+            connectors: host,
+        };
         Ok((service, Background { tasks, shutdown, audit }))
     }
 }

@@ -50,6 +50,32 @@ fn the_example_decides_counts_and_keeps_its_decisions() {
 }
 
 #[test]
+fn a_backtest_of_rules_prints_tables() {
+    let node = Node::start(&[]);
+    apply(&node, "", "").json();
+    for (key, is_fraud) in [("1", true), ("2", false)] {
+        put(&node, key);
+        node.run(&["execute", "orders", key, &format!("SET is_fraud = {is_fraud}")]).json();
+    }
+    apply(&node, "amount > 1000", "amount > 5000").json();
+    let mut backtest =
+        embergrid(&["--addr", &node.address, "binding", "backtest", "policy", "--label", "is_fraud"]);
+    let text = String::from_utf8(backtest.output().unwrap().stdout).unwrap();
+    for line in [
+        "policy: 2 rows, 0 skipped, 2 compared, 2 with another outcome",
+        "decision review approve 2",
+        "decision large 2 0",
+        "decision review baseline 2 0 0.5000 1.0000",
+    ] {
+        assert!(
+            text.lines().any(|printed| printed.split_whitespace().eq(line.split(' '))),
+            "{text} lacks {line}"
+        );
+    }
+    assert!(node.run(&["binding", "compare", "policy"]).refusal(1).to_string().contains("no candidate"));
+}
+
+#[test]
 fn a_wrong_decision_is_refused_and_changes_nothing() {
     let node = Node::start(&[]);
     apply(&node, "", "").json();

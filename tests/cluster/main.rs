@@ -9,6 +9,7 @@ mod backup;
 mod bad_input;
 mod bounds;
 mod burn;
+mod comparison;
 mod context;
 mod doors;
 mod drain;

@@ -119,6 +119,7 @@ fn model(version: u32) -> ModelVersion {
     ModelVersion {
         name: "risk".into(),
         version,
+        trained_until: None,
         digest: Digest::of(&version.to_le_bytes()),
         kind: ModelKind::Onnx,
         backend: None,

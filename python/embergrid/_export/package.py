@@ -69,6 +69,8 @@ class Package:
     library: str
     #: The classes of the steps that others have converted: the suspects if predictions differ.
     foreign_steps: list[str] = field(default_factory=list)
+    #: A date, or a time in RFC 3339.
+    trained_until: str | None = None
     #: None: the node decides.
     backend: str | None = None
 
@@ -96,7 +98,7 @@ class Package:
                 "inputs": [each.manifest() for each in self.inputs],
                 "outputs": [{"name": self.output.name, "labels": self.output.labels}],
                 "golden": {"dirs": [GOLDEN], "rtol": 0.0, "atol": atol},
-                "training": {"library": self.library},
+                "training": {"library": self.library, "trained_until": self.trained_until},
             }
         )
 

@@ -43,6 +43,8 @@ pub struct ModelStatus {
 pub struct VersionStatus {
     /// The version number.
     pub version: u32,
+    /// The end of its training data, in RFC 3339. Backtests leave out earlier rows.
+    pub trained_until: Option<String>,
     /// The digest of the model file, in hexadecimal.
     pub digest: String,
     /// The format: `onnx`, `xgboost`, `lightgbm` or `burn`.

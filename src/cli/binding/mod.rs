@@ -5,6 +5,8 @@ use clap::{Args, Subcommand};
 use super::{context::Context, failure::Result};
 
 mod apply;
+mod compare;
+mod comparison_text;
 mod delete;
 mod history;
 mod list;
@@ -24,6 +26,8 @@ enum Command {
     List(list::List),
     History(history::History),
     Shadow(rollout::Shadow),
+    Compare(compare::Compare),
+    Backtest(compare::Backtest),
     Canary(rollout::Canary),
     Promote(rollout::Promote),
     Rollback(rollout::Rollback),
@@ -37,6 +41,8 @@ impl Binding {
             Command::List(command) => command.run(context).await,
             Command::History(command) => command.run(context).await,
             Command::Shadow(command) => command.run(context).await,
+            Command::Compare(command) => command.run(context).await,
+            Command::Backtest(command) => command.run(context).await,
             Command::Canary(command) => command.run(context).await,
             Command::Promote(command) => command.run(context).await,
             Command::Rollback(command) => command.run(context).await,

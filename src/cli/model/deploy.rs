@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::package;
 use crate::{context::Context, failure::Result};
-use embergrid_client::Deployment;
+use embergrid_client::{Deployment, Timestamp};
 
 /// Upload a model to the running cluster: loaded, warmed up and checked against its golden samples on every node,
 /// and only then named by its alias. A failed deploy changes nothing.
@@ -25,6 +25,9 @@ pub(super) struct Deploy {
     /// The version, if the manifest has none; never reused.
     #[arg(long, value_name = "N")]
     version: Option<u32>,
+    /// The end of the training data, as a date or in RFC 3339: backtests leave out earlier rows. It overrides the manifest's.
+    #[arg(long, value_name = "TIME", value_parser = Timestamp::from_time_or_date)]
+    trained_until: Option<Timestamp>,
     /// Move this alias to the version once it is deployed.
     #[arg(long, value_name = "NAME")]
     alias: Option<String>,
@@ -37,8 +40,13 @@ pub(super) struct Deploy {
 impl Deploy {
     pub(super) async fn run(self, context: &Context) -> Result {
         let files = package::read(&self.path)?;
-        let mut deployment =
-            Deployment { name: self.name, version: self.version, alias: self.alias, ..files };
+        let mut deployment = Deployment {
+            name: self.name,
+            version: self.version,
+            trained_until: self.trained_until,
+            alias: self.alias,
+            ..files
+        };
         if let Some(path) = &self.reference {
             package::add_reference(&mut deployment, path)?;
         }

@@ -1,6 +1,7 @@
 //! The wire format: the generated protobuf of `embergrid.v1`, and conversions to and from Embergrid's types.
 
 mod apply;
+mod backtest;
 mod connector;
 mod error;
 mod event;

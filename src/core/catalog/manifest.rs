@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{BackendKind, ElementKind, ModelKind, NullPolicy, check_name};
-use embergrid_base::types::{Document, Error, Result};
+use embergrid_base::types::{Document, Error, Result, Timestamp};
 
 /// The present format of manifests.
 const FORMAT: u32 = 1;
@@ -95,6 +95,9 @@ pub struct TrainingFile {
     /// The script that trained it.
     #[serde(default)]
     pub script: Option<String>,
+    /// The end of the training data: a date, or a time in RFC 3339.
+    #[serde(default)]
+    pub trained_until: Option<String>,
 }
 
 fn default_rtol() -> f64 {
@@ -113,9 +116,19 @@ impl Manifest {
         Ok(manifest)
     }
 
+    /// The end of the training data; `invalid` if its text is no time.
+    pub fn trained_until(&self) -> Result<Option<Timestamp>> {
+        self.training
+            .as_ref()
+            .and_then(|training| training.trained_until.as_deref())
+            .map(parse_trained_until)
+            .transpose()
+    }
+
     fn check(&self) -> Result<()> {
         check_format(self.format, FORMAT)?;
         check_name("model", &self.name)?;
+        self.trained_until()?;
         if self.version == 0 {
             return Err(Error::invalid("version = 0: versions count from 1"));
         }
@@ -128,6 +141,12 @@ impl Manifest {
         }
         Ok(())
     }
+}
+
+/// Reads the end of a model's training data: RFC 3339, or a date as its midnight in UTC.
+pub fn parse_trained_until(text: &str) -> Result<Timestamp> {
+    Timestamp::from_time_or_date(text)
+        .map_err(|hint| Error::invalid("`trained_until` is neither a date nor a time").hint(hint))
 }
 
 /// Checks that a path stays in the manifest's directory.

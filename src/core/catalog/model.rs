@@ -9,7 +9,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use super::{BackendKind, Blob, OutputSignature};
-use embergrid_base::types::{Categories, Digest};
+use embergrid_base::types::{Categories, Digest, Timestamp};
 
 /// A model: its versions, and aliases that can be moved between them.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -48,6 +48,8 @@ pub struct ModelVersion {
     pub name: String,
     /// The version number, from 1. It is never reused.
     pub version: u32,
+    /// The end of its training data. Backtests leave out earlier rows.
+    pub trained_until: Option<Timestamp>,
     /// The digest of the model's bytes.
     pub digest: Digest,
     /// The format of the bytes.

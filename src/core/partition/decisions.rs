@@ -34,12 +34,12 @@ impl Decided {
 }
 
 /// A packed row with its scores, before its decisions.
-pub(super) struct Undecided<'a> {
-    pub(super) key: KeyRef<'a>,
-    pub(super) row: &'a [u8],
+pub(crate) struct Undecided<'a> {
+    pub(crate) key: KeyRef<'a>,
+    pub(crate) row: &'a [u8],
     /// The number of series of rolling features whose values the row has: none if it came too late, and not those that await a
     /// backfill.
-    pub(super) known_series: usize,
+    pub(crate) known_series: usize,
 }
 
 impl MapView {
@@ -47,7 +47,7 @@ impl MapView {
     ///
     /// # Errors
     /// `invalid` if the row gets too long.
-    pub(super) fn decide<'a>(
+    pub(crate) fn decide<'a>(
         &self,
         deciders: impl Iterator<Item = &'a Arc<Decider>>,
         Undecided { key, row, known_series }: Undecided<'_>,

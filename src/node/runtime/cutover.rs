@@ -57,6 +57,7 @@ async fn cut_over(grid: &Grid, catalog: &Catalog, view: &watch::Sender<Arc<View>
     reference::follow(grid, catalog).await;
     models::load_missing(&shared.models, &grid.inner.control, engine, catalog).await;
     let compiled = Arc::new(View::compile(catalog)?);
+    shared.shadows.follow(&compiled, shared.clock.mono_us());
     shared.broadcast(|| Input::View(compiled.clone()));
     shared.adopted(compiled.version).await;
     view.send_replace(compiled);

@@ -10,6 +10,7 @@ mod call;
 mod clock;
 mod cluster_events;
 mod combiner;
+mod comparison;
 mod connection;
 mod cutover;
 mod deploy;
@@ -50,6 +51,7 @@ mod users;
 
 pub use backup::{BackupCursor, BackupPage, Block};
 pub use clock::Clock;
+pub use comparison::{BatchSize, Tested};
 pub use connection::Reply;
 pub use deploy::{Deployed, IncomingFiles, Package};
 pub use drain::ReplicaCounts;

@@ -20,6 +20,7 @@ use super::storage::StorageHandle;
 use super::{
     clock::Clock,
     combiner::Combiner,
+    comparison::Shadows,
     connection::Connections,
     driver::{Driver, Message},
     meters::{Meters, Took},
@@ -72,6 +73,7 @@ pub(super) struct Shared {
     pub(super) time: ClusterTime,
     pub(super) runtime: Handle,
     pub(super) connections: Connections,
+    pub(super) shadows: Shadows,
     pub(super) subscribers: Subscribers,
     pub(super) models: Models,
     pub(super) metrics: Arc<Metrics>,

@@ -22,6 +22,7 @@ use super::{
 use super::{
     clock::Clock,
     combiner::Combiner,
+    comparison::Shadows,
     connection::Connections,
     cutover,
     deploy::Deploys,
@@ -264,6 +265,7 @@ async fn start_workers(
         time: ClusterTime::unknown(),
         runtime: Handle::current(),
         connections: Connections::default(),
+        shadows: Shadows::start()?,
         subscribers: Subscribers::new(
             started.incarnation,
             within(memory_limit, SUBSCRIBER_PART, SUBSCRIBER_BYTES),

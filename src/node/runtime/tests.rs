@@ -160,6 +160,7 @@ fn bundled(name: &str, version: u32) -> Package {
     Package {
         name: name.to_owned(),
         version: None,
+        trained_until: None,
         alias: Some("champion".to_owned()),
         manifest: Some(manifest),
         model_file: "model.onnx".to_owned(),

@@ -29,6 +29,8 @@ pub(super) fn methods() -> Methods {
         .unary("Delete", |adapter, request| adapter.delete(request))
         .unary("ControlConnector", |adapter, request| adapter.control_connector(request))
         .unary("ControlRollout", |adapter, request| adapter.control_rollout(request))
+        .unary("Compare", |adapter, request| adapter.compare(request))
+        .unary("Backtest", |adapter, request| adapter.backtest(request))
         .unary("BindingHistory", |adapter, request| adapter.binding_history(request))
         .unary("DropMap", |adapter, request| adapter.drop_map(request))
         .unary("DescribeMap", |adapter, request| adapter.describe_map(request))
@@ -111,6 +113,19 @@ impl Admin for Adapter {
             Err(error) => Err(error),
         };
         self.reply(&caller, result.map(|applied| v1::Report { json: json(&applied) }))
+    }
+
+    async fn compare(&self, request: Request<v1::CompareRequest>) -> Reply<v1::Report> {
+        let (caller, request) = accept(request)?;
+        let result = self.service.compare(&caller, &request.binding, request.since.as_deref()).await;
+        self.reply(&caller, result.map(|report| v1::Report { json: json(&report) }))
+    }
+
+    async fn backtest(&self, request: Request<v1::BacktestRequest>) -> Reply<v1::Report> {
+        let (caller, request) = accept(request)?;
+        let (binding, options) = request.into_parts();
+        let result = self.service.backtest(&caller, &binding, options).await;
+        self.reply(&caller, result.map(|report| v1::Report { json: json(&report) }))
     }
 
     async fn binding_history(&self, request: Request<v1::BindingHistoryRequest>) -> Reply<v1::Report> {

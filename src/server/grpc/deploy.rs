@@ -3,7 +3,7 @@
 use futures_util::FutureExt;
 use tonic::Streaming;
 
-use embergrid_base::types::{Error, Result};
+use embergrid_base::types::{Error, Result, Timestamp};
 use embergrid_client::wire::{
     from_status,
     v1::{self, deploy_request::Part},
@@ -59,6 +59,7 @@ async fn receive_files(
     Ok(Package {
         name: head.name,
         version: head.version,
+        trained_until: head.trained_until_ms.map(Timestamp),
         alias: head.alias,
         manifest: head.manifest,
         model_file: head.model_file,

@@ -15,7 +15,10 @@ use super::{
     encode::respond,
     route::{Need, Route},
 };
-use embergrid_base::report::history::BindingHistory;
+use embergrid_base::report::{
+    comparison::{BacktestOptions, Comparison},
+    history::BindingHistory,
+};
 use embergrid_base::types::{Error, JobId, Result, shown_name};
 use embergrid_client::wire::v1;
 use embergrid_service::report::{ClusterStatus, Job, JobList};
@@ -75,6 +78,7 @@ struct Identity {
 pub(super) fn request_schemas(generator: &mut SchemaGenerator) {
     generator.subschema_for::<ScoreJob>();
     generator.subschema_for::<BackfillJob>();
+    generator.subschema_for::<BacktestOptions>();
     generator.subschema_for::<Rotation>();
     generator.subschema_for::<bindings::ShadowRequest>();
     generator.subschema_for::<bindings::CanaryRequest>();
@@ -86,6 +90,7 @@ pub(super) fn request_schemas(generator: &mut SchemaGenerator) {
 pub(super) fn response_schemas(generator: &mut SchemaGenerator) {
     generator.subschema_for::<ClusterStatus>();
     generator.subschema_for::<JobList>();
+    generator.subschema_for::<Comparison>();
     generator.subschema_for::<RotatedToken>();
     generator.subschema_for::<AffectedNode>();
     generator.subschema_for::<Identity>();

@@ -8,6 +8,7 @@ mod batch;
 mod bindings;
 mod body;
 mod call;
+mod comparison;
 mod connectors;
 mod decode;
 mod encode;

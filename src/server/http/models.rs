@@ -13,6 +13,7 @@ use serde_json::json;
 
 use super::{call::Call, encode::respond, route::Need};
 use embergrid_base::types::{Error, Result, check_name};
+use embergrid_core::catalog::parse_trained_until;
 use embergrid_node::runtime::{Deployed, IncomingFiles, Package};
 use embergrid_service::row_files::take_reference;
 
@@ -44,6 +45,7 @@ pub(super) async fn deploy(call: Call) -> Result<Response> {
 
 async fn package(call: &Call) -> Result<Package> {
     let (version, alias) = (call.parse("version")?, call.text("alias").map(str::to_owned));
+    let trained_until = call.text("trained_until").map(parse_trained_until).transpose()?;
     let mut files = receive(call).await?;
     call.check(Need::Deploy)?;
     let reference = call.text("reference").map(|path| take_reference(&mut files, path, false)).transpose()?;
@@ -59,6 +61,7 @@ async fn package(call: &Call) -> Result<Package> {
     Ok(Package {
         name: call.segment("model").to_owned(),
         version,
+        trained_until,
         alias,
         manifest,
         model_file,

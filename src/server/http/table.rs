@@ -3,8 +3,8 @@
 use std::sync::LazyLock;
 
 use super::{
-    admin, batch, bindings, connectors, events, health, inference, models, openapi, predict, query,
-    resources,
+    admin, batch, bindings, comparison, connectors, events, health, inference, models, openapi, predict,
+    query, resources,
     route::{Need::*, Route},
     rows,
 };
@@ -22,6 +22,7 @@ pub(crate) fn table() -> &'static [Route] {
             inference_server,
             inference_models,
             bindings::routes,
+            comparison::routes,
             connectors::routes,
             admin::job_routes,
             admin::cluster_routes,
@@ -193,7 +194,7 @@ fn deployed_models() -> Vec<Route> {
             .gives(200, "Predictions"),
         Route::new("POST version", "/v1/models/{model}/versions", Deploy, models::deploy)
             .says("Deploys a version from its files.")
-            .query(&["version", "alias", "reference"])
+            .query(&["version", "alias", "reference", "trained_until"])
             .takes("Files")
             .gives(200, "Deployed"),
         Route::new("PUT alias", "/v1/models/{model}/aliases/{alias}", Deploy, resources::put_alias)

@@ -47,6 +47,8 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
     let promote = v1::ControlRolloutRequest { binding: BINDING.into(), revision: None, action };
     let resource =
         |kind: &str, name: &str| v1::ResourceName { kind: kind.into(), name: name.into() }.encode_to_vec();
+    let backtest =
+        |model| v1::BacktestRequest { binding: BINDING.into(), model, ..Default::default() }.encode_to_vec();
     let apply = |text: &str| {
         let documents = vec![v1::Document { place: "test".into(), text: text.into() }];
         v1::ApplyRequest { documents, ..Default::default() }.encode_to_vec()
@@ -106,6 +108,13 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
             "definer",
         ),
         ("Admin/ControlConnector", v1::ControlConnectorRequest::default().encode_to_vec(), "users"),
+        (
+            "Admin/Compare",
+            v1::CompareRequest { binding: BINDING.into(), since: None }.encode_to_vec(),
+            "reader both",
+        ),
+        ("Admin/Backtest", backtest(None), "reader both"),
+        ("Admin/Backtest", backtest(Some("unbound@1".into())), ""),
         ("Admin/ControlRollout", promote.encode_to_vec(), "definer"),
         (
             "Admin/BindingHistory",

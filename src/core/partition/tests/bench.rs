@@ -112,6 +112,7 @@ impl Bench {
         let version = ModelVersion {
             name: "fraud".into(),
             version,
+            trained_until: None,
             digest: Digest::of(&version.to_le_bytes()),
             kind: ModelKind::Onnx,
             backend: None,

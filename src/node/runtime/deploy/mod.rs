@@ -24,7 +24,7 @@ pub use self::files::IncomingFiles;
 use self::{upload::Settle, uploads::Uploads};
 use super::{ReferenceFile, grid::Grid, memory::check_memory_for_model};
 use crate::scoring::options_for;
-use embergrid_base::types::{Digest, Error, Incarnation, NodeId, Result};
+use embergrid_base::types::{Digest, Error, Incarnation, NodeId, Result, Timestamp};
 use embergrid_core::catalog::{Command, LoadKey, ModelVersion};
 
 /// The timeout for notifying another node that a deploy has finished.
@@ -37,6 +37,8 @@ pub struct Package {
     pub name: String,
     /// Its version; none: the manifest's, or the next.
     pub version: Option<u32>,
+    /// The end of its training data, which overrides the manifest's.
+    pub trained_until: Option<Timestamp>,
     /// An alias that names it from now on.
     pub alias: Option<String>,
     /// The manifest's text.
@@ -106,6 +108,7 @@ impl Grid {
             // Fixes the version number, so that other nodes do not choose one.
             package.version = Some(version.version);
             self.try_elsewhere(deploy.number, &package, &version, &others).await?;
+            version.trained_until = package.trained_until.or(version.trained_until);
             let (name, number, digest) = (version.name.clone(), version.version, version.digest);
             let alias = package.alias.clone();
             let model = self.catalog().models().get(&name).cloned().unwrap_or_default();

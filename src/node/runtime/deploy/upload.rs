@@ -160,7 +160,16 @@ async fn prepare_here(node: &Grid, from: Peer, prepare: Prepare) -> Result<Model
     let deploy = deploy_id(from, prepare.number);
     let Prepare { name, version, manifest, model_file, backend, .. } = prepare;
     let files = node.inner.deploys.uploads.files(deploy)?;
-    let package = Package { name, version, alias: None, manifest, model_file, files, reference: None };
+    let package = Package {
+        name,
+        version,
+        trained_until: None,
+        alias: None,
+        manifest,
+        model_file,
+        files,
+        reference: None,
+    };
     let tried = node.try_model(deploy, package).await?;
     let here = node.loaded_model(&tried)?.model.backend();
     if here.name() != backend {

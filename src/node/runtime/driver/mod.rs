@@ -12,7 +12,7 @@ use embergrid_base::types::{CatalogVersion, Error, Now, PartitionId, Result};
 use embergrid_core::{
     binding::Scores,
     feed,
-    partition::{Account, Frame, Ticket},
+    partition::{Account, Frame, Served, Ticket},
     store::PREFETCH_BATCH,
     worker::{Effect, Forward, Input, Traffic, Worker},
 };
@@ -64,6 +64,8 @@ pub(super) struct Driver {
     deliveries: Deliveries,
     /// Requests to forward to a primary on another node.
     forwards: Vec<Forward>,
+    /// Writes for the shadows.
+    served: Vec<Served>,
     /// Events for subscribers.
     events: Vec<(PartitionId, feed::Effect)>,
     /// Filled and emptied within a call; kept for its capacity.
@@ -130,6 +132,7 @@ impl Driver {
             unscorable: Vec::new(),
             deliveries: Deliveries::default(),
             forwards: Vec::new(),
+            served: Vec::new(),
             events: Vec::new(),
             effects: Vec::new(),
         }
@@ -196,7 +199,8 @@ impl Driver {
             Effect::Propose(proposed) => shared.propose(proposed),
             Effect::Read(partition, reader) => shared.publish_reader(partition, reader.map(Arc::new)),
             Effect::Feed(partition, event) => self.events.push((partition, event)),
-            Effect::Committed(..) | Effect::Served(_) => {}
+            Effect::Committed(..) => {}
+            Effect::Served(served) => self.served.push(served),
             Effect::ReadLog(read) => shared.storage.iter().for_each(|handle| handle.reads.push(read)),
             Effect::Free(replica) => shared.pool.run_later(move || drop(replica)),
             Effect::Untimely(map, how) => shared.metrics.untimely_events(&map.name, how.name()).add(1),
@@ -228,6 +232,7 @@ impl Driver {
         self.worker.serve_feeds(&mut self.effects);
         self.perform_all(shared, now);
         shared.subscribers.deliver(&mut self.events);
+        shared.shadow(&mut self.served);
         if !self.forwards.is_empty() {
             // Fails only during shutdown.
             let _ = shared.forwards.send(std::mem::take(&mut self.forwards));

@@ -86,7 +86,7 @@ impl Target {
 
 impl Shared {
     /// Runs `work` on the score pool, at low priority.
-    pub(super) async fn in_background<T: Send + 'static>(
+    pub(in crate::runtime) async fn in_background<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T> {

@@ -1,0 +1,100 @@
+"""The comparison of two revisions of a binding, as frames."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Any
+
+import pandas as pd
+
+SIDES = ["baseline", "candidate"]
+
+
+@dataclass(frozen=True, eq=False)
+class Quality:
+    """Both sides as binary classifiers. An undefined figure is NaN, and `Comparison.warnings` says why."""
+
+    #: The rows with a label, and those of them that are positive.
+    labelled: int
+    positives: int
+    #: The rows whose label is null, which the figures leave out.
+    unlabelled: int
+    #: The score column of `metrics` and `calibration`, and its threshold for precision and recall.
+    score: str | None
+    threshold: float
+    #: The labelled rows behind those two: all of them, or a hash sample.
+    sampled: int
+    #: By `metric`: `baseline`, `candidate`, their `difference`, and its 95 % interval from `low` to `high`.
+    metrics: pd.DataFrame
+    #: `rows`, `unlabelled`, `precision` and `recall` for each `column`, `outcome` and `side`.
+    outcomes: pd.DataFrame
+    #: `rows`, `mean_score` and `positive_rate` for each `side` and bin, which has the scores `up_to` a tenth.
+    calibration: pd.DataFrame
+
+    def __repr__(self) -> str:
+        return _text(self)
+
+
+@dataclass(frozen=True, eq=False)
+class Comparison:
+    """A candidate compared with a baseline. The frames describe the rows on which both sides work."""
+
+    binding: str
+    #: The live writes, or the stored rows that were selected.
+    rows: int
+    #: The rows that the shadow has had no time for, or that a backtest leaves out.
+    skipped: int
+    #: The rows on which the baseline works, and those of them with another outcome under the candidate.
+    compared: int
+    changed: int
+    #: The live writes that were assigned to the candidate: `rows`, `failed` and `late`. None in a backtest.
+    canary: dict[str, int] | None
+    #: By side: `revision`, `model`, `failed` rows, one `error`, and the processor time per row `cost_us`.
+    sides: pd.DataFrame
+    #: The values of `baseline` and `candidate` for each score `column` and `quantile`, within 0.4 %.
+    scores: pd.DataFrame
+    #: The `rows` for each decision `column` and pair of outcomes: `baseline` and `candidate`.
+    decisions: pd.DataFrame
+    #: The hits under `baseline` and `candidate` for each decision `column` and `rule`.
+    rules: pd.DataFrame
+    #: None without a label.
+    quality: Quality | None
+    #: Limits of these figures, one sentence each.
+    warnings: list[str]
+
+    def __repr__(self) -> str:
+        return _text(self)
+
+
+def to_comparison(report: dict[str, Any]) -> Comparison:
+    frames = {
+        "sides": pd.DataFrame([report[side] for side in SIDES], SIDES).astype({"revision": "Int64"}),
+        "scores": _frame(report["scores"], ["column"], ["quantile", *SIDES]),
+        "decisions": _frame(report["decisions"], ["column", *SIDES, "rows"], []),
+        "rules": _frame(report["rules"], ["column", "rule", *SIDES], []),
+        "quality": report["quality"] and _to_quality(report["quality"]),
+    }
+    return Comparison(**{name: value for name, value in (report | frames).items() if name not in SIDES})
+
+
+def _to_quality(report: dict[str, Any]) -> Quality:
+    outcomes = ["column", "outcome", "side", "rows", "unlabelled"]
+    frames = {
+        "metrics": _frame(report["metrics"], ["metric"], [*SIDES, "difference", "low", "high"]).set_index("metric"),
+        "outcomes": _frame(report["outcomes"], outcomes, ["precision", "recall"]),
+        "calibration": _frame(report["calibration"], ["side", "up_to", "rows"], ["mean_score", "positive_rate"]),
+    }
+    return Quality(**report | frames)
+
+
+def _frame(rows: list[dict[str, Any]], others: list[str], floats: list[str]) -> pd.DataFrame:
+    """A frame that has its columns without rows too, and floats even if all are null."""
+    return pd.DataFrame(rows, columns=others + floats).astype(dict.fromkeys(floats, float))
+
+
+def _text(report: Comparison | Quality) -> str:
+    return "\n".join(
+        f"\n{name}:\n{value}" if isinstance(value, pd.DataFrame | Quality) else f"{name}: {value}"
+        for name, value in vars(report).items()
+        if value is not None and not getattr(value, "empty", False)
+    )

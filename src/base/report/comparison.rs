@@ -1,0 +1,220 @@
+//! The comparison of two revisions of a binding on the same rows: live writes, or stored rows in a backtest.
+
+use std::str::FromStr;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The settings of a backtest. Without `model` and `file`, it tests the binding's candidate, or else its stable revision.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct BacktestOptions {
+    /// Tests the stable revision with this model instead: `name@version` or `name@alias`.
+    pub model: Option<String>,
+    /// Tests this text of a binding file instead.
+    pub file: Option<String>,
+    /// The side that the candidate is compared with.
+    pub baseline: Baseline,
+    /// A SQL condition that selects the rows; all rows by default.
+    #[serde(rename = "where")]
+    pub condition: Option<String>,
+    /// A SQL condition that is true for the positive class, and null for a row without a label.
+    pub label: Option<String>,
+    /// The score column that `label` judges, if the binding has several.
+    pub score: Option<String>,
+    /// A score of at least this value predicts the positive class; 0.5 by default.
+    pub threshold: Option<f64>,
+}
+
+/// The side that a backtest compares the candidate with.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum Baseline {
+    /// The scores and decisions that writes have stored, under whichever revision.
+    #[default]
+    Served,
+    /// The stable revision, run on the rows again.
+    Stable,
+}
+
+impl FromStr for Baseline {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text {
+            "served" => Ok(Baseline::Served),
+            "stable" => Ok(Baseline::Stable),
+            _ => Err("the baseline is `served` or `stable`"),
+        }
+    }
+}
+
+/// A candidate compared with a baseline. The tables describe the rows on which both sides work.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Comparison {
+    /// The binding's name.
+    pub binding: String,
+    /// The live writes, or the stored rows that were selected: `skipped + baseline.failed + compared`.
+    pub rows: u64,
+    /// The rows that the shadow has had no time for, or that a backtest leaves out.
+    pub skipped: u64,
+    /// The rows on which the baseline works.
+    pub compared: u64,
+    /// Of those, the rows on which the candidate gives another outcome.
+    pub changed: u64,
+    /// The stable revision, or what was served.
+    pub baseline: ComparedSide,
+    /// The candidate.
+    pub candidate: ComparedSide,
+    /// All live writes that were assigned to the candidate; null in a backtest.
+    pub canary: Option<CanaryTraffic>,
+    /// The distribution of the first 16 numeric score columns.
+    pub scores: Vec<ScoreQuantile>,
+    /// The contingency table of outcomes.
+    pub decisions: Vec<DecisionPair>,
+    /// The hits of each rule that has any.
+    pub rules: Vec<RuleHits>,
+    /// The quality against a label; null without one.
+    pub quality: Option<Quality>,
+    /// Limits of these figures, one sentence each.
+    pub warnings: Vec<String>,
+}
+
+/// One side of a comparison.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct ComparedSide {
+    /// The revision; null for what was served, and for a backtest's `model` or `file`.
+    pub revision: Option<u32>,
+    /// The model, as `name@version`; null for what was served, and for rules alone.
+    pub model: Option<String>,
+    /// The rows with an error or a score that is not finite. A row on which both sides fail counts for the baseline.
+    pub failed: u64,
+    /// The error of one of them.
+    pub error: Option<String>,
+    /// The processor time per row for features, model and rules, in microseconds; null if the side was not run.
+    pub cost_us: Option<f64>,
+}
+
+/// The live writes that a canary has assigned to the candidate.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct CanaryTraffic {
+    /// Their number.
+    pub rows: u64,
+    /// The writes on which it has failed, and which the stable revision has served instead.
+    pub failed: u64,
+    /// The writes whose score was late.
+    pub late: u64,
+}
+
+/// A quantile of a score column, by nearest rank and within 0.4 % of its value.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct ScoreQuantile {
+    /// The score column.
+    pub column: String,
+    /// The share of rows at or below the value.
+    pub quantile: f64,
+    /// The baseline's value.
+    pub baseline: f64,
+    /// The candidate's value.
+    pub candidate: f64,
+}
+
+/// A cell of the contingency table of outcomes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct DecisionPair {
+    /// The decision column: the binding's own, or that of another whose rules read its scores.
+    pub column: String,
+    /// The baseline's outcome.
+    pub baseline: String,
+    /// The candidate's outcome.
+    pub candidate: String,
+    /// The number of rows.
+    pub rows: u64,
+}
+
+/// The number of rows that a rule has decided.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RuleHits {
+    /// The decision column.
+    pub column: String,
+    /// `high`, `high:fallback` or `otherwise`; `(not stored)` for a served decision without a rule column.
+    pub rule: String,
+    /// The rows under the baseline.
+    pub baseline: u64,
+    /// The rows under the candidate.
+    pub candidate: u64,
+}
+
+/// The quality of both sides as binary classifiers.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Quality {
+    /// The rows with a label.
+    pub labelled: u64,
+    /// Of those, the rows of the positive class.
+    pub positives: u64,
+    /// The rows whose label is null, which these figures leave out.
+    pub unlabelled: u64,
+    /// The score column of `metrics` and `calibration`; null if the binding has no numeric score.
+    pub score: Option<String>,
+    /// The threshold of precision and recall.
+    pub threshold: f64,
+    /// The labelled rows behind `metrics` and `calibration`: all of them, or a hash sample.
+    pub sampled: u64,
+    /// The figures of the score.
+    pub metrics: Vec<QualityMetric>,
+    /// The figures of each outcome.
+    pub outcomes: Vec<OutcomeQuality>,
+    /// Ten bins for each side whose scores are probabilities.
+    pub calibration: Vec<CalibrationBin>,
+}
+
+/// One figure of both sides; null where it is undefined.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct QualityMetric {
+    /// `roc_auc`, `average_precision`, `precision`, `recall` or `brier`.
+    pub metric: String,
+    /// The baseline's figure.
+    pub baseline: Option<f64>,
+    /// The candidate's figure.
+    pub candidate: Option<f64>,
+    /// The candidate's minus the baseline's.
+    pub difference: Option<f64>,
+    /// The lower end of the 95 % confidence interval of the difference.
+    pub low: Option<f64>,
+    /// Its upper end.
+    pub high: Option<f64>,
+}
+
+/// An outcome, taken as a prediction of the positive class.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct OutcomeQuality {
+    /// The decision column.
+    pub column: String,
+    /// The outcome.
+    pub outcome: String,
+    /// `baseline` or `candidate`.
+    pub side: String,
+    /// The rows with this outcome.
+    pub rows: u64,
+    /// Of those, the rows whose label is null.
+    pub unlabelled: u64,
+    /// The share of its labelled rows that are positive.
+    pub precision: Option<f64>,
+    /// The share of all positive rows that have this outcome.
+    pub recall: Option<f64>,
+}
+
+/// A bin of a reliability diagram.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct CalibrationBin {
+    /// `baseline` or `candidate`.
+    pub side: String,
+    /// The greatest score that belongs to the bin, which is 0.1 wide.
+    pub up_to: f64,
+    /// The number of rows.
+    pub rows: u64,
+    /// Their mean score.
+    pub mean_score: Option<f64>,
+    /// The share of them that are positive.
+    pub positive_rate: Option<f64>,
+}

@@ -1,0 +1,77 @@
+//! `embergrid binding compare` and `backtest`
+
+use std::path::PathBuf;
+
+use clap::Args;
+
+use super::comparison_text;
+use crate::{
+    context::{Context, read_text},
+    failure::Result,
+};
+use embergrid_base::report::comparison::{BacktestOptions, Baseline, Comparison};
+
+/// Compare the candidate with the stable revision on live writes.
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  embergrid binding compare fraud --since 1h")]
+pub(super) struct Compare {
+    /// The binding's name.
+    name: String,
+    /// Only the writes of this last period, such as 10m or 1h; by default all since the candidate was added.
+    #[arg(long, value_name = "DURATION")]
+    since: Option<String>,
+}
+
+/// Run a candidate on stored rows, compare it with what was served, and judge both by a label. Nothing is stored.
+///
+/// Without --model and --file it tests the binding's candidate, or else its stable revision.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Example:\n  embergrid binding backtest fraud --model payments@2 --label \"is_fraud is true\""
+)]
+pub(super) struct Backtest {
+    /// The binding's name.
+    name: String,
+    /// Test the stable revision with this model, as NAME@VERSION or NAME@ALIAS.
+    #[arg(long, conflicts_with = "file")]
+    model: Option<String>,
+    /// Test a binding file with the same name, map, mode and columns.
+    #[arg(long)]
+    file: Option<PathBuf>,
+    /// Compare with what was `served`, or with the `stable` revision, run on the rows again.
+    #[arg(long, default_value = "served")]
+    baseline: Baseline,
+    /// Only the rows that satisfy this SQL condition.
+    #[arg(long = "where", value_name = "SQL")]
+    condition: Option<String>,
+    /// A SQL condition that is true for the positive class, and null for a row without a label.
+    #[arg(long, value_name = "SQL")]
+    label: Option<String>,
+    /// The score column that the label judges, if the binding has several.
+    #[arg(long, value_name = "COLUMN", requires = "label")]
+    score: Option<String>,
+    /// A score of at least this value predicts the positive class; 0.5 by default.
+    #[arg(long, requires = "label", allow_negative_numbers = true)]
+    threshold: Option<f64>,
+}
+
+impl Compare {
+    pub(super) async fn run(self, context: &Context) -> Result {
+        print(context, &context.connect().await?.compare(&self.name, self.since.as_deref()).await?)
+    }
+}
+
+impl Backtest {
+    pub(super) async fn run(self, context: &Context) -> Result {
+        let Backtest { name, model, file, baseline, condition, label, score, threshold } = self;
+        let file = file.as_deref().map(read_text).transpose()?;
+        let options = BacktestOptions { model, file, baseline, condition, label, score, threshold };
+        print(context, &context.connect().await?.backtest(&name, options).await?)
+    }
+}
+
+fn print(context: &Context, report: &Comparison) -> Result {
+    context.output.answer(report, comparison_text::text(report))?;
+    report.warnings.iter().for_each(|warning| context.output.note(format_args!("warning: {warning}")));
+    Ok(())
+}

@@ -1,0 +1,123 @@
+//! A comparison as tables.
+
+use crate::{
+    figures::{count, significant},
+    table::Table,
+};
+use embergrid_base::report::comparison::{CanaryTraffic, Comparison, Quality};
+
+pub(super) fn text(report: &Comparison) -> String {
+    let quality = report.quality.iter().flat_map(quality);
+    let sections: Vec<String> =
+        [Some(headline(report))].into_iter().chain(tables(report)).chain(quality).flatten().collect();
+    sections.join("\n\n")
+}
+
+fn headline(report: &Comparison) -> String {
+    let [rows, skipped, compared, changed] =
+        [report.rows, report.skipped, report.compared, report.changed].map(count);
+    let mut text = format!("{}: {rows} rows, {skipped} skipped, {compared} compared", report.binding);
+    if !report.decisions.is_empty() {
+        text += &format!(", {changed} with another outcome");
+    }
+    if let Some(CanaryTraffic { rows: rows @ 1.., failed, late }) = report.canary {
+        text += &format!("\ncanary: {} rows, {} failed, {} late", count(rows), count(failed), count(late));
+    }
+    text
+}
+
+fn tables(report: &Comparison) -> [Option<String>; 4] {
+    let baseline = if report.baseline.revision.is_some() { "baseline (stable)" } else { "baseline (served)" };
+    let sides = [(baseline, &report.baseline), ("candidate", &report.candidate)];
+    [
+        table(["SIDE", "REVISION", "MODEL", "COST/ROW", "FAILED", "ERROR"], &sides, |(name, side)| {
+            let cost = cell(side.cost_us.map(|us| format!("{} µs", significant(us))));
+            [
+                name.to_string(),
+                cell(side.revision),
+                cell(side.model.as_ref()),
+                cost,
+                count(side.failed),
+                cell(side.error.as_ref()),
+            ]
+        }),
+        table(["SCORE", "QUANTILE", "BASELINE", "CANDIDATE"], &report.scores, |row| {
+            [row.column.clone(), row.quantile.to_string(), score(row.baseline), score(row.candidate)]
+        }),
+        table(["DECISION", "BASELINE", "CANDIDATE", "ROWS"], &report.decisions, |row| {
+            [row.column.clone(), row.baseline.clone(), row.candidate.clone(), count(row.rows)]
+        }),
+        table(["DECISION", "RULE", "BASELINE", "CANDIDATE"], &report.rules, |row| {
+            [row.column.clone(), row.rule.clone(), count(row.baseline), count(row.candidate)]
+        }),
+    ]
+}
+
+fn quality(quality: &Quality) -> [Option<String>; 4] {
+    let [labelled, positives, unlabelled] =
+        [quality.labelled, quality.positives, quality.unlabelled].map(count);
+    let judged = quality
+        .score
+        .as_ref()
+        .map(|score| format!("; precision and recall of {score} >= {}", quality.threshold));
+    [
+        Some(format!(
+            "labels: {labelled} rows, {positives} positive; {unlabelled} without a label{}",
+            judged.unwrap_or_default()
+        )),
+        table(["METRIC", "BASELINE", "CANDIDATE", "DIFFERENCE", "95 % INTERVAL"], &quality.metrics, |row| {
+            let difference = cell(row.difference.map(|difference| format!("{difference:+.4}")));
+            let interval = cell(row.low.zip(row.high).map(|(low, high)| format!("{low:+.4} to {high:+.4}")));
+            [row.metric.clone(), share(row.baseline), share(row.candidate), difference, interval]
+        }),
+        table(
+            ["DECISION", "OUTCOME", "SIDE", "ROWS", "UNLABELLED", "PRECISION", "RECALL"],
+            &quality.outcomes,
+            |row| {
+                let [column, outcome, side] = [&row.column, &row.outcome, &row.side].map(String::clone);
+                [
+                    column,
+                    outcome,
+                    side,
+                    count(row.rows),
+                    count(row.unlabelled),
+                    share(row.precision),
+                    share(row.recall),
+                ]
+            },
+        ),
+        table(["SIDE", "SCORE UP TO", "ROWS", "MEAN SCORE", "POSITIVE RATE"], &quality.calibration, |row| {
+            [
+                row.side.clone(),
+                format!("{:.1}", row.up_to),
+                count(row.rows),
+                share(row.mean_score),
+                share(row.positive_rate),
+            ]
+        }),
+    ]
+}
+
+/// None without rows.
+fn table<T, const N: usize>(
+    heading: [&'static str; N],
+    rows: &[T],
+    cells: impl Fn(&T) -> [String; N],
+) -> Option<String> {
+    let mut table = Table::new(heading);
+    rows.iter().for_each(|row| table.row(cells(row)));
+    (!rows.is_empty()).then(|| table.to_string())
+}
+
+fn cell(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
+}
+
+fn share(value: Option<f64>) -> String {
+    cell(value.map(|value| format!("{value:.4}")))
+}
+
+/// Most scores of a rare class would show as 0.000.
+fn score(value: f64) -> String {
+    if value != 0.0 && value.abs() < 0.01 { format!("{value:.1e}") } else { significant(value) }
+}

@@ -1,0 +1,293 @@
+//! A compiled backtest: its sides, the stored rows that it takes, and their labels.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Case, Contender, Evaluated, Pairing, Point, Sample, Summary, quality, summary::Exclusion};
+use crate::{
+    binding::preview,
+    catalog::{Catalog, Map},
+    expr::{Predicate, Source, StepBudget},
+    filter::RowFilter,
+    partition::MapView,
+    store::Record,
+};
+use embergrid_base::{
+    report::comparison::{BacktestOptions, Baseline, Comparison},
+    resource::rollout::CandidateSource,
+    row::{Column, Kind, RowRef, Schema, enrichment::label_time},
+    types::{Error, KeyRef, MapId, PartitionId, Result, Timestamp, shown_name},
+};
+
+const DEFAULT_THRESHOLD: f64 = 0.5;
+
+/// A backtest, compiled for one version of the catalog.
+#[derive(Debug)]
+pub struct Backtest {
+    /// Its sides.
+    pub pairing: Pairing,
+    /// The stable revision, which owns the stored scores.
+    stable: Contender,
+    filter: RowFilter,
+    label: Option<Label>,
+    /// The column of the rows' time, and the time before which they may be training data.
+    trained: Option<(usize, Timestamp)>,
+    warnings: Vec<String>,
+}
+
+/// The ground truth, and the score that it judges.
+#[derive(Debug)]
+struct Label {
+    is_positive: Predicate,
+    score: Option<usize>,
+    threshold: f64,
+}
+
+/// The revisions and models that the options of a backtest have resolved to. All its parts must agree on them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BacktestIdentity(MapId, [(Option<u32>, Option<String>); 2]);
+
+impl Backtest {
+    /// Compiles a backtest of the binding `name`, with this value for `now()`.
+    ///
+    /// # Errors
+    /// `not_found` for an unknown binding or model; `invalid` for options that do not fit each other or the map.
+    pub fn compile(
+        catalog: &Catalog,
+        name: &str,
+        options: &BacktestOptions,
+        now: Timestamp,
+    ) -> Result<Backtest> {
+        let map = catalog.map(&catalog.binding(name)?.spec.map)?;
+        let view = Arc::new(MapView::compile(catalog, map)?);
+        let stable = Contender::new(&view, name);
+        let pairing = Pairing {
+            schema: map.schema().ok_or_else(|| Error::internal("a plain map has a binding"))?.clone(),
+            baseline: (options.baseline == Baseline::Stable).then(|| stable.clone()),
+            candidate: candidate(catalog, &view, name, options)?,
+            name: name.to_owned(),
+        };
+        let filter = RowFilter::compile_at(map, options.condition.as_deref(), now)
+            .map_err(|error| error.within("where"))?;
+        let label = Label::compile(&pairing, map, options, now)?;
+        let mut backtest = Backtest { pairing, stable, filter, label, trained: None, warnings: Vec::new() };
+        if backtest.pairing.candidate.revision == backtest.stable.revision {
+            backtest.warnings.push("the binding has no candidate: its stable revision was tested".to_owned());
+        }
+        backtest.exclude_training_rows(catalog, map)?;
+        Ok(backtest)
+    }
+
+    /// Leaves out the rows that either model may have seen, because they would flatter it.
+    fn exclude_training_rows(&mut self, catalog: &Catalog, map: &Map) -> Result<()> {
+        let mut latest = None;
+        for binding in self.stable.binding.iter().chain(&self.pairing.candidate.binding) {
+            let version = catalog.model_version(&binding.model.name, binding.model.version)?;
+            latest = latest.max(version.trained_until);
+            if version.trained_until.is_none() {
+                let model = format!("{}@{}", version.name, version.version);
+                self.warnings
+                    .push(format!("{model} has no `trained_until`: the rows may include its training data"));
+            }
+        }
+        self.warnings.dedup();
+        self.trained = time_column(map, &self.pairing.schema).zip(latest);
+        if let (None, Some(until)) = (self.trained, latest) {
+            self.warnings.push(format!(
+                "the map has neither an event time nor exactly one timestamp column, so `trained_until` was not applied: \
+                 select the rows from {until} on with `where`"
+            ));
+        }
+        Ok(())
+    }
+
+    /// The map that it reads.
+    pub fn map(&self) -> MapId {
+        self.filter.map()
+    }
+
+    /// Its revisions and models.
+    pub fn identity(&self) -> BacktestIdentity {
+        BacktestIdentity(
+            self.map(),
+            [&self.stable, &self.pairing.candidate].map(|side| (side.revision, side.model())),
+        )
+    }
+
+    /// The case of a stored row, unless it is left out. `summary` counts every row that satisfies the condition.
+    ///
+    /// # Errors
+    /// `invalid` if the label or the condition fails on the row; `unavailable` if the row has a later schema.
+    pub fn select(&self, record: Record, summary: &mut Summary) -> Result<Option<Case>> {
+        let row = RowRef::trusted(&self.pairing.schema, record.value())
+            .map_err(|error| Error::unavailable(error.message))?;
+        let steps = StepBudget::for_row();
+        if !self.filter.matches(&record, &steps)? {
+            return Ok(None);
+        }
+        summary.traffic.rows += 1;
+        if let Some(cause) = self.exclusion(&record, row) {
+            *summary.excluded.entry(cause).or_default() += 1;
+            return Ok(None);
+        }
+        let key = KeyRef::from_packed(record.key())?;
+        let label = self
+            .label
+            .as_ref()
+            .map_or(Ok(None), |label| label.is_positive.test(&Source::row(row, key, &steps)));
+        let label = label.map_err(|error| error.within(format_args!("the label of row {key}")))?;
+        let timely =
+            self.stable.view.rolling.as_ref().filter(|plan| !plan.was_too_late(row, plan.layout.series()));
+        Ok(Some(Case { known_series: timely.map_or(0, |plan| plan.layout.series()), label, record }))
+    }
+
+    fn exclusion(&self, record: &Record, row: RowRef<'_>) -> Option<Exclusion> {
+        if self.trained.is_some_and(|(time, until)| row.i64(time).is_none_or(|at| at < until.0)) {
+            Some(Exclusion::Trained)
+        } else if self.stable.view.is_pending(record) {
+            Some(Exclusion::Pending)
+        } else {
+            (self.pairing.baseline.is_none() && !self.was_served(record, row)).then_some(Exclusion::Unserved)
+        }
+    }
+
+    fn was_served(&self, record: &Record, row: RowRef<'_>) -> bool {
+        match &self.stable.binding {
+            Some(binding) => record.lineage().any(|from| binding.has_had(from.binding) && from.job.is_none()),
+            None => self.stable.deciders.iter().all(|decider| !row.is_null(decider.column)),
+        }
+    }
+
+    /// The point of a labelled row that both sides have scored.
+    pub fn point(
+        &self,
+        partition: PartitionId,
+        case: &Case,
+        results: &[Result<Evaluated<'_>>; 2],
+    ) -> Option<Point> {
+        let column = self.label.as_ref()?.score?;
+        let score = |side: usize| results[side].as_ref().ok()?.score(&self.pairing.schema, column);
+        Some(Point::new(partition, case.record.key(), [score(0)?, score(1)?], case.label?))
+    }
+
+    /// The report of all partitions. It sorts the sample twice, and passes over it about 40 times.
+    ///
+    /// # Errors
+    /// `invalid` if no row was left to compare, or the label is null in all of them.
+    pub fn report(&self, summary: &Summary, sample: Sample) -> Result<Comparison> {
+        let mut report =
+            Comparison { canary: None, warnings: self.warnings.clone(), ..self.pairing.report(summary) };
+        let excluded: Vec<String> =
+            summary.excluded.iter().map(|(cause, rows)| cause.describe(*rows)).collect();
+        if report.skipped == report.rows {
+            let hint = if excluded.is_empty() {
+                "the map is empty, or `where` selects no row".to_owned()
+            } else {
+                excluded.join("; ")
+            };
+            return Err(Error::invalid("the backtest has no rows").hint(hint));
+        }
+        report.warnings.extend(excluded);
+        if summary.undecided > 0 {
+            let rows = summary.undecided;
+            report.warnings.push(format!(
+                "{rows} row(s) have no served decision to compare: the baseline `stable` decides them"
+            ));
+        }
+        // If a side fails on every row, the report has its error instead of a quality.
+        let Some(label) = self.label.as_ref().filter(|_| summary.paired.rows > 0) else { return Ok(report) };
+        if summary.paired.labelled == 0 {
+            return Err(Error::invalid(format!(
+                "the label `{}` is null in every row",
+                shown_name(label.is_positive.text())
+            ))
+            .hint("write the labels first, or select older rows"));
+        }
+        let score = label.score.map(|column| self.pairing.column_name(column));
+        let quality = quality::quality(summary, sample, score, label.threshold);
+        report.warnings.extend(quality::warnings(&quality));
+        Ok(Comparison { quality: Some(quality), ..report })
+    }
+}
+
+impl Exclusion {
+    fn describe(self, rows: u64) -> String {
+        let cause = match self {
+            Exclusion::Trained => "their time is null or before a model's `trained_until`",
+            Exclusion::Pending => "they await a backfill",
+            Exclusion::Unserved => {
+                "they were not served, or a job has scored them: the baseline `stable` includes them"
+            }
+        };
+        format!("{rows} row(s) are left out, because {cause}")
+    }
+}
+
+impl Label {
+    fn compile(
+        pairing: &Pairing,
+        map: &Map,
+        options: &BacktestOptions,
+        now: Timestamp,
+    ) -> Result<Option<Label>> {
+        let judges_score = options.score.is_some() || options.threshold.is_some();
+        if judges_score && (options.label.is_none() || pairing.candidate.scores().next().is_none()) {
+            return Err(Error::invalid(
+                "`score` and `threshold` need a label, and a binding with a numeric score",
+            )
+            .hint("add a label such as `is_fraud is true`, or leave them out"));
+        }
+        let Some(text) = &options.label else { return Ok(None) };
+        let is_positive = Predicate::parse(text, &map.scope().with_now(Some(now)))
+            .map_err(|error| error.within("label"))?;
+        let threshold = options.threshold.unwrap_or(DEFAULT_THRESHOLD);
+        if !threshold.is_finite() {
+            return Err(Error::invalid(format!("the threshold is {threshold}")).hint("give a finite number"));
+        }
+        Ok(Some(Label { is_positive, score: judged_score(pairing, options.score.as_deref())?, threshold }))
+    }
+}
+
+/// The numeric score column of this name, or else the only one.
+fn judged_score(pairing: &Pairing, name: Option<&str>) -> Result<Option<usize>> {
+    let names: Vec<&str> = pairing.candidate.scores().map(|column| pairing.column_name(column)).collect();
+    let fault = match name {
+        Some(name) if !names.contains(&name) => {
+            format!("the binding has no numeric score `{}`", shown_name(name))
+        }
+        None if names.len() > 1 => "the binding has several scores".to_owned(),
+        _ => return Ok(name.or(names.first().copied()).and_then(|name| pairing.schema.column(name))),
+    };
+    Err(Error::invalid(fault)
+        .hint(format!("set `score` to that of the positive class: {}", shown_name(&names.join(", ")))))
+}
+
+/// The revision that the options name, or else the binding's candidate, or else its stable revision.
+fn candidate(
+    catalog: &Catalog,
+    view: &Arc<MapView>,
+    name: &str,
+    options: &BacktestOptions,
+) -> Result<Contender> {
+    let Some(source) = CandidateSource::from_parts(options.model.as_deref(), options.file.clone())? else {
+        let candidate = view.candidate.as_ref().filter(|candidate| *candidate.name == *name);
+        return Ok(Contender::new(candidate.map_or(view, |candidate| &candidate.view), name));
+    };
+    let view = Arc::new(MapView::compile(&preview(catalog, name, &source)?, &view.map)?);
+    Ok(Contender { revision: None, ..Contender::new(&view, name) })
+}
+
+/// The event time of the rolling features, or else the only written timestamp that does not belong to a label.
+fn time_column(map: &Map, schema: &Schema) -> Option<usize> {
+    if let Some(rolling) = &map.rolling {
+        return schema.column(&rolling.time);
+    }
+    let is_of_label =
+        |name: &str| map.enrichment.labels.iter().any(|label| label == name || label_time(label) == name);
+    let is_time = |column: &&Column| {
+        column.kind == Kind::Timestamp && !column.is_generated() && !is_of_label(&column.name)
+    };
+    let mut times = schema.columns().iter().filter(is_time);
+    schema.column(&times.next()?.name).filter(|_| times.next().is_none())
+}

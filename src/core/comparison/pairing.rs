@@ -1,0 +1,171 @@
+//! The two sides of a comparison, and the result of one side for one row.
+
+use std::{borrow::Cow, sync::Arc};
+
+use smallvec::SmallVec;
+
+use crate::{
+    binding::{Compiled, Decider, Score},
+    partition::{Decided, MapView, Undecided},
+    store::Record,
+};
+use embergrid_base::{
+    row::{Kind, RowRef, Schema, with_scores},
+    types::{Error, KeyRef, Result},
+};
+
+/// The most score columns whose distributions are kept. A classifier may have thousands.
+const MAX_SCORES: usize = 16;
+/// Stands for the rule of a served decision whose binding has no rule column.
+const NOT_STORED: &str = "(not stored)";
+
+/// A stored row to compare both sides on.
+#[derive(Clone, Debug)]
+pub struct Case {
+    /// The row.
+    pub record: Record,
+    /// The number of series of rolling features whose values it has.
+    pub known_series: usize,
+    /// Whether it is of the positive class, if that is known.
+    pub label: Option<bool>,
+}
+
+/// One revision of a binding, compiled with its map.
+#[derive(Clone, Debug)]
+pub struct Contender {
+    /// Its model; none for rules alone.
+    pub binding: Option<Arc<Compiled>>,
+    /// Its number; none if it is not in the catalog.
+    pub(super) revision: Option<u32>,
+    /// Its own rules, and those of other bindings that read its scores.
+    pub(super) deciders: Vec<Arc<Decider>>,
+    pub(super) view: Arc<MapView>,
+}
+
+impl Contender {
+    /// The binding of this name in a view.
+    pub(super) fn new(view: &Arc<MapView>, name: &str) -> Self {
+        let binding = view.binding_named(name).cloned();
+        let outputs = binding.as_ref().map_or(&[][..], |binding| &binding.outputs);
+        let is_own = |decider: &&Arc<Decider>| *decider.name == *name;
+        let is_affected = |decider: &&Arc<Decider>| {
+            is_own(decider) || outputs.iter().any(|output| decider.scores.contains(&output.column))
+        };
+        let deciders = view.deciders.iter().filter(is_affected).cloned().collect();
+        let of_rules = view.deciders.iter().find(is_own).map(|decider| decider.revision);
+        let revision = of_rules.or(binding.as_ref().map(|binding| binding.revision));
+        Contender { binding, revision, deciders, view: view.clone() }
+    }
+
+    /// Its model, as `name@version`.
+    pub(super) fn model(&self) -> Option<String> {
+        self.binding.as_ref().map(|binding| format!("{}@{}", binding.model.name, binding.model.version))
+    }
+
+    /// Its numeric score columns.
+    pub(super) fn scores(&self) -> impl Iterator<Item = usize> {
+        let outputs = self.binding.iter().flat_map(|binding| &binding.outputs);
+        outputs.filter(|output| output.kind != Kind::Str).map(|output| output.column)
+    }
+}
+
+/// A baseline and a candidate that fill the same columns.
+#[derive(Debug)]
+pub struct Pairing {
+    /// The schema that reads the rows.
+    pub schema: Arc<Schema>,
+    /// The baseline; none for the values that were served, which the rows have.
+    pub baseline: Option<Contender>,
+    /// The candidate.
+    pub candidate: Contender,
+    /// The binding's name.
+    pub(super) name: String,
+}
+
+impl Pairing {
+    /// The stable revision and the candidate of a map; none without a candidate.
+    pub fn live(map: &Arc<MapView>) -> Option<Pairing> {
+        let candidate = map.candidate.as_ref()?;
+        Some(Pairing {
+            schema: map.map.schema()?.clone(),
+            baseline: Some(Contender::new(map, &candidate.name)),
+            candidate: Contender::new(&candidate.view, &candidate.name),
+            name: candidate.name.to_string(),
+        })
+    }
+
+    /// Decides a row under one side, with the scores that its model has given.
+    ///
+    /// # Errors
+    /// `invalid` if a score is not finite, or the row cannot hold the results.
+    pub fn evaluate(&self, side: &Contender, case: &Case, scores: &[Score]) -> Result<Evaluated<'static>> {
+        let values: SmallVec<[_; 2]> =
+            scores.iter().map(|score| (score.column, score.value.scalar())).collect();
+        let row = with_scores(&self.schema, case.record.value(), &values)?;
+        self.check_finite(&row)?;
+        if side.deciders.is_empty() {
+            return Ok(Evaluated { row: row.into(), decided: SmallVec::new() });
+        }
+        let key = KeyRef::from_packed(case.record.key())?;
+        let undecided = Undecided { key, row: &row, known_series: case.known_series };
+        let (row, decided) = side.view.decide(side.deciders.iter(), undecided)?;
+        Ok(Evaluated { row: row.into(), decided })
+    }
+
+    /// The scores and decisions that a row has.
+    ///
+    /// # Errors
+    /// `invalid` if a score is not finite, as after a refusal.
+    pub fn served<'a>(&self, case: &'a Case) -> Result<Evaluated<'a>> {
+        let row = case.record.value();
+        self.check_finite(row).map(|()| Evaluated { row: row.into(), decided: SmallVec::new() })
+    }
+
+    fn check_finite(&self, row: &[u8]) -> Result<()> {
+        let row = RowRef::trusted(&self.schema, row)?;
+        match self.candidate.scores().find(|column| !row.f64(*column).is_some_and(f64::is_finite)) {
+            Some(at) => {
+                Err(Error::invalid(format!("the score `{}` is {}", self.column_name(at), row.value(at))))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// The score columns whose distributions are kept.
+    pub(super) fn scores(&self) -> impl Iterator<Item = usize> {
+        self.candidate.scores().take(MAX_SCORES)
+    }
+
+    pub(super) fn column_name(&self, column: usize) -> &str {
+        &self.schema.columns()[column].name
+    }
+}
+
+/// A packed row with the scores and decisions of one side.
+#[derive(Debug)]
+pub struct Evaluated<'a> {
+    row: Cow<'a, [u8]>,
+    /// Empty for a served row.
+    decided: SmallVec<[Decided; 1]>,
+}
+
+impl Evaluated<'_> {
+    pub(super) fn score(&self, schema: &Schema, column: usize) -> Option<f64> {
+        RowRef::trusted(schema, &self.row).ok()?.f64(column)
+    }
+
+    /// The outcome and the rule in the columns of `decider`; none for a served row without a decision.
+    pub(super) fn decision<'a>(
+        &'a self,
+        schema: &'a Schema,
+        decider: &Decider,
+    ) -> Option<(&'a str, &'a str)> {
+        if let Some(made) = self.decided.iter().find(|made| made.decider.column == decider.column) {
+            let decision = &made.decider.decisions[made.index];
+            return Some((&decision.outcome, &decision.rule));
+        }
+        let row = RowRef::trusted(schema, &self.row).ok()?;
+        let rule = decider.rule_column.and_then(|column| row.value(column).as_str());
+        Some((row.value(decider.column).as_str()?, rule.unwrap_or(NOT_STORED)))
+    }
+}

@@ -1,0 +1,71 @@
+//! Turns a summary into the report of a comparison.
+
+use super::{
+    Contender, Pairing, Summary,
+    histogram::Histogram,
+    mean,
+    summary::{DecisionCounts, SideCounts},
+};
+use embergrid_base::report::comparison::{ComparedSide, Comparison, DecisionPair, RuleHits, ScoreQuantile};
+
+const QUANTILES: [f64; 5] = [0.1, 0.5, 0.9, 0.99, 0.999];
+
+impl Pairing {
+    /// The report of live writes, without warnings.
+    pub fn report(&self, summary: &Summary) -> Comparison {
+        let evaluated = summary.sides[0].failed + summary.compared();
+        // A row may have been counted before a window of time, and compared within it.
+        let rows = summary.traffic.rows.max(evaluated);
+        let side = |contender: Option<&Contender>, counts: &SideCounts| ComparedSide {
+            revision: contender.and_then(|contender| contender.revision),
+            model: contender.and_then(Contender::model),
+            failed: counts.failed,
+            error: counts.error.clone(),
+            cost_us: contender.and(mean(counts.cost.as_secs_f64() * 1e6, evaluated)),
+        };
+        Comparison {
+            binding: self.name.clone(),
+            rows,
+            skipped: rows - evaluated,
+            compared: summary.compared(),
+            changed: summary.changed,
+            baseline: side(self.baseline.as_ref(), &summary.sides[0]),
+            candidate: side(Some(&self.candidate), &summary.sides[1]),
+            canary: Some(summary.traffic.canary),
+            scores: summary.scores.iter().flat_map(|(column, both)| quantiles(column, both)).collect(),
+            decisions: summary.decisions.iter().flat_map(|(column, counts)| pairs(column, counts)).collect(),
+            rules: summary.decisions.iter().flat_map(|(column, counts)| hits(column, counts)).collect(),
+            quality: None,
+            warnings: Vec::new(),
+        }
+    }
+}
+
+fn quantiles(column: &str, [baseline, candidate]: &[Histogram; 2]) -> impl Iterator<Item = ScoreQuantile> {
+    QUANTILES.into_iter().filter_map(move |quantile| {
+        let (baseline, candidate) = (baseline.quantile(quantile)?, candidate.quantile(quantile)?);
+        Some(ScoreQuantile { column: column.to_owned(), quantile, baseline, candidate })
+    })
+}
+
+fn pairs(column: &str, counts: &DecisionCounts) -> impl Iterator<Item = DecisionPair> {
+    counts.cells().map(move |(outcomes, cell)| {
+        let [baseline, candidate] = outcomes.map(str::to_owned);
+        DecisionPair { column: column.to_owned(), baseline, candidate, rows: cell.rows }
+    })
+}
+
+/// The hits by rule, whatever its revision: `high@7:fallback` counts as `high:fallback`.
+fn hits(column: &str, counts: &DecisionCounts) -> impl Iterator<Item = RuleHits> {
+    let mut by_name = DecisionCounts::default();
+    for (rule, hits) in &counts.rules {
+        let (name, rest) = rule.split_once('@').unwrap_or((rule, ""));
+        by_name.add_hits(&[name, rest.trim_start_matches(char::is_numeric)].concat(), *hits);
+    }
+    by_name.rules.into_iter().map(move |(rule, [baseline, candidate])| RuleHits {
+        column: column.to_owned(),
+        rule,
+        baseline,
+        candidate,
+    })
+}

@@ -1,0 +1,90 @@
+//! One batch of rows under both sides. These runs do not count in the metrics of the models.
+
+use std::time::Duration;
+
+use crate::{
+    runtime::clock::thread_cpu_time,
+    scoring::{Batch, Batcher, Models},
+};
+use embergrid_base::types::{Key, Result};
+use embergrid_core::{
+    binding::Scores,
+    comparison::{Case, Contender, Evaluated, Pairing, Summary},
+};
+
+/// The processor time that a batch should take, because it cannot be preempted.
+const TARGET: Duration = Duration::from_millis(1);
+const MAX_ROWS: u128 = 256;
+
+/// Adaptive batch size: the rows that take about a millisecond, judging by the batch before. It starts at one.
+#[derive(Clone, Copy, Debug)]
+pub struct BatchSize(usize);
+
+impl Default for BatchSize {
+    fn default() -> Self {
+        BatchSize(1)
+    }
+}
+
+impl BatchSize {
+    /// The number of rows: 1 to 256.
+    pub fn rows(self) -> usize {
+        self.0
+    }
+
+    /// The size after `rows` rows have taken `cost`.
+    pub(super) fn after(rows: usize, cost: Duration) -> Self {
+        BatchSize(
+            (rows as u128 * TARGET.as_nanos()).div_ceil(cost.as_nanos().max(1)).clamp(1, MAX_ROWS) as usize
+        )
+    }
+}
+
+/// The result of `work`, and its processor time.
+pub(super) fn measured<T>(work: impl FnOnce() -> T) -> (T, Duration) {
+    let start = thread_cpu_time();
+    (work(), thread_cpu_time().saturating_sub(start))
+}
+
+/// Runs both sides on the cases and adds them to the summary. `observe` also gets the results of each.
+pub(super) fn compare(
+    models: &Models,
+    pairing: &Pairing,
+    cases: &[Case],
+    summary: &mut Summary,
+    mut observe: impl FnMut(&Case, &[Result<Evaluated<'_>>; 2]),
+) {
+    let run = |side: Option<&Contender>| -> Vec<_> {
+        let Some(side) = side else { return cases.iter().map(|case| pairing.served(case)).collect() };
+        let scored = cases.iter().zip(score(models, pairing, side, cases));
+        scored.map(|(case, scores)| pairing.evaluate(side, case, &scores?)).collect()
+    };
+    let (baseline, baseline_cost) = measured(|| run(pairing.baseline.as_ref()));
+    let (candidate, candidate_cost) = measured(|| run(Some(&pairing.candidate)));
+    summary.add_cost([baseline_cost, candidate_cost]);
+    for (case, results) in cases.iter().zip(baseline.into_iter().zip(candidate).map(<[_; 2]>::from)) {
+        summary.add(pairing, &results, case.label);
+        observe(case, &results);
+    }
+}
+
+/// The scores of each case; empty ones if the side has no model.
+fn score(models: &Models, pairing: &Pairing, side: &Contender, cases: &[Case]) -> Vec<Result<Scores>> {
+    let mut batcher = Batcher::default();
+    let gather = |(at, Case { record, .. }): (usize, &Case)| -> Result<Scores> {
+        if let Some(binding) = &side.binding {
+            batcher.add(
+                models,
+                binding,
+                &pairing.schema,
+                &Key::from_packed(record.key())?,
+                record.value(),
+                at,
+            )?;
+        }
+        Ok(Scores::new())
+    };
+    let mut results: Vec<_> = cases.iter().enumerate().map(gather).collect();
+    batcher.take().flat_map(Batch::run).for_each(|(at, scores)| results[at] = scores);
+    results
+}

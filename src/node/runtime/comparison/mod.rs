@@ -1,0 +1,9 @@
+//! Runs both sides of a [comparison](embergrid_core::comparison): on live writes in a shadow, and on stored rows in a backtest.
+
+mod backtest;
+mod batch;
+mod shadow;
+
+pub use backtest::Tested;
+pub use batch::BatchSize;
+pub(super) use shadow::Shadows;

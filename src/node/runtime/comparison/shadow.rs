@@ -1,0 +1,198 @@
+//! Shadow scoring: a throttled thread runs the stable revision and the candidate on a sample of the live writes.
+//!
+//! Workers only count their writes and add them to a bounded backlog, under one lock per tick. The backlog is a stack, so
+//! that a shadow which cannot keep up still sees present traffic.
+
+use std::{collections::BTreeMap, mem, sync::Arc};
+
+use arc_swap::ArcSwap;
+use parking_lot::Mutex;
+
+use super::batch::{BatchSize, compare, measured};
+use crate::runtime::{Grid, shared::Shared, throttled::Throttled};
+use embergrid_base::types::{MapId, Result};
+use embergrid_core::{
+    catalog::GuardCounts,
+    comparison::{Case, Pairing, Summary, Timeline, Traffic},
+    partition::{MapView, Served, View},
+};
+
+/// The share of one core for all shadows of a node.
+const CORE_PERCENT: u32 = 10;
+/// The most shadows that wait for the thread. Each has one task at most, so they take turns.
+const MAX_WAITING: usize = 4_096;
+// The limits of one backlog.
+const BACKLOG_ROWS: usize = 4_096;
+const BACKLOG_BYTES: usize = 4 << 20;
+
+/// The shadows of a node: one for each map with a candidate.
+pub(in crate::runtime) struct Shadows {
+    thread: Throttled,
+    by_map: ArcSwap<BTreeMap<MapId, Arc<Shadow>>>,
+}
+
+/// The shadow of one candidate. Workers never take the lock of the results, which a report holds for long.
+struct Shadow {
+    binding: Arc<str>,
+    revision: u32,
+    /// Compiled for the latest view, which reads the rows of all earlier ones.
+    pairing: ArcSwap<Pairing>,
+    backlog: Mutex<Backlog>,
+    results: Mutex<Results>,
+}
+
+#[derive(Default)]
+struct Backlog {
+    /// The writes since the last batch.
+    traffic: Traffic,
+    cases: Vec<Case>,
+    bytes: usize,
+    batch: BatchSize,
+    is_scheduled: bool,
+}
+
+#[derive(Default)]
+struct Results {
+    timeline: Timeline,
+    /// The step of the rollout that `guards` counts.
+    step: u32,
+    guards: GuardCounts,
+}
+
+impl Shadows {
+    pub(in crate::runtime) fn start() -> Result<Self> {
+        Ok(Shadows {
+            thread: Throttled::start("shadow", CORE_PERCENT, MAX_WAITING)?,
+            by_map: ArcSwap::default(),
+        })
+    }
+
+    /// Starts, advances and ends shadows as the candidates of a view require. Call it before the workers get the view.
+    pub(in crate::runtime) fn follow(&self, view: &View, now_us: u64) {
+        let before = self.by_map.load();
+        let shadow = |(id, map): (&MapId, &Arc<MapView>)| {
+            let (candidate, pairing) = (map.candidate.as_ref()?, Arc::new(Pairing::live(map)?));
+            let shadow = match before.get(id).filter(|shadow| shadow.is_for(map)) {
+                Some(shadow) => shadow.clone(),
+                None => Arc::new(Shadow {
+                    binding: candidate.name.clone(),
+                    revision: candidate.revision,
+                    pairing: ArcSwap::new(pairing.clone()),
+                    backlog: Mutex::default(),
+                    results: Mutex::default(),
+                }),
+            };
+            shadow.pairing.store(pairing);
+            shadow.enter_step(candidate.step, now_us);
+            Some((*id, shadow))
+        };
+        self.by_map.store(Arc::new(view.maps.iter().filter_map(shadow).collect()));
+    }
+
+    fn find(&self, binding: &str, revision: u32) -> Option<Arc<Shadow>> {
+        self.by_map.load().values().find(|shadow| shadow.is_of(binding, revision)).cloned()
+    }
+}
+
+impl Shared {
+    /// Hands the writes of a tick to their shadows, leaving the vector empty.
+    pub(in crate::runtime) fn shadow(self: &Arc<Self>, served: &mut Vec<Served>) {
+        for writes in served.chunk_by(|a, b| Arc::ptr_eq(&a.map, &b.map)) {
+            let (map, shadows) = (&writes[0].map, self.shadows.by_map.load());
+            let Some(shadow) = shadows.get(&map.map.id).filter(|shadow| shadow.is_for(map)) else { continue };
+            let mut backlog = shadow.backlog.lock();
+            writes.iter().for_each(|write| backlog.offer(write));
+            backlog.is_scheduled = backlog.is_scheduled || shadow.schedule(self);
+        }
+        served.clear();
+    }
+}
+
+impl Shadow {
+    fn is_of(&self, binding: &str, revision: u32) -> bool {
+        self.revision == revision && *self.binding == *binding
+    }
+
+    fn is_for(&self, map: &MapView) -> bool {
+        map.candidate.as_ref().is_some_and(|candidate| self.is_of(&candidate.name, candidate.revision))
+    }
+
+    /// Skips the waiting rows of the step before: each step must pass on rows of its own.
+    fn enter_step(&self, step: u32, now_us: u64) {
+        let mut results = self.results.lock();
+        if mem::replace(&mut results.step, step) != step {
+            let (traffic, _skipped) = self.backlog.lock().take(BACKLOG_ROWS);
+            results.timeline.add(now_us, traffic.into());
+            results.guards = GuardCounts::default();
+        }
+    }
+
+    /// Queues its next batch; false if the queue is full.
+    fn schedule(self: &Arc<Self>, shared: &Arc<Shared>) -> bool {
+        let (shadow, node) = (Arc::downgrade(self), Arc::downgrade(shared));
+        shared.shadows.thread.try_run(move || {
+            if let Some((shadow, shared)) = shadow.upgrade().zip(node.upgrade()) {
+                shadow.run_batch(&shared);
+            }
+        })
+    }
+
+    fn run_batch(self: &Arc<Self>, shared: &Arc<Shared>) {
+        let step = self.results.lock().step;
+        let mut backlog = self.backlog.lock();
+        let rows = backlog.batch.rows();
+        let (traffic, cases) = backlog.take(rows);
+        // Before the models run, so that a panic in one does not end the shadow.
+        backlog.is_scheduled = !backlog.cases.is_empty() && self.schedule(shared);
+        drop(backlog);
+
+        let (mut summary, pairing) = (Summary::from(traffic), self.pairing.load_full());
+        let ((), cost) = measured(|| compare(&shared.models, &pairing, &cases, &mut summary, |_, _| ()));
+        self.backlog.lock().batch = BatchSize::after(cases.len(), cost);
+
+        let mut results = self.results.lock();
+        if results.step == step {
+            results.guards.merge(&summary.guard_counts());
+        }
+        results.timeline.add(shared.clock.mono_us(), summary);
+    }
+}
+
+impl Backlog {
+    fn offer(&mut self, write: &Served) {
+        self.traffic.count(write.by);
+        if self.cases.len() < BACKLOG_ROWS && self.bytes < BACKLOG_BYTES {
+            self.bytes += write.record.size();
+            self.cases.push(Case {
+                record: write.record.clone(),
+                known_series: write.known_series,
+                label: None,
+            });
+        }
+    }
+
+    /// Takes the counts, and up to `rows` of the newest cases.
+    fn take(&mut self, rows: usize) -> (Traffic, Vec<Case>) {
+        let cases = self.cases.split_off(self.cases.len().saturating_sub(rows));
+        self.bytes -= cases.iter().map(|case| case.record.size()).sum::<usize>();
+        (mem::take(&mut self.traffic), cases)
+    }
+}
+
+impl Grid {
+    /// This node's counts for one step of a candidate; zeros unless that is the present one.
+    pub fn guard_counts(&self, binding: &str, revision: u32, step: u32) -> GuardCounts {
+        let Some(shadow) = self.inner.shared.shadows.find(binding, revision) else {
+            return GuardCounts::default();
+        };
+        let results = shadow.results.lock();
+        if results.step == step { results.guards.clone() } else { GuardCounts::default() }
+    }
+
+    /// This node's summary of a candidate over the last `window_us` microseconds, rounded up as a [`Timeline`] does; none if
+    /// it has no such candidate.
+    pub fn shadow_summary(&self, binding: &str, revision: u32, window_us: u64) -> Option<Summary> {
+        let shadow = self.inner.shared.shadows.find(binding, revision)?;
+        Some(shadow.results.lock().timeline.since(self.mono_us().saturating_sub(window_us)))
+    }
+}

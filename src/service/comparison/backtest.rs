@@ -1,0 +1,111 @@
+//! The coordinator of a backtest: it asks the primaries round by round, and adds up their pages.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::round::{Page, Round};
+use crate::{Caller, Service, gather::gather, scan::ScanPosition, stream::fault};
+use embergrid_base::{
+    report::comparison::{BacktestOptions, Comparison},
+    resource::rollout::CandidateSource,
+    types::{PartitionId, Result},
+};
+use embergrid_core::{
+    catalog::Action,
+    comparison::{Backtest, MAX_SAMPLE_ROWS, Point, Sample, Summary},
+};
+use embergrid_node::runtime::Grid;
+
+const CALL: &str = "Admin/Backtest";
+/// The fraction of the node's memory limit (1/n) that the sample may take.
+const SAMPLE_PART: u64 = 16;
+
+/// The results so far.
+struct Progress {
+    /// The partitions that have rows left.
+    unfinished: BTreeSet<PartitionId>,
+    /// Those of them that have a page. Their summaries stay apart, because their scans may start over.
+    begun: BTreeMap<PartitionId, (ScanPosition, Summary)>,
+    finished: Summary,
+    sample: Sample,
+}
+
+impl Progress {
+    fn new(partitions: impl Iterator<Item = PartitionId>, sample: Sample) -> Self {
+        Progress {
+            unfinished: partitions.collect(),
+            begun: BTreeMap::new(),
+            finished: Summary::default(),
+            sample,
+        }
+    }
+
+    fn add(&mut self, partition: PartitionId, Page { mut tested, is_first, next }: Page) {
+        match self.begun.remove(&partition) {
+            Some(_) if is_first => self.sample.forget(partition),
+            Some((_, earlier)) => tested.summary.merge(&earlier),
+            None => {}
+        }
+        self.sample.extend(tested.points);
+        if let Some(position) = next {
+            self.begun.insert(partition, (position, tested.summary));
+        } else {
+            self.unfinished.remove(&partition);
+            self.finished.merge(&tested.summary);
+        }
+    }
+}
+
+impl Service {
+    /// Compares a candidate with a baseline on stored rows, and changes nothing. Dropping the future stops it. A node coordinates one
+    /// backtest at a time, and others wait.
+    ///
+    /// # Errors
+    /// Those of [`Backtest`]; `conflict` if the binding changes meanwhile; `unavailable` if a partition cannot be read.
+    pub async fn backtest(
+        &self,
+        caller: &Caller,
+        name: &str,
+        options: BacktestOptions,
+    ) -> Result<Comparison> {
+        let (catalog, now) = (self.grid.catalog(), self.grid.cluster_time());
+        let stable = self.find_binding(caller, CALL, &catalog, name)?;
+        let may_read = || caller.check_indirect(CALL, Action::Read(&stable.spec.map));
+        may_read()?;
+        if let Some(source) = CandidateSource::from_parts(options.model.as_deref(), options.file.clone())? {
+            caller.check_candidate(CALL, stable, &source)?;
+        }
+        self.grid.adopt(catalog.version).await?;
+        self.grid.view().check_not_restoring()?;
+        let backtest = Backtest::compile(&catalog, name, &options, now)?;
+        let mut round = Round {
+            binding: name.to_owned(),
+            options,
+            now,
+            identity: backtest.identity(),
+            positions: BTreeMap::new(),
+        };
+
+        let turn = self.backtest_turn.clone().lock_owned().await;
+        let mut progress = Progress::new(self.grid.partitions(), Sample::new(sample_rows(&self.grid)));
+        while !progress.unfinished.is_empty() {
+            round.positions =
+                progress.begun.iter().map(|(partition, (at, _))| (*partition, at.clone())).collect();
+            let partitions = progress.unfinished.clone();
+            let add = |partition, page: Option<Page>| {
+                page.into_iter().for_each(|page| progress.add(partition, page))
+            };
+            gather(&self.grid, &round, partitions, add).await?;
+            may_read()?;
+        }
+        let report = tokio::task::spawn_blocking(move || {
+            let _turn = turn;
+            backtest.report(&progress.finished, progress.sample)
+        });
+        report.await.map_err(|_| fault())?
+    }
+}
+
+fn sample_rows(grid: &Grid) -> usize {
+    let limit = grid.memory().get(&grid.me()).and_then(|memory| memory.limit).unwrap_or(u64::MAX);
+    MAX_SAMPLE_ROWS.min((limit / SAMPLE_PART) as usize / size_of::<Point>())
+}

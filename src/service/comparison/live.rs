@@ -1,0 +1,87 @@
+//! The comparison on live writes: the sum of the nodes' shadows.
+
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+
+use crate::{Caller, Service, peers::CALL_TIMEOUT};
+use embergrid_base::{
+    report::comparison::Comparison,
+    row::Expiry,
+    types::{Error, NodeId, Result},
+};
+use embergrid_core::{
+    catalog::Action,
+    comparison::{Pairing, Summary},
+};
+use embergrid_net::{Call, Net};
+use embergrid_node::runtime::Grid;
+
+const CALL: &str = "Admin/Compare";
+
+/// Asks a node for its summary of a candidate.
+#[derive(Debug, Serialize, Deserialize)]
+struct ShadowSummary {
+    binding: String,
+    revision: u32,
+    window_us: u64,
+}
+
+impl Call for ShadowSummary {
+    const NAME: &'static str = "server.shadow_summary";
+    type Answer = Summary;
+}
+
+impl ShadowSummary {
+    fn answer(&self, grid: &Grid) -> Result<Summary> {
+        let summary = grid.shadow_summary(&self.binding, self.revision, self.window_us);
+        summary.ok_or_else(|| Error::unavailable("it does not have this candidate"))
+    }
+
+    async fn ask(&self, grid: &Grid, node: NodeId) -> Result<Summary> {
+        if node == grid.me() { self.answer(grid) } else { grid.call_node(node, self, CALL_TIMEOUT).await }
+    }
+}
+
+impl Service {
+    /// Compares a binding's candidate with its stable revision on live writes: all, or those of the last `since`, such as `1h`.
+    /// A node that does not answer becomes a warning.
+    ///
+    /// # Errors
+    /// `conflict` if the binding has no candidate.
+    pub async fn compare(&self, caller: &Caller, name: &str, since: Option<&str>) -> Result<Comparison> {
+        let catalog = self.grid.catalog();
+        let map = &self.find_binding(caller, CALL, &catalog, name)?.spec.map;
+        caller.check_indirect(CALL, Action::Read(map))?;
+        let window_ms =
+            since.map_or(Ok(u64::MAX), Expiry::parse_age_ms).map_err(|error| error.within("since"))?;
+        let map = self.map(map)?;
+        let candidate = map.candidate.as_ref().filter(|candidate| *candidate.name == *name);
+        let (candidate, pairing) = candidate.zip(Pairing::live(&map)).ok_or_else(|| {
+            Error::conflict(format!("the binding `{name}` has no candidate"))
+                .hint(format!("`embergrid binding shadow {name}` adds one"))
+        })?;
+        let request = ShadowSummary {
+            binding: name.to_owned(),
+            revision: candidate.revision,
+            window_us: window_ms.saturating_mul(1_000),
+        };
+        let answers = join_all(catalog.members().map(|member| request.ask(&self.grid, member.node.id))).await;
+        let (mut sum, mut warnings) = (Summary::default(), Vec::new());
+        for (member, answer) in catalog.members().zip(answers) {
+            match answer {
+                Ok(summary) => sum.merge(&summary),
+                Err(error) => warnings
+                    .push(format!("the rows of node {} are missing: {}", member.node.name, error.message)),
+            }
+        }
+        Ok(Comparison { warnings, ..pairing.report(&sum) })
+    }
+}
+
+pub(super) fn serve(grid: &Grid, net: &Net) {
+    let grid = grid.downgrade();
+    net.answer(move |_, request: ShadowSummary| {
+        let grid = grid.upgrade();
+        async move { request.answer(&grid?) }
+    });
+}

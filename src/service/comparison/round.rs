@@ -1,0 +1,140 @@
+//! One round of a backtest: every node works on its partitions for about a second.
+//!
+//! Nodes keep no state between rounds. So a call stays far below its timeout, it can be retried at another primary, and the work
+//! ends when the coordinator stops asking.
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+};
+
+use futures_util::{StreamExt, stream};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    gather::{PartitionRequest, Parts},
+    scan::{Order, PartitionScan, ScanPosition},
+};
+use embergrid_base::{
+    report::comparison::BacktestOptions,
+    types::{Error, MapId, PartitionId, Result, Timestamp},
+};
+use embergrid_core::{
+    comparison::{Backtest, BacktestIdentity},
+    store::Record,
+};
+use embergrid_net::Lane;
+use embergrid_node::runtime::{BatchSize, Grid, Tested};
+
+// A node begins no batch after this time or so many rows, which bound the size of its answer.
+const ROUND_US: u64 = 1_000_000;
+const ROUND_ROWS: usize = 1 << 17;
+
+/// Asks for the next page of each partition.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Round {
+    pub(super) binding: String,
+    pub(super) options: BacktestOptions,
+    /// The value of `now()`, at every node.
+    pub(super) now: Timestamp,
+    pub(super) identity: BacktestIdentity,
+    /// The partitions that earlier rounds have begun.
+    pub(super) positions: BTreeMap<PartitionId, ScanPosition>,
+}
+
+/// The results of consecutive rows of one partition.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Page {
+    pub(super) tested: Tested,
+    /// Whether it begins at the first row. A scan starts over when another replica has become the primary.
+    pub(super) is_first: bool,
+    /// The position of the next page; none after the last.
+    pub(super) next: Option<ScanPosition>,
+}
+
+struct RoundBudget {
+    until_us: u64,
+    rows: AtomicUsize,
+}
+
+impl RoundBudget {
+    fn is_spent(&self, grid: &Grid) -> bool {
+        self.rows.load(Ordering::Relaxed) >= ROUND_ROWS || grid.mono_us() >= self.until_us
+    }
+}
+
+impl PartitionRequest for Round {
+    const NAME: &'static str = "server.backtest";
+    const LANE: Lane = Lane::Bulk;
+    /// None if the round has ended before the partition's turn.
+    type Part = Option<Page>;
+
+    async fn answer(&self, grid: &Grid, partitions: Vec<PartitionId>) -> Parts<Self::Part> {
+        let backtest = &match self.compile(grid) {
+            Ok(backtest) => Arc::new(backtest),
+            Err(error) => {
+                return partitions.into_iter().map(|partition| (partition, Err(error.clone()))).collect();
+            }
+        };
+        let budget = &RoundBudget { until_us: grid.mono_us() + ROUND_US, rows: AtomicUsize::new(0) };
+        let page = |partition| async move { (partition, self.page(grid, backtest, partition, budget).await) };
+        // Two batches for each core keep the score pool busy.
+        stream::iter(partitions).map(page).buffer_unordered(2 * grid.workers()).collect().await
+    }
+}
+
+impl Round {
+    fn compile(&self, grid: &Grid) -> Result<Backtest> {
+        let backtest = Backtest::compile(&grid.catalog(), &self.binding, &self.options, self.now)?;
+        if backtest.identity() != self.identity {
+            return Err(Error::conflict("the binding or its candidate has changed during the backtest")
+                .hint("run it again"));
+        }
+        Ok(backtest)
+    }
+
+    async fn page(
+        &self,
+        grid: &Grid,
+        backtest: &Arc<Backtest>,
+        partition: PartitionId,
+        budget: &RoundBudget,
+    ) -> Result<Option<Page>> {
+        if budget.is_spent(grid) {
+            return Ok(None);
+        }
+        let map = backtest.map();
+        let resumed = self
+            .positions
+            .get(&partition)
+            .and_then(|at| PartitionScan::resume(grid, map, partition, at).ok());
+        let is_first = resumed.is_none();
+        let mut scan = resumed.unwrap_or_else(|| PartitionScan::begin(partition, Order::ByKey));
+        let (mut tested, mut size) = (Tested::default(), BatchSize::default());
+        loop {
+            let rows = next_rows(grid, map, &mut scan, size)?;
+            budget.rows.fetch_add(rows.len(), Ordering::Relaxed);
+            (tested, size) = grid.backtest_batch(backtest.clone(), partition, rows, tested).await?;
+            if scan.is_over() || budget.is_spent(grid) {
+                let next = (!scan.is_over()).then(|| scan.position()).transpose()?;
+                return Ok(Some(Page { tested, is_first, next }));
+            }
+        }
+    }
+}
+
+/// The next batch of a scan. It is short only at the end of the partition.
+fn next_rows(grid: &Grid, map: MapId, scan: &mut PartitionScan, size: BatchSize) -> Result<Vec<Record>> {
+    let mut rows = Vec::with_capacity(size.rows());
+    while rows.len() < size.rows() {
+        if let Some(row) = scan.next_record() {
+            rows.push(row.clone());
+        } else if !scan.next_shard(grid, map)? {
+            break;
+        }
+    }
+    Ok(rows)
+}

@@ -1,0 +1,84 @@
+//! Shadows and backtests on three nodes: every row counts once.
+
+use std::time::Duration;
+
+use embergrid_base::{
+    report::comparison::{BacktestOptions, Baseline, Comparison},
+    resource::rollout::{CandidateSource, RolloutAction},
+};
+use embergrid_client::Client;
+use embergrid_core::catalog::GuardCounts;
+use serde_json::Value;
+
+use crate::{
+    jobs_failover::over,
+    nodes::{Cluster, soon},
+    scoring::{model, patients, text},
+};
+
+const BINDING: &str = "screening-malignant";
+
+/// Writes rows, and waits until the shadows have compared `total`.
+async fn write(client: &Client, rows: &[(i64, Value)], total: u64) -> Comparison {
+    let map = client.map("screening").await.unwrap();
+    let puts = map.put_all(rows.iter().map(|(id, row)| (*id, row))).await.unwrap();
+    assert!(puts.iter().all(Result::is_ok));
+    soon(async {
+        loop {
+            match client.compare(BINDING, None).await.unwrap() {
+                report if report.compared == total => return report,
+                _ => tokio::time::sleep(Duration::from_millis(20)).await,
+            }
+        }
+    })
+    .await
+}
+
+async fn control(cluster: &Cluster, client: &Client, action: RolloutAction) {
+    client.control_rollout(BINDING, action, None).await.unwrap();
+    let version = cluster.grid(0).adopted();
+    cluster.wait_until("all have cut over", |grid| grid.adopted() >= version).await;
+}
+
+fn guard_counts(cluster: &Cluster, step: u32) -> GuardCounts {
+    let mut sum = GuardCounts::default();
+    (0..3).for_each(|node| sum.merge(&cluster.grid(node).guard_counts(BINDING, 2, step)));
+    sum
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn shadows_and_backtests_add_up_over_the_nodes() {
+    let cluster = Cluster::found(3).await;
+    let client = cluster.client(0).await;
+    client.create_map("screening", Some(&text("cluster/screening.schema.toml"))).await.unwrap();
+    client.deploy(model()).await.unwrap();
+    let stable = text("cluster/screening.binding.toml").replace("deadline_ms = 50", "deadline_ms = 60000");
+    client.apply_binding(&stable).await.unwrap();
+    let fails_on_tenths = stable.replace("coalesce(mean_texture, 19.3)", "20 + 1 / (__key % 10)");
+    control(&cluster, &client, RolloutAction::Shadow(CandidateSource::File(fails_on_tenths))).await;
+
+    let patients = patients();
+    let live = write(&client, &patients[..100], 100).await;
+    assert_eq!((live.rows, live.skipped, live.candidate.failed, live.warnings.len()), (100, 0, 10, 0));
+    assert_eq!(
+        guard_counts(&cluster, 1),
+        GuardCounts { compared: 100, failed: 10, ..GuardCounts::default() }
+    );
+    let labelled = BacktestOptions { label: Some("diagnosis = 'malignant'".into()), ..Default::default() };
+    let stored = client.backtest(BINDING, labelled).await.unwrap();
+    assert_eq!((stored.rows, stored.scores, stored.quality.unwrap().sampled), (100, live.scores, 90));
+
+    control(&cluster, &client, RolloutAction::Canary { percent: "100".parse().unwrap(), by: None }).await;
+    write(&client, &patients[100..150], 150).await;
+    let step =
+        GuardCounts { compared: 50, failed: 5, served: 50, served_failed: 5, ..GuardCounts::default() };
+    assert_eq!([1, 2].map(|step| guard_counts(&cluster, step)), [GuardCounts::default(), step]);
+
+    control(&cluster, &client, RolloutAction::Rollback).await;
+    over(&client, client.start_job("screening", BINDING, Some("__key <= 30")).await.unwrap().job).await;
+    for (baseline, scored_by_job) in [(Baseline::Served, 30), (Baseline::Stable, 0)] {
+        let report =
+            client.backtest(BINDING, BacktestOptions { baseline, ..Default::default() }).await.unwrap();
+        assert_eq!((report.rows, report.skipped), (150, scored_by_job));
+    }
+}
