@@ -29,6 +29,7 @@ mod options;
 mod plan;
 mod port;
 mod scratch;
+pub mod shapley;
 mod simd;
 mod tensor;
 mod transpose;
@@ -63,6 +64,8 @@ pub struct Model {
     plan: Plan,
     /// The columnar program, or the obstacle to it; `None` if none was attempted.
     columnar: Option<Result<columnar::Program, String>>,
+    /// By output and element.
+    margins: Vec<Vec<shapley::Margin>>,
 }
 
 impl Model {
@@ -85,8 +88,10 @@ impl Model {
         let plan = plan::build(&graph, options, &cache)?;
         let is_attempted = options.columnar && backend == Backend::Native;
         let columnar = is_attempted.then(|| columnar::compile(&graph, &plan, options, &cache)).transpose()?;
+        // Last, so that it takes only what is left of the budget.
+        let margins = shapley::margins(&graph, options);
         let (inputs, outputs) = ports(&graph);
-        Ok(Model { inputs, outputs, summary, limits: options.limits, backend, plan, columnar })
+        Ok(Model { inputs, outputs, summary, limits: options.limits, backend, plan, columnar, margins })
     }
 
     /// The backend that it was loaded for.
@@ -118,6 +123,11 @@ impl Model {
     /// A summary of the model's structure.
     pub fn summary(&self) -> &Summary {
         &self.summary
+    }
+
+    /// The margin behind an element of an output, if it has exact [Shapley values](shapley).
+    pub fn margin(&self, output: usize, element: usize) -> Option<&shapley::Margin> {
+        self.margins.get(output)?.get(element)
     }
 
     /// Computes the outputs from the inputs. A model that was exported with a batch size of 1 accepts any

@@ -42,6 +42,8 @@ pub struct Tree {
     pub weights: Vec<Weight>,
     /// The sets that [`Node::Member`] splits refer to.
     pub sets: Vec<Set>,
+    /// The cover of each node: the amount of training data that reached it. Empty if the file has none. Only TreeSHAP reads it.
+    pub covers: Vec<f64>,
 }
 
 /// A node of a [`Tree`].
@@ -87,8 +89,19 @@ pub enum Node {
 }
 
 impl Node {
+    /// Whether a split takes `on_true` for this value of its feature. `sets` are those of its tree.
+    #[inline(always)]
+    pub(crate) fn holds(&self, value: f64, sets: &[Set]) -> bool {
+        let (holds, missing_true) = match *self {
+            Node::Split { threshold, mode, missing_true, .. } => (mode.holds(value, threshold), missing_true),
+            Node::Member { set, missing_true, .. } => (sets[set as usize].contains(value), missing_true),
+            Node::Leaf { .. } => (false, false),
+        };
+        holds | (missing_true & value.is_nan())
+    }
+
     /// A split's children as `[on_true, on_false]`; `None` for a leaf.
-    pub(super) fn children(&self) -> Option<[u32; 2]> {
+    pub(crate) fn children(&self) -> Option<[u32; 2]> {
         match *self {
             Node::Split { on_true, on_false, .. } | Node::Member { on_true, on_false, .. } => {
                 Some([on_true, on_false])
@@ -113,6 +126,20 @@ pub enum Mode {
     Eq,
     /// `x != t`, which is always true for NaN.
     Neq,
+}
+
+impl Mode {
+    #[inline(always)]
+    fn holds(self, value: f64, threshold: f64) -> bool {
+        match self {
+            Mode::Leq => value <= threshold,
+            Mode::Lt => value < threshold,
+            Mode::Gt => value > threshold,
+            Mode::Gte => value >= threshold,
+            Mode::Eq => value == threshold,
+            Mode::Neq => value != threshold,
+        }
+    }
 }
 
 /// A set of numbers, as a union of half-open intervals.

@@ -12,22 +12,9 @@ fn reached<'a>(tree: &'a Tree, row: &[f64]) -> &'a [Weight] {
     loop {
         match tree.nodes[at as usize] {
             Node::Leaf { first, count } => return &tree.weights[first as usize..][..count as usize],
-            Node::Split { feature, threshold, mode, on_true, on_false, missing_true } => {
-                let value = row[feature as usize];
-                let holds = match mode {
-                    Mode::Leq => value <= threshold,
-                    Mode::Lt => value < threshold,
-                    Mode::Gt => value > threshold,
-                    Mode::Gte => value >= threshold,
-                    Mode::Eq => value == threshold,
-                    Mode::Neq => value != threshold,
-                };
-                at = if holds || (missing_true && value.is_nan()) { on_true } else { on_false };
-            }
-            Node::Member { feature, set, on_true, on_false, missing_true } => {
-                let value = row[feature as usize];
-                let holds = tree.sets[set as usize].contains(value) || (missing_true && value.is_nan());
-                at = if holds { on_true } else { on_false };
+            node @ (Node::Split { feature, on_true, on_false, .. }
+            | Node::Member { feature, on_true, on_false, .. }) => {
+                at = if node.holds(row[feature as usize], &tree.sets) { on_true } else { on_false };
             }
         }
     }

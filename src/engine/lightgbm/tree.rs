@@ -75,6 +75,7 @@ pub(super) fn read<'a>(
     let mut tree = forest::Tree::default();
     if splits > 0 {
         tree.sets = sets(block, lines, limits)?;
+        tree.covers = covers(block, lines, splits).unwrap_or_default();
         let splits = Splits::read(block, lines, splits, columns, tree.sets.len())?;
         for index in 0..splits.left.len() {
             let node = splits.node(index, &mut tree.sets)?;
@@ -86,6 +87,13 @@ pub(super) fn read<'a>(
         tree.weights.push(Weight { target, value });
     }
     Ok(tree)
+}
+
+/// The training rows of the splits, then of the leaves. LightGBM's TreeSHAP uses these counts, not the weights. Predictions need
+/// neither, so a file may lack them.
+fn covers<'a>(block: &Block<'a>, lines: &mut Lines<'a>, splits: usize) -> Option<Vec<f64>> {
+    let mut counts = |key, length| block.list::<f64>(lines, key, length).ok();
+    Some([counts("internal_count", splits)?, counts("leaf_count", splits + 1)?].concat())
 }
 
 /// The lists of a tree's splits.

@@ -132,6 +132,9 @@ pub(super) struct Tree {
     /// The thresholds of splits, the values of leaves.
     pub(super) split_conditions: Vec<Number>,
     pub(super) default_left: Vec<Flag>,
+    /// The covers.
+    #[serde(default)]
+    pub(super) sum_hessian: Vec<Number>,
     /// 1 for categorical splits.
     #[serde(default)]
     pub(super) split_type: Vec<i32>,
@@ -152,8 +155,6 @@ pub(super) struct Tree {
     _leaf_weights: IgnoredAny,
     #[serde(default, rename = "loss_changes")]
     _loss_changes: IgnoredAny,
-    #[serde(default, rename = "sum_hessian")]
-    _sum_hessian: IgnoredAny,
     #[serde(default, rename = "leaf_child_counts")]
     _leaf_child_counts: IgnoredAny,
 }

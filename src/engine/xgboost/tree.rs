@@ -27,7 +27,8 @@ impl Tree {
         self.check(place)?;
         let sets = self.sets(place)?;
         let numbers: HashMap<i64, u32> = self.categories_nodes.iter().copied().zip(0..).collect();
-        let mut tree = forest::Tree { sets, ..forest::Tree::default() };
+        let covers = self.sum_hessian.iter().map(|cover| cover.0.into()).collect();
+        let mut tree = forest::Tree { sets, covers, ..forest::Tree::default() };
         for (index, &left) in self.left_children.iter().enumerate() {
             let invalid = |reason: String| Error::invalid(format!("{place}, node {index}"), reason);
             if left == NONE {

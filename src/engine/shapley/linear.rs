@@ -1,0 +1,274 @@
+//! Recognises linear models by abstract interpretation: each column of each value is followed as an affine function of the inputs.
+//!
+//! An operator without a rule gives an unknown value, and an output that depends on one has no linear margin.
+
+use std::{cell::Cell, rc::Rc, sync::Arc};
+
+use super::{Affine, Margin};
+use crate::{
+    DType, Dim, Options, budget,
+    graph::{Graph, Node, Type},
+    operators::{DENSE, Spec, to_f64},
+};
+
+/// The most memory that the analysis allocates, which also bounds its time.
+const MAX_BYTES: usize = 16 << 20;
+/// The memory of a column without its terms.
+const COLUMN_BYTES: usize = 64;
+
+const ONNX: &str = "ai.onnx";
+const ML: &str = "ai.onnx.ml";
+const LINEAR_OPERATORS: [(&str, &str); 5] =
+    [DENSE, (ONNX, "MatMul"), (ONNX, "Gemm"), (ML, "LinearRegressor"), (ML, "LinearClassifier")];
+
+/// A `[rows, columns]` value, as a function of one margin for each column.
+#[derive(Clone)]
+struct Form {
+    margins: Rc<[Arc<Affine>]>,
+    link: Link,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Link {
+    Identity,
+    Logistic,
+    /// Another positive function that rises with the column's margin, such as softmax.
+    Positive,
+    /// The sum of a row of logistic columns, which normalises them.
+    RowSum,
+}
+
+/// The margins of each output, if the graph has exactly one linear operator.
+pub(super) fn margins(graph: &Graph, options: &Options) -> Option<Vec<Vec<Margin>>> {
+    if graph.nodes.iter().filter(|node| LINEAR_OPERATORS.contains(&node.op.parts())).count() != 1 {
+        return None;
+    }
+    let mut analysis =
+        Analysis { graph, forms: vec![None; graph.values.len()], bytes_left: Cell::new(MAX_BYTES) };
+    analysis.add_inputs()?;
+    for node in &graph.nodes {
+        // A classifier's first output is its label.
+        let at = usize::from(node.op.parts() == (ML, "LinearClassifier"));
+        let Some(&Some(output)) = node.outputs.get(at) else { continue };
+        // Arithmetic on integers rounds.
+        if matches!(graph.value(output).kind, Type::Tensor(DType::F32 | DType::F64)) {
+            analysis.forms[output.index()] = analysis.apply(node, &Spec::new(graph, node, options));
+        }
+    }
+    let forms = graph.outputs.iter().map(|output| analysis.forms[output.value.index()].as_ref());
+    let margins = |form: Option<&Form>| {
+        let form = form.filter(|form| form.link != Link::RowSum)?;
+        analysis.charge(form.margins.len() * size_of::<Margin>())?;
+        Some(form.margins.iter().cloned().map(Margin::Linear).collect())
+    };
+    Some(forms.map(|form| margins(form).unwrap_or_default()).collect())
+}
+
+struct Analysis<'g> {
+    graph: &'g Graph,
+    /// By value; none if it is unknown.
+    forms: Vec<Option<Form>>,
+    bytes_left: Cell<usize>,
+}
+
+impl Analysis<'_> {
+    fn add_inputs(&mut self) -> Option<()> {
+        let mut first = 0;
+        for (value, port) in &self.graph.inputs {
+            let width = match port.shape[..] {
+                _ if port.dtype == DType::Str => return None,
+                [_] => 1,
+                [_, Dim::Fixed(width)] => width,
+                _ => return None,
+            };
+            self.forms[value.index()] =
+                Some(self.form(width, |at| Some(Affine::element(first + at).into()))?);
+            first += width;
+        }
+        Some(())
+    }
+
+    fn apply(&self, node: &Node, spec: &Spec<'_>) -> Option<Form> {
+        let input = |at: usize| self.forms[(*node.inputs.get(at)?)?.index()].as_ref();
+        let (Some(x), operator) = (input(0), node.op.parts()) else {
+            return self.with_constant_first(node.op.parts(), &row(spec, 0)?, input(1)?);
+        };
+        let (width, axis) = (x.margins.len(), |default| spec.int("axis", default).ok());
+        match (operator, x.link) {
+            ((ONNX, "Identity" | "Cast"), _) | ((ONNX, "Abs"), Link::Logistic) => Some(x.clone()),
+            (_, Link::RowSum) => None,
+            ((ONNX, "Flatten"), _) if axis(1)? == 1 => Some(x.clone()),
+            ((ONNX, "Squeeze"), _) if width == 1 => Some(x.clone()),
+            ((ONNX, "Reshape"), _) => {
+                let shape = row(spec, 1)?;
+                (shape == [-1.0, width as f64] || (shape == [-1.0] && width == 1)).then(|| x.clone())
+            }
+            ((ONNX, "Gather"), _) if axis(0)? == 1 => self.select(x, spec),
+            ((ML, "ArrayFeatureExtractor"), _) => self.select(x, spec),
+            ((ONNX, "Concat"), link) if axis(0)? == 1 => {
+                let parts = (0..node.inputs.len()).map(|at| input(at).filter(|part| part.link == link));
+                self.concat(&parts.collect::<Option<Vec<_>>>()?).map(|form| form.with(link))
+            }
+            ((ONNX, "ReduceSum"), Link::Logistic) => {
+                (row(spec, 1)? == [1.0] && spec.flag("keepdims", true).ok()?).then(|| x.with(Link::RowSum))
+            }
+            ((ONNX, "Div"), Link::Logistic) if width > 1 => input(1)
+                .filter(|sum| sum.link == Link::RowSum && Rc::ptr_eq(&sum.margins, &x.margins))
+                .map(|_| x.with(Link::Positive)),
+            ((ML, "Normalizer"), Link::Logistic | Link::Positive) if width > 1 => {
+                (spec.text("norm", "MAX").ok()? == "L1").then(|| x.with(Link::Positive))
+            }
+            ((ONNX, "Softmax"), Link::Identity) if width > 1 && axis(1)?.abs() == 1 => {
+                Some(x.with(Link::Positive))
+            }
+            (_, Link::Identity) => self.of_affine(x, spec),
+            _ => None,
+        }
+    }
+
+    /// The operators that apply only before the link.
+    fn of_affine(&self, x: &Form, spec: &Spec<'_>) -> Option<Form> {
+        let mapped = |values: Vec<f64>, map: fn(f64) -> f64| values.into_iter().map(map).collect::<Vec<_>>();
+        match spec.op().parts() {
+            (ONNX, "Sigmoid") => Some(x.with(Link::Logistic)),
+            (ONNX, "Exp") => Some(x.with(Link::Positive)),
+            (ONNX, "Add") => self.scale(x, &[1.0], &row(spec, 1)?),
+            (ONNX, "Sub") => self.scale(x, &[1.0], &mapped(row(spec, 1)?, |value| -value)),
+            (ONNX, "Mul") => self.scale(x, &row(spec, 1)?, &[0.0]),
+            (ONNX, "Div") => self.scale(x, &mapped(row(spec, 1)?, f64::recip), &[0.0]),
+            (ML, "Scaler") => {
+                let centred = self.scale(x, &[1.0], &mapped(floats(spec, "offset", 0.0)?, |value| -value))?;
+                self.scale(&centred, &floats(spec, "scale", 1.0)?, &[0.0])
+            }
+            DENSE | (ONNX, "MatMul" | "Gemm") => self.matrix_product(x, spec),
+            (ML, "LinearRegressor" | "LinearClassifier") => self.linear_model(x, spec),
+            _ => None,
+        }
+    }
+
+    fn with_constant_first(&self, operator: (&str, &str), constant: &[f64], x: &Form) -> Option<Form> {
+        match (operator, x.link) {
+            ((ONNX, "Add"), Link::Identity) => self.scale(x, &[1.0], constant),
+            ((ONNX, "Sub"), Link::Identity) => self.scale(x, &[-1.0], constant),
+            ((ONNX, "Mul"), Link::Identity) => self.scale(x, constant, &[0.0]),
+            ((ONNX, "Sub"), Link::Logistic) if constant == [1.0] => self.complement(x),
+            _ => None,
+        }
+    }
+
+    /// MatMul, Gemm, or the dense layer that they are fused into.
+    fn matrix_product(&self, x: &Form, spec: &Spec<'_>) -> Option<Form> {
+        let link = match spec.text("activation", "").ok()? {
+            _ if spec.flag("transA", false).ok()? => return None,
+            "" => Link::Identity,
+            "Sigmoid" => Link::Logistic,
+            _ => return None,
+        };
+        let factor = |name| spec.float(name, 1.0).ok().map(f64::from);
+        let (alpha, beta) = (factor("alpha")?, factor("beta")?);
+        let product = self.project(x, &constant(spec, 1)?, spec.flag("transB", false).ok()?)?;
+        let bias = if spec.has(2) { row(spec, 2)? } else { vec![0.0] };
+        let bias: Vec<f64> = bias.iter().map(|value| value * beta).collect();
+        Some(self.scale(&product, &[alpha], &bias)?.with(link))
+    }
+
+    /// LinearRegressor or LinearClassifier, which treat a single score specially.
+    fn linear_model(&self, x: &Form, spec: &Spec<'_>) -> Option<Form> {
+        let product = self.project(x, &floats(spec, "coefficients", 0.0)?, true)?;
+        let scores = self.scale(&product, &[1.0], &floats(spec, "intercepts", 0.0)?)?;
+        match (scores.margins.len(), spec.text("post_transform", "NONE").ok()?) {
+            (1, _) if spec.op().name == "LinearRegressor" => Some(scores),
+            (1, "LOGISTIC") => {
+                Some(self.concat(&[&self.complement(&scores)?, &scores])?.with(Link::Logistic))
+            }
+            (2.., "NONE") => Some(scores),
+            (2.., "LOGISTIC") => Some(scores.with(Link::Logistic)),
+            (2.., "SOFTMAX") => Some(scores.with(Link::Positive)),
+            _ => None,
+        }
+    }
+
+    /// `1 - logistic(m) = logistic(-m)`
+    fn complement(&self, x: &Form) -> Option<Form> {
+        Some(self.scale(x, &[-1.0], &[0.0])?.with(Link::Logistic))
+    }
+
+    /// `x * factors + offsets`. Both have one value, or one for each column.
+    fn scale(&self, x: &Form, factors: &[f64], offsets: &[f64]) -> Option<Form> {
+        let width = x.margins.len();
+        let of =
+            |values: &[f64], at: usize| [1, width].contains(&values.len()).then(|| values[at % values.len()]);
+        self.form(width, |at| self.sum([(&x.margins[at], of(factors, at)?)], of(offsets, at)?))
+    }
+
+    /// The product with row-major `[columns, targets]` weights, or with their transpose.
+    fn project(&self, x: &Form, weights: &[f64], is_transposed: bool) -> Option<Form> {
+        let width = x.margins.len();
+        let targets = weights.len().checked_div(width).filter(|targets| targets * width == weights.len())?;
+        self.form(targets, |target| {
+            let weight =
+                |at| weights[if is_transposed { target * width + at } else { at * targets + target }];
+            self.sum(x.margins.iter().zip((0..width).map(weight)), 0.0)
+        })
+    }
+
+    /// The columns that the second input lists.
+    fn select(&self, x: &Form, spec: &Spec<'_>) -> Option<Form> {
+        let indices = row(spec, 1).filter(|_| spec.constant(1).is_some_and(|it| it.shape.len() < 2))?;
+        let column =
+            |at: usize| x.margins.get(indices[at].rem_euclid(x.margins.len() as f64) as usize).cloned();
+        Some(self.form(indices.len(), column)?.with(x.link))
+    }
+
+    fn concat(&self, parts: &[&Form]) -> Option<Form> {
+        let mut margins = parts.iter().flat_map(|part| part.margins.iter());
+        self.form(parts.iter().map(|part| part.margins.len()).sum(), |_| margins.next().cloned())
+    }
+
+    fn form(&self, width: usize, column: impl FnMut(usize) -> Option<Arc<Affine>>) -> Option<Form> {
+        self.charge(width.checked_mul(COLUMN_BYTES)?)?;
+        Some(Form { margins: (0..width).map(column).collect::<Option<_>>()?, link: Link::Identity })
+    }
+
+    fn sum<'a>(
+        &self,
+        parts: impl IntoIterator<Item = (&'a Arc<Affine>, f64)>,
+        bias: f64,
+    ) -> Option<Arc<Affine>> {
+        let mut sum = Affine::constant(bias);
+        for (part, factor) in parts {
+            self.charge(part.bytes())?;
+            sum.add(part, factor);
+        }
+        Some(Arc::new(sum))
+    }
+
+    fn charge(&self, bytes: usize) -> Option<()> {
+        self.bytes_left.get().checked_sub(bytes).map(|left| self.bytes_left.set(left))
+    }
+}
+
+impl Form {
+    fn with(&self, link: Link) -> Form {
+        Form { margins: self.margins.clone(), link }
+    }
+}
+
+/// The elements of a constant input of at most two dimensions.
+fn constant(spec: &Spec<'_>, input: usize) -> Option<Vec<f64>> {
+    let tensor = spec.constant(input).filter(|tensor| tensor.shape.len() <= 2)?;
+    budget::ask(tensor.data.len()).ok()?;
+    to_f64(tensor.view()).ok()
+}
+
+/// A constant input that is the same for all rows.
+fn row(spec: &Spec<'_>, input: usize) -> Option<Vec<f64>> {
+    matches!(spec.constant(input)?.shape[..], [] | [_] | [1, _]).then(|| constant(spec, input))?
+}
+
+fn floats(spec: &Spec<'_>, name: &str, default: f64) -> Option<Vec<f64>> {
+    Some(match spec.floats(name).ok()? {
+        None | Some([]) => vec![default],
+        Some(values) => values.iter().copied().map(f64::from).collect(),
+    })
+}
