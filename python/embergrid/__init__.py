@@ -14,6 +14,7 @@ from ._async_grid import AsyncGrid, connect_async
 from ._async_map import AsyncMap
 from ._binding import AsyncBinding, Binding
 from ._comparison import Comparison, Quality
+from ._explanation import Explanation, RowExplanation
 from ._grid import Grid, connect, local
 from ._map import Map
 from ._results import Applied, Defined, Deployed, Event, Put, Rows, StoredRow, Updated
@@ -51,6 +52,7 @@ __all__ = [
     "Deployed",
     "Error",
     "Event",
+    "Explanation",
     "ExportError",
     "Grid",
     "InvalidError",
@@ -60,6 +62,7 @@ __all__ = [
     "OverloadedError",
     "Put",
     "PutAllError",
+    "RowExplanation",
     "Rows",
     "StoredRow",
     "Subscription",

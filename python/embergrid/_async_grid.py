@@ -16,8 +16,9 @@ import pyarrow as pa
 from . import _label_columns, _native, _schema, _settings
 from ._async_map import AsyncMap
 from ._binding import AsyncBinding
-from ._frames import NumpyFrame, listed, wrap
-from ._model import ModelVersion
+from ._explanation import Explanation
+from ._frames import Frame, NumpyFrame, listed, wrap
+from ._model import ModelVersion, Score
 from ._resources import Declared, Resource, documents, to_json
 from ._results import Applied, Defined, Deployed
 from ._session import AsyncioSession, Session
@@ -97,6 +98,23 @@ class AsyncGrid:
         self, model: str, frame: Any, *, score: str | Mapping[str, Any] | None = None, timezone: Zone = None
     ) -> Any:
         """See `Grid.predict`."""
+        version, rows, scores = await self._to_score(model, frame, score)
+        elements = await version.predict(self._session, rows, timezone)
+        return rows.like(pa.table({name: each.read(elements) for name, each in scores.items()}))
+
+    async def explain(self, model: str, frame: Any, *, label: Any = None, timezone: Zone = None) -> Explanation:
+        """See `Grid.explain`."""
+        version, rows, scores = await self._to_score(model, frame, None if label is None else {"score": label})
+        score, *others = scores.values()
+        if others:
+            selectors = listed(each.selector for each in scores.values())
+            raise InvalidError(f"the model `{version.name}` gives {selectors}", "choose a class with `label=`")
+        return await version.explain(self._session, score, rows, timezone)
+
+    async def _to_score(
+        self, model: str, frame: Any, score: str | Mapping[str, Any] | None
+    ) -> tuple[ModelVersion, Frame, dict[str, Score]]:
+        """Resolves the arguments of `predict`."""
         version, rows = await ModelVersion.resolve(self._session, model), wrap(frame)
         if isinstance(rows, NumpyFrame) and not set(version.features) <= set(rows.names):
             if len(rows.names) != len(version.features):
@@ -108,8 +126,7 @@ class AsyncGrid:
         if not isinstance(score, Mapping):
             bindings = await self._session.run((await self._session.client()).bindings())
             scores = {column: version.held(column, bindings) or each for column, each in scores.items()}
-        elements = await version.predict(self._session, rows, timezone)
-        return rows.like(pa.table({name: each.read(elements) for name, each in scores.items()}))
+        return version, rows, scores
 
     async def score_on_write(
         self,

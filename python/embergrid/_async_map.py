@@ -9,6 +9,7 @@ from typing import Any
 
 from . import _label_columns, _loads, _native, _updates
 from ._columns import to_table
+from ._explanation import RowExplanation, of_row
 from ._frames import Frame, listed, wrap
 from ._results import Defined, EventKind, Put, Rows, StoredRow, Updated
 from ._session import Session
@@ -117,6 +118,10 @@ class AsyncMap:
     async def get(self, key: Key, *, affinity: Key | None = None) -> StoredRow | None:
         """See `Map.get`."""
         return await self._session.run((await self._open()).get((key, affinity)))
+
+    async def explain(self, key: Key, *, affinity: Key | None = None, score: str | None = None) -> RowExplanation:
+        """See `Map.explain`."""
+        return of_row(await self._session.run((await self._open()).explain((key, affinity), score)))
 
     async def remove(self, key: Key, *, affinity: Key | None = None) -> StoredRow | None:
         """See `Map.remove`."""

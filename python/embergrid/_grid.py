@@ -9,6 +9,7 @@ from typing import Any, Literal
 from . import _settings
 from ._async_grid import AsyncGrid
 from ._binding import Binding
+from ._explanation import Explanation
 from ._map import Map
 from ._node import LocalNode
 from ._resources import Declared, Resource
@@ -168,6 +169,24 @@ class Grid:
             grid.predict("fraud", X)["fraud"]  # model.predict_proba(X)[:, 1]
         """
         return complete(self._grid.predict(model, frame, score=score, timezone=timezone))
+
+    def explain(self, model: str, frame: Any, *, label: Any = None, timezone: Zone = None) -> Explanation:
+        """Computes each feature's contribution to the score that `predict` gives, and stores nothing.
+
+        Args:
+            model: See `predict`.
+            frame: See `predict`.
+            label: The class to explain. It is required if `predict` gives several columns.
+            timezone: The zone of times that have none.
+
+        Raises:
+            InvalidError: As for `predict`. Or the model predicts only a class, or lacks reference rows that it needs.
+
+        Example::
+
+            grid.explain("fraud", X).contributions.abs().mean()  # the importance of each feature
+        """
+        return complete(self._grid.explain(model, frame, label=label, timezone=timezone))
 
     def score_on_write(
         self,

@@ -5,6 +5,7 @@ from datetime import datetime, timedelta
 from typing import Any
 
 from ._async_map import AsyncMap
+from ._explanation import RowExplanation
 from ._results import EventKind, Put, Rows, StoredRow, Updated
 from ._session import complete
 from ._subscription import Subscription
@@ -148,6 +149,20 @@ class Map:
     def get(self, key: Key, *, affinity: Key | None = None) -> StoredRow | None:
         """The row's columns and scores, with times in UTC; None if there is no such row."""
         return complete(self._rows.get(key, affinity=affinity))
+
+    def explain(self, key: Key, *, affinity: Key | None = None, score: str | None = None) -> RowExplanation:
+        """Each feature's contribution to a stored score, by the revision of the binding that computed it.
+
+        `score` names the column if the map has several scores.
+
+        Raises:
+            NotFoundError: The row or its score is absent, or that revision or its model version is gone.
+
+        Example::
+
+            payments.explain(17).features.head(3)
+        """
+        return complete(self._rows.explain(key, affinity=affinity, score=score))
 
     def remove(self, key: Key, *, affinity: Key | None = None) -> StoredRow | None:
         """Removes a row and returns it; None if there was none."""

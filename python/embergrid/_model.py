@@ -6,12 +6,12 @@ import re
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from . import _native
+from . import _explanation, _native
 from ._columns import Column, feature_kind, to_table
 from ._frames import Frame, listed
 from ._labels import canonical_label
@@ -106,10 +106,21 @@ class ModelVersion:
     async def predict(self, session: Session, frame: Frame, zone: Zone) -> pa.Table:
         """All elements of all outputs, in columns called `output[index]`."""
         client = await session.client()
+        columns, kinds = await self._encode(session, frame, zone)
+        return to_table(await session.run(client.predict(self.pinned, frame.rows, columns, kinds)))
+
+    async def explain(self, session: Session, score: Score, frame: Frame, zone: Zone) -> _explanation.Explanation:
+        client = await session.client()
+        columns, kinds = await self._encode(session, frame, zone)
+        report = await session.run(client.explain(self.pinned, score.selector, frame.rows, columns, kinds))
+        return await session.compute(lambda: _explanation.of_frame(report, frame))
+
+    async def _encode(self, session: Session, frame: Frame, zone: Zone) -> tuple[list[tuple[str, Any]], list[str]]:
+        """The columns of the features, and their types."""
         columns = await session.compute(lambda: [frame.feature(name) for name in self.features])
         kinds = await self.feature_kinds(session, columns)
         encoded = await session.compute(lambda: [(column.name, column.encode(zone)) for column in columns])
-        return to_table(await session.run(client.predict(self.pinned, frame.rows, encoded, list(kinds.values()))))
+        return encoded, list(kinds.values())
 
     async def feature_kinds(self, session: Session, columns: list[Column]) -> dict[str, str]:
         """The type for each feature's column. A prediction of no rows checks that the model takes them."""

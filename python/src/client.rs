@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use embergrid_base::{
     resource::{ApplyOptions, Json, Source, connector::ConnectorAction},
     row::Column,
@@ -199,6 +200,22 @@ impl Client {
         Call::new(async move { client.remove_model(&name, Some(version)).await })
     }
 
+    /// Gives an `Explanation` as JSON. The rows are as for `predict`.
+    fn explain(
+        &self,
+        model: String,
+        score: String,
+        rows: usize,
+        columns: Vec<(String, InputColumn)>,
+        kinds: Vec<String>,
+    ) -> Call {
+        let client = self.0.clone();
+        Call::new(async move {
+            let (schema, packed) = pack_features(rows, columns, kinds).await?;
+            Ok(Json::of(&client.explain(&model, Some(&score), &schema, packed).await?).to_string())
+        })
+    }
+
     /// Gives a column `output[index]` for each element of each output. `kinds` has the type of each column.
     fn predict(
         &self,
@@ -209,21 +226,29 @@ impl Client {
     ) -> Call {
         let client = self.0.clone();
         Call::new(async move {
-            let declared = columns
-                .iter()
-                .zip(kinds)
-                .map(|((name, _), kind)| Ok(Column::new(name, kind.parse()?).nullable()));
-            let schema = Schema::new(SchemaId(1), declared.collect::<Result<_>>()?)?;
-            let packer = Packer::new(&schema, columns)?;
-            let mut packed = Vec::with_capacity(rows);
-            for row in 0..rows {
-                packed.push(packer.pack(row).map_err(|error| error.within(format_args!("row {row}")))?);
-                tokio::task::consume_budget().await;
-            }
+            let (schema, packed) = pack_features(rows, columns, kinds).await?;
             let prediction = client.predict(&model, &schema, packed).await?;
             Ok(Vec::from_iter(prediction.outputs.iter().flat_map(elements)))
         })
     }
+}
+
+/// Packs the rows of a frame by a schema of its columns, which have the types `kinds`.
+async fn pack_features(
+    rows: usize,
+    columns: Vec<(String, InputColumn)>,
+    kinds: Vec<String>,
+) -> Result<(Schema, Vec<Bytes>)> {
+    let declared =
+        columns.iter().zip(kinds).map(|((name, _), kind)| Ok(Column::new(name, kind.parse()?).nullable()));
+    let schema = Schema::new(SchemaId(1), declared.collect::<Result<_>>()?)?;
+    let packer = Packer::new(&schema, columns)?;
+    let mut packed = Vec::with_capacity(rows);
+    for row in 0..rows {
+        packed.push(packer.pack(row).map_err(|error| error.within(format_args!("row {row}")))?);
+        tokio::task::consume_budget().await;
+    }
+    Ok((schema, packed))
 }
 
 fn elements(output: &Output) -> Vec<OutputColumn> {

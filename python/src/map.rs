@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use embergrid_base::row::Builder;
+use embergrid_base::{resource::Json, row::Builder};
 use embergrid_client::{
     Description, Error, Key, Kind, Put, Result, Row, RowRef, Scalar, Score, Subscribe, TimeUnit, Timestamp,
 };
@@ -123,6 +123,12 @@ impl Map {
     fn get(&self, key: PyKey) -> Call {
         let map = self.map.clone();
         Call::new(async move { Ok(map.get_raw(key.0).await?.map(PyRow)) })
+    }
+
+    /// Gives an `Explanation` as JSON.
+    fn explain(&self, key: PyKey, column: Option<String>) -> Call {
+        let map = self.map.clone();
+        Call::new(async move { Ok(Json::of(&map.explain(key.0, column.as_deref()).await?).to_string()) })
     }
 
     fn remove(&self, key: PyKey) -> Call {

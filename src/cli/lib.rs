@@ -20,6 +20,7 @@ mod delete;
 mod demo;
 mod execute;
 mod expect;
+mod explanation;
 mod failure;
 mod figures;
 mod get;

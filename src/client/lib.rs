@@ -14,6 +14,7 @@
 //! | change some columns | [`Map::update_all`], [`Map::execute_on_key`] |
 //! | follow changes | [`Map::subscribe`] |
 //! | score without storing | [`Map::predict`], [`Client::predict`] |
+//! | explain a score | [`Map::explain`], [`Client::explain`] |
 //! | score stored rows | [`Client::start_job`] |
 //!
 //! # Deploying a model
@@ -49,6 +50,7 @@ mod connectors;
 mod description;
 mod discovery;
 mod encode;
+mod explain;
 mod jobs;
 mod key;
 mod load;

@@ -101,15 +101,10 @@ impl Client {
         rows: &[Bytes],
         first_row: usize,
     ) -> Result<v1::PredictReply> {
-        let mut bytes = 0;
-        let fitting = rows.iter().take_while(|row| {
-            bytes += row.len();
-            bytes <= REQUEST_BYTES.max(row.len())
-        });
         let request = v1::PredictRequest {
             model: model.to_owned(),
             schemas: schema_chain(schema),
-            rows: fitting.cloned().collect(),
+            rows: fitting(rows),
             first_row: first_row as u64,
         };
         let predicted = self.call_idempotent(|channel| {
@@ -118,6 +113,16 @@ impl Client {
         });
         predicted.await
     }
+}
+
+/// The first rows, as many as fit into one request.
+pub(super) fn fitting(rows: &[Bytes]) -> Vec<Bytes> {
+    let mut bytes = 0;
+    let fitting = rows.iter().take_while(|row| {
+        bytes += row.len();
+        bytes <= REQUEST_BYTES.max(row.len())
+    });
+    fitting.cloned().collect()
 }
 
 fn append(output: &mut v1::PredictedOutput, more: v1::PredictedOutput) {

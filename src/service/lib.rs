@@ -9,7 +9,7 @@
 //! | one row | [`Service::get`], [`Service::put`], [`Service::remove`], [`Service::execute`] |
 //! | many rows | [`Bulk`], [`Service::open_session`] |
 //! | scans and changes | [`Service::query`], [`Service::count`], [`Service::subscribe`] |
-//! | models | [`Service::predict`], [`Service::infer`], [`Service::deploy`] |
+//! | models | [`Service::predict`], [`Service::infer`], [`Service::explain`], [`Service::deploy`] |
 //! | resources | [`Service::apply`], [`Service::get_resource`], [`Service::list_resources`], [`Service::delete_resource`] |
 //! | models in production | [`Service::control_rollout`], [`Service::binding_history`] |
 //! | candidates | [`Service::compare`], [`Service::backtest`] |

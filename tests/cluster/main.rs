@@ -14,6 +14,7 @@ mod context;
 mod doors;
 mod drain;
 mod durability;
+mod explain;
 mod failover;
 mod forwarding;
 mod grpc;

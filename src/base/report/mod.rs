@@ -2,4 +2,5 @@
 
 pub mod comparison;
 pub mod drift;
+pub mod explanation;
 pub mod history;

@@ -10,6 +10,7 @@ use embergrid_base::{
 
 mod create;
 mod drop;
+mod explain;
 mod export;
 mod features;
 mod forget;
@@ -40,6 +41,7 @@ enum Command {
     Size(size::Size),
     Put(put::Put),
     Get(get::Get),
+    Explain(explain::Explain),
     Features(features::Features),
     Forget(forget::Forget),
     Remove(remove::Remove),
@@ -60,6 +62,7 @@ impl Map {
             Command::Features(command) => command.run(context).await,
             Command::Forget(command) => command.run(context).await,
             Command::Get(command) => command.run(context).await,
+            Command::Explain(command) => command.run(context).await,
             Command::Remove(command) => command.run(context).await,
             Command::Load(command) => command.run(context).await,
             Command::Update(command) => command.run(context).await,

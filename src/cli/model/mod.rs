@@ -9,6 +9,7 @@ mod alias;
 mod bench;
 mod contents;
 mod deploy;
+mod explain;
 mod input;
 mod list;
 mod local;
@@ -37,6 +38,7 @@ enum Command {
     Show(show::Show),
     Alias(alias::Alias),
     Remove(remove::Remove),
+    Explain(explain::Explain),
     Verify(verify::Verify),
     Run(run::Run),
     Bench(bench::Bench),
@@ -53,6 +55,7 @@ impl Model {
             },
             Command::Alias(command) => context.block_on(command.run(context)),
             Command::Remove(command) => context.block_on(command.run(context)),
+            Command::Explain(command) => context.block_on(command.run(context)),
             Command::Verify(command) => command.run(context),
             Command::Run(command) => command.run(context),
             Command::Bench(command) => command.run(context),

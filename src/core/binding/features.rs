@@ -1,5 +1,7 @@
 //! A batch of rows in the form that models take.
 
+use std::ops::Range;
+
 use serde::{Deserialize, Serialize};
 
 use super::Compiled;
@@ -73,6 +75,12 @@ impl Features {
         self.truncate(0);
     }
 
+    /// The size of its largest row: 8 bytes for each element, and the bytes of its texts.
+    pub fn max_row_bytes(&self) -> usize {
+        let bytes = |row| self.inputs.iter().map(|input| input.row_bytes(row)).sum();
+        (0..self.rows).map(bytes).max().unwrap_or(0)
+    }
+
     /// Keeps the first `rows` rows.
     pub(super) fn truncate(&mut self, rows: usize) {
         self.rows = rows;
@@ -103,6 +111,51 @@ impl Matrix {
             | Matrix::Bool { columns, .. }
             | Matrix::Str { columns, .. } => *columns,
         }
+    }
+
+    /// All elements as numbers; NaN for texts.
+    pub fn numbers(&self) -> Vec<f64> {
+        match self {
+            Matrix::F32 { data, .. } => data.iter().copied().map(f64::from).collect(),
+            Matrix::F64 { data, .. } => data.clone(),
+            Matrix::I64 { data, .. } => data.iter().map(|number| *number as f64).collect(),
+            Matrix::I32 { data, .. } => data.iter().copied().map(f64::from).collect(),
+            Matrix::Bool { data, .. } => data.iter().copied().map(f64::from).collect(),
+            Matrix::Str { data, .. } => vec![f64::NAN; data.len()],
+        }
+    }
+
+    /// Appends elements of another matrix, which must have the same type.
+    pub(super) fn extend_from(&mut self, other: &Matrix, range: Range<usize>) {
+        match (self, other) {
+            (Matrix::F32 { data, .. }, Matrix::F32 { data: from, .. }) => {
+                data.extend_from_slice(&from[range])
+            }
+            (Matrix::F64 { data, .. }, Matrix::F64 { data: from, .. }) => {
+                data.extend_from_slice(&from[range])
+            }
+            (Matrix::I64 { data, .. }, Matrix::I64 { data: from, .. }) => {
+                data.extend_from_slice(&from[range])
+            }
+            (Matrix::I32 { data, .. }, Matrix::I32 { data: from, .. }) => {
+                data.extend_from_slice(&from[range])
+            }
+            (Matrix::Bool { data, .. }, Matrix::Bool { data: from, .. }) => {
+                data.extend_from_slice(&from[range])
+            }
+            (Matrix::Str { data, .. }, Matrix::Str { data: from, .. }) => {
+                data.extend_from_slice(&from[range])
+            }
+            _ => debug_assert!(false, "the matrices differ in type"),
+        }
+    }
+
+    fn row_bytes(&self, row: usize) -> usize {
+        let texts = match self {
+            Matrix::Str { columns, data } => data[row * columns..][..*columns].iter().map(String::len).sum(),
+            _ => 0,
+        };
+        self.columns() * size_of::<f64>() + texts
     }
 
     fn truncate(&mut self, rows: usize) {

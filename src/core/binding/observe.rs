@@ -10,10 +10,7 @@ use super::{
     cast::{Element, is_nan},
     compiled::Source,
 };
-use crate::{
-    catalog::ElementKind,
-    expr::{self, StepBudget},
-};
+use crate::{catalog::ElementKind, expr::StepBudget};
 use embergrid_base::{
     row::{RowRef, Scalar},
     types::Key,
@@ -59,13 +56,8 @@ fn read(
     steps: &StepBudget,
     convert: Convert,
 ) -> Option<Observation> {
-    match source {
-        Source::Column(column) | Source::Vector { column, .. } => convert(row.value(*column)),
-        Source::Expression(expression) => {
-            convert(expression.eval(&expr::Source::row(*row, key.payload(), steps)).ok()?.scalar())
-        }
-        Source::Category { of, .. } => read(of, row, key, steps, coded),
-    }
+    let convert = if matches!(source, Source::Category { .. }) { coded } else { convert };
+    source.read(row, key, steps, convert)?
 }
 
 fn number(value: Scalar<'_>) -> Option<Observation> {

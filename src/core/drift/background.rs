@@ -41,15 +41,7 @@ impl Background {
 
 /// Adds the finite elements of one row to their sums and counts.
 fn add(sums: &mut [(f64, f64)], row: &Matrix) {
-    for (at, (sum, count)) in sums.iter_mut().enumerate() {
-        let number = match row {
-            Matrix::F32 { data, .. } => data[at].into(),
-            Matrix::F64 { data, .. } => data[at],
-            Matrix::I64 { data, .. } => data[at] as f64,
-            Matrix::I32 { data, .. } => data[at].into(),
-            Matrix::Bool { data, .. } => data[at].into(),
-            Matrix::Str { .. } => return,
-        };
+    for ((sum, count), number) in sums.iter_mut().zip(row.numbers()) {
         if f64::is_finite(number) {
             *sum += number;
             *count += 1.0;

@@ -60,7 +60,7 @@ impl InferenceQueue {
 
     /// Queues and runs `work`, whose inputs take `bytes`. Dropping the future cancels it unless it has
     /// started.
-    async fn run<T: Send + 'static>(
+    pub(super) async fn run<T: Send + 'static>(
         &self,
         runtime: &Handle,
         bytes: usize,

@@ -102,7 +102,12 @@ impl<T> Batch<T> {
 }
 
 /// Scores of the rows `rows` of `features`, in order.
-fn run(loaded: &Loaded, binding: &Compiled, features: &Features, rows: Range<usize>) -> Result<Vec<Scores>> {
+pub(super) fn run(
+    loaded: &Loaded,
+    binding: &Compiled,
+    features: &Features,
+    rows: Range<usize>,
+) -> Result<Vec<Scores>> {
     let place = || {
         let model = format!("model {}@{}", binding.model.name, binding.model.version);
         if binding.is_bound() { format!("{model} of binding {}", binding.name) } else { model }

@@ -5,6 +5,7 @@
 
 mod backend;
 mod batch;
+mod explainer;
 mod halves;
 mod inherit;
 mod kind;
@@ -15,6 +16,7 @@ mod signature;
 
 pub use backend::options_for;
 pub use batch::{Batch, Batcher};
+pub use explainer::Explainer;
 pub use kind::{format_of, kind_of};
 pub use models::{Loaded, Models};
 pub use names::find_feature;

@@ -6,7 +6,7 @@ use futures_util::{TryStreamExt, stream::MapErr};
 use tonic::{Request, Status, Streaming, codegen::BoxStream};
 
 use super::{
-    frames,
+    explain, frames,
     methods::Methods,
     predict, query,
     response::{Adapter, Reply, accept},
@@ -41,6 +41,8 @@ pub(super) fn methods() -> Methods {
         .unary("Forget", |adapter, request| adapter.forget(request))
         .server_streaming("Subscribe", |adapter, request| adapter.subscribe(request))
         .hot_unary("Predict", |adapter, request| adapter.predict(request))
+        .unary("Explain", |adapter, request| adapter.explain(request))
+        .unary("ExplainRow", |adapter, request| adapter.explain_row(request))
         .server_streaming("WatchTopology", |adapter, request| adapter.watch_topology(request))
 }
 
@@ -105,6 +107,16 @@ impl Grid for Adapter {
     async fn predict(&self, request: Request<v1::PredictRequest>) -> Reply<v1::PredictReply> {
         let (caller, request) = accept(request)?;
         self.reply(&caller, predict::answer(&self.service, &caller, request).await)
+    }
+
+    async fn explain(&self, request: Request<v1::ExplainRequest>) -> Reply<v1::ExplainReply> {
+        let (caller, request) = accept(request)?;
+        self.reply(&caller, explain::rows(&self.service, &caller, request).await)
+    }
+
+    async fn explain_row(&self, request: Request<v1::ExplainRowRequest>) -> Reply<v1::ExplainReply> {
+        let (caller, request) = accept(request)?;
+        self.reply(&caller, explain::row(&self.service, &caller, request).await)
     }
 
     async fn watch_topology(

@@ -2,6 +2,7 @@
 
 mod admin;
 mod deploy;
+mod explain;
 mod footprint;
 mod frames;
 mod grid;

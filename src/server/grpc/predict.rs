@@ -1,6 +1,11 @@
 //! The call `Predict`: scores of rows that are not stored.
 
-use embergrid_base::types::{Error, Result};
+use std::sync::Arc;
+
+use embergrid_base::{
+    row::Schema,
+    types::{Error, Result},
+};
 use embergrid_client::wire::{present_schema, v1};
 use embergrid_core::{
     binding::ScoreValue,
@@ -17,14 +22,7 @@ pub(super) async fn answer(
     request: v1::PredictRequest,
 ) -> Result<v1::PredictReply> {
     let version = service.model_to_predict(caller, &request.model)?;
-    if request.schemas.iter().map(|schema| schema.columns.len()).sum::<usize>() > MAX_SCHEMA_COLUMNS {
-        return Err(Error::invalid(format!(
-            "the schema and its ancestors have over {MAX_SCHEMA_COLUMNS} columns"
-        ))
-        .hint("pack the rows by a schema of the features alone"));
-    }
-    let schema = present_schema(&request.schemas).map_err(|error| Error::invalid(error.message))?;
-    let schema = schema.ok_or_else(|| Error::invalid("the request has no schema"))?;
+    let schema = schema_of(&request.schemas)?;
     let scored = service.predict(caller, &version, schema, request.rows, request.first_row).await?;
     let mut outputs: Vec<_> = version.outputs.iter().map(empty).collect();
     for scores in &scored {
@@ -34,6 +32,18 @@ pub(super) async fn answer(
         }
     }
     Ok(v1::PredictReply { version: version.version, rows: scored.len() as u32, outputs })
+}
+
+/// Decodes the schema of a request's rows, which comes after its ancestors.
+pub(super) fn schema_of(schemas: &[v1::Schema]) -> Result<Arc<Schema>> {
+    if schemas.iter().map(|schema| schema.columns.len()).sum::<usize>() > MAX_SCHEMA_COLUMNS {
+        return Err(Error::invalid(format!(
+            "the schema and its ancestors have over {MAX_SCHEMA_COLUMNS} columns"
+        ))
+        .hint("pack the rows by a schema of the features alone"));
+    }
+    let schema = present_schema(schemas).map_err(|error| Error::invalid(error.message))?;
+    schema.ok_or_else(|| Error::invalid("the request has no schema"))
 }
 
 fn empty(output: &OutputSignature) -> v1::PredictedOutput {

@@ -17,6 +17,7 @@ use super::{
 };
 use embergrid_base::report::{
     comparison::{BacktestOptions, Comparison},
+    explanation::Explanation,
     history::BindingHistory,
 };
 use embergrid_base::types::{Error, JobId, Result, shown_name};
@@ -89,6 +90,7 @@ pub(super) fn request_schemas(generator: &mut SchemaGenerator) {
 /// Registers the schemas of the responses.
 pub(super) fn response_schemas(generator: &mut SchemaGenerator) {
     generator.subschema_for::<ClusterStatus>();
+    generator.subschema_for::<Explanation>();
     generator.subschema_for::<JobList>();
     generator.subschema_for::<Comparison>();
     generator.subschema_for::<RotatedToken>();

@@ -14,6 +14,7 @@ mod decode;
 mod encode;
 mod error;
 mod events;
+mod explain;
 mod health;
 mod inference;
 mod json;
@@ -46,6 +47,7 @@ pub(super) use self::{decode::MAX_BATCH_ROWS, table::table};
 pub(super) use self::{
     error::Refusal,
     health::{live, not_ready, not_started, why_not_ready},
+    predict::{Packed, pack_batch},
 };
 use super::authentication::Authenticator;
 use embergrid_base::types::{Error, Result};

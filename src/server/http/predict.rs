@@ -24,20 +24,18 @@ use embergrid_core::{
     catalog::{InputSignature, ModelVersion},
 };
 use embergrid_node::runtime::ReceiveShare;
-use embergrid_service::offload::offload;
-use embergrid_service::reservation::{FREE_BYTES, charged};
+use embergrid_service::{
+    Service,
+    offload::offload,
+    reservation::{FREE_BYTES, charged},
+};
 
 /// The most rows that are offered to one run.
-const RUN_ROWS: usize = 4_096;
+pub(super) const RUN_ROWS: usize = 4_096;
 
 pub(super) async fn predict(call: Call) -> Result<Response> {
-    let grid = call.service.grid();
     let model = call.service.model_to_predict(&call.caller, call.segment("model"))?;
-    let (body, version, budget) = (call.batch_body().await?, model.clone(), grid.receive_budget().clone());
-    let packing = offload(body.len(), move || {
-        decode::batch(&body, |texts| pack(&version, texts, budget.share().with_allowance(FREE_BYTES)))
-    });
-    let Packed { schema, rows, memory } = packing.await?;
+    let Packed { schema, rows, memory } = pack_batch(&call.service, &model, call.batch_body().await?).await?;
     let (mut page, mut done) = (Page::default(), 0);
     while done < rows.len() {
         let part = rows[done..].iter().take(RUN_ROWS).cloned().collect();
@@ -53,11 +51,21 @@ pub(super) async fn predict(call: Call) -> Result<Response> {
     Ok(encode::response(charged([head.as_bytes(), page.as_first(), b"]}"].concat(), memory).into()))
 }
 
-struct Packed {
-    schema: Arc<Schema>,
-    rows: Vec<Bytes>,
+/// Rows of features, with the schema that was inferred for them.
+pub(crate) struct Packed {
+    pub(crate) schema: Arc<Schema>,
+    pub(crate) rows: Vec<Bytes>,
     /// Accounts for rows and responses, which may be far longer than the request.
-    memory: ReceiveShare,
+    pub(crate) memory: ReceiveShare,
+}
+
+/// Packs a JSON array of rows for a model.
+pub(crate) async fn pack_batch(service: &Service, model: &Arc<ModelVersion>, body: Bytes) -> Result<Packed> {
+    let (model, budget) = (model.clone(), service.grid().receive_budget().clone());
+    let packing = offload(body.len(), move || {
+        decode::batch(&body, |texts| pack(&model, texts, budget.share().with_allowance(FREE_BYTES)))
+    });
+    packing.await
 }
 
 /// Members that are not features are ignored.

@@ -132,7 +132,7 @@ pub(super) async fn set_ttl(call: Call) -> Result<Response> {
     respond(&keyed(&key, json!({ "version": outcome.version })))
 }
 
-fn locate(call: &Call) -> Result<(Arc<MapView>, Key)> {
+pub(super) fn locate(call: &Call) -> Result<(Arc<MapView>, Key)> {
     let map = call.map()?;
     let key = Key::parse(call.segment("key"), map.map.key_kind, call.text("affinity"))?;
     Ok((map, key))

@@ -3,8 +3,8 @@
 use std::sync::LazyLock;
 
 use super::{
-    admin, batch, bindings, comparison, connectors, events, health, inference, models, openapi, predict,
-    query, resources,
+    admin, batch, bindings, comparison, connectors, events, explain, health, inference, models, openapi,
+    predict, query, resources,
     route::{Need::*, Route},
     rows,
 };
@@ -67,6 +67,10 @@ fn one_row() -> Vec<Route> {
             .query(&["affinity", "time_unit"])
             .takes("Row")
             .gives(200, "Stored"),
+        Route::new("GET explanation", "/v1/maps/{map}/rows/{key}/explain", Read, explain::row)
+            .says("Each feature's contribution to the row's score, by the revision that scored it.")
+            .query(&["affinity", "score"])
+            .gives(200, "Explanation"),
         Route::new("GET features", "/v1/maps/{map}/features/{entity}", Read, rows::features)
             .says("The rolling features of an entity, or the context windows of another: what its next event would get.")
             .query(&["at", "entity"])
@@ -192,6 +196,11 @@ fn deployed_models() -> Vec<Route> {
             .says("Scores a batch of rows, and stores nothing.")
             .takes("Features")
             .gives(200, "Predictions"),
+        Route::new("POST explain", "/v1/models/{model}/explain", Predict, explain::rows)
+            .says("Each feature's contribution to a score, for a batch of rows. Nothing is stored.")
+            .query(&["score"])
+            .takes("Features")
+            .gives(200, "Explanation"),
         Route::new("POST version", "/v1/models/{model}/versions", Deploy, models::deploy)
             .says("Deploys a version from its files.")
             .query(&["version", "alias", "reference", "trained_until"])

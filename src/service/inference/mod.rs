@@ -2,6 +2,7 @@
 //!
 //! Tensors reach the model unchanged. Feature names, null policies and category lists apply only to rows.
 
+mod explain;
 mod metadata;
 mod predict;
 mod repository;

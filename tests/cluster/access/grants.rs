@@ -73,6 +73,16 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
             "reader both",
         ),
         (
+            "Grid/ExplainRow",
+            v1::ExplainRowRequest { map: map(), ..Default::default() }.encode_to_vec(),
+            "reader both",
+        ),
+        (
+            "Grid/Explain",
+            v1::ExplainRequest { model: model(), ..Default::default() }.encode_to_vec(),
+            "predictor deployer",
+        ),
+        (
             "Grid/Predict",
             v1::PredictRequest { model: format!("{MODEL}@1"), ..Default::default() }.encode_to_vec(),
             "predictor deployer",

@@ -1,0 +1,43 @@
+//! Explanations as text: one table for each row, with the largest contributions first.
+
+use serde_json::Value;
+
+use crate::{failure::Result, output::Output, table::Table};
+use embergrid_base::{
+    report::explanation::{Explanation, RowExplanation, ScoredBy},
+    types::shown_name,
+};
+
+pub(super) fn print(output: Output, explanation: &Explanation) -> Result {
+    let rows: Vec<String> = explanation.rows.iter().map(|row| text(explanation, row)).collect();
+    Ok(output.answer(explanation, rows.join("\n\n"))?)
+}
+
+fn text(explanation: &Explanation, row: &RowExplanation) -> String {
+    let Explanation { model, model_version, output, scored_by, method, unit, features, .. } = explanation;
+    let (name, origin) = match scored_by {
+        Some(ScoredBy { binding, revision, column }) => {
+            (column, format!(", revision {revision} of {binding}"))
+        }
+        None => (output, String::new()),
+    };
+    let mut lines: Vec<_> = features.iter().zip(&row.values).zip(&row.contributions).collect();
+    lines.sort_by(|(_, a), (_, b)| b.abs().total_cmp(&a.abs()));
+    let mut table = Table::new(["FEATURE", "VALUE", "CONTRIBUTION"]);
+    for ((feature, value), contribution) in lines {
+        table.row([feature.clone(), shown(value), format!("{contribution:+.6}")]);
+    }
+    let (score, base, total) = (row.score as f32, row.base, row.base + row.contributions.iter().sum::<f64>());
+    format!(
+        "{name} = {score} by {model}@{model_version}{origin}\n\
+         {unit} {total:.6} = base {base:.6} + contributions ({method})\n\n{table}"
+    )
+}
+
+fn shown(value: &Value) -> String {
+    match value {
+        Value::String(text) => shown_name(text),
+        Value::Array(elements) => format!("[{} numbers]", elements.len()),
+        other => other.to_string(),
+    }
+}

@@ -1,0 +1,31 @@
+//! `embergrid map explain`
+
+use clap::Args;
+
+use crate::{context::Context, explanation, failure::Result};
+use embergrid_base::types::Key;
+
+/// Show each feature's contribution to the score of a stored row, by the revision that scored it.
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  embergrid map explain payments 17 --affinity c-4")]
+pub(super) struct Explain {
+    /// The map's name.
+    map: String,
+    /// The row's key.
+    #[arg(allow_hyphen_values = true)]
+    key: String,
+    /// The affinity that the row was written with; it is part of the key.
+    #[arg(long)]
+    affinity: Option<String>,
+    /// The score column, if the map has several.
+    #[arg(long, value_name = "COLUMN")]
+    score: Option<String>,
+}
+
+impl Explain {
+    pub(super) async fn run(self, context: &Context) -> Result {
+        let map = context.map(&self.map).await?;
+        let key = Key::parse(&self.key, map.description().key_kind, self.affinity.as_deref())?;
+        explanation::print(context.output, &map.explain(key, self.score.as_deref()).await?)
+    }
+}

@@ -1,0 +1,35 @@
+//! `embergrid model explain`
+
+use clap::Args;
+
+use crate::{context::Context, explanation, failure::Result};
+use embergrid_base::{row::parse_json, types::Error};
+
+/// Show each feature's contribution to a deployed model's score for a row that is not stored.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Example:\n  embergrid model explain fraud@champion '{\"amount\": 120.0, \"country\": null}'"
+)]
+pub(super) struct Explain {
+    /// `NAME@ALIAS`, `NAME@VERSION`, or `NAME` for the highest version.
+    model: String,
+    /// A JSON object with every feature.
+    row: String,
+    /// The score as a binding names it, such as `probabilities.fraud` [default: the only one; of two classes, the second].
+    #[arg(long, value_name = "OUTPUT")]
+    score: Option<String>,
+}
+
+impl Explain {
+    pub(super) async fn run(self, context: &Context) -> Result {
+        let row = parse_json(self.row.as_bytes()).map_err(|error| {
+            Error::invalid(format!("the row is not a JSON object: {error}"))
+                .hint(r#"write it as '{"amount": 120.0}'"#)
+        })?;
+        let client = context.connect().await?;
+        explanation::print(
+            context.output,
+            &client.explain_json(&self.model, self.score.as_deref(), &row).await?,
+        )
+    }
+}

@@ -1,0 +1,89 @@
+//! Explanations: the contribution of each feature to a score.
+
+use bytes::Bytes;
+
+use super::{Client, IntoKey, Map, channel, predict::fitting};
+use crate::wire::{schema_chain, v1};
+use embergrid_base::{
+    report::explanation::Explanation,
+    resource::Json,
+    row::Schema,
+    types::{Error, Result},
+};
+
+impl Map {
+    /// Explains a score of a stored row, with the revision of the binding that computed it. `column` may be left out if the map has
+    /// only one score that is a float. It requires the grant `read`.
+    ///
+    /// # Errors
+    /// `not_found` if the row or its score is absent, or if that revision or its model version is gone. `invalid` if the model needs
+    /// reference rows and was deployed without.
+    pub async fn explain(&self, key: impl IntoKey, column: Option<&str>) -> Result<Explanation> {
+        let payload = v1::key::Payload::Packed(Bytes::copy_from_slice(key.into_key()?.packed()));
+        let key = Some(v1::Key { payload: Some(payload), affinity: None });
+        let request = v1::ExplainRowRequest { map: self.name(), key, score: column.map(str::to_owned) };
+        let reply = self.client().call_idempotent(|channel| {
+            let request = request.clone();
+            async move { channel::grid(channel).explain_row(request).await }
+        });
+        Json::parse_str(&reply.await?.json)
+    }
+}
+
+impl Client {
+    /// Explains a score for packed rows that are not stored. Models, rows, errors and the grant are as in [`Client::predict`].
+    ///
+    /// `score` is named as in a binding, such as `probabilities.fraud`. The default is the model's only score; with two classes, the
+    /// probability of the second.
+    pub async fn explain(
+        &self,
+        model: &str,
+        score: Option<&str>,
+        schema: &Schema,
+        rows: impl IntoIterator<Item = impl Into<Bytes>>,
+    ) -> Result<Explanation> {
+        let rows: Vec<Bytes> = rows.into_iter().map(Into::into).collect();
+        let part = |model: &str, rows: &[Bytes], first_row: usize| v1::ExplainRequest {
+            schemas: schema_chain(schema),
+            rows: fitting(rows),
+            first_row: first_row as u64,
+            ..request(model, score)
+        };
+        let mut all = self.send_explain(part(model, &rows, 0)).await?;
+        // A slow model takes few rows at a time: larger requests would mostly be sent twice.
+        let (pinned, most) = (format!("{}@{}", all.model, all.model_version), 2 * all.rows.len());
+        while all.rows.len() < rows.len() {
+            let done = all.rows.len();
+            let next =
+                self.send_explain(part(&pinned, &rows[done..rows.len().min(done + most)], done)).await?;
+            if next.rows.is_empty() {
+                return Err(Error::internal("the node has explained no row"));
+            }
+            all.rows.extend(next.rows);
+        }
+        Ok(all)
+    }
+
+    /// Like [`Client::explain`], for one JSON object that names every feature.
+    pub async fn explain_json(
+        &self,
+        model: &str,
+        score: Option<&str>,
+        row: &serde_json::Map<String, serde_json::Value>,
+    ) -> Result<Explanation> {
+        let json_rows = Some(serde_json::json!([row]).to_string());
+        self.send_explain(v1::ExplainRequest { json_rows, ..request(model, score) }).await
+    }
+
+    async fn send_explain(&self, request: v1::ExplainRequest) -> Result<Explanation> {
+        let reply = self.call_idempotent(|channel| {
+            let request = request.clone();
+            async move { channel::grid(channel).explain(request).await }
+        });
+        Json::parse_str(&reply.await?.json)
+    }
+}
+
+fn request(model: &str, score: Option<&str>) -> v1::ExplainRequest {
+    v1::ExplainRequest { model: model.to_owned(), score: score.map(str::to_owned), ..Default::default() }
+}

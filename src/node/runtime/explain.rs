@@ -1,0 +1,163 @@
+//! Explanations on request. They wait in the [inference queue](super::inference), so they delay no write.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::grid::Grid;
+use crate::scoring::{Explainer, Models};
+use embergrid_base::{
+    report::explanation::{Explanation, ScoredBy},
+    row::{RowRef, Schema},
+    types::{Error, Key, Result},
+};
+use embergrid_core::{
+    binding::{Compiled, OutputPlan, compile, explained_column},
+    catalog::{Binding, Catalog, ModelVersion},
+    partition::MapView,
+    store::{Lineage, Record},
+};
+
+/// A run starts no further row after this time, or once it has answered this many input elements.
+const RUN_US: u64 = 250_000;
+const RUN_ELEMENTS: usize = 1 << 14;
+/// The longest expected time for one row, which cannot be interrupted.
+const MAX_ROW_US: u64 = 120_000_000;
+/// The difference between a stored score and its recomputation that rounding explains; relative for scores above 1.
+const ROUNDING: f64 = 1e-3;
+
+/// Rows that are not stored, and the score to explain for them.
+#[derive(Debug)]
+pub struct RowsToExplain {
+    /// The score as a binding names it. See [`OutputPlan::explained`] for the default.
+    pub output: Option<String>,
+    /// Each feature is read from the column of its name.
+    pub schema: Arc<Schema>,
+    /// Packed by the schema.
+    pub rows: Vec<Bytes>,
+    /// The number of the first row in errors.
+    pub first_row: u64,
+}
+
+impl Grid {
+    /// Explains a prefix of the rows: as many as fit into one run, and at least one. A row that cannot be explained fails the call.
+    pub async fn explain(&self, version: Arc<ModelVersion>, request: RowsToExplain) -> Result<Explanation> {
+        let RowsToExplain { output, schema, rows, first_row } = request;
+        let bytes = rows.iter().map(|row| size_of::<Bytes>() + row.len()).sum();
+        let shared = self.inner.shared.clone();
+        let run = move || {
+            let score = OutputPlan::explained(&version, output.as_deref())?;
+            let (explainer, mut report) =
+                begin(&shared.models, &version, &Compiled::unbound(&schema, &version)?, score)?;
+            let width: usize = version.inputs.iter().map(|input| input.width).sum();
+            // Only expressions read the key, and the plan has none.
+            let (key, end_us) = (Key::from(0), shared.clock.mono_us() + RUN_US);
+            for (at, row) in (0..).zip(&rows) {
+                let in_row =
+                    |error: Error| error.within(format_args!("row {}", first_row.saturating_add(at)));
+                let explained = RowRef::new(&schema, row).and_then(|row| explainer.explain(&row, &key));
+                report.rows.push(explained.map_err(in_row)?);
+                if report.rows.len() * width >= RUN_ELEMENTS || shared.clock.mono_us() >= end_us {
+                    break;
+                }
+            }
+            Ok(report)
+        };
+        self.inner.inference.run(&self.inner.shared.runtime, bytes, run).await
+    }
+
+    /// Explains the score in a column of a stored row, by default its only one, with the revision that computed it.
+    ///
+    /// # Errors
+    /// `not_found` if the row lacks the score, or if that revision or its model version is gone. `conflict` if the row's inputs no
+    /// longer give the stored score.
+    pub async fn explain_record(
+        &self,
+        map: Arc<MapView>,
+        record: Record,
+        column: Option<String>,
+    ) -> Result<Explanation> {
+        let (shared, catalog, bytes) = (self.inner.shared.clone(), self.catalog(), record.value().len());
+        let run = move || explain_record(&shared.models, &catalog, &map, &record, column.as_deref());
+        self.inner.inference.run(&self.inner.shared.runtime, bytes, run).await
+    }
+}
+
+fn explain_record(
+    models: &Models,
+    catalog: &Catalog,
+    map: &MapView,
+    record: &Record,
+    column: Option<&str>,
+) -> Result<Explanation> {
+    let schema = map.map.schema();
+    let schema = schema
+        .ok_or_else(|| Error::invalid(format!("the map `{}` is plain: it has no scores", map.map.name)))?;
+    let (present, score) = explained_column(map.bindings.iter().map(Arc::as_ref), schema, column)?;
+    let (row, column) = (RowRef::trusted(schema, record.value())?, &schema.columns()[score.column].name);
+    let rescore = format!(
+        "`embergrid job score {} --binding {}` scores rows with the present revision",
+        map.map.name, present.name
+    );
+    let stored = row.value(score.column).as_f64().ok_or_else(|| {
+        Error::not_found(format!("the score `{column}` of this row is null"))
+            .hint("`embergrid map get` says why")
+    })?;
+    let binding = scoring_revision(catalog, present, record).map_err(|error| {
+        error.within(format_args!("the revision that scored `{column}` is gone")).hint(rescore.clone())
+    })?;
+    let version = catalog.model_of(&binding)?.ok_or_else(|| Error::internal("a score has no model"))?;
+    let compiled = compile(&binding, &map.map, version)?;
+    let (explainer, report) =
+        begin(models, version, &compiled, compiled.explained_score(schema, Some(column))?)?;
+    let explained = explainer.explain(&row, &Key::from_packed(record.key())?)?;
+    if (explained.score - stored).abs() > ROUNDING * stored.abs().max(1.0) {
+        let message = format!("the row's inputs now give {}, but `{column}` is {stored}", explained.score);
+        return Err(Error::conflict(message).hint(rescore));
+    }
+    let scored_by =
+        ScoredBy { binding: binding.name.clone(), revision: binding.revision, column: column.clone() };
+    Ok(Explanation { scored_by: Some(scored_by), rows: vec![explained], ..report })
+}
+
+/// The revision of a binding that the lineage of a row names.
+fn scoring_revision(catalog: &Catalog, present: &Compiled, record: &Record) -> Result<Binding> {
+    let revision = |from: Lineage<'_>| match catalog.binding_at(&present.name, from.revision) {
+        Ok(binding) => (binding.id == from.binding).then_some(Ok(binding)),
+        Err(error) => present.has_had(from.binding).then_some(Err(error)),
+    };
+    let found = record.lineage().filter(|from| !from.is_refused()).find_map(revision);
+    found.unwrap_or_else(|| {
+        Err(Error::not_found(format!("it is not in the history of the binding `{}`", present.name)))
+    })
+}
+
+/// An explainer, and its report without rows.
+fn begin(
+    models: &Models,
+    version: &ModelVersion,
+    binding: &Compiled,
+    score: OutputPlan,
+) -> Result<(Explainer, Explanation)> {
+    let explainer = Explainer::new(models, version, binding, score)?;
+    let (method, cost_us) = (explainer.method(), explainer.cost_us());
+    if cost_us > MAX_ROW_US {
+        let [expected, limit] = [cost_us, MAX_ROW_US].map(|us| us / 1_000_000);
+        return Err(Error::invalid(format!(
+            "explaining one row would take about {expected} s, over the limit of {limit} s"
+        ))
+        .hint("explain this model in its own library, or give it fewer features"));
+    }
+    let report = Explanation {
+        model: version.name.clone(),
+        model_version: version.version,
+        output: score.quantity(version).to_string(),
+        scored_by: None,
+        method,
+        estimated: method.is_estimated(),
+        unit: method.unit(),
+        features: binding.feature_names().map(str::to_owned).collect(),
+        rows: Vec::new(),
+    };
+    Ok((explainer, report))
+}

@@ -1,0 +1,43 @@
+//! The calls `Explain` and `ExplainRow`.
+
+use super::{grid::open_map, predict::schema_of};
+use crate::http::{Packed, pack_batch};
+use embergrid_base::{report::explanation::Explanation, resource::Json, types::Result};
+use embergrid_client::wire::v1;
+use embergrid_core::catalog::Action;
+use embergrid_node::runtime::RowsToExplain;
+use embergrid_service::{Caller, Service, offload::offload};
+
+pub(super) async fn rows(
+    service: &Service,
+    caller: &Caller,
+    request: v1::ExplainRequest,
+) -> Result<v1::ExplainReply> {
+    let version = service.model_to_explain(caller, &request.model)?;
+    let (schema, rows, _memory) = match request.json_rows {
+        Some(text) => {
+            let Packed { schema, rows, memory } = pack_batch(service, &version, text.into()).await?;
+            (schema, rows, Some(memory))
+        }
+        None => (schema_of(&request.schemas)?, request.rows, None),
+    };
+    let rows = RowsToExplain { output: request.score, schema, rows, first_row: request.first_row };
+    reply(service.explain(caller, &version, rows).await?).await
+}
+
+pub(super) async fn row(
+    service: &Service,
+    caller: &Caller,
+    request: v1::ExplainRowRequest,
+) -> Result<v1::ExplainReply> {
+    let map = open_map(service, caller, "Grid/ExplainRow", Action::Read, &request.map)?;
+    let key = embergrid_service::rows::key(request.key)?;
+    reply(service.explain_row(caller, &map, &key, request.score).await?).await
+}
+
+async fn reply(explanation: Explanation) -> Result<v1::ExplainReply> {
+    offload(explanation.approximate_bytes(), move || {
+        Ok(v1::ExplainReply { json: Json::of(&explanation).to_string() })
+    })
+    .await
+}

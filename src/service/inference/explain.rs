@@ -1,0 +1,46 @@
+//! Explains the scores of stored rows, and of rows that the caller brings.
+
+use std::sync::Arc;
+
+use crate::{Caller, Service, model_of};
+use embergrid_base::{
+    report::explanation::Explanation,
+    types::{Key, Result},
+};
+use embergrid_core::{
+    catalog::{Action, ModelVersion},
+    partition::MapView,
+};
+use embergrid_node::runtime::RowsToExplain;
+
+impl Service {
+    /// Selects a version for [`explain`](Self::explain) by `name`, `name@alias` or `name@1`.
+    pub fn model_to_explain(&self, caller: &Caller, reference: &str) -> Result<Arc<ModelVersion>> {
+        caller.check("Grid/Explain", Action::Predict(model_of(reference)))?;
+        self.grid.catalog().select_model(reference).cloned()
+    }
+
+    /// Explains rows that are not stored. It may explain only a prefix of them: call it again with the rest.
+    pub async fn explain(
+        &self,
+        caller: &Caller,
+        model: &Arc<ModelVersion>,
+        rows: RowsToExplain,
+    ) -> Result<Explanation> {
+        caller.check("Grid/Explain", Action::Predict(&model.name))?;
+        self.grid.explain(model.clone(), rows).await
+    }
+
+    /// Explains the score in a column of a stored row, by default its only one, with the revision that computed it.
+    pub async fn explain_row(
+        &self,
+        caller: &Caller,
+        map: &Arc<MapView>,
+        key: &Key,
+        column: Option<String>,
+    ) -> Result<Explanation> {
+        caller.check("Grid/ExplainRow", Action::Read(&map.map.name))?;
+        let record = self.get(caller, map, key).await?;
+        self.grid.explain_record(self.latest(map), record, column).await
+    }
+}

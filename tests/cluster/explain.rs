@@ -1,0 +1,100 @@
+//! Explanations of stored rows at every node of a cluster, also after the binding has changed.
+
+use embergrid_base::{report::explanation::Explanation, types::Class};
+use embergrid_client::Deployment;
+use serde_json::json;
+
+use crate::{
+    http::json_of,
+    nodes::Cluster,
+    scoring::{patients, screening},
+};
+
+/// A LightGBM model: 10 if the first input is above 0, plus 2 if the second is, plus 4 if the third is. Half of all rows are.
+fn stumps() -> Deployment {
+    let tree = |(at, value): (usize, &u32)| {
+        format!(
+            "Tree={at}\nnum_leaves=2\nsplit_feature={at}\nthreshold=0\nleft_child=-1\nright_child=-2\n\
+             leaf_value=0 {value}\nleaf_count=1 1\ninternal_count=2\n\n"
+        )
+    };
+    let file = format!(
+        "tree\nversion=v4\nnum_class=1\nnum_tree_per_iteration=1\nmax_feature_idx=2\nobjective=regression\n\
+         feature_names=a b c\nfeature_infos=none none none\n\n{}end of trees\n",
+        [10, 2, 4].iter().enumerate().map(tree).collect::<String>()
+    );
+    Deployment {
+        name: "stumps".into(),
+        manifest: Some(MANIFEST.into()),
+        model_file: "model.txt".into(),
+        files: vec![("model.txt".into(), file.into())],
+        ..Default::default()
+    }
+}
+
+const MANIFEST: &str = r#"
+format = 1
+name = "stumps"
+version = 1
+file = "model.txt"
+kind = "lightgbm"
+inputs = [{ name = "features", type = "f64", features = ["pair", "last"] }]
+"#;
+
+const SCHEMA: &str = r#"
+format = 1
+key = { name = "id", type = "i64" }
+columns = [{ name = "pair", type = "vector<f32,2>" }, { name = "x", type = "f64" }]
+scores = [{ name = "y", type = "f64" }]
+"#;
+
+fn binding(version: u32, last: &str) -> String {
+    format!(
+        "format = 1\nname = 'sum'\nmap = 'points'\nmodel = 'stumps@{version}'\ndeadline_ms = 60000\n\
+         features = {{ last = '{last}' }}\noutputs = {{ y = 'prediction' }}"
+    )
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_node_explains_a_row_by_its_revision_until_that_is_gone() {
+    let cluster = Cluster::found(3).await;
+    let client = cluster.client(0).await;
+    client.create_map("points", Some(SCHEMA)).await.unwrap();
+    client.deploy(stumps()).await.unwrap();
+    client
+        .deploy(Deployment { manifest: Some(MANIFEST.replace("version = 1", "version = 2")), ..stumps() })
+        .await
+        .unwrap();
+    let (map, row) = (client.map("points").await.unwrap(), json!({ "pair": [1, -1], "x": 3 }));
+    map.set(0, &row).await.unwrap();
+    for (key, version, last) in [(1, 1, "x - 5"), (2, 2, "x + 5"), (3, 2, "x")] {
+        client.apply_binding(&binding(version, last)).await.unwrap();
+        map.set(key, &row).await.unwrap();
+    }
+    for node in &cluster.nodes {
+        for (key, value, contribution) in [(1, -2.0, -2.0), (2, 8.0, 2.0)] {
+            let (_, json) =
+                json_of(&node.address, "GET", &format!("/v1/maps/points/rows/{key}/explain"), "").await;
+            let Explanation { scored_by, rows, .. } = serde_json::from_value(json).unwrap();
+            assert_eq!((scored_by.unwrap().revision, rows[0].base), (key, 8.0));
+            assert_eq!(rows[0].values, [json!([1.0, -1.0]), json!(value)]);
+            let rounded: Vec<f32> = rows[0].contributions.iter().map(|it| *it as f32).collect();
+            assert_eq!(rounded, [5.0 - 1.0, contribution], "a vector is one feature");
+        }
+    }
+    client.remove_model("stumps", Some(1)).await.unwrap();
+    cluster.wait_until("it is removed", |grid| grid.catalog().model_version("stumps", 1).is_err()).await;
+    for (key, part) in [(0, "is null"), (1, "stumps@1")] {
+        let error = map.explain(key, None).await.unwrap_err();
+        assert!(error.class == Class::NotFound && error.message.contains(part), "{error}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn other_models_need_reference_rows() {
+    let cluster = Cluster::found(1).await;
+    let (map, (key, row)) = (screening(&cluster.client(0).await).await, patients().remove(0));
+    map.set(key, &row).await.unwrap();
+    let error = map.explain(key, None).await.unwrap_err();
+    assert!(error.class == Class::Invalid && error.hint.unwrap().contains("--reference"));
+}
