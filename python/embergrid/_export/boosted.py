@@ -48,10 +48,30 @@ def export_xgboost(model: Any, sample: Sample) -> Package:
 def _predicting_trees(estimator: Any) -> Any:
     """A booster that predicts as an XGBoost estimator does: up to the best iteration, and probabilities."""
     booster = estimator.get_booster()
-    booster = booster[: booster.best_iteration + 1] if booster.attr("best_iteration") else booster.copy()
+    booster = _first_rounds(booster, booster.best_iteration + 1) if booster.attr("best_iteration") else booster.copy()
     if estimator.objective == "multi:softmax":
         booster.set_param({"objective": "multi:softprob", "num_class": estimator.n_classes_})
     return booster
+
+
+def _first_rounds(booster: Any, rounds: int) -> Any:
+    """A slice of a booster, with the lists of categories that XGBoost 3.2 drops from it."""
+    sliced = booster[:rounds]
+    if "c" in (booster.feature_types or ()):
+        whole, document = (json.loads(each.save_raw("json")) for each in (booster, sliced))
+        if "cats" in _tree_model(whole):
+            _tree_model(document)["cats"] = _tree_model(whole)["cats"]
+            _load(sliced, document)
+    return sliced
+
+
+def _tree_model(document: Any) -> Any:
+    trees = document["learner"]["gradient_booster"]
+    return trees.get("gbtree", trees)["model"]
+
+
+def _load(booster: Any, document: Any) -> None:
+    booster.load_model(bytearray(json.dumps(document, ensure_ascii=False).encode()))
 
 
 def _xgboost_categories(booster: Any, sample: Sample) -> dict[str, list[Any]]:
@@ -82,14 +102,13 @@ def _store_whole(booster: Any, categories: dict[str, list[Any]]) -> None:
     if not restored:
         return
     document = json.loads(booster.save_raw("json"))
-    trees = document["learner"]["gradient_booster"]
     for name, values in restored.items():
         texts = [value.encode() for value in values]
-        trees.get("gbtree", trees)["model"]["cats"]["enc"][booster.feature_names.index(name)] = {
+        _tree_model(document)["cats"]["enc"][booster.feature_names.index(name)] = {
             "offsets": np.cumsum([0, *map(len, texts)]).tolist(),
             "values": np.frombuffer(b"".join(texts), np.int8).tolist(),
         }
-    booster.load_model(bytearray(json.dumps(document, ensure_ascii=False).encode()))
+    _load(booster, document)
 
 
 def export_lightgbm(model: Any, sample: Sample) -> Package:
