@@ -17,6 +17,8 @@ pub(crate) struct Arguments {
     rolling: bool,
     /// The clients write events and labels to a map with context.
     context: bool,
+    /// Models change by rollouts.
+    rollouts: bool,
     /// A source writes a scored map, and two sinks follow it.
     connectors: bool,
     /// Nodes keep their rows on disks.
@@ -79,6 +81,7 @@ impl Arguments {
                 "--moves" => read.moves = true,
                 "--rolling" => read.rolling = true,
                 "--context" => read.context = true,
+                "--rollouts" => read.rollouts = true,
                 "--connectors" => read.connectors = true,
                 "--durable" => read.durable = true,
                 "--json" => read.json = true,
@@ -108,6 +111,7 @@ impl Arguments {
             only_moves: self.moves,
             rolling: self.rolling,
             context: self.context,
+            rollouts: self.rollouts,
             connectors: self.connectors,
             durable: self.durable,
             only: self.only.clone(),

@@ -18,7 +18,7 @@ type Verdict = Result<(), String>;
 type Case = fn() -> Verdict;
 
 /// By name.
-pub(crate) const ALL: [(&str, Case); 18] = [
+pub(crate) const ALL: [(&str, Case); 19] = [
     ("the_search_for_an_order_refuses_what_cannot_be", the_search_for_an_order_refuses_what_cannot_be),
     ("the_search_for_an_order_finds_one_where_one_is", the_search_for_an_order_finds_one_where_one_is),
     ("the_promises_hold", the_promises_hold),
@@ -29,6 +29,7 @@ pub(crate) const ALL: [(&str, Case); 18] = [
     ("a_seed_that_fails_is_cut_down", a_seed_that_fails_is_cut_down),
     ("three_nodes_keep_the_promises", three_nodes_keep_the_promises),
     ("rolling_features_count_what_is_committed", rolling_features_count_what_is_committed),
+    ("rollouts_serve_each_row_by_one_revision", rollouts_serve_each_row_by_one_revision),
     ("context_counts_each_event_once", context_counts_each_event_once),
     ("connectors_move_each_record_once", connectors_move_each_record_once),
     ("rows_survive_on_disks", rows_survive_on_disks),
@@ -122,6 +123,14 @@ fn rolling_features_count_what_is_committed() -> Verdict {
         SEEDS / 5,
         &Plan { rolling: true, ..Plan::short() },
         &floors::ROLLING.map(|(name, _)| name),
+    )
+}
+
+fn rollouts_serve_each_row_by_one_revision() -> Verdict {
+    pass_and_reach(
+        SEEDS / 5,
+        &Plan { rollouts: true, ..Plan::short() },
+        &floors::ROLLOUTS.map(|(name, _)| name),
     )
 }
 

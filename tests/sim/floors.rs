@@ -56,6 +56,10 @@ pub(crate) const ROLLING: [(&str, u64); 13] = [
     ("backfilled", 15_000),
 ];
 
+/// The same with rollouts.
+pub(crate) const ROLLOUTS: [(&str, u64); 4] =
+    [("canary_rows", 1_000), ("steps_passed", 50), ("steps_failed", 30), ("stale_verdicts", 50)];
+
 /// The same in a map with context.
 const CONTEXT: [(&str, u64); 17] = [
     ("promotions", 250),
@@ -151,6 +155,7 @@ pub(crate) fn reached(plan: &Plan, seen: &Seen, seeds: u64) -> Vec<Floor> {
     let count = |name: &str| counts.iter().find(|(of, _)| *of == name).map_or(0, |(_, count)| **count);
     let floor = |(name, least)| Floor { name, least, reached: count(name) * 100 / seeds };
     let table = match (plan.durable, plan.rolling) {
+        _ if plan.rollouts => &ROLLOUTS[..],
         (true, _) if plan.connectors => &CONNECTORS[1..],
         (false, _) if plan.connectors => &CONNECTORS[..CONNECTORS.len() - 1],
         (true, true) => &DURABLE[..DURABLE.len() - 3],

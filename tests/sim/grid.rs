@@ -58,7 +58,7 @@ fn commands() -> Vec<Command> {
         Command::AddModel { version: model(1), alias: alias(), at: Default::default() },
         Command::apply_binding(&binding(STRICT, "reject")),
         Command::apply_binding(&binding(LENIENT, "store_unscored")),
-        Command::AddModel { version: model(2), alias: None, at: Default::default() },
+        deploy(2),
         Command::set_alias("risk", "champion", 2),
     ]
 }
@@ -88,6 +88,14 @@ pub(crate) fn birth(founding: Founding) -> Vec<Command> {
 /// Another version of the model, which takes over.
 pub(crate) fn upgrade(version: u32) -> Command {
     Command::AddModel { version: model(version), alias: Some("champion".to_owned()), at: Default::default() }
+}
+
+/// The versions of the model in a run with rollouts.
+pub(crate) const ROLLED_OUT: [u32; 3] = [1, 2, 3];
+
+/// A version of the model that no alias names.
+pub(crate) fn deploy(version: u32) -> Command {
+    Command::AddModel { version: model(version), alias: None, at: Default::default() }
 }
 
 fn feature_map(name: &str) -> MapFile {
@@ -156,15 +164,15 @@ fn deciding(map: &str, on_deadline: &str) -> BindingFile {
     file
 }
 
-/// The outcome and the rule that those rules give. Each version of the model makes one revision of the binding.
-pub(crate) fn decision(amount: i64, score: Option<f32>, version: u32) -> [String; 2] {
+/// The outcome and the rule that those rules give.
+pub(crate) fn decision(amount: i64, score: Option<f32>, revision: u32) -> [String; 2] {
     let (outcome, rule, suffix) = match score {
         _ if amount == 0 => ("approve", "free", ""),
         None => ("review", "high", ":fallback"),
         Some(score) if score > 1600.0 => ("decline", "high", ""),
         Some(_) => ("approve", "otherwise", ""),
     };
-    [outcome.to_owned(), format!("{rule}@{version}{suffix}")]
+    [outcome.to_owned(), format!("{rule}@{revision}{suffix}")]
 }
 
 fn later() -> BindingFile {

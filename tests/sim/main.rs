@@ -9,6 +9,7 @@
 //! - `--only 3,8`, `--storm-ms 2500` and `--chance 2` run it so: with these troubles alone, in a storm as short, and with
 //!   another throw of all that is left to chance;
 //! - `--rolling` has clients that write events to a map with rolling features, in place of the usual ones;
+//! - `--rollouts` adds shadows, canaries and guarded rollouts to any workload;
 //! - `--context` has clients that write events and labels to a map with windows of other entities and a lookup;
 //! - `--connectors` has a source that writes a scored map, and two sinks that follow it;
 //! - `--durable` gives the nodes disks that lose, tear, flip, fill up and fail, and has all of them down at once;

@@ -151,7 +151,7 @@ mod tests {
         assert_eq!(changed(4, 0), Err(Malformed), "the row version has a byte too many");
         assert_eq!(changed(packed.len() - 1, 0), Err(Malformed), "no lineage is said by the flag");
         assert_eq!(changed(packed.len() - 1, 9), Err(Malformed), "more lineage than there are bytes");
-        let reason = packed.len() - 1 - 16 - 2 - "no".len();
+        let reason = packed.len() - 1 - 24 - 2 - "no".len();
         assert_eq!(changed(reason, 0xff), Err(Malformed), "a reason is text");
         assert_eq!(changed(reason - 1, 1), Err(Malformed), "the notes have a byte too many");
         let text = serde_json::to_string(&packed[..9]).unwrap();

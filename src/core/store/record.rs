@@ -301,10 +301,10 @@ mod tests {
             })
         };
         let without = scored(&[]).size();
-        assert_eq!(scored(&[None]).size(), without + 8 + 1);
-        assert_eq!(scored(&[None, None]).size(), without + 16 + 1);
-        assert_eq!(scored(&[Some(7)]).size(), without + 12 + 1);
-        assert_eq!(scored(&[None, Some(7)]).size(), without + 24 + 1);
+        assert_eq!(scored(&[None]).size(), without + 12 + 1);
+        assert_eq!(scored(&[None, None]).size(), without + 24 + 1);
+        assert_eq!(scored(&[Some(7)]).size(), without + 16 + 1);
+        assert_eq!(scored(&[None, Some(7)]).size(), without + 32 + 1);
     }
 
     #[test]

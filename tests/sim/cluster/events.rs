@@ -76,6 +76,8 @@ pub(crate) enum Event {
     /// The weather clears.
     Clear,
     Operator,
+    /// The operator and the guards look at the candidates.
+    Rollout,
     /// The job that backfills features has its turn.
     Backfill(PartitionId),
     /// The topic gets records.

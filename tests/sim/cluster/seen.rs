@@ -36,6 +36,10 @@ pub(crate) struct Seen {
     pub(crate) expired: u64,
     pub(crate) unserved: u64,
     pub(crate) upgrades: u64,
+    pub(crate) canary_rows: u64,
+    pub(crate) steps_passed: u64,
+    pub(crate) steps_failed: u64,
+    pub(crate) stale_verdicts: u64,
     pub(crate) sessions: u64,
     /// Sessions that a client thought it had and the cluster had not.
     pub(crate) renewed: u64,
@@ -159,7 +163,7 @@ impl Seen {
     }
 
     /// All counts by name, without the trace.
-    pub(crate) fn each(&mut self) -> [(&'static str, &mut u64); 88] {
+    pub(crate) fn each(&mut self) -> [(&'static str, &mut u64); 92] {
         [
             ("steps", &mut self.steps),
             ("operations", &mut self.operations),
@@ -184,6 +188,10 @@ impl Seen {
             ("expired", &mut self.expired),
             ("unserved", &mut self.unserved),
             ("upgrades", &mut self.upgrades),
+            ("canary_rows", &mut self.canary_rows),
+            ("steps_passed", &mut self.steps_passed),
+            ("steps_failed", &mut self.steps_failed),
+            ("stale_verdicts", &mut self.stale_verdicts),
             ("sessions", &mut self.sessions),
             ("renewed", &mut self.renewed),
             ("streams", &mut self.streams),

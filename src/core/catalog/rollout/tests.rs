@@ -1,1 +1,283 @@
+use super::{guard::wilson_lower_bound, *};
+use crate::{
+    binding::admit,
+    catalog::{
+        ChangeSet, Founding, MAX_HISTORY_BYTES, MAX_REVISIONS, Node, Response, kind_named, sample_version,
+    },
+};
+use embergrid_base::{
+    resource::{Json, Source},
+    types::NodeId,
+};
 
+const MAP: &str = "[map.screening]
+key = { name = 'id', type = 'i64' }
+columns = [{ name = 'radius', type = 'f64' }, { name = 'ward', type = 'str' }, { name = 'ill', type = 'bool', nullable = true, label = true }]
+scores = [{ name = 'risk', type = 'f32' }, { name = 'other', type = 'f32' }, { name = 'decision', type = 'str' }]";
+const BINDING: &str = "[binding.screen]
+map = 'screening'
+model = 'cancer@champion'
+outputs = { risk = 'p.malignant' }
+decision = { column = 'decision', rules = [{ name = 'high', when = 'risk > 0.9', then = 'biopsy' }], otherwise = 'home', fallback = 'review' }
+rollout = { steps = [0, 50], hold = '1s', min_rows = 1000, max_added = { biopsy = 0.01 } }";
+const PROMOTE: RolloutAction = RolloutAction::Promote { guarded: false };
+const GUARDED: RolloutAction = RolloutAction::Promote { guarded: true };
+
+fn apply(text: &str) -> Command {
+    let source = Source { place: "test".into(), text: format!("format = 1\n{text}") };
+    Command::Apply(ChangeSet::parse(&[source], None).unwrap())
+}
+
+fn deploy(version: u32, alias: &str) -> Command {
+    Command::AddModel { version: sample_version(version), alias: Some(alias.into()), at: Timestamp(0) }
+}
+
+fn shadow(model: &str) -> RolloutAction {
+    RolloutAction::shadow(Some(model), None).unwrap()
+}
+
+fn shadow_with(from: &str, to: &str) -> RolloutAction {
+    RolloutAction::shadow(None, Some(format!("format = 1\n{}", BINDING.replace(from, to)))).unwrap()
+}
+
+fn canary(percent: f64, by: Option<&str>) -> RolloutAction {
+    RolloutAction::Canary { percent: percent.try_into().unwrap(), by: by.map(Into::into) }
+}
+
+fn compared(rows: u64) -> GuardCounts {
+    GuardCounts { compared: rows, ..GuardCounts::default() }
+}
+
+/// A cluster whose binding follows `champion`, which is version 1; `challenger` is version 2.
+struct Cluster(Catalog);
+
+impl Cluster {
+    fn after(actions: impl IntoIterator<Item = RolloutAction>) -> Self {
+        let mut cluster = Cluster(Catalog::default());
+        let node = Node { id: NodeId(1), name: "n1".into(), ..Node::default() };
+        let found = Command::Found(Founding::alone(5, 2, node));
+        for command in [found, deploy(1, "champion"), deploy(2, "challenger"), apply(MAP), apply(BINDING)] {
+            cluster.run(&command);
+        }
+        actions.into_iter().for_each(|action| drop(cluster.act(action)));
+        cluster
+    }
+
+    /// Returns what the user is told about the model and the binding.
+    fn run(&mut self, command: &Command) -> String {
+        let after = admit(&self.0, command).unwrap();
+        let changes = [("model", "cancer"), ("binding", "screen")]
+            .map(|(kind, name)| kind_named(kind).unwrap().changes(&self.0, &after, name));
+        self.0 = after;
+        changes.concat().join("; ")
+    }
+
+    fn binding(&self) -> &Binding {
+        self.0.binding("screen").unwrap()
+    }
+
+    fn command(&self, action: RolloutAction) -> Command {
+        self.binding().command(action, Timestamp(0))
+    }
+
+    fn act(&mut self, action: RolloutAction) -> String {
+        self.run(&self.command(action))
+    }
+
+    #[track_caller]
+    fn refuses(&self, command: &Command, expected: &str) {
+        let error = admit(&self.0, command).map(drop).unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+
+    fn history(&self) -> Vec<String> {
+        let revisions = self.0.history(self.binding()).revisions.into_iter();
+        revisions
+            .map(|one| format!("{} {} {}: {}", one.revision, one.state.name(), one.model.unwrap(), one.event))
+            .collect()
+    }
+
+    fn judge(
+        &self,
+        counts: &GuardCounts,
+        is_complete: bool,
+        ms: i64,
+    ) -> std::result::Result<Command, String> {
+        match self.0.candidate("screen").unwrap().judge(counts, is_complete, Timestamp(ms)).unwrap() {
+            GuardVerdict::End(command) => Ok(Command::Rollout(command)),
+            GuardVerdict::Wait(awaited) => Err(awaited),
+        }
+    }
+}
+
+#[test]
+fn a_promotion_pins_the_version_and_says_so() {
+    let mut cluster = Cluster::after([shadow("cancer@challenger")]);
+    cluster.run(&deploy(3, "challenger"));
+    assert!(cluster.act(PROMOTE).contains("no longer follows `cancer@champion`"));
+    assert!(cluster.run(&deploy(3, "champion")).contains("no longer follows `cancer@champion`"));
+    assert_eq!(cluster.history(), ["1 previous cancer@1: applied", "2 stable cancer@2: promoted"]);
+    assert!(cluster.run(&apply(BINDING)).contains("this replaces `cancer@2`"));
+}
+
+#[test]
+fn a_rollback_drops_the_candidate_then_returns_once() {
+    let mut cluster = Cluster::after([]);
+    cluster.run(&deploy(3, "champion"));
+    cluster.act(shadow("cancer@2"));
+    let repeated = cluster.command(RolloutAction::Rollback);
+    cluster.run(&repeated);
+    assert_eq!(cluster.0.apply(&repeated), Ok(Response::Outdated));
+    cluster.act(RolloutAction::Rollback);
+    assert_eq!(
+        cluster.history(),
+        [
+            "1 replaced cancer@1: applied",
+            "2 rolled_back cancer@3: rolled back",
+            "3 rolled_back cancer@2: rolled back",
+            "4 stable cancer@1: returned to revision 1"
+        ]
+    );
+    cluster.refuses(&cluster.command(RolloutAction::Rollback), "the result of a rollback");
+}
+
+#[test]
+fn a_candidate_freezes_the_stable_revision_and_holds_its_version() {
+    let mut cluster = Cluster::after([shadow("cancer@2")]);
+    cluster.refuses(&apply(&BINDING.replace("0.9", "0.8")), "its definition cannot change");
+    cluster.refuses(&deploy(3, "champion"), "which cannot move");
+    cluster.refuses(&Command::set_alias("cancer", "champion", 2), "which cannot move");
+    cluster.refuses(&cluster.command(shadow("cancer@1")), "one candidate at a time");
+    assert_eq!([cluster.run(&apply(BINDING)), cluster.act(shadow("cancer@2"))], ["", ""]);
+    let remove = |version| Command::RemoveModel { model: "cancer".into(), version };
+    cluster.run(&deploy(3, "challenger"));
+    cluster.refuses(&remove(2), "is named by a binding");
+    cluster.act(PROMOTE);
+    cluster.run(&deploy(3, "champion"));
+    cluster.refuses(&remove(1), "is named by a binding");
+    cluster.run(&apply(BINDING));
+    cluster.run(&remove(1));
+    assert!(cluster.0.binding_at("screen", 1).unwrap_err().message.contains("was removed"));
+}
+
+#[test]
+fn candidates_and_canaries_that_do_not_fit_are_refused() {
+    let mut cluster = Cluster::after([]);
+    for (action, expected) in [
+        (shadow_with("{ risk =", "{ other ="), "fills the columns `other`, `decision`"),
+        (shadow_with("outputs", "mode = 'async'\noutputs"), "is async"),
+        (shadow_with("binding.screen", "binding.second"), "defines the binding `second`"),
+        (shadow_with("risk > 0.9", "ill"), "is a label"),
+        (shadow_with("risk > 0.9", "size > 1"), "`size`"),
+        (shadow_with(", fallback = 'review'", ""), "`fallback`"),
+        (shadow_with("[0, 50]", "[50, 5]"), "ascending"),
+        (shadow_with("[0, 50]", "[0, 0.05, 0.25, 1]"), "steps are percents"),
+        (shadow_with("'1s'", "'30ms'"), "too short"),
+        (shadow_with("biopsy = 0.01", "biopsy = 5"), "not a share"),
+        (shadow_with("biopsy = 0.01", "biopsie = 0.01"), "no outcome `biopsie`"),
+        (shadow("cancer@9"), "no version 9"),
+        (PROMOTE, "has no candidate"),
+    ] {
+        cluster.refuses(&cluster.command(action), expected);
+    }
+    cluster.act(shadow("cancer@2"));
+    for (by, expected) in
+        [("ill", "is a label"), ("decision", "cannot name"), ("radius", "cannot name"), ("wart", "`ward`")]
+    {
+        cluster.refuses(&cluster.command(canary(5.0, Some(by))), expected);
+    }
+    cluster.act(canary(5.0, Some("ward")));
+    cluster.refuses(&cluster.command(canary(9.0, Some("id"))), "would move entities");
+}
+
+#[test]
+fn the_history_is_bounded_and_outlives_its_binding_but_not_its_map() {
+    let mut cluster = Cluster::after([]);
+    for number in 0..MAX_REVISIONS {
+        cluster.run(&apply(&BINDING.replace("0.9", &number.to_string())));
+    }
+    cluster.run(&Command::delete("binding", "screen"));
+    cluster.run(&apply(BINDING));
+    assert_eq!((cluster.binding().revision, cluster.history().len()), (102, MAX_REVISIONS));
+    for number in 0..30 {
+        cluster
+            .0
+            .apply(&apply(&BINDING.replace("0.9", &format!("{}{number}", " ".repeat(100_000)))))
+            .unwrap();
+    }
+    assert!(Json::of(&cluster.0.stored.history).to_string().len() < MAX_HISTORY_BYTES + 210_000);
+    cluster.run(&Command::delete("binding", "screen"));
+    cluster.run(&Command::delete("map", "screening"));
+    assert!(cluster.0.stored.history.is_empty());
+}
+
+#[test]
+fn a_step_waits_for_all_nodes_its_rows_and_its_hold() {
+    let mut cluster = Cluster::after([shadow("cancer@2"), GUARDED]);
+    for (counts, is_complete, ms, expected) in [
+        (compared(1000), false, 1000, "the counts of all nodes that lead partitions"),
+        (compared(0), true, 9000, "rows: 0 of 1000 were compared"),
+        (compared(1000), true, 999, "the end of its hold of 1s"),
+        (
+            GuardCounts { changed: 34, ..compared(1000) },
+            true,
+            1000,
+            "more evidence: changed 34 of 1000 (limit 0.02)",
+        ),
+    ] {
+        assert_eq!(cluster.judge(&counts, is_complete, ms).unwrap_err(), expected);
+    }
+    let passed = cluster.judge(&GuardCounts { changed: 20, ..compared(1000) }, true, 1000).unwrap();
+    cluster.run(&passed);
+    assert_eq!(cluster.0.apply(&passed), Ok(Response::Outdated));
+    assert_eq!(cluster.judge(&compared(1000), true, 2000).unwrap_err(), "a row that the candidate serves");
+    assert_eq!(
+        [3999, 4000].map(|ms| cluster.0.candidate("screen").unwrap().is_stalled(Timestamp(ms))),
+        [false, true]
+    );
+    cluster.run(&cluster.judge(&GuardCounts { served: 500, ..compared(1000) }, true, 2000).unwrap());
+    assert!(cluster.history()[1].starts_with("2 stable cancer@2: promoted by its guards at 50 %"));
+}
+
+#[test]
+fn each_guard_rolls_back_without_waiting_and_for_good() {
+    for (counts, expected) in [
+        (GuardCounts { changed: 35, ..compared(1000) }, "changed 35 of 1000 (limit 0.02)"),
+        (GuardCounts { failed: 9, ..compared(500) }, "failed 9 of 500 (limit 0.001)"),
+        (
+            GuardCounts { added: [("biopsy".into(), 30)].into(), ..compared(500) },
+            "added biopsy 30 of 500 (limit 0.01)",
+        ),
+        (GuardCounts { served: 100, late: 30, ..compared(0) }, "late 30 of 100 (limit 0.01)"),
+        (
+            GuardCounts { served: 100, served_failed: 30, ..compared(0) },
+            "failed when serving 30 of 100 (limit 0.001)",
+        ),
+    ] {
+        let mut cluster = Cluster::after([shadow("cancer@2"), canary(10.0, None), GUARDED]);
+        let stale = cluster.judge(&GuardCounts { served: 1, ..compared(1000) }, true, 1000).unwrap();
+        cluster.run(&cluster.judge(&counts, false, 7).unwrap());
+        assert_eq!(
+            cluster.history()[1],
+            format!("2 rolled_back cancer@2: rolled back by a guard at 10 %: {expected}")
+        );
+        assert_eq!(cluster.0.last_guard_rollback("screen"), Some(Timestamp(7)));
+        for action in [shadow("cancer@2"), canary(10.0, None), GUARDED] {
+            cluster.act(action);
+            assert_eq!(cluster.0.apply(&stale), Ok(Response::Outdated));
+        }
+    }
+}
+
+/// The values are from `scipy.stats.binomtest(hits, rows).proportion_ci(0.999, "wilson").low`.
+#[test]
+fn the_interval_is_wilsons() {
+    for (hits, rows, expected) in [
+        (0, 10, 0.0),
+        (1, 1, 0.08454824818316364),
+        (35, 1000, 0.02031891778579006),
+        (5000, 1000000, 0.004773206009541252),
+    ] {
+        assert!((wilson_lower_bound(hits, rows) - expected).abs() < 1e-12, "{hits} of {rows}");
+    }
+}

@@ -1,6 +1,7 @@
 //! The core's rules, asserted on exact effects. An effect is written as one line, see [`line`].
 
 pub(crate) mod bench;
+mod canary;
 mod catalog;
 mod context;
 pub(crate) mod inside;

@@ -81,6 +81,9 @@ impl World {
 
     /// Another version of the model takes over.
     pub(super) fn upgrade(&mut self) -> Option<String> {
+        if self.plan.rollouts {
+            return None;
+        }
         let model = self.control.latest().model("risk").map(|model| model.aliases()["champion"]);
         if model != Ok(self.version) {
             // The one before is on its way.

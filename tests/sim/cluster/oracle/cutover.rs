@@ -1,9 +1,10 @@
 //! "A model's cut-over happens once per partition and never goes back, across failover."
 
+use embergrid_base::types::MapId;
 use embergrid_core::partition::Cutover;
 use embergrid_core::store::Record;
 
-use super::{Timeline, Verdict, ensure};
+use super::{Timeline, Verdict, ensure, rollouts};
 
 /// The partition cuts over to another version of the catalog.
 pub(super) fn check(of: &Timeline, next: &Cutover) -> Verdict {
@@ -12,12 +13,15 @@ pub(super) fn check(of: &Timeline, next: &Cutover) -> Verdict {
     })
 }
 
-/// A row is scored. Versions of the model only ever rise in a run.
-pub(super) fn note(of: &mut Timeline, record: &Record) -> Verdict {
-    for lineage in record.lineage().filter(|lineage| !lineage.is_refused()) {
-        let (before, version) = (of.model, lineage.model_version);
-        ensure(version >= before, || format!("version {version} of the model scores again after {before}"))?;
-        of.model = version;
+/// A row is scored. The stable revision of a map's binding only ever rises.
+pub(super) fn note(of: &mut Timeline, map: MapId, record: &Record) -> Verdict {
+    if rollouts::serving(&of.view.maps[&map], record).is_some() {
+        of.canary_rows += 1;
+        return Ok(());
+    }
+    for revision in record.lineage().filter(|from| !from.is_refused()).map(|from| from.revision) {
+        let before = of.revisions.insert(map, revision).unwrap_or_default();
+        ensure(revision >= before, || format!("revision {revision} scores again after {before}"))?;
     }
     Ok(())
 }

@@ -4,7 +4,7 @@
 use embergrid_core::partition::Change;
 use embergrid_core::store::Record;
 
-use super::{Timeline, Verdict, ensure};
+use super::{Timeline, Verdict, ensure, rollouts};
 use crate::grid;
 
 pub(super) fn check(of: &Timeline, change: &Change) -> Verdict {
@@ -14,7 +14,14 @@ pub(super) fn check(of: &Timeline, change: &Change) -> Verdict {
     let (amount, score) = grid::read(&of.view, map, new.value());
     let expected = match old.filter(|old| grid::read(&of.view, map, old.value()).0 == amount) {
         Some(old) => stored(old),
-        None => grid::decision(amount, score, view.bindings[0].model.version).into(),
+        None => {
+            let by = |revision| Vec::from(grid::decision(amount, score, revision));
+            let scored = new.lineage().next().map(|from| by(from.revision));
+            let late = rollouts::assigned(view, new)
+                .map(|candidate| by(candidate.revision))
+                .filter(|late| *late == stored(new));
+            scored.or(late).unwrap_or_else(|| by(view.bindings[0].revision))
+        }
     };
     ensure(stored(new) == expected, || format!("the decision is {:?}, not {expected:?}", stored(new)))
 }

@@ -40,7 +40,8 @@ pub(crate) struct Timeline {
     pub(super) answers: BTreeMap<RequestId, Answer>,
     /// Sessions that were evicted, and the highest number below which requests of theirs are refused.
     evicted: BTreeMap<SessionId, u64>,
-    pub(super) model: u32,
+    pub(super) revisions: BTreeMap<MapId, u32>,
+    pub(crate) canary_rows: u64,
     pub(crate) scored_late: u64,
     pub(crate) expired: u64,
     pub(crate) ledger: rolling::Ledger,
@@ -213,8 +214,9 @@ impl Timeline {
             && !self.is_letters(*map)
             && !self.is_backfill(change)
         {
-            let said = scores::check_kept(self, change)
-                .unwrap_or_else(|| scores::check(self, *map, new).and_then(|()| cutover::note(self, new)));
+            let said = scores::check_kept(self, change).unwrap_or_else(|| {
+                scores::check(self, *map, new).and_then(|()| cutover::note(self, *map, new))
+            });
             let said = said.and_then(|()| decisions::check(self, change));
             said.map_err(|broken| format!("{broken}: {entry:?}"))?;
         }

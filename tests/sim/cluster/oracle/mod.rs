@@ -24,6 +24,7 @@ pub(crate) mod recoveries;
 pub(crate) mod replicas;
 pub(crate) mod restarts;
 mod rolling;
+pub(crate) mod rollouts;
 mod scores;
 pub(crate) mod silence;
 pub(crate) mod sinks;

@@ -7,7 +7,7 @@ use embergrid_base::types::MapId;
 use embergrid_core::partition::Change;
 use embergrid_core::store::{Lineage, Record};
 
-use super::{Timeline, Verdict, ensure};
+use super::{Timeline, Verdict, ensure, rollouts};
 use crate::asked::{is_scored, keeps_lineage};
 use crate::{grid, payments, purchases, readings};
 
@@ -38,9 +38,11 @@ pub(super) fn check(of: &Timeline, map: MapId, record: &Record) -> Verdict {
         purchases::MAP => purchases::model_input(row()),
         _ => Some(amount),
     };
+    let binding = rollouts::serving(view, record).unwrap_or(binding);
     let version = input.map_or(Lineage::REFUSED, |_| binding.model.version);
     let fits = matches!(lineage[..], [one] if one.binding == binding.id && one.model_version == version);
     let fits = fits
+        && lineage[0].revision == input.map_or(0, |_| binding.revision)
         && lineage[0].kept_from.is_none()
         && lineage[0].refusal.is_some_and(|why| !why.is_empty()) == input.is_none();
     ensure(fits, || format!("the score's lineage {lineage:?} is not version {version}"))?;

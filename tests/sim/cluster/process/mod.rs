@@ -3,6 +3,7 @@
 
 mod overruns;
 mod sessions;
+mod shadows;
 mod storage;
 
 use std::collections::VecDeque;
@@ -130,6 +131,7 @@ pub(crate) struct Process {
     primaries: Primaries,
     pub(crate) vigil: Vigil,
     overruns: Overruns,
+    pub(crate) shadows: shadows::Shadows,
     /// Ids that no session has.
     sessions: VecDeque<SessionId>,
     /// More of them are asked for.
@@ -175,6 +177,7 @@ impl Process {
             wants_sessions: false,
             truncated: 0,
             is_full: false,
+            shadows: Default::default(),
             effects: Vec::new(),
             setup,
         }
@@ -364,11 +367,8 @@ impl Process {
                     out.push(Out::Feed { partition, effect });
                 }
                 Effect::Committed(partition, entry) => out.push(Out::Published { partition, entry }),
-                Effect::Decided(_)
-                | Effect::Served(_)
-                | Effect::Untimely(..)
-                | Effect::Incident(..)
-                | Effect::Fill(_) => {}
+                Effect::Decided(_) | Effect::Untimely(..) | Effect::Incident(..) | Effect::Fill(_) => {}
+                Effect::Served(served) => self.shadows.add(&served),
                 Effect::Free(replica) => drop(replica),
                 Effect::Differ(difference) => out.push(Out::Differ(difference)),
             }

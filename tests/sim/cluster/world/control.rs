@@ -5,7 +5,7 @@ use embergrid_core::catalog::{Catalog, Command, ConfigurationChange, Response, S
 
 use super::super::control::{Answer, Applied, Asked, Asker};
 use super::super::events::{ControlEvent, Event, Inner};
-use super::super::oracle::{Verdict, balance, heirs, losses, restarts, steps};
+use super::super::oracle::{Verdict, balance, heirs, losses, restarts, rollouts, steps};
 use super::World;
 
 /// How often somebody looks whether the leader is well.
@@ -197,6 +197,7 @@ impl World {
         self.say(|| format!("applied {command:?}"));
         self.seen.disk_faults += u64::from(matches!(command, Command::FailDisk { .. }));
         restarts::applied(before, after)?;
+        rollouts::applied(command, before, after, &mut self.seen)?;
         self.seen.planned_restarts += u64::from(after.restart.is_some() && after.restart != before.restart);
         let is_damaged = self.machines.iter().any(|machine| machine.disk.0.lock().was_damaged);
         if is_damaged || matches!(command, Command::ResetLost { .. }) {

@@ -231,6 +231,7 @@ impl World {
                 self.seen.entries += timeline.entries.len() as u64;
                 self.seen.scored_late += timeline.scored_late;
                 self.seen.expired += timeline.expired;
+                self.seen.canary_rows += timeline.canary_rows;
                 self.seen.add(&timeline.ledger.seen);
             }
         }

@@ -12,6 +12,7 @@ mod heal;
 mod nodes;
 mod reads;
 mod relay;
+mod rollouts;
 mod seeding;
 mod service;
 mod streams;
@@ -71,6 +72,8 @@ pub(crate) struct Plan {
     pub(crate) context: bool,
     /// A source writes a scored map, and two sinks follow it.
     pub(crate) connectors: bool,
+    /// Beside any workload, models change by rollouts instead of by their alias.
+    pub(crate) rollouts: bool,
     /// Nodes keep their rows on disks, with `async` or `sync` by the seed.
     pub(crate) durable: bool,
     /// The numbers of the troubles that come to pass; all, if none is named.
@@ -94,6 +97,7 @@ impl Plan {
             rolling: false,
             context: false,
             connectors: false,
+            rollouts: false,
             durable: false,
             only: None,
             chance: 0,
@@ -126,6 +130,9 @@ impl Plan {
         }
         if self.connectors {
             text += " --connectors";
+        }
+        if self.rollouts {
+            text += " --rollouts";
         }
         if self.durable {
             text += " --durable";
@@ -232,6 +239,9 @@ impl World {
         }
         if plan.connectors {
             birth.extend(readings::birth(dice.percent(70)));
+        }
+        if plan.rollouts {
+            birth.extend(grid::ROLLED_OUT.map(grid::deploy));
         }
         let (clients, subscribers) = if plan.connectors {
             (users::meters(), Vec::new())
@@ -342,6 +352,9 @@ impl World {
         }
         self.after(600_000, Event::Trouble(0));
         self.after(1_000_000, Event::Operator);
+        if self.plan.rollouts {
+            self.after(400_000, Event::Rollout);
+        }
         if self.plan.connectors {
             self.after(300_000, Event::Produce);
         }
@@ -470,6 +483,7 @@ impl World {
             Event::Elect => return self.elect(),
             Event::Clear => self.network.weather = Default::default(),
             Event::Operator => self.operate(),
+            Event::Rollout => return self.roll_out(),
             Event::Backfill(partition) => self.backfill(partition),
             Event::Produce => self.produce(),
             Event::Transaction(sink, transaction) => return self.commit_to_target(sink, &transaction),

@@ -357,12 +357,16 @@ fn a_binding_remembers_its_last_definitions_and_whether_their_model_was_removed(
     let former = |catalog: &Catalog| catalog.binding("screen").unwrap().former.clone();
     catalog.apply(&Command::apply_binding(&binding("screen", "malignant", "challenger@1"))).unwrap();
     assert_eq!(former(&catalog)[0].model, "cancer");
+    assert!(catalog.apply(&Command::delete("model", "cancer")).is_err(), "a rollback returns to it");
+    let mut later = binding("screen", "malignant", "challenger@1");
+    later.spec.deadline_ms += 1;
+    catalog.apply(&Command::apply_binding(&later)).unwrap();
     catalog.apply(&Command::delete("model", "cancer")).unwrap();
     assert_eq!(former(&catalog)[0].model, "cancer (removed)");
-    for column in ["benign", "malignant"].repeat(5) {
+    for column in ["benign", "malignant"].repeat(17) {
         catalog.apply(&Command::apply_binding(&binding("screen", column, "challenger@1"))).unwrap();
     }
-    assert!(former(&catalog).iter().map(|former| former.id.0).eq((4..12).rev()));
+    assert!(former(&catalog).iter().map(|former| former.id.0).eq((4..36).rev()));
 }
 
 #[test]

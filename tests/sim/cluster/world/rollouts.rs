@@ -1,0 +1,95 @@
+//! Rollouts: an operator tries candidates, and whichever node takes itself for the control leader judges their steps.
+
+use embergrid_base::resource::rollout::{RolloutAction, RolloutSpec};
+use embergrid_base::resource::{Json, toml_section};
+use embergrid_base::types::NodeId;
+use embergrid_core::catalog::{Binding, Candidate, Command, GuardCounts, GuardVerdict};
+
+use super::super::clock;
+use super::super::control::{Asked, Asker};
+use super::super::events::{ControlEvent, Event};
+use super::super::oracle::{Verdict, rollouts};
+use super::World;
+use crate::grid;
+
+const PLAN: &str = r#"{"steps": [0, 50], "hold": "1s", "min_rows": 4, "max_failed": 0.3, "max_late": 0.5, "max_changed": 0.1}"#;
+
+impl World {
+    pub(super) fn roll_out(&mut self) -> Verdict {
+        if self.is_calm {
+            return Ok(());
+        }
+        let pause_us = self.dice.between(50_000, 400_000);
+        self.after(pause_us, Event::Rollout);
+        for binding in self.control.latest().clone().bindings() {
+            if let Some(action) = self.choose_action(binding) {
+                self.order(binding.command(action, clock::elapsed(self.now_us)));
+            }
+        }
+        // A former leader may not know yet that it is one.
+        let former = self.any_founder();
+        let judge = self.control.leader.filter(|_| self.dice.percent(70)).unwrap_or(former);
+        let applied = self.machine(judge).applied;
+        let catalog = self.control.state(applied).clone();
+        catalog
+            .bindings()
+            .flat_map(|binding| &binding.candidate)
+            .try_for_each(|candidate| self.judge(judge, candidate))
+    }
+
+    fn choose_action(&mut self, binding: &Binding) -> Option<RolloutAction> {
+        let is_guarded = binding.candidate.as_ref().map(|candidate| candidate.plan.is_some());
+        Some(match (is_guarded, self.dice.below(100)) {
+            (_, 0..4) => RolloutAction::Rollback,
+            (None, _) => self.draw_candidate(binding),
+            (Some(false), ..30) => RolloutAction::Canary {
+                percent: self.dice.one_of(&[30.0, 60.0, 100.0]).try_into().unwrap(),
+                by: None,
+            },
+            (Some(false), ..60) => RolloutAction::Promote { guarded: true },
+            (Some(false), ..65) => RolloutAction::Promote { guarded: false },
+            _ => return None,
+        })
+    }
+
+    /// Any version. Some candidates compute the same feature by another expression, and so get an id of their own.
+    fn draw_candidate(&mut self, binding: &Binding) -> RolloutAction {
+        let mut spec = binding.spec.clone();
+        spec.model = Some(format!("risk@{}", self.dice.one_of(&grid::ROLLED_OUT)).parse().unwrap());
+        spec.rollout = Some(Json::parse_str::<RolloutSpec>(PLAN).unwrap());
+        if self.dice.percent(30) {
+            spec.features.entry("amount".into()).or_insert("amount".into()).push_str(" + 0");
+        }
+        let file = toml_section(&format!("binding.{}", binding.name), &Json::of(&spec)).unwrap();
+        RolloutAction::shadow(None, Some(format!("format = 1\n{file}"))).unwrap()
+    }
+
+    /// Sums the counts of the nodes that `judge` reaches. Its verdict may take long to reach the log.
+    fn judge(&mut self, judge: NodeId, candidate: &Candidate) -> Verdict {
+        let (mut counts, mut is_complete) = (GuardCounts::default(), true);
+        for machine in self.members() {
+            let is_reached =
+                machine.is_running(self.now_us) && self.network.connects(judge.into(), machine.node.into());
+            match machine.process.as_ref().filter(|_| is_reached) {
+                Some(process) => counts.merge(&process.shadows.counts(candidate)),
+                None => {
+                    is_complete &= self
+                        .control
+                        .latest()
+                        .configurations()
+                        .iter()
+                        .all(|held| held.primary_node() != Some(machine.node))
+                }
+            }
+        }
+        let now = clock::elapsed(self.now_us);
+        let Some(GuardVerdict::End(command)) = candidate.judge(&counts, is_complete, now) else {
+            return Ok(());
+        };
+        rollouts::judged(candidate, &command, &counts, is_complete)?;
+        let asked = Box::new(Asked { by: Asker::Operator, command: Command::Rollout(command) });
+        let delay_us = self.dice.one_of(&[1_000, 1_000, 300_000, 1_500_000]);
+        self.after(delay_us, Event::Control(ControlEvent::Propose(asked)));
+        Ok(())
+    }
+}
