@@ -316,6 +316,31 @@ tests:
               summary: the connector in is more than a minute behind
               description: Check its `max_rate`, the other system and the partitions. Records that outlive their retention are lost.
 
+  - name: a rollout stalls, and is rolled back
+    interval: 1m
+    input_series:
+      - { series: 'embergrid_rollout_stalled{job="grid", instance="a", binding="fraud"}', values: 0x99 1x19 0x90 }
+      - { series: 'embergrid_rollout_rollback_timestamp_seconds{job="grid", instance="a", binding="fraud"}', values: 0x119 7200x90 }
+    alert_rule_test:
+      - { eval_time: 90m, alertname: EmbergridRolloutRolledBack, exp_alerts: [] }
+      - eval_time: 125m
+        alertname: EmbergridRolloutRolledBack
+        exp_alerts:
+          - exp_labels: { job: grid, binding: fraud, severity: warning }
+            exp_annotations:
+              summary: a guard has rolled back the candidate of fraud
+              description: The stable revision serves all rows. `embergrid binding history` has the figures.
+      - { eval_time: 190m, alertname: EmbergridRolloutRolledBack, exp_alerts: [] }
+      - { eval_time: 90m, alertname: EmbergridRolloutStalled, exp_alerts: [] }
+      - eval_time: 105m
+        alertname: EmbergridRolloutStalled
+        exp_alerts:
+          - exp_labels: { job: grid, binding: fraud, severity: warning }
+            exp_annotations:
+              summary: the rollout of fraud is stalled
+              description: A step has lasted three holds. `embergrid binding history` says what it waits for.
+      - { eval_time: 190m, alertname: EmbergridRolloutStalled, exp_alerts: [] }
+
   - name: a connector has missed changes
     interval: 15s
     input_series:

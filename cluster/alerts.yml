@@ -151,6 +151,20 @@ groups:
           summary: "the column {{ $labels.column }} of {{ $labels.map }} may be a label"
           description: A window reads it, but it is filled after its row was scored, so training data may leak the future. Declare it with `label = true`.
 
+      - alert: EmbergridRolloutRolledBack
+        expr: time() - max by (job, binding) (embergrid_rollout_rollback_timestamp_seconds) < 3600
+        labels: { severity: warning }
+        annotations:
+          summary: "a guard has rolled back the candidate of {{ $labels.binding }}"
+          description: The stable revision serves all rows. `embergrid binding history` has the figures.
+
+      - alert: EmbergridRolloutStalled
+        expr: max by (job, binding) (embergrid_rollout_stalled) == 1
+        labels: { severity: warning }
+        annotations:
+          summary: "the rollout of {{ $labels.binding }} is stalled"
+          description: A step has lasted three holds. `embergrid binding history` says what it waits for.
+
       - alert: EmbergridDecisionsFallBack
         expr: |
           sum by (job, binding) (rate(embergrid_decisions_total{fallback="true"}[5m]))

@@ -114,6 +114,8 @@ fn limits() -> [(&'static str, usize); 20] {
         ("aliases of a model", catalog::MAX_ALIASES),
         ("bindings of a map", catalog::MAX_BINDINGS_OF_A_MAP),
         ("rules of a binding", embergrid_base::resource::decision::MAX_RULES),
+        ("revisions that are kept of a binding", catalog::MAX_REVISIONS),
+        ("steps of a rollout", embergrid_base::resource::rollout::MAX_STEPS),
         ("jobs that run at the same time", catalog::MAX_RUNNING_JOBS),
         ("users", catalog::MAX_USERS),
         ("grants of a user", catalog::MAX_GRANTS),

@@ -37,6 +37,7 @@ mod comparison;
 pub mod connectors;
 mod forget;
 pub mod gather;
+mod guards;
 pub mod inference;
 mod limits;
 mod memory;

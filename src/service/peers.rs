@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Limits, forget, memory, pipeline, query, replication, size, trial};
+use super::{Limits, forget, guards, memory, pipeline, query, replication, size, trial};
 use super::{backup, comparison};
 use embergrid_node::runtime::Grid;
 
@@ -17,6 +17,7 @@ pub(super) fn serve(grid: &Grid, limits: Limits) {
     size::serve(grid, net);
     comparison::serve(grid, net);
     forget::serve(grid, net);
+    guards::serve(grid, net);
     trial::serve(grid, net);
     backup::serve(grid, net);
     replication::serve(grid, net);

@@ -10,7 +10,7 @@ use crate::{
     access::Access,
     audit::Audit,
     connectors::{self, ConnectorHost},
-    peers,
+    guards, peers,
     query::{Lookups, OpenQueries},
 };
 use embergrid_base::types::{Error, Result};
@@ -29,7 +29,7 @@ pub struct Options {
     pub connectors: Option<Arc<dyn ConnectorHost>>,
 }
 
-/// The background tasks of a [`Service`], which track users and write the audit log. Dropping this aborts them.
+/// The background tasks of a [`Service`], which track users, guard rollouts and write the audit log. Dropping this aborts them.
 pub struct Background {
     tasks: JoinSet<()>,
     shutdown: CancellationToken,
@@ -53,6 +53,7 @@ impl Service {
         let auditor = audit.clone();
         let note = move |request, error| auditor.clone().note_token_request(request, error);
         tasks.spawn(grid.clone().serve_token_requests(note));
+        tasks.spawn(guards::run(grid.clone(), audit.clone()));
         let access = Access::start(&grid, audit.clone(), shutdown.clone(), &mut tasks);
         peers::serve(&grid, limits);
         connectors::serve(&grid, host.as_ref());
@@ -75,7 +76,7 @@ impl Background {
     /// Returns only if a task has ended. The service must then stop, as revoked tokens might stay valid.
     pub async fn failed(&mut self) -> Error {
         self.tasks.join_next().await;
-        Error::internal("the task that tracks users or writes the audit log has ended")
+        Error::internal("the task that tracks users, guards rollouts or writes the audit log has ended")
     }
 
     /// Ends all sessions and streams with `unavailable`. Other requests may still finish.

@@ -2,7 +2,11 @@
 
 use std::fmt;
 
-use super::{family::Family, series::Gauge};
+use super::{
+    family::Family,
+    rollouts::{RolloutState, Rollouts},
+    series::Gauge,
+};
 use embergrid_base::types::NodeId;
 
 /// The state of the cluster as one node sees it at one moment.
@@ -20,6 +24,8 @@ pub struct ClusterState<'a> {
     pub clock_skew_ms: Option<u64>,
     /// The lead of partition time over cluster time on this node.
     pub partitions_ahead_ms: u64,
+    /// The rollouts of each binding.
+    pub rollouts: Vec<RolloutState<'a>>,
 }
 
 /// The metric families of the cluster's state.
@@ -32,12 +38,14 @@ pub(super) struct Cluster {
     time_known: Family<Gauge>,
     clock_skew: Family<Gauge>,
     partitions_ahead: Family<Gauge>,
+    rollouts: Rollouts,
 }
 
 impl Cluster {
     /// Creates the families, without series.
     pub(super) fn new() -> Self {
         Cluster {
+            rollouts: Rollouts::new(),
             partitions: Family::new(
                 "embergrid_partitions",
                 "Partitions by health, as this node finds them now: `healthy`, `under_replicated`, `unavailable`, `lost`.",
@@ -98,6 +106,7 @@ impl Cluster {
         self.clock_skew.with(&[]).set(state.clock_skew_ms.unwrap_or(0).div_ceil(1_000));
         self.partitions_ahead.with(&[]).set(state.partitions_ahead_ms / 1_000);
         self.leader.with(&[]).set(u64::from(state.has_leader));
+        self.rollouts.observe(&state.rollouts);
     }
 
     pub(super) fn write(&self, out: &mut String) -> fmt::Result {
@@ -107,6 +116,7 @@ impl Cluster {
         self.time_known.write(out)?;
         self.clock_skew.write(out)?;
         self.partitions_ahead.write(out)?;
-        self.leader.write(out)
+        self.leader.write(out)?;
+        self.rollouts.write(out)
     }
 }

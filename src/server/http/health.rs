@@ -12,7 +12,7 @@ use embergrid_base::types::{CatalogVersion, NodeId, PartitionId, Result};
 use embergrid_core::catalog::{
     Catalog, ClusterHealth, Configuration, Health, Holdup, NodeState, supervisor::Headroom,
 };
-use embergrid_net::telemetry::ClusterState;
+use embergrid_net::telemetry::{ClusterState, RolloutState};
 use embergrid_node::runtime::Grid;
 
 const NOT_LOADED: &str = "the node has not loaded the maps and models of its cluster yet";
@@ -192,6 +192,14 @@ fn measure(grid: &Grid) {
     let present =
         nodes.filter(|node| !matches!(health.node(node.id), NodeState::Left | NodeState::Restarting));
     let clock = grid.clocks().get(&grid.me()).copied().unwrap_or_default();
+    let rollouts = catalog.bindings().map(|binding| RolloutState {
+        binding: &binding.name,
+        is_stalled: binding
+            .candidate
+            .as_ref()
+            .is_some_and(|candidate| candidate.is_stalled(grid.time_of_day())),
+        rolled_back_at: catalog.last_guard_rollback(&binding.name),
+    });
     grid.metrics().observe_cluster(&ClusterState {
         partitions: Health::ALL.iter().map(|of| (of.name(), health.count(*of))).collect(),
         nodes: present.map(|node| (node.id, node.name.as_str(), health.node(node.id).is_up())).collect(),
@@ -199,6 +207,7 @@ fn measure(grid: &Grid) {
         diverged: catalog.diverged().values().sum(),
         clock_skew_ms: clock.skew_ms.map(i64::unsigned_abs),
         partitions_ahead_ms: clock.partitions_ahead_ms.unwrap_or(0),
+        rollouts: rollouts.collect(),
     });
 }
 

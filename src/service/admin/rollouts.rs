@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 
-use crate::{Caller, Service, offload::offload};
+use crate::{Caller, Service, guards, offload::offload};
 use embergrid_base::{
     report::history::BindingHistory,
     resource::{
@@ -16,7 +16,7 @@ use embergrid_base::{
 };
 use embergrid_core::{
     binding::admit,
-    catalog::{Action, Binding, Catalog, Response, kind_named},
+    catalog::{Action, Binding, Catalog, GuardVerdict, Response, kind_named},
 };
 
 const CONTROL: &str = "Admin/ControlRollout";
@@ -76,7 +76,13 @@ impl Service {
         if !caller.may(Action::Define(&binding.spec.map)) {
             caller.check_indirect(HISTORY, Action::Read(&binding.spec.map))?;
         }
-        Ok(catalog.history(binding))
+        let mut history = catalog.history(binding);
+        if let Some((candidate, newest)) = binding.candidate.as_ref().zip(history.revisions.last_mut())
+            && let Some(GuardVerdict::Wait(awaited)) = guards::judge(&self.grid, candidate).boxed().await
+        {
+            newest.event += &format!("; waits for {awaited}");
+        }
+        Ok(history)
     }
 
     /// The binding that a call names. The grant for its map is yet to be checked.

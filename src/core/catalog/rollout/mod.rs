@@ -87,6 +87,17 @@ pub enum RolloutChange {
     },
 }
 
+/// As the audit log records it.
+impl fmt::Display for RolloutChange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            RolloutChange::Action(action) => action.fmt(f),
+            RolloutChange::Verdict { has_passed: true, figures, .. } => write!(f, "passed: {figures}"),
+            RolloutChange::Verdict { figures, .. } => write!(f, "rolled back: {figures}"),
+        }
+    }
+}
+
 impl Binding {
     /// The revision that a rollout acts on: the candidate, or else the stable one.
     pub fn newest_revision(&self) -> u32 {
