@@ -18,7 +18,7 @@ from ._async_map import AsyncMap
 from ._binding import AsyncBinding
 from ._explanation import Explanation
 from ._frames import Frame, NumpyFrame, listed, wrap
-from ._model import ModelVersion, Score
+from ._model import ModelVersion, Score, move_alias
 from ._resources import Declared, Resource, documents, to_json
 from ._results import Applied, Defined, Deployed
 from ._session import AsyncioSession, Session
@@ -92,7 +92,7 @@ class AsyncGrid:
 
     async def set_alias(self, name: str, alias: str, version: int) -> None:
         """See `Grid.set_alias`."""
-        await self._session.run((await self._session.client()).set_alias(name, alias, version))
+        await move_alias(self._session, name, alias, version)
 
     async def predict(
         self, model: str, frame: Any, *, score: str | Mapping[str, Any] | None = None, timezone: Zone = None

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import warnings
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
@@ -155,3 +156,11 @@ def _canonical(selector: str) -> str:
 def _identifier(text: str) -> str:
     """A name that is a valid SQL identifier without quotes."""
     return re.sub(r"\W", "_", text)
+
+
+async def move_alias(session: Session, name: str, alias: str, version: int) -> None:
+    """Warns if a binding no longer follows the alias."""
+    changes = await session.run((await session.client()).set_alias(name, alias, version))
+    # The first one is the move itself.
+    for change in changes[1:]:
+        warnings.warn(change, stacklevel=2)

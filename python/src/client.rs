@@ -192,7 +192,7 @@ impl Client {
 
     fn set_alias(&self, name: String, alias: String, version: u32) -> Call {
         let client = self.0.clone();
-        Call::new(async move { client.set_alias(&name, &alias, version).await.map(drop) })
+        Call::new(async move { Ok(client.set_alias(&name, &alias, version).await?.changes) })
     }
 
     fn remove_model(&self, name: String, version: u32) -> Call {

@@ -11,7 +11,7 @@ from typing import Any
 import numpy as np
 
 from .._frames import PandasFrame, listed
-from .._model import ModelVersion
+from .._model import ModelVersion, move_alias
 from .._session import Session
 from ..errors import Error, ExportError, InvalidError, NotFoundError
 from .package import DTYPES, FILES, Package
@@ -53,7 +53,7 @@ async def upload(
         for each in probes:
             await _compare_probes(session, version, package, each, PROBE_TOLERANCE * tolerance, PROBE_TOLERANCE * atol)
         if alias is not None:
-            await session.run(client.set_alias(name, alias, number))
+            await move_alias(session, name, alias, number)
     except Error:
         await session.run(client.remove_model(name, number))
         raise

@@ -1,11 +1,11 @@
 //! The kind `model`.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
 use super::{ChangeSet, Definition, KindInfo, Need, kind::Kind};
 use crate::catalog::{
-    Action, Catalog, Command, InputSignature, Model, ModelReference, ModelVersion, NullPolicy,
-    OutputSignature, change::models,
+    Action, Catalog, Command, InputSignature, Model, ModelVersion, NullPolicy, OutputSignature,
+    change::models,
 };
 use embergrid_base::{
     resource::{
@@ -77,18 +77,7 @@ impl Kind for ModelSpec {
     }
 
     fn side_effects(before: &Catalog, after: &Catalog, name: &str) -> Vec<String> {
-        let has_moved = |alias: &&ModelReference| {
-            alias.name == name && before.resolve(alias).ok() != after.resolve(alias).ok()
-        };
-        let left: BTreeSet<_> =
-            after.bindings().filter_map(|binding| binding.left_alias.as_ref()).filter(has_moved).collect();
-        // The user may have no grant to see the bindings.
-        let warning = |alias| {
-            format!(
-                "a binding no longer follows `{alias}`, because a promotion or a rollback has pinned its version: see `embergrid binding list`"
-            )
-        };
-        left.into_iter().map(warning).collect()
+        after.unfollowed_moves(before, name)
     }
 
     fn changes(before: Option<&Model>, after: &Model) -> Vec<String> {

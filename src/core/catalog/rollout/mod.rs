@@ -5,7 +5,7 @@ pub(super) mod history;
 #[cfg(test)]
 mod tests;
 
-use std::{fmt, sync::Arc};
+use std::{collections::BTreeSet, fmt, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
@@ -138,6 +138,21 @@ impl Catalog {
     /// The candidate of the binding of this name.
     pub fn candidate(&self, name: &str) -> Option<&Arc<Candidate>> {
         self.stored.bindings.get(name)?.candidate.as_ref()
+    }
+
+    /// A warning for each alias of a model that has moved since `before`, and that a binding followed until it was pinned. It does
+    /// not name the binding, for which the user may have no grant.
+    pub fn unfollowed_moves(&self, before: &Catalog, model: &str) -> Vec<String> {
+        let left = self.bindings().filter_map(|binding| binding.left_alias.as_ref());
+        let moved = left
+            .filter(|alias| alias.name == model && before.resolve(alias).ok() != self.resolve(alias).ok());
+        let warning = |alias| {
+            format!(
+                "a binding no longer follows `{alias}`, because a promotion or a rollback has pinned its version: \
+                 see `embergrid binding list`"
+            )
+        };
+        BTreeSet::from_iter(moved).into_iter().map(warning).collect()
     }
 
     /// A copy of the catalog in which `candidate` has replaced the binding `stable`.

@@ -66,7 +66,7 @@ pub struct Deployed {
     pub nodes: u32,
     /// The version whose features, nulls and backend a file without a manifest has inherited.
     pub inherited_from: Option<u32>,
-    /// The differences from the previous version, one sentence each.
+    /// The differences from the previous version, one sentence each; then a warning if a binding has left the alias.
     pub changes: Vec<String>,
     /// A sentence that says whether it has a drift report, if it came with reference rows or the previous version did.
     pub drift: Option<String>,
@@ -112,7 +112,7 @@ impl Grid {
             let (name, number, digest) = (version.name.clone(), version.version, version.digest);
             let alias = package.alias.clone();
             let model = self.catalog().models().get(&name).cloned().unwrap_or_default();
-            let changes = model.changes(&version);
+            let mut changes = model.changes(&version);
             let drift = match package.reference.take() {
                 Some(file) => Some(self.attach_reference(&mut version, file).await?),
                 None => {
@@ -126,7 +126,9 @@ impl Grid {
             };
             let inherited = model.version_before(number).filter(|_| package.manifest.is_none());
             let inherited_from = inherited.map(|before| before.version);
+            let before = self.catalog();
             self.propose(Command::AddModel { version, alias: alias.clone(), at: self.time_of_day() }).await?;
+            changes.extend(self.catalog().unfollowed_moves(&before, &name));
             Ok(Deployed {
                 name,
                 version: number,
