@@ -7,28 +7,15 @@ network, scoring each row and the JSON of the answer. The two take turns, and th
 goal is twice the library's speed. It needs Linux, and a release build of the package.
 """
 
-import json
-import os
-import subprocess
 import sys
 import time
-from pathlib import Path
 
-import embergrid
 import lightgbm
 import numpy as np
-import pandas as pd
 import xgboost
+from rig import FEATURES, started, table
 
-TREES, FEATURES, TRAINING_ROWS = 100, 30, 20_000
-
-
-def table(rows, seed):
-    """Features with 5 % of nulls, and a noisy label that depends on all of them."""
-    random = np.random.default_rng(seed)
-    x = random.normal(size=(rows, FEATURES))
-    margin = x @ np.geomspace(1, 0.1, FEATURES) + x[:, 0] * x[:, 1] + random.logistic(size=rows)
-    return pd.DataFrame(x).add_prefix("x").mask(random.random(x.shape) < 0.05), margin > 0
+TREES, TRAINING_ROWS = 100, 20_000
 
 
 def models(frame):
@@ -51,10 +38,9 @@ def timed(clock, call, *arguments):
     return call(*arguments), clock() - start
 
 
-def compare(grid, pid, frame, rounds):
+def compare(grid, node_seconds, frame, rounds):
     def with_node():
-        user, system = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:13]
-        return time.process_time() + (int(user) + int(system)) / os.sysconf("SC_CLK_TCK")
+        return time.process_time() + node_seconds()
 
     print(f"| {TREES} trees, {FEATURES} features | ours, us a row | library | ratio | largest difference |")
     print("|---|---|---|---|---|")
@@ -72,14 +58,8 @@ def compare(grid, pid, frame, rounds):
 
 
 def main(rows=2_000, rounds=3):
-    binary = os.environ.get("EMBERGRID_BINARY", "embergrid")
-    command = [binary, "--json", "node", "--listen", "127.0.0.1:0", "--peer-listen", "127.0.0.1:0"]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as node:
-        try:
-            with embergrid.connect(json.loads(node.stdout.readline())["addr"], timeout=120) as grid:
-                compare(grid, node.pid, table(rows, 1)[0], rounds)
-        finally:
-            node.kill()
+    with started() as (grid, node_seconds):
+        compare(grid, node_seconds, table(rows, 1)[0], rounds)
 
 
 if __name__ == "__main__":
