@@ -20,7 +20,7 @@
 //! | | `rolling` | PURE: aggregates over the earlier events of an entity | types, row, expr |
 //! | | `enrich` | PURE: labels, context from other partitions, computed columns | types, row, topology, mutant, expr, rolling |
 //! | | `catalog` | PURE: the cluster's metadata as a state machine | types, row, resource, report, topology, mutant, expr, rolling, enrich |
-//! | | `binding` | PURE: a binding's model inputs and rules, compiled for one catalog version | types, row, resource, mutant, expr, catalog |
+//! | | `binding` | PURE: a binding's model inputs and rules, compiled for one catalog version | types, row, resource, report, mutant, expr, catalog |
 //! | | `drift` | PURE: reference histograms, summaries of rows, and their distances | base, catalog, binding |
 //! | | `partition` | PURE: one replica of one partition | base, expr, store, rolling, enrich, catalog, binding |
 //! | | `ingest` | PURE: a source's reader: batches, retries and dead letters | base, catalog, partition |

@@ -329,6 +329,14 @@ mutants! {
     /// Rule 77: a sink reads its checkpoint before it fences other tasks.
     ReadsBeforeFencing,
 
+    // Reasons.
+    /// Rule 79: a new primary does not look for the rows that are owed reasons.
+    ForgetsOwedReasons,
+    /// Rule 79: reasons are stored although the row was scored again after they were requested.
+    ExplainsAnotherRow,
+    /// Rule 79: the binding's present revision explains a row, not the one that has served it.
+    PresentRevisionExplains,
+
     // Decisions.
     /// Rule 78: a rule that reads a missing value does not match, as if the value were an ordinary null.
     MissingIsFalse,

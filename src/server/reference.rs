@@ -96,7 +96,7 @@ These are fixed. [Settings] has those that can be changed. A request that exceed
 |---|---|
 ";
 
-fn limits() -> [(&'static str, usize); 20] {
+fn limits() -> [(&'static str, usize); 23] {
     [
         ("bytes of a key", MAX_KEY_BYTES),
         ("bytes of a row or value", MAX_ROW_BYTES),
@@ -114,6 +114,7 @@ fn limits() -> [(&'static str, usize); 20] {
         ("aliases of a model", catalog::MAX_ALIASES),
         ("bindings of a map", catalog::MAX_BINDINGS_OF_A_MAP),
         ("rules of a binding", embergrid_base::resource::decision::MAX_RULES),
+        ("reasons of a row", embergrid_base::resource::reasons::MAX_REASONS),
         ("revisions that are kept of a binding", catalog::MAX_REVISIONS),
         ("steps of a rollout", embergrid_base::resource::rollout::MAX_STEPS),
         ("jobs that run at the same time", catalog::MAX_RUNNING_JOBS),

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use embergrid_base::resource::decision::{DecisionSpec, RuleSpec};
+use embergrid_base::resource::reasons::ReasonsSpec;
 use embergrid_base::row::{Builder, Column, Kind, RowRef, Scalar, Schema, Writer};
 use embergrid_base::types::{Digest, Epoch, Generation, JoinId, MapId, NodeId, SchemaId};
 use embergrid_core::catalog::{
@@ -74,7 +75,7 @@ pub(crate) fn birth(founding: Founding) -> Vec<Command> {
     let feature =
         [COUNTERS, LISTS, STRICT, LENIENT, LATER].map(|name| Command::apply_map(&feature_map(name)));
     let bindings = [deciding(STRICT, "reject"), deciding(LENIENT, "store_unscored"), later()];
-    let bindings = bindings.each_ref().map(Command::apply_binding);
+    let bindings = bindings.map(explaining).each_ref().map(Command::apply_binding);
     let model =
         Command::AddModel { version: model(1), alias: Some("champion".to_owned()), at: Default::default() };
     std::iter::once(Command::Found(founding))
@@ -107,6 +108,7 @@ fn feature_map(name: &str) -> MapFile {
             Column::score("risk", Kind::F32),
             Column::score("decision", Kind::Str),
             Column::score("rule", Kind::Str),
+            Column::score("why", Kind::Str),
         ]),
     }
     let schema = Some(Schema::new(SchemaId(0), columns).unwrap());
@@ -129,7 +131,7 @@ fn model(version: u32) -> ModelVersion {
         version,
         trained_until: None,
         digest: Digest::of(&version.to_le_bytes()),
-        kind: ModelKind::Onnx,
+        kind: ModelKind::Xgboost,
         backend: None,
         bytes: 4,
         reference: None,
@@ -179,6 +181,21 @@ fn later() -> BindingFile {
     let mut file = binding(LATER, "store_unscored");
     file.spec.mode = Mode::Async;
     file
+}
+
+/// Rows with a smaller amount get reasons.
+pub(crate) const EXPLAINED_BELOW: i64 = 500;
+
+fn explaining(mut file: BindingFile) -> BindingFile {
+    let when = format!("amount < {EXPLAINED_BELOW}");
+    file.spec.reasons =
+        Some(ReasonsSpec { column: "why".into(), when, top: 1, score: None, groups: Default::default() });
+    file
+}
+
+/// The reasons that a revision gives for an amount.
+pub(crate) fn reasons(amount: i64, revision: u32) -> String {
+    format!("{amount} by {revision}")
 }
 
 /// What a version of the model gives for an amount below 1,000: exact in `f32`.

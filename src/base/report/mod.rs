@@ -4,3 +4,4 @@ pub mod comparison;
 pub mod drift;
 pub mod explanation;
 pub mod history;
+pub mod reasons;

@@ -14,6 +14,7 @@ use super::{
     decision::DecisionSpec,
     file::parse_one,
     model::check_alias,
+    reasons::ReasonsSpec,
     rollout::{CandidateStatus, RolloutSpec},
 };
 use crate::types::{Error, Result, check_name, shown_name};
@@ -53,6 +54,9 @@ pub struct BindingSpec {
     /// The rules that decide each write.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub decision: Option<DecisionSpec>,
+    /// The reasons that are stored with selected rows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reasons: Option<ReasonsSpec>,
     /// The steps and the guards by which it is promoted as a candidate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollout: Option<RolloutSpec>,
@@ -108,19 +112,21 @@ impl BindingSpec {
         }
         self.check_model()?;
         self.decision.as_ref().map_or(Ok(()), DecisionSpec::check)?;
+        self.reasons.as_ref().map_or(Ok(()), ReasonsSpec::check)?;
         self.rollout.as_ref().map_or(Ok(()), |rollout| rollout.check(self.decision.as_ref()))?;
         let mut written = BTreeSet::new();
         match self.columns().find(|column| !written.insert(*column)) {
             Some(twice) => Err(SpecError::at("decision")(
-                Error::invalid(format!("the binding writes the column `{}` twice", shown_name(twice)))
-                    .hint("give each output, the decision and the rule a score column of its own"),
+                Error::invalid(format!("the binding writes the column `{}` twice", shown_name(twice))).hint(
+                    "give each output, the decision, the rule and the reasons a score column of its own",
+                ),
             )),
             None => Ok(()),
         }
     }
 
     fn check_model(&self) -> std::result::Result<(), SpecError> {
-        let is_for_model = !self.outputs.is_empty() || !self.features.is_empty();
+        let is_for_model = !self.outputs.is_empty() || !self.features.is_empty() || self.reasons.is_some();
         match self.model {
             Some(_) if self.outputs.is_empty() => {
                 Err(SpecError::at("outputs")(Error::invalid("the binding stores no output").hint(
@@ -128,7 +134,7 @@ impl BindingSpec {
                 )))
             }
             None if is_for_model || self.decision.is_none() => Err(Error::invalid("the binding has no `model`")
-                .hint("write `model = \"name@alias\"`; only a binding with a [decision], and no features or outputs, needs none")
+                .hint("write `model = \"name@alias\"`; only a binding with a [decision], and no features, outputs or reasons, needs none")
                 .into()),
             _ => Ok(()),
         }
@@ -139,9 +145,10 @@ impl BindingSpec {
         self.model.as_ref().map(|model| model.name.as_str())
     }
 
-    /// The score columns that it writes: those of its outputs, and then those of its decision.
+    /// The score columns that it writes: those of its outputs, of its decision and of its reasons.
     pub fn columns(&self) -> impl Iterator<Item = &String> {
-        self.outputs.keys().chain(self.decision.iter().flat_map(DecisionSpec::columns))
+        let decision = self.decision.iter().flat_map(DecisionSpec::columns);
+        self.outputs.keys().chain(decision).chain(self.reasons.iter().map(|reasons| &reasons.column))
     }
 }
 
@@ -283,6 +290,7 @@ malignant = "probabilities.malignant"
                     target: Target::Alias("champion".into()),
                 }),
                 decision: None,
+                reasons: None,
                 rollout: None,
                 mode: Mode::Sync,
                 deadline_ms: 50,

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    Compiled, Former, Mode, ModelKey, OnDeadline,
+    Compiled, Former, Mode, ModelKey, OnDeadline, ReasonsPlan,
     compiled::{FeaturePlan, InputPlan},
     outputs, reads, sources,
 };
@@ -44,7 +44,7 @@ fn compile_binding(binding: &Binding, map: &Map, model: &ModelVersion) -> Result
         .map(|input| plan_input(input, &spec.features, (map.key_kind, schema)))
         .collect::<Result<_>>()?;
     check_inputs(&inputs, map, schema)?;
-    Ok(Compiled {
+    let compiled = Compiled {
         id: binding.id,
         revision: binding.revision,
         name: binding.name.as_str().into(),
@@ -63,7 +63,11 @@ fn compile_binding(binding: &Binding, map: &Map, model: &ModelVersion) -> Result
             .filter_map(|former| Former::plan(former, map.key_kind, schema))
             .collect(),
         inputs,
-    })
+        reasons: None,
+    };
+    let reasons =
+        spec.reasons.as_ref().map(|spec| ReasonsPlan::compile(spec, &compiled, (map, schema), model));
+    Ok(Compiled { reasons: reasons.transpose().map_err(|error| error.within("[reasons]"))?, ..compiled })
 }
 
 fn check_inputs(inputs: &[InputPlan], map: &Map, schema: &Schema) -> Result<()> {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{codes::Codes, former::Former, reads::ReadSet};
+use super::{codes::Codes, former::Former, reads::ReadSet, reasons::ReasonsPlan};
 use crate::{
     catalog::{ElementKind, LoadKey, Mode, ModelVersion, Nan, NullPolicy, OnDeadline},
     expr::Expr,
@@ -37,6 +37,8 @@ pub struct Compiled {
     pub nan: Nan,
     /// The source of each score column.
     pub outputs: Vec<OutputPlan>,
+    /// The reasons that it stores.
+    pub reasons: Option<ReasonsPlan>,
     /// The source of each input of the model, in the model's order.
     pub(super) inputs: Vec<InputPlan>,
     /// The columns that stored scores depend on.

@@ -82,18 +82,19 @@ fn compile(catalog: &Catalog, binding: &Binding, spec: &DecisionSpec) -> Result<
     let map = catalog.map(&binding.spec.map)?;
     let schema = map.schema().ok_or_else(|| Error::internal("a plain map has a binding"))?;
     let condition = |rule: &RuleSpec| {
-        condition(catalog, map, schema, &rule.when)
+        condition(map, schema, &rule.when, |score| check_awaited(catalog, map, score))
             .map_err(|error| error.within(format_args!("rule `{}`", rule.name)))
     };
     let conditions = spec.rules.iter().map(condition).collect::<Result<Vec<_>>>()?;
     let read: BTreeSet<usize> = conditions.iter().flat_map(Predicate::columns).collect();
     let (scores, inputs) = read.into_iter().partition(|at| schema.columns()[*at].is_score);
+    let column = |name: &str| text_column(schema, name).map_err(|error| error.within("[decision]"));
     Ok(Decider {
         binding: binding.id,
         name: binding.name.as_str().into(),
         revision: binding.revision,
-        column: text_column(schema, &spec.column)?,
-        rule_column: spec.rule_column.as_deref().map(|name| text_column(schema, name)).transpose()?,
+        column: column(&spec.column)?,
+        rule_column: spec.rule_column.as_deref().map(column).transpose()?,
         decisions: decisions(spec, binding.revision),
         inputs,
         scores,
@@ -113,22 +114,28 @@ fn decisions(spec: &DecisionSpec, revision: u32) -> Vec<Decision> {
     spec.rules.iter().flat_map(of_rule).chain([decision(OTHERWISE, &spec.otherwise, false)]).collect()
 }
 
-fn text_column(schema: &Schema, name: &str) -> Result<usize> {
+pub(super) fn text_column(schema: &Schema, name: &str) -> Result<usize> {
     let at = schema.require(name)?;
     match schema.columns()[at].kind {
         Kind::Str => Ok(at),
-        kind => Err(Error::invalid(format!("[decision]: the score column `{name}` is {kind}, not str"))
+        kind => Err(Error::invalid(format!("the score column `{name}` is {kind}, not str"))
             .hint("declare another score column, of the type `str`")),
     }
 }
 
-fn condition(catalog: &Catalog, map: &Map, schema: &Schema, text: &str) -> Result<Predicate> {
+/// Parses a condition over the values that a row has when it is served. `check_score` refuses score columns by name.
+pub(super) fn condition(
+    map: &Map,
+    schema: &Schema,
+    text: &str,
+    check_score: impl Fn(&str) -> Result<()>,
+) -> Result<Predicate> {
     let condition = Predicate::parse(text, &map.scope())?;
     let active = map.active_columns();
     for at in condition.columns() {
         let column = &schema.columns()[at];
         if column.is_score {
-            check_awaited(catalog, map, &column.name)?;
+            check_score(&column.name)?;
         } else if !column.is_hidden() {
             check_readable(map, schema, &active, at)?;
         } else if column.name != CONTEXT {
@@ -145,10 +152,10 @@ fn check_awaited(catalog: &Catalog, map: &Map, column: &str) -> Result<()> {
     match bindings.find(|binding| binding.spec.columns().any(|written| written == column)) {
         None => Err(Error::conflict(format!("no binding would write the score column `{column}`"))
             .hint("bind a model to it with `mode = \"sync\"`, or change the rule first")),
-        Some(writer) if !writer.spec.outputs.contains_key(column) => {
-            Err(Error::invalid(format!("the column `{column}` holds a decision, which rules cannot read"))
-                .hint("repeat the condition of that decision"))
-        }
+        Some(writer) if !writer.spec.outputs.contains_key(column) => Err(Error::invalid(format!(
+            "the column `{column}` holds a decision or reasons, which rules cannot read"
+        ))
+        .hint("repeat the condition of that decision")),
         Some(writer) if writer.spec.mode == Mode::Async => Err(Error::conflict(format!(
             "the score `{column}` would come after the decision, because the binding `{}` is async",
             writer.name

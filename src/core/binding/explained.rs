@@ -5,7 +5,7 @@ use super::{
     compiled::{FeaturePlan, Source},
 };
 use crate::{
-    catalog::{ElementKind, Location, ModelVersion, OutputRole, OutputSignature, Quantity},
+    catalog::{ElementKind, Location, ModelKind, ModelVersion, OutputRole, OutputSignature, Quantity},
     expr::{self, StepBudget},
 };
 use embergrid_base::{
@@ -96,7 +96,27 @@ pub fn explained_column<'a>(
     }
 }
 
+/// The error for a version whose method of explanation needs the reference rows that it lacks.
+pub fn lacks_reference(model: &ModelVersion) -> Error {
+    Error::invalid(format!("{}@{} cannot be explained without reference rows", model.name, model.version))
+        .hint("deploy it again with `--reference FILE`; only XGBoost's and LightGBM's own files need none")
+}
+
 impl OutputPlan {
+    /// Checks that this score of a version can be explained, as far as the catalog tells.
+    ///
+    /// # Errors
+    /// `invalid` for a class, and for a version that has neither reference rows nor the covers that TreeSHAP needs.
+    pub fn check_explainable(&self, model: &ModelVersion) -> Result<()> {
+        let name = format!("{}@{}", model.name, model.version);
+        if !model.outputs[self.output].is_continuous() {
+            return Err(Error::invalid(format!("`{}` of {name} cannot be explained", self.quantity(model)))
+                .hint("choose a probability or a predicted number, not a class"));
+        }
+        let has_covers = matches!(model.kind, ModelKind::Xgboost | ModelKind::Lightgbm);
+        if has_covers || model.reference.is_some() { Ok(()) } else { Err(lacks_reference(model)) }
+    }
+
     /// The score of a version that `output` names, as in a binding file. The default is its only score; with two classes, that is the
     /// probability of the second.
     pub fn explained(model: &ModelVersion, output: Option<&str>) -> Result<OutputPlan> {

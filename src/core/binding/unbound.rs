@@ -34,6 +34,7 @@ impl Compiled {
             nan: if model.inputs.iter().all(takes_nan) { Nan::Pass } else { Nan::Reject },
             outputs: OutputPlan::all(model),
             reads: ReadSet::default(),
+            reasons: None,
             former: Vec::new(),
             inputs: inputs.collect::<Result<_>>()?,
         })

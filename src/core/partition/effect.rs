@@ -16,7 +16,7 @@ use crate::{
     store::Record,
 };
 use embergrid_base::types::{
-    Epoch, Error, Generation, JoinId, Key, NodeId, PartitionId, Position, RowVersion,
+    Epoch, Error, Generation, JoinId, Key, MapId, NodeId, PartitionId, Position, RowVersion,
 };
 
 /// An action that the caller carries out for the core.
@@ -24,6 +24,8 @@ use embergrid_base::types::{
 pub enum Effect {
     /// Compute scores, and hand them back as [`super::Input::Scored`]. The result may be late or missing.
     Score(ScoreTask),
+    /// Compute reasons, and hand them back as [`super::Input::Explained`]. The result may take any time, but must come.
+    Explain(ReasonsTask),
     /// Send a reply to a client.
     Reply {
         /// The origin of the request.
@@ -116,6 +118,21 @@ pub struct ScoreTask {
     pub key: Key,
     /// The packed row.
     pub row: Bytes,
+}
+
+/// A request for the reasons of one stored row.
+#[derive(Clone, Debug)]
+pub struct ReasonsTask {
+    /// Names the request; it comes back with the reasons.
+    pub ticket: Ticket,
+    /// The row's map.
+    pub map: MapId,
+    /// The binding's name.
+    pub binding: Arc<str>,
+    /// The revision that has served the row, which need not be the present one.
+    pub revision: u32,
+    /// The row.
+    pub record: Record,
 }
 
 /// Names a score request. Epoch and nonce fence off the results of requests that are no longer valid.

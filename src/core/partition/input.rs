@@ -34,6 +34,13 @@ pub enum Input {
         /// The scores, or the failure.
         result: Result<Scores, Error>,
     },
+    /// The result of an [`super::Effect::Explain`].
+    Explained {
+        /// The ticket that came with the effect.
+        ticket: Ticket,
+        /// The JSON to store, or a transient failure.
+        result: Result<String, Error>,
+    },
     /// A job has computed something for rows that are stored.
     Job(JobBatch),
     /// A source has read records, and waits for the reply at this origin.

@@ -95,9 +95,16 @@ impl ScoredRow {
         values.extend(void.map(|column| (column, Scalar::Null)));
         let value = with_scores(schema, before.value(), &values)?;
         let mut lineage = lineage_of_others(&before, map, binding);
-        lineage.push(Lineage {
+        let from = Lineage {
             job: Some(job),
             ..Lineage::scored(binding.id, binding.model.version, binding.revision)
+        };
+        lineage.push(if before.unscored() && !is_settled(binding, &before) {
+            // This score takes the place of the late one, which would have set the mark.
+            map.mark_reasons(from, before.key(), &value)
+        } else {
+            let replaced = before.lineage().find(|replaced| binding.has_had(replaced.binding));
+            Lineage { owed_reasons: replaced.and_then(|replaced| replaced.owed_reasons), ..from }
         });
         let lacks = |other: &Arc<Compiled>| other.id != binding.id && !is_settled(other, &before);
         let unscored = before.unscored() && map.bindings.iter().any(lacks);

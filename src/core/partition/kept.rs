@@ -62,7 +62,15 @@ impl<'a> KeptScores<'a> {
                 && binding.reads_same(|versions| versions.contains(&binding.model.version), before, after)
         });
         kept.bindings.extend(stay_null.map(|binding| binding.id));
+        kept.keep_reasons(map, before);
         kept
+    }
+
+    /// Keeps the reasons of the bindings whose scores or decisions are kept (rule 79).
+    fn keep_reasons(&mut self, map: &MapView, before: RowRef<'a>) {
+        let kept = self.bindings.iter().chain(self.decided.iter().filter(|id| !self.bindings.contains(id)));
+        let columns = kept.filter_map(|binding| map.reasons_column(*binding));
+        self.values.extend(columns.map(|column| (column, before.value(column))));
     }
 
     /// Keeps the decisions whose inputs are unchanged, and their nulls unless a live put expects a decision. Returns the bindings

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use embergrid_base::{
     mutant::Mutant,
-    types::{BindingId, Epoch, Error},
+    types::{BindingId, Epoch, Error, MapId},
 };
 use smallvec::SmallVec;
 
@@ -21,6 +21,8 @@ pub(super) enum Requester {
     Operation(OpId),
     /// A stored row that lacks it.
     StoredRow(RowKey),
+    /// The reasons of a row of this map.
+    Reasons(MapId),
 }
 
 /// The requests that are valid. A result under any other ticket is stale and dropped.

@@ -6,11 +6,13 @@
 //! count (1)         bits 0..=6: the number of entries; then NOTES
 //! ```
 //!
-//! The note of a refusal is its reason. That of a kept score is the row version that was scored (8). Other notes are empty.
+//! The note of a refusal is its reason. That of a score has the row version that was scored (8) if the score was kept, and
+//! then the revision that owes the row reasons (4), if one does.
 
 #![deny(clippy::indexing_slicing)]
 
 use embergrid_base::types::{BindingId, JobId, RowVersion};
+use smallvec::SmallVec;
 
 /// Bytes of one entry.
 const PLAIN_BYTES: usize = 12;
@@ -38,6 +40,8 @@ pub struct Lineage<'a> {
     pub kept_from: Option<RowVersion>,
     /// The reason why the model cannot take the row, with [`Lineage::REFUSED`]. A record holds the first 255 bytes.
     pub refusal: Option<&'a str>,
+    /// The revision of the binding that has yet to explain the row (protocol rule 79). A job's score takes it over.
+    pub owed_reasons: Option<u32>,
 }
 
 impl<'a> Lineage<'a> {
@@ -47,7 +51,15 @@ impl<'a> Lineage<'a> {
 
     /// Of a score that a write has requested.
     pub fn scored(binding: BindingId, model_version: u32, revision: u32) -> Self {
-        Lineage { binding, model_version, revision, job: None, kept_from: None, refusal: None }
+        Lineage {
+            binding,
+            model_version,
+            revision,
+            job: None,
+            kept_from: None,
+            refusal: None,
+            owed_reasons: None,
+        }
     }
 
     /// Of a row that the model cannot take.
@@ -61,18 +73,21 @@ impl<'a> Lineage<'a> {
     }
 
     fn has_note(&self) -> bool {
-        self.kept_from.is_some() || self.refusal.is_some_and(|reason| !reason.is_empty())
+        self.kept_from.is_some()
+            || self.owed_reasons.is_some()
+            || self.refusal.is_some_and(|reason| !reason.is_empty())
     }
 
     fn pack_note(&self, packed: &mut Vec<u8>) {
-        let version = self.kept_from.map(|version| version.0.to_le_bytes());
-        let note = match (self.refusal, &version) {
-            (Some(reason), _) => reason.split_at(reason.floor_char_boundary(u8::MAX.into())).0.as_bytes(),
-            (None, Some(version)) => version.as_slice(),
-            (None, None) => &[],
+        let note: SmallVec<[u8; 12]> = match self.refusal {
+            Some(reason) => reason.split_at(reason.floor_char_boundary(u8::MAX.into())).0.as_bytes().into(),
+            None => {
+                let version = self.kept_from.into_iter().flat_map(|version| version.0.to_le_bytes());
+                version.chain(self.owed_reasons.into_iter().flat_map(u32::to_le_bytes)).collect()
+            }
         };
         packed.push(note.len() as u8);
-        packed.extend_from_slice(note);
+        packed.extend_from_slice(&note);
     }
 
     fn pack_entry(&self, with_job: bool, packed: &mut Vec<u8>) {
@@ -93,7 +108,12 @@ impl<'a> Lineage<'a> {
         match lineage.is_refused() {
             true => Lineage { refusal: str::from_utf8(note).ok(), ..lineage },
             false => {
-                Lineage { kept_from: note.try_into().ok().map(u64::from_le_bytes).map(RowVersion), ..lineage }
+                let (version, revision) = note.as_chunks();
+                Lineage {
+                    kept_from: version.first().copied().map(u64::from_le_bytes).map(RowVersion),
+                    owed_reasons: revision.try_into().ok().map(u32::from_le_bytes),
+                    ..lineage
+                }
             }
         }
     }
@@ -143,6 +163,11 @@ impl<'a> PackedLineage<'a> {
             }
         };
         Some((rest, PackedLineage { notes, entries, with_job }))
+    }
+
+    /// Whether any entry has a note.
+    pub(super) fn has_notes(self) -> bool {
+        !self.notes.is_empty()
     }
 
     /// The lineage, binding by binding.

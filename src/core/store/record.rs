@@ -145,6 +145,12 @@ impl Record {
         self.flags() & UNSCORED != 0
     }
 
+    /// Whether a binding has yet to store reasons in the row.
+    pub fn is_owed_reasons(&self) -> bool {
+        let lineage = self.split_lineage().1;
+        lineage.has_notes() && lineage.unpack().any(|from| from.owed_reasons.is_some())
+    }
+
     /// The origin of each score in the row.
     pub fn lineage(&self) -> impl ExactSizeIterator<Item = Lineage<'_>> {
         self.split_lineage().1.unpack()
@@ -324,6 +330,7 @@ mod tests {
             row_version in prop_oneof![any::<u64>(), 0..70_000_u64],
             expires_at in prop::option::of(any::<i64>()),
             unscored: bool,
+            owed_reasons: Option<u32>,
             lineage in prop::collection::vec(
                 (any::<u32>(), 0..4_u32, prop::option::of(1..9_u32), any::<Option<u64>>(), ".{0,40}"),
                 0..4,
@@ -340,6 +347,7 @@ mod tests {
                     .map(|(binding, version, job, kept_from, reason)| match *version {
                         Lineage::REFUSED => Lineage::refused(BindingId(*binding), reason),
                         version => Lineage {
+                            owed_reasons,
                             job: job.map(JobId),
                             kept_from: kept_from.map(RowVersion),
                             ..Lineage::scored(BindingId(*binding), version, version / 2)

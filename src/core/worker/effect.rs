@@ -7,7 +7,10 @@ use crate::{
     catalog::Map,
     enrich::Incident,
     feed,
-    partition::{Decided, Difference, Dormant, Entry, FillKind, Origin, Outcome, Request, ScoreTask, Served},
+    partition::{
+        Decided, Difference, Dormant, Entry, FillKind, Origin, Outcome, ReasonsTask, Request, ScoreTask,
+        Served,
+    },
     rolling::Untimely,
     store::Reader,
 };
@@ -23,6 +26,8 @@ pub enum Effect {
         /// The answer.
         answer: Result<Outcome, Error>,
     },
+    /// Compute reasons and hand them back as [`Input::Explained`](super::Input::Explained), without fail.
+    Explain(PartitionId, ReasonsTask),
     /// Compute scores and hand them back as [`Input::Scored`](super::Input::Scored).
     Score(PartitionId, ScoreTask),
     /// Send a request to the partition's new primary.

@@ -20,6 +20,8 @@ pub enum Input {
     Job(PartitionId, JobBatch),
     /// Records that a source has read, and the recipient of the reply.
     Source(PartitionId, Origin, SourceBatch),
+    /// The result of an [`Effect::Explain`](super::Effect::Explain): the JSON to store, or a transient failure.
+    Explained(PartitionId, Ticket, Result<String>),
     /// The result of an [`Effect::Score`](super::Effect::Score), under the ticket that came with it.
     Scored(PartitionId, Ticket, Result<Scores>),
     /// A frame from a replica on another node, or from the primary of a partition on any node.

@@ -121,6 +121,9 @@ impl Worker {
             Input::Source(partition, origin, batch) => {
                 self.ask(now, partition, origin, partition::Input::Source(origin, batch), effects);
             }
+            Input::Explained(partition, ticket, result) => {
+                self.tell(now, partition, partition::Input::Explained { ticket, result }, effects);
+            }
             Input::Scored(partition, ticket, result) => {
                 self.tell(now, partition, partition::Input::Scored { ticket, result }, effects);
             }
@@ -356,6 +359,7 @@ impl Worker {
             effects.push(match effect {
                 partition::Effect::Reply { origin, answer } => Effect::Reply { origin, answer },
                 partition::Effect::Score(task) => Effect::Score(partition, task),
+                partition::Effect::Explain(task) => Effect::Explain(partition, task),
                 partition::Effect::Forward { to, request } => {
                     Effect::Forward(Forward { to, partition, placement: self.placement.placement, request })
                 }

@@ -71,6 +71,7 @@ pub struct Metrics {
     /// The series of the two families above, looked up once.
     kinds: [KindSeries; Kind::ALL.len()],
     scores: Family<Counter>,
+    reasons: Family<Counter>,
     decisions: Family<Counter>,
     request_success: Family<Counter>,
     request_failure: Family<Counter>,
@@ -202,6 +203,12 @@ impl Metrics {
                 "embergrid_scores_total",
                 "Rows that a binding has tried to score, by outcome.",
                 &["binding", "model", "version", "outcome"],
+                counter,
+            ),
+            reasons: Family::new(
+                "embergrid_reasons_total",
+                "Stored rows whose reasons were computed, and whether that has failed.",
+                &["binding", "failed"],
                 counter,
             ),
             decisions: Family::new(
@@ -389,6 +396,11 @@ impl Metrics {
         self.untimely_events.with(&[map, kind])
     }
 
+    /// Stored rows whose reasons a binding has computed, or has failed to.
+    pub fn reasons(&self, binding: &str, has_failed: bool) -> Arc<Counter> {
+        self.reasons.with(&[binding, if has_failed { "true" } else { "false" }])
+    }
+
     /// Writes that a binding has decided with this outcome.
     pub fn decisions(&self, binding: &str, outcome: &str, is_fallback: bool) -> Arc<Counter> {
         self.decisions.with(&[binding, outcome, if is_fallback { "true" } else { "false" }])
@@ -495,6 +507,7 @@ impl Metrics {
         self.operations.write(out)?;
         self.operation_durations.write(out)?;
         self.scores.write(out)?;
+        self.reasons.write(out)?;
         self.decisions.write(out)?;
         self.request_success.write(out)?;
         self.request_failure.write(out)?;

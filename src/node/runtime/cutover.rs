@@ -56,6 +56,7 @@ async fn cut_over(grid: &Grid, catalog: &Catalog, view: &watch::Sender<Arc<View>
     let (shared, engine) = (&grid.inner.shared, &grid.inner.options.engine);
     reference::follow(grid, catalog).await;
     models::load_missing(&shared.models, &grid.inner.control, engine, catalog).await;
+    shared.reasons.follow(catalog);
     let compiled = Arc::new(View::compile(catalog)?);
     shared.shadows.follow(&compiled, shared.clock.mono_us());
     shared.broadcast(|| Input::View(compiled.clone()));

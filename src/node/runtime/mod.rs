@@ -32,6 +32,7 @@ mod options;
 mod peer;
 mod pool;
 mod proposals;
+mod reasons;
 mod receive_budget;
 mod reference;
 mod retry_budget;

@@ -25,6 +25,7 @@ use super::{
     driver::{Driver, Message},
     meters::{Meters, Took},
     pool::Pool,
+    reasons::Reasons,
     subscription::Subscribers,
     time::ClusterTime,
 };
@@ -81,6 +82,7 @@ pub(super) struct Shared {
     pub(super) pool: Pool,
     /// None if rows are in memory only.
     pub(super) storage: Option<StorageHandle>,
+    pub(super) reasons: Reasons,
     pub(super) inline_us: u64,
     pub(super) token_key: TokenKey,
     /// By worker.

@@ -38,6 +38,7 @@ use super::{
     peer,
     pool::Pool,
     proposals,
+    reasons::Reasons,
     receive_budget::ReceiveBudget,
     reference,
     sessions::{self, SecretKey, Sessions},
@@ -276,6 +277,7 @@ async fn start_workers(
         pool: Pool::start(score_threads)
             .map_err(|error| Error::internal(format!("failed to start the score pool: {error}")))?,
         storage,
+        reasons: Reasons::start()?,
         inline_us: options.inline_us,
         token_key: TokenKey::derive(first.cluster, &first.derive_key(TOKENS)?),
         status: (0..workers).map(|_| WorkerStatus::default()).collect(),

@@ -9,7 +9,7 @@ use embergrid_base::{
     types::{Error, Key, Result},
 };
 use embergrid_core::{
-    binding::{Compiled, Features, Matrix, OutputPlan},
+    binding::{Compiled, Features, Matrix, OutputPlan, lacks_reference},
     catalog::ModelVersion,
     drift::Background,
 };
@@ -50,20 +50,8 @@ impl Explainer {
         binding: &Compiled,
         score: OutputPlan,
     ) -> Result<Self> {
-        let name = format!("{}@{}", version.name, version.version);
-        if !version.outputs[score.output].is_continuous() {
-            return Err(Error::invalid(format!(
-                "`{}` of {name} cannot be explained",
-                score.quantity(version)
-            ))
-            .hint("choose a probability or a predicted number, not a class"));
-        }
-        let background = || {
-            models.background(&binding.model)?.ok_or_else(|| {
-                Error::invalid(format!("{name} cannot be explained without reference rows"))
-                    .hint("deploy it again with `--reference FILE`; only XGBoost's and LightGBM's own files need none")
-            })
-        };
+        score.check_explainable(version)?;
+        let background = || models.background(&binding.model)?.ok_or_else(|| lacks_reference(version));
         let model = models.require(&binding.model.load_key)?;
         let algorithm = match model.model.margin(score.output, score.element).cloned() {
             Some(Margin::Trees(trees)) => Algorithm::Trees(trees),

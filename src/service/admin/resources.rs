@@ -188,7 +188,7 @@ impl Caller {
     }
 }
 
-/// Empties the rules of a binding for a caller who may only write to its map: they would teach evasion.
+/// Empties the rules of a binding, and leaves out its `[reasons]`, for a caller who may only write to its map: they would teach evasion.
 fn withhold_rules(caller: &Caller, resource: Resource) -> Result<Resource> {
     if resource.kind != BindingSpec::KIND {
         return Ok(resource);
@@ -198,6 +198,7 @@ fn withhold_rules(caller: &Caller, resource: Resource) -> Result<Resource> {
         return Ok(resource);
     }
     spec.decision.iter_mut().for_each(|decision| decision.rules.clear());
+    spec.reasons = None;
     Ok(Resource { spec: Json::of(&spec), ..resource })
 }
 

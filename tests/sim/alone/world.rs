@@ -337,6 +337,7 @@ impl<'p> World<'p> {
                 other @ (Effect::Send { .. }
                 | Effect::Propose { .. }
                 | Effect::Forward { .. }
+                | Effect::Explain(_)
                 | Effect::Fill(_)
                 | Effect::Exchange { .. }
                 | Effect::Incident(..)

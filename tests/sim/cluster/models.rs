@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use embergrid_base::row::RowRef;
 use embergrid_base::types::{Error, PartitionId};
 use embergrid_core::binding::{Features, Matrix, Score, ScoreValue, Scores};
-use embergrid_core::partition::{ScoreTask, Ticket};
+use embergrid_core::partition::{ReasonsTask, ScoreTask, Ticket, View};
 
 use crate::dice::Dice;
 use crate::grid;
@@ -66,6 +66,18 @@ pub(crate) fn score_apart(
         (delay_us, vec![(partition, task.ticket, result)])
     };
     tasks.into_iter().map(score).collect()
+}
+
+/// The reasons of a row.
+pub(crate) fn reasons(view: &View, task: &ReasonsTask) -> String {
+    grid::reasons(grid::read(view, task.map, task.record.value()).0, task.revision)
+}
+
+/// The result of a request for reasons, and after how long. It always comes, but may be a refusal.
+pub(crate) fn explain(dice: &mut Dice, reasons: String, is_calm: bool) -> (u64, Result<String, Error>) {
+    let fate = if is_calm { 99 } else { dice.below(100) };
+    let delay_us = dice.between(100, if fate < 20 { 100_000 } else { 5_000 });
+    (delay_us, if fate < 2 { Err(Error::overloaded("the queue is full")) } else { Ok(reasons) })
 }
 
 fn scores(task: &ScoreTask, is_wrong: bool) -> Result<Scores, Error> {

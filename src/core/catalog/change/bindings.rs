@@ -118,15 +118,20 @@ fn check_outputs(map: &Map, spec: &BindingSpec) -> Result<()> {
     Ok(())
 }
 
-/// Refuses to decide into a column that holds the binding's scores or rules: stored rows would keep those as their outcomes.
+/// Refuses to put outcomes or reasons into a column that holds other values of the binding: stored rows would keep those.
 fn check_outcome_column(before: &BindingSpec, after: &BindingSpec) -> Result<()> {
-    let Some(column) = after.decision.as_ref().map(|decision| &decision.column) else { return Ok(()) };
-    let is_same = before.decision.as_ref().is_some_and(|decision| decision.column == *column);
-    if is_same || before.columns().all(|written| written != column) {
-        return Ok(());
-    }
-    Err(Error::conflict(format!("stored rows have scores or rules in the column `{column}`, not outcomes"))
-        .hint("declare another score column for the decision"))
+    let check = |what: &str, column_of: fn(&BindingSpec) -> Option<&String>| {
+        let moved = column_of(after).filter(|column| column_of(before) != Some(*column));
+        match moved.filter(|column| before.columns().any(|written| written == *column)) {
+            Some(column) => Err(Error::conflict(format!(
+                "stored rows have other values in the column `{column}`, not {what}"
+            ))
+            .hint(format!("declare another score column for the {what}"))),
+            None => Ok(()),
+        }
+    };
+    check("outcomes", |spec| Some(&spec.decision.as_ref()?.column))?;
+    check("reasons", |spec| Some(&spec.reasons.as_ref()?.column))
 }
 
 /// Checks that no other binding writes to the same score columns.

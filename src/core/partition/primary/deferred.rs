@@ -31,6 +31,7 @@ impl Primary<'_> {
         match input {
             Input::Request(request) => self.defer_request(request, effects),
             Input::Scored { .. }
+            | Input::Explained { .. }
             | Input::Job(_)
             | Input::Source(..)
             | Input::Exchange(_, Exchange::Values { .. }) => self.primary.deferred.inputs.push_back(input),

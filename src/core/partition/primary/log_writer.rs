@@ -302,10 +302,16 @@ impl LogWriter<'_> {
             Change::Catalog(cutover) if !cutover.dropped.is_empty() => {
                 self.head.definitions.retain(|map, _| !cutover.drops(*map));
                 self.head.entities.keep_maps(|map| !cutover.drops(map));
+                self.maintenance.reasons.keep_maps(|map| !cutover.drops(map));
                 self.maintenance.sweeps.keep_maps(|map| !cutover.drops(map));
                 cutover.dropped.iter().for_each(|map| self.maintenance.journals.end(*map));
             }
-            _ => self.note_missing_scores(change),
+            _ => {
+                if let Some((map, old, new)) = change.row() {
+                    self.maintenance.reasons.note(map, old, new, self.context.now.mono_us);
+                }
+                self.note_missing_scores(change);
+            }
         }
     }
 

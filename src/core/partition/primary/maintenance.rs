@@ -1,4 +1,4 @@
-//! Background work on stored rows: scores that are missing, rows that expire, entities that are idle, events that
+//! Background work on stored rows: scores and reasons that are missing, rows that expire, entities that are idle, events that
 //! are not delivered.
 //!
 //! The queues follow from the rows themselves, so they are not replicated: a new primary rebuilds them (rule
@@ -15,6 +15,7 @@ use crate::{
         Change,
         context::Context,
         expiry::{Due, ExpiryQueue},
+        reasons_queue::ReasonsQueue,
         rescore_queue::RescoreQueue,
         score_requests::ScoreSet,
         state::ReplicaState,
@@ -26,6 +27,7 @@ use crate::{
 #[derive(Debug)]
 pub(in crate::partition) struct Maintenance {
     pub(super) rescoring: RescoreQueue,
+    pub(super) reasons: ReasonsQueue,
     pub(super) expiry: ExpiryQueue,
     pub(super) idle_rows: IdleRows,
     pub(super) sweeps: Sweeps,
@@ -40,6 +42,7 @@ impl Maintenance {
         let now_us = context.now.mono_us;
         let mut queues = Maintenance {
             rescoring: RescoreQueue::new(context.limits.rescoring),
+            reasons: ReasonsQueue::default(),
             expiry: ExpiryQueue::default(),
             idle_rows: IdleRows::default(),
             sweeps: Sweeps::default(),
@@ -51,6 +54,9 @@ impl Maintenance {
             queues.sweeps.begin(*map, definition, context);
         }
         state.store.for_each(|map, record| {
+            if !Mutant::ForgetsOwedReasons.is_on() {
+                queues.reasons.note(map, None, Some(record), now_us);
+            }
             if !record.unscored() && record.expires_at().is_none() {
                 return;
             }

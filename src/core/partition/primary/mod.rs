@@ -8,7 +8,7 @@
 //! 3. [`Operations`]: parked operations, and how each of them ends;
 //! 4. [`LogWriter`]: append, commit, apply, reply.
 //!
-//! [`Rescoring`], [`Expiration`] and [`JobResults`] write to the log without a client's request. The concerns
+//! [`Rescoring`], [`Explaining`], [`Expiration`] and [`JobResults`] write to the log without a client's request. The concerns
 //! of replication are in [`replication`](super::replication). What touches all of them is a method of
 //! [`Primary`] itself: dispatch, catalog cut-over, take-over and hand-over of the role.
 
@@ -20,6 +20,7 @@ mod entities;
 mod events;
 mod eviction;
 mod expiration;
+mod explaining;
 mod features;
 mod forget;
 mod idle_entities;
@@ -46,9 +47,9 @@ use embergrid_base::{
 };
 
 use self::{
-    deferred::DeferredInputs, entities::PendingEntities, expiration::Expiration, jobs::JobResults,
-    log_writer::LogHead, maintenance::Maintenance, operations::Operations, requests::Requests,
-    rescoring::Rescoring, scoring::Scoring,
+    deferred::DeferredInputs, entities::PendingEntities, expiration::Expiration, explaining::Explaining,
+    jobs::JobResults, log_writer::LogHead, maintenance::Maintenance, operations::Operations,
+    requests::Requests, rescoring::Rescoring, scoring::Scoring,
 };
 pub(super) use self::{
     enrichment::WriteContext,
@@ -171,11 +172,12 @@ impl PrimaryState {
             let ms = u64::try_from(at.0.saturating_sub(context.now.wall.0)).unwrap_or(0);
             context.now.mono_us.saturating_add(ms.saturating_mul(1_000).min(MAX_EXPIRY_SLEEP_US))
         });
-        let Maintenance { rescoring, sweeps, outbox, idle_rows, .. } = &self.maintenance;
+        let Maintenance { rescoring, reasons, sweeps, outbox, idle_rows, .. } = &self.maintenance;
         earliest([
             expiry,
             self.operations.next_deadline_us(),
             rescoring.next_due_us(),
+            reasons.next_due_us(),
             sweeps.next_due_us(),
             outbox.next_due_us(&self.phase),
             idle_rows.next_due_us(context.now.mono_us),
@@ -216,6 +218,9 @@ impl Primary<'_> {
         if !self.primary.maintenance.rescoring.is_empty() && self.is_serving() {
             self.rescoring().request_due(effects);
         }
+        if !self.primary.maintenance.reasons.is_empty() && self.is_serving() {
+            self.explaining().request_due(effects);
+        }
     }
 
     fn dispatch(&mut self, input: Input, effects: &mut Vec<Effect>) {
@@ -228,8 +233,13 @@ impl Primary<'_> {
                 Some(Requester::StoredRow(row)) => {
                     self.rescoring().handle_result(&row, ticket, result, effects);
                 }
-                None => {}
+                Some(Requester::Reasons(_)) | None => {}
             },
+            Input::Explained { ticket, result } => {
+                if let Some(Requester::Reasons(map)) = self.primary.score_requests.redeem(ticket) {
+                    self.explaining().handle_result(map, result, effects);
+                }
+            }
             Input::Job(batch) => self.job_results().store(batch, effects),
             Input::Source(origin, batch) => self.requests().handle_batch(origin, batch, effects),
             Input::EndSession(session) if self.is_serving() => self.log().end_session(session, effects),
@@ -372,6 +382,11 @@ impl Primary<'_> {
     fn rescoring(&mut self) -> Rescoring<'_> {
         let Requests { scoring, view } = self.requests();
         Rescoring { log: scoring.operations.log, view }
+    }
+
+    fn explaining(&mut self) -> Explaining<'_> {
+        let Requests { scoring, view } = self.requests();
+        Explaining { log: scoring.operations.log, view }
     }
 
     fn job_results(&mut self) -> JobResults<'_> {

@@ -148,7 +148,8 @@ impl Rescoring<'_> {
         }
         let owner = |from: Lineage<'_>| map.owner(from.binding).map_or(from.binding, |owner| owner.id);
         let kept = record.lineage().filter(|kept| scores.lineage().all(|added| owner(added) != owner(*kept)));
-        let lineage = kept.chain(scores.lineage()).collect();
+        let added = scores.lineage().map(|from| map.mark_reasons(from, record.key(), &value));
+        let lineage = kept.chain(added).collect();
         let unscored = scores.missing().next().is_some();
         let row_version = if Mutant::ScoreChangesVersion.is_on() {
             RowVersion(self.log.next_seq().0)

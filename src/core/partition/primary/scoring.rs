@@ -329,8 +329,8 @@ impl Scoring<'_> {
             None => scored_value(map, &write.value, &scores, &kept.values)?,
         };
         let value = self.with_decisions(op, &write, map, value, (old, kept), effects)?;
-        let lineage: SmallVec<[Lineage<'_>; 2]> =
-            kept.lineage.iter().copied().chain(scores.lineage()).collect();
+        let added = scores.lineage().map(|from| map.mark_reasons(from, op.request.key.packed(), &value));
+        let lineage: SmallVec<[Lineage<'_>; 2]> = kept.lineage.iter().copied().chain(added).collect();
         if op.request.op.is_read() {
             let record = Record::new(&Parts { lineage, ..Parts::of(op.request.key.packed(), &value) });
             return Ok(Completion::Answer(Ok(Outcome { record: Some(record), ..Outcome::default() })));

@@ -114,7 +114,7 @@ impl Bench {
             version,
             trained_until: None,
             digest: Digest::of(&version.to_le_bytes()),
-            kind: ModelKind::Onnx,
+            kind: ModelKind::Xgboost,
             backend: None,
             bytes: 4,
             reference: None,
@@ -342,6 +342,7 @@ pub(crate) fn numbered(number: u64, request: Request) -> Request {
 /// One effect in one line.
 pub(crate) fn line(effect: &Effect) -> String {
     match effect {
+        Effect::Explain(task) => format!("explain {}", task.ticket.nonce),
         Effect::Score(task) => {
             let key = Key::from_packed(task.key.packed()).unwrap();
             format!("score {} {}@{} {key}", task.ticket.nonce, task.binding.name, task.binding.model.version)

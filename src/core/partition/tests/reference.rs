@@ -117,6 +117,7 @@ impl Reference {
         let mut decided: Option<usize> = None;
         for effect in effects {
             match effect {
+                Effect::Explain(_) => panic!("no binding has reasons"),
                 Effect::Score(task) => {
                     let schema = cards(SchemaId(1));
                     let amount = RowRef::new(&schema, &task.row).unwrap().f64(0).unwrap();

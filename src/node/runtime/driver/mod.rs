@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak, atomic::Ordering};
 
 use tokio::sync::oneshot;
 
-use super::{combiner::Owner, connection::Deliveries, incidents, peer, shared::Shared};
+use super::{combiner::Owner, connection::Deliveries, incidents, peer, reasons, shared::Shared};
 use crate::scoring::Batcher;
 use embergrid_base::types::{CatalogVersion, Error, Now, PartitionId, Result};
 use embergrid_core::{
@@ -195,6 +195,7 @@ impl Driver {
         match effect {
             Effect::Reply { origin, answer } => self.deliveries.push(&shared.connections, origin, answer),
             Effect::Score(partition, task) => self.gather(shared, partition, &task),
+            Effect::Explain(partition, task) => reasons::request(shared, partition, task),
             Effect::Forward(forward) => self.forwards.push(forward),
             Effect::Propose(proposed) => shared.propose(proposed),
             Effect::Read(partition, reader) => shared.publish_reader(partition, reader.map(Arc::new)),

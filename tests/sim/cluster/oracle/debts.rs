@@ -5,7 +5,7 @@ use embergrid_core::store::Record;
 
 use super::Timeline;
 
-/// A row whose score is owed.
+/// A row whose score is owed, or whose reasons are (rule 79).
 pub(crate) fn owed(timeline: &Timeline) -> Option<&Record> {
-    timeline.rows.values().find(|row| row.unscored())
+    timeline.rows.values().find(|row| row.unscored() || row.is_owed_reasons())
 }

@@ -110,7 +110,7 @@ pub(super) fn spontaneous(of: &Timeline, entry: &Entry) -> Verdict {
         [Change::Expire { old, .. }] => old.expires_at().is_some_and(|at| at <= entry.time),
         [Change::Scored { old, new, map }] => {
             old.row_version() == new.row_version()
-                && old.unscored()
+                && (old.unscored() || old.is_owed_reasons())
                 && old.expires_at() == new.expires_at()
                 && grid::read(&of.view, *map, old.value()).0 == grid::read(&of.view, *map, new.value()).0
         }

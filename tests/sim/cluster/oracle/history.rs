@@ -9,7 +9,7 @@ use embergrid_core::partition::{Answer, Change, Entry, Request, View};
 use embergrid_core::store::Record;
 
 use super::recoveries::OfferedLog;
-use super::{Verdict, cutover, decisions, effects, ensure, once, rolling, scores, sources};
+use super::{Verdict, cutover, decisions, effects, ensure, once, reasons, rolling, scores, sources};
 use crate::{payments, purchases, readings};
 
 pub(crate) type Rows = BTreeMap<(MapId, Vec<u8>), Record>;
@@ -209,10 +209,12 @@ impl Timeline {
                 *below = session.below.max(*below);
             }
         }
+        reasons::check(self, change).map_err(|broken| format!("{broken}: {entry:?}"))?;
+        let may_score = !self.is_backfill(change) && !reasons::is_explanation(change);
         if let Change::Put { map, new, .. } | Change::Scored { map, new, .. } = change
             && *map < MapId::HIDDEN
             && !self.is_letters(*map)
-            && !self.is_backfill(change)
+            && may_score
         {
             let said = scores::check_kept(self, change).unwrap_or_else(|| {
                 scores::check(self, *map, new).and_then(|()| cutover::note(self, *map, new))
@@ -220,7 +222,7 @@ impl Timeline {
             let said = said.and_then(|()| decisions::check(self, change));
             said.map_err(|broken| format!("{broken}: {entry:?}"))?;
         }
-        self.scored_late += u64::from(matches!(change, Change::Scored { .. }) && !self.is_backfill(change));
+        self.scored_late += u64::from(matches!(change, Change::Scored { .. }) && may_score);
         self.expired += u64::from(matches!(change, Change::Expire { .. }));
         let before = fold(&mut self.rows, change);
         let old = change.row().and_then(|(_, old, _)| old);

@@ -20,6 +20,7 @@ pub(crate) mod losses;
 pub(crate) mod moves;
 pub(crate) mod once;
 pub(crate) mod reads;
+mod reasons;
 pub(crate) mod recoveries;
 pub(crate) mod replicas;
 pub(crate) mod restarts;

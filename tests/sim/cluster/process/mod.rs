@@ -16,7 +16,7 @@ use embergrid_core::enrich::Incident;
 use embergrid_core::feed::{self, SubscriberId};
 use embergrid_core::filter::RowFilter;
 use embergrid_core::partition::{
-    Core, Difference, Entry, Frame, Limits, Origin, Outcome, ScoreTask, Timing, View,
+    Core, Difference, Entry, Frame, Limits, Origin, Outcome, ScoreTask, Ticket, Timing, View,
 };
 use embergrid_core::store::Reader;
 use embergrid_core::worker::supervision::{self, Supervision};
@@ -25,7 +25,7 @@ use embergrid_core::worker::{self, BatchId, Effect, Forward, Input, Primaries, P
 use self::storage::DiskWork;
 use super::clock::Clock;
 use super::control::{Answer, Asker};
-use super::models::Scored;
+use super::models::{self, Scored};
 use super::oracle::recoveries::OfferedLog;
 use super::oracle::silence::Vigil;
 use embergrid_core::storage::{Replayed, Storage};
@@ -83,6 +83,8 @@ pub(crate) enum Out {
         partition: PartitionId,
         entry: Arc<Entry>,
     },
+    /// A request for reasons, with the reasons that it will get.
+    Explain(PartitionId, Ticket, String),
     /// What one tick has for the models.
     Score(Vec<(PartitionId, ScoreTask)>),
     Feed {
@@ -349,6 +351,9 @@ impl Process {
                     });
                 }
                 Effect::Score(partition, task) => tasks.push((partition, task)),
+                Effect::Explain(partition, task) => {
+                    out.push(Out::Explain(partition, task.ticket, models::reasons(self.worker.view(), &task)))
+                }
                 Effect::Forward(forward) => out.push(Out::Forward(forward)),
                 Effect::Propose(proposed) => {
                     if let Some(copy) = self.worker.dormant(proposed.partition) {

@@ -27,6 +27,10 @@ impl Trace {
                 self.add(partition);
                 self.add_entry(entry);
             }
+            Out::Explain(partition, ticket, reasons) => {
+                self.add((partition, reasons.as_bytes()));
+                self.add_text(ticket);
+            }
             Out::Score(tasks) => {
                 for (partition, task) in tasks {
                     self.add((partition, &task.row[..]));

@@ -123,7 +123,7 @@ impl World {
                 return Some(format!("partition {partition}: a replica is missing: {configuration:?}"));
             };
             if let Some(row) = debts::owed(self.oracles.of(partition).timeline()) {
-                return Some(format!("partition {partition}: nobody scores {row:?}"));
+                return Some(format!("partition {partition}: nobody scores or explains {row:?}"));
             }
             if self.lacks_backfill(partition) {
                 return Some(format!("partition {partition}: the backfill does not end"));

@@ -165,6 +165,11 @@ impl World {
                 self.say(|| format!("node {node} commits {} of partition {partition}", entry.position));
                 return self.committed(partition, &entry);
             }
+            Out::Explain(partition, ticket, reasons) => {
+                let (delay_us, result) = models::explain(&mut self.dice, reasons, self.is_calm);
+                let input = embergrid_core::worker::Input::Explained(partition, ticket, result);
+                self.within_after(node, delay_us, Inner::Post(Message::Input(input)));
+            }
             Out::Score(tasks) => {
                 let wrong = self.plan.wrong_scores && self.dice.percent(20);
                 let results = match self.plan.connectors {

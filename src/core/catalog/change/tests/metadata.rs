@@ -90,6 +90,7 @@ pub(super) fn binding(name: &str, column: &str, model: &str) -> BindingFile {
         map: "screening".into(),
         model: Some(model.parse().unwrap()),
         decision: None,
+        reasons: None,
         rollout: None,
         mode: Mode::Sync,
         deadline_ms: 50,

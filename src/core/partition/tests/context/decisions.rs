@@ -31,10 +31,10 @@ impl Payments {
         map
     }
 
-    fn score(&mut self, nonce: u64, risk: Result<f32, Error>) {
+    pub(super) fn score(&mut self, nonce: u64, risk: Result<f32, Error>) -> Vec<String> {
         let column = self.schema().require("risk").unwrap();
         let result = risk.map(|risk| [Score { column, value: ScoreValue::F32(risk) }].into_iter().collect());
-        self.input(Input::Scored { ticket: Ticket { epoch: Epoch(1), nonce }, result });
+        self.input(Input::Scored { ticket: Ticket { epoch: Epoch(1), nonce }, result })
     }
 
     fn decided(&self, record: &Record) -> String {

@@ -8,6 +8,7 @@ mod deliveries;
 mod labels;
 mod pending;
 mod reads;
+mod reasons;
 
 use std::sync::Arc;
 
@@ -48,7 +49,7 @@ fn payments(parts: &[&str]) -> Command {
             {{ name = 'is_fraud', type = 'bool', nullable = true, label = true }},
             {{ name = 'loss', type = 'i64', nullable = true, label = true }},
         ]
-        scores = [{{ name = 'risk', type = 'f32' }}, {{ name = 'decision', type = 'str' }}, {{ name = 'rule', type = 'str' }}]
+        scores = [{{ name = 'risk', type = 'f32' }}, {{ name = 'decision', type = 'str' }}, {{ name = 'rule', type = 'str' }}, {{ name = 'why', type = 'str' }}]
         {}",
         parts.concat()
     );
@@ -207,6 +208,12 @@ impl Payments {
                 Some(format!("{}: {}", error.class.name(), error.message))
             }
             Effect::Score(task) => Some(format!("score {}", task.ticket.nonce)),
+            Effect::Explain(task) => Some(format!(
+                "explain {}: {} by {}",
+                task.ticket.nonce,
+                self.shown(&task.record)?,
+                task.revision
+            )),
             Effect::Incident(_, incident) => Some(format!("{incident:?}")),
             _ => None,
         }

@@ -1,0 +1,34 @@
+//! The JSON that a binding's `[reasons]` stores in a row.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::explanation::Method;
+
+/// The content of a reasons column.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct StoredReasons {
+    /// The revision of the binding that has served the row.
+    pub revision: u32,
+    /// The method, which determines the unit of the contributions; absent with an `error`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub method: Option<Method>,
+    /// The largest positive contributions, in descending order.
+    pub reasons: Vec<Reason>,
+    /// Why the row cannot be explained.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+}
+
+/// A feature, or a group of features, that has raised a score.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Reason {
+    /// The feature's name, or the group's text.
+    pub name: String,
+    /// The sum of its features' contributions.
+    pub contribution: f64,
+    /// The values of its features, by name.
+    pub values: BTreeMap<String, Value>,
+}
