@@ -77,5 +77,5 @@ services:
       - sh
       - -ec
       - |
-        embergrid model deploy payments models/payments/1 --alias champion
+        embergrid model deploy payments models/payments/2 --alias champion
         sed 's/127.0.0.1:9092/kafka:19092/; s/^host = .*/host = "postgres"/' cluster/payments.pipeline.toml | embergrid apply -f -

@@ -1,4 +1,6 @@
-"""Trains models/payments/1: how likely is a card payment fraud?
+"""Trains models/payments: how likely is a card payment fraud?
+
+Both versions have the same trees: 1 as ONNX, which the benches' rivals can run, and 2 as XGBoost's own file.
 
 The payments are simulated (src/cli/payments): the model knows that simulation and nothing of the world. It learns from
 the rolling features that the grid itself computed. With a node running:
@@ -67,6 +69,7 @@ print(f"held-out quarter: AUC {roc_auc_score(targets[cut:], held):.4f}, "
 
 exported = convert_xgboost(model, initial_types=[("X", FloatTensorType([None, len(features)]))], target_opset=15)
 (HERE / "1" / "model.onnx").write_bytes(exported.SerializeToString())
+model.get_booster().save_model(HERE / "2" / "model.ubj")
 
 # Half of the samples are fraud.
 held_rows, held_targets = rows[cut:], targets[cut:]
@@ -79,3 +82,4 @@ golden.write(
         "probabilities": model.predict_proba(samples).astype(numpy.float32),
     },
 )
+golden.write(HERE / "2" / "test_data_set_0", {"features": samples}, {"prediction": model.predict_proba(samples)[:, 1]})

@@ -26,7 +26,12 @@ fn prove(arguments: &[&str]) -> serde_json::Value {
     let (throughput, rate) = (report["scored_per_s"].as_f64().unwrap(), report["rate"].as_f64().unwrap());
     assert!(0.0 < rate && rate <= throughput, "{report}");
     assert!(number("p50_us") <= number("p99_us"));
-    assert_eq!(report.as_object().unwrap().len(), 12);
+    let decided = |outcome: &str| {
+        ["frauds", "honest"].map(|of| report[of][outcome].as_u64().unwrap()).iter().sum::<u64>()
+    };
+    assert_eq!(decided("declined") + decided("reviewed"), number("alerts"));
+    assert_eq!(decided("approved") + number("alerts"), number("sent"));
+    assert_eq!(report.as_object().unwrap().len(), 15);
     report
 }
 

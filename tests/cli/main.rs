@@ -19,6 +19,7 @@ mod job;
 mod memory;
 mod node;
 mod process;
+mod reasons;
 mod removal;
 mod resources;
 mod row_json;

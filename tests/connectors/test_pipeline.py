@@ -27,7 +27,7 @@ features = [{ name = "merchant_count", agg = "count", over = "90d" }]
 
 
 def deploy(cluster):
-    cluster.run("model", "deploy", "payments", "models/payments/1", "--alias", "champion")
+    cluster.run("model", "deploy", "payments", "models/payments/2", "--alias", "champion")
 
 
 def export(cluster, path):
@@ -56,7 +56,8 @@ class Payments:
         assert self.value(f"select count(*) from expected where {ALERT}")
 
     def _expect(self, rows):
-        # Versions and positions may differ.
+        # Versions and positions may differ, and the pipeline makes no decisions.
+        rows = f"(select * exclude (decision, rule, why) from {rows})"
         self.db.sql(f"create or replace table expected as select columns(lambda c: not starts_with(c, '__')) from {rows}")
         assert self.value("select count(fraud) from expected") == self.count
 

@@ -11,7 +11,7 @@ from test_operations import SOURCE, append, database, directory, file_sink, put
 def test_a_source_waits_for_a_model_that_cannot_be_loaded(grid):
     (node,) = grid.nodes
     grid.run("map", "create", "payments", "--schema", "cluster/payments.schema.toml")
-    grid.run("model", "deploy", "payments", "models/payments/1", "--alias", "champion")
+    grid.run("model", "deploy", "payments", "models/payments/2", "--alias", "champion")
     grid.run("binding", "apply", "cluster/payments.binding.toml")
     grid.apply(directory(grid) + '[source.in]\nconnection = "files"\npath = "*.csv"\nencoding = "csv"\nmap = "payments"')
     node.kill()

@@ -8,18 +8,20 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{bundle::SCORE, check, live::Live, marks::Marks, stream::MAX_PAYMENTS};
-use crate::{clock::now, figures::whole};
-use embergrid_base::{
-    row::Scalar,
-    types::{Key, KeyRef, Result},
+use super::{
+    bundle::{DECISION, RULE, SCORE, WHY},
+    check,
+    live::Live,
+    marks::Marks,
+    stream::MAX_PAYMENTS,
+    wording,
 };
+use crate::{clock::now, figures::whole};
+use embergrid_base::types::{Key, KeyRef, Result};
 use embergrid_client::{Event, EventKind, Map, Row, Subscribe, Subscription};
 
-/// A payment with a score above this is an alert.
-pub(super) const THRESHOLD: f64 = 0.9;
 /// The minimum interval between printed alerts.
-const SHOWN_EVERY: Duration = Duration::from_secs(1);
+const SHOWN_EVERY: Duration = Duration::from_secs(3);
 
 /// The alerts received through the subscription.
 #[derive(Debug)]
@@ -33,7 +35,7 @@ impl Alerts {
     /// Subscribes, and receives alerts in the background until the runtime shuts down.
     pub(super) async fn listen(map: &Map, live: Live) -> Result<Arc<Self>> {
         let what = Subscribe {
-            predicate: Some(format!("{SCORE} > {THRESHOLD}")),
+            predicate: Some(format!("{WHY} is not null")),
             no_snapshot: true,
             ..Subscribe::default()
         };
@@ -54,9 +56,12 @@ impl Alerts {
             };
             self.count(&event);
             let Some(row) = event.row.filter(|_| event.kind == EventKind::Added) else { continue };
-            if shown.is_none_or(|last| last.elapsed() >= SHOWN_EVERY) {
+            if shown.is_none_or(|last| last.elapsed() >= SHOWN_EVERY)
+                && let Some([payment, verdict]) = describe(&row)
+            {
                 shown = Some(now());
-                live.say("alert", describe(&row));
+                live.say("alert", payment);
+                live.say("", verdict);
             }
         }
     }
@@ -83,17 +88,17 @@ impl Alerts {
     }
 }
 
-fn describe(row: &Row) -> String {
-    let Ok(columns) = row.columns() else { return String::new() };
-    let value = |name: &str| check::value(columns, name);
-    let text = |name: &str| if let Scalar::Str(text) = value(name) { text.to_owned() } else { String::new() };
-    let number = |name: &str| match value(name) {
-        Scalar::F32(number) => number.into(),
-        Scalar::F64(number) => number,
-        _ => f64::NAN,
-    };
-    let percent = 100.0 * number(SCORE);
-    format!("{} pays {} in {}, {percent:.0} % fraud", text("card"), whole(number("amount")), text("country"))
+/// Two lines: the payment with its score and its rule, and the decision with its reasons.
+fn describe(row: &Row) -> Option<[String; 2]> {
+    let columns = row.columns().ok()?;
+    let text = |name: &str| check::value(columns, name).as_str();
+    let number = |name: &str| check::value(columns, name).as_f64();
+    let (amount, percent) = (whole(number("amount")?), 100.0 * number(SCORE)?);
+    let (card, country, (rule, _)) = (text("card")?, text("country")?, text(RULE)?.split_once('@')?);
+    Some([
+        format!("{card} pays {amount} in {country}, {percent:.0} % fraud (rule {rule})"),
+        wording::sentence(text(DECISION)?, &serde_json::from_str(text(WHY)?).ok()?),
+    ])
 }
 
 /// Extracts the payment id from a key. All keys of the demo are ids.

@@ -4,33 +4,39 @@ use bytes::Bytes;
 
 use embergrid_base::types::Result;
 use embergrid_client::{Client, Deployment, Map};
+#[cfg(test)]
 use embergrid_core::catalog::Manifest;
 
 /// Embeds a file, given its path within the model's version directory.
 macro_rules! version_file {
     ($path:literal) => {
-        ($path, include_bytes!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../models/payments/1/", $path)))
+        ($path, include_bytes!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../models/payments/2/", $path)))
     };
 }
 
 const MANIFEST: &str =
-    include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../models/payments/1/manifest.toml"));
+    include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../models/payments/2/manifest.toml"));
 const SCHEMA: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../cluster/payments.schema.toml"));
 const BINDING: &str =
     include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../cluster/payments.binding.toml"));
-const MODEL: (&str, &[u8]) = version_file!("model.onnx");
-const SAMPLES: [(&str, &[u8]); 3] = [
-    version_file!("test_data_set_0/input_0.pb"),
-    version_file!("test_data_set_0/output_0.pb"),
-    version_file!("test_data_set_0/output_1.pb"),
-];
+const MODEL: (&str, &[u8]) = version_file!("model.ubj");
+const SAMPLES: [(&str, &[u8]); 2] =
+    [version_file!("test_data_set_0/input_0.pb"), version_file!("test_data_set_0/output_0.pb")];
 
 /// The map that stores the payments.
 pub(super) const MAP: &str = "payments";
 /// The score column that the binding fills.
 pub(super) const SCORE: &str = "fraud";
-/// The model output, and the element of it, that holds the score.
-pub(super) const OUTPUT: (&str, &str) = ("probabilities", "fraud");
+/// The column of the outcome.
+pub(super) const DECISION: &str = "decision";
+/// The column of the rule that has decided.
+pub(super) const RULE: &str = "rule";
+/// The column of the reasons, which every payment gets that is not approved.
+pub(super) const WHY: &str = "why";
+/// The outcome that lets a payment pass.
+pub(super) const APPROVE: &str = "approve";
+/// The outcome that stops a payment. The third outcome holds it for review.
+pub(super) const DECLINE: &str = "decline";
 
 /// The model's file.
 pub(super) fn model() -> &'static [u8] {
@@ -38,8 +44,9 @@ pub(super) fn model() -> &'static [u8] {
 }
 
 /// The model's manifest.
+#[cfg(test)]
 pub(super) fn manifest() -> Result<Manifest> {
-    Manifest::parse("models/payments/1/manifest.toml", MANIFEST)
+    Manifest::parse("models/payments/2/manifest.toml", MANIFEST)
 }
 
 /// Deploys the model, creates the map and binds the two.
@@ -67,7 +74,7 @@ mod tests {
 
     #[test]
     fn every_golden_sample_is_in_the_binary() {
-        let version_dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../models/payments/1");
+        let version_dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../models/payments/2");
         for dir in manifest().expect("a manifest").golden.expect("golden samples").dirs {
             for entry in fs::read_dir(version_dir.join(&dir)).expect("a directory") {
                 let path = format!("{dir}/{}", entry.expect("an entry").file_name().to_string_lossy());

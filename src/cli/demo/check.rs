@@ -3,29 +3,26 @@
 
 use std::{collections::BTreeMap, sync::atomic::Ordering::Relaxed, time::Duration};
 
-use super::{
-    alerts::{Alerts, THRESHOLD},
-    bundle,
-    marks::Marks,
-    stream::MAX_PAYMENTS,
-};
+use serde::Serialize;
+
+use super::{alerts::Alerts, bundle, marks::Marks, stream::MAX_PAYMENTS};
 use crate::{
     clock::now,
     payments::{History, Inputs, Payment, Simulator},
 };
 use embergrid_base::{
+    report::reasons::StoredReasons,
     row::{RowRef, Scalar},
     types::{Error, Result},
 };
 use embergrid_client::{Map, Row};
-use embergrid_core::catalog::Manifest;
 use embergrid_engine::{Data, Format, Model, Options, Tensor};
 
 /// The target number of payments per batch. A batch always holds all payments of its cards.
 const BATCH: usize = 1024;
 /// A recomputed score may differ in the last digits, because sums are evaluated in a different order.
 const TOLERANCE: f32 = 1e-6;
-/// The time limit for rows that were stored unscored to get their scores.
+/// The time limit for stored rows to get their late scores and their reasons.
 const SCORE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The result of the check.
@@ -37,14 +34,42 @@ pub(super) struct Proof {
     pub(super) wrong_features: u64,
     /// Rows whose score differs from the model's output for their features.
     pub(super) wrong_scores: u64,
+    /// The decisions of the simulated frauds.
+    pub(super) frauds: Decisions,
+    /// The decisions of the other payments.
+    pub(super) honest: Decisions,
+    /// Rows that were not approved, and have no reasons.
+    unexplained: u64,
     /// Payments that the subscription delivered as alerts.
     pub(super) alerts: u64,
     /// Expected alerts that were not delivered.
     missed: u64,
-    /// Alerts for payments whose score is not above the threshold.
+    /// Alerts for payments that were approved.
     false_alarms: u64,
     /// Alerts that were delivered more than once.
     repeated: u64,
+}
+
+/// Counts of payments by outcome.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+pub(super) struct Decisions {
+    pub(super) approved: u64,
+    pub(super) reviewed: u64,
+    pub(super) declined: u64,
+}
+
+impl Decisions {
+    fn add(&mut self, row: RowRef<'_>) {
+        match value(row, bundle::DECISION).as_str() {
+            Some(bundle::APPROVE) => self.approved += 1,
+            Some(bundle::DECLINE) => self.declined += 1,
+            _ => self.reviewed += 1,
+        }
+    }
+
+    pub(super) fn total(&self) -> u64 {
+        self.approved + self.reviewed + self.declined
+    }
 }
 
 impl Proof {
@@ -69,7 +94,10 @@ impl Proof {
             let score = value(*row, bundle::SCORE).as_f32();
             let is_right = score.is_some_and(|score| (score - expected).abs() <= TOLERANCE);
             self.wrong_scores += u64::from(!is_right);
-            if score.is_some_and(|score| f64::from(score) > THRESHOLD) {
+            let decisions = if payment.is_fraud { &mut self.frauds } else { &mut self.honest };
+            decisions.add(*row);
+            if is_alert(*row) {
+                self.unexplained += u64::from(!is_explained(*row));
                 alerts.mark(payment.id);
             }
         }
@@ -78,18 +106,28 @@ impl Proof {
 
     /// Fails if the check found any discrepancy.
     pub(super) fn verdict(&self) -> Result<()> {
-        let Proof { lost, wrong_features, wrong_scores, alerts, missed, false_alarms, repeated } = self;
-        if lost + wrong_features + wrong_scores + missed + false_alarms + repeated == 0 {
+        let Proof {
+            lost,
+            wrong_features,
+            wrong_scores,
+            alerts,
+            missed,
+            false_alarms,
+            repeated,
+            unexplained,
+            ..
+        } = self;
+        if lost + wrong_features + wrong_scores + missed + false_alarms + repeated + unexplained == 0 {
             return Ok(());
         }
         Err(Error::internal(format!(
-            "the check failed: {lost} payments lost, {wrong_features} with wrong features, {wrong_scores} wrong scores; \
-             {alerts} alerts received, {missed} missing, {repeated} duplicated, {false_alarms} for payments with a low score"
+            "the check failed: {lost} payments lost, {wrong_features} with wrong features, {wrong_scores} wrong scores, \
+             {unexplained} without reasons; {alerts} alerts received, {missed} missing, {repeated} duplicated, {false_alarms} for approved payments"
         )))
     }
 }
 
-/// Reads back every acknowledged payment, and checks the received alerts against the scores.
+/// Reads back every acknowledged payment, and checks the received alerts against the decisions.
 pub(super) async fn prove(map: &Map, seed: u64, acknowledged: &Marks, alerts: &Alerts) -> Result<Proof> {
     let mut proof = Proof::default();
     let expected = Marks::below(MAX_PAYMENTS + 1);
@@ -98,8 +136,8 @@ pub(super) async fn prove(map: &Map, seed: u64, acknowledged: &Marks, alerts: &A
     while let Some((_, payments)) = cards.pop_first() {
         batch.extend(payments);
         if batch.len() >= BATCH || cards.is_empty() {
-            // One wrong score already fails the check, so stop waiting for more scores.
-            let timeout = if proof.wrong_scores == 0 { SCORE_TIMEOUT } else { Duration::ZERO };
+            // Stop waiting once the check has failed.
+            let timeout = if proof.verdict().is_ok() { SCORE_TIMEOUT } else { Duration::ZERO };
             let rows = read_back(map, &batch, timeout).await?;
             proof.compare(&batch, &rows, &scorer, &expected)?;
             batch.clear();
@@ -128,17 +166,30 @@ fn by_card(seed: u64, acknowledged: &Marks) -> BTreeMap<String, Vec<Payment>> {
     cards
 }
 
-/// Reads the rows of `payments`, and retries until all have scores or `timeout` has elapsed.
+/// Reads the rows of `payments`, and retries until all have their scores and reasons, or `timeout` has elapsed.
 async fn read_back(map: &Map, payments: &[Payment], timeout: Duration) -> Result<Vec<Option<Row>>> {
     let (keys, start) = (payments.iter().map(Payment::key).collect::<Result<Vec<_>>>()?, now());
-    let is_unscored = |row: &Row| row.columns().is_ok_and(|row| value(row, bundle::SCORE) == Scalar::Null);
+    let is_incomplete = |row: &Row| {
+        row.columns().is_ok_and(|row| {
+            value(row, bundle::SCORE).is_null() || (is_alert(row) && value(row, bundle::WHY).is_null())
+        })
+    };
     loop {
         let rows = map.get_all_raw(&keys).await?.into_iter().collect::<Result<Vec<_>>>()?;
-        if !rows.iter().flatten().any(is_unscored) || start.elapsed() >= timeout {
+        if !rows.iter().flatten().any(is_incomplete) || start.elapsed() >= timeout {
             return Ok(rows);
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
+}
+
+fn is_alert(row: RowRef<'_>) -> bool {
+    value(row, bundle::DECISION) != Scalar::Str(bundle::APPROVE)
+}
+
+fn is_explained(row: RowRef<'_>) -> bool {
+    let why = value(row, bundle::WHY).as_str().map(serde_json::from_str);
+    matches!(why, Some(Ok(StoredReasons { error: None, .. })))
 }
 
 /// A payment and its row.
@@ -175,15 +226,13 @@ pub(super) fn value<'a>(row: RowRef<'a>, name: &str) -> Scalar<'a> {
 /// Runs the model directly, without a node or a binding.
 struct Scorer {
     model: Model,
-    /// The index of the score's output, and of the element within that output.
-    output: (usize, usize),
 }
 
 impl Scorer {
     fn load() -> Result<Self> {
-        let model = Model::load(bundle::model(), Format::Onnx, &Options::default()).map_err(Error::from)?;
-        let output = output(&model, &bundle::manifest()?)?;
-        Ok(Scorer { model, output })
+        let model =
+            Model::load(bundle::model(), Format::Xgboost, &Options::default()).map_err(Error::from)?;
+        Ok(Scorer { model })
     }
 
     fn score(&self, payments: &[Inputs<'_>]) -> Result<Vec<f32>> {
@@ -192,21 +241,9 @@ impl Scorer {
             payments.iter().flatten().map(|(_, input)| input.as_f32().unwrap_or(f32::NAN)).collect();
         let input = Tensor::f32([payments.len(), first.len()], data);
         let outputs = self.model.run(&[input.view()]).map_err(Error::from)?;
-        let (output, element) = self.output;
-        match outputs.get(output).map(|tensor| &tensor.data) {
-            Some(Data::F32(data)) => {
-                let elements = data.len() / payments.len();
-                Ok(data.chunks(elements.max(1)).filter_map(|row| row.get(element).copied()).collect())
-            }
+        match outputs.first().map(|tensor| &tensor.data) {
+            Some(Data::F32(data)) => Ok(data.to_vec()),
             _ => Err(Error::internal("the payments model gives no f32 probabilities")),
         }
     }
-}
-
-fn output(model: &Model, manifest: &Manifest) -> Result<(usize, usize)> {
-    let (name, element) = bundle::OUTPUT;
-    let found = model.outputs().iter().position(|port| port.name == name);
-    let labels = manifest.outputs.iter().find(|output| output.name == name).map(|output| &output.labels);
-    let element = labels.and_then(|labels| labels.iter().position(|label| label == element));
-    found.zip(element).ok_or_else(|| Error::internal(format!("the payments model has no output `{name}`")))
 }

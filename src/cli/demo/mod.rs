@@ -4,6 +4,7 @@
 mod alerts;
 mod bundle;
 mod check;
+mod contention;
 mod live;
 mod marks;
 mod next;
@@ -12,6 +13,7 @@ mod phase;
 mod report;
 mod script;
 mod stream;
+mod wording;
 
 use std::{
     io::BufWriter,
@@ -107,8 +109,7 @@ impl Demo {
         let next = if self.chargebacks {
             "The notebook python/context.ipynb trains and serves a model on such payments.".to_owned()
         } else {
-            let stem = if self.precomputed { "payments-precomputed" } else { "payments" };
-            format!("Next, with a node running (`embergrid node`):\n{}", next::load(file, stem))
+            format!("Next, with a node running (`embergrid node`):\n{}", next::load(file, self.precomputed))
         };
         let text = format!("{} simulated payments written to {shown}\n\n{next}", count(self.rows));
         Ok(context.output.answer(&object, text)?)

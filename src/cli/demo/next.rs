@@ -14,17 +14,17 @@ pub(super) fn steps() -> String {
          Then, in the root directory of the repository:\n\n\
          {path}  embergrid demo --write-payments {file} --rows 10000\n{}\n\n\
          The tour in README.md explains these commands.",
-        load(Path::new(file), "payments")
+        load(Path::new(file), false)
     )
 }
 
-/// The commands that load a payments file into a running node, one per line. `stem` selects the schema and
-/// binding files.
-pub(super) fn load(file: &Path, stem: &str) -> String {
+/// The commands that load a payments file into a running node, one per line.
+pub(super) fn load(file: &Path, is_precomputed: bool) -> String {
+    let (stem, version) = if is_precomputed { ("payments-precomputed", 1) } else { ("payments", 2) };
     let file = quoted(&file.to_string_lossy());
     format!(
         "  embergrid map create payments --schema cluster/{stem}.schema.toml\n  \
-           embergrid model deploy payments models/payments/1 --alias champion\n  \
+           embergrid model deploy payments models/payments/{version} --alias champion\n  \
            embergrid binding apply cluster/{stem}.binding.toml\n  \
            embergrid map load payments {file} --key id\n  \
            embergrid map query payments --where 'fraud > 0.9' --limit 3"

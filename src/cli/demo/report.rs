@@ -4,8 +4,15 @@ use std::fmt;
 
 use serde::Serialize;
 
-use super::{alerts::THRESHOLD, check::Proof, phase::Phase, script::Measured};
+use super::{
+    check::{Decisions, Proof},
+    phase::Phase,
+    script::Measured,
+};
 use crate::figures::{count, latency, whole};
+
+/// The processor counts as shared if other programs take this many percent of its time.
+const SHARED_PERCENT: u64 = 10;
 
 /// The results of the demo, in the form that `--json` prints.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -15,6 +22,8 @@ pub(super) struct Report {
     /// Acknowledged with their scores; the others missed the deadline and were scored afterwards.
     pub(super) scored: u64,
     pub(super) alerts: u64,
+    pub(super) frauds: Decisions,
+    pub(super) honest: Decisions,
     pub(super) lost: u64,
     pub(super) wrong_scores: u64,
     pub(super) wrong_features: u64,
@@ -26,11 +35,13 @@ pub(super) struct Report {
     pub(super) p99_us: u64,
     /// Time from killing a node until writes to its partitions resumed; `None` with a single node.
     pub(super) failover_ms: Option<f64>,
+    /// The share of the machine's processor time that other programs took.
+    pub(super) others_cpu_percent: Option<u64>,
 }
 
 impl Report {
     pub(super) fn new(measured: &Measured, proof: &Proof) -> Self {
-        let Measured { full_speed, steady, rate, outage } = measured;
+        let Measured { full_speed, steady, rate, outage, others_cpu_percent } = measured;
         let sum = |count: fn(&Phase) -> u64| measured.phases().map(count).sum();
         let failover = outage.as_ref().and_then(|phase| phase.failover);
         Report {
@@ -38,6 +49,9 @@ impl Report {
             acknowledged: sum(|phase| phase.acknowledged),
             scored: sum(|phase| phase.scored),
             alerts: proof.alerts,
+            frauds: proof.frauds,
+            honest: proof.honest,
+            others_cpu_percent: *others_cpu_percent,
             lost: proof.lost,
             wrong_scores: proof.wrong_scores,
             wrong_features: proof.wrong_features,
@@ -52,7 +66,10 @@ impl Report {
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let alerts = format!("with a fraud score above {THRESHOLD}, pushed to a subscriber");
+        let declined = |of: Decisions, what| {
+            format!("of {} {what} declined; {} more to review", count(of.total()), count(of.reviewed))
+        };
+        let (frauds, honest) = (declined(self.frauds, "frauds"), declined(self.honest, "honest ones"));
         let rate = format!("99 of 100 have it by then, at {} payments/s", whole(self.rate));
         let (failover, from) = match self.failover_ms {
             Some(ms) => (latency(ms * 1e3), "from a node's death until its partitions took writes"),
@@ -67,7 +84,9 @@ impl fmt::Display for Report {
             ("lost", count(self.lost), "missing or changed when a new client read them back"),
             ("wrong features", count(self.wrong_features), "differ from the card's history, counted offline"),
             ("wrong scores", count(self.wrong_scores), "differ from the same model, run offline"),
-            ("alerts", count(self.alerts), &alerts),
+            ("frauds caught", count(self.frauds.declined), &frauds),
+            ("false declines", count(self.honest.declined), &honest),
+            ("alerts", count(self.alerts), "pushed to a subscriber, each with its reasons"),
             ("throughput", whole(self.scored_per_s), "payments/s at full speed"),
             ("latency p50", latency(self.p50_us as f64), "half of the payments have their score by then,"),
             ("latency p99", latency(self.p99_us as f64), &rate),
@@ -75,7 +94,11 @@ impl fmt::Display for Report {
         ];
         let line =
             |(name, figure, meaning): &(&str, String, &str)| format!("{name:14}{figure:>9}  {meaning}");
-        f.write_str(&lines.iter().map(line).collect::<Vec<_>>().join("\n"))
+        let shared = self.others_cpu_percent.filter(|percent| *percent >= SHARED_PERCENT);
+        let shared = shared.map(|percent| {
+            ("shared CPU", format!("{percent} %"), "went to other programs: an idle machine may be faster")
+        });
+        f.write_str(&lines.iter().chain(&shared).map(line).collect::<Vec<_>>().join("\n"))
     }
 }
 
@@ -90,6 +113,9 @@ mod tests {
             acknowledged: 1_999_999,
             scored: 1_999_999,
             alerts: 12_345,
+            frauds: Decisions { approved: 2_000, reviewed: 2_000, declined: 20_000 },
+            honest: Decisions { approved: 1_974_000, reviewed: 1_500, declined: 499 },
+            others_cpu_percent: Some(45),
             lost: 0,
             wrong_scores: 0,
             wrong_features: 0,

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::{
+    contention::CpuTimes,
     live::Live,
     nodes::Nodes,
     phase::Phase,
@@ -52,6 +53,8 @@ pub(super) struct Measured {
     pub(super) rate: f64,
     /// None with a single node.
     pub(super) outage: Option<Phase>,
+    /// The share of the machine's processor time that other programs took meanwhile; none if the system does not tell.
+    pub(super) others_cpu_percent: Option<u64>,
 }
 
 impl Measured {
@@ -76,6 +79,7 @@ pub(super) async fn play(
     interrupt: &Interrupt,
 ) -> Result<Measured> {
     let schedule = Schedule::new(length, nodes.count());
+    let cpu_before = CpuTimes::read();
     live.say(
         "full speed",
         format_args!(
@@ -100,7 +104,8 @@ pub(super) async fn play(
     } else {
         None
     };
-    Ok(Measured { full_speed, steady, rate, outage })
+    let others_cpu_percent = cpu_before.and_then(|before| CpuTimes::read()?.others_percent_since(before));
+    Ok(Measured { full_speed, steady, rate, outage, others_cpu_percent })
 }
 
 fn kill(nodes: &mut Nodes, stream: &Stream, live: &Live) {

@@ -63,7 +63,7 @@ pub struct Payment {
     /// The location of the card or the device.
     country: &'static str,
     place: [i32; 2],
-    is_fraud: bool,
+    pub(crate) is_fraud: bool,
 }
 
 /// An endless stream of payments in order of time.

@@ -4,7 +4,7 @@
 //!
 //! ```sh
 //! embergrid map create payments --schema cluster/payments.schema.toml
-//! embergrid model deploy payments models/payments/1 --alias champion
+//! embergrid model deploy payments models/payments/2 --alias champion
 //! embergrid binding apply cluster/payments.binding.toml
 //! cargo run -p embergrid-client --example payments
 //! ```

@@ -31,7 +31,7 @@ HOLD = 15
 MIN_VISIBLE = 0.02
 CHAR_WIDTH, LINE_HEIGHT, MARGIN = 8.4, 19, 18
 #: CSS classes by the start of a line.
-STYLES = {"$": "prompt", "alert ": "alert", "failure": "failure", "lost": "check", "wrong": "check"}
+STYLES = {"$": "prompt", "alert ": "alert", " ": "alert", "failure": "failure", "lost": "check", "wrong": "check"}
 
 
 @dataclass
