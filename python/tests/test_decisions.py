@@ -5,6 +5,7 @@ import urllib.request
 
 import duckdb
 import pytest
+from test_connectors import wait_until
 
 RULES = [
     {"name": "small", "when": "amount < 10", "then": "approve"},
@@ -50,3 +51,14 @@ def test_one_write_has_its_decision_in_python_and_over_http(orders, name, addres
     put = urllib.request.Request(f"http://{address}/v1/maps/{name}/rows/2", json.dumps(row).encode(), headers, method="PUT")
     with urllib.request.urlopen(put) as reply:
         assert json.load(reply)["decisions"] == expected
+
+
+def test_rows_of_a_file_source_are_decided(grid, orders, name, tmp_path):
+    (tmp_path / "orders.log").write_text('{"id": 1, "amount": 1.0, "country": "DE", "note": null}\n')
+    connection = {"type": "files", "directory": str(tmp_path), "shared": True}
+    grid.apply({"connection": {name: connection}, "source": {name: {"connection": name, "path": "*.log", "map": name}}})
+    wait_until(lambda: orders.size() == 1)
+    [row] = orders.query("true").to_arrow().to_pylist()
+    assert (row["decision"], row["rule"]) == ("approve", "small@2")
+    for kind in "source", "connection":
+        grid.delete(kind, name)

@@ -64,7 +64,12 @@ impl Service {
 
     /// The map as it is now: rows that were written since `map` was looked up may have a later schema, or other bindings.
     pub fn latest(&self, map: &Arc<MapView>) -> Arc<MapView> {
-        self.grid.view().maps.get(&map.map.id).unwrap_or(map).clone()
+        self.grid.newest_view().maps.get(&map.map.id).unwrap_or(map).clone()
+    }
+
+    /// The map as it describes the reply to a write: see [`MapView::for_reply`].
+    pub fn for_reply(&self, map: &Arc<MapView>, outcome: &Outcome) -> Arc<MapView> {
+        map.for_reply(&self.grid.newest_view(), outcome).clone()
     }
 
     /// Reads one row; none is an error.

@@ -11,6 +11,7 @@ mod bounds;
 mod burn;
 mod comparison;
 mod context;
+mod decisions;
 mod doors;
 mod drain;
 mod durability;

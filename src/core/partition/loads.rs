@@ -1,6 +1,6 @@
 //! The properties of a map that loads and the replies to writes depend on.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use embergrid_base::{
     row::{
@@ -10,7 +10,7 @@ use embergrid_base::{
     types::{Class, Error},
 };
 
-use super::{MapView, Outcome};
+use super::{MapView, Outcome, View};
 use crate::enrich::{Section, SectionKind};
 
 impl MapView {
@@ -51,6 +51,19 @@ impl MapView {
             history_columns: self.history_columns(),
             window_times: self.window_times(),
         }
+    }
+
+    /// The view that describes the reply to a write that was validated against this one. That is the map in `newest` if the write
+    /// has overlapped a cut-over, and its row has a schema, a score or a decision that this view lacks.
+    pub fn for_reply<'a>(self: &'a Arc<Self>, newest: &'a View, outcome: &Outcome) -> &'a Arc<Self> {
+        let Some(record) = &outcome.record else { return self };
+        let Some(newer) = newest.maps.get(&self.map.id).filter(|newer| !Arc::ptr_eq(self, newer)) else {
+            return self;
+        };
+        let suffices = self.map.schema().is_none_or(|schema| RowRef::trusted(schema, record.value()).is_ok())
+            && record.lineage().all(|from| self.owner(from.binding).is_some())
+            && newer.decisions(record).all(|value| self.decisions(record).any(|known| known == value));
+        if suffices { self } else { newer }
     }
 
     /// Whether the row of a write lacks a section of its context, because a read was missed.

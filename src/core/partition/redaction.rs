@@ -5,7 +5,7 @@
 //! a decision would teach a writer how to evade it.
 
 use embergrid_base::{
-    row::{Kind, RowRef, Scalar, with_scores},
+    row::{RowRef, Scalar, with_scores},
     types::{Error, Result},
 };
 
@@ -45,10 +45,10 @@ impl MapView {
     }
 
     /// Keeps only those texts among the scores that are known to be outputs or outcomes: the partition may have rules that this
-    /// view lacks.
+    /// view lacks. Fails for a row of a newer schema.
     fn redact_rules(&self, record: Record) -> Result<Record> {
         let Some(schema) = self.map.schema() else { return Ok(record) };
-        let Ok(row) = RowRef::trusted(schema, record.value()) else { return Ok(record) };
+        let row = RowRef::trusted(schema, record.value())?;
         let is_output = |at: usize, from: Lineage<'_>| {
             self.owner(from.binding).is_some_and(|owner| owner.columns_under(from.binding).any(|of| of == at))
         };
@@ -56,12 +56,8 @@ impl MapView {
             self.deciders.iter().any(|decider| decider.column == at)
                 || record.lineage().any(|from| is_output(at, from))
         };
-        let nulls: Vec<_> = (schema.columns().iter().enumerate())
-            .filter(|(at, column)| {
-                column.is_score && column.kind == Kind::Str && !row.is_null(*at) && !is_public(*at)
-            })
-            .map(|(at, _)| (at, Scalar::Null))
-            .collect();
+        let secret = self.text_scores.iter().filter(|at| !row.is_null(**at) && !is_public(**at));
+        let nulls: Vec<_> = secret.map(|at| (*at, Scalar::Null)).collect();
         if nulls.is_empty() {
             return Ok(record);
         }

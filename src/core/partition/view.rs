@@ -15,7 +15,10 @@ use crate::{
     enrich::{Enricher, Section},
     rolling::{Layout, Plan},
 };
-use embergrid_base::types::{BindingId, CatalogVersion, Error, MapId, Result, SplitId, cold_sort_by_key};
+use embergrid_base::{
+    row::Kind,
+    types::{BindingId, CatalogVersion, Error, MapId, Result, SplitId, cold_sort_by_key},
+};
 
 /// The maps and compiled bindings of one catalog version, shared by all partitions of a node.
 #[derive(Clone, Debug, Default)]
@@ -71,6 +74,8 @@ pub struct MapView {
     pub window_inputs: Vec<usize>,
     /// The candidate of one of its bindings.
     pub candidate: Option<CandidateView>,
+    /// The score columns of the type `str`, which may hold rules.
+    pub(super) text_scores: Vec<usize>,
 }
 
 impl MapView {
@@ -85,6 +90,11 @@ impl MapView {
         let rolling = map.schema().zip(map.rolling.as_ref()).map(plan).transpose()?;
         let other = |name: &str| Ok(catalog.map(name)?.shape());
         let enricher = Enricher::compile(map.shape(), catalog.partition_count, &other)?.map(Arc::new);
+        let columns = map.schema().into_iter().flat_map(|schema| schema.columns()).enumerate();
+        let text_scores = columns
+            .filter(|(_, column)| column.is_score && column.kind == Kind::Str)
+            .map(|(at, _)| at)
+            .collect();
         let mut view = MapView {
             map: map.clone(),
             bindings,
@@ -93,6 +103,7 @@ impl MapView {
             enricher,
             window_inputs: Vec::new(),
             candidate: CandidateView::compile(catalog, map)?,
+            text_scores,
         };
         let inputs: BTreeSet<_> = view.plans().flat_map(|(_, plan)| plan.nullable_inputs()).collect();
         view.window_inputs = inputs.into_iter().collect();

@@ -59,6 +59,7 @@ async fn cut_over(grid: &Grid, catalog: &Catalog, view: &watch::Sender<Arc<View>
     shared.reasons.follow(catalog);
     let compiled = Arc::new(View::compile(catalog)?);
     shared.shadows.follow(&compiled, shared.clock.mono_us());
+    shared.newest_view.store(compiled.clone());
     shared.broadcast(|| Input::View(compiled.clone()));
     shared.adopted(compiled.version).await;
     view.send_replace(compiled);

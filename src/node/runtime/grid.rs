@@ -87,6 +87,12 @@ impl Grid {
         self.inner.view.borrow().clone()
     }
 
+    /// The newest view that a partition of this node may have; during a cut-over it is ahead of [`view`](Self::view). It reads
+    /// all of their rows, but must not validate requests.
+    pub fn newest_view(&self) -> impl std::ops::Deref<Target = Arc<View>> + use<> {
+        self.inner.shared.newest_view.load()
+    }
+
     /// This node's metrics.
     pub fn metrics(&self) -> &Arc<Metrics> {
         &self.inner.shared.metrics

@@ -35,6 +35,7 @@ use embergrid_core::{
     binding::Scores,
     catalog::{Catalog, Observations, supervisor::MemoryUse},
     feed::TokenKey,
+    partition::View,
     store::Reader,
     worker::{Forward, Input, Primaries, Proposed},
 };
@@ -95,6 +96,8 @@ pub(super) struct Shared {
     pub(super) memory: ArcSwap<BTreeMap<NodeId, MemoryUse>>,
     /// This node's latest observations of the other nodes.
     pub(super) observed: ArcSwap<Observations>,
+    /// The last view that was posted to the workers.
+    pub(super) newest_view: ArcSwap<View>,
     /// The placement version that was posted to every worker.
     pub(super) placed: watch::Sender<PlacementVersion>,
     /// By partition; none where this node is not the primary.

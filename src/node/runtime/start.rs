@@ -285,6 +285,7 @@ async fn start_workers(
         primaries: ArcSwap::from_pointee(Primaries::default()),
         memory: ArcSwap::default(),
         observed: ArcSwap::default(),
+        newest_view: ArcSwap::default(),
         placed: watch::Sender::default(),
         readers: (0..partitions).map(|_| ArcSwapOption::empty()).collect(),
         proposals,

@@ -153,6 +153,7 @@ async fn put(service: &Service, caller: &Caller, request: v1::PutRequest) -> Res
     };
     let key = rows::key(request.key)?;
     let outcome = service.put(caller, &map, &key, put, request.deadline_ms).await?;
+    let map = service.for_reply(&map, &outcome);
     let scores = outcome.record.as_ref().map(|record| named_scores(&map, record)).transpose()?;
     Ok(v1::PutReply {
         skipped: !outcome.applied,

@@ -47,6 +47,7 @@ pub(super) async fn put(call: Call) -> Result<Response> {
     // The body is read last, so that no memory is spent on a request that is refused anyway.
     let put = v1::PutOp { value: value(&call, &map).await?, ..options };
     let outcome = call.service.put(&call.caller, &map, &key, put, deadline_ms).await?;
+    let map = call.service.for_reply(&map, &outcome);
     let written = written(&map, &key, &outcome)?;
     respond(&keyed(&key, Replaced { written, old: Old::of_record(&map, outcome.old.as_ref())? }))
 }

@@ -7,7 +7,7 @@ use embergrid_client::wire::{
     v1::{self, reply},
 };
 use embergrid_core::{
-    partition::{MapView, Outcome},
+    partition::{MapView, Outcome, View},
     store::Record,
 };
 
@@ -18,8 +18,8 @@ pub(crate) enum Answer<'a> {
     Read { found: Result<Option<Record>>, map: &'a MapView, only_version: bool },
     /// The result of a write on this node.
     Written { outcome: Result<Outcome>, map: &'a MapView, has_row: bool },
-    /// Another node's reply, as it was received.
-    Forwarded(Element<'a>),
+    /// Another node's reply, as it was received, and this node's newest view.
+    Forwarded(Element<'a>, &'a View),
     /// The operation was refused, and not executed.
     Refused(Error),
     /// The partition's primary did not reply.
@@ -43,11 +43,13 @@ pub(crate) trait AnswerSink {
 pub(crate) struct EncodedReplies {
     ready: Packed<2>,
     needs_rows: bool,
+    /// Whether a reply has had a decision.
+    pub(super) has_decisions: bool,
 }
 
 impl EncodedReplies {
     pub(super) fn with_rows(needs_rows: bool) -> Self {
-        EncodedReplies { ready: Packed::default(), needs_rows }
+        EncodedReplies { needs_rows, ..Self::default() }
     }
 
     /// Removes and returns the oldest replies, up to about `bytes` in total.
@@ -59,7 +61,7 @@ impl EncodedReplies {
 impl AnswerSink for EncodedReplies {
     fn push(&mut self, tag: u32, answer: Answer<'_>) {
         let answer = match answer {
-            Answer::Forwarded(reply) => return self.ready.push_with(reply, &[(TAG, tag)]),
+            Answer::Forwarded(reply, _) => return self.ready.push_with(reply, &[(TAG, tag)]),
             Answer::Read { found, map, only_version } => encoding::read(map, found, only_version),
             Answer::Written { outcome, map, has_row } => {
                 encoding::written(map, outcome, has_row || self.needs_rows)
@@ -67,6 +69,8 @@ impl AnswerSink for EncodedReplies {
             Answer::Refused(error) => reply::Answer::Error(error.into()),
             Answer::Unanswered(error) => reply::Answer::Error(Error::from(error).into()),
         };
+        self.has_decisions |=
+            matches!(&answer, reply::Answer::Written(written) if !written.decisions.is_empty());
         self.ready.push(&v1::Reply { tag, answer: Some(answer) });
     }
 

@@ -188,12 +188,14 @@ impl LocalExecutor {
         let mut received = std::mem::take(&mut self.received);
         let polled = connection.poll_replies(cx, &mut received);
         let now_us = self.grid.mono_us();
+        let newest = self.grid.newest_view();
         for Reply { tag: slot, answer: outcome } in received.drain(..) {
             let Some(write) = self.under_way.try_remove(slot as usize) else { continue };
             self.bytes -= write.bytes;
             self.tally.count(write.kind, Outcome::of(&outcome), now_us.saturating_sub(write.since_us));
-            let outcome = if write.redact { write.map.redact(outcome) } else { outcome };
-            let answer = Answer::Written { outcome, map: &write.map, has_row: write.has_row };
+            let map = outcome.as_ref().map_or(&write.map, |outcome| write.map.for_reply(&newest, outcome));
+            let outcome = if write.redact { map.redact(outcome) } else { outcome };
+            let answer = Answer::Written { outcome, map, has_row: write.has_row };
             answers.push(write.tag, answer);
         }
         self.received = received;

@@ -7,7 +7,7 @@ use crate::{Limits, access::Caller, peers::CALL_TIMEOUT};
 use embergrid_base::types::{CallError, Class, Error, Key, Result, SessionId};
 use embergrid_client::wire::v1::{self, op::Verb, reply};
 use embergrid_core::{
-    partition::{MapView, Outcome},
+    partition::{MapView, Outcome, View},
     store::Record,
 };
 use embergrid_node::runtime::{Grid, RetryBudget};
@@ -149,8 +149,8 @@ impl AnswerSink for SingleAnswer<'_> {
             Answer::Written { outcome, .. } => {
                 outcome.map(Done::Written).map_err(|error| self.failure(error))
             }
-            Answer::Forwarded(reply) => match reply.decode::<v1::Reply>() {
-                Ok(v1::Reply { answer: Some(answer), .. }) => self.decode(answer),
+            Answer::Forwarded(reply, view) => match reply.decode::<v1::Reply>() {
+                Ok(v1::Reply { answer: Some(answer), .. }) => self.decode(answer, view),
                 _ => Err(self.unanswered(unexpected())),
             },
             Answer::Refused(error) => Err(Failure::Final(error)),
@@ -173,7 +173,7 @@ impl<'a> SingleAnswer<'a> {
         SingleAnswer { map, key, is_read: verb.is_read(), result: None }
     }
 
-    fn decode(&self, answer: reply::Answer) -> std::result::Result<Done, Failure> {
+    fn decode(&self, answer: reply::Answer, newest: &View) -> std::result::Result<Done, Failure> {
         match answer {
             reply::Answer::Error(error) => Err(self.failure(error.into())),
             reply::Answer::Absent(_) if self.is_read => Ok(Done::Read(None)),
@@ -181,7 +181,8 @@ impl<'a> SingleAnswer<'a> {
                 .map(|record| Done::Read(Some(record)))
                 .map_err(Failure::Final),
             reply::Answer::Written(written) => {
-                encoding::outcome(self.map, self.key, written).map(Done::Written).map_err(Failure::Final)
+                let map = newest.maps.get(&self.map.map.id).map_or(self.map, |map| &**map);
+                encoding::outcome(map, self.key, written).map(Done::Written).map_err(Failure::Final)
             }
             _ => Err(Failure::Final(unexpected())),
         }
@@ -214,10 +215,7 @@ pub(super) fn unexpected() -> Error {
 mod tests {
     use super::*;
     use embergrid_base::types::NodeId;
-    use embergrid_core::{
-        catalog::{Catalog, Command, Founding, MapFile, Node},
-        partition::View,
-    };
+    use embergrid_core::catalog::{Catalog, Command, Founding, MapFile, Node};
 
     fn view() -> View {
         let address = String::from("127.0.0.1:1");

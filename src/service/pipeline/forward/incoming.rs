@@ -2,7 +2,7 @@
 
 use std::future::poll_fn;
 
-use super::{ForwardedBatch, REPLY_BYTES};
+use super::{ForwardedBatch, ForwardedReplies, REPLY_BYTES};
 use crate::pipeline::{
     answer::{Answer, AnswerSink, EncodedReplies},
     local::LocalExecutor,
@@ -17,7 +17,7 @@ use embergrid_node::runtime::{Grid, Primaries};
 const OPS: u32 = 3;
 
 /// Executes a batch and returns all replies. Nothing is forwarded a second time.
-pub(super) async fn execute(grid: Grid, batch: ForwardedBatch) -> Result<Raw> {
+pub(super) async fn execute(grid: Grid, batch: ForwardedBatch) -> Result<ForwardedReplies> {
     let _under_way = grid.delay_goodbye();
     // The sender may know a map that this node has not seen yet.
     grid.adopt(batch.catalog).await?;
@@ -28,7 +28,8 @@ pub(super) async fn execute(grid: Grid, batch: ForwardedBatch) -> Result<Raw> {
     while executor.under_way() > 0 {
         poll_fn(|cx| executor.poll_answers(cx, &mut replies)).await;
     }
-    Ok(Raw(replies.take(usize::MAX).into_bytes()))
+    let catalog = (replies.needs_rows() && replies.has_decisions).then(|| grid.newest_view().version);
+    Ok(ForwardedReplies { catalog, replies: Raw(replies.take(usize::MAX).into_bytes()) })
 }
 
 /// Decodes the operations in their order. Writes are submitted only after all are decoded, so that a malformed batch

@@ -39,8 +39,16 @@ struct ForwardedBatch {
 
 impl Call for ForwardedBatch {
     const NAME: &'static str = "server.forward";
+    type Answer = ForwardedReplies;
+}
+
+/// The answer to a [`ForwardedBatch`].
+#[derive(Debug, Serialize, Deserialize)]
+struct ForwardedReplies {
+    /// The catalog version that the sender needs to find the decisions in the rows; none if it reads no decisions from rows.
+    catalog: Option<CatalogVersion>,
     /// Encoded [`embergrid_client::wire::v1::Reply`]s.
-    type Answer = Raw;
+    replies: Raw,
 }
 
 /// Registers the handler for batches from other nodes.

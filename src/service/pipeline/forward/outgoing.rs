@@ -224,10 +224,11 @@ impl Forwarder {
     fn pass_on(&mut self, batch: u64, Raw(replies): Raw, answers: &mut impl AnswerSink) -> Result<()> {
         let malformed = || Error::internal("its reply is malformed");
         let mut replies = Elements::read(replies, REPLIES).ok_or_else(malformed)?;
+        let newest = self.grid.newest_view();
         while let Some(reply) = replies.read_next() {
             let slot = reply.tag().map_err(|_| malformed())?;
             if let Some(forwarded) = self.remove(slot as usize, batch) {
-                answers.push(forwarded.tag, Answer::Forwarded(reply));
+                answers.push(forwarded.tag, Answer::Forwarded(reply, &newest));
             }
         }
         Ok(())
@@ -253,7 +254,18 @@ async fn send(
     if !grid.catalog().is_up(node) || !grid.net().is_some_and(|net| net.reaches(node, ForwardedBatch::LANE)) {
         return Err(CallError::NotDone(Error::unavailable("the node is not connected")));
     }
-    grid.call_node(node, &batch, timeout).await.map_err(CallError::Unknown)
+    let since_us = grid.mono_us();
+    let answer = grid.call_node(node, &batch, timeout).await.map_err(CallError::Unknown)?;
+    if let Some(version) = answer.catalog.filter(|version| *version > batch.catalog) {
+        let left = timeout.saturating_sub(Duration::from_micros(grid.mono_us().saturating_sub(since_us)));
+        let behind =
+            |_| Err(Error::unavailable("this node has not received the catalog that decided the write"));
+        tokio::time::timeout(left, grid.adopt(version))
+            .await
+            .unwrap_or_else(behind)
+            .map_err(CallError::Unknown)?;
+    }
+    Ok(answer.replies)
 }
 
 /// Makes a forwarding error transient. That is safe because a session retries with the same request numbers.

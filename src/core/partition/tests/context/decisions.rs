@@ -205,6 +205,25 @@ fn a_redacted_reply_has_the_outcome_without_the_rule() {
 }
 
 #[test]
+fn a_reply_that_overlaps_a_cut_over_is_described_by_the_view_that_decided() {
+    for parts in [&[][..], &["computed = [{ name = 'twice', expr = '2 * amount' }]"]] {
+        let mut map = Payments::new(&[]);
+        let before = map.bench.core.view().maps[&PAYMENTS].clone();
+        map.apply(payments(parts));
+        map.apply(binding("fraud", "", &["amount > 0"]));
+        map.pay("a1", &[]);
+        let outcome = Outcome { record: map.record("a1"), ..Outcome::default() };
+        let deciding = before.for_reply(map.bench.core.view(), &outcome).clone();
+        assert_eq!(deciding.deciders.len(), 1);
+        map.apply(Command::delete("binding", "fraud"));
+        assert!(Arc::ptr_eq(deciding.for_reply(map.bench.core.view(), &outcome), &deciding));
+
+        let leaked = before.redact(Ok(outcome)).map(|it| deciding.decisions(&it.record.unwrap()).count());
+        assert_eq!(leaked.ok(), parts.is_empty().then_some(0), "a stale view reveals no rule");
+    }
+}
+
+#[test]
 fn rules_read_only_what_is_known_at_the_write() {
     let map = Payments::deciding(&[ROLLING], "", &["n > 5"]);
     for (when, part) in [
