@@ -64,6 +64,7 @@ async fn every_node_replies_with_the_decision_which_outlives_its_primary() {
     apply(&client, &[ORDERS, RULES]).await;
     for id in 0..18 {
         let address = &cluster.nodes[id as usize % 3].address;
+        assert_eq!(put_unary(address, id, f64::NAN).await, ["review", "large@1:fallback"]);
         assert_eq!(put_unary(address, id, 5.0).await, ["approve", "otherwise@1"]);
         assert_eq!(put_unary(address, id, 2500.0).await, ["decline", "large@1"]);
     }

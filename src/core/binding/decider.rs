@@ -59,8 +59,9 @@ impl Decider {
     }
 
     /// The index in [`decisions`](Self::decisions) for a row. `is_missing` says whether a column is null because its value could
-    /// not be had.
+    /// not be had. NaN reads as null: it compares as false, so a rule would take it for a harmless value.
     pub fn decide(&self, row: &Source<'_>, is_missing: impl Fn(usize) -> bool) -> usize {
+        let row = &row.with_nan_as_null();
         for (at, condition) in self.conditions.iter().enumerate() {
             match condition.test(row) {
                 Ok(Some(true)) => return 2 * at,

@@ -63,7 +63,10 @@ pub(super) fn eval<'v>(node: &'v Node, source: &Source<'v>) -> Result<'v> {
     match node {
         Node::Constant(value) => Ok(value.borrowed()),
         Node::Column(at) => Ok(match source.value {
-            Stored::Row(row) => row.value(*at).into(),
+            Stored::Row(row) => match row.value(*at).into() {
+                Value::Float(number) if source.nan_is_null && number.is_nan() => Value::Null,
+                value => value,
+            },
             Stored::Plain(_) => Value::Null,
         }),
         Node::Key { declared } => {

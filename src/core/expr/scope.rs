@@ -50,6 +50,7 @@ pub struct Source<'a> {
     pub(super) value: Stored<'a>,
     pub(super) key: KeyRef<'a>,
     steps: &'a StepBudget,
+    pub(super) nan_is_null: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -61,12 +62,17 @@ pub(super) enum Stored<'a> {
 impl<'a> Source<'a> {
     /// A row of a feature map, read with the schema that the expression was parsed for.
     pub fn row(row: RowRef<'a>, key: KeyRef<'a>, steps: &'a StepBudget) -> Self {
-        Source { value: Stored::Row(row), key, steps }
+        Source { value: Stored::Row(row), key, steps, nan_is_null: false }
+    }
+
+    /// Reads a column that holds NaN as null.
+    pub fn with_nan_as_null(self) -> Self {
+        Source { nan_is_null: true, ..self }
     }
 
     /// A value of a plain map.
     pub fn plain(value: &'a [u8], key: KeyRef<'a>, steps: &'a StepBudget) -> Self {
-        Source { value: Stored::Plain(value), key, steps }
+        Source { value: Stored::Plain(value), key, steps, nan_is_null: false }
     }
 
     /// Takes steps for work that is about to be done.

@@ -1,6 +1,6 @@
 //! Decisions: the rules of a map's bindings, applied to a row with its scores (protocol rule 78).
 
-use std::{borrow::Cow, cell::LazyCell, sync::Arc};
+use std::{cell::LazyCell, sync::Arc};
 
 use smallvec::SmallVec;
 
@@ -12,7 +12,7 @@ use crate::{
     store::Record,
 };
 use embergrid_base::{
-    row::{RowRef, Scalar, Schema, enrichment::ContextStatus, with_scores},
+    row::{RowRef, Scalar, enrichment::ContextStatus, with_scores},
     types::{KeyRef, Result},
 };
 
@@ -53,8 +53,7 @@ impl MapView {
         Undecided { key, row, known_series }: Undecided<'_>,
     ) -> Result<(Vec<u8>, SmallVec<[Decided; 1]>)> {
         let Some(schema) = self.map.schema() else { return Ok((row.to_vec(), SmallVec::new())) };
-        let input = self.without_nan_scores(schema, row)?;
-        let input = RowRef::trusted(schema, &input)?;
+        let input = RowRef::trusted(schema, row)?;
         let missing = LazyCell::new(|| self.missing_columns(input, known_series));
         let decide = |decider: &Arc<Decider>| {
             let steps = StepBudget::for_row();
@@ -67,16 +66,7 @@ impl MapView {
         Ok((value, decided))
     }
 
-    /// NaN compares as false, so a rule would take a score that is NaN for a low one. It is missing instead.
-    fn without_nan_scores<'a>(&self, schema: &Schema, packed: &'a [u8]) -> Result<Cow<'a, [u8]>> {
-        let row = RowRef::trusted(schema, packed)?;
-        let scores = self.deciders.iter().flat_map(|decider| &decider.scores);
-        let nans = scores.filter(|at| row.value(**at).as_f64().is_some_and(f64::is_nan));
-        let nulls: Values<'_> = nans.map(|at| (*at, Scalar::Null)).collect();
-        Ok(if nulls.is_empty() { packed.into() } else { with_scores(schema, packed, &nulls)?.into() })
-    }
-
-    /// The columns that are null because their values could not be had.
+    /// The columns that are NaN, or null because their values could not be had.
     fn missing_columns(&self, row: RowRef<'_>, known_series: usize) -> Vec<usize> {
         let scores = self.deciders.iter().flat_map(|decider| decider.scores.iter().copied());
         let rolling =
@@ -84,6 +74,8 @@ impl MapView {
         let context = self.enricher.iter().flat_map(|enricher| unread_context(enricher, row));
         let mut missing: Vec<usize> =
             scores.chain(rolling).chain(context).filter(|column| row.is_null(*column)).collect();
+        let nans = row.values().enumerate().filter(|(_, value)| value.as_f64().is_some_and(f64::is_nan));
+        missing.extend(nans.map(|(column, _)| column));
         for (column, expression) in self.enricher.iter().flat_map(|enricher| enricher.computed.iter()) {
             if row.is_null(column) && expression.columns().any(|source| missing.contains(&source)) {
                 missing.push(column);
