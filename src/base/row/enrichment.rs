@@ -321,6 +321,12 @@ impl<'a> ContextStatus<'a> {
         }
     }
 
+    /// Whether the read of a section was missed.
+    pub fn has_missed(self, section: &str) -> bool {
+        // The name of a section of windows is an expression, which may have commas itself.
+        matches!(self, ContextStatus::Missed(names) if format!(",{names},").contains(&format!(",{section},")))
+    }
+
     /// The value of the column.
     pub fn text(self) -> std::borrow::Cow<'static, str> {
         match self {

@@ -100,10 +100,8 @@ type Values<'a> = SmallVec<[(usize, Scalar<'a>); 2]>;
 /// read no section.
 fn unread_context<'a>(enricher: &'a Enricher, row: RowRef<'a>) -> impl Iterator<Item = usize> + 'a {
     let is_missed = move |section: &str| match enricher.status(row) {
-        Some(ContextStatus::Served | ContextStatus::Replayed) => false,
-        // The name of a section of windows is an expression, which may have commas itself.
-        Some(ContextStatus::Missed(names)) => format!(",{names},").contains(&format!(",{section},")),
         Some(ContextStatus::Pending) | None => true,
+        Some(status) => status.has_missed(section),
     };
     let missed = enricher.active().filter(move |section| is_missed(&section.name));
     let filled = enricher.progress_of(row).filled;

@@ -71,7 +71,7 @@ impl<'a> Gaps<'a> {
             let SectionKind::Lookup(lookup) = &section.kind else { return None };
             let is_open = match self.row.value(lookup.found) {
                 Scalar::Bool(is_found) => is_found && section.columns().any(|column| self.lacks(column)),
-                _ => lookup.level > self.filled && !self.missed().any(|name| name == section.name),
+                _ => lookup.level > self.filled && !self.has_missed(&section.name),
             };
             (lookup.is_static && is_open).then_some((section, lookup))
         })
@@ -82,12 +82,8 @@ impl<'a> Gaps<'a> {
         self.row.is_null(column) && self.row.schema().columns()[column].since() > self.filled
     }
 
-    fn missed(self) -> impl Iterator<Item = &'a str> {
-        let names = match self.status {
-            Some(ContextStatus::Missed(names)) => Some(names),
-            _ => None,
-        };
-        names.into_iter().flat_map(|names| names.split(','))
+    fn has_missed(self, section: &str) -> bool {
+        self.status.is_some_and(|status| status.has_missed(section))
     }
 
     /// The columns that it takes from the replay.
@@ -105,16 +101,15 @@ impl<'a> Gaps<'a> {
 
     /// Its status afterwards. A recompute repairs missed windows, but no missed lookup.
     fn next_status(self) -> Option<String> {
-        let is_lookup = |name: &&str| {
-            let mut sections = self.view.map.enrichment.sections.iter();
-            sections
-                .any(|section| matches!(section, enrichment::Section::Lookup(lookup) if lookup.name == *name))
-        };
         let is_replayed = self.mode == ReplayMode::Recompute || self.status.is_none();
         if !(self.is_pending() || (is_replayed && self.sections().next().is_some())) {
             return None;
         }
-        let missed = self.missed().filter(is_lookup).collect::<Vec<_>>().join(",");
+        let lookups = self.view.map.enrichment.sections.iter().filter_map(|section| match section {
+            enrichment::Section::Lookup(lookup) => Some(lookup.name.as_str()),
+            enrichment::Section::Windows(_) => None,
+        });
+        let missed = lookups.filter(|name| self.has_missed(name)).collect::<Vec<_>>().join(",");
         let status = if missed.is_empty() { ContextStatus::Replayed } else { ContextStatus::Missed(&missed) };
         Some(status.text().into_owned())
     }
