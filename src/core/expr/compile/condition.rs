@@ -44,6 +44,11 @@ impl Compiler<'_> {
         right: &Expr,
         depth: usize,
     ) -> Result<Typed> {
+        let is_null = |tree: &Expr| matches!(tree, Expr::Value(ValueWithSpan { value: Literal::Null, .. }));
+        if is_null(left) || is_null(right) {
+            return Err(Error::invalid(format!("a comparison with NULL is never true{}", at(left)))
+                .hint("write `IS NULL` or `IS NOT NULL`"));
+        }
         let (left, right) = ((self.expr(left, depth)?, left), (self.expr(right, depth)?, right));
         let ((left, _), (right, _)) = comparable(left, right)?;
         Ok((Node::Compare { op, left: left.boxed(), right: right.boxed() }, Type::Bool))

@@ -50,9 +50,9 @@ fn short_forms_mean_what_they_stand_for() {
     // A type error is reported at a different column in each form, so drop the position.
     let outcome = |text: &str| value(text).split(" at column").next().unwrap().to_owned();
     let families: [&[&str]; 4] = [
-        &["small", "7", "zero", "absent", "NULL", "1.5", "nan", "big", "0 * small"],
+        &["small", "7", "zero", "absent", "(NULL)", "1.5", "nan", "big", "0 * small"],
         &["single", "double", "0.1", "2.5", "CAST(0.1 AS REAL)", "absent"],
-        &["at", "at + 1", "'2024-02-29T23:59:58.250Z'", "'2024-03-01T00:00:00Z'", "1709251198250", "NULL"],
+        &["at", "at + 1", "'2024-02-29T23:59:58.250Z'", "'2024-03-01T00:00:00Z'", "1709251198250", "(NULL)"],
         &["name", "'Ann'", "gone", "blob", "X'416e6e'", "name || 'a'"],
     ];
     for family in families {

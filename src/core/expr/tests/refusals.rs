@@ -8,6 +8,14 @@ fn refusals_name_position_and_nearest_name() {
         ("", "the expression is empty"),
         ("   ", "the expression is empty"),
         ("small > ", "Expected: an expression, found: EOF"),
+        (
+            "small = null",
+            "a comparison with NULL is never true at column 1 (write `IS NULL` or `IS NOT NULL`)",
+        ),
+        (
+            "NULL <> name",
+            "a comparison with NULL is never true at column 1 (write `IS NULL` or `IS NOT NULL`)",
+        ),
         ("small 7", "unexpected `7` at column 7"),
         ("small > 7;", "unexpected `;` at column 10"),
         ("'open", "Unterminated string literal at column 1"),
