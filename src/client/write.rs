@@ -15,6 +15,7 @@ use super::{
 };
 use crate::wire::v1::{self, PutMode, op::Verb, reply};
 use embergrid_base::{
+    resource::decision::FALLBACK_SUFFIX,
     row::{LoadOptions, Scalar},
     types::{Class, Error, Result, RowVersion},
 };
@@ -75,6 +76,11 @@ impl Put {
     /// ```
     pub fn decision(&self, column: &str) -> Option<&str> {
         self.decisions.iter().find(|(name, _)| name == column).map(|(_, value)| value.as_str())
+    }
+
+    /// Whether a decision is its binding's `fallback`. Only the rule shows that, so it needs a `rule_column` and the grant `read`.
+    pub fn has_fallback(&self) -> bool {
+        self.decisions.iter().any(|(_, value)| value.ends_with(FALLBACK_SUFFIX))
     }
 
     /// Whether the row has scores, and none of them is missing.

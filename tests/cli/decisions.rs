@@ -117,3 +117,18 @@ fn a_writer_without_read_gets_the_outcome_without_the_rule() {
     assert!(!run_as(&writer, &["get", "binding", "policy"]).to_string().contains("amount > 1000"));
     assert_eq!(run_as(&admin, &["map", "get", "orders", "1"])["row"]["rule"], "large@1");
 }
+
+#[test]
+fn a_load_counts_fallbacks_and_says_that_it_skips_the_decisions_of_an_export() {
+    let node = Node::start(&[]);
+    apply(&node, "amount > 1000", "1 / cast(amount as int) > 0").json();
+    let load = |suffix: &str, text: &str| {
+        let file = tempfile::Builder::new().suffix(suffix).tempfile().unwrap();
+        fs::write(&file, text).unwrap();
+        node.run(&["map", "load", "orders", file.path().to_str().unwrap()]).json()
+    };
+    let loaded = load(".csv", "id,card,amount\n1,a,0\n2,a,1\n3,a,0\n");
+    assert_eq!((&loaded["fallbacks"], loaded.get("export_note")), (&json!(2), None));
+    let loaded = load(".jsonl", &node.run(&["map", "export", "orders"]).stdout);
+    assert!(loaded["export_note"].as_str().unwrap().contains("decisions were not loaded"));
+}

@@ -14,6 +14,8 @@ pub const MAX_RULES: usize = 256;
 pub const MAX_OUTCOME_BYTES: usize = 256;
 /// Stands for the rule of a decision that no rule has made.
 pub const OTHERWISE: &str = "otherwise";
+/// Ends the rule of a decision that is the fallback.
+pub const FALLBACK_SUFFIX: &str = ":fallback";
 
 /// Rules that turn a row and its scores into an outcome, which commits with the row.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -55,14 +55,14 @@ impl HistoryArgs {
 pub(super) fn apply_plan(lines: Lines, plan: &LoadPlan, check: Check, mut checked: usize) -> Lines {
     let plan = plan.clone();
     Box::new(lines.map(move |line| -> Parsed {
-        let Line { number, key, row } = line?;
+        let Line { number, key, row, is_export } = line?;
         let stop = |error: Error| Fault::File(error.within(format_args!("line {number}")));
         if checked > 0 {
             checked -= 1;
             check(&plan, &row).map_err(stop)?;
         }
         let row = plan.date_labels(&row).map_err(stop)?.unwrap_or(row);
-        Ok(Line { number, key, row })
+        Ok(Line { number, key, row, is_export })
     }))
 }
 

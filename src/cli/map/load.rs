@@ -39,6 +39,10 @@ const EXISTED: &str = "they keep the features of their first write, or its nulls
 const LEFT_OUT: &str = "rows that were stored after one that was left out lack it in their rolling features, also once \
                         it is loaded; for exact features, load the corrected file into a new map";
 
+/// The note for an export that is loaded into a map with score columns.
+const EXPORT: &str =
+    "the file is an export: its scores and decisions were not loaded; `embergrid backup` keeps them";
+
 /// Load a CSV, JSONL or Parquet file into a map. Every row is acknowledged, with its scores if the map has a binding.
 ///
 /// A file is validated in full before its first row is sent; a load from stdin stops at the first invalid
@@ -85,6 +89,11 @@ struct Loaded {
     first_late_line: Option<u64>,
     /// Acknowledged, but a section of their context could not be read.
     missed: u64,
+    /// Rows whose reply shows that a decision is the fallback. Absent for none, because not every reply can show it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    fallbacks: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    export_note: Option<&'static str>,
     /// The number of rows that already existed in a map with rolling features, and the note about them.
     existed: u64,
     existed_note: Option<&'static str>,
@@ -123,10 +132,17 @@ impl fmt::Display for Loaded {
                 count(self.missed)
             )?;
         }
+        if let Some(rows) = self.fallbacks {
+            write!(
+                f,
+                "\n{} rows got the fallback decision: a rule failed, or read a missing value",
+                count(rows)
+            )?;
+        }
         if let Some(note) = self.existed_note {
             write!(f, "\n{} rows existed: {note}", count(self.existed))?;
         }
-        if let Some(note) = self.left_out_note {
+        for note in self.left_out_note.iter().chain(&self.export_note) {
             write!(f, "\n{note}")?;
         }
         match &self.unscored_reason {
@@ -150,6 +166,7 @@ impl Load {
             map: RetryingWriter::new(map.clone(), BATCH).with_mode(plan.mode()),
             skip_errors: self.skip_errors,
             is_rolling: description.event_order.is_some(),
+            has_scores: description.require_schema()?.columns().iter().any(|column| column.is_score),
             needs_replay,
             output: context.output,
             progress: context.output.progress(total, "rows"),
@@ -301,6 +318,7 @@ struct Sending {
     map: RetryingWriter,
     skip_errors: bool,
     is_rolling: bool,
+    has_scores: bool,
     /// Whether null scores are expected, because a replay computes them.
     needs_replay: bool,
     output: Output,
@@ -338,6 +356,9 @@ impl Sending {
 
     /// Sends rows and waits for all replies.
     async fn send(&mut self, rows: Vec<Line>) -> Result {
+        if self.has_scores && rows.iter().any(|line| line.is_export) {
+            self.loaded.export_note = Some(EXPORT);
+        }
         let numbers: Vec<u64> = rows.iter().map(|line| line.number).collect();
         let entries: Vec<(Key, Bytes)> = rows.into_iter().map(|line| (line.key, line.row.into())).collect();
         let answers = self.map.put_in_order(&entries).await?;
@@ -348,6 +369,9 @@ impl Sending {
                     self.loaded.acknowledged += 1;
                     self.loaded.scored += u64::from(put.is_scored());
                     self.loaded.missed += u64::from(put.missed);
+                    if put.has_fallback() {
+                        *self.loaded.fallbacks.get_or_insert(0) += 1;
+                    }
                     if let Some(unscored) = put.unscored.first().filter(|_| !self.needs_replay) {
                         self.loaded.unscored += 1;
                         self.loaded

@@ -9,7 +9,7 @@ use crate::{
 };
 use embergrid_base::{
     mutant::Mutant,
-    resource::decision::{DecisionSpec, OTHERWISE, RuleSpec},
+    resource::decision::{DecisionSpec, FALLBACK_SUFFIX, OTHERWISE, RuleSpec},
     row::{CONTEXT, Kind, Schema},
     types::{BindingId, Error, Result},
 };
@@ -106,7 +106,7 @@ fn compile(catalog: &Catalog, binding: &Binding, spec: &DecisionSpec) -> Result<
 fn decisions(spec: &DecisionSpec, revision: u32) -> Vec<Decision> {
     let decision = |rule: &str, outcome: &str, is_fallback: bool| Decision {
         outcome: outcome.to_owned(),
-        rule: format!("{rule}@{revision}{}", if is_fallback { ":fallback" } else { "" }),
+        rule: format!("{rule}@{revision}{}", if is_fallback { FALLBACK_SUFFIX } else { "" }),
         is_fallback,
     };
     let of_rule = |rule: &RuleSpec| {

@@ -101,7 +101,7 @@ impl Lines {
                 .collect::<Result<Vec<_>>>()?;
             set_elements(&mut builder, *to, elements.iter().map(|element| &**element))?;
         }
-        Ok(Line { number: record.line, key, row: builder.finish()? })
+        Ok(Line { number: record.line, key, row: builder.finish()?, is_export: self.plan.is_export })
     }
 
     fn set(&self, builder: &mut Builder<'_>, at: usize, cell: Cell<'_>) -> Result<()> {

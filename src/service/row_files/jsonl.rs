@@ -65,7 +65,7 @@ impl Lines {
         let is_skipped =
             |name: &str| is_key(name) || name == export::AFFINITY || self.shape.skips(name, is_export);
         let row = read_json_except(|| self.shape.builder(), text, &is_skipped)?;
-        Ok(Line { number: self.number, key, row })
+        Ok(Line { number: self.number, key, row, is_export })
     }
 
     /// The indices of the columns that the last line names.

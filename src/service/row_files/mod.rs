@@ -118,6 +118,8 @@ pub struct Line {
     pub key: Key,
     /// Packed by the schema.
     pub row: Vec<u8>,
+    /// Whether it comes from `map export`, whose generated columns a client skips.
+    pub is_export: bool,
 }
 
 /// A failure to read a line. The error names the line and the column.

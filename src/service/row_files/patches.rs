@@ -67,7 +67,7 @@ pub fn read_patches_path(
 }
 
 fn patch(patcher: &Patcher, affinity: Option<usize>, line: Parsed, columns: &[usize]) -> ParsedPatch {
-    let Line { number, key, row } = line?;
+    let Line { number, key, row, .. } = line?;
     if let Some(at) = affinity
         && columns == [at]
     {

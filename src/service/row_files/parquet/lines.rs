@@ -106,7 +106,7 @@ impl Packer {
             let elements = elements.collect::<Result<Vec<_>>>()?;
             set_elements(&mut builder, *column, elements.iter().map(String::as_str))?;
         }
-        Ok(Line { number: row + 1, key, row: builder.finish()? })
+        Ok(Line { number: row + 1, key, row: builder.finish()?, is_export: self.plan.is_export })
     }
 
     fn key(&mut self, value: Value<'_>) -> Result<Key> {

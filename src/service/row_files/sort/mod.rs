@@ -68,6 +68,7 @@ struct Sorting {
     /// None once all lines are read.
     by_key: Option<Sorter<ByKey>>,
     sorted: Sorted<ByTime>,
+    is_export: bool,
 }
 
 impl Sorting {
@@ -78,22 +79,26 @@ impl Sorting {
             run_bytes,
             by_key: Some(Sorter::new(run_bytes)),
             sorted: Box::new(std::iter::empty()),
+            is_export: false,
         }
     }
 
     fn try_next(&mut self) -> io::Result<Option<Parsed>> {
         if let Some(mut by_key) = self.by_key.take() {
             for line in &mut self.lines {
-                let Ok(Line { number, key, row }) = line else {
+                let Ok(Line { number, key, row, is_export }) = line else {
                     self.by_key = Some(by_key);
                     return Ok(Some(line));
                 };
+                self.is_export |= is_export;
                 let SortKey { time, key } = self.order.sort_key(&key, &row);
                 by_key.push(ByKey { key, number, time, row })?;
             }
             self.sorted = by_time(by_key.finish()?, self.run_bytes)?;
         }
-        let line = |ByTime(_, ByKey { key, number, row, .. })| Ok(Line { number, key, row });
+        let line = |ByTime(_, ByKey { key, number, row, .. })| {
+            Ok(Line { number, key, row, is_export: self.is_export })
+        };
         Ok(self.sorted.next().transpose()?.map(line))
     }
 }
@@ -197,7 +202,7 @@ mod tests {
         let line = |(number, (time, key))| {
             let mut row = Builder::new(&schema);
             row.set(0, Scalar::Timestamp(Timestamp(time))).unwrap();
-            Line { number, key: Key::from(key), row: row.finish().unwrap() }
+            Line { number, key: Key::from(key), row: row.finish().unwrap(), is_export: false }
         };
         (EventOrder::new(&schema, "at").unwrap(), (0..).zip(rows).map(line).collect())
     }
