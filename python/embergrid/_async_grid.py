@@ -159,8 +159,11 @@ class AsyncGrid:
             "on_deadline": "store_unscored" if present and "rolling" in present["spec"] else None,
             "features": {key: "__key"} if key in version.features else None,
             "outputs": outputs,
-            "decision": (await self.get("binding", binding))["spec"].get("decision") if owner else None,
         }
+        if owner:
+            # Sections that are not generated here, such as `decision`, stay.
+            spec = (await self.get("binding", binding))["spec"]
+            definition = {section: value for section, value in spec.items() if isinstance(value, dict)} | definition
         rows = wrap(sample)
         features = await version.feature_kinds(session, _schema.feature_columns(version, rows, present))
         if schema := _schema.plan(name, key, rows, features, scores, present):

@@ -112,17 +112,17 @@ impl Client {
         Ok(())
     }
 
-    /// Applies the text of a binding file. Returns the binding and the number of stored rows without its score, which is 0 for a
+    /// Applies the text of a binding file. Returns the result and the number of stored rows without its score, which is 0 for a
     /// caller who may not read the map.
-    pub async fn apply_binding(&self, definition: &str) -> Result<(Typed<BindingSpec>, u64)> {
+    pub async fn apply_binding(&self, definition: &str) -> Result<(Applied, u64)> {
         let applied = self
             .apply_one("binding", definition.to_owned(), targeting(BindingSpec::KIND, None), false)
             .await?;
-        let binding = applied.resource.typed::<BindingSpec>()?;
+        let binding = applied.resource.clone().typed::<BindingSpec>()?;
         let counted = async { self.map(&binding.spec.map).await?.unscored(&binding.name).await };
         match counted.await {
-            Ok(unscored) => Ok((binding, unscored)),
-            Err(error) if error.class == Class::Denied => Ok((binding, 0)),
+            Ok(unscored) => Ok((applied, unscored)),
+            Err(error) if error.class == Class::Denied => Ok((applied, 0)),
             Err(error) => Err(error.within("the binding is applied, but stored rows were not counted")),
         }
     }

@@ -121,3 +121,39 @@ fn a_widened_schema_keeps_affinity_rolling_features_and_expiry() {
         node.run(&["map", "create", "people", "--schema", schema]).json();
     }
 }
+
+#[test]
+fn init_keeps_the_rules_of_the_binding_that_it_replaces() {
+    const DECISION: &str = "[decision]\ncolumn = 'decision'\notherwise = 'approve'\nfallback = 'review'\n\
+        rules = [{ name = 'high', when = 'prediction > 0.5', then = 'decline' }]\n";
+    let folder = tempfile::tempdir().unwrap();
+    let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
+    let node = Node::start(&[]);
+    let run = |line: &str| node.run(&line.split(' ').collect::<Vec<_>>()).json();
+    let (model, rows, edited) = (path("risk.model"), path("rows.csv"), path("edited.toml"));
+    fs::write(&model, MODEL).unwrap();
+    fs::write(&rows, ROWS).unwrap();
+    let init = |out: &str| {
+        let written = run(&format!("init {model} --rows {rows} --map people --out {}", path(out)));
+        for command in &written["commands"].as_array().unwrap()[..3] {
+            run(command.as_str().unwrap().trim_start_matches("embergrid "));
+        }
+        run("binding list")["bindings"][0]["spec"].clone()
+    };
+    let read = |name: &str| fs::read_to_string(path(name)).unwrap();
+    init("a");
+    let scores = "scores = [{ name = 'decision', type = 'str' },";
+    fs::write(&edited, read("a/people.schema.toml").replace("scores = [", scores)).unwrap();
+    run(&format!("map create people --schema {edited}"));
+    fs::write(&edited, read("a/people.binding.toml") + DECISION).unwrap();
+    let decided = run(&format!("binding apply {edited}"))["resource"]["spec"].clone();
+    assert_eq!(init("a"), decided, "the file lacks the cluster's rules");
+    assert_eq!(init("b"), decided, "there is no file");
+
+    let changes = run(&format!("binding apply {}", path("a/people.binding.toml")))["changes"].to_string();
+    assert!(changes.contains("it no longer decides into `decision`"), "{changes}");
+    let unfit = read("b/people.binding.toml").replace("[features]", "[features]\nage = 'gone'");
+    fs::write(path("b/people.binding.toml"), unfit).unwrap();
+    let pinned = init("b");
+    assert_eq!((pinned["model"].as_str(), &pinned["decision"]), (Some("risk@4"), &decided["decision"]));
+}

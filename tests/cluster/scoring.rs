@@ -66,7 +66,7 @@ pub(crate) async fn screening(client: &Client) -> Map {
         )
         .await
         .unwrap();
-    assert_eq!((binding.name.as_str(), unscored), ("screening-malignant", 0));
+    assert_eq!((binding.resource.name.as_str(), unscored), ("screening-malignant", 0));
     client.map("screening").await.unwrap()
 }
 

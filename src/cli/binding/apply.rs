@@ -11,7 +11,7 @@ use crate::{
     failure::Result,
     figures::count,
 };
-use embergrid_base::resource::Resource;
+use embergrid_base::resource::{Resource, binding::BindingSpec};
 
 /// Apply a binding file: from now on a write to its map is scored.
 ///
@@ -26,12 +26,12 @@ pub(super) struct Apply {
 impl Apply {
     pub(super) async fn run(self, context: &Context) -> Result {
         let definition = read_text(&self.file)?;
-        let client = context.connect().await?;
-        let before = client.bindings().await?;
-        let (binding, unscored) = client.apply_binding(&definition).await?;
+        let (applied, unscored) = context.connect().await?.apply_binding(&definition).await?;
+        let binding = applied.resource.typed::<BindingSpec>()?;
         let Resource { name, spec, status, .. } = &binding;
         let job = format!("job score {} --binding {name}", spec.map);
-        let object = json!({ "resource": binding, "unscored": unscored, "job": job });
+        let object =
+            json!({ "resource": binding, "unscored": unscored, "job": job, "changes": applied.changes });
         let scores = spec.model_name().zip(status.model_version).map(|(model, version)| {
             let (map, unscored) = (&spec.map, count(unscored));
             format!("{name} scores {map} with {model} version {version}; stored rows without its score: {unscored}")
@@ -44,11 +44,7 @@ impl Apply {
         });
         let text = scores.into_iter().chain(decides).collect::<Vec<_>>().join("\n");
         context.output.answer(&object, text)?;
-        if spec.decision.is_none()
-            && before.iter().any(|old| old.name == *name && old.spec.decision.is_some())
-        {
-            context.output.note(format_args!("{name} no longer decides: the file has no [decision]"));
-        }
+        applied.changes.iter().for_each(|change| context.output.note(change));
         if unscored > 0 {
             context.output.note(format_args!(
                 "this counts rows that were refused, or scored by a former definition, too; `embergrid {job}` scores all of them"

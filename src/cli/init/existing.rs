@@ -10,7 +10,7 @@ use std::{
 use super::output_dir::ALIAS;
 use crate::context::{Context, read_text};
 use embergrid_base::{
-    resource::{map::MapSpec, model::OutputStatus},
+    resource::{binding::BindingSpec, map::MapSpec, model::OutputStatus},
     row::{
         BACKFILL, CONTEXT, CREATED, Column, Kind, Schema,
         enrichment::{Section, label_time},
@@ -46,6 +46,8 @@ pub(super) struct Existing {
     pub(super) schema: Option<Document>,
     /// The latest binding file.
     pub(super) binding: Option<Document>,
+    /// The cluster's bindings of the map, by name.
+    pub(super) applied: BTreeMap<String, BindingSpec>,
 }
 
 /// A file that `init` writes, or keeps.
@@ -98,6 +100,8 @@ impl Existing {
         let answer = context.block_on(async { Ok(tokio::time::timeout(CLUSTER_TIMEOUT, asking).await) });
         let Ok(Ok(Some((described, versions, bindings)))) = answer else { return };
         let bindings = bindings.unwrap_or_default();
+        let of_map = bindings.iter().filter(|binding| binding.spec.map == map);
+        self.applied = of_map.map(|binding| (binding.name.clone(), binding.spec.clone())).collect();
         let replaced = bindings
             .iter()
             .find(|it| it.name == map && it.spec.map == map && it.spec.model_name() == Some(model));

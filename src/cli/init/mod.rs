@@ -7,6 +7,7 @@ mod matching;
 mod order;
 mod output_dir;
 mod scores;
+mod sections;
 mod survey;
 mod table;
 mod trial;
@@ -111,7 +112,7 @@ impl Init {
         let has_outputs = existing.binding.is_some() || existing.is_matched_by(&signature.outputs);
         if !has_outputs || Trial::new(&dir, &model).is_err() {
             dir.sketch.scores = &scores;
-            dir.pin();
+            dir.pin()?;
         }
         let outcome = Trial::new(&dir, &model)?.run(&dir, model, &self.expect);
         finish(context, &dir, &outcome.map_err(|error| error.within(self.rows.display()))?)
@@ -196,7 +197,7 @@ fn notes(dir: &OutputDir<'_>, outcome: &Outcome) -> Vec<String> {
                 .to_owned(),
         );
     }
-    if let Some(before) = existing.binding.as_ref().filter(|_| dir.binding.is_new) {
+    if let Some(before) = existing.binding.as_ref().filter(|_| dir.is_pinned) {
         notes.push(format!(
             "{} does not fit this version: carry your edits over to the new binding, which follows no alias.",
             before.path.display()

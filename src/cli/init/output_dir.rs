@@ -8,7 +8,7 @@ use std::{
 
 use tempfile::NamedTempFile;
 
-use super::{existing::Document, files::Sketch, trial::Outcome};
+use super::{existing::Document, files::Sketch, sections::carry_over, trial::Outcome};
 use crate::{
     rows::{Cell, Dialect, Format, Records, csv_line, dialect_options, unreadable, unwritable},
     shell::quoted,
@@ -25,7 +25,7 @@ pub(super) struct OutputDir<'a> {
     pub(super) schema: Document,
     pub(super) binding: Document,
     /// Whether the binding names the version by its number.
-    is_pinned: bool,
+    pub(super) is_pinned: bool,
     /// A temporary copy of the rows with a generated key, and its destination. `None` if the file has a key.
     numbered: Option<(NamedTempFile, PathBuf)>,
 }
@@ -35,20 +35,22 @@ impl<'a> OutputDir<'a> {
         let numbered = sketch.table.key.is_generated().then(|| number_rows(&sketch)).transpose()?;
         // An existing binding keeps its score columns, regardless of this version's output names.
         let has_scores = sketch.existing.binding.is_some() && sketch.existing.map.is_some();
+        let binding = sketch.existing.binding.clone().unwrap_or_else(|| sketch.binding(ALIAS));
         Ok(OutputDir {
             sketch,
             schema: sketch.schema(if has_scores { &[] } else { &sketch.scores.columns }),
-            binding: sketch.existing.binding.clone().unwrap_or_else(|| sketch.binding(ALIAS)),
+            binding: carry_over(&sketch, binding)?,
             is_pinned: false,
             numbered: numbered.map(|copy| (copy, sketch.path("rows", "csv"))),
         })
     }
 
     /// Binds the version by number, because the alias cannot move to a version that the existing binding does not fit.
-    pub(super) fn pin(&mut self) {
+    pub(super) fn pin(&mut self) -> Result<()> {
         self.schema = self.sketch.schema(&self.sketch.scores.columns);
-        self.binding = self.sketch.binding(&self.sketch.version().to_string());
+        self.binding = carry_over(&self.sketch, self.sketch.binding(&self.sketch.version().to_string()))?;
         self.is_pinned = true;
+        Ok(())
     }
 
     /// The current path and dialect of the rows.

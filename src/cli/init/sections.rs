@@ -1,0 +1,48 @@
+//! Carries the sections that `init` does not generate, such as `[decision]`, over from earlier definitions of a binding.
+
+use std::collections::BTreeMap;
+
+use serde::de::IgnoredAny;
+
+use super::{existing::Document, files::Sketch};
+use embergrid_base::{
+    resource::{
+        Json,
+        binding::{BindingFile, BindingSpec},
+        toml_section,
+    },
+    types::Result,
+};
+
+/// The tables that depend on the model's version.
+const GENERATED: [&str; 2] = ["features", "outputs"];
+
+/// Appends the sections that a binding file lacks, from the latest file or else from the cluster. The result is then a new file.
+pub(super) fn carry_over(sketch: &Sketch<'_>, binding: Document) -> Result<Document> {
+    let parse = |file: &Document| BindingFile::parse(&file.path.to_string_lossy(), &file.text);
+    let (own, latest) = (parse(&binding)?, sketch.existing.binding.as_ref().map(parse).transpose()?);
+    let mut lacking = BTreeMap::new();
+    for earlier in
+        sketch.existing.applied.get(&own.name).into_iter().chain(latest.as_ref().map(|file| &file.spec))
+    {
+        lacking.extend(sections(earlier)?);
+    }
+    for name in sections(&own.spec)?.keys() {
+        lacking.remove(name);
+    }
+    if lacking.is_empty() {
+        return Ok(binding);
+    }
+    let mut text = binding.text;
+    for (name, section) in &lacking {
+        text += &format!("\n# Kept from the binding's earlier definition.\n{}", toml_section(name, section)?);
+    }
+    Ok(Document { path: sketch.path(sketch.map, "binding.toml"), text, is_new: true })
+}
+
+fn sections(spec: &BindingSpec) -> Result<BTreeMap<String, Json>> {
+    let is_table = |value: &Json| value.parse::<BTreeMap<String, IgnoredAny>>().is_ok();
+    let mut members: BTreeMap<String, Json> = Json::of(spec).parse()?;
+    members.retain(|name, value| is_table(value) && !GENERATED.contains(&name.as_str()));
+    Ok(members)
+}
