@@ -223,6 +223,7 @@ fn catalog() -> Catalog {
         reference: None,
         inputs: vec![input],
         outputs: vec![OutputSignature::new("p", ElementKind::F32, OutputRole::Prediction, vec!["0".into()])],
+        training: Default::default(),
     };
     let binding =
         "format = 1\nname = \"risk\"\nmap = \"cards\"\nmodel = \"fraud@1\"\n[outputs]\nrisk = \"p[0]\"\n";

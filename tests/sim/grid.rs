@@ -137,6 +137,7 @@ fn model(version: u32) -> ModelVersion {
         reference: None,
         inputs: vec![input],
         outputs: vec![output],
+        training: Default::default(),
     }
 }
 

@@ -61,6 +61,52 @@ pub struct VersionStatus {
     pub outputs: Vec<OutputStatus>,
     /// One sentence for each difference from the version before.
     pub changes: Vec<String>,
+    /// The provenance that its manifest states.
+    pub training: Training,
+}
+
+/// The longest text of a [`Training`], in bytes.
+const MAX_TRAINING_BYTES: usize = 1024;
+
+/// The provenance of a model version: the section `[training]` of its manifest.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Training {
+    /// The library and its version.
+    pub library: Option<String>,
+    /// The script that trained it.
+    pub script: Option<String>,
+    /// The URI or directory that it was taken from, such as `models:/fraud@champion`.
+    pub source: Option<String>,
+    /// Its version in MLflow's model registry.
+    pub registry_version: Option<String>,
+    /// The id of the MLflow run that trained it.
+    pub run: Option<String>,
+    /// The end of the training data: a date, or a time in RFC 3339. An option of the deploy overrides it.
+    pub trained_until: Option<String>,
+}
+
+impl Training {
+    /// The free texts that are present, each after its key.
+    pub fn texts(&self) -> impl Iterator<Item = (&'static str, &str)> {
+        let all = [
+            ("library", &self.library),
+            ("script", &self.script),
+            ("source", &self.source),
+            ("registry_version", &self.registry_version),
+            ("run", &self.run),
+        ];
+        all.into_iter().filter_map(|(key, text)| Some((key, text.as_deref()?)))
+    }
+
+    /// Refuses a text of more than 1,024 bytes.
+    pub fn check(&self) -> Result<()> {
+        match self.texts().find(|(_, text)| text.len() > MAX_TRAINING_BYTES) {
+            Some((key, text)) => Err(Error::invalid(format!("[training]: `{key}` has {} bytes", text.len()))
+                .hint(format!("shorten it to {MAX_TRAINING_BYTES}"))),
+            None => Ok(()),
+        }
+    }
 }
 
 /// One input of a model.

@@ -174,7 +174,7 @@ impl Features {
             inputs: inputs.collect(),
             outputs: Vec::new(),
             golden: None,
-            training: None,
+            training: Default::default(),
         }
     }
 }

@@ -92,6 +92,7 @@ impl Trial {
             reference: None,
             inputs,
             outputs,
+            training: manifest.training,
         };
         let node = Node {
             id: NodeId(1),

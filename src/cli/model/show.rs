@@ -86,6 +86,7 @@ fn text(model: &Typed<ModelSpec>) -> String {
         if let Some(execution) = &version.execution {
             lines.push(format!("  execution: {execution}"));
         }
+        lines.extend(version.training.texts().map(|(key, text)| format!("  {key}: {text}")));
         for input in &version.inputs {
             let null = input.missing.as_ref().map_or(input.null.clone(), |text| format!("{text:?}"));
             lines.push(format!(

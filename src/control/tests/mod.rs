@@ -243,6 +243,7 @@ fn model(name: &str, bytes: &[u8], features: Vec<String>) -> Command {
         reference: None,
         inputs: vec![input],
         outputs: vec![output],
+        training: Default::default(),
     };
     Command::AddModel { version, alias: None, at: Default::default() }
 }

@@ -74,6 +74,7 @@ fn model(inputs: Vec<InputSignature>) -> ModelVersion {
             output("probabilities", ElementKind::F32, OutputRole::Probabilities, &["honest", "fraud"]),
             output("out.put", ElementKind::Str, OutputRole::Other, &["0", "1"]),
         ],
+        training: Default::default(),
     }
 }
 

@@ -3,7 +3,10 @@
 use serde::{Deserialize, Serialize};
 
 use super::{BackendKind, ElementKind, ModelKind, NullPolicy, check_name};
-use embergrid_base::types::{Document, Error, Result, Timestamp};
+use embergrid_base::{
+    resource::model::Training,
+    types::{Document, Error, Result, Timestamp},
+};
 
 /// The present format of manifests.
 const FORMAT: u32 = 1;
@@ -37,7 +40,7 @@ pub struct Manifest {
     pub golden: Option<GoldenFile>,
     /// The origin of the model.
     #[serde(default)]
-    pub training: Option<TrainingFile>,
+    pub training: Training,
 }
 
 /// One input of the graph.
@@ -85,21 +88,6 @@ pub struct GoldenFile {
     pub atol: f64,
 }
 
-/// The origin of a model: the training script and its library.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct TrainingFile {
-    /// The library and its version.
-    #[serde(default)]
-    pub library: Option<String>,
-    /// The script that trained it.
-    #[serde(default)]
-    pub script: Option<String>,
-    /// The end of the training data: a date, or a time in RFC 3339.
-    #[serde(default)]
-    pub trained_until: Option<String>,
-}
-
 fn default_rtol() -> f64 {
     1e-3
 }
@@ -118,11 +106,7 @@ impl Manifest {
 
     /// The end of the training data; `invalid` if its text is no time.
     pub fn trained_until(&self) -> Result<Option<Timestamp>> {
-        self.training
-            .as_ref()
-            .and_then(|training| training.trained_until.as_deref())
-            .map(parse_trained_until)
-            .transpose()
+        self.training.trained_until.as_deref().map(parse_trained_until).transpose()
     }
 
     fn check(&self) -> Result<()> {
@@ -133,6 +117,7 @@ impl Manifest {
             return Err(Error::invalid("version = 0: versions count from 1"));
         }
         check_beside("file", &self.file)?;
+        self.training.check()?;
         let Some(golden) = &self.golden else { return Ok(()) };
         golden.dirs.iter().try_for_each(|dir| check_beside("a golden sample", dir))?;
         let fits = |tolerance: f64| tolerance.is_finite() && tolerance >= 0.0;

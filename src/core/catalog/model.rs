@@ -9,7 +9,10 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use super::{BackendKind, Blob, OutputSignature};
-use embergrid_base::types::{Categories, Digest, Timestamp};
+use embergrid_base::{
+    resource::model::Training,
+    types::{Categories, Digest, Timestamp},
+};
 
 /// A model: its versions, and aliases that can be moved between them.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -64,6 +67,8 @@ pub struct ModelVersion {
     pub inputs: Vec<InputSignature>,
     /// Its outputs, in the model's order.
     pub outputs: Vec<OutputSignature>,
+    /// Its provenance.
+    pub training: Training,
 }
 
 impl ModelVersion {

@@ -130,5 +130,6 @@ fn version_status(model: &Model, version: &ModelVersion) -> VersionStatus {
         inputs: version.inputs.iter().map(input).collect(),
         outputs: version.outputs.iter().map(output).collect(),
         changes: model.changes(version),
+        training: version.training.clone(),
     }
 }

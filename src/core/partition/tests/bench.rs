@@ -133,6 +133,7 @@ impl Bench {
                 OutputRole::Prediction,
                 vec!["0".into()],
             )],
+            training: Default::default(),
         };
         self.apply(Command::AddModel { version, alias: Some("champion".into()), at: Default::default() });
     }

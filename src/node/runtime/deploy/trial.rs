@@ -74,6 +74,7 @@ pub(super) fn prepare(
         reference: None,
         inputs: signature.inputs,
         outputs: signature.outputs,
+        training: manifest.map(|manifest| manifest.training).unwrap_or_default(),
     };
     Ok(Prepared { version, loaded: Loaded::new(model, row_cost_ns), bytes })
 }

@@ -74,6 +74,7 @@ pub(crate) fn version(number: u32) -> ModelVersion {
             OutputRole::Probabilities,
             vec!["malignant".into(), "benign".into()],
         )],
+        training: Default::default(),
     }
 }
 
