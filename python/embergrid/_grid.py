@@ -89,7 +89,8 @@ class Grid:
 
         Args:
             model: An estimator or pipeline of scikit-learn; a model of XGBoost, LightGBM or CatBoost; or a PyTorch
-                module that takes one tensor of shape (rows, features).
+                module that takes one tensor of shape (rows, features). Or the MLflow URI or directory of one, such as
+                `models:/fraud@champion`: loading it may run its code in this process.
             sample: Rows as the model takes them. They name the features. The first 1,000 are compared, and so are rows
                 that are generated from them. The columns of an array are called `x0`, `x1`, ..
             reference: At least 1,000 rows that drift is measured against and explanations compare with, such as the

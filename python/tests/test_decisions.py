@@ -48,7 +48,9 @@ def test_one_write_has_its_decision_in_python_and_over_http(orders, name, addres
     row, expected = {"amount": 1.0, "country": "DE"}, {"decision": "approve", "rule": "small@2"}
     assert orders.put(1, row).scores.items() >= expected.items()
     headers = {"Content-Type": "application/json"}
-    put = urllib.request.Request(f"http://{address}/v1/maps/{name}/rows/2", json.dumps(row).encode(), headers, method="PUT")
+    put = urllib.request.Request(
+        f"http://{address}/v1/maps/{name}/rows/2", json.dumps(row).encode(), headers, method="PUT"
+    )
     with urllib.request.urlopen(put) as reply:
         assert json.load(reply)["decisions"] == expected
 

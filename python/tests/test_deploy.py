@@ -201,7 +201,8 @@ def test_refusals_say_why(grid, name):
         (linear_model.Ridge(), PLAIN, "not fitted"),
         (ridge, PLAIN[["tier"]], "lacks `age"),
         (ridge, PLAIN.head(0), "empty"),
-        ("model.onnx", PLAIN, "a str is not a model"),
+        ({}, PLAIN, "a dict is not a model"),
+        ("model.onnx", PLAIN, "neither a URI nor a directory of MLflow"),
     ]:
         with pytest.raises(embergrid.InvalidError, match=reason):
             grid.deploy(name, model, sample=sample)

@@ -30,6 +30,7 @@ mod interrupt;
 mod job;
 mod logging;
 mod map;
+mod mlflow;
 mod model;
 mod node;
 mod output;

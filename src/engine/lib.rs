@@ -46,6 +46,7 @@ pub use contents::{Contents, Summary};
 pub use error::Error;
 pub use format::Format;
 pub use graph::Missing;
+pub use onnx::embed_external_data;
 pub use options::{Limits, Options};
 pub use plan::RanOn;
 pub use port::{Dim, Labels, Port};

@@ -73,6 +73,8 @@ class Package:
     trained_until: str | None = None
     #: None: the node decides.
     backend: str | None = None
+    #: Further keys of the manifest's `[training]`.
+    provenance: dict[str, str | None] = field(default_factory=dict)
 
     def with_classes(self, classes: Sequence[Any]) -> Package:
         """Names numbered classes, or renames all. Labels that partly match the model's own are a conflict."""
@@ -98,7 +100,7 @@ class Package:
                 "inputs": [each.manifest() for each in self.inputs],
                 "outputs": [{"name": self.output.name, "labels": self.output.labels}],
                 "golden": {"dirs": [GOLDEN], "rtol": 0.0, "atol": atol},
-                "training": {"library": self.library, "trained_until": self.trained_until},
+                "training": {"library": self.library, "trained_until": self.trained_until, **self.provenance},
             }
         )
 

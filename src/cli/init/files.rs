@@ -15,6 +15,7 @@ use embergrid_base::{
     resource::{
         Json,
         map::{ColumnSpec, MapSpec},
+        model::Training,
         toml_section,
     },
     types::KeyKind,
@@ -30,6 +31,7 @@ pub(super) struct Sketch<'a> {
     pub(super) model: &'a str,
     pub(super) model_bytes: &'a [u8],
     pub(super) format: Format,
+    pub(super) training: &'a Training,
     pub(super) rows: &'a Path,
     /// The output directory.
     pub(super) out: &'a Path,
@@ -144,6 +146,10 @@ impl Sketch<'_> {
                 literal(name),
                 labels.join(", ")
             );
+        }
+        if *self.training != Training::default() {
+            text.push('\n');
+            text.extend(toml_section("training", &Json::of(self.training)));
         }
         text.push_str(
             "\n# Samples that every node checks before a version goes live, in the ONNX test layout:\n\

@@ -30,14 +30,16 @@ use super::{
     context::Context,
     failure::Result,
     figures::count,
+    mlflow::MlflowModel,
     rows::{DialectArgs, unreadable},
 };
 use embergrid_base::{
+    resource::model::Training,
     row::Kind,
     types::{self, Error, check_name},
 };
 use embergrid_engine::{Format, Model, Options};
-use embergrid_node::scoring::Signature;
+use embergrid_node::scoring::{Signature, format_of};
 
 /// Write the schema, manifest and binding for a model of your own and a CSV file of rows like those it was trained on.
 ///
@@ -48,7 +50,7 @@ use embergrid_node::scoring::Signature;
     after_help = "Example:\n  embergrid init churn.onnx --rows customers.csv --map customers --out customers"
 )]
 pub(super) struct Init {
-    /// The model: an ONNX file, the safetensors file of a burn module, or a model file of XGBoost or LightGBM.
+    /// The model: an ONNX file, the safetensors file of a burn module, a model file of XGBoost or LightGBM, or an MLflow directory.
     model: PathBuf,
     /// A CSV file of sample rows, with a header.
     #[arg(long, value_name = "FILE")]
@@ -77,10 +79,9 @@ pub(super) struct Init {
 }
 
 impl Init {
-    pub(super) fn run(self, context: &Context) -> Result {
+    pub(super) fn run(mut self, context: &Context) -> Result {
         check_name("map", &self.map)?;
-        let bytes = std::fs::read(&self.model).map_err(|error| unreadable(&self.model, &error))?;
-        let format = Format::detect(&self.model, &bytes);
+        let (bytes, format, training) = self.read_model()?;
         let model = Model::load(&bytes, format, &Options::default())
             .map_err(|error| Error::from(error).within(self.model.display()))?;
         let (name, existing) = self.existing(context)?;
@@ -101,6 +102,7 @@ impl Init {
             model: &name,
             model_bytes: &bytes,
             format,
+            training: &training,
             rows: &self.rows,
             out: &self.out,
             table: &table,
@@ -116,6 +118,19 @@ impl Init {
         }
         let outcome = Trial::new(&dir, &model)?.run(&dir, model, &self.expect);
         finish(context, &dir, &outcome.map_err(|error| error.within(self.rows.display()))?)
+    }
+
+    /// Reads the model file. The signature of an MLflow directory becomes the default of `--features`.
+    fn read_model(&mut self) -> types::Result<(Vec<u8>, Format, Training)> {
+        let Some(MlflowModel { bytes, manifest }) = MlflowModel::read(&self.model)? else {
+            let bytes = std::fs::read(&self.model).map_err(|error| unreadable(&self.model, &error))?;
+            let format = Format::detect(&self.model, &bytes);
+            return Ok((bytes, format, Training::default()));
+        };
+        if self.features.is_empty() {
+            self.features = manifest.inputs.into_iter().flat_map(|input| input.features).collect();
+        }
+        Ok((bytes, format_of(manifest.kind), manifest.training))
     }
 
     /// Resolves the model's name, and looks up its earlier versions and its map.

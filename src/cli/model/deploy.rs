@@ -7,7 +7,7 @@ use clap::Args;
 use serde_json::json;
 
 use super::package;
-use crate::{context::Context, failure::Result};
+use crate::{context::Context, failure::Result, mlflow::MlflowModel};
 use embergrid_client::{Deployment, Timestamp};
 
 /// Upload a model to the running cluster: loaded, warmed up and checked against its golden samples on every node,
@@ -19,7 +19,7 @@ use embergrid_client::{Deployment, Timestamp};
 pub(super) struct Deploy {
     /// The model's name; the manifest's must agree.
     name: String,
-    /// A version directory with its manifest, or a bare model file, which inherits the features, nulls and backend of the
+    /// A version directory with its manifest, an MLflow directory, or a bare model file, which inherits the features, nulls and backend of the
     /// previous version.
     path: PathBuf,
     /// The version, if the manifest has none; never reused.
@@ -39,7 +39,12 @@ pub(super) struct Deploy {
 
 impl Deploy {
     pub(super) async fn run(self, context: &Context) -> Result {
-        let files = package::read(&self.path)?;
+        let files = match MlflowModel::read(&self.path)? {
+            Some(model) => {
+                package::of_mlflow(model, &context.connect().await?, &self.name, self.version).await?
+            }
+            None => package::read(&self.path)?,
+        };
         let mut deployment = Deployment {
             name: self.name,
             version: self.version,

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
-use crate::{context::read_text, model::package::bare_model};
+use crate::{context::read_text, mlflow::MlflowModel, model::package::bare_model};
 use embergrid_base::types::{Error, Result};
 use embergrid_core::catalog::Manifest;
 use embergrid_engine::{Backend, Format, Limits, Model, Options, golden};
@@ -44,8 +44,18 @@ pub(super) struct ModelFile {
 }
 
 impl ModelFile {
-    /// Reads a model file, given directly or by its version directory.
+    /// Reads a model file, given directly or by its version directory or MLflow directory.
     pub(super) fn read(path: &Path) -> Result<Self> {
+        if let Some(MlflowModel { bytes, manifest }) = MlflowModel::read(path)? {
+            let (file, format) = (path.join(&manifest.file), format_of(manifest.kind));
+            return Ok(ModelFile {
+                path: file,
+                format,
+                bytes,
+                manifest: Some(manifest),
+                folder: path.to_owned(),
+            });
+        }
         let folder = if path.is_dir() { path } else { path.parent().unwrap_or(Path::new("")) };
         let (path, manifest) = if path.is_dir() {
             let manifest = manifest(folder)?;

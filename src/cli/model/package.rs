@@ -7,14 +7,17 @@ use std::{
 
 use bytes::Bytes;
 
-use crate::{context::read_text, rows::unreadable};
-use embergrid_base::types::{Error, Result};
-use embergrid_client::Deployment;
+use crate::{context::read_text, mlflow::MlflowModel, rows::unreadable};
+use embergrid_base::{
+    resource::Json,
+    types::{Class, Error, Result},
+};
+use embergrid_client::{Client, Deployment};
 use embergrid_core::catalog::Manifest;
 use embergrid_engine::Format;
 
 /// The manifest's name within a version's directory.
-const MANIFEST: &str = "manifest.toml";
+pub(crate) const MANIFEST: &str = "manifest.toml";
 
 /// Reads a version directory, or a bare model file. The caller fills in the model's name and version.
 pub(super) fn read(path: &Path) -> Result<Deployment> {
@@ -45,6 +48,24 @@ pub(super) fn add_reference(deployment: &mut Deployment, path: &Path) -> Result<
     deployment.files.push((name.clone(), read_bytes(path)?));
     deployment.reference = Some(name);
     Ok(())
+}
+
+/// Packs a model of MLflow as a version of `name`, by default the next.
+pub(super) async fn of_mlflow(
+    model: MlflowModel,
+    client: &Client,
+    name: &str,
+    version: Option<u32>,
+) -> Result<Deployment> {
+    let next = match client.model(name).await {
+        Err(error) if error.class == Class::NotFound => 1,
+        known => known?.status.next_version,
+    };
+    let manifest = Manifest { name: name.to_owned(), version: version.unwrap_or(next), ..model.manifest };
+    Ok(Deployment {
+        manifest: Some(Json::of(&manifest).to_string()),
+        ..bare(manifest.file, model.bytes.into())
+    })
 }
 
 /// Finds the model file in a directory without a manifest, by its name.

@@ -2,6 +2,7 @@
 
 mod attribute;
 mod build;
+mod external;
 mod function;
 mod port;
 pub(super) mod proto;
@@ -16,6 +17,7 @@ use prost::Message;
 
 use super::{Error, Format, Limits, graph::Graph};
 
+pub use external::embed_external_data;
 pub(super) use scan::{scan_sequence, scan_tensor};
 pub(super) use tensor::{dtype, element_name, raw, tensor};
 

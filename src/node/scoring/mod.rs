@@ -19,5 +19,5 @@ pub use batch::{Batch, Batcher};
 pub use explainer::Explainer;
 pub use kind::{format_of, kind_of};
 pub use models::{Loaded, Models};
-pub use names::find_feature;
-pub use signature::{Signature, element_kind, may_refuse_zeros, zeros};
+pub use names::{check_order, find_feature};
+pub use signature::{Signature, declared_width, element_kind, may_refuse_zeros, zeros};

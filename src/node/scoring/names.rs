@@ -19,7 +19,7 @@ fn letters(name: &str) -> impl Iterator<Item = char> {
 
 /// Rejects a manifest that lists a feature at another index than the model file does, as one from before a
 /// retraining may.
-pub(super) fn check_order(listed: &[String], trained: &[String]) -> Result<()> {
+pub fn check_order(listed: &[String], trained: &[String]) -> Result<()> {
     // A vector column fills several indices, so the lists cannot be compared.
     if listed.len() != trained.len() {
         return Ok(());

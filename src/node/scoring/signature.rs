@@ -162,7 +162,7 @@ fn bare_input(port: &Port, kind: ElementKind, declared: Option<usize>) -> Result
 const MAX_WIDTH: usize = 1 << 20;
 
 /// The number of elements per row of an input; `None` if the graph leaves it open.
-pub(super) fn declared_width(port: &Port) -> Result<Option<usize>> {
+pub fn declared_width(port: &Port) -> Result<Option<usize>> {
     match port.shape.as_slice() {
         [] | [_] => Ok(Some(1)),
         [_, Dim::Fixed(width)] if *width <= MAX_WIDTH => Ok(Some(*width)),

@@ -1,0 +1,89 @@
+//! MLflow model directories, read as a model file with a manifest.
+
+mod descriptor;
+mod inputs;
+mod yaml;
+
+use std::{
+    fs::File,
+    io::{self, Read, Seek, SeekFrom},
+    ops::Range,
+    path::{Path, PathBuf},
+};
+
+use self::descriptor::Descriptor;
+use crate::{model::MANIFEST, rows::unreadable};
+use embergrid_base::types::{Error, Result};
+use embergrid_core::catalog::Manifest;
+use embergrid_engine::{Contents, Format, Limits, embed_external_data, golden::read_file};
+use embergrid_node::scoring::kind_of;
+
+const DESCRIPTOR: &str = "MLmodel";
+const MAX_DESCRIPTOR_BYTES: usize = 1 << 20;
+
+/// The model of an MLflow directory.
+pub(super) struct MlflowModel {
+    /// The model file, with its external data.
+    pub(super) bytes: Vec<u8>,
+    /// Describes it as version 1 of `model`: the directory has neither name nor number.
+    pub(super) manifest: Manifest,
+}
+
+impl MlflowModel {
+    /// Reads a directory that has an `MLmodel` and no manifest; none for any other path.
+    pub(super) fn read(path: &Path) -> Result<Option<Self>> {
+        let place = path.join(DESCRIPTOR);
+        if !place.is_file() || path.join(MANIFEST).exists() {
+            return Ok(None);
+        }
+        let dir = path.canonicalize().map_err(|error| unreadable(path, &error))?;
+        let text = read_file(&place, MAX_DESCRIPTOR_BYTES)?;
+        let model = Descriptor::parse(&String::from_utf8_lossy(&text))
+            .and_then(|descriptor| Self::described(&dir, descriptor));
+        model.map(Some).map_err(|error| error.within(place.display()))
+    }
+
+    fn described(dir: &Path, Descriptor { file, format, columns, mut training }: Descriptor) -> Result<Self> {
+        let (limits, in_file) =
+            (Limits::default(), |error: embergrid_engine::Error| Error::from(error).within(&file));
+        let path = inside(dir, &file).map_err(|error| unreadable(file.as_ref(), &error))?;
+        let mut bytes = read_file(&path, limits.bytes)?;
+        if format == Format::Onnx {
+            // By default MLflow moves large tensors out of the file.
+            bytes = embed_external_data(bytes, &limits, |name, range| read_range(&inside(dir, name)?, range))
+                .map_err(in_file)?;
+        }
+        let inputs = inputs::describe(&Contents::read(&bytes, format, &limits).map_err(in_file)?, &columns)?;
+        training.source.get_or_insert_with(|| dir.display().to_string());
+        let manifest = Manifest {
+            format: 1,
+            name: "model".into(),
+            version: 1,
+            file,
+            kind: kind_of(format),
+            backend: None,
+            inputs,
+            outputs: Vec::new(),
+            golden: None,
+            training,
+        };
+        Ok(MlflowModel { bytes, manifest })
+    }
+}
+
+/// Resolves a name in a canonical directory. It refuses path traversal, also by links: the file is uploaded.
+fn inside(dir: &Path, name: &str) -> io::Result<PathBuf> {
+    let path = dir.join(name).canonicalize()?;
+    if path.starts_with(dir) && path.is_file() {
+        Ok(path)
+    } else {
+        Err(io::Error::other("not a file in the model's directory"))
+    }
+}
+
+fn read_range(path: &Path, range: Range<usize>) -> io::Result<Vec<u8>> {
+    let (mut file, mut bytes) = (File::open(path)?, vec![0; range.len()]);
+    file.seek(SeekFrom::Start(range.start as u64))?;
+    file.read_exact(&mut bytes)?;
+    Ok(bytes)
+}
