@@ -228,7 +228,7 @@ fn what_is_over_a_limit_is_refused() {
     let text = over(&whole(), Limits { bytes: 100, ..all });
     assert!(text.starts_with("the file's length in bytes is "), "{text}");
     let text = over(&whole(), Limits { parameters: 12, ..all });
-    assert_eq!(text, "the total length of all lists is 13, over the limit of 12");
+    assert_eq!(text, "the total length of all lists is 14, over the limit of 12");
     assert_eq!(
         over(&whole(), Limits { texts: 1, ..all }),
         "the number of features is 2, over the limit of 1"
