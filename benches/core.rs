@@ -215,7 +215,6 @@ fn catalog() -> Catalog {
     let version = ModelVersion {
         name: "fraud".into(),
         version: 1,
-        trained_until: None,
         digest: Digest::of(b""),
         kind: ModelKind::Onnx,
         backend: None,

@@ -81,7 +81,8 @@ class AsyncGrid:
         if classes is not None:
             exported = exported.with_classes(classes)
         if trained_until is not None:
-            exported = replace(exported, trained_until=str(trained_until))
+            until = trained_until.isoformat() if isinstance(trained_until, date) else trained_until
+            exported = replace(exported, trained_until=until)
         features = [feature for each in exported.inputs for feature in each.features]
         maps = [each for each in await self.resources("map") if _schema.has_columns(each, features)]
         _label_columns.refuse_as_inputs(features, maps)

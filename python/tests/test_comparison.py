@@ -183,7 +183,7 @@ def test_rows_before_trained_until_are_left_out(grid, name, model, bind, frame):
     timed = frame.assign(time=pd.date_range("2024-01-01", periods=len(frame), tz="UTC"), fraud=examples.payments()[1])
     bind(timed).put_all(timed)
     grid.deploy(name, model, sample=frame.head(20), trained_until=timed.time[150])
-    assert grid.get("model", name)["status"]["versions"][0]["trained_until"] == "2024-05-30T00:00:00Z"
+    assert grid.get("model", name)["status"]["versions"][0]["training"]["trained_until"] == "2024-05-30T00:00:00+00:00"
     [binding] = [one["name"] for one in grid.resources("binding") if one["spec"]["map"] == name]
     report = grid.binding(binding).backtest(f"{name}@1", label="fraud")
     assert (report.rows, report.skipped, report.quality.positives) == (200, 150, timed.fraud[150:].sum())

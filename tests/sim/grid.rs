@@ -129,7 +129,6 @@ fn model(version: u32) -> ModelVersion {
     ModelVersion {
         name: "risk".into(),
         version,
-        trained_until: None,
         digest: Digest::of(&version.to_le_bytes()),
         kind: ModelKind::Xgboost,
         backend: None,

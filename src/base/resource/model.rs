@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::Spec;
-use crate::types::{Error, Result, check_name};
+use crate::types::{Error, Result, Timestamp, check_name};
 
 /// The aliases of a model. Its versions are uploaded by `embergrid model deploy`, which also creates the model.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -43,8 +43,6 @@ pub struct ModelStatus {
 pub struct VersionStatus {
     /// The version number.
     pub version: u32,
-    /// The end of its training data, in RFC 3339. Backtests leave out earlier rows.
-    pub trained_until: Option<String>,
     /// The digest of the model file, in hexadecimal.
     pub digest: String,
     /// The format: `onnx`, `xgboost`, `lightgbm` or `burn`.
@@ -87,7 +85,7 @@ pub struct Training {
 }
 
 impl Training {
-    /// The free texts that are present, each after its key.
+    /// The texts that are present, each after its key.
     pub fn texts(&self) -> impl Iterator<Item = (&'static str, &str)> {
         let all = [
             ("library", &self.library),
@@ -95,16 +93,28 @@ impl Training {
             ("source", &self.source),
             ("registry_version", &self.registry_version),
             ("run", &self.run),
+            ("trained_until", &self.trained_until),
         ];
         all.into_iter().filter_map(|(key, text)| Some((key, text.as_deref()?)))
     }
 
-    /// Refuses a text of more than 1,024 bytes.
+    /// The end of the training data; `invalid` if its text is no time.
+    pub fn end(&self) -> Result<Option<Timestamp>> {
+        self.trained_until.as_deref().map(Training::parse_end).transpose()
+    }
+
+    /// Reads a `trained_until`: RFC 3339, or a date as its midnight in UTC.
+    pub fn parse_end(text: &str) -> Result<Timestamp> {
+        Timestamp::from_time_or_date(text)
+            .map_err(|hint| Error::invalid("`trained_until` is neither a date nor a time").hint(hint))
+    }
+
+    /// Refuses a text of more than 1,024 bytes, and a `trained_until` that is no time.
     pub fn check(&self) -> Result<()> {
         match self.texts().find(|(_, text)| text.len() > MAX_TRAINING_BYTES) {
             Some((key, text)) => Err(Error::invalid(format!("[training]: `{key}` has {} bytes", text.len()))
                 .hint(format!("shorten it to {MAX_TRAINING_BYTES}"))),
-            None => Ok(()),
+            None => self.end().map(drop),
         }
     }
 }

@@ -84,7 +84,6 @@ impl Trial {
         let version = ModelVersion {
             name: manifest.name,
             version: manifest.version,
-            trained_until: None,
             digest: Digest::of(sketch.model_bytes),
             kind: kind_of(sketch.format),
             backend: manifest.backend,

@@ -235,7 +235,6 @@ fn model(name: &str, bytes: &[u8], features: Vec<String>) -> Command {
     let version = ModelVersion {
         name: name.into(),
         version: 1,
-        trained_until: None,
         digest: Digest::of(bytes),
         kind: ModelKind::Onnx,
         backend: None,

@@ -62,7 +62,6 @@ fn model(inputs: Vec<InputSignature>) -> ModelVersion {
     ModelVersion {
         name: "fraud".into(),
         version: 3,
-        trained_until: None,
         digest: Digest::of(b"fraud"),
         kind: ModelKind::Onnx,
         backend: None,

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::{BackendKind, ElementKind, ModelKind, NullPolicy, check_name};
 use embergrid_base::{
     resource::model::Training,
-    types::{Document, Error, Result, Timestamp},
+    types::{Document, Error, Result},
 };
 
 /// The present format of manifests.
@@ -104,15 +104,9 @@ impl Manifest {
         Ok(manifest)
     }
 
-    /// The end of the training data; `invalid` if its text is no time.
-    pub fn trained_until(&self) -> Result<Option<Timestamp>> {
-        self.training.trained_until.as_deref().map(parse_trained_until).transpose()
-    }
-
     fn check(&self) -> Result<()> {
         check_format(self.format, FORMAT)?;
         check_name("model", &self.name)?;
-        self.trained_until()?;
         if self.version == 0 {
             return Err(Error::invalid("version = 0: versions count from 1"));
         }
@@ -126,12 +120,6 @@ impl Manifest {
         }
         Ok(())
     }
-}
-
-/// Reads the end of a model's training data: RFC 3339, or a date as its midnight in UTC.
-pub fn parse_trained_until(text: &str) -> Result<Timestamp> {
-    Timestamp::from_time_or_date(text)
-        .map_err(|hint| Error::invalid("`trained_until` is neither a date nor a time").hint(hint))
 }
 
 /// Checks that a path stays in the manifest's directory.

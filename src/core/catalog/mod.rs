@@ -68,7 +68,7 @@ pub use founding::{DEFAULT_BACKUP_COUNT, DEFAULT_MIN_IN_SYNC, Founding};
 pub use health::Health;
 pub use job::{Job, JobPart, JobReplay, JobStage, JobState, JobTally, JobTask};
 pub use key::ClusterKey;
-pub use manifest::{GoldenFile, InputFile, Manifest, OutputFile, parse_trained_until};
+pub use manifest::{GoldenFile, InputFile, Manifest, OutputFile};
 pub use map::{Map, MapKind};
 pub use member::{Member, MemberState, Node};
 pub use model::{ElementKind, InputSignature, LoadKey, Model, ModelKind, ModelVersion, NullPolicy};

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::{BackendKind, Blob, OutputSignature};
 use embergrid_base::{
     resource::model::Training,
-    types::{Categories, Digest, Timestamp},
+    types::{Categories, Digest},
 };
 
 /// A model: its versions, and aliases that can be moved between them.
@@ -51,8 +51,6 @@ pub struct ModelVersion {
     pub name: String,
     /// The version number, from 1. It is never reused.
     pub version: u32,
-    /// The end of its training data. Backtests leave out earlier rows.
-    pub trained_until: Option<Timestamp>,
     /// The digest of the model's bytes.
     pub digest: Digest,
     /// The format of the bytes.

@@ -84,8 +84,9 @@ impl Backtest {
         let mut latest = None;
         for binding in self.stable.binding.iter().chain(&self.pairing.candidate.binding) {
             let version = catalog.model_version(&binding.model.name, binding.model.version)?;
-            latest = latest.max(version.trained_until);
-            if version.trained_until.is_none() {
+            let end = version.training.end()?;
+            latest = latest.max(end);
+            if end.is_none() {
                 let model = format!("{}@{}", version.name, version.version);
                 self.warnings
                     .push(format!("{model} has no `trained_until`: the rows may include its training data"));

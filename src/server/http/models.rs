@@ -12,8 +12,10 @@ use multer::{Constraints, Multipart, SizeLimit};
 use serde_json::json;
 
 use super::{call::Call, encode::respond, route::Need};
-use embergrid_base::types::{Error, Result, check_name};
-use embergrid_core::catalog::parse_trained_until;
+use embergrid_base::{
+    resource::model::Training,
+    types::{Error, Result, check_name},
+};
 use embergrid_node::runtime::{Deployed, IncomingFiles, Package};
 use embergrid_service::row_files::take_reference;
 
@@ -45,7 +47,7 @@ pub(super) async fn deploy(call: Call) -> Result<Response> {
 
 async fn package(call: &Call) -> Result<Package> {
     let (version, alias) = (call.parse("version")?, call.text("alias").map(str::to_owned));
-    let trained_until = call.text("trained_until").map(parse_trained_until).transpose()?;
+    let trained_until = call.text("trained_until").map(Training::parse_end).transpose()?;
     let mut files = receive(call).await?;
     call.check(Need::Deploy)?;
     let reference = call.text("reference").map(|path| take_reference(&mut files, path, false)).transpose()?;

@@ -121,7 +121,6 @@ fn version_status(model: &Model, version: &ModelVersion) -> VersionStatus {
     };
     VersionStatus {
         version: version.version,
-        trained_until: version.trained_until.map(|until| until.to_string()),
         digest: version.digest.to_string(),
         kind: version.kind.to_string(),
         backend: version.backend.map(|backend| backend.to_string()),

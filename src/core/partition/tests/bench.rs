@@ -112,7 +112,6 @@ impl Bench {
         let version = ModelVersion {
             name: "fraud".into(),
             version,
-            trained_until: None,
             digest: Digest::of(&version.to_le_bytes()),
             kind: ModelKind::Xgboost,
             backend: None,

@@ -108,7 +108,10 @@ impl Grid {
             // Fixes the version number, so that other nodes do not choose one.
             package.version = Some(version.version);
             self.try_elsewhere(deploy.number, &package, &version, &others).await?;
-            version.trained_until = package.trained_until.or(version.trained_until);
+            if let Some(until) = package.trained_until {
+                version.training.trained_until = Some(until.to_string());
+                version.training.check()?;
+            }
             let (name, number, digest) = (version.name.clone(), version.version, version.digest);
             let alias = package.alias.clone();
             let model = self.catalog().models().get(&name).cloned().unwrap_or_default();

@@ -66,7 +66,6 @@ pub(super) fn prepare(
     let version = ModelVersion {
         name: package.name.clone(),
         version: number,
-        trained_until: manifest.as_ref().map_or(Ok(None), Manifest::trained_until)?,
         digest,
         kind,
         backend,

@@ -53,7 +53,6 @@ pub(crate) fn version(number: u32) -> ModelVersion {
     ModelVersion {
         name: "cancer".into(),
         version: number,
-        trained_until: None,
         digest: Digest::of(&number.to_le_bytes()),
         kind: ModelKind::Onnx,
         backend: None,
