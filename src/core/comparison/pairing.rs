@@ -6,7 +6,7 @@ use smallvec::SmallVec;
 
 use crate::{
     binding::{Compiled, Decider, Score},
-    partition::{Decided, MapView, Undecided},
+    partition::{Decided, MapView},
     store::Record,
 };
 use embergrid_base::{
@@ -97,18 +97,14 @@ impl Pairing {
     /// Decides a row under one side, with the scores that its model has given.
     ///
     /// # Errors
-    /// `invalid` if a score is not finite, or the row cannot hold the results.
+    /// `invalid` if a score is not finite, or the row cannot hold it.
     pub fn evaluate(&self, side: &Contender, case: &Case, scores: &[Score]) -> Result<Evaluated<'static>> {
         let values: SmallVec<[_; 2]> =
             scores.iter().map(|score| (score.column, score.value.scalar())).collect();
         let row = with_scores(&self.schema, case.record.value(), &values)?;
         self.check_finite(&row)?;
-        if side.deciders.is_empty() {
-            return Ok(Evaluated { row: row.into(), decided: SmallVec::new() });
-        }
-        let key = KeyRef::from_packed(case.record.key())?;
-        let undecided = Undecided { key, row: &row, known_series: case.known_series };
-        let (row, decided) = side.view.decide(side.deciders.iter(), undecided)?;
+        let (key, scored) = (KeyRef::from_packed(case.record.key())?, RowRef::trusted(&self.schema, &row)?);
+        let decided = side.view.apply_rules(side.deciders.iter(), key, scored, case.known_series);
         Ok(Evaluated { row: row.into(), decided })
     }
 
@@ -141,11 +137,11 @@ impl Pairing {
     }
 }
 
-/// A packed row with the scores and decisions of one side.
+/// A packed row with the scores of one side, and its decisions.
 #[derive(Debug)]
 pub struct Evaluated<'a> {
     row: Cow<'a, [u8]>,
-    /// Empty for a served row.
+    /// Empty for a served row, which has them in its columns.
     decided: SmallVec<[Decided; 1]>,
 }
 

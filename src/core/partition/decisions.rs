@@ -34,12 +34,12 @@ impl Decided {
 }
 
 /// A packed row with its scores, before its decisions.
-pub(crate) struct Undecided<'a> {
-    pub(crate) key: KeyRef<'a>,
-    pub(crate) row: &'a [u8],
+pub(super) struct Undecided<'a> {
+    pub(super) key: KeyRef<'a>,
+    pub(super) row: &'a [u8],
     /// The number of series of rolling features whose values the row has: none if it came too late, and not those that await a
     /// backfill.
-    pub(crate) known_series: usize,
+    pub(super) known_series: usize,
 }
 
 impl MapView {
@@ -47,23 +47,33 @@ impl MapView {
     ///
     /// # Errors
     /// `invalid` if the row gets too long.
-    pub(crate) fn decide<'a>(
+    pub(super) fn decide<'a>(
         &self,
         deciders: impl Iterator<Item = &'a Arc<Decider>>,
         Undecided { key, row, known_series }: Undecided<'_>,
     ) -> Result<(Vec<u8>, SmallVec<[Decided; 1]>)> {
         let Some(schema) = self.map.schema() else { return Ok((row.to_vec(), SmallVec::new())) };
-        let input = RowRef::trusted(schema, row)?;
-        let missing = LazyCell::new(|| self.missing_columns(input, known_series));
-        let decide = |decider: &Arc<Decider>| {
-            let steps = StepBudget::for_row();
-            let index = decider.decide(&Source::row(input, key, &steps), |column| missing.contains(&column));
-            Decided { decider: decider.clone(), index }
-        };
-        let decided: SmallVec<[Decided; 1]> = deciders.map(decide).collect();
+        let decided = self.apply_rules(deciders, key, RowRef::trusted(schema, row)?, known_series);
         let value =
             with_scores(schema, row, &decided.iter().flat_map(Decided::values).collect::<Values<'_>>())?;
         Ok((value, decided))
+    }
+
+    /// The decisions alone. The arguments are those of an [`Undecided`].
+    pub(crate) fn apply_rules<'a>(
+        &self,
+        deciders: impl Iterator<Item = &'a Arc<Decider>>,
+        key: KeyRef<'_>,
+        row: RowRef<'_>,
+        known_series: usize,
+    ) -> SmallVec<[Decided; 1]> {
+        let missing = LazyCell::new(|| self.missing_columns(row, known_series));
+        let decide = |decider: &Arc<Decider>| {
+            let steps = StepBudget::for_row();
+            let index = decider.decide(&Source::row(row, key, &steps), |column| missing.contains(&column));
+            Decided { decider: decider.clone(), index }
+        };
+        deciders.map(decide).collect()
     }
 
     /// The columns that are NaN, or null because their values could not be had.

@@ -66,7 +66,6 @@ pub use backfill::{BackfillStep, Replay};
 pub use canary::{CandidateView, Served, ServedBy};
 pub use core::{Core, Setup};
 pub use decisions::Decided;
-pub(crate) use decisions::Undecided;
 pub use dormant::Dormant;
 pub use effect::{Difference, Effect, Outcome, ReasonsTask, ScoreTask, Ticket};
 pub use entry::{Answer, Answered, Change, Entry, EvictedSession};
