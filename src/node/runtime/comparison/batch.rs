@@ -59,8 +59,12 @@ pub(super) fn compare(
         let scored = cases.iter().zip(score(models, pairing, side, cases));
         scored.map(|(case, scores)| pairing.evaluate(side, case, &scores?)).collect()
     };
-    let (baseline, baseline_cost) = measured(|| run(pairing.baseline.as_ref()));
-    let (candidate, candidate_cost) = measured(|| run(Some(&pairing.candidate)));
+    // In random order, because the first side pays for cold caches.
+    let (mut sides, first) = ([pairing.baseline.as_ref(), Some(&pairing.candidate)], fastrand::usize(..2));
+    sides.swap(0, first);
+    let mut runs = sides.map(|side| measured(|| run(side)));
+    runs.swap(0, first);
+    let [(baseline, baseline_cost), (candidate, candidate_cost)] = runs;
     summary.add_cost([baseline_cost, candidate_cost]);
     for (case, results) in cases.iter().zip(baseline.into_iter().zip(candidate).map(<[_; 2]>::from)) {
         summary.add(pairing, &results, case.label);
