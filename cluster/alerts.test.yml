@@ -302,6 +302,39 @@ tests:
               summary: the connector in cannot make progress
               description: It has been retrying for five minutes. `embergrid connector show` gives the reason.
 
+  - name: a feature has drifted, and the control leader changes
+    interval: 15s
+    input_series:
+      - { series: 'embergrid_drift_psi{job="grid", instance="a", binding="fraud", role="stable", kind="feature", name="amount"}', values: 0.02x3 0.3x35 stale }
+      - { series: 'embergrid_drift_psi{job="grid", instance="b", binding="fraud", role="stable", kind="feature", name="amount"}', values: _x40 0.3x40 }
+      - { series: 'embergrid_drift_psi{job="grid", instance="b", binding="fraud", role="stable", kind="feature", name="hour"}', values: 0.2x80 }
+    alert_rule_test:
+      - { eval_time: 15m, alertname: EmbergridDrift, exp_alerts: [] }
+      - eval_time: 17m
+        alertname: EmbergridDrift
+        exp_alerts:
+          - exp_labels: { job: grid, binding: fraud, kind: feature, name: amount, severity: warning }
+            exp_annotations:
+              summary: the feature amount of fraud has drifted
+              description: Its PSI over 24 hours is above 0.25. `embergrid binding drift` compares it with the reference.
+
+  - name: one feature turns null, and another has always been null often
+    interval: 15s
+    input_series:
+      - { series: 'embergrid_null_ratio{job="grid", instance="a", binding="fraud", role="stable", kind="feature", name="amount"}', values: 0.05x7 0.16x20 }
+      - { series: 'embergrid_reference_null_ratio{job="grid", instance="a", binding="fraud", role="stable", kind="feature", name="amount"}', values: 0.05x28 }
+      - { series: 'embergrid_null_ratio{job="grid", instance="a", binding="fraud", role="stable", kind="feature", name="coupon"}', values: 0.85x28 }
+      - { series: 'embergrid_reference_null_ratio{job="grid", instance="a", binding="fraud", role="stable", kind="feature", name="coupon"}', values: 0.8x28 }
+    alert_rule_test:
+      - { eval_time: 2m, alertname: EmbergridNulls, exp_alerts: [] }
+      - eval_time: 4m
+        alertname: EmbergridNulls
+        exp_alerts:
+          - exp_labels: { job: grid, binding: fraud, kind: feature, name: amount, severity: warning }
+            exp_annotations:
+              summary: the feature amount of fraud has turned null
+              description: Its share of nulls is more than 10 points above that of the reference. Check the writers of its columns.
+
   - name: a connector is more than a minute behind
     interval: 15s
     input_series:

@@ -175,6 +175,23 @@ groups:
           summary: "more than 1 % of the decisions of {{ $labels.binding }} are its fallback"
           description: Scores are late or refused, reads are missed, or a rule fails. The rule column of those rows names the rule.
 
+      # Without `instance`, these two go on when the control leader changes.
+      - alert: EmbergridDrift
+        expr: max by (job, binding, kind, name) (embergrid_drift_psi) > 0.25
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "the {{ $labels.kind }} {{ $labels.name }} of {{ $labels.binding }} has drifted"
+          description: Its PSI over 24 hours is above 0.25. `embergrid binding drift` compares it with the reference.
+
+      - alert: EmbergridNulls
+        expr: max by (job, binding, kind, name) (embergrid_null_ratio - embergrid_reference_null_ratio) > 0.1
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "the {{ $labels.kind }} {{ $labels.name }} of {{ $labels.binding }} has turned null"
+          description: Its share of nulls is more than 10 points above that of the reference. Check the writers of its columns.
+
       - alert: EmbergridConnectorFailed
         expr: max by (job, connector) (embergrid_connector_state{state="failed"}) == 1
         labels: { severity: critical }

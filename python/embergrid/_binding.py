@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import warnings
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, Literal
@@ -68,6 +69,21 @@ class AsyncBinding:
     async def rollback(self, *, revision: int | None = None) -> Applied:
         """See `Binding.rollback`."""
         return Applied(**await self._call(lambda binding: binding.rollback(revision)))
+
+    async def drift(self, *, where: str | None = None, candidate: bool = False) -> pd.DataFrame:
+        """See `Binding.drift`."""
+        report = await self._call(lambda binding: binding.drift(where, candidate))
+        for warning in report["warnings"]:
+            warnings.warn(warning, stacklevel=2)
+        figures = ["psi", "ks", "null_ratio", "recent_null_ratio", "reference_null_ratio", "unseen_ratio"]
+        frame = pd.DataFrame(report.pop("variables")).set_index("name")[["kind", *figures, "bins"]]
+        frame = frame.astype(dict.fromkeys(figures, float))
+        frame.attrs = report
+        return frame
+
+    async def set_reference(self, where: str, *, candidate: bool = False) -> int:
+        """See `Binding.set_reference`."""
+        return int((await self._call(lambda binding: binding.set_reference(where, candidate)))["rows"])
 
     async def _call(self, call: Callable[[_native.Binding], _native.Call[str]]) -> Any:
         return json.loads(await self._session.run(call((await self._session.client()).binding(self.name))))
@@ -171,6 +187,29 @@ class Binding:
     def rollback(self, *, revision: int | None = None) -> Applied:
         """Drops the candidate; without one, returns to the revision before."""
         return complete(self._binding.rollback(revision=revision))
+
+    def drift(self, *, where: str | None = None, candidate: bool = False) -> pd.DataFrame:
+        """Compares the writes of the last 24 hours with the reference: a row for each feature and score, by name.
+
+        The columns are `kind`, `psi`, `ks`, the shares `null_ratio`, `recent_null_ratio`, `reference_null_ratio` and
+        `unseen_ratio`, and `bins`. Figures are NaN below 1,000 rows. `attrs` has `model`, `rows` and `reference_rows`.
+
+        Args:
+            where: Compares the stored rows that satisfy this SQL condition instead.
+            candidate: Reports on the candidate instead of the stable revision.
+
+        Raises:
+            ConflictError: There is no reference of 1,000 rows.
+        """
+        return complete(self._binding.drift(where=where, candidate=candidate))
+
+    def set_reference(self, where: str, *, candidate: bool = False) -> int:
+        """Makes stored rows the reference of `drift`, for the present model version. Returns how many it has taken.
+
+        Raises:
+            InvalidError: Fewer than 1,000 rows satisfy the condition.
+        """
+        return complete(self._binding.set_reference(where, candidate=candidate))
 
     def __repr__(self) -> str:
         return f"<embergrid.Binding {self.name}>"

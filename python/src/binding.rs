@@ -1,7 +1,7 @@
 //! The calls about one binding. All of them give JSON.
 
 use embergrid_base::{
-    report::comparison::BacktestOptions,
+    report::{comparison::BacktestOptions, drift::DriftOptions},
     resource::{Json, rollout::RolloutAction},
 };
 use embergrid_client::{Client, Error, Result};
@@ -20,6 +20,20 @@ impl Binding {
     fn history(&self) -> Call {
         let (client, name) = (self.client.clone(), self.name.clone());
         Call::new(async move { Ok(Json::of(&client.binding_history(&name).await?).to_string()) })
+    }
+
+    fn drift(&self, condition: Option<String>, candidate: bool) -> Call {
+        let (client, name) = (self.client.clone(), self.name.clone());
+        let options = DriftOptions { condition, candidate };
+        Call::new(async move { Ok(Json::of(&client.drift(&name, &options).await?).to_string()) })
+    }
+
+    fn set_reference(&self, condition: Option<String>, candidate: bool) -> Call {
+        let (client, name) = (self.client.clone(), self.name.clone());
+        let options = DriftOptions { condition, candidate };
+        Call::new(
+            async move { Ok(Json::of(&client.set_drift_reference(&name, &options).await?).to_string()) },
+        )
     }
 
     fn shadow(&self, model: Option<&str>, file: Option<String>) -> Call {

@@ -49,6 +49,7 @@ mod connection;
 mod connectors;
 mod description;
 mod discovery;
+mod drift;
 mod encode;
 mod explain;
 mod jobs;

@@ -35,6 +35,7 @@ mod backup;
 mod busy_poll;
 mod comparison;
 pub mod connectors;
+mod drift;
 mod forget;
 pub mod gather;
 mod guards;

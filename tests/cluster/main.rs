@@ -14,6 +14,7 @@ mod context;
 mod decisions;
 mod doors;
 mod drain;
+mod drift;
 mod durability;
 mod explain;
 mod failover;

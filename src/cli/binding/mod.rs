@@ -8,6 +8,7 @@ mod apply;
 mod compare;
 mod comparison_text;
 mod delete;
+mod drift;
 mod history;
 mod list;
 mod rollout;
@@ -31,6 +32,7 @@ enum Command {
     Canary(rollout::Canary),
     Promote(rollout::Promote),
     Rollback(rollout::Rollback),
+    Drift(drift::Drift),
     Delete(delete::Delete),
 }
 
@@ -46,6 +48,7 @@ impl Binding {
             Command::Canary(command) => command.run(context).await,
             Command::Promote(command) => command.run(context).await,
             Command::Rollback(command) => command.run(context).await,
+            Command::Drift(command) => command.run(context).await,
             Command::Delete(command) => command.run(context).await,
         }
     }

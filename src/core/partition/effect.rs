@@ -118,6 +118,8 @@ pub struct ScoreTask {
     pub key: Key,
     /// The packed row.
     pub row: Bytes,
+    /// Whether it is the first request for a live write: no dry run, history or retry. Drift monitoring counts these.
+    pub is_live: bool,
 }
 
 /// A request for the reasons of one stored row.

@@ -25,6 +25,8 @@ struct Item {
     scores: Option<ScoreSet>,
     failures: u32,
     due_us: u64,
+    /// Whether a live write has stored it, and no score has been requested since.
+    is_live: bool,
 }
 
 /// A queue by due time, with a limit on the rows that are being scored at one time.
@@ -56,8 +58,21 @@ impl RescoreQueue {
     pub(super) fn enqueue(&mut self, row: RowKey, row_version: RowVersion, now_us: u64) -> Option<ScoreSet> {
         let before = self.remove(&row);
         self.due.insert((now_us, row.clone()));
-        self.items.insert(row, Item { row_version, scores: None, failures: 0, due_us: now_us });
+        self.items
+            .insert(row, Item { row_version, scores: None, failures: 0, due_us: now_us, is_live: false });
         before
+    }
+
+    /// Notes that a live write has stored a queued row.
+    pub(super) fn mark_live(&mut self, row: &RowKey) {
+        if let Some(item) = self.items.get_mut(row) {
+            item.is_live = true;
+        }
+    }
+
+    /// Whether a live write has stored the row, and no score has been requested since.
+    pub(super) fn is_live(&self, row: &RowKey) -> bool {
+        self.items.get(row).is_some_and(|item| item.is_live)
     }
 
     /// Removes a row that lacks nothing, or is gone. Returns its requests, which are obsolete.
@@ -143,6 +158,7 @@ impl RescoreQueue {
     fn replace(&mut self, row: &RowKey, scores: Option<ScoreSet>) -> Option<ScoreSet> {
         let item = self.items.get_mut(row)?;
         self.in_progress += usize::from(scores.is_some());
+        item.is_live &= scores.is_none();
         let before = std::mem::replace(&mut item.scores, scores);
         self.in_progress -= usize::from(before.is_some());
         before

@@ -5,6 +5,7 @@ use std::{fmt, sync::Arc};
 use super::{
     cluster::{Cluster, ClusterState},
     connectors::ConnectorMetrics,
+    drift::DriftMetrics,
     enrichment::EnrichmentMetrics,
     family::Family,
     peers::{LaneMetrics, Peers},
@@ -103,6 +104,7 @@ pub struct Metrics {
     logged_bytes: Family<Counter>,
     enrichment: EnrichmentMetrics,
     connectors: ConnectorMetrics,
+    drift: DriftMetrics,
     cluster: Cluster,
     peers: Peers,
 }
@@ -345,6 +347,7 @@ impl Metrics {
             ),
             enrichment: EnrichmentMetrics::new(),
             connectors: ConnectorMetrics::new(),
+            drift: DriftMetrics::default(),
             cluster: Cluster::new(),
             peers: Peers::new(),
         }
@@ -414,6 +417,11 @@ impl Metrics {
     /// The metrics of sources and sinks.
     pub fn connectors(&self) -> &ConnectorMetrics {
         &self.connectors
+    }
+
+    /// The metrics of drift.
+    pub fn drift(&self) -> &DriftMetrics {
+        &self.drift
     }
 
     /// Client sessions open.
@@ -522,6 +530,7 @@ impl Metrics {
         self.overruns.write(out)?;
         self.untimely_events.write(out)?;
         self.enrichment.write(out)?;
+        self.drift.write(out)?;
         self.connectors.write(out)?;
         self.sessions.write(out)?;
         self.lost_audit_lines.write(out)?;

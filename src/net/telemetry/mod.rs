@@ -6,6 +6,7 @@
 mod available;
 mod cluster;
 mod connectors;
+mod drift;
 mod enrichment;
 mod family;
 mod metrics;
@@ -19,6 +20,7 @@ mod usage;
 pub use available::available_bytes;
 pub use cluster::ClusterState;
 pub use connectors::{ConnectorMetrics, ConnectorSample};
+pub use drift::{DriftMetrics, DriftSample};
 pub use enrichment::{EnrichedMap, EnrichmentMetrics};
 pub use metrics::{BindingMetrics, Metrics, ModelMetrics, ModelTotals, Outcome};
 pub use peers::LaneMetrics;

@@ -48,6 +48,24 @@ impl Series for Counter {
     }
 }
 
+/// A gauge with a fraction.
+#[derive(Debug, Default)]
+pub(super) struct FloatGauge(AtomicU64);
+
+impl FloatGauge {
+    pub(super) fn set(&self, value: f64) {
+        self.0.store(value.to_bits(), Relaxed);
+    }
+}
+
+impl Series for FloatGauge {
+    const TYPE: &'static str = "gauge";
+
+    fn write(&self, out: &mut String, name: &str, labels: &str) -> fmt::Result {
+        line(out, name, "", labels, f64::from_bits(self.0.load(Relaxed)))
+    }
+}
+
 /// A value that can go up and down.
 #[derive(Debug, Default)]
 pub struct Gauge(AtomicU64);

@@ -60,6 +60,7 @@ async fn cut_over(grid: &Grid, catalog: &Catalog, view: &watch::Sender<Arc<View>
     let compiled = Arc::new(View::compile(catalog)?);
     shared.shadows.follow(&compiled, shared.clock.mono_us());
     shared.newest_view.store(compiled.clone());
+    shared.drift.follow(catalog, &compiled, &shared.models);
     shared.broadcast(|| Input::View(compiled.clone()));
     shared.adopted(compiled.version).await;
     view.send_replace(compiled);

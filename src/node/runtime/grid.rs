@@ -66,6 +66,8 @@ pub(super) struct Inner {
     pub(super) deploys: Deploys,
     pub(super) backups: OpenSnapshots,
     pub(super) inference: InferenceQueue,
+    /// Held while stored rows are sampled and scored for drift.
+    pub(super) sampling: Arc<tokio::sync::Mutex<()>>,
     pub(super) receiving: ReceiveBudget,
     /// Has a receiver for each batch that another node has forwarded, until it is answered.
     pub(super) forwarded: watch::Sender<()>,

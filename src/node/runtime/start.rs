@@ -26,6 +26,7 @@ use super::{
     connection::Connections,
     cutover,
     deploy::Deploys,
+    drift,
     driver::Driver,
     forward,
     grid::{Grid, Inner},
@@ -272,6 +273,7 @@ async fn start_workers(
             within(memory_limit, SUBSCRIBER_PART, SUBSCRIBER_BYTES),
         ),
         models,
+        drift: drift::Monitors::default(),
         meters: Meters::new(&metrics),
         metrics,
         pool: Pool::start(score_threads)
@@ -309,6 +311,7 @@ async fn start_workers(
         deploys: Deploys::default(),
         backups: OpenSnapshots::default(),
         inference: InferenceQueue::new(shared.pool.threads()),
+        sampling: Arc::default(),
     };
     let grid = Grid { inner: Arc::new(inner) };
     let mut tasks = JoinSet::new();
@@ -317,6 +320,7 @@ async fn start_workers(
         peer::listen(&shared, net);
         cutover::answer(&grid, net);
         reference::answer(&grid, net);
+        drift::answer(&grid, net);
         subscription::answer(&grid, net);
         sessions::answer(&grid, net);
         forward::answer(&grid, net);
@@ -333,6 +337,8 @@ async fn start_workers(
     tasks.spawn(upkeep::bookmark(grid.clone()));
     tasks.spawn(time::watch(grid.clone()));
     tasks.spawn(sessions::keep(grid.clone()));
+    tasks.spawn(drift::summarize(shared.clone()));
+    tasks.spawn(drift::export(grid.clone()));
     tasks.spawn(models::repair(grid.clone()));
     tasks.spawn(job::run(grid.clone()));
     #[cfg(feature = "next-release")]

@@ -11,7 +11,7 @@ use super::{
     response::{Adapter, Reply, accept},
     streaming,
 };
-use embergrid_base::{resource::Json, types::JobId};
+use embergrid_base::{report::drift::DriftOptions, resource::Json, types::JobId};
 use embergrid_client::wire::{
     from_status,
     v1::{
@@ -36,6 +36,8 @@ pub(super) fn methods() -> Methods {
         .unary("DescribeMap", |adapter, request| adapter.describe_map(request))
         .client_streaming("Deploy", |adapter, request| adapter.deploy(request))
         .unary("RemoveModel", |adapter, request| adapter.remove_model(request))
+        .unary("Drift", |adapter, request| adapter.drift(request))
+        .unary("SetDriftReference", |adapter, request| adapter.set_drift_reference(request))
         .unary("StartJob", |adapter, request| adapter.start_job(request))
         .unary("ListJobs", |adapter, request| adapter.list_jobs(request))
         .unary("DescribeJob", |adapter, request| adapter.describe_job(request))
@@ -153,6 +155,19 @@ impl Admin for Adapter {
         let (caller, request) = accept(request)?;
         let result = self.service.remove_model_version(&caller, &request.name, request.version).await;
         self.reply(&caller, result.map(|()| v1::RemoveModelReply {}))
+    }
+
+    async fn drift(&self, request: Request<v1::DriftRequest>) -> Reply<v1::Report> {
+        let (caller, v1::DriftRequest { binding, condition, candidate }) = accept(request)?;
+        let result = self.service.drift(&caller, &binding, DriftOptions { condition, candidate }).await;
+        self.reply(&caller, result.map(|report| v1::Report { json: json(&report) }))
+    }
+
+    async fn set_drift_reference(&self, request: Request<v1::DriftRequest>) -> Reply<v1::Report> {
+        let (caller, v1::DriftRequest { binding, condition, candidate }) = accept(request)?;
+        let result =
+            self.service.set_drift_reference(&caller, &binding, DriftOptions { condition, candidate }).await;
+        self.reply(&caller, result.map(|report| v1::Report { json: json(&report) }))
     }
 
     async fn start_job(&self, request: Request<v1::StartJobRequest>) -> Reply<v1::JobDescription> {

@@ -17,6 +17,7 @@ use super::{
 };
 use embergrid_base::report::{
     comparison::{BacktestOptions, Comparison},
+    drift::{DriftReference, DriftReport},
     explanation::Explanation,
     history::BindingHistory,
 };
@@ -96,6 +97,8 @@ pub(super) fn response_schemas(generator: &mut SchemaGenerator) {
     generator.subschema_for::<RotatedToken>();
     generator.subschema_for::<AffectedNode>();
     generator.subschema_for::<Identity>();
+    generator.subschema_for::<DriftReport>();
+    generator.subschema_for::<DriftReference>();
     generator.subschema_for::<BindingHistory>();
 }
 

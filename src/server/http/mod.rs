@@ -11,6 +11,7 @@ mod call;
 mod comparison;
 mod connectors;
 mod decode;
+mod drift;
 mod encode;
 mod error;
 mod events;

@@ -3,8 +3,8 @@
 use std::sync::LazyLock;
 
 use super::{
-    admin, batch, bindings, comparison, connectors, events, explain, health, inference, models, openapi,
-    predict, query, resources,
+    admin, batch, bindings, comparison, connectors, drift, events, explain, health, inference, models,
+    openapi, predict, query, resources,
     route::{Need::*, Route},
     rows,
 };
@@ -23,6 +23,7 @@ pub(crate) fn table() -> &'static [Route] {
             inference_models,
             bindings::routes,
             comparison::routes,
+            drift::routes,
             connectors::routes,
             admin::job_routes,
             admin::cluster_routes,

@@ -42,6 +42,7 @@ async fn calls(address: &str, call: &str, token: Option<&AccessToken>, message: 
 fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
     let (map, model, name) = (|| MAP.to_owned(), || MODEL.to_owned(), || "nobody".to_owned());
     let hello = ClientFrame { hello: Some(v1::Hello::default()), goodbye: true, ..Default::default() };
+    let drift = v1::DriftRequest { binding: BINDING.into(), ..Default::default() };
     let head = v1::DeployHead { name: model(), ..Default::default() };
     let action = Some(v1::control_rollout_request::Action::Promote(Default::default()));
     let promote = v1::ControlRolloutRequest { binding: BINDING.into(), revision: None, action };
@@ -131,6 +132,9 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
             v1::BindingHistoryRequest { binding: BINDING.into() }.encode_to_vec(),
             "reader both definer",
         ),
+        ("Admin/Drift", drift.encode_to_vec(), "reader both"),
+        // It takes both `admin` and `read`, which no role has.
+        ("Admin/SetDriftReference", drift.encode_to_vec(), ""),
         ("Admin/ListJobs", v1::ListJobsRequest {}.encode_to_vec(), "users"),
         ("Admin/DescribeJob", v1::DescribeJobRequest { job: 1 }.encode_to_vec(), "definer"),
         ("Admin/PauseJob", v1::PauseJobRequest { job: 1 }.encode_to_vec(), "definer"),

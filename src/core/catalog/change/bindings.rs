@@ -3,7 +3,11 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use super::{jobs, listing, models::check_deployed, take};
+use super::{
+    jobs, listing,
+    models::{check_deployed, forget_references},
+    take,
+};
 use crate::catalog::{
     Binding, BindingFile, BindingSpec, Candidate, Catalog, MAX_BINDINGS_OF_A_MAP, Map, ModelReference,
     ModelVersion, Target,
@@ -58,6 +62,9 @@ pub(super) fn define(
 
 /// Makes a revision the stable one.
 pub(super) fn install(catalog: &mut Catalog, binding: Binding) {
+    if catalog.binding(&binding.name).is_ok_and(|before| before.map != binding.map) {
+        forget_references(catalog, &binding.name);
+    }
     if let Some(before) = catalog.stored.bindings.insert(binding.name.clone(), Arc::new(binding)) {
         jobs::fail(catalog, |job| job.binding() == Some(before.id), "the binding was redefined");
     }
@@ -161,6 +168,6 @@ pub(in crate::catalog) fn delete(catalog: &mut Catalog, name: &str) -> Result<()
     let id = catalog.binding(name)?.id;
     catalog.stored.bindings.remove(name);
     jobs::fail(catalog, |job| job.binding() == Some(id), "the binding was deleted");
-    super::models::forget_references(catalog, name);
+    forget_references(catalog, name);
     Ok(())
 }

@@ -182,9 +182,28 @@ impl Operations<'_> {
         if !outgoing.events.is_empty() && !changes.is_empty() {
             changes.extend(self.log.enqueue(op.request.map, &outgoing.events));
         }
-        if let Some(index) = op.record {
-            return self.complete_record(index, held, answer, changes, effects);
+        let is_unscored = matches!(changes.first(), Some(Change::Put { new, .. }) if new.unscored());
+        let live_row =
+            (is_unscored && !op.request.op.is_history()).then(|| (op.request.map, op.request.key.clone()));
+        match op.record {
+            Some(index) => self.complete_record(index, held, answer, changes, effects),
+            None => self.complete_request(op, held, answer, changes, outgoing, effects),
         }
+        if let Some(row) = live_row {
+            self.log.maintenance.rescoring.mark_live(&row);
+        }
+    }
+
+    /// Appends the changes of a client's request, with its replies.
+    fn complete_request(
+        &mut self,
+        op: Operation,
+        held: Option<OpId>,
+        answer: Answer,
+        changes: SmallVec<[Change; 1]>,
+        outgoing: Outgoing,
+        effects: &mut Vec<Effect>,
+    ) {
         let cost = Cost::of(&op.request);
         let Request { origin, id, acknowledged_below, .. } = *op.request;
         let recorded = match id {

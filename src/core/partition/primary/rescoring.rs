@@ -12,7 +12,7 @@ use super::{
     scoring::scored_or_refused,
 };
 use crate::{
-    binding::{Compiled, Scores},
+    binding::{Compiled, Mode, Scores},
     partition::{
         Change, Effect, MapView, ScoreTask, Ticket, View,
         decisions::Undecided,
@@ -85,6 +85,8 @@ impl Rescoring<'_> {
             map: map.clone(),
             key: row.1.clone(),
             row: record.value().to_vec().into(),
+            // The write itself has requested the scores of `sync` bindings.
+            is_live: binding.mode == Mode::Async && self.log.maintenance.rescoring.is_live(row),
         }));
         ticket
     }

@@ -106,6 +106,7 @@ impl Scoring<'_> {
                 map: map.clone(),
                 key: op.request.key.clone(),
                 row: unscored.write.value.clone(),
+                is_live: !is_dry_run && !op.request.op.is_history(),
             }));
         }
         self.operations.park(id, WaitingOperation { op, deadline_us, scoring: Some(unscored) });

@@ -6,7 +6,9 @@ use std::sync::{Arc, Weak, atomic::Ordering};
 
 use tokio::sync::oneshot;
 
-use super::{combiner::Owner, connection::Deliveries, incidents, peer, reasons, shared::Shared};
+use super::{
+    combiner::Owner, connection::Deliveries, drift::Drawn, incidents, peer, reasons, shared::Shared,
+};
 use crate::scoring::Batcher;
 use embergrid_base::types::{CatalogVersion, Error, Now, PartitionId, Result};
 use embergrid_core::{
@@ -25,7 +27,7 @@ pub(super) enum Message {
     /// One input.
     Input(Input),
     /// The results of a batch that ran on the score pool.
-    Scored(Vec<(Row, Result<Scores>)>),
+    Scored(Vec<(Tag, Result<Scores>)>),
     /// Frames from other nodes.
     Frames(Vec<Frame>),
     /// Requests the replication progress of the partitions that this worker leads.
@@ -46,6 +48,8 @@ impl From<Input> for Message {
 
 /// Identifies the row that a score belongs to.
 type Row = (PartitionId, Ticket);
+/// A row in a batch, with its copy if it is sampled for drift.
+type Tag = (Row, Option<Arc<Drawn>>);
 
 /// A worker, and the output that it buffers during a tick.
 pub(super) struct Driver {
@@ -58,7 +62,7 @@ pub(super) struct Driver {
     awaits_sync: bool,
     /// The catalog version last published in this worker's status.
     adopted: CatalogVersion,
-    batcher: Batcher<Row>,
+    batcher: Batcher<Tag>,
     /// Rows that could not be added to a batch. Their errors have yet to be passed to the partitions.
     unscorable: Vec<(Row, Error)>,
     deliveries: Deliveries,

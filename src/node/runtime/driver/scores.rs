@@ -2,23 +2,32 @@
 
 use std::sync::Arc;
 
-use super::{Driver, Message, Row};
-use crate::{runtime::shared::Shared, scoring::Batch};
+use super::{Driver, Message, Tag};
+use crate::{
+    runtime::{drift::Drawn, shared::Shared},
+    scoring::Batch,
+};
 use embergrid_base::types::{Error, Now, PartitionId, Result};
 use embergrid_core::{binding::Scores, partition::ScoreTask, worker::Input};
 
 impl Driver {
     /// Adds a row to the tick's batches.
     pub(super) fn gather(&mut self, shared: &Shared, partition: PartitionId, task: &ScoreTask) {
-        let row = (partition, task.ticket);
+        let (row, drawn) = ((partition, task.ticket), shared.drift.draw(task));
         let added = match task.map.map.schema() {
-            Some(schema) => {
-                self.batcher.add(&shared.models, &task.binding, schema, &task.key, &task.row, row)
-            }
+            Some(schema) => self.batcher.add(
+                &shared.models,
+                &task.binding,
+                schema,
+                &task.key,
+                &task.row,
+                (row, drawn.clone()),
+            ),
             None => Err(Error::internal("a plain map has a binding")),
         };
         if let Err(error) = added {
             shared.meters.refused(&task.binding, &error);
+            Drawn::complete(drawn, None);
             self.unscorable.push((row, error));
         }
     }
@@ -26,7 +35,7 @@ impl Driver {
     /// Runs the tick's batches until none is left: a score can unblock the next write to the same key.
     pub(super) fn run_batches(&mut self, shared: &Arc<Shared>, now: Now) {
         loop {
-            let batches: Vec<Batch<Row>> = self.batcher.take().collect();
+            let batches: Vec<Batch<Tag>> = self.batcher.take().collect();
             if batches.is_empty() {
                 return;
             }
@@ -40,13 +49,14 @@ impl Driver {
         }
     }
 
-    pub(super) fn hand_back(&mut self, shared: &Arc<Shared>, now: Now, scores: Vec<(Row, Result<Scores>)>) {
-        for ((partition, ticket), result) in scores {
+    pub(super) fn hand_back(&mut self, shared: &Arc<Shared>, now: Now, scores: Vec<(Tag, Result<Scores>)>) {
+        for (((partition, ticket), drawn), result) in scores {
+            Drawn::complete(drawn, result.as_ref().ok());
             self.handle_input(shared, now, Input::Scored(partition, ticket, result));
         }
     }
 
-    fn run_on_pool(&self, shared: &Arc<Shared>, batch: Batch<Row>) {
+    fn run_on_pool(&self, shared: &Arc<Shared>, batch: Batch<Tag>) {
         let (number, node, since_us) = (self.number, shared.clone(), shared.clock.mono_us());
         shared.pool.run(move || {
             if let Some(scores) = node.guard(|| node.run_batch(batch, since_us)) {

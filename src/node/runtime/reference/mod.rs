@@ -6,4 +6,4 @@ mod sample;
 
 pub(super) use blobs::{answer, follow, repair};
 pub use file::{ReferenceFile, RowFile};
-pub use sample::RowSample;
+pub(super) use sample::{RowSample, Scored};

@@ -25,8 +25,8 @@ const TIME_LIMIT_S: u64 = 60;
 
 /// A uniform sample of up to 100,000 packed rows and 2 million values.
 #[derive(Debug)]
-pub struct RowSample {
-    pub(in crate::runtime) binding: Arc<Compiled>,
+pub(in crate::runtime) struct RowSample {
+    binding: Arc<Compiled>,
     schema: Arc<Schema>,
     rows: Reservoir<(Key, Vec<u8>)>,
     offered: u64,
@@ -52,7 +52,7 @@ impl RowSample {
     }
 
     /// Offers the next row. Fails if the sample exceeds 256 MiB.
-    pub fn offer(&mut self, key: Key, row: Vec<u8>) -> Result<()> {
+    pub(in crate::runtime) fn offer(&mut self, key: Key, row: Vec<u8>) -> Result<()> {
         self.bytes += row.len();
         self.bytes -= self.rows.offer(self.offered, (key, row)).map_or(0, |(_, row)| row.len());
         self.offered += 1;

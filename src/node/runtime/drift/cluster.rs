@@ -1,0 +1,76 @@
+//! Drift of recent writes: the sum of the summaries of all nodes.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    DriftSubject,
+    monitor::{MonitorId, monitor_id},
+};
+use crate::runtime::grid::Grid;
+use embergrid_base::{
+    report::drift::DriftReport,
+    types::{Digest, Error, Result},
+};
+use embergrid_core::drift::Traffic;
+use embergrid_net::{Call, Lane, Net};
+
+/// The timeout for another node.
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Asks a node for its counts in the bins of a reference.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+struct GetTraffic {
+    monitor: MonitorId,
+    reference: Option<Digest>,
+}
+
+impl Call for GetTraffic {
+    const NAME: &'static str = "drift.traffic";
+    const LANE: Lane = Lane::Bulk;
+    type Answer = Traffic;
+}
+
+impl Grid {
+    /// Compares the writes of the last 24 hours with the reference. A node that does not answer is left out, with a warning.
+    ///
+    /// # Errors
+    /// `conflict` without a reference of 1,000 rows.
+    pub async fn live_drift(&self, subject: &DriftSubject) -> Result<DriftReport> {
+        let baseline = subject.baseline(&self.inner.shared.models)?;
+        let request = GetTraffic { monitor: monitor_id(&subject.binding), reference: subject.reference };
+        let (mut traffic, mut warnings) = (self.traffic(request).await?, Vec::new());
+        let (catalog, peers) = (self.catalog(), self.peers(true));
+        let answers =
+            join_all(peers.clone().into_iter().map(|node| self.call_node(node, &request, TIMEOUT))).await;
+        for (node, answer) in peers.into_iter().zip(answers) {
+            match answer {
+                Ok(other) => traffic.merge(&other),
+                Err(error) => {
+                    let name =
+                        catalog.member(node).map_or_else(|| node.to_string(), |it| it.node.name.clone());
+                    warnings.push(format!("the writes of node {name} are left out: {}", error.message));
+                }
+            }
+        }
+        Ok(subject.report(&baseline, &traffic, warnings))
+    }
+
+    async fn traffic(&self, GetTraffic { monitor, reference }: GetTraffic) -> Result<Traffic> {
+        let shared = self.inner.shared.clone();
+        tokio::task::spawn_blocking(move || shared.drift.traffic(&shared, monitor, reference))
+            .await
+            .map_err(|error| Error::internal(format!("failed to summarize writes: {error}")))?
+    }
+}
+
+/// Registers the handler of [`GetTraffic`].
+pub(in crate::runtime) fn answer(grid: &Grid, net: &Net) {
+    let grid = grid.downgrade();
+    net.answer(move |_, request: GetTraffic| {
+        let grid = grid.upgrade();
+        async move { grid?.traffic(request).await }
+    });
+}

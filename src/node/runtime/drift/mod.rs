@@ -1,0 +1,12 @@
+//! Drift monitoring: every node samples the writes that it scores, and reports and metrics add up the nodes.
+
+mod cluster;
+mod metrics;
+mod monitor;
+mod stored;
+mod subject;
+
+pub(super) use cluster::answer;
+pub(super) use metrics::export;
+pub(super) use monitor::{Drawn, Monitors, summarize};
+pub use subject::DriftSubject;

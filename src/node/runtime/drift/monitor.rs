@@ -1,0 +1,184 @@
+//! Samples the writes that this node scores.
+//!
+//! A write only takes a number, and is copied if that enters the reservoir of the current second. A background task bins the
+//! reservoir, and weights its rows by the inverse of the sampling rate. So a burst counts in full, and costs no more.
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use arc_swap::ArcSwap;
+use parking_lot::{Mutex, MutexGuard};
+
+use super::DriftSubject;
+use crate::{runtime::shared::Shared, scoring::Models};
+use embergrid_base::{
+    row::RowRef,
+    types::{BindingId, Class, Digest, Key, Result},
+};
+use embergrid_core::{
+    binding::{Compiled, Scores},
+    catalog::Catalog,
+    drift::{Reservoir, Traffic, Windows},
+    partition::{ScoreTask, View},
+};
+
+const PERIOD: Duration = Duration::from_secs(1);
+/// The most rows of one monitor that are binned in a period.
+const SAMPLE_ROWS: usize = 1_000;
+
+/// A binding's id and its model's version. Revisions that agree in both have the same features and scores, and share their counts.
+pub(super) type MonitorId = (BindingId, u32);
+
+pub(super) fn monitor_id(binding: &Compiled) -> MonitorId {
+    (binding.id, binding.model.version)
+}
+
+/// A monitor for each stable revision and each candidate that has a reference.
+#[derive(Default)]
+pub(in crate::runtime) struct Monitors(ArcSwap<BTreeMap<MonitorId, Monitor>>);
+
+struct Monitor {
+    subject: DriftSubject,
+    counts: Arc<Counts>,
+}
+
+/// The part of a monitor that outlasts a cutover.
+#[derive(Debug)]
+struct Counts {
+    /// The number of writes in this period.
+    writes: AtomicU64,
+    sample: Mutex<Reservoir<SampledWrite>>,
+    windows: Mutex<Windows>,
+}
+
+#[derive(Debug)]
+struct SampledWrite {
+    key: Key,
+    /// A copy, which does not keep the frame of its request in memory.
+    row: Vec<u8>,
+    scores: Scores,
+}
+
+/// A write that enters the sample once it is scored.
+#[derive(Debug)]
+pub(in crate::runtime) struct Drawn {
+    counts: Arc<Counts>,
+    index: u64,
+    write: SampledWrite,
+}
+
+impl Drawn {
+    /// Adds a write to the sample, if it was drawn. It has no scores if the model refused it.
+    #[inline]
+    pub(in crate::runtime) fn complete(drawn: Option<Arc<Drawn>>, scores: Option<&Scores>) {
+        if let Some(Drawn { counts, index, write }) = drawn.and_then(Arc::into_inner) {
+            counts
+                .sample
+                .lock()
+                .offer(index, SampledWrite { scores: scores.cloned().unwrap_or_default(), ..write });
+        }
+    }
+}
+
+impl Monitors {
+    /// Adapts the monitors to a new view. Counts start anew with another model version, other features or another reference.
+    pub(in crate::runtime) fn follow(&self, catalog: &Catalog, view: &View, models: &Models) {
+        let subjects = view.maps.values().flat_map(|map| {
+            let stable = map.bindings.iter().map(|binding| (&binding.name, false));
+            let revisions = stable.chain(map.candidate.iter().map(|candidate| (&candidate.name, true)));
+            revisions
+                .filter_map(|(name, is_candidate)| DriftSubject::find(catalog, map, name, is_candidate).ok())
+        });
+        // A reference that is unavailable may yet be repaired.
+        let has_reference = |subject: &DriftSubject| {
+            subject.baseline(models).err().is_none_or(|error| error.class == Class::Unavailable)
+        };
+        let (before, mut monitors) = (self.0.load(), BTreeMap::new());
+        for subject in subjects.filter(has_reference) {
+            let id = monitor_id(&subject.binding);
+            let kept = before.get(&id).filter(|monitor| monitor.subject.reference == subject.reference);
+            let counts = kept.map_or_else(Arc::default, |monitor| monitor.counts.clone());
+            monitors.entry(id).or_insert(Monitor { subject, counts });
+        }
+        self.0.store(Arc::new(monitors));
+    }
+
+    /// Counts a live write, and decides whether it is sampled.
+    #[inline]
+    pub(in crate::runtime) fn draw(&self, task: &ScoreTask) -> Option<Arc<Drawn>> {
+        let monitors = task.is_live.then(|| self.0.load())?;
+        let counts = &monitors.get(&monitor_id(&task.binding))?.counts;
+        let index = counts.writes.fetch_add(1, Relaxed);
+        Reservoir::<SampledWrite>::slot(index, SAMPLE_ROWS)?;
+        let write = SampledWrite { key: task.key.clone(), row: task.row.to_vec(), scores: Scores::new() };
+        Some(Arc::new(Drawn { counts: counts.clone(), index, write }))
+    }
+
+    /// The revisions that are monitored.
+    pub(super) fn subjects(&self) -> Vec<DriftSubject> {
+        self.0.load().values().map(|monitor| monitor.subject.clone()).collect()
+    }
+
+    /// This node's counts in the bins of a reference, up to the latest write.
+    pub(super) fn traffic(
+        &self,
+        shared: &Shared,
+        id: MonitorId,
+        reference: Option<Digest>,
+    ) -> Result<Traffic> {
+        match self.0.load().get(&id).filter(|monitor| monitor.subject.reference == reference) {
+            Some(monitor) => Ok(monitor.end_period(shared)?.traffic(shared.clock.mono_us())),
+            None => Ok(Traffic::default()),
+        }
+    }
+}
+
+impl Default for Counts {
+    fn default() -> Self {
+        Counts {
+            writes: AtomicU64::new(0),
+            sample: Mutex::new(Reservoir::new(SAMPLE_ROWS)),
+            windows: Mutex::default(),
+        }
+    }
+}
+
+impl Monitor {
+    /// Moves the sample into the windows, and returns them. Writers do not wait for the binning.
+    fn end_period(&self, shared: &Shared) -> Result<MutexGuard<'_, Windows>> {
+        let mut windows = self.counts.windows.lock();
+        let (writes, sample) = (self.counts.writes.swap(0, Relaxed), self.counts.sample.lock().take());
+        if !sample.is_empty() {
+            let DriftSubject { binding, schema, .. } = &self.subject;
+            let rows = sample.iter().filter_map(|write| {
+                Some(binding.observe(&RowRef::trusted(schema, &write.row).ok()?, &write.key, &write.scores))
+            });
+            let weight = (writes as f64 / SAMPLE_ROWS as f64).max(1.0);
+            windows
+                .add(shared.clock.mono_us(), &self.subject.baseline(&shared.models)?.summarize(rows, weight));
+        }
+        Ok(windows)
+    }
+}
+
+/// Ends the period of every monitor, once a second.
+pub(in crate::runtime) async fn summarize(shared: Arc<Shared>) {
+    loop {
+        tokio::time::sleep(PERIOD).await;
+        let (shared, monitors) = (shared.clone(), shared.drift.0.load_full());
+        if monitors.is_empty() {
+            continue;
+        }
+        // The only error is a reference that is not loaded, which has been logged.
+        let end_periods = move || monitors.values().for_each(|monitor| drop(monitor.end_period(&shared)));
+        if let Err(error) = tokio::task::spawn_blocking(end_periods).await {
+            tracing::warn!(%error, "failed to summarize writes for drift");
+        }
+    }
+}
