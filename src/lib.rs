@@ -30,7 +30,7 @@
 //! | | `worker` | PURE: a node's workers: which replicas it holds, and what becomes of each message for them | base, expr, rolling, enrich, binding, store, catalog, partition, filter, feed |
 //! | | `storage` | PURE: write-ahead log, snapshots and their replay, over a disk that is given | base, catalog, partition, worker |
 //! | `engine` | `engine` | a trained model: formats, graph, plan, execution | types |
-//! | `client` | `wire` | generated protobuf; the one codec | types, row, resource |
+//! | `client` | `wire` | generated protobuf; the one codec | types, row, resource, report |
 //! | | `client` | the SDK | base, wire |
 //! | `net` | `telemetry` | metrics | types |
 //! | | `net` | QUIC between nodes | types, telemetry |

@@ -19,6 +19,8 @@ mod observe;
 mod outputs;
 mod reads;
 mod reasons;
+#[cfg(test)]
+mod rollout_tests;
 mod scores;
 mod sources;
 mod split;

@@ -99,7 +99,7 @@ impl fmt::Display for Guard {
 }
 
 /// The lower end of the score interval of a binomial proportion (Wilson, JASA 22, 1927).
-pub(super) fn wilson_lower_bound(hits: u64, rows: u64) -> f64 {
+fn wilson_lower_bound(hits: u64, rows: u64) -> f64 {
     let (hits, rows) = (hits as f64, rows as f64);
     let radius = Z * (hits * (rows - hits) / rows + Z * Z / 4.0).sqrt();
     (hits + Z * Z / 2.0 - radius) / (rows + Z * Z)
@@ -165,5 +165,23 @@ impl Candidate {
             change,
             at,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The values are from `scipy.stats.binomtest(hits, rows).proportion_ci(0.999, "wilson").low`.
+    #[test]
+    fn the_interval_is_wilsons() {
+        for (hits, rows, expected) in [
+            (0, 10, 0.0),
+            (1, 1, 0.08454824818316364),
+            (35, 1000, 0.02031891778579006),
+            (5000, 1000000, 0.004773206009541252),
+        ] {
+            assert!((wilson_lower_bound(hits, rows) - expected).abs() < 1e-12, "{hits} of {rows}");
+        }
     }
 }

@@ -2,8 +2,6 @@
 
 mod guard;
 pub(super) mod history;
-#[cfg(test)]
-mod tests;
 
 use std::{collections::BTreeSet, fmt, sync::Arc};
 

@@ -87,7 +87,7 @@ impl Drawn {
 }
 
 impl Monitors {
-    /// Adapts the monitors to a new view. Counts start anew with another model version, other features or another reference.
+    /// Adapts the monitors to a new view. Counts start again with another model version, other features or another reference.
     pub(in crate::runtime) fn follow(&self, catalog: &Catalog, view: &View, models: &Models) {
         let subjects = view.maps.values().flat_map(|map| {
             let stable = map.bindings.iter().map(|binding| (&binding.name, false));

@@ -1,6 +1,6 @@
 //! Drift of stored rows, and references from them.
 //!
-//! The rows are scored anew: their stored scores may be those of other versions.
+//! The rows are scored again: their stored scores may be those of other versions.
 
 use std::sync::Arc;
 

@@ -1,13 +1,13 @@
-use super::{guard::wilson_lower_bound, *};
-use crate::{
-    binding::admit,
-    catalog::{
-        ChangeSet, Founding, MAX_HISTORY_BYTES, MAX_REVISIONS, Node, Response, kind_named, sample_version,
-    },
+//! Rules 80 and 81 in the catalog, with commands admitted as the control leader does.
+
+use super::admit;
+use crate::catalog::{
+    Binding, Catalog, ChangeSet, Command, Founding, GuardCounts, GuardVerdict, MAX_HISTORY_BYTES,
+    MAX_REVISIONS, Node, Response, kind_named, sample_version,
 };
 use embergrid_base::{
-    resource::{Json, Source},
-    types::NodeId,
+    resource::{Json, Source, rollout::RolloutAction},
+    types::{NodeId, Timestamp},
 };
 
 const MAP: &str = "[map.screening]
@@ -97,12 +97,7 @@ impl Cluster {
             .collect()
     }
 
-    fn judge(
-        &self,
-        counts: &GuardCounts,
-        is_complete: bool,
-        ms: i64,
-    ) -> std::result::Result<Command, String> {
+    fn judge(&self, counts: &GuardCounts, is_complete: bool, ms: i64) -> Result<Command, String> {
         match self.0.candidate("screen").unwrap().judge(counts, is_complete, Timestamp(ms)).unwrap() {
             GuardVerdict::End(command) => Ok(Command::Rollout(command)),
             GuardVerdict::Wait(awaited) => Err(awaited),
@@ -205,10 +200,10 @@ fn the_history_is_bounded_and_outlives_its_binding_but_not_its_map() {
             .apply(&apply(&BINDING.replace("0.9", &format!("{}{number}", " ".repeat(100_000)))))
             .unwrap();
     }
-    assert!(Json::of(&cluster.0.stored.history).to_string().len() < MAX_HISTORY_BYTES + 210_000);
+    assert!(Json::of(&cluster.0.metadata()).to_string().len() < MAX_HISTORY_BYTES + 320_000);
     cluster.run(&Command::delete("binding", "screen"));
     cluster.run(&Command::delete("map", "screening"));
-    assert!(cluster.0.stored.history.is_empty());
+    assert!(!Json::of(&cluster.0.metadata()).to_string().contains("screen"));
 }
 
 #[test]
@@ -266,18 +261,5 @@ fn each_guard_rolls_back_without_waiting_and_for_good() {
             cluster.act(action);
             assert_eq!(cluster.0.apply(&stale), Ok(Response::Outdated));
         }
-    }
-}
-
-/// The values are from `scipy.stats.binomtest(hits, rows).proportion_ci(0.999, "wilson").low`.
-#[test]
-fn the_interval_is_wilsons() {
-    for (hits, rows, expected) in [
-        (0, 10, 0.0),
-        (1, 1, 0.08454824818316364),
-        (35, 1000, 0.02031891778579006),
-        (5000, 1000000, 0.004773206009541252),
-    ] {
-        assert!((wilson_lower_bound(hits, rows) - expected).abs() < 1e-12, "{hits} of {rows}");
     }
 }
