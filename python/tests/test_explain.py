@@ -189,3 +189,11 @@ def test_a_stored_row_is_explained_by_the_revision_that_scored_it(grid, address,
     lines = command("map", "explain", name, "1", "--score", "fraud").splitlines()
     assert f"by {name}@1, revision 1" in lines[0] and "TreeSHAP, exact" in lines[1]
     assert [line.split()[0] for line in lines[4:]] == list(rows.explain(1, score="fraud").features.index)
+
+    binding = grid.binding(stored["scored_by"]["binding"])
+    binding.shadow(model=f"{name}@1")
+    binding.canary(percent=100)
+    rows.put(3, row)
+    binding.rollback()
+    of_candidate = rows.explain(3, score="fraud")
+    assert (of_candidate.model, of_candidate.revision) == (f"{name}@1", 3)
