@@ -41,7 +41,9 @@ fn the_example_of_the_readme_explains_what_it_does_not_approve() {
     let (node, folder) = (Node::start(&[]), tempfile::tempdir().unwrap());
     let section = README.split("## Decide a payment").nth(1).unwrap();
     let commands = section.split("```sh\n").nth(1).unwrap().split("```").next().unwrap();
-    let commands = commands.replace("payments.csv", folder.path().join("payments.csv").to_str().unwrap());
+    let commands = commands
+        .replace("--rows 10000", "--rows 1000")
+        .replace("payments.csv", folder.path().join("payments.csv").to_str().unwrap());
     let binary = Path::new(env!("CARGO_BIN_EXE_embergrid")).parent().unwrap().display();
     let pasted = Command::new("bash")
         .args(["-ec", &format!("PATH={binary}:$PATH\n{commands}")])

@@ -22,6 +22,8 @@ use embergrid_client::{Event, EventKind, Map, Row, Subscribe, Subscription};
 
 /// The minimum interval between printed alerts.
 const SHOWN_EVERY: Duration = Duration::from_secs(3);
+/// The most alerts that are printed, so that the demo fits one screen however long it takes.
+const MAX_SHOWN: usize = 4;
 
 /// The alerts received through the subscription.
 #[derive(Debug)]
@@ -46,7 +48,7 @@ impl Alerts {
     }
 
     async fn take(self: Arc<Self>, mut events: Subscription, live: Live) {
-        let mut shown: Option<Instant> = None;
+        let mut shown: Vec<Instant> = Vec::new();
         loop {
             let event = match events.next().await {
                 Ok(event) => event,
@@ -56,10 +58,11 @@ impl Alerts {
             };
             self.count(&event);
             let Some(row) = event.row.filter(|_| event.kind == EventKind::Added) else { continue };
-            if shown.is_none_or(|last| last.elapsed() >= SHOWN_EVERY)
+            if shown.len() < MAX_SHOWN
+                && shown.last().is_none_or(|last| last.elapsed() >= SHOWN_EVERY)
                 && let Some([payment, verdict]) = describe(&row)
             {
-                shown = Some(now());
+                shown.push(now());
                 live.say("alert", payment);
                 live.say("", verdict);
             }

@@ -4,14 +4,16 @@ use super::bundle::DECLINE;
 use crate::figures::whole;
 use embergrid_base::report::reasons::{Reason, StoredReasons};
 
-/// The room for a sentence on a terminal of 80 columns, after the name of the step.
+/// The longest sentence on a terminal of 80 columns, after the name of the step.
 const WIDTH: usize = 66;
 
-/// For example "declined: 13th payment in an hour, new device". Weaker reasons are left out if they do not fit.
+/// For example "declined: 13th payment in an hour, new device". Weaker reasons are left out if they do not fit, or have no phrase.
 pub(super) fn sentence(decision: &str, why: &StoredReasons) -> String {
     let mut sentence = if decision == DECLINE { "declined" } else { "held for review" }.to_owned();
     for (rank, reason) in why.reasons.iter().enumerate() {
-        let phrase = phrase(reason).unwrap_or_else(|| reason.name.clone());
+        let Some(phrase) = phrase(reason).or_else(|| (rank == 0).then(|| reason.name.clone())) else {
+            continue;
+        };
         let longer = format!("{sentence}{} {phrase}", if rank == 0 { ':' } else { ',' });
         if longer.len() > WIDTH {
             break;
@@ -88,7 +90,10 @@ mod tests {
             sentence("decline", &why(12, true)),
             "declined: 13th payment in an hour, new device, 12,000 km from home"
         );
-        assert_eq!(sentence("review", &why(21, false)), "held for review: 22nd payment in an hour, device");
+        assert_eq!(
+            sentence("review", &why(21, false)),
+            "held for review: 22nd payment in an hour, 12,000 km from home"
+        );
     }
 
     #[test]

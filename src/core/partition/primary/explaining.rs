@@ -21,13 +21,13 @@ pub(in crate::partition) struct Explaining<'a> {
 }
 
 impl Explaining<'_> {
-    /// Makes the requests that are due. They wait while a replica has no room for longer rows.
+    /// Makes the requests that are due. They wait while a replica's memory or disk is full.
     pub(super) fn request_due(&mut self, effects: &mut Vec<Effect>) {
         let now_us = self.log.context.now.mono_us;
         for _ in 0..MAX_STEPS {
             let Some((map, owed)) = self.log.maintenance.reasons.begin(now_us) else { return };
-            let has_room = self.log.full_node(None, &[]).is_none() && self.log.check_disks().is_ok();
-            if !has_room || !self.view.maps.contains_key(&map) {
+            let has_capacity = self.log.full_node(None, &[]).is_none() && self.log.check_disks().is_ok();
+            if !has_capacity || !self.view.maps.contains_key(&map) {
                 self.log.maintenance.reasons.retry(map, now_us);
             } else if let Some(task) = self.task(map, &owed) {
                 effects.push(Effect::Explain(task));
