@@ -25,7 +25,7 @@ impl<T> Reservoir<T> {
 
     /// Offers the item at `index` in the stream. Returns the item that is left out: this one, or the one that it replaces.
     pub fn offer(&mut self, index: u64, item: T) -> Option<T> {
-        if self.items.len() < self.capacity {
+        if !self.is_full() {
             self.items.push(item);
             return None;
         }
@@ -33,6 +33,11 @@ impl<T> Reservoir<T> {
             Some(slot) => Some(std::mem::replace(&mut self.items[slot], item)),
             None => Some(item),
         }
+    }
+
+    /// Whether it has as many items as it can hold.
+    pub fn is_full(&self) -> bool {
+        self.items.len() == self.capacity
     }
 
     /// Takes the sample, and leaves the reservoir empty.

@@ -149,11 +149,22 @@ impl Default for Counts {
     }
 }
 
+impl Counts {
+    /// Takes the number of writes and their sample. A burst whose sample is still being scored stays, or it would lose its weight.
+    fn take(&self) -> (u64, Vec<SampledWrite>) {
+        let mut sample = self.sample.lock();
+        if self.writes.load(Relaxed) > SAMPLE_ROWS as u64 && !sample.is_full() {
+            return (0, Vec::new());
+        }
+        (self.writes.swap(0, Relaxed), sample.take())
+    }
+}
+
 impl Monitor {
     /// Moves the sample into the windows, and returns them. Writers do not wait for the binning.
     fn end_period(&self, shared: &Shared) -> Result<MutexGuard<'_, Windows>> {
         let mut windows = self.counts.windows.lock();
-        let (writes, sample) = (self.counts.writes.swap(0, Relaxed), self.counts.sample.lock().take());
+        let (writes, sample) = self.counts.take();
         if !sample.is_empty() {
             let DriftSubject { binding, schema, .. } = &self.subject;
             let rows = sample.iter().filter_map(|write| {
