@@ -6,7 +6,7 @@ use super::{MapView, kept::KeptScores, score_requests::ScoreSet};
 use crate::{
     binding::{Compiled, Scores, TrafficSplit},
     catalog::{Catalog, Map},
-    store::Record,
+    store::{Lineage, Record},
 };
 use embergrid_base::{
     mutant::Mutant,
@@ -109,6 +109,15 @@ impl MapView {
             split.seed ^= replica.0;
         }
         split.includes(key, RowRef::trusted(self.map.schema()?, row).ok()?).then_some(&candidate.view)
+    }
+
+    /// Whether this lineage has the refusal of the stable revision. Such a row is exempt from the canary: the candidate's view would
+    /// take the refusal for that of a former definition, and drop it.
+    pub(super) fn has_stable_refusal<'a>(&self, lineage: impl IntoIterator<Item = Lineage<'a>>) -> bool {
+        let stable = self.candidate.as_ref().and_then(|candidate| self.binding_named(&candidate.name));
+        stable.is_some_and(|stable| {
+            lineage.into_iter().any(|from| from.binding == stable.id && from.is_refused())
+        })
     }
 
     /// The stable revision of `binding`, if that is the candidate and has failed with this result.

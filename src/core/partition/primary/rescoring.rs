@@ -56,7 +56,8 @@ impl Rescoring<'_> {
         let Some(map) = self.view.maps.get(&row.0).cloned() else {
             return self.log.maintenance.rescoring.remove(row);
         };
-        let serving = map.canary_for(&row.1, record.value(), self.log.context.me).unwrap_or(&map);
+        let canary = map.canary_for(&row.1, record.value(), self.log.context.me);
+        let serving = canary.filter(|_| !map.has_stable_refusal(record.lineage())).unwrap_or(&map);
         let mut scores = ScoreSet::default();
         for binding in serving.bindings.iter().filter(|binding| !is_settled(binding, record)) {
             scores.add_requested(binding.clone(), self.issue(row, record, serving, binding, effects));

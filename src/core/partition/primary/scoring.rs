@@ -51,7 +51,10 @@ impl Scoring<'_> {
         if let Some(value) = map.with_computed(&op.request.key, &write.value, report) {
             write.value = value.into();
         }
-        let canary = map.canary_for(&op.request.key, &write.value, self.operations.log.context.me).cloned();
+        let canary = map
+            .canary_for(&op.request.key, &write.value, self.operations.log.context.me)
+            .filter(|_| !map.has_stable_refusal(op.kept_scores(&map, replaced, &write.value).lineage))
+            .cloned();
         let by = if canary.is_some() { ServedBy::Candidate } else { ServedBy::Stable };
         write.assignment = map.candidate.is_some().then(|| Assignment { stable: map.clone(), by });
         self.request(op, held, write, replaced, canary.unwrap_or(map), effects);

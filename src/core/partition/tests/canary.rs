@@ -107,6 +107,31 @@ fn a_row_that_both_revisions_refuse_does_not_count_against_the_candidate() {
 }
 
 #[test]
+fn a_write_that_changes_no_input_keeps_the_refusal_of_the_stable_revision() {
+    let mut bench = Bench::with_canary("mode = 'async'", 100.0);
+    bench.request(card(1, "a", 1.0));
+    bench.tick(1);
+    bench.failed(1, Error::invalid("no"));
+    bench.failed(2, Error::invalid("no"));
+    assert_eq!(served(bench.request(card(2, "a", 1.0))), "");
+    assert_eq!(bench.revisions("a"), [0]);
+    assert_eq!(served(bench.request(card(3, "a", 2.0))), "Candidate");
+}
+
+#[test]
+fn the_retry_of_another_binding_does_not_repeat_a_refused_score() {
+    let mut bench = Bench::with_canary("mode = 'async'", 100.0);
+    bench.bind("other", "mode = 'async'");
+    bench.cut_over();
+    bench.request(card(1, "a", 1.0));
+    bench.tick(1);
+    bench.failed(1, Error::invalid("no"));
+    bench.failed(2, Error::unavailable("not loaded"));
+    bench.failed(3, Error::invalid("no"));
+    assert_eq!(bench.tick(5_000_000), ["score 4 other@1 a"]);
+}
+
+#[test]
 fn a_late_candidate_is_counted_whether_or_not_the_row_is_stored() {
     for options in ["", "on_deadline = 'store_unscored'"] {
         let mut bench = Bench::with_canary(options, 100.0);
