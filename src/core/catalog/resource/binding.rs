@@ -103,6 +103,7 @@ impl Kind for BindingSpec {
             ));
         }
         changes.extend(decision_changes(before, after));
+        changes.extend(before.and_then(|before| dropped_reasons(before, after)));
         changes.extend(before.and_then(|before| pin_change(before, after)));
         if let Some(before) = before.filter(|before| before.spec.map != *map) {
             changes.push(format!(
@@ -173,6 +174,14 @@ fn decision_changes(before: Option<&Binding>, after: &Binding) -> impl Iterator<
             "it no longer decides into `{column}`: a stored row loses that value when it is written again"
         )
     }))
+}
+
+/// The column of reasons that is given up.
+fn dropped_reasons(before: &Binding, after: &Binding) -> Option<String> {
+    let column = &before.spec.reasons.as_ref()?.column;
+    after.spec.columns().all(|kept| kept != column).then(|| {
+        format!("it no longer stores reasons in `{column}`: a stored row loses them when it is written again")
+    })
 }
 
 impl Command {

@@ -5,7 +5,7 @@ use embergrid_base::types::{Epoch, Error, JobId};
 use super::*;
 use crate::{
     binding::{Score, ScoreValue},
-    catalog::BindingFile,
+    catalog::{BindingFile, kind_named},
     partition::{JobBatch, JobWork, Origin, Outcome, ScoredRow, Ticket},
 };
 
@@ -111,7 +111,10 @@ fn marks_are_cleared_when_the_binding_stores_no_more_reasons() {
     let mut map = Payments::explaining();
     map.begin("a2");
     map.score(3, Ok(0.9));
+    let before = map.bench.catalog.clone();
     map.apply(binding(""));
+    let changes = kind_named("binding").unwrap().changes(&before, &map.bench.catalog, "fraud").concat();
+    assert!(changes.contains("no longer stores reasons in `why`"), "{changes}");
     assert_eq!(map.explained(2, Ok("large")), NOTHING);
     assert_eq!([map.why("a1"), map.why("a2")], ["", ""]);
 }
