@@ -103,6 +103,20 @@ def test_external_data_is_embedded_unless_it_lies_elsewhere(grid, name, save, ru
     assert "not a file in the model's directory" in run("model", "deploy", name, directory, code=1)
 
 
+def two_logits():
+    """As PyTorch exports `Linear(3, 2)` and `Softmax`."""
+    return onnx.parser.parse_model(
+        '<ir_version: 8, opset_import: ["": 17]> net (float[N, 3] x) => (float[N, 2] y)'
+        "<float[3, 2] w = {3, 1, 0, 1, 2, 2}> { logits = MatMul(x, w) y = Softmax(logits) }"
+    )
+
+
+def test_a_softmax_of_two_classes_is_explained_by_its_log_odds(grid, name, save, run, tmp_path):
+    pd.concat([X] * 13).to_csv(tmp_path / "rows.csv")
+    run("model", "deploy", name, save("onnx", two_logits()), "--reference", tmp_path / "rows.csv")
+    np.testing.assert_allclose(grid.explain(name, X).contributions, (X - X.mean()) * [-2, 1, 0], atol=1e-5)
+
+
 def test_init_and_verify_read_the_directory(name, save, run, tmp_path):
     model, rows = boosted(X.to_numpy()), tmp_path / "rows.csv"
     directory = save("xgboost", model)

@@ -118,9 +118,7 @@ impl Analysis<'_> {
             ((ML, "Normalizer"), Link::Logistic | Link::Positive) if width > 1 => {
                 (spec.text("norm", "MAX").ok()? == "L1").then(|| x.with(Link::Positive))
             }
-            ((ONNX, "Softmax"), Link::Identity) if width > 1 && axis(1)?.abs() == 1 => {
-                Some(x.with(Link::Positive))
-            }
+            ((ONNX, "Softmax"), Link::Identity) if width > 1 && axis(1)?.abs() == 1 => self.softmax(x),
             (_, Link::Identity) => self.of_affine(x, spec),
             _ => None,
         }
@@ -183,9 +181,17 @@ impl Analysis<'_> {
             }
             (2.., "NONE") => Some(scores),
             (2.., "LOGISTIC") => Some(scores.with(Link::Logistic)),
-            (2.., "SOFTMAX") => Some(scores.with(Link::Positive)),
+            (2.., "SOFTMAX") => self.softmax(&scores),
             _ => None,
         }
+    }
+
+    /// Of two classes, the margin is the log-odds: the difference of the logits. One logit alone can rise while its probability falls.
+    fn softmax(&self, x: &Form) -> Option<Form> {
+        if x.margins.len() != 2 {
+            return Some(x.with(Link::Positive));
+        }
+        Some(self.project(x, &[1.0, -1.0, -1.0, 1.0], false)?.with(Link::Logistic))
     }
 
     /// `1 - logistic(m) = logistic(-m)`
