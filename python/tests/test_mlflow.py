@@ -126,6 +126,18 @@ def test_init_and_verify_read_the_directory(name, save, run, tmp_path):
     assert f'source = "{directory.resolve()}"' in (tmp_path / "out/saved/1/manifest.toml").read_text()
 
 
+def test_init_keeps_reasons_that_need_reference_rows(name, save, run, tmp_path):
+    rows, out = tmp_path / "rows.csv", tmp_path / "out"
+    X.to_csv(rows, index_label="id")
+    init = ["--json", "init", save("onnx", two_logits()), "--rows", rows, "--map", name, "--out", out]
+    run(*init)
+    schema, binding = out / f"{name}.schema.toml", out / f"{name}.binding.toml"
+    scores = "scores = [{ name = 'why', type = 'str' },"
+    schema.write_text(schema.read_text().replace("scores = [", scores))
+    binding.write_text(binding.read_text() + "[reasons]\ncolumn = 'why'\nwhen = 'true'\nscore = 'y_1'")
+    assert str(binding) in json.loads(run(*init))["commands"][2]
+
+
 @pytest.mark.parametrize(("flavor", "serialization"), [("sklearn", "pickle"), ("lightgbm", "skops")])
 def test_only_python_loads_python_objects(grid, name, save, run, flavor, serialization):
     model = LogisticRegression().fit(X, Y) if flavor == "sklearn" else light()

@@ -218,6 +218,9 @@ fn notes(dir: &OutputDir<'_>, outcome: &Outcome) -> Vec<String> {
             before.path.display()
         ));
     }
+    if dir.needs_reference() {
+        notes.push("The binding has `[reasons]`: add `--reference FILE` to `model deploy`.".to_owned());
+    }
     if let Some(command) = dir.rescore_command() {
         notes.push(format!("Stored rows may keep their earlier scores. To overwrite them all: `{command}`."));
     }

@@ -78,7 +78,9 @@ impl Trial {
     /// Creates the map, adds the model and applies the binding, as a cluster would.
     pub(super) fn new(dir: &OutputDir<'_>, model: &Model) -> Result<Self> {
         let sketch = &dir.sketch;
-        let file = BindingFile::parse("the binding", &dir.binding.text)?;
+        let mut file = BindingFile::parse("the binding", &dir.binding.text)?;
+        // Reasons change no score, and may need reference rows, which only a deploy has.
+        file.spec.reasons = None;
         let manifest = Manifest::parse("the manifest", &sketch.manifest())?;
         let Signature { inputs, outputs } = Signature::of(model, Some(&manifest))?;
         let version = ModelVersion {

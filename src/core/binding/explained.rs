@@ -113,8 +113,11 @@ impl OutputPlan {
             return Err(Error::invalid(format!("`{}` of {name} cannot be explained", self.quantity(model)))
                 .hint("choose a probability or a predicted number, not a class"));
         }
-        let has_covers = matches!(model.kind, ModelKind::Xgboost | ModelKind::Lightgbm);
-        if has_covers || model.reference.is_some() { Ok(()) } else { Err(lacks_reference(model)) }
+        if model.kind.has_covers() || model.reference.is_some() {
+            Ok(())
+        } else {
+            Err(lacks_reference(model))
+        }
     }
 
     /// The score of a version that `output` names, as in a binding file. The default is its only score; with two classes, that is the
@@ -138,6 +141,13 @@ impl OutputPlan {
         let output = &model.outputs[self.output];
         let label = if self.is_complement { 0 } else { self.element + output.negative_class.iter().len() };
         Quantity::new(output, label, &model.outputs)
+    }
+}
+
+impl ModelKind {
+    /// Whether its files have the covers that TreeSHAP needs, so that explanations need no reference rows.
+    pub fn has_covers(self) -> bool {
+        matches!(self, ModelKind::Xgboost | ModelKind::Lightgbm)
     }
 }
 
