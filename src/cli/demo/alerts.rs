@@ -97,7 +97,7 @@ fn describe(row: &Row) -> Option<[String; 2]> {
     let text = |name: &str| check::value(columns, name).as_str();
     let number = |name: &str| check::value(columns, name).as_f64();
     let (amount, percent) = (whole(number("amount")?), 100.0 * number(SCORE)?);
-    let (card, country, (rule, _)) = (text("card")?, text("country")?, text(RULE)?.split_once('@')?);
+    let (card, country, rule) = (text("card")?, text("country")?, wording::matched_rule(text(RULE)?)?);
     Some([
         format!("{card} pays {amount} in {country}, {percent:.0} % fraud (rule {rule})"),
         wording::sentence(text(DECISION)?, &serde_json::from_str(text(WHY)?).ok()?),

@@ -2,7 +2,10 @@
 
 use super::bundle::DECLINE;
 use crate::figures::whole;
-use embergrid_base::report::reasons::{Reason, StoredReasons};
+use embergrid_base::{
+    report::reasons::{Reason, StoredReasons},
+    resource::decision::FALLBACK_SUFFIX,
+};
 
 /// The longest sentence on a terminal of 80 columns, after the name of the step.
 const WIDTH: usize = 66;
@@ -21,6 +24,11 @@ pub(super) fn sentence(decision: &str, why: &StoredReasons) -> String {
         sentence = longer;
     }
     sentence
+}
+
+/// The name in a stored rule. None for a fallback, which a late score has caused, and neither the rule nor the reasons.
+pub(super) fn matched_rule(stored: &str) -> Option<&str> {
+    stored.split('@').next().filter(|_| !stored.ends_with(FALLBACK_SUFFIX))
 }
 
 /// The most telling value among the features of a reason; none if no value stands out.
@@ -94,6 +102,11 @@ mod tests {
             sentence("review", &why(21, false)),
             "held for review: 22nd payment in an hour, 12,000 km from home"
         );
+    }
+
+    #[test]
+    fn a_fallback_has_matched_no_rule() {
+        assert_eq!(["high@1", "high@1:fallback"].map(matched_rule), [Some("high"), None]);
     }
 
     #[test]
