@@ -52,15 +52,14 @@ async fn main() -> Result<()> {
     let payments = Client::connect("127.0.0.1:7700").await?.map("payments").await?;
 
     for (id, payment) in (1_i64..).zip(stolen_card()) {
-        // The reply arrives once the row and its score are committed.
+        // The reply arrives once the row, its score and its decision are committed.
         let put = payments.put(id, &payment).await?;
-        let verdict = match put.score("fraud").and_then(|score| score.as_f32()) {
-            Some(fraud) if fraud > 0.9 => format!("fraud {fraud:.3}: decline"),
-            Some(fraud) if fraud > 0.1 => format!("fraud {fraud:.3}: ask the cardholder"),
-            Some(fraud) => format!("fraud {fraud:.3}: approve"),
-            None => format!("not scored: {:?}", put.unscored),
+        let score = match put.score("fraud").and_then(|score| score.as_f32()) {
+            Some(fraud) => format!("fraud {fraud:.3}"),
+            None => format!("not scored ({:?})", put.unscored),
         };
-        println!("{:>8.2} in {}  {verdict}", payment.amount, payment.country);
+        let decision = put.decision("decision").unwrap_or("no decision");
+        println!("{:>8.2} in {}  {score}: {decision}", payment.amount, payment.country);
     }
 
     let later = Timestamp(START.0 + 30 * MINUTE_MS);
