@@ -29,13 +29,13 @@
 //! | | `feed` | PURE: subscriptions over committed entries | base, expr, store, catalog, partition, filter |
 //! | | `worker` | PURE: a node's workers: which replicas it holds, and what becomes of each message for them | base, expr, rolling, enrich, binding, store, catalog, partition, filter, feed |
 //! | | `storage` | PURE: write-ahead log, snapshots and their replay, over a disk that is given | base, catalog, partition, worker |
-//! | `engine` | `engine` | a trained model: formats, graph, plan, execution | types |
+//! | `engine` | `engine` | a trained model: formats, graph, plan, execution, Shapley values | types |
 //! | `client` | `wire` | generated protobuf; the one codec | types, row, resource, report |
 //! | | `client` | the SDK | base, wire |
 //! | `net` | `telemetry` | metrics | types |
 //! | | `net` | QUIC between nodes | types, telemetry |
 //! | `control` | `control` | consensus around catalog, its durable log | base, catalog, net, telemetry |
-//! | `node` | `scoring` | batches, pools and deadlines over models | base, catalog, binding, drift, engine |
+//! | `node` | `scoring` | batches, pools and deadlines over models; explanations | base, catalog, binding, drift, engine |
 //! | | `runtime` | the only owner of a node's threads and tasks | base, core, engine, telemetry, net, control, node |
 //! | `service` | `service` | what a client can ask of a node, with access checks and audit; no protocol | base, core, engine, wire, telemetry, net, control, node |
 //! | | `row_files` | readers and writers of CSV, JSONL and Parquet | types, row, client, runtime |
