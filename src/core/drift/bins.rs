@@ -11,8 +11,10 @@ use embergrid_base::types::{cold_sort_by, cold_sort_by_key};
 
 /// The index of the bin for null.
 pub(super) const NULL: usize = 0;
-/// The number of categories that have a bin each.
+/// The most categories that have a bin each.
 const FREQUENT: usize = 50;
+/// The fewest rows of such a category. A rarer one is among the most frequent by chance, and its regression to the mean passes for drift.
+const MIN_FREQUENCY: u64 = 10;
 /// The most categories that are remembered. Among more, unseen ones are not told from rare ones.
 const MAX_KNOWN: usize = 10_000;
 
@@ -57,6 +59,7 @@ impl Bins {
         let mut known: Vec<u64> = counts.keys().map(|category| xxh3_64(category.as_bytes())).collect();
         known.sort_unstable();
         let mut counts = Vec::from_iter(counts);
+        counts.retain(|(_, count)| *count >= MIN_FREQUENCY);
         cold_sort_by_key(&mut counts, |(_, count)| Reverse(*count));
         let mut frequent: Vec<String> =
             counts.iter().take(FREQUENT).map(|(it, _)| (*it).to_owned()).collect();
@@ -197,9 +200,9 @@ mod tests {
     }
 
     #[test]
-    fn identifiers_are_never_unseen() {
+    fn identifiers_are_neither_frequent_nor_unseen() {
         let ids: Vec<_> = (0..=MAX_KNOWN).map(|id| Category(id.to_string())).collect();
         let bins = Bins::fit(ids.iter());
-        assert_eq!((bins.count(), bins.unseen(&[1.0; FREQUENT + 3])), (FREQUENT + 3, None));
+        assert_eq!((bins.count(), bins.unseen(&[1.0; 3])), (3, None));
     }
 }
