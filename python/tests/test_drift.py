@@ -166,6 +166,14 @@ def test_a_candidate_has_its_own_reference_and_counts(grid, bound, booster):
     assert counted() == [30, 1200]
 
 
+def test_a_candidate_cannot_replace_the_stable_reference(grid, bound):
+    _, binding = bound()
+    binding.shadow(file=grid.get("binding", binding.name)["spec"] | {"features": {"amount": "amount * 100"}})
+    with pytest.raises(embergrid.ConflictError, match="shares the reference"):
+        binding.set_reference("true", candidate=True)
+    binding.rollback()
+
+
 def test_a_small_reference_is_refused_and_a_small_sample_is_not(grid, name, bound, booster, address):
     with pytest.raises(embergrid.InvalidError, match="at least 1,000 rows, got 100"):
         grid.deploy(name, booster, sample=TRAINING.head(20), reference=TRAINING.head(100))

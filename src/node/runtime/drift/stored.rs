@@ -46,10 +46,20 @@ impl Grid {
     /// Makes stored rows the reference of a binding under its present model version. Explanations keep the version's own.
     ///
     /// # Errors
-    /// `invalid` for fewer than 1,000 rows, or if the model takes none of them.
+    /// `invalid` for fewer than 1,000 rows, or if the model takes none of them; `conflict` for a candidate that shares the
+    /// stable revision's reference.
     pub async fn set_drift_reference(&self, subject: &DriftSubject, pages: Pages) -> Result<DriftReference> {
         let mut plan = Compiled::clone(&subject.binding);
         let (model, version) = (plan.model.name.to_string(), plan.model.version);
+        if subject.is_candidate
+            && self.catalog().binding(&plan.name)?.model() == Some((model.as_str(), version))
+        {
+            return Err(Error::conflict(format!(
+                "the candidate shares the reference of the stable revision: both use {}",
+                subject.model()
+            ))
+            .hint("set that of the stable revision, or promote the candidate first"));
+        }
         // A later revision may store other outputs of this version.
         plan.outputs = Reference::outputs_of(self.catalog().model_version(&model, version)?);
         let (binding, map, plan) = (plan.name.to_string(), plan.map, Arc::new(plan));
