@@ -159,6 +159,11 @@ def test_undefined_figures_are_null_with_the_reason(tested):
     assert all(reason in str(few.warnings) for reason in ("no precision", "no Brier score", "too few entities"))
 
 
+def test_a_score_that_equals_the_threshold_is_positive(tested):
+    report = tested.backtest(file=spec("tested", "0 * new + 0.9"), label="fraud", threshold=0.9)
+    assert report.quality.metrics.candidate["recall"] == 1
+
+
 def test_bad_requests_are_refused(tested):
     for options, message in [
         ({"label": "fraud", "where": "fraud is null"}, "null in every row"),

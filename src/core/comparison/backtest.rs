@@ -205,7 +205,7 @@ impl Backtest {
             ))
             .hint("write the labels first, or select older rows"));
         }
-        let score = label.score.map(|column| self.pairing.column_name(column));
+        let score = label.score.map(|column| &self.pairing.schema.columns()[column]);
         let quality = quality::quality(summary, sample, score, label.threshold);
         report.warnings.extend(quality::warnings(&quality));
         Ok(Comparison { quality: Some(quality), ..report })

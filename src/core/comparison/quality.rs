@@ -7,23 +7,31 @@ use super::{
     metrics::{are_probabilities, calibration, metrics},
     summary::{DecisionCounts, LabelCounts},
 };
-use embergrid_base::report::comparison::{OutcomeQuality, Quality, QualityMetric};
+use embergrid_base::{
+    report::comparison::{OutcomeQuality, Quality, QualityMetric},
+    row::{Column, Kind},
+};
 
 /// The quality of the decisions in `summary`, and of the column `score`, whose values are in the sample.
 pub(super) fn quality(
     summary: &Summary,
     Sample { mut points, .. }: Sample,
-    score: Option<&str>,
+    score: Option<&Column>,
     threshold: f64,
 ) -> Quality {
     let LabelCounts { rows, labelled, positives } = summary.paired;
-    let metrics = if score.is_some() { metrics(&mut points, threshold) } else { Vec::new() };
+    let metrics = match score {
+        // Rounded as in a rule: a score of 0.9 is below 0.9 in 64 bits.
+        Some(column) if column.kind == Kind::F32 => metrics(&mut points, f64::from(threshold as f32)),
+        Some(_) => metrics(&mut points, threshold),
+        None => Vec::new(),
+    };
     let calibrated = (0..SIDES.len()).filter(|side| score.is_some() && are_probabilities(&points, *side));
     Quality {
         labelled,
         positives,
         unlabelled: rows - labelled,
-        score: score.map(str::to_owned),
+        score: score.map(|column| column.name.clone()),
         threshold,
         sampled: points.len() as u64,
         metrics,
