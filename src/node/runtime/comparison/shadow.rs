@@ -15,6 +15,7 @@ use embergrid_core::{
     catalog::GuardCounts,
     comparison::{Case, Pairing, Summary, Timeline, Traffic},
     partition::{MapView, Served, View},
+    store::Record,
 };
 
 /// The share of one core for all shadows of a node.
@@ -47,6 +48,9 @@ struct Backlog {
     traffic: Traffic,
     cases: Vec<Case>,
     bytes: usize,
+    /// The last `sampled` cases are a uniform sample of the `offered` rows since the last batch.
+    sampled: usize,
+    offered: usize,
     batch: BatchSize,
     is_scheduled: bool,
 }
@@ -161,20 +165,38 @@ impl Shadow {
 impl Backlog {
     fn offer(&mut self, write: &Served) {
         self.traffic.count(write.by);
-        if self.cases.len() < BACKLOG_ROWS && self.bytes < BACKLOG_BYTES {
-            self.bytes += write.record.size();
-            self.cases.push(Case {
-                record: write.record.clone(),
-                known_series: write.known_series,
-                label: None,
-            });
+        self.sample(&write.record, write.known_series);
+    }
+
+    /// Reservoir sampling into the free slots. Otherwise a shadow that cannot keep up would see only the first rows of each burst.
+    fn sample(&mut self, record: &Record, known_series: usize) {
+        self.offered += 1;
+        if self.is_full() {
+            let slot = fastrand::usize(..self.offered);
+            if slot >= self.sampled {
+                return;
+            }
+            let replaced = self.cases.swap_remove(self.cases.len() - 1 - slot);
+            self.bytes -= replaced.record.size();
+            self.sampled -= 1;
         }
+        // The replaced row may have freed too few bytes.
+        if !self.is_full() {
+            self.bytes += record.size();
+            self.sampled += 1;
+            self.cases.push(Case { record: record.clone(), known_series, label: None });
+        }
+    }
+
+    fn is_full(&self) -> bool {
+        self.cases.len() >= BACKLOG_ROWS || self.bytes >= BACKLOG_BYTES
     }
 
     /// Takes the counts, and up to `rows` of the newest cases.
     fn take(&mut self, rows: usize) -> (Traffic, Vec<Case>) {
         let cases = self.cases.split_off(self.cases.len().saturating_sub(rows));
         self.bytes -= cases.iter().map(|case| case.record.size()).sum::<usize>();
+        (self.sampled, self.offered) = (0, 0);
         (mem::take(&mut self.traffic), cases)
     }
 }
@@ -194,5 +216,25 @@ impl Grid {
     pub fn shadow_summary(&self, binding: &str, revision: u32, window_us: u64) -> Option<Summary> {
         let shadow = self.inner.shared.shadows.find(binding, revision)?;
         Some(shadow.results.lock().timeline.since(self.mono_us().saturating_sub(window_us)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use embergrid_base::types::Key;
+    use embergrid_core::store::Parts;
+
+    #[test]
+    fn a_full_backlog_samples_all_of_a_burst() {
+        fastrand::seed(1);
+        let (mut backlog, key) = (Backlog::default(), Key::from(0_i64));
+        let [head, tail] = [b"head", b"tail"].map(|value| Record::new(&Parts::of(key.packed(), value)));
+        (0..BACKLOG_ROWS).for_each(|_| backlog.sample(&head, 0));
+        backlog.take(200);
+        (0..2_000).for_each(|row| backlog.sample(if row < 1_000 { &head } else { &tail }, 0));
+        assert_eq!((backlog.cases.len(), backlog.bytes), (BACKLOG_ROWS, BACKLOG_ROWS * head.size()));
+        let tails = backlog.take(200).1.iter().filter(|case| case.record.value() == tail.value()).count();
+        assert!((60..140).contains(&tails), "{tails}");
     }
 }
