@@ -13,7 +13,7 @@ use embergrid_core::{
     catalog::Action,
     comparison::{Pairing, Summary},
 };
-use embergrid_net::{Call, Net};
+use embergrid_net::{Call, Lane, Net};
 use embergrid_node::runtime::Grid;
 
 const CALL: &str = "Admin/Compare";
@@ -28,6 +28,7 @@ struct ShadowSummary {
 
 impl Call for ShadowSummary {
     const NAME: &'static str = "server.shadow_summary";
+    const LANE: Lane = Lane::Bulk;
     type Answer = Summary;
 }
 
