@@ -126,7 +126,11 @@ fn definitions(node: &Node) {
     assert_eq!(models["models"], json!([shown]));
     assert_eq!(shown["status"]["versions"][0]["inputs"][0]["features"].as_array().unwrap().len(), 30);
     let alias = node.run(&["model", "alias", "breast-cancer", "canary", "1"]).json();
-    assert_eq!(alias, json!({ "name": "breast-cancer", "alias": "canary", "version": 1 }));
+    let changes = ["the alias `canary` is version 1 from now on"];
+    assert_eq!(
+        alias,
+        json!({ "name": "breast-cancer", "alias": "canary", "version": 1, "changes": changes })
+    );
     let bindings = node.run(&["binding", "list"]).json();
     assert_eq!(bindings["bindings"][0]["spec"]["model"], "breast-cancer@champion");
     assert_eq!(node.run(&["binding", "delete", "screening-malignant"]).code, Some(0));
