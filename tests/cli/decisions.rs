@@ -1,4 +1,4 @@
-//! Decisions on the command line, by the example of their guide.
+//! Decisions on the command line.
 
 use std::fs;
 
@@ -6,14 +6,38 @@ use serde_json::{Value, json};
 
 use crate::process::{Ended, Node, embergrid};
 
-const GUIDE: &str = include_str!("../../src/docs/production.md");
+const ORDERS: &str = r#"
+format = 1
+
+[map.blocklist]
+key = { name = "card", type = "str" }
+columns = [{ name = "note", type = "str" }]
+
+[map.orders]
+key = { name = "id", type = "i64" }
+columns = [{ name = "card", type = "str" }, { name = "amount", type = "f64" }, { name = "is_fraud", type = "bool", nullable = true, label = true }]
+scores = [{ name = "decision", type = "str" }, { name = "rule", type = "str" }]
+context = { lookups = [{ name = "blocked", map = "blocklist", key = "card" }] }
+
+[binding.policy]
+map = "orders"
+
+[binding.policy.decision]
+column = "decision"
+rule_column = "rule"
+rules = [
+  { name = "blocked", when = "blocked", then = "decline" },
+  { name = "large", when = "amount > 1000", then = "review" },
+]
+otherwise = "approve"
+fallback = "review"
+"#;
 const LARGE: &str = r#"{"card": "c-4", "amount": 2500}"#;
 
-/// Applies the first file of the guide, with one text replaced.
+/// Applies `ORDERS` with one text replaced.
 fn apply(node: &Node, from: &str, to: &str) -> Ended {
-    let example = GUIDE.split("```toml\n").nth(1).unwrap().split("```").next().unwrap();
-    assert!(example.contains(from), "{from}");
-    let patient = example.replace(from, to).replace("context = {", "context = { deadline_ms = 60000,");
+    assert!(ORDERS.contains(from), "{from}");
+    let patient = ORDERS.replace(from, to).replace("context = {", "context = { deadline_ms = 60000,");
     let file = tempfile::Builder::new().suffix(".toml").tempfile().unwrap();
     fs::write(&file, patient).unwrap();
     node.run(&["apply", "-f", file.path().to_str().unwrap()])
