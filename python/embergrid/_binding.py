@@ -76,8 +76,9 @@ class AsyncBinding:
         for warning in report["warnings"]:
             warnings.warn(warning, stacklevel=2)
         figures = ["psi", "ks", "null_ratio", "recent_null_ratio", "reference_null_ratio", "unseen_ratio"]
-        frame = pd.DataFrame(report.pop("variables")).set_index("name")[["kind", *figures, "bins"]]
-        frame = frame.astype(dict.fromkeys(figures, float))
+        frame = pd.DataFrame(report.pop("variables")).set_index("name")
+        report["bins"] = frame["bins"].tolist()  # as a column, they would hide the figures of a printed frame
+        frame = frame[["kind", *figures]].astype(dict.fromkeys(figures, float))
         frame.attrs = report
         return frame
 
@@ -192,7 +193,8 @@ class Binding:
         """Compares the writes of the last 24 hours with the reference: a row for each feature and score, by name.
 
         The columns are `kind`, `psi`, `ks`, the shares `null_ratio`, `recent_null_ratio`, `reference_null_ratio` and
-        `unseen_ratio`, and `bins`. Figures are NaN below 1,000 rows. `attrs` has `model`, `rows` and `reference_rows`.
+        `unseen_ratio`. Figures are NaN below 1,000 rows. `attrs` has `model`, `rows`, `reference_rows`, and the `bins`
+        of each row.
 
         Args:
             where: Compares the stored rows that satisfy this SQL condition instead.

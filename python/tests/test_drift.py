@@ -118,8 +118,11 @@ def test_figures_equal_numpy_and_scipy(grid, bound):
     assert report.unseen_ratio["shop"] == pytest.approx((~live.shop.isin(TRAINING.shop)).mean(), abs=1e-9)
     assert report.null_ratio["shop"] == 0
     assert report.psi["flag"] > 0.25
-    columns = ["psi", "ks", "null_ratio", "unseen_ratio", "bins"]
-    pd.testing.assert_frame_equal(binding.drift(where="true")[columns], report[columns])
+    columns = ["psi", "ks", "null_ratio", "unseen_ratio"]
+    stored = binding.drift(where="true")
+    pd.testing.assert_frame_equal(stored[columns], report[columns])
+    assert stored.attrs["bins"] == report.attrs["bins"]
+    assert "psi" in repr(report)
 
 
 def test_a_column_that_turns_null_shows_in_the_metrics(bound, address):
