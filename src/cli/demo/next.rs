@@ -13,7 +13,7 @@ pub(super) fn steps() -> String {
          {path}  embergrid node\n\n\
          Then, in the root directory of the repository:\n\n\
          {path}  embergrid demo --write-payments {file} --rows 10000\n{}\n\n\
-         The tour in README.md explains these commands.",
+         README.md explains these commands.",
         load(Path::new(file), false)
     )
 }
@@ -21,13 +21,18 @@ pub(super) fn steps() -> String {
 /// The commands that load a payments file into a running node, one per line.
 pub(super) fn load(file: &Path, is_precomputed: bool) -> String {
     let (stem, version) = if is_precomputed { ("payments-precomputed", 1) } else { ("payments", 2) };
+    let query = if is_precomputed {
+        "--where 'fraud > 0.9'"
+    } else {
+        r#"--where "decision = 'decline'" --columns amount,count_1h,fraud,rule,why"#
+    };
     let file = quoted(&file.to_string_lossy());
     format!(
         "  embergrid map create payments --schema cluster/{stem}.schema.toml\n  \
            embergrid model deploy payments models/payments/{version} --alias champion\n  \
            embergrid binding apply cluster/{stem}.binding.toml\n  \
            embergrid map load payments {file} --key id\n  \
-           embergrid map query payments --where 'fraud > 0.9' --limit 3"
+           embergrid map query payments {query} --limit 3"
     )
 }
 
