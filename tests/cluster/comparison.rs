@@ -73,6 +73,11 @@ async fn shadows_and_backtests_add_up_over_the_nodes() {
     let step =
         GuardCounts { compared: 50, failed: 5, served: 50, served_failed: 5, ..GuardCounts::default() };
     assert_eq!([1, 2].map(|step| guard_counts(&cluster, step)), [GuardCounts::default(), step]);
+    for (baseline, served_by_candidate) in [(Baseline::Served, 45), (Baseline::Stable, 0)] {
+        let report =
+            client.backtest(BINDING, BacktestOptions { baseline, ..Default::default() }).await.unwrap();
+        assert_eq!((report.rows, report.skipped), (150, served_by_candidate));
+    }
 
     control(&cluster, &client, RolloutAction::Rollback).await;
     over(&client, client.start_job("screening", BINDING, Some("__key <= 30")).await.unwrap().job).await;

@@ -148,8 +148,29 @@ impl Backtest {
             Some(Exclusion::Trained)
         } else if self.stable.view.is_pending(record) {
             Some(Exclusion::Pending)
+        } else if self.pairing.baseline.is_some() {
+            None
+        } else if !self.was_served(record, row) {
+            Some(Exclusion::Unserved)
         } else {
-            (self.pairing.baseline.is_none() && !self.was_served(record, row)).then_some(Exclusion::Unserved)
+            self.was_served_by_candidate(record, row).then_some(Exclusion::Canary)
+        }
+    }
+
+    /// A binding without a model leaves its revision only in the rule column, if it has one.
+    fn was_served_by_candidate(&self, record: &Record, row: RowRef<'_>) -> bool {
+        let candidate = &self.pairing.candidate;
+        let Some(revision) = candidate.revision.filter(|_| candidate.revision != self.stable.revision) else {
+            return false;
+        };
+        match &candidate.binding {
+            Some(binding) => {
+                record.lineage().any(|from| from.binding == binding.id && from.revision == revision)
+            }
+            None => candidate.deciders.iter().any(|decider| {
+                let stored = decider.rule_column.and_then(|column| row.value(column).as_str());
+                decider.decisions.iter().any(|decision| stored == Some(decision.rule.as_str()))
+            }),
         }
     }
 
@@ -217,6 +238,7 @@ impl Exclusion {
         let cause = match self {
             Exclusion::Trained => "their time is null or before a model's `trained_until`",
             Exclusion::Pending => "they await a backfill",
+            Exclusion::Canary => "the candidate itself has served them: the baseline `stable` includes them",
             Exclusion::Unserved => {
                 "they were not served, or a job has scored them: the baseline `stable` includes them"
             }

@@ -47,6 +47,8 @@ pub(super) enum Exclusion {
     Pending,
     /// No write has scored or decided it.
     Unserved,
+    /// The candidate has served it, and would be compared with itself.
+    Canary,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
