@@ -106,6 +106,19 @@ impl Cluster {
 }
 
 #[test]
+fn a_new_candidate_is_reported_with_its_differences() {
+    for (action, expected) in [
+        (shadow("cancer@1"), "it does not differ"),
+        (shadow("cancer@challenger"), r#"- model = "cancer@1"; + model = "cancer@2""#),
+        (shadow_with("risk > 0.9", "risk > 0.5"), "risk > 0.5"),
+        (shadow_with("p.malignant", "p.benign"), ".benign`, the stable revision with"),
+    ] {
+        let told = Cluster::after([]).act(action);
+        assert!(told.contains(expected), "{told}");
+    }
+}
+
+#[test]
 fn a_promotion_pins_the_version_and_says_so() {
     let mut cluster = Cluster::after([shadow("cancer@challenger")]);
     cluster.run(&deploy(3, "challenger"));

@@ -9,9 +9,10 @@ use crate::catalog::{
 };
 use embergrid_base::{
     resource::{
-        Spec, SpecError,
+        Json, Spec, SpecError,
         binding::{BindingSpec, BindingStatus},
         decision::DecisionSpec,
+        diff,
         map::MapSpec,
         model::ModelSpec,
         rollout::RolloutSpec,
@@ -125,6 +126,9 @@ fn candidate_changes(before: &Binding, after: &Binding) -> Vec<String> {
         "revision {} is a {candidate} beside revision {}",
         candidate.binding.revision, after.revision
     )];
+    if before.candidate.is_none() {
+        changes.extend(differences(after, &candidate.binding));
+    }
     let was_guarded = before.candidate.as_ref().is_some_and(|before| before.plan.is_some());
     match &candidate.plan {
         Some(plan) if !was_guarded => {
@@ -146,6 +150,20 @@ fn candidate_changes(before: &Binding, after: &Binding) -> Vec<String> {
         _ => {}
     }
     changes
+}
+
+/// How a candidate differs from the stable revision. An outdated file differs in more than its author intends.
+fn differences(stable: &Binding, candidate: &Binding) -> Vec<String> {
+    let pinned = stable.pinned_spec();
+    if pinned == candidate.spec {
+        return vec!["it does not differ from the stable revision".to_owned()];
+    }
+    let mut lines = diff(Some(&Json::of(&pinned)), &Json::of(&candidate.spec)).unwrap_or_default();
+    lines.extend(candidate.quantities.iter().filter_map(|(column, new)| {
+        let (old, new) = (stable.quantities.get(column)?.to_string(), new.to_string());
+        (old != new).then(|| format!("it fills `{column}` with `{new}`, the stable revision with `{old}`"))
+    }));
+    lines
 }
 
 /// The start or the end of a pin by a promotion or a rollback. A file from before that would undo it unnoticed.
