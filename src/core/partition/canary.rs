@@ -90,7 +90,7 @@ impl Assignment {
             return (!kept.decided.contains(&decider.binding)).then_some(self.by);
         };
         let is_late = scores.missing().any(|late| late.id == binding.id);
-        let is_scored = scores.computed().any(|(of, scores)| of.id == binding.id && !has_nan(scores));
+        let is_scored = scores.computed().any(|(of, scores)| of.id == binding.id && are_finite(scores));
         (!kept.contains(binding.id)).then_some(match self.by {
             ServedBy::Candidate if is_late => ServedBy::CandidateLate,
             // A row that neither revision can take is no difference between them.
@@ -124,7 +124,7 @@ impl MapView {
     pub(super) fn stand_in(&self, binding: &Compiled, result: &Result<Scores>) -> Option<&Arc<Compiled>> {
         let candidate = self.candidate.as_ref()?;
         let is_candidate = candidate.name == binding.name && candidate.revision == binding.revision;
-        self.binding_named(&binding.name).filter(|_| is_candidate && result.as_ref().map_or(true, has_nan))
+        self.binding_named(&binding.name).filter(|_| is_candidate && !result.as_ref().is_ok_and(are_finite))
     }
 
     /// Whether both assign the same rows to the same candidate.
@@ -134,6 +134,6 @@ impl MapView {
     }
 }
 
-fn has_nan(scores: &Scores) -> bool {
-    scores.iter().any(|score| score.value.scalar().as_f64().is_some_and(f64::is_nan))
+fn are_finite(scores: &Scores) -> bool {
+    scores.iter().all(|score| score.value.scalar().as_f64().is_none_or(f64::is_finite))
 }

@@ -82,13 +82,15 @@ fn a_row_keeps_the_score_of_either_revision_whatever_becomes_of_the_candidate() 
 
 #[test]
 fn the_stable_revision_stands_in_with_a_deadline_of_its_own() {
-    for error in [Some(Error::invalid("no")), Some(Error::unavailable("not loaded")), None] {
+    for result in
+        [Err(Error::invalid("no")), Err(Error::unavailable("not loaded")), Ok(f32::NAN), Ok(f32::INFINITY)]
+    {
         let mut bench = Bench::with_canary("", 100.0);
         bench.request(card(1, "a", 1.0));
         bench.tick(49_000);
-        let effects = match error {
-            Some(error) => bench.failed(1, error),
-            None => bench.scored(1, f32::NAN),
+        let effects = match result {
+            Ok(score) => bench.scored(1, score),
+            Err(error) => bench.failed(1, error),
         };
         assert_eq!(effects, ["score 2 risk@1 a"]);
         bench.tick(60_000);
