@@ -93,7 +93,7 @@ fn wrong_reasons_are_refused_and_a_writer_does_not_see_the_right_ones() {
         ("top = 3", "score = \"rule\"", "`rule`"),
         ("column = \"why\"", "column = \"rule\"", "twice"),
         ("decision <>", "decison <>", "did you mean `decision`?"),
-        ("decision <>", "why <>", "is null whenever"),
+        ("decision <>", "why <>", "would be null"),
         ("\"count_7d\"", "\"count_8d\"", "did you mean `count_7d`?"),
         ("\"count_7d\"", "\"sum_7d\"", "grouped twice"),
         ("\"device\" =", "\"hour\" =", "both a group and a feature"),

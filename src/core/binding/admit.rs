@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Compiled, Decider, TrafficSplit, compile};
+use super::{Compiled, Decider, TrafficSplit, compile, reasons};
 use crate::catalog::{Binding, Catalog, Command, Map};
 use embergrid_base::{
     resource::rollout::CandidateSource,
@@ -54,10 +54,11 @@ fn check_changed(catalog: &Catalog, after: &Catalog) -> Result<()> {
         if !unchanged {
             compile_one(after, binding)?;
         }
-        // Rules also depend on the other bindings of their map, whose scores they read.
+        // Conditions also depend on the other bindings of their map, whose scores they read.
         let has_same_peers = || catalog.bindings_of(binding.map).eq(after.bindings_of(binding.map));
-        if binding.spec.decision.is_some() && !(unchanged && has_same_peers()) {
+        if !(unchanged && has_same_peers()) {
             Decider::compile(after, binding)?;
+            reasons::check_selection(after, binding)?;
         }
     }
     Ok(())

@@ -7,7 +7,7 @@ use super::{
     decider::{condition, text_column},
 };
 use crate::{
-    catalog::{Map, ModelVersion},
+    catalog::{Binding, Catalog, Map, Mode, ModelVersion},
     expr::{Predicate, Source},
 };
 use embergrid_base::{
@@ -47,17 +47,10 @@ impl ReasonsPlan {
     ) -> Result<Self> {
         let score = binding.explained_score(schema, spec.score.as_deref())?;
         score.check_explainable(model)?;
-        let check_score = |column: &str| match column == spec.column {
-            true => {
-                Err(Error::invalid(format!("the column `{column}` is null whenever the condition is tested"))
-                    .hint("select rows by their score or their decision"))
-            }
-            false => Ok(()),
-        };
         Ok(ReasonsPlan {
             column: text_column(schema, &spec.column)?,
             score,
-            when: condition(map, schema, &spec.when, check_score).map_err(|error| error.within("when"))?,
+            when: condition(map, schema, &spec.when, |_| Ok(())).map_err(|error| error.within("when"))?,
             top: spec.top,
             groups: groups(spec, &binding.feature_names().collect::<Vec<_>>())?,
         })
@@ -81,6 +74,27 @@ impl ReasonsPlan {
         };
         positive.into_iter().take(self.top).map(reason).collect()
     }
+}
+
+/// Refuses a `when` that reads a score column which is not yet filled when the binding's own score is stored: it would select no row.
+pub(super) fn check_selection(catalog: &Catalog, binding: &Binding) -> Result<()> {
+    let map = catalog.map(&binding.spec.map)?;
+    let Some((spec, schema)) = binding.spec.reasons.as_ref().zip(map.schema()) else { return Ok(()) };
+    let check_score = |column: &str| {
+        let is_filled = catalog.bindings_of(map.id).any(|writer| {
+            let is_in_time = writer.spec.mode == Mode::Sync || writer.name == binding.name;
+            let mut decided = writer.spec.decision.iter().flat_map(|decision| decision.columns());
+            (is_in_time && writer.spec.outputs.contains_key(column)) || decided.any(|name| name == column)
+        });
+        is_filled.then_some(()).ok_or_else(|| {
+            Error::invalid(format!("the column `{column}` would be null when the condition is tested"))
+                .hint("select rows by a decision, by this binding's scores, or by those of a `sync` binding")
+        })
+    };
+    let checked = condition(map, schema, &spec.when, check_score);
+    checked
+        .map(drop)
+        .map_err(|error| error.within(format_args!("binding `{}`: [reasons]: when", binding.name)))
 }
 
 /// The declared groups, and one for each other feature.

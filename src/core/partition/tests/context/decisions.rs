@@ -52,7 +52,7 @@ impl Payments {
         RowRef::new(schema, record.value()).unwrap().f32(schema.require("risk").unwrap())
     }
 
-    fn refusal(&self, command: &Command) -> String {
+    pub(super) fn refusal(&self, command: &Command) -> String {
         admit(&self.bench.catalog, command).map(drop).unwrap_err().message.into_owned()
     }
 }

@@ -127,3 +127,12 @@ fn a_writer_without_read_gets_no_reasons() {
     let redacted = map.bench.core.view().maps[&PAYMENTS].redact(Ok(reply)).unwrap();
     assert_eq!(map.why_of(&redacted.record.unwrap()), "");
 }
+
+#[test]
+fn the_condition_reads_no_column_that_is_still_null() {
+    for column in ["why", "decision"] {
+        let when = WHY.replace("risk > 0.5", &format!("{column} is not null"));
+        let refusal = Payments::new(&[]).refusal(&binding(&when));
+        assert!(refusal.contains(&format!("`{column}` would be null")), "{refusal}");
+    }
+}
