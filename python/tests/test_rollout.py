@@ -57,6 +57,7 @@ def test_a_canary_is_sticky_and_a_rollback_can_be_retried(grid, address, name, w
     revisions = write()
     assert revisions[:100] == revisions[100:] and set(revisions) == {1, 2}
     assert binding.backtest().skipped == revisions.count(2)
+    assert binding.backtest(file=binding.history().spec[2]).skipped == revisions.count(2)
     assert requests.post(f"{url}/promote").json()["resource"]["status"]["revision"] == 2
     assert set(write()) == {2}
 

@@ -29,6 +29,8 @@ pub struct Backtest {
     pub pairing: Pairing,
     /// The stable revision, which owns the stored scores.
     stable: Contender,
+    /// The binding's candidate, if it has the model under test, however the options name that.
+    canary: Option<Contender>,
     filter: RowFilter,
     label: Option<Label>,
     /// The column of the rows' time, and the time before which they may be training data.
@@ -71,7 +73,10 @@ impl Backtest {
         let filter = RowFilter::compile_at(map, options.condition.as_deref(), now)
             .map_err(|error| error.within("where"))?;
         let label = Label::compile(&pairing, map, options, now)?;
-        let mut backtest = Backtest { pairing, stable, filter, label, trained: None, warnings: Vec::new() };
+        let live = Pairing::live(&view).filter(|live| live.name == name);
+        let canary = live.map(|live| live.candidate).filter(|live| live.model() == pairing.candidate.model());
+        let mut backtest =
+            Backtest { pairing, stable, canary, filter, label, trained: None, warnings: Vec::new() };
         if backtest.pairing.candidate.revision == backtest.stable.revision {
             backtest.warnings.push("the binding has no candidate: its stable revision was tested".to_owned());
         }
@@ -159,14 +164,11 @@ impl Backtest {
 
     /// A binding without a model leaves its revision only in the rule column, if it has one.
     fn was_served_by_candidate(&self, record: &Record, row: RowRef<'_>) -> bool {
-        let candidate = &self.pairing.candidate;
-        let Some(revision) = candidate.revision.filter(|_| candidate.revision != self.stable.revision) else {
-            return false;
-        };
+        let Some(candidate) = &self.canary else { return false };
         match &candidate.binding {
-            Some(binding) => {
-                record.lineage().any(|from| from.binding == binding.id && from.revision == revision)
-            }
+            Some(binding) => record
+                .lineage()
+                .any(|from| from.binding == binding.id && Some(from.revision) == candidate.revision),
             None => candidate.deciders.iter().any(|decider| {
                 let stored = decider.rule_column.and_then(|column| row.value(column).as_str());
                 decider.decisions.iter().any(|decision| stored == Some(decision.rule.as_str()))
