@@ -6,7 +6,6 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
 use crate::audit::{Audit, Record};
-use embergrid_base::types::{NodeId, Result};
 use embergrid_core::catalog::{Candidate, Catalog, Command, GuardCounts, GuardVerdict, Response};
 use embergrid_net::{Call, Net};
 use embergrid_node::runtime::Grid;
@@ -32,10 +31,6 @@ impl Call for CountStep {
 impl CountStep {
     fn answer(&self, grid: &Grid) -> GuardCounts {
         grid.guard_counts(&self.binding, self.revision, self.step)
-    }
-
-    async fn ask(&self, grid: &Grid, node: NodeId) -> Result<GuardCounts> {
-        if node == grid.me() { Ok(self.answer(grid)) } else { grid.call_node(node, self, TIMEOUT).await }
     }
 }
 
@@ -92,15 +87,14 @@ pub(super) async fn judge(grid: &Grid, candidate: &Candidate) -> Option<GuardVer
         return None;
     };
     let request = CountStep { binding: binding.name.clone(), revision: binding.revision, step: *step };
-    let nodes: Vec<NodeId> = catalog.members().map(|member| member.node.id).collect();
-    let answers = join_all(nodes.iter().map(|node| request.ask(grid, *node))).await;
+    let answers = grid.call_members(&request, TIMEOUT, async { Ok(request.answer(grid)) }).await;
     let mut awaited: BTreeSet<_> =
         catalog.configurations().iter().filter_map(|held| held.primary_node()).collect();
     let mut sum = GuardCounts::default();
-    for (node, counts) in nodes.iter().zip(answers) {
+    for (node, counts) in answers {
         if let Ok(counts) = counts {
             sum.merge(&counts);
-            awaited.remove(node);
+            awaited.remove(&node.id);
         }
     }
     candidate.judge(&sum, awaited.is_empty(), grid.time_of_day())

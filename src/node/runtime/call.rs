@@ -2,11 +2,12 @@
 
 use std::{sync::Arc, time::Duration};
 
+use futures_util::future::{join, join_all};
 use tokio::sync::watch;
 
 use super::grid::Grid;
 use embergrid_base::types::{Error, NodeId, Result};
-use embergrid_core::catalog::Catalog;
+use embergrid_core::catalog::{Catalog, Node};
 use embergrid_net::Call;
 
 /// The time for which a stopping node waits for operations that were forwarded to it.
@@ -37,6 +38,20 @@ impl Grid {
             answer = net.call(node, call, within) => answer,
             () = down(self.follow(), node) => Err(Error::unavailable(format!("node {node} is down"))),
         }
+    }
+
+    /// Calls all members at the same time, and returns the answer of each. `local` is the answer of this node.
+    pub async fn call_members<C: Call>(
+        &self,
+        call: &C,
+        within: Duration,
+        local: impl Future<Output = Result<C::Answer>>,
+    ) -> Vec<(Node, Result<C::Answer>)> {
+        let (me, peers): (Vec<Node>, Vec<Node>) =
+            self.catalog().members().map(|member| member.node.clone()).partition(|node| node.id == self.me());
+        let calls: Vec<_> = peers.iter().map(|node| self.call_node(node.id, call, within)).collect();
+        let (own, answers) = join(local, join_all(calls)).await;
+        me.into_iter().zip([own]).chain(peers.into_iter().zip(answers)).collect()
     }
 }
 

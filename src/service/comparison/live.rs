@@ -1,13 +1,12 @@
 //! The comparison on live writes: the sum of the nodes' shadows.
 
-use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
 use crate::{Caller, Service, peers::CALL_TIMEOUT};
 use embergrid_base::{
     report::comparison::Comparison,
     row::Expiry,
-    types::{Error, NodeId, Result},
+    types::{Error, Result},
 };
 use embergrid_core::{
     catalog::Action,
@@ -37,10 +36,6 @@ impl ShadowSummary {
         let summary = grid.shadow_summary(&self.binding, self.revision, self.window_us);
         summary.ok_or_else(|| Error::unavailable("it does not have this candidate"))
     }
-
-    async fn ask(&self, grid: &Grid, node: NodeId) -> Result<Summary> {
-        if node == grid.me() { self.answer(grid) } else { grid.call_node(node, self, CALL_TIMEOUT).await }
-    }
 }
 
 impl Service {
@@ -66,13 +61,15 @@ impl Service {
             revision: candidate.revision,
             window_us: window_ms.saturating_mul(1_000),
         };
-        let answers = join_all(catalog.members().map(|member| request.ask(&self.grid, member.node.id))).await;
+        let answers =
+            self.grid.call_members(&request, CALL_TIMEOUT, async { request.answer(&self.grid) }).await;
         let (mut sum, mut warnings) = (Summary::default(), Vec::new());
-        for (member, answer) in catalog.members().zip(answers) {
+        for (node, answer) in answers {
             match answer {
                 Ok(summary) => sum.merge(&summary),
-                Err(error) => warnings
-                    .push(format!("the rows of node {} are missing: {}", member.node.name, error.message)),
+                Err(error) => {
+                    warnings.push(format!("the rows of node {} are missing: {}", node.name, error.message))
+                }
             }
         }
         Ok(Comparison { warnings, ..pairing.report(&sum) })

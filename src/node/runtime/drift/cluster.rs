@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -41,17 +40,12 @@ impl Grid {
     pub async fn live_drift(&self, subject: &DriftSubject) -> Result<DriftReport> {
         let baseline = subject.baseline(&self.inner.shared.models)?;
         let request = GetTraffic { monitor: monitor_id(&subject.binding), reference: subject.reference };
-        let (mut traffic, mut warnings) = (self.traffic(request).await?, Vec::new());
-        let (catalog, peers) = (self.catalog(), self.peers(true));
-        let answers =
-            join_all(peers.clone().into_iter().map(|node| self.call_node(node, &request, TIMEOUT))).await;
-        for (node, answer) in peers.into_iter().zip(answers) {
+        let (mut traffic, mut warnings) = (Traffic::default(), Vec::new());
+        for (node, answer) in self.call_members(&request, TIMEOUT, self.traffic(request)).await {
             match answer {
                 Ok(other) => traffic.merge(&other),
                 Err(error) => {
-                    let name =
-                        catalog.member(node).map_or_else(|| node.to_string(), |it| it.node.name.clone());
-                    warnings.push(format!("the writes of node {name} are left out: {}", error.message));
+                    warnings.push(format!("the writes of node {} are left out: {}", node.name, error.message))
                 }
             }
         }
