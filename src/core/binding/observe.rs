@@ -30,6 +30,14 @@ pub enum Observation {
     Category(String),
 }
 
+impl From<&Score> for Observation {
+    fn from(score: &Score) -> Self {
+        let convert =
+            if matches!(score.value, ScoreValue::F32(_) | ScoreValue::F64(_)) { number } else { text };
+        convert(score.value.scalar()).unwrap_or(Observation::Null)
+    }
+}
+
 impl Compiled {
     /// The features of a row in the model's order, and then its `scores` in the order of [`Compiled::outputs`]. `scores` is empty if
     /// the model refused the row.
@@ -39,10 +47,7 @@ impl Compiled {
             let convert = if input.kind == ElementKind::Str { text } else { number };
             input.features.iter().map(move |feature| read(&feature.source, row, key, steps, convert))
         });
-        let scores = (0..self.outputs.len()).map(|at| match &scores.get(at)?.value {
-            value @ (ScoreValue::F32(_) | ScoreValue::F64(_)) => number(value.scalar()),
-            value => text(value.scalar()),
-        });
+        let scores = (0..self.outputs.len()).map(|at| scores.get(at).map(Observation::from));
         features.chain(scores).map(|value| value.unwrap_or(Observation::Null)).collect()
     }
 }

@@ -35,6 +35,12 @@ impl<T> Reservoir<T> {
         }
     }
 
+    /// Evicts a random item, and lowers the capacity to the number of the others. None if fewer than `least` would stay.
+    pub fn shrink(&mut self, least: usize) -> Option<T> {
+        self.capacity = self.items.len().checked_sub(1).filter(|rest| *rest >= least)?;
+        Some(self.items.swap_remove(Self::slot(self.capacity as u64, self.items.len())?))
+    }
+
     /// Whether it has as many items as it can hold.
     pub fn is_full(&self) -> bool {
         self.items.len() == self.capacity
@@ -58,5 +64,15 @@ mod tests {
         assert_eq!(left_out, 99_000);
         reservoir.take().iter().for_each(|index| tenths[*index as usize / 10_000] += 1);
         assert!(tenths.iter().all(|count| (70..130).contains(count)), "{tenths:?}");
+    }
+
+    #[test]
+    fn a_sample_that_has_shrunk_stays_uniform() {
+        let mut reservoir = Reservoir::new(100_000);
+        assert!((0..5_000).all(|index| reservoir.offer(index, index).is_none()));
+        assert_eq!(std::iter::from_fn(|| reservoir.shrink(1_000)).count(), 4_000);
+        assert!((5_000..10_000).all(|index| reservoir.offer(index, index).is_some()));
+        let early = reservoir.take().iter().filter(|index| **index < 2_000).count();
+        assert!((160..240).contains(&early), "{early}");
     }
 }

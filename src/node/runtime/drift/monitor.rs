@@ -1,6 +1,6 @@
 //! Samples the writes that this node scores.
 //!
-//! A write only takes a number, and is copied if that enters the reservoir of the current second. A background task bins the
+//! A write only takes a number, and its features are read if that enters the reservoir of the current second. A background task bins the
 //! reservoir, and weights its rows by the inverse of the sampling rate. So a burst counts in full, and costs no more.
 
 use std::{
@@ -19,10 +19,10 @@ use super::DriftSubject;
 use crate::{runtime::shared::Shared, scoring::Models};
 use embergrid_base::{
     row::RowRef,
-    types::{BindingId, Class, Digest, Key, Result},
+    types::{BindingId, Class, Digest, Result},
 };
 use embergrid_core::{
-    binding::{Compiled, Scores},
+    binding::{Compiled, Observation, Scores},
     catalog::Catalog,
     drift::{Reservoir, Traffic, Windows},
     partition::{ScoreTask, View},
@@ -57,13 +57,8 @@ struct Counts {
     windows: Mutex<Windows>,
 }
 
-#[derive(Debug)]
-struct SampledWrite {
-    key: Key,
-    /// A copy, which does not keep the frame of its request in memory.
-    row: Vec<u8>,
-    scores: Scores,
-}
+/// The features of a write, and then its scores. Its size does not depend on that of the row.
+type SampledWrite = Vec<Observation>;
 
 /// A write that enters the sample once it is scored.
 #[derive(Debug)]
@@ -77,11 +72,11 @@ impl Drawn {
     /// Adds a write to the sample, if it was drawn. It has no scores if the model refused it.
     #[inline]
     pub(in crate::runtime) fn complete(drawn: Option<Arc<Drawn>>, scores: Option<&Scores>) {
-        if let Some(Drawn { counts, index, write }) = drawn.and_then(Arc::into_inner) {
-            counts
-                .sample
-                .lock()
-                .offer(index, SampledWrite { scores: scores.cloned().unwrap_or_default(), ..write });
+        if let Some(Drawn { counts, index, mut write }) = drawn.and_then(Arc::into_inner) {
+            for (slot, score) in write.iter_mut().rev().zip(scores.into_iter().flatten().rev()) {
+                *slot = score.into();
+            }
+            counts.sample.lock().offer(index, write);
         }
     }
 }
@@ -116,7 +111,8 @@ impl Monitors {
         let counts = &monitors.get(&monitor_id(&task.binding))?.counts;
         let index = counts.writes.fetch_add(1, Relaxed);
         Reservoir::<SampledWrite>::slot(index, SAMPLE_ROWS)?;
-        let write = SampledWrite { key: task.key.clone(), row: task.row.to_vec(), scores: Scores::new() };
+        let row = RowRef::trusted(task.map.map.schema()?, &task.row).ok()?;
+        let write = task.binding.observe(&row, &task.key, &[]);
         Some(Arc::new(Drawn { counts: counts.clone(), index, write }))
     }
 
@@ -166,13 +162,11 @@ impl Monitor {
         let mut windows = self.counts.windows.lock();
         let (writes, sample) = self.counts.take();
         if !sample.is_empty() {
-            let DriftSubject { binding, schema, .. } = &self.subject;
-            let rows = sample.iter().filter_map(|write| {
-                Some(binding.observe(&RowRef::trusted(schema, &write.row).ok()?, &write.key, &write.scores))
-            });
             let weight = (writes as f64 / SAMPLE_ROWS as f64).max(1.0);
-            windows
-                .add(shared.clock.mono_us(), &self.subject.baseline(&shared.models)?.summarize(rows, weight));
+            windows.add(
+                shared.clock.mono_us(),
+                &self.subject.baseline(&shared.models)?.summarize(sample, weight),
+            );
         }
         Ok(windows)
     }

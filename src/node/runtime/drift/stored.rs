@@ -32,8 +32,9 @@ impl Grid {
     /// `conflict` without a reference of 1,000 rows.
     pub async fn stored_drift(&self, subject: &DriftSubject, pages: Pages) -> Result<DriftReport> {
         let baseline = subject.baseline(&self.inner.shared.models)?;
-        let (sample, turn) =
-            self.fill(RowSample::new(subject.binding.clone(), subject.schema.clone()), pages).await?;
+        let (sample, turn) = self
+            .fill(RowSample::new(&self.inner.shared, subject.binding.clone(), subject.schema.clone()), pages)
+            .await?;
         let (subject, rows) = (subject.clone(), sample.offered());
         let compare = move |Scored { observations, .. }| {
             let weight = rows as f64 / observations.len().max(1) as f64;
@@ -63,7 +64,9 @@ impl Grid {
         // A later revision may store other outputs of this version.
         plan.outputs = Reference::outputs_of(self.catalog().model_version(&model, version)?);
         let (binding, map, plan) = (plan.name.to_string(), plan.map, Arc::new(plan));
-        let (sample, turn) = self.fill(RowSample::new(plan.clone(), subject.schema.clone()), pages).await?;
+        let (sample, turn) = self
+            .fill(RowSample::new(&self.inner.shared, plan.clone(), subject.schema.clone()), pages)
+            .await?;
         sample.require_enough()?;
         let fit = move |scored: Scored| {
             scored.background.map(|_| Reference::fit(&plan, &scored.observations, None))

@@ -65,7 +65,7 @@ fn fit(shared: &Shared, version: &ModelVersion, file: &ReferenceFile) -> Result<
     let mut plan = Compiled::unbound(&schema, version)?;
     plan.outputs = Reference::outputs_of(version);
     let (plan, since_us) = (Arc::new(plan), shared.clock.mono_us());
-    let mut sample = RowSample::new(plan.clone(), schema.clone());
+    let mut sample = RowSample::new(shared, plan.clone(), schema.clone());
     // Only expressions read the key, and the plan has none.
     file.rows.read(&schema, &mut |row| {
         check_time(shared, since_us).and_then(|()| sample.offer(Key::from(0), row))

@@ -18,7 +18,9 @@ use embergrid_core::{
 const MAX_ROWS: usize = 100_000;
 /// The most features and scores of all rows together.
 const MAX_VALUES: usize = 2_000_000;
-const MAX_BYTES: usize = 256 << 20;
+const MAX_BYTES: u64 = 256 << 20;
+/// The fraction of the node's memory limit (1/n) that the rows may take.
+const MEMORY_PART: u64 = 16;
 const BATCH_ROWS: usize = 64;
 /// The time limit for reading a file, and that for scoring a sample, in seconds.
 const TIME_LIMIT_S: u64 = 60;
@@ -31,6 +33,7 @@ pub(in crate::runtime) struct RowSample {
     rows: Reservoir<(Key, Vec<u8>)>,
     offered: u64,
     bytes: usize,
+    max_bytes: usize,
 }
 
 /// A sample that has been scored.
@@ -45,20 +48,26 @@ pub(in crate::runtime) struct Scored {
 
 impl RowSample {
     /// An empty sample for a binding that was compiled for `schema`.
-    pub(in crate::runtime) fn new(binding: Arc<Compiled>, schema: Arc<Schema>) -> Self {
+    pub(in crate::runtime) fn new(shared: &Shared, binding: Arc<Compiled>, schema: Arc<Schema>) -> Self {
         let width = binding.feature_names().count() + binding.outputs.len();
         let rows = Reservoir::new((MAX_VALUES / width.max(1)).clamp(MIN_ROWS, MAX_ROWS));
-        RowSample { binding, schema, rows, offered: 0, bytes: 0 }
+        let limit = shared.memory.load().get(&shared.me).and_then(|memory| memory.limit).unwrap_or(u64::MAX);
+        let max_bytes = MAX_BYTES.min(limit / MEMORY_PART) as usize;
+        RowSample { binding, schema, rows, offered: 0, bytes: 0, max_bytes }
     }
 
-    /// Offers the next row. Fails if the sample exceeds 256 MiB.
+    /// Offers the next row. Of long rows, the sample holds fewer. Fails if not even 1,000 fit.
     pub(in crate::runtime) fn offer(&mut self, key: Key, row: Vec<u8>) -> Result<()> {
         self.bytes += row.len();
         self.bytes -= self.rows.offer(self.offered, (key, row)).map_or(0, |(_, row)| row.len());
         self.offered += 1;
-        if self.bytes > MAX_BYTES {
-            return Err(Error::invalid(format!("the rows take more than {} MiB", MAX_BYTES >> 20))
-                .hint("use fewer rows"));
+        while self.bytes > self.max_bytes {
+            let (_, evicted) = self.rows.shrink(MIN_ROWS).ok_or_else(|| {
+                Error::invalid(format!("1,000 of the rows take more than {} MiB", self.max_bytes >> 20)).hint(
+                    "select shorter rows: a sample may take 1/16 of the node's memory limit, and 256 MiB",
+                )
+            })?;
+            self.bytes -= evicted.len();
         }
         Ok(())
     }
