@@ -2,7 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use super::{MIN_ROWS, Reference, Summary, Traffic, reference::Histogram, statistics::psi, summary::nulls};
+use super::{
+    DriftSummary, DriftTraffic, MIN_ROWS, Reference, reference::ReferenceHistogram, statistics::psi,
+    summary::nulls,
+};
 use crate::binding::{Compiled, Observation};
 use embergrid_base::{
     report::drift::{DriftBin, VariableDrift, VariableKind},
@@ -11,7 +14,7 @@ use embergrid_base::{
 
 /// The reference histograms of a binding's features and score columns.
 #[derive(Debug)]
-pub struct Baseline {
+pub struct DriftBaseline {
     rows: usize,
     variables: Vec<Variable>,
 }
@@ -22,10 +25,10 @@ struct Variable {
     name: String,
     /// Its index among the observations of a row.
     at: usize,
-    reference: Histogram,
+    reference: ReferenceHistogram,
 }
 
-impl Baseline {
+impl DriftBaseline {
     /// Selects the histograms for a binding that was compiled for `schema`; `None` if the reference has too few rows.
     pub fn new(reference: &Reference, binding: &Compiled, schema: &Schema) -> Option<Self> {
         // Several inputs may read one feature.
@@ -40,7 +43,7 @@ impl Baseline {
             Some(Variable { kind, name: name.to_owned(), at, reference: histogram?.clone() })
         });
         (reference.rows >= MIN_ROWS)
-            .then(|| Baseline { rows: reference.rows, variables: variables.collect() })
+            .then(|| DriftBaseline { rows: reference.rows, variables: variables.collect() })
     }
 
     /// The number of rows of the reference.
@@ -49,10 +52,10 @@ impl Baseline {
     }
 
     /// Counts rows that the binding has [observed](Compiled::observe), each `weight` times.
-    pub fn summarize(&self, rows: impl IntoIterator<Item = Vec<Observation>>, weight: f64) -> Summary {
+    pub fn summarize(&self, rows: impl IntoIterator<Item = Vec<Observation>>, weight: f64) -> DriftSummary {
         let counts =
             self.variables.iter().map(|variable| vec![0.0; variable.reference.bins.count()]).collect();
-        let mut summary = Summary { rows: 0.0, counts };
+        let mut summary = DriftSummary { rows: 0.0, counts };
         for row in rows {
             summary.rows += weight;
             for (variable, counts) in self.variables.iter().zip(&mut summary.counts) {
@@ -64,7 +67,7 @@ impl Baseline {
     }
 
     /// The drift of each variable. A figure that would rest on fewer than 1,000 rows is left out.
-    pub fn compare(&self, Traffic { summary, recent }: &Traffic) -> Vec<VariableDrift> {
+    pub fn compare(&self, DriftTraffic { summary, recent }: &DriftTraffic) -> Vec<VariableDrift> {
         let is_enough = |rows: f64| rows.round() >= MIN_ROWS as f64;
         let share = |count: f64, rows: f64| is_enough(rows).then(|| count / rows);
         let compare = |(at, Variable { kind, name, reference, .. }): (usize, &Variable)| {
@@ -88,7 +91,10 @@ impl Baseline {
 }
 
 /// The bins of the PSI. One that is empty on both sides is left out: with smoothing, it would measure the sizes of the samples.
-fn occupied_bins(Histogram { bins, counts: expected }: &Histogram, counts: &[f64]) -> Vec<DriftBin> {
+fn occupied_bins(
+    ReferenceHistogram { bins, counts: expected }: &ReferenceHistogram,
+    counts: &[f64],
+) -> Vec<DriftBin> {
     let all = bins.labels().into_iter().zip(bins.coarsen(expected)).zip(bins.coarsen(counts));
     let all = all.map(|((label, reference_rows), rows)| DriftBin { label, reference_rows, rows });
     all.filter(|bin| bin.reference_rows + bin.rows > 0.0).collect()

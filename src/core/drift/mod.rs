@@ -1,7 +1,7 @@
 //! PURE: data drift, the distance between the rows that a model scores and its reference data.
 //!
-//! A [`Reference`] has a histogram for each feature and each output of a model version. A [`Baseline`] selects those of one
-//! binding, and counts other rows in the same bins. The counts are a [`Summary`]. Summaries add up, over the hours that a node
+//! A [`Reference`] has a histogram for each feature and each output of a model version. A [`DriftBaseline`] selects those of one
+//! binding, and counts other rows in the same bins. The counts are a [`DriftSummary`]. Summaries add up, over the hours that a node
 //! keeps ([`Windows`]) and over the nodes.
 
 mod background;
@@ -14,8 +14,8 @@ mod summary;
 mod windows;
 
 pub use background::Background;
-pub use baseline::Baseline;
+pub use baseline::DriftBaseline;
 pub use reference::{MIN_ROWS, Reference};
 pub use reservoir::Reservoir;
-pub use summary::{NullCounts, Summary};
-pub use windows::{Traffic, Windows};
+pub use summary::{DriftSummary, NullCounts};
+pub use windows::{DriftTraffic, Windows};

@@ -23,15 +23,15 @@ pub struct Reference {
     /// Rows for explanations. A reference that is taken from a map has none.
     pub background: Option<Arc<Background>>,
     /// In the model's order.
-    pub(super) features: Vec<Histogram>,
-    outputs: Vec<(Element, Histogram)>,
+    pub(super) features: Vec<ReferenceHistogram>,
+    outputs: Vec<(Element, ReferenceHistogram)>,
 }
 
 /// The output, the index in it, and whether the score is its complement.
 type Element = (usize, usize, bool);
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Histogram {
+pub(super) struct ReferenceHistogram {
     pub(super) bins: Bins,
     pub(super) counts: Vec<f64>,
 }
@@ -53,7 +53,7 @@ impl Reference {
             let bins = Bins::fit(values.clone());
             let mut counts = vec![0.0; bins.count()];
             values.for_each(|value| counts[bins.index(value)] += 1.0);
-            Histogram { bins, counts }
+            ReferenceHistogram { bins, counts }
         };
         let features = binding.feature_names().count();
         Reference {
@@ -65,7 +65,7 @@ impl Reference {
     }
 
     /// The histogram of a score.
-    pub(super) fn output(&self, plan: &OutputPlan) -> Option<&Histogram> {
+    pub(super) fn output(&self, plan: &OutputPlan) -> Option<&ReferenceHistogram> {
         self.outputs.iter().find(|(of, _)| *of == element(plan)).map(|(_, histogram)| histogram)
     }
 }

@@ -4,15 +4,15 @@ use serde::{Deserialize, Serialize};
 
 use super::bins::NULL;
 
-/// Rows, counted in the bins of a [`Baseline`](super::Baseline).
+/// Rows, counted in the bins of a [`DriftBaseline`](super::DriftBaseline).
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Summary {
+pub struct DriftSummary {
     pub(super) rows: f64,
     /// By variable and bin; may be empty without rows.
     pub(super) counts: Vec<Vec<f64>>,
 }
 
-/// The nulls of a [`Summary`].
+/// The nulls of a [`DriftSummary`].
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct NullCounts {
     pub(super) rows: f64,
@@ -20,13 +20,13 @@ pub struct NullCounts {
     pub(super) nulls: Vec<f64>,
 }
 
-impl Summary {
+impl DriftSummary {
     /// The number of rows.
     pub fn rows(&self) -> u64 {
         self.rows.round() as u64
     }
 
-    pub(super) fn merge(&mut self, other: &Summary) {
+    pub(super) fn merge(&mut self, other: &DriftSummary) {
         self.rows += other.rows;
         self.counts.resize(self.counts.len().max(other.counts.len()), Vec::new());
         self.counts.iter_mut().zip(&other.counts).for_each(|(sums, counts)| add(sums, counts));

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{MIN_ROWS, NullCounts, Summary};
+use super::{DriftSummary, MIN_ROWS, NullCounts};
 
 const HOUR_US: u64 = 3_600_000_000;
 const HOURS: u64 = 24;
@@ -16,32 +16,32 @@ const SLICE_US: u64 = 10_000_000;
 #[derive(Debug, Default)]
 pub struct Windows {
     /// By the number of the hour.
-    hours: BTreeMap<u64, Summary>,
+    hours: BTreeMap<u64, DriftSummary>,
     /// By the number of the slice: the newest two, and before them as many as it takes to reach [`MIN_ROWS`].
     slices: BTreeMap<u64, NullCounts>,
 }
 
 /// The sums of the [`Windows`] of one or more nodes.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Traffic {
+pub struct DriftTraffic {
     /// The current hour and the 23 before it.
-    pub summary: Summary,
+    pub summary: DriftSummary,
     /// The last 10 to 20 seconds, extended to 1,000 rows on each node, but to no more than an hour.
     pub recent: NullCounts,
 }
 
 impl Windows {
     /// Adds rows that were just scored.
-    pub fn add(&mut self, now_us: u64, summary: &Summary) {
+    pub fn add(&mut self, now_us: u64, summary: &DriftSummary) {
         self.hours.entry(now_us / HOUR_US).or_default().merge(summary);
         self.slices.entry(now_us / SLICE_US).or_default().merge(&summary.nulls());
         self.expire(now_us);
     }
 
     /// Sums both windows.
-    pub fn traffic(&mut self, now_us: u64) -> Traffic {
+    pub fn traffic(&mut self, now_us: u64) -> DriftTraffic {
         self.expire(now_us);
-        let mut traffic = Traffic::default();
+        let mut traffic = DriftTraffic::default();
         self.hours.values().for_each(|hour| traffic.summary.merge(hour));
         self.slices.values().for_each(|slice| traffic.recent.merge(slice));
         traffic
@@ -58,9 +58,9 @@ impl Windows {
     }
 }
 
-impl Traffic {
+impl DriftTraffic {
     /// Adds the traffic of another node.
-    pub fn merge(&mut self, other: &Traffic) {
+    pub fn merge(&mut self, other: &DriftTraffic) {
         self.summary.merge(&other.summary);
         self.recent.merge(&other.recent);
     }
@@ -72,8 +72,8 @@ mod tests {
 
     const SECOND_US: u64 = 1_000_000;
 
-    fn rows(nulls: f64, values: f64) -> Summary {
-        Summary { rows: nulls + values, counts: vec![vec![nulls, values]] }
+    fn rows(nulls: f64, values: f64) -> DriftSummary {
+        DriftSummary { rows: nulls + values, counts: vec![vec![nulls, values]] }
     }
 
     #[test]
@@ -89,7 +89,7 @@ mod tests {
         let mut windows = Windows::default();
         (0..2 * 3_600).for_each(|second| windows.add(second * SECOND_US, &rows(0.0, 1.0)));
         let counted = [2, 3, 23, 24, 25].map(|hour| {
-            let Traffic { summary, recent } = windows.traffic(hour * HOUR_US);
+            let DriftTraffic { summary, recent } = windows.traffic(hour * HOUR_US);
             (summary.rows(), recent.rows)
         });
         assert_eq!(counted, [(7_200, 1_000.0), (7_200, 0.0), (7_200, 0.0), (3_600, 0.0), (0, 0.0)]);

@@ -13,7 +13,7 @@ use embergrid_base::{
     report::drift::DriftReport,
     types::{Digest, Error, Result},
 };
-use embergrid_core::drift::Traffic;
+use embergrid_core::drift::DriftTraffic;
 use embergrid_net::{Call, Lane, Net};
 
 /// The timeout for another node.
@@ -29,7 +29,7 @@ struct GetTraffic {
 impl Call for GetTraffic {
     const NAME: &'static str = "drift.traffic";
     const LANE: Lane = Lane::Bulk;
-    type Answer = Traffic;
+    type Answer = DriftTraffic;
 }
 
 impl Grid {
@@ -40,7 +40,7 @@ impl Grid {
     pub async fn live_drift(&self, subject: &DriftSubject) -> Result<DriftReport> {
         let baseline = subject.baseline(&self.inner.shared.models)?;
         let request = GetTraffic { monitor: monitor_id(&subject.binding), reference: subject.reference };
-        let (mut traffic, mut warnings) = (Traffic::default(), Vec::new());
+        let (mut traffic, mut warnings) = (DriftTraffic::default(), Vec::new());
         for (node, answer) in self.call_members(&request, TIMEOUT, self.traffic(request)).await {
             match answer {
                 Ok(other) => traffic.merge(&other),
@@ -52,7 +52,7 @@ impl Grid {
         Ok(subject.report(&baseline, &traffic, warnings))
     }
 
-    async fn traffic(&self, GetTraffic { monitor, reference }: GetTraffic) -> Result<Traffic> {
+    async fn traffic(&self, GetTraffic { monitor, reference }: GetTraffic) -> Result<DriftTraffic> {
         let shared = self.inner.shared.clone();
         tokio::task::spawn_blocking(move || shared.drift.traffic(&shared, monitor, reference))
             .await

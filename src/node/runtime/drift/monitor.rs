@@ -24,7 +24,7 @@ use embergrid_base::{
 use embergrid_core::{
     binding::{Compiled, Observation, Scores},
     catalog::Catalog,
-    drift::{Reservoir, Traffic, Windows},
+    drift::{DriftTraffic, Reservoir, Windows},
     partition::{ScoreTask, View},
 };
 
@@ -127,10 +127,10 @@ impl Monitors {
         shared: &Shared,
         id: MonitorId,
         reference: Option<Digest>,
-    ) -> Result<Traffic> {
+    ) -> Result<DriftTraffic> {
         match self.0.load().get(&id).filter(|monitor| monitor.subject.reference == reference) {
             Some(monitor) => Ok(monitor.end_period(shared)?.traffic(shared.clock.mono_us())),
-            None => Ok(Traffic::default()),
+            None => Ok(DriftTraffic::default()),
         }
     }
 }

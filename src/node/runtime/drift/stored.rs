@@ -19,7 +19,7 @@ use embergrid_base::{
 use embergrid_core::{
     binding::Compiled,
     catalog::Command,
-    drift::{Reference, Traffic},
+    drift::{DriftTraffic, Reference},
     store::Record,
 };
 
@@ -38,7 +38,8 @@ impl Grid {
         let (subject, rows) = (subject.clone(), sample.offered());
         let compare = move |Scored { observations, .. }| {
             let weight = rows as f64 / observations.len().max(1) as f64;
-            let traffic = Traffic { summary: baseline.summarize(observations, weight), ..Traffic::default() };
+            let traffic =
+                DriftTraffic { summary: baseline.summarize(observations, weight), ..DriftTraffic::default() };
             Ok(subject.report(&baseline, &traffic, Vec::new()))
         };
         self.score_sample(sample, turn, compare).await

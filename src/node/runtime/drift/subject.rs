@@ -11,7 +11,7 @@ use embergrid_base::{
 use embergrid_core::{
     binding::Compiled,
     catalog::Catalog,
-    drift::{Baseline, MIN_ROWS, Traffic},
+    drift::{DriftBaseline, DriftTraffic, MIN_ROWS},
     partition::MapView,
 };
 
@@ -51,9 +51,9 @@ impl DriftSubject {
     }
 
     /// Fails with `conflict` without a reference of enough rows, and with `unavailable` while that is not loaded.
-    pub(super) fn baseline(&self, models: &Models) -> Result<Baseline> {
+    pub(super) fn baseline(&self, models: &Models) -> Result<DriftBaseline> {
         let reference = self.reference.map(|digest| models.reference(digest)).transpose()?;
-        let baseline = reference.as_ref().and_then(|it| Baseline::new(it, &self.binding, &self.schema));
+        let baseline = reference.as_ref().and_then(|it| DriftBaseline::new(it, &self.binding, &self.schema));
         baseline.ok_or_else(|| {
             let (model, rows) = (self.model(), reference.map_or(0, |reference| reference.rows));
             let flag = if self.is_candidate { " --candidate" } else { "" };
@@ -66,8 +66,8 @@ impl DriftSubject {
 
     pub(super) fn report(
         &self,
-        baseline: &Baseline,
-        traffic: &Traffic,
+        baseline: &DriftBaseline,
+        traffic: &DriftTraffic,
         mut warnings: Vec<String>,
     ) -> DriftReport {
         let rows = traffic.summary.rows();
