@@ -32,6 +32,8 @@ class AsyncBinding:
     async def history(self) -> pd.DataFrame:
         """See `Binding.history`."""
         revisions = pd.DataFrame((await self._call(lambda binding: binding.history()))["revisions"])
+        # pandas elides the columns in the middle.
+        revisions["event"] = revisions.pop("event")
         return revisions.assign(at=pd.to_datetime(revisions["at"], format="ISO8601")).set_index("revision")
 
     async def shadow(self, model: str | None = None, *, file: BindingFile | None = None) -> Applied:

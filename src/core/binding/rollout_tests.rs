@@ -276,3 +276,12 @@ fn each_guard_rolls_back_without_waiting_and_for_good() {
         }
     }
 }
+
+#[test]
+fn only_a_rollback_is_reported_as_one() {
+    let mut cluster = Cluster::after([shadow("cancer@2")]);
+    assert!(!cluster.act(PROMOTE).contains("rolled back"));
+    assert!(cluster.act(RolloutAction::Rollback).contains("revision 2 is rolled back"));
+    assert!(!cluster.run(&apply(BINDING)).contains("rolled back"));
+    assert!(!cluster.run(&deploy(3, "champion")).contains("rolled back"));
+}

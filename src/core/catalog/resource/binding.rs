@@ -95,6 +95,12 @@ impl Kind for BindingSpec {
         }
         let Binding { name, spec: BindingSpec { map, model, .. }, model_version, .. } = after;
         let mut changes = Vec::new();
+        if let Some(before) = before.filter(|before| before.map == after.map && after.previous.is_none()) {
+            changes.push(format!(
+                "revision {} is rolled back: the one before it serves again, as revision {}",
+                before.revision, after.revision
+            ));
+        }
         if let Some((model, version)) = model.as_ref().zip(*model_version) {
             changes.push(format!("it scores `{map}` with `{model}`, version {version}"));
         }

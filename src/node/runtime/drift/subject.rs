@@ -32,7 +32,7 @@ impl DriftSubject {
             _ if !is_candidate => map,
             Some(candidate) => &*candidate.view,
             None => {
-                return Err(Error::not_found(format!("the binding `{name}` has no candidate"))
+                return Err(Error::conflict(format!("the binding `{name}` has no candidate"))
                     .hint("ask for its stable revision"));
             }
         };
