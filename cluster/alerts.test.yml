@@ -313,7 +313,7 @@ tests:
       - eval_time: 17m
         alertname: EmbergridDrift
         exp_alerts:
-          - exp_labels: { job: grid, binding: fraud, kind: feature, name: amount, severity: warning }
+          - exp_labels: { job: grid, binding: fraud, role: stable, kind: feature, name: amount, severity: warning }
             exp_annotations:
               summary: the feature amount of fraud has drifted
               description: Its PSI over 24 hours is above 0.25. `embergrid binding drift` compares it with the reference.
@@ -330,7 +330,7 @@ tests:
       - eval_time: 4m
         alertname: EmbergridNulls
         exp_alerts:
-          - exp_labels: { job: grid, binding: fraud, kind: feature, name: amount, severity: warning }
+          - exp_labels: { job: grid, binding: fraud, role: stable, kind: feature, name: amount, severity: warning }
             exp_annotations:
               summary: the feature amount of fraud has turned null
               description: Its share of nulls is more than 10 points above that of the reference. Check the writers of its columns.

@@ -177,7 +177,7 @@ groups:
 
       # Without `instance`, these two go on when the control leader changes.
       - alert: EmbergridDrift
-        expr: max by (job, binding, kind, name) (embergrid_drift_psi) > 0.25
+        expr: max by (job, binding, role, kind, name) (embergrid_drift_psi) > 0.25
         for: 15m
         labels: { severity: warning }
         annotations:
@@ -185,7 +185,7 @@ groups:
           description: Its PSI over 24 hours is above 0.25. `embergrid binding drift` compares it with the reference.
 
       - alert: EmbergridNulls
-        expr: max by (job, binding, kind, name) (embergrid_null_ratio - embergrid_reference_null_ratio) > 0.1
+        expr: max by (job, binding, role, kind, name) (embergrid_null_ratio - embergrid_reference_null_ratio) > 0.1
         for: 1m
         labels: { severity: warning }
         annotations:
