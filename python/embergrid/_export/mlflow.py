@@ -76,4 +76,6 @@ def _pin(mlflow: Any, uri: str) -> tuple[str, str | None]:
 
 def _without_credentials(uri: str) -> str:
     parts = urlsplit(uri)
-    return parts._replace(netloc=parts.netloc.rpartition("@")[2], query="").geturl() if parts.netloc else uri
+    # Azure puts the container where other schemes have the user.
+    netloc = parts.netloc if parts.scheme in ("abfss", "wasbs") else parts.netloc.rpartition("@")[2]
+    return parts._replace(netloc=netloc, query="").geturl() if parts.netloc else uri
