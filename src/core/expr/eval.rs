@@ -9,7 +9,7 @@ use super::{
     value::Value,
 };
 use embergrid_base::{
-    row::MAX_ROW_BYTES,
+    row::{MAX_ROW_BYTES, Scalar},
     types::{Error, KeyRef, Timestamp, WrongUnit, shown_name},
 };
 
@@ -57,6 +57,8 @@ impl Fault {
 }
 
 type Result<'v> = std::result::Result<Value<'v>, Fault>;
+/// The result of a condition; `None` is null.
+pub(super) type Truth = std::result::Result<Option<bool>, Fault>;
 
 /// The value of `node` for `source`.
 pub(super) fn eval<'v>(node: &'v Node, source: &Source<'v>) -> Result<'v> {
@@ -80,17 +82,11 @@ pub(super) fn eval<'v>(node: &'v Node, source: &Source<'v>) -> Result<'v> {
             Stored::Row(_) => Value::Null,
             Stored::Plain(bytes) => Value::Bytes(bytes.into()),
         }),
-        Node::Not(of) => Ok(truth(&eval(of, source)?).map_or(Value::Null, |truth| Value::Bool(!truth))),
-        Node::And(of) => junction(of, source, false),
-        Node::Or(of) => junction(of, source, true),
+        Node::Not(_) | Node::And(_) | Node::Or(_) | Node::Compare { .. } => {
+            Ok(test(node, source)?.map_or(Value::Null, Value::Bool))
+        }
         Node::IsNull { of, negated } => Ok(Value::Bool(is_missing(&eval(of, source)?) != *negated)),
-        Node::Is { of, value, negated } => {
-            Ok(Value::Bool((truth(&eval(of, source)?) == Some(*value)) != *negated))
-        }
-        Node::Compare { op, left, right } => {
-            let (left, right) = (eval(left, source)?, eval(right, source)?);
-            Ok(compared(*op, &left, &right, source)?.map_or(Value::Null, Value::Bool))
-        }
+        Node::Is { of, value, negated } => Ok(Value::Bool((test(of, source)? == Some(*value)) != *negated)),
         Node::In { of, list, negated } => contained(of, list, *negated, source),
         Node::Between { of, bounds, negated } => {
             let within = between(&eval(of, source)?, bounds, source)?;
@@ -116,7 +112,7 @@ pub(super) fn eval<'v>(node: &'v Node, source: &Source<'v>) -> Result<'v> {
         },
         Node::Case { branches, otherwise } => {
             for (condition, result) in branches {
-                if truth(&eval(condition, source)?) == Some(true) {
+                if test(condition, source)? == Some(true) {
                     return eval(result, source);
                 }
             }
@@ -154,24 +150,47 @@ pub(super) fn eval<'v>(node: &'v Node, source: &Source<'v>) -> Result<'v> {
     }
 }
 
-fn truth(value: &Value<'_>) -> Option<bool> {
-    match value {
-        Value::Bool(value) => Some(*value),
+/// The value of a condition. Logic and comparisons make no [`Value`] on the way.
+pub(super) fn test(node: &Node, source: &Source<'_>) -> Truth {
+    match node {
+        Node::Not(of) => Ok(test(of, source)?.map(|truth| !truth)),
+        Node::And(of) => junction(of, source, false),
+        Node::Or(of) => junction(of, source, true),
+        Node::Compare { op, left, right } => match threshold_order(left, right, source) {
+            Some(order) => Ok(Some(op.holds(Some(order)))),
+            None => compared(*op, &eval(left, source)?, &eval(right, source)?, source),
+        },
+        _ => Ok(if let Value::Bool(truth) = eval(node, source)? { Some(truth) } else { None }),
+    }
+}
+
+/// Fast path for a numeric column against a constant, the usual comparison of rules and filters. `None` for anything else, null
+/// and NaN.
+fn threshold_order(left: &Node, right: &Node, source: &Source<'_>) -> Option<Ordering> {
+    let (Node::Column(at), Node::Constant(limit @ (Value::Int(_) | Value::Float(_))), Stored::Row(row)) =
+        (left, right, &source.value)
+    else {
+        return None;
+    };
+    match (row.value(*at), limit) {
+        (Scalar::F32(number), _) => f64::from(number).partial_cmp(&limit.as_f64()?),
+        (Scalar::F64(number), _) => number.partial_cmp(&limit.as_f64()?),
+        (Scalar::I64(number), Value::Int(limit)) => Some(number.cmp(limit)),
         _ => None,
     }
 }
 
 /// `AND` (decided by the first false) or `OR` (decided by the first true).
-fn junction<'v>(of: &'v [Node], source: &Source<'v>, decisive: bool) -> Result<'v> {
+fn junction(of: &[Node], source: &Source<'_>, decisive: bool) -> Truth {
     let mut known = true;
     for node in of {
-        match truth(&eval(node, source)?) {
-            Some(truth) if truth == decisive => return Ok(Value::Bool(decisive)),
+        match test(node, source)? {
+            Some(truth) if truth == decisive => return Ok(Some(decisive)),
             Some(_) => {}
             None => known = false,
         }
     }
-    Ok(if known { Value::Bool(!decisive) } else { Value::Null })
+    Ok(known.then_some(!decisive))
 }
 
 fn contained<'v>(of: &'v Node, list: &'v [Comparand], negated: bool, source: &Source<'v>) -> Result<'v> {
@@ -188,11 +207,7 @@ fn contained<'v>(of: &'v Node, list: &'v [Comparand], negated: bool, source: &So
 }
 
 /// `value >= low AND value <= high`, in three-valued logic. The upper bound is not looked at where the lower one decides.
-fn between(
-    value: &Value<'_>,
-    [low, high]: &[Comparand; 2],
-    source: &Source<'_>,
-) -> std::result::Result<Option<bool>, Fault> {
+fn between(value: &Value<'_>, [low, high]: &[Comparand; 2], source: &Source<'_>) -> Truth {
     let above = low.compared(Comparison::GreaterOrEqual, value, source)?;
     if above == Some(false) {
         return Ok(above);
@@ -203,12 +218,7 @@ fn between(
 
 impl Comparand {
     /// `operand op self`; `None` if either is null.
-    fn compared(
-        &self,
-        op: Comparison,
-        operand: &Value<'_>,
-        source: &Source<'_>,
-    ) -> std::result::Result<Option<bool>, Fault> {
+    fn compared(&self, op: Comparison, operand: &Value<'_>, source: &Source<'_>) -> Truth {
         let operand = self.literal.as_deref().unwrap_or(operand);
         compared(op, operand, &eval(&self.node, source)?, source)
     }
@@ -252,24 +262,24 @@ fn extreme<'v>(of: &'v [Node], greatest: bool, source: &Source<'v>) -> Result<'v
 }
 
 /// `None` if either is null; NaN is neither equal to nor less nor greater than anything.
-fn compared(
-    op: Comparison,
-    left: &Value<'_>,
-    right: &Value<'_>,
-    source: &Source<'_>,
-) -> std::result::Result<Option<bool>, Fault> {
+fn compared(op: Comparison, left: &Value<'_>, right: &Value<'_>, source: &Source<'_>) -> Truth {
     if *left == Value::Null || *right == Value::Null {
         return Ok(None);
     }
-    let order = order(left, right, source)?;
-    Ok(Some(match op {
-        Comparison::Equal => order == Some(Ordering::Equal),
-        Comparison::NotEqual => order != Some(Ordering::Equal),
-        Comparison::Less => order == Some(Ordering::Less),
-        Comparison::LessOrEqual => order.is_some_and(Ordering::is_le),
-        Comparison::Greater => order == Some(Ordering::Greater),
-        Comparison::GreaterOrEqual => order.is_some_and(Ordering::is_ge),
-    }))
+    Ok(Some(op.holds(order(left, right, source)?)))
+}
+
+impl Comparison {
+    fn holds(self, order: Option<Ordering>) -> bool {
+        match self {
+            Comparison::Equal => order == Some(Ordering::Equal),
+            Comparison::NotEqual => order != Some(Ordering::Equal),
+            Comparison::Less => order == Some(Ordering::Less),
+            Comparison::LessOrEqual => order.is_some_and(Ordering::is_le),
+            Comparison::Greater => order == Some(Ordering::Greater),
+            Comparison::GreaterOrEqual => order.is_some_and(Ordering::is_ge),
+        }
+    }
 }
 
 /// The compiler admits only pairs that have an order, NaN apart.

@@ -80,14 +80,15 @@ impl Expr {
 
     /// Its value. Integer overflow, integer division by zero and a failed cast are errors.
     pub fn eval<'v>(&'v self, source: &Source<'v>) -> Result<Value<'v>> {
-        self.evaluate(source).map_err(|fault| fault.explain(&self.text))
+        self.admit(source).and_then(|node| eval(node, source)).map_err(|fault| fault.explain(&self.text))
     }
 
     pub(super) fn value_type(&self) -> Type {
         self.value_type
     }
 
-    pub(super) fn evaluate<'v>(&'v self, source: &Source<'v>) -> std::result::Result<Value<'v>, Fault> {
+    /// Checks the schema of a row, and spends the steps of one evaluation. Returns the tree to evaluate.
+    pub(super) fn admit(&self, source: &Source<'_>) -> std::result::Result<&Node, Fault> {
         let schema = match source.value {
             Stored::Row(row) => Some(row.schema().id()),
             Stored::Plain(_) => None,
@@ -96,6 +97,6 @@ impl Expr {
             return Err(Fault::Schema);
         }
         source.spend(self.steps)?;
-        eval(&self.node, source)
+        Ok(&self.node)
     }
 }

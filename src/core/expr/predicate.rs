@@ -2,8 +2,8 @@
 
 use super::{
     Expr, Scope, Source,
-    eval::Fault,
-    value::{Type, Value},
+    eval::{Fault, Truth, test},
+    value::Type,
 };
 use embergrid_base::types::{Error, Result, shown_name};
 
@@ -37,15 +37,19 @@ impl Predicate {
     /// # Errors
     /// Those of [`Expr::eval`].
     pub fn test(&self, source: &Source<'_>) -> Result<Option<bool>> {
-        self.0.eval(source).map(|value| if let Value::Bool(value) = value { Some(value) } else { None })
+        self.truth(source).map_err(|fault| fault.explain(self.text()))
     }
 
     /// Whether it is true. What is unknown (null) or an error, such as a division by zero, is not. A condition that exhausts the
     /// step budget is refused: other rows would take as long.
     pub fn matches(&self, source: &Source<'_>) -> Result<bool> {
-        match self.0.evaluate(source) {
+        match self.truth(source) {
             Err(Fault::Steps) => Err(Fault::Steps.explain(self.text())),
-            value => Ok(matches!(value, Ok(Value::Bool(true)))),
+            truth => Ok(truth == Ok(Some(true))),
         }
+    }
+
+    fn truth(&self, source: &Source<'_>) -> Truth {
+        test(self.0.admit(source)?, source)
     }
 }

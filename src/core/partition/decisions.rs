@@ -68,15 +68,16 @@ impl MapView {
         known_series: usize,
     ) -> SmallVec<[Decided; 1]> {
         let missing = LazyCell::new(|| self.missing_columns(row, known_series));
+        let is_missing = |column| is_nan(row, column) || missing.contains(&column);
         let decide = |decider: &Arc<Decider>| {
             let steps = StepBudget::for_row();
-            let index = decider.decide(&Source::row(row, key, &steps), |column| missing.contains(&column));
+            let index = decider.decide(&Source::row(row, key, &steps), is_missing);
             Decided { decider: decider.clone(), index }
         };
         deciders.map(decide).collect()
     }
 
-    /// The columns that are NaN, or null because their values could not be had.
+    /// The columns that are null because their values could not be had.
     fn missing_columns(&self, row: RowRef<'_>, known_series: usize) -> Vec<usize> {
         let scores = self.deciders.iter().flat_map(|decider| decider.scores.iter().copied());
         let rolling =
@@ -84,10 +85,10 @@ impl MapView {
         let context = self.enricher.iter().flat_map(|enricher| unread_context(enricher, row));
         let mut missing: Vec<usize> =
             scores.chain(rolling).chain(context).filter(|column| row.is_null(*column)).collect();
-        let nans = row.values().enumerate().filter(|(_, value)| value.as_f64().is_some_and(f64::is_nan));
-        missing.extend(nans.map(|(column, _)| column));
         for (column, expression) in self.enricher.iter().flat_map(|enricher| enricher.computed.iter()) {
-            if row.is_null(column) && expression.columns().any(|source| missing.contains(&source)) {
+            if row.is_null(column)
+                && expression.columns().any(|source| is_nan(row, source) || missing.contains(&source))
+            {
                 missing.push(column);
             }
         }
@@ -105,6 +106,10 @@ impl MapView {
 }
 
 type Values<'a> = SmallVec<[(usize, Scalar<'a>); 2]>;
+
+fn is_nan(row: RowRef<'_>, column: usize) -> bool {
+    row.f64(column).is_some_and(f64::is_nan)
+}
 
 /// The columns of the sections that a row has missed, and of the windows that await a backfill. A row without a status has
 /// read no section.
