@@ -11,8 +11,8 @@ use embergrid_base::{
 };
 
 const MAP: &str = "[map.screening]
-key = { name = 'id', type = 'i64' }
-columns = [{ name = 'radius', type = 'f64' }, { name = 'ward', type = 'str' }, { name = 'ill', type = 'bool', nullable = true, label = true }]
+key = { name = 'id', type = 'i64', affinity = 'patient' }
+columns = [{ name = 'patient', type = 'i64' }, { name = 'radius', type = 'f64' }, { name = 'ward', type = 'str' }, { name = 'ill', type = 'bool', nullable = true, label = true }]
 scores = [{ name = 'risk', type = 'f32' }, { name = 'other', type = 'f32' }, { name = 'decision', type = 'str' }]";
 const BINDING: &str = "[binding.screen]
 map = 'screening'
@@ -284,4 +284,10 @@ fn only_a_rollback_is_reported_as_one() {
     assert!(cluster.act(RolloutAction::Rollback).contains("revision 2 is rolled back"));
     assert!(!cluster.run(&apply(BINDING)).contains("rolled back"));
     assert!(!cluster.run(&deploy(3, "champion")).contains("rolled back"));
+}
+
+#[test]
+fn a_canary_may_name_its_default_entity() {
+    let mut cluster = Cluster::after([shadow("cancer@2"), canary(5.0, None)]);
+    assert!(cluster.act(canary(9.0, Some("patient"))).contains("canary for 9 %"));
 }

@@ -96,7 +96,9 @@ impl Rollout<'_> {
     /// Sets the percent by hand, which ends a guarded rollout.
     fn canary(&mut self, percent: Percent, by: Option<String>) -> Result<()> {
         let candidate = self.candidate()?;
-        let by = by.or_else(|| candidate.by.clone());
+        let schema = self.catalog.map(&self.stable.spec.map)?.schema();
+        let default = schema.and_then(|schema| Some(&schema.columns()[schema.affinity()?].name));
+        let by = by.or_else(|| candidate.by.clone()).filter(|by| Some(by) != default);
         if by != candidate.by && candidate.percent.min(percent) > Percent::ZERO {
             return Err(Error::conflict("another column would move entities between the revisions")
                 .hint("leave the column out, or set the percent to 0 first"));
