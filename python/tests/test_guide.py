@@ -25,6 +25,7 @@ def own_address():
             node.kill()
 
 
+@pytest.mark.long
 def test_the_production_guide_runs_as_written(own_address, tmp_path, monkeypatch):
     monkeypatch.setenv("PATH", str(Path(os.environ["EMBERGRID_BINARY"]).resolve().parent), prepend=os.pathsep)
     monkeypatch.setenv("EMBERGRID_ADDR", own_address)
