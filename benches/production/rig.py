@@ -1,10 +1,11 @@
 """The node and the rows of these benches."""
 
+import ctypes
 import json
 import os
 import subprocess
+import time
 from contextlib import contextmanager
-from pathlib import Path
 
 import embergrid
 import numpy as np
@@ -27,13 +28,11 @@ def started():
     """Yields a client of a node without a disk, and a function that gives the node's processor time in seconds."""
     command = [BINARY, "--json", "node", "--listen", "127.0.0.1:0", "--peer-listen", "127.0.0.1:0"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as node:
-
-        def node_seconds():
-            user, system = Path(f"/proc/{node.pid}/stat").read_text().rpartition(")")[2].split()[11:13]
-            return (int(user) + int(system)) / os.sysconf("SC_CLK_TCK")
-
         try:
+            clock = ctypes.c_int()
+            if error := ctypes.CDLL(None).clock_getcpuclockid(node.pid, ctypes.byref(clock)):
+                raise OSError(error, os.strerror(error))
             with embergrid.connect(json.loads(node.stdout.readline())["addr"], timeout=120) as grid:
-                yield grid, node_seconds
+                yield grid, lambda: time.clock_gettime(clock.value)
         finally:
             node.kill()

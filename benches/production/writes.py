@@ -2,11 +2,13 @@
 
     EMBERGRID_BINARY=target/release/embergrid python benches/production/writes.py [ROWS [ROUNDS]]
 
-One node without a disk has a map for each variant. They take turns, and the medians of the rounds are printed. Speeds are by the
-node's processor time at full load; p99 is that of single writes at a fixed rate. It needs Linux.
+One node without a disk has a map for each variant. They take short turns, and each ratio is the median over the rounds of the ratio
+within a round. Speeds are by the node's processor time at full load; p99 is that of single writes at a fixed rate. The variant
+`plain_again` shows the noise. It needs Linux.
 """
 
 import json
+import random
 import subprocess
 import sys
 import tempfile
@@ -21,6 +23,7 @@ DECISION = {"column": "decision", "rule_column": "rule", "rules": RULES, "otherw
 #: By map: the changes of its binding, and those of its candidate. Almost every row passes all 20 rules.
 VARIANTS = {
     "plain": ({}, None),
+    "plain_again": ({}, None),
     "rules": ({"decision": DECISION}, None),
     "drift": ({"model": "watched@1"}, None),
     "shadow": ({}, {}),
@@ -28,6 +31,8 @@ VARIANTS = {
     "failing_shadow": ({}, {"features": {"x0": "1 / (__key - __key)"}}),
 }
 RATE = 5_000
+WARM_UP_ROUNDS = 3
+LATENCY_ROUNDS = 5
 
 
 def define(grid, x, y):
@@ -49,39 +54,59 @@ def define(grid, x, y):
             grid.binding(name).shadow(file=spec | candidate)
 
 
+def compare(title, names, rounds, cost, is_speed):
+    """Prints the median cost of each name, and its ratio to the first. Each round has another order."""
+    shuffled = ({name: cost(name) for name in random.sample(list(names), len(names))} for _ in range(rounds))
+    costs = np.array([[by_name[name] for name in names] for by_name in shuffled])
+    ratios = costs[:, :1] / costs if is_speed else costs / costs[:, :1]
+    print(f"\n| | {title} | {'speed' if is_speed else 'ratio'} | its quartiles |\n|---|---|---|---|")
+    for name, median, low, ratio, high in zip(names, np.median(costs, 0), *np.quantile(ratios, [0.25, 0.5, 0.75], 0)):
+        print(f"| {name} | {median:,.2f} | {ratio:.2f}x | {low:.2f} to {high:.2f} |", flush=True)
+
+
 def measure(grid, node_seconds, file, rows, rounds):
+    compared = {}
+
     def run(*arguments):
         """The node's processor time for a command, and the last line of its output."""
         start = node_seconds()
         output = subprocess.check_output([BINARY, "--json", "--addr", grid.address, *map(str, arguments)])
         return node_seconds() - start, json.loads(output.splitlines()[-1])
 
-    def write(name):
-        bench = ["bench", "score", "--map", name, "--rows", file, "--key", "id", "--requests"]
-        seconds, full = run(*bench, 5 * rows, "--batch", 64)
-        _, paced = run(*bench, 2 * RATE, "--rate", RATE)
-        assert full["errors"] == paced["errors"] == 0
+    def write(name, *load):
+        seconds, report = run("bench", "score", "--map", name, "--rows", file, "--key", "id", "--requests", *load)
+        assert report["errors"] == 0
         # A shadow's backlog must not be charged to the next variant.
         if VARIANTS[name][1] is not None:
             binding = grid.binding(name)
+            counts = run("binding", "compare", name)[1]
+            compared.setdefault(name, []).append(counts["compared"] / counts["rows"])
             binding.rollback()
             binding.shadow(file=binding.history().spec.iloc[-1])
-        return seconds * 1e6 / (5 * rows), paced["p99_us"]
+        return seconds, report["p99_us"]
 
-    medians = np.median([[write(name) for name in VARIANTS] for _ in range(rounds)], axis=0)
-    print("| variant | us a write | speed | p99, us | ratio |\n|---|---|---|---|---|")
-    for name, (cost, p99) in zip(VARIANTS, medians):
-        print(f"| {name} | {cost:.2f} | {medians[0, 0] / cost:.2f}x | {p99:,.0f} | {p99 / medians[0, 1]:.2f}x |")
+    def print_compared():
+        print("\nrows compared:", ", ".join(f"{name} {np.median(shares):.1%}" for name, shares in compared.items()))
+        compared.clear()
+
+    def write_us(name):
+        return write(name, 2 * rows, "--batch", 64)[0] * 1e6 / (2 * rows)
+
+    # Until the partitions' logs are full, a write takes fresh pages and frees none.
+    for name in list(VARIANTS) * WARM_UP_ROUNDS:
+        write_us(name)
+    compare("us a write", VARIANTS, rounds, write_us, is_speed=True)
+    print_compared()
+    compare("p99, us", VARIANTS, LATENCY_ROUNDS, lambda name: write(name, 2 * RATE, "--rate", RATE)[1], is_speed=False)
+    print_compared()
 
     backtest = ["binding", "backtest", "shadow"]
     scans = {"job score": ["job", "score", "plain", "--binding", "plain"], "backtest": backtest}
     scans["backtest with labels"] = [*backtest, "--label", "x0 > 1"]
-    costs = np.median([[run(*scan)[0] for scan in scans.values()] for _ in range(rounds)], axis=0)
-    for name, cost in zip(scans, costs):
-        print(f"| {name} | {cost * 1e6 / rows:.2f} | {costs[0] / cost:.2f}x | | |")
+    compare("us a row", scans, rounds, lambda name: run(*scans[name])[0] * 1e6 / rows, is_speed=True)
 
 
-def main(rows=100_000, rounds=5):
+def main(rows=40_000, rounds=15):
     x, y = table(rows, 0)
     with started() as (grid, node_seconds), tempfile.TemporaryDirectory() as directory:
         define(grid, x, y)
