@@ -73,7 +73,7 @@ impl<'a> RowRef<'a> {
     /// Column `i` as numpy's `astype(float64)` casts it; see [`Scalar::as_f64`]. `None` if it is null or no number.
     #[inline]
     pub fn f64(&self, i: usize) -> Option<f64> {
-        match self.double(i) {
+        match self.float(i) {
             Some(number) => Some(number),
             None => self.read(i)?.as_f64(),
         }
@@ -82,20 +82,23 @@ impl<'a> RowRef<'a> {
     /// Column `i` as numpy's `astype(float32)` casts it; see [`Scalar::as_f32`]. `None` if it is null or no number.
     #[inline]
     pub fn f32(&self, i: usize) -> Option<f32> {
-        match self.double(i) {
+        match self.float(i) {
             Some(number) => Some(number as f32),
             None => self.read(i)?.as_f32(),
         }
     }
 
-    /// Fast path for the most common type of feature.
+    /// Column `i` if it is an `f32` or an `f64`, and not null. This is the fast path for the most common types of features.
     #[inline]
-    fn double(&self, i: usize) -> Option<f64> {
-        let slot = self.schema.slot(i)?;
-        if slot.kind != Kind::F64 || self.is_null_at(slot) {
-            return None;
+    pub fn float(&self, i: usize) -> Option<f64> {
+        let slot = self.schema.slot(i).filter(|slot| !self.is_null_at(*slot))?;
+        let Span::Fixed { at, .. } = slot.span() else { return None };
+        let cell = self.bytes.get(self.layout.fixed_at + at..)?;
+        match slot.kind {
+            Kind::F32 => Some(f32::from_le_bytes(*cell.first_chunk()?).into()),
+            Kind::F64 => Some(f64::from_le_bytes(*cell.first_chunk()?)),
+            _ => None,
         }
-        Some(f64::from_le_bytes(*self.bytes_of(slot)?.first_chunk()?))
     }
 
     /// Column `i` as numpy's `astype(int64)` casts it; see [`Scalar::as_i64`]. `None` if it is null or no number.

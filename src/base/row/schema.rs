@@ -147,6 +147,7 @@ impl Schema {
         self.layouts.iter().rev().find(|layout| layout.schema == id)
     }
 
+    #[inline]
     pub(super) fn slot(&self, column: usize) -> Option<Slot> {
         self.slots.get(column).copied()
     }

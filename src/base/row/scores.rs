@@ -24,7 +24,9 @@ fn patched(schema: &Schema, row: RowRef<'_>, scores: &[(usize, Scalar<'_>)]) -> 
     if row.schema_id() != layout.schema || row.bytes().len() < layout.variable_at {
         return Ok(None);
     }
-    let mut bytes = row.bytes().to_vec();
+    let added: usize = scores.iter().map(|(_, value)| variable_bytes(*value).len()).sum();
+    let mut bytes = Vec::with_capacity(row.bytes().len() + added.min(MAX_ROW_BYTES));
+    bytes.extend_from_slice(row.bytes());
     for (i, value) in scores {
         let (Some(column), Some(slot)) = (schema.columns().get(*i), schema.slot(*i)) else { return Ok(None) };
 
@@ -39,13 +41,18 @@ fn patched(schema: &Schema, row: RowRef<'_>, scores: &[(usize, Scalar<'_>)]) -> 
     Ok(Some(bytes))
 }
 
-/// Replaces an element of the variable section. None if the row is malformed or gets too long.
-fn splice(row: &mut Vec<u8>, layout: &Layout, index: usize, value: Scalar<'_>) -> Option<()> {
-    let new = match value {
+/// The bytes of a value in the variable section.
+fn variable_bytes(value: Scalar<'_>) -> &[u8] {
+    match value {
         Scalar::Str(text) => text.as_bytes(),
         Scalar::Bytes(bytes) => bytes,
         _ => &[],
-    };
+    }
+}
+
+/// Replaces an element of the variable section. None if the row is malformed or gets too long.
+fn splice(row: &mut Vec<u8>, layout: &Layout, index: usize, value: Scalar<'_>) -> Option<()> {
+    let new = variable_bytes(value);
     let (head, variable) = row.split_at_mut(layout.variable_at);
     let (before, ends) = head[layout.offsets_at..].as_chunks_mut().0.split_at_mut(index);
     let offset = |end: &[u8; 4]| u32::from_le_bytes(*end) as usize;

@@ -151,33 +151,41 @@ pub(super) fn eval<'v>(node: &'v Node, source: &Source<'v>) -> Result<'v> {
 }
 
 /// The value of a condition. Logic and comparisons make no [`Value`] on the way.
+#[inline(always)]
 pub(super) fn test(node: &Node, source: &Source<'_>) -> Truth {
+    match test_threshold(node, source) {
+        Some(truth) => Ok(Some(truth)),
+        None => test_general(node, source),
+    }
+}
+
+fn test_general(node: &Node, source: &Source<'_>) -> Truth {
     match node {
         Node::Not(of) => Ok(test(of, source)?.map(|truth| !truth)),
         Node::And(of) => junction(of, source, false),
         Node::Or(of) => junction(of, source, true),
-        Node::Compare { op, left, right } => match threshold_order(left, right, source) {
-            Some(order) => Ok(Some(op.holds(Some(order)))),
-            None => compared(*op, &eval(left, source)?, &eval(right, source)?, source),
-        },
+        Node::Compare { op, left, right } => {
+            compared(*op, &eval(left, source)?, &eval(right, source)?, source)
+        }
         _ => Ok(if let Value::Bool(truth) = eval(node, source)? { Some(truth) } else { None }),
     }
 }
 
 /// Fast path for a numeric column against a constant, the usual comparison of rules and filters. `None` for anything else, null
 /// and NaN.
-fn threshold_order(left: &Node, right: &Node, source: &Source<'_>) -> Option<Ordering> {
-    let (Node::Column(at), Node::Constant(limit @ (Value::Int(_) | Value::Float(_))), Stored::Row(row)) =
-        (left, right, &source.value)
+#[inline(always)]
+fn test_threshold(node: &Node, source: &Source<'_>) -> Option<bool> {
+    let (Node::Compare { op, left, right }, Stored::Row(row)) = (node, &source.value) else { return None };
+    let (Node::Column(at), Node::Constant(limit @ (Value::Int(_) | Value::Float(_)))) = (&**left, &**right)
     else {
         return None;
     };
-    match (row.value(*at), limit) {
-        (Scalar::F32(number), _) => f64::from(number).partial_cmp(&limit.as_f64()?),
-        (Scalar::F64(number), _) => number.partial_cmp(&limit.as_f64()?),
-        (Scalar::I64(number), Value::Int(limit)) => Some(number.cmp(limit)),
-        _ => None,
-    }
+    let order = match (row.float(*at), limit) {
+        (Some(number), _) => number.partial_cmp(&limit.as_f64()?)?,
+        (None, Value::Int(limit)) if let Scalar::I64(number) = row.value(*at) => number.cmp(limit),
+        _ => return None,
+    };
+    Some(op.holds(Some(order)))
 }
 
 /// `AND` (decided by the first false) or `OR` (decided by the first true).

@@ -68,7 +68,10 @@ impl MapView {
         known_series: usize,
     ) -> SmallVec<[Decided; 1]> {
         let missing = LazyCell::new(|| self.missing_columns(row, known_series));
-        let is_missing = |column| is_nan(row, column) || missing.contains(&column);
+        // Nulls in written columns are common, and must not cost the search.
+        let is_unfilled =
+            |column: usize| row.is_null(column) && row.schema().columns()[column].is_generated();
+        let is_missing = |column| is_nan(row, column) || (is_unfilled(column) && missing.contains(&column));
         let decide = |decider: &Arc<Decider>| {
             let steps = StepBudget::for_row();
             let index = decider.decide(&Source::row(row, key, &steps), is_missing);
@@ -108,7 +111,7 @@ impl MapView {
 type Values<'a> = SmallVec<[(usize, Scalar<'a>); 2]>;
 
 fn is_nan(row: RowRef<'_>, column: usize) -> bool {
-    row.f64(column).is_some_and(f64::is_nan)
+    row.float(column).is_some_and(f64::is_nan)
 }
 
 /// The columns of the sections that a row has missed, and of the windows that await a backfill. A row without a status has
