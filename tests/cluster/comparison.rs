@@ -55,7 +55,7 @@ async fn shadows_and_backtests_add_up_over_the_nodes() {
     let stable = text("cluster/screening.binding.toml").replace("deadline_ms = 50", "deadline_ms = 60000");
     client.apply_binding(&stable).await.unwrap();
     let fails_on_tenths = stable.replace("coalesce(mean_texture, 19.3)", "20 + 1 / (__key % 10)");
-    control(&cluster, &client, RolloutAction::Shadow(CandidateSource::File(fails_on_tenths))).await;
+    control(&cluster, &client, RolloutAction::Shadow(CandidateSource::File(fails_on_tenths.clone()))).await;
 
     let patients = patients();
     let live = write(&client, &patients[..100], 100).await;
@@ -77,6 +77,10 @@ async fn shadows_and_backtests_add_up_over_the_nodes() {
         let report =
             client.backtest(BINDING, BacktestOptions { baseline, ..Default::default() }).await.unwrap();
         assert_eq!((report.rows, report.skipped), (150, served_by_candidate));
+    }
+    for (file, served_by_it) in [(fails_on_tenths, 45), (stable, 0)] {
+        let options = BacktestOptions { file: Some(file), ..Default::default() };
+        assert_eq!(client.backtest(BINDING, options).await.unwrap().skipped, served_by_it);
     }
 
     control(&cluster, &client, RolloutAction::Rollback).await;

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{Case, Contender, Evaluated, Pairing, Point, Sample, Summary, quality, summary::Exclusion};
 use crate::{
     binding::preview,
-    catalog::{Catalog, Map},
+    catalog::{Binding, Catalog, Map},
     expr::{Predicate, Source, StepBudget},
     filter::RowFilter,
     partition::MapView,
@@ -29,7 +29,7 @@ pub struct Backtest {
     pub pairing: Pairing,
     /// The stable revision, which owns the stored scores.
     stable: Contender,
-    /// The binding's candidate, if it has the model under test, however the options name that.
+    /// The binding's candidate, if it [matches](matches_canary) the revision under test.
     canary: Option<Contender>,
     filter: RowFilter,
     label: Option<Label>,
@@ -64,17 +64,17 @@ impl Backtest {
         let map = catalog.map(&catalog.binding(name)?.spec.map)?;
         let view = Arc::new(MapView::compile(catalog, map)?);
         let stable = Contender::new(&view, name);
+        let (candidate, is_canary) = candidate(catalog, &view, name, options)?;
         let pairing = Pairing {
             schema: map.schema().ok_or_else(|| Error::internal("a plain map has a binding"))?.clone(),
             baseline: (options.baseline == Baseline::Stable).then(|| stable.clone()),
-            candidate: candidate(catalog, &view, name, options)?,
+            candidate,
             name: name.to_owned(),
         };
         let filter = RowFilter::compile_at(map, options.condition.as_deref(), now)
             .map_err(|error| error.within("where"))?;
         let label = Label::compile(&pairing, map, options, now)?;
-        let live = Pairing::live(&view).filter(|live| live.name == name);
-        let canary = live.map(|live| live.candidate).filter(|live| live.model() == pairing.candidate.model());
+        let canary = Pairing::live(&view).filter(|_| is_canary).map(|live| live.candidate);
         let mut backtest =
             Backtest { pairing, stable, canary, filter, label, trained: None, warnings: Vec::new() };
         if backtest.pairing.candidate.revision == backtest.stable.revision {
@@ -288,19 +288,36 @@ fn judged_score(pairing: &Pairing, name: Option<&str>) -> Result<Option<usize>> 
         .hint(format!("set `score` to that of the positive class: {}", shown_name(&names.join(", ")))))
 }
 
-/// The revision that the options name, or else the binding's candidate, or else its stable revision.
+/// The revision that the options name, or else the binding's candidate, or else its stable revision. Also returns whether
+/// the rows that the binding's candidate has served have the results under test.
 fn candidate(
     catalog: &Catalog,
     view: &Arc<MapView>,
     name: &str,
     options: &BacktestOptions,
-) -> Result<Contender> {
+) -> Result<(Contender, bool)> {
     let Some(source) = CandidateSource::from_parts(options.model.as_deref(), options.file.clone())? else {
         let candidate = view.candidate.as_ref().filter(|candidate| *candidate.name == *name);
-        return Ok(Contender::new(candidate.map_or(view, |candidate| &candidate.view), name));
+        return Ok((
+            Contender::new(candidate.map_or(view, |candidate| &candidate.view), name),
+            candidate.is_some(),
+        ));
     };
-    let view = Arc::new(MapView::compile(&preview(catalog, name, &source)?, &view.map)?);
-    Ok(Contender { revision: None, ..Contender::new(&view, name) })
+    let previewed = preview(catalog, name, &source)?;
+    let is_canary = matches_canary(previewed.binding(name)?, catalog.binding(name)?);
+    let view = Arc::new(MapView::compile(&previewed, &view.map)?);
+    Ok((Contender { revision: None, ..Contender::new(&view, name) }, is_canary))
+}
+
+/// Whether `tested` has what sets the candidate of `stable` apart: its scores, or else its rules.
+fn matches_canary(tested: &Binding, stable: &Binding) -> bool {
+    let Some(live) = stable.candidate.as_ref().map(|candidate| &candidate.binding) else { return false };
+    let scores_alike = |other @ Binding { spec, .. }: &Binding| {
+        other.model() == live.model()
+            && (&spec.features, &spec.outputs, spec.nan)
+                == (&live.spec.features, &live.spec.outputs, live.spec.nan)
+    };
+    scores_alike(tested) && (!scores_alike(stable) || tested.spec.decision == live.spec.decision)
 }
 
 /// The event time of the rolling features, or else the only written timestamp that does not belong to a label.
