@@ -169,6 +169,15 @@ def test_a_candidate_has_its_own_reference_and_counts(grid, bound, booster):
     assert counted() == [30, 1200]
 
 
+@pytest.mark.filterwarnings("ignore:the figures need")
+def test_a_write_on_which_the_canary_fails_counts_once(grid, bound):
+    rows, binding = bound()
+    binding.shadow(file=grid.get("binding", binding.name)["spec"] | {"features": {"amount": "1 / (__key - __key)"}})
+    binding.canary(100)
+    rows.put_all(traffic(30, seed=2))
+    assert [binding.drift(candidate=side).attrs["rows"] for side in (False, True)] == [0, 30]
+
+
 def test_a_candidate_cannot_replace_the_stable_reference(grid, bound):
     _, binding = bound()
     binding.shadow(file=grid.get("binding", binding.name)["spec"] | {"features": {"amount": "amount * 100"}})

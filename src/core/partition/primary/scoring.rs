@@ -92,6 +92,7 @@ impl Scoring<'_> {
                 effects,
             );
         }
+        let is_stand_in = matches!(write.assignment, Some(Assignment { by: ServedBy::CandidateFailed, .. }));
         let mut unscored = UnscoredWrite { write, map: map.clone(), scores: ScoreSet::default() };
 
         if deadline_us.is_none_or(|deadline_us| deadline_us <= self.operations.log.context.now.mono_us) {
@@ -109,7 +110,7 @@ impl Scoring<'_> {
                 map: map.clone(),
                 key: op.request.key.clone(),
                 row: unscored.write.value.clone(),
-                is_live: !is_dry_run && !op.request.op.is_history(),
+                is_live: !is_dry_run && !op.request.op.is_history() && !is_stand_in,
             }));
         }
         self.operations.park(id, WaitingOperation { op, deadline_us, scoring: Some(unscored) });
