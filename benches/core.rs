@@ -220,6 +220,7 @@ fn catalog() -> Catalog {
         backend: None,
         bytes: 0,
         reference: None,
+        has_tree_shap: false,
         inputs: vec![input],
         outputs: vec![OutputSignature::new("p", ElementKind::F32, OutputRole::Prediction, vec!["0".into()])],
         training: Default::default(),

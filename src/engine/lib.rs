@@ -131,6 +131,11 @@ impl Model {
         self.margins.get(output)?.get(element)
     }
 
+    /// Whether its margins are sums of trees with the covers that TreeSHAP needs.
+    pub fn has_tree_shap(&self) -> bool {
+        matches!(self.margin(0, 0), Some(shapley::Margin::Trees(_)))
+    }
+
     /// Computes the outputs from the inputs. A model that was exported with a batch size of 1 accepts any
     /// number of rows.
     pub fn run(&self, inputs: &[TensorView<'_>]) -> Result<Vec<Tensor>, Error> {

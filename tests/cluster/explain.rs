@@ -45,7 +45,7 @@ const SCHEMA: &str = r#"
 format = 1
 key = { name = "id", type = "i64" }
 columns = [{ name = "pair", type = "vector<f32,2>" }, { name = "x", type = "f64" }]
-scores = [{ name = "y", type = "f64" }]
+scores = [{ name = "y", type = "f64" }, { name = "why", type = "str" }]
 "#;
 
 fn binding(version: u32, last: &str) -> String {
@@ -97,4 +97,17 @@ async fn other_models_need_reference_rows() {
     map.set(key, &row).await.unwrap();
     let error = map.explain(key, None).await.unwrap_err();
     assert!(error.class == Class::Invalid && error.hint.unwrap().contains("--reference"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn reasons_are_refused_for_a_booster_without_node_counts() {
+    let cluster = Cluster::found(1).await;
+    let (client, mut model) = (cluster.client(0).await, stumps());
+    let file = &mut model.files[0].1;
+    *file = String::from_utf8_lossy(file).replace("leaf_count=1 1\ninternal_count=2\n", "").into();
+    client.create_map("points", Some(SCHEMA)).await.unwrap();
+    client.deploy(model).await.unwrap();
+    let with_reasons = binding(1, "x") + "\nreasons = { column = 'why', when = 'true' }";
+    let error = client.apply_binding(&with_reasons).await.unwrap_err();
+    assert!(error.message.contains("without reference rows"), "{error}");
 }

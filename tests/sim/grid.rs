@@ -134,6 +134,7 @@ fn model(version: u32) -> ModelVersion {
         backend: None,
         bytes: 4,
         reference: None,
+        has_tree_shap: true,
         inputs: vec![input],
         outputs: vec![output],
         training: Default::default(),

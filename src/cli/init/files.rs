@@ -30,6 +30,8 @@ pub(super) struct Sketch<'a> {
     pub(super) map: &'a str,
     pub(super) model: &'a str,
     pub(super) model_bytes: &'a [u8],
+    /// Whether the model can be explained without reference rows.
+    pub(super) has_tree_shap: bool,
     pub(super) format: Format,
     pub(super) training: &'a Training,
     pub(super) rows: &'a Path,

@@ -101,6 +101,7 @@ impl Init {
             map: &self.map,
             model: &name,
             model_bytes: &bytes,
+            has_tree_shap: model.has_tree_shap(),
             format,
             training: &training,
             rows: &self.rows,

@@ -15,7 +15,6 @@ use crate::{
 };
 use embergrid_base::types::{Error, Result};
 use embergrid_core::catalog::BindingFile;
-use embergrid_node::scoring::kind_of;
 
 /// The alias that `init` gives to each new version.
 pub(super) const ALIAS: &str = "champion";
@@ -134,7 +133,7 @@ impl<'a> OutputDir<'a> {
     /// Whether the binding stores reasons that this model can only give with reference rows.
     pub(super) fn needs_reference(&self) -> bool {
         let binding = BindingFile::parse("the binding", &self.binding.text);
-        !kind_of(self.sketch.format).has_covers() && binding.is_ok_and(|file| file.spec.reasons.is_some())
+        !self.sketch.has_tree_shap && binding.is_ok_and(|file| file.spec.reasons.is_some())
     }
 
     /// The command that replaces the scores of earlier versions, if there are such versions. It is not among the

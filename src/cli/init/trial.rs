@@ -91,6 +91,7 @@ impl Trial {
             backend: manifest.backend,
             bytes: sketch.model_bytes.len() as u64,
             reference: None,
+            has_tree_shap: model.has_tree_shap(),
             inputs,
             outputs,
             training: manifest.training,

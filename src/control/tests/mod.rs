@@ -240,6 +240,7 @@ fn model(name: &str, bytes: &[u8], features: Vec<String>) -> Command {
         backend: None,
         bytes: bytes.len() as u64,
         reference: None,
+        has_tree_shap: false,
         inputs: vec![input],
         outputs: vec![output],
         training: Default::default(),

@@ -5,7 +5,7 @@ use super::{
     compiled::{FeaturePlan, Source},
 };
 use crate::{
-    catalog::{ElementKind, Location, ModelKind, ModelVersion, OutputRole, OutputSignature, Quantity},
+    catalog::{ElementKind, Location, ModelVersion, OutputRole, OutputSignature, Quantity},
     expr::{self, StepBudget},
 };
 use embergrid_base::{
@@ -99,7 +99,7 @@ pub fn explained_column<'a>(
 /// The error for a version whose method of explanation needs the reference rows that it lacks.
 pub fn lacks_reference(model: &ModelVersion) -> Error {
     Error::invalid(format!("{}@{} cannot be explained without reference rows", model.name, model.version))
-        .hint("deploy it again with `--reference FILE`; only XGBoost's and LightGBM's own files need none")
+        .hint("deploy it again with `--reference FILE`; only XGBoost's and LightGBM's own files with node counts need none")
 }
 
 impl OutputPlan {
@@ -113,11 +113,7 @@ impl OutputPlan {
             return Err(Error::invalid(format!("`{}` of {name} cannot be explained", self.quantity(model)))
                 .hint("choose a probability or a predicted number, not a class"));
         }
-        if model.kind.has_covers() || model.reference.is_some() {
-            Ok(())
-        } else {
-            Err(lacks_reference(model))
-        }
+        if model.has_tree_shap || model.reference.is_some() { Ok(()) } else { Err(lacks_reference(model)) }
     }
 
     /// The score of a version that `output` names, as in a binding file. The default is its only score; with two classes, that is the
@@ -141,13 +137,6 @@ impl OutputPlan {
         let output = &model.outputs[self.output];
         let label = if self.is_complement { 0 } else { self.element + output.negative_class.iter().len() };
         Quantity::new(output, label, &model.outputs)
-    }
-}
-
-impl ModelKind {
-    /// Whether its files have the covers that TreeSHAP needs, so that explanations need no reference rows.
-    pub fn has_covers(self) -> bool {
-        matches!(self, ModelKind::Xgboost | ModelKind::Lightgbm)
     }
 }
 

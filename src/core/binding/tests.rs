@@ -67,6 +67,7 @@ fn model(inputs: Vec<InputSignature>) -> ModelVersion {
         backend: None,
         bytes: 5,
         reference: None,
+        has_tree_shap: false,
         inputs,
         outputs: vec![
             output("label", ElementKind::I64, OutputRole::Label, &["0"]),

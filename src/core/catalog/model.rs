@@ -61,6 +61,8 @@ pub struct ModelVersion {
     pub bytes: u64,
     /// The [reference data](crate::drift::Reference) that it was deployed with.
     pub reference: Option<Blob>,
+    /// Whether TreeSHAP explains it, which needs no reference rows.
+    pub has_tree_shap: bool,
     /// Its inputs, in the model's order.
     pub inputs: Vec<InputSignature>,
     /// Its outputs, in the model's order.

@@ -117,6 +117,7 @@ impl Bench {
             backend: None,
             bytes: 4,
             reference: None,
+            has_tree_shap: true,
             inputs: vec![InputSignature {
                 name: "X".into(),
                 kind: ElementKind::F32,

@@ -71,6 +71,7 @@ pub(super) fn prepare(
         backend,
         bytes: bytes.len() as u64,
         reference: None,
+        has_tree_shap: model.has_tree_shap(),
         inputs: signature.inputs,
         outputs: signature.outputs,
         training: manifest.map(|manifest| manifest.training).unwrap_or_default(),

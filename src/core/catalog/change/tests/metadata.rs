@@ -58,6 +58,7 @@ pub(crate) fn version(number: u32) -> ModelVersion {
         backend: None,
         bytes: 9,
         reference: None,
+        has_tree_shap: false,
         inputs: vec![InputSignature {
             name: "X".into(),
             kind: ElementKind::F32,
