@@ -13,7 +13,7 @@ use embergrid_base::{
 };
 use embergrid_core::{
     binding::{Compiled, OutputPlan, compile, explained_column},
-    catalog::{Binding, Catalog, ModelVersion},
+    catalog::{Binding, Catalog, ModelVersion, OutputRole},
     partition::MapView,
     store::{Lineage, Record},
 };
@@ -23,8 +23,6 @@ const RUN_US: u64 = 250_000;
 const RUN_ELEMENTS: usize = 1 << 14;
 /// The longest expected time for one row, which cannot be interrupted.
 const MAX_ROW_US: u64 = 120_000_000;
-/// The difference between a stored score and its recomputation that rounding explains; relative for scores above 1.
-const ROUNDING: f64 = 1e-3;
 
 /// Rows that are not stored, and the score to explain for them.
 #[derive(Debug)]
@@ -108,16 +106,22 @@ fn explain_record(
     })?;
     let version = catalog.model_of(&binding)?.ok_or_else(|| Error::internal("a score has no model"))?;
     let compiled = compile(&binding, &map.map, version)?;
-    let (explainer, report) =
-        begin(models, version, &compiled, compiled.explained_score(schema, Some(column))?)?;
+    let score = compiled.explained_score(schema, Some(column))?;
+    let (explainer, report) = begin(models, version, &compiled, score)?;
     let explained = explainer.explain(&row, &Key::from_packed(record.key())?)?;
-    if (explained.score - stored).abs() > ROUNDING * stored.abs().max(1.0) {
+    if (explained.score - stored).abs() > tolerance(version.outputs[score.output].role, stored) {
         let message = format!("the row's inputs now give {}, but `{column}` is {stored}", explained.score);
         return Err(Error::conflict(message).hint(rescore));
     }
     let scored_by =
         ScoredBy { binding: binding.name.clone(), revision: binding.revision, column: column.clone() };
     Ok(Explanation { scored_by: Some(scored_by), rows: vec![explained], ..report })
+}
+
+/// The difference between a stored score and its recomputation that rounding explains. Unlike a small probability, a prediction
+/// near zero may be the sum of large terms.
+fn tolerance(role: OutputRole, stored: f64) -> f64 {
+    1e-3 * stored.abs().max(if role == OutputRole::Probabilities { 0.01 } else { 1.0 })
 }
 
 /// The revision of a binding that the lineage of a row names.
