@@ -23,6 +23,8 @@ pub struct Account {
     pub rows: u64,
     /// Its events that wait for their delivery to other partitions.
     pub backlog: Backlog,
+    /// The number of its scores that wait for their reasons.
+    pub pending_reasons: u64,
     /// Whether its replicas hold different rows, and nobody can say which are right.
     pub differs: bool,
     /// The other replicas.
@@ -70,6 +72,7 @@ impl Core {
             time: self.state.time,
             rows: store.maps().map(|map| store.len(map) as u64).sum(),
             backlog: self.backlog(),
+            pending_reasons: primary.pending_reasons() as u64,
             differs: self.differs(),
             others: others.collect(),
         })

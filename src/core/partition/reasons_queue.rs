@@ -76,6 +76,11 @@ impl ReasonsQueue {
         self.maps.is_empty()
     }
 
+    /// The number of marks.
+    pub(super) fn len(&self) -> usize {
+        self.maps.values().map(|queue| queue.owed.len()).sum()
+    }
+
     /// Follows the change of a row.
     pub(super) fn note(&mut self, map: MapId, old: Option<&Record>, new: Option<&Record>, now_us: u64) {
         if !old.into_iter().chain(new).any(Record::is_owed_reasons) {

@@ -73,6 +73,7 @@ pub struct Metrics {
     kinds: [KindSeries; Kind::ALL.len()],
     scores: Family<Counter>,
     reasons: Family<Counter>,
+    pending_reasons: Family<Gauge>,
     decisions: Family<Counter>,
     request_success: Family<Counter>,
     request_failure: Family<Counter>,
@@ -212,6 +213,12 @@ impl Metrics {
                 "Stored rows whose reasons were computed, and whether that has failed.",
                 &["binding", "failed"],
                 counter,
+            ),
+            pending_reasons: Family::new(
+                "embergrid_pending_reasons",
+                "Stored scores that wait for their reasons, in the partitions that this node leads.",
+                &[],
+                gauge,
             ),
             decisions: Family::new(
                 "embergrid_decisions_total",
@@ -404,6 +411,11 @@ impl Metrics {
         self.reasons.with(&[binding, if has_failed { "true" } else { "false" }])
     }
 
+    /// Stored scores that wait for their reasons.
+    pub fn pending_reasons(&self) -> Arc<Gauge> {
+        self.pending_reasons.with(&[])
+    }
+
     /// Writes that a binding has decided with this outcome.
     pub fn decisions(&self, binding: &str, outcome: &str, is_fallback: bool) -> Arc<Counter> {
         self.decisions.with(&[binding, outcome, if is_fallback { "true" } else { "false" }])
@@ -516,6 +528,7 @@ impl Metrics {
         self.operation_durations.write(out)?;
         self.scores.write(out)?;
         self.reasons.write(out)?;
+        self.pending_reasons.write(out)?;
         self.decisions.write(out)?;
         self.request_success.write(out)?;
         self.request_failure.write(out)?;

@@ -9,7 +9,7 @@ use std::{
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 
-use super::{shared::Shared, throttled::Throttled};
+use super::{Grid, shared::Shared, throttled::Throttled};
 use crate::scoring::{Explainer, Models};
 use embergrid_base::{
     report::reasons::StoredReasons,
@@ -45,6 +45,16 @@ impl Reasons {
     /// Switches to a catalog. Call this before the partitions cut over, so that it has every revision that they can name.
     pub(super) fn follow(&self, catalog: &Catalog) {
         self.revisions.store(Arc::new(Revisions { catalog: catalog.clone(), compiled: Mutex::default() }));
+    }
+}
+
+impl Grid {
+    /// Updates the gauge of pending reasons; call it before rendering the metrics.
+    pub async fn observe_reasons(&self) {
+        let has_reasons = self.catalog().bindings().any(|binding| binding.spec.reasons.is_some());
+        let accounts = if has_reasons { self.accounts().await } else { Vec::new() };
+        let pending: u64 = accounts.iter().map(|account| account.pending_reasons).sum();
+        self.metrics().pending_reasons().set(pending);
     }
 }
 

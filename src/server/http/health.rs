@@ -173,6 +173,7 @@ fn rows(service: &Service, partitions: &[PartitionId]) -> Result<u64> {
 pub(super) async fn metrics(call: Call) -> Result<Response> {
     let grid = call.service.grid();
     grid.observe_enrichment().await;
+    grid.observe_reasons().await;
     call.service.measure_connectors();
     let catalog = grid.catalog();
     // A map that cannot be counted now is left out rather than shown as empty.

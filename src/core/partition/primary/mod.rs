@@ -140,6 +140,11 @@ impl PrimaryState {
         self.maintenance.rescoring.len()
     }
 
+    /// Stored scores that wait for their reasons.
+    pub(super) fn pending_reasons(&self) -> usize {
+        self.maintenance.reasons.len()
+    }
+
     /// Whether deliveries from other partitions wait for the end of the tick.
     pub(super) fn has_deliveries(&self) -> bool {
         self.maintenance.inbox.has_arrivals()

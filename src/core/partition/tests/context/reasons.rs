@@ -136,3 +136,11 @@ fn the_condition_reads_no_column_that_is_still_null() {
         assert!(refusal.contains(&format!("`{column}` would be null")), "{refusal}");
     }
 }
+
+#[test]
+fn the_account_counts_pending_reasons() {
+    let mut map = Payments::explaining();
+    assert_eq!(map.bench.core.account().unwrap().pending_reasons, 1);
+    map.explained(2, Ok("amount"));
+    assert_eq!(map.bench.core.account().unwrap().pending_reasons, 0);
+}
