@@ -54,6 +54,9 @@ async fn shadows_and_backtests_add_up_over_the_nodes() {
     client.deploy(model()).await.unwrap();
     let stable = text("cluster/screening.binding.toml").replace("deadline_ms = 50", "deadline_ms = 60000");
     client.apply_binding(&stable).await.unwrap();
+    let with_map = RolloutAction::Shadow(CandidateSource::File(format!("[map.m]\n[binding.{BINDING}]")));
+    let refused = client.control_rollout(BINDING, with_map, None).await.unwrap_err();
+    assert!(refused.message.contains("expected only a binding, got `map`"), "{refused}");
     let fails_on_tenths = stable.replace("coalesce(mean_texture, 19.3)", "20 + 1 / (__key % 10)");
     control(&cluster, &client, RolloutAction::Shadow(CandidateSource::File(fails_on_tenths.clone()))).await;
 

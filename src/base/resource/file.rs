@@ -239,7 +239,18 @@ impl<'a> Parser<'a, '_> {
 
     fn syntax(&self, kind: &str, offset: usize) -> Result<Syntax> {
         let found = self.kinds.iter().find(|syntax| syntax.kind == kind).copied();
-        found.ok_or_else(|| self.at(offset, unknown_kind(kind, self.kinds.iter().map(|syntax| syntax.kind))))
+        let error = || match self.kinds {
+            [only] if nearest(kind, [only.kind]).is_none() => {
+                Error::invalid(format!("expected only a {}, got `{}`", only.kind, shown_name(kind))).hint(
+                    format!(
+                        "give the {} in a file of its own; `embergrid apply -f` takes several kinds",
+                        only.kind
+                    ),
+                )
+            }
+            kinds => unknown_kind(kind, kinds.iter().map(|syntax| syntax.kind)),
+        };
+        found.ok_or_else(|| self.at(offset, error()))
     }
 
     fn declare(&self, syntax: Syntax, name: &str, offset: usize, spec: Node<'a>) -> Result<Declaration<'a>> {

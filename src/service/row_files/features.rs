@@ -101,7 +101,7 @@ fn locate<'a>(schema: &Schema, names: impl Iterator<Item = &'a str>) -> Result<V
             Error::invalid(format!("there is no column for the feature `{name}`")).hint(
                 match nearest(name, others) {
                     Some(near) => format!("is it `{near}`? Name the columns as the model names its features"),
-                    None => "give every feature that `embergrid model show` lists".to_owned(),
+                    None => "give every feature that `embergrid model show` lists; if a binding computes them, use `embergrid binding drift --set-reference`".to_owned(),
                 },
             )
         })

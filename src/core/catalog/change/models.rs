@@ -49,6 +49,11 @@ fn add_version(model: &mut Model, version: &ModelVersion) -> Result<bool> {
     let hint = || format!("versions are never reused: deploy it as version {}", model.next_version());
     match model.versions.get(&version.version) {
         Some(present) if **present == *version => return Ok(false),
+        Some(present) if **present == ModelVersion { reference: present.reference, ..version.clone() } => {
+            return Err(Error::conflict(format!("{shown} is there and differs in its reference rows")).hint(
+                format!("{}; for drift alone, use `embergrid binding drift --set-reference`", hint()),
+            ));
+        }
         Some(_) => return Err(Error::conflict(format!("{shown} is there and differs")).hint(hint())),
         None if model.retired.contains(&version.version) => {
             return Err(Error::conflict(format!("{shown} was removed")).hint(hint()));
