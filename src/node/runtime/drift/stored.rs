@@ -14,6 +14,7 @@ use crate::runtime::{
 };
 use embergrid_base::{
     report::drift::{DriftReference, DriftReport},
+    row::Schema,
     types::{Error, Key, Result},
 };
 use embergrid_core::{
@@ -32,9 +33,7 @@ impl Grid {
     /// `conflict` without a reference of 1,000 rows.
     pub async fn stored_drift(&self, subject: &DriftSubject, pages: Pages) -> Result<DriftReport> {
         let baseline = subject.baseline(&self.inner.shared.models)?;
-        let (sample, turn) = self
-            .fill(RowSample::new(&self.inner.shared, subject.binding.clone(), subject.schema.clone()), pages)
-            .await?;
+        let (sample, turn) = self.fill(&subject.binding, &subject.schema, pages).await?;
         let (subject, rows) = (subject.clone(), sample.offered());
         let compare = move |Scored { observations, .. }| {
             let weight = rows as f64 / observations.len().max(1) as f64;
@@ -65,9 +64,7 @@ impl Grid {
         // A later revision may store other outputs of this version.
         plan.outputs = Reference::outputs_of(self.catalog().model_version(&model, version)?);
         let (binding, map, plan) = (plan.name.to_string(), plan.map, Arc::new(plan));
-        let (sample, turn) = self
-            .fill(RowSample::new(&self.inner.shared, plan.clone(), subject.schema.clone()), pages)
-            .await?;
+        let (sample, turn) = self.fill(&plan, &subject.schema, pages).await?;
         sample.require_enough()?;
         let fit = move |scored: Scored| {
             scored.background.map(|_| Reference::fit(&plan, &scored.observations, None))
@@ -99,10 +96,12 @@ impl Grid {
     /// Samples the rows of all pages. A node holds one such sample at a time, which bounds its memory and processor time.
     async fn fill(
         &self,
-        mut sample: RowSample,
+        binding: &Arc<Compiled>,
+        schema: &Arc<Schema>,
         mut pages: Pages,
     ) -> Result<(RowSample, OwnedMutexGuard<()>)> {
         let turn = self.inner.sampling.clone().lock_owned().await;
+        let mut sample = RowSample::new(&self.inner.shared, binding.clone(), schema.clone());
         while let Some(page) = pages.try_next().await? {
             for record in page {
                 sample.offer(Key::from_packed(record.key())?, record.value().to_vec())?;
