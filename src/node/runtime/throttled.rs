@@ -13,8 +13,9 @@ use std::{
 use super::clock::thread_cpu_time;
 use embergrid_base::types::{Error, Result};
 
-/// The thread wakes about once in this period at most, so that a steady stream of tasks costs its senders no system calls.
-const PERIOD: Duration = Duration::from_millis(10);
+/// The thread wakes about once in this period at most, so that a steady stream of tasks costs its senders no system calls. It is
+/// short because a worker that wakes on the same core may wait for the whole quota.
+const PERIOD: Duration = Duration::from_millis(2);
 
 type Task = Box<dyn FnOnce() + Send>;
 
@@ -23,16 +24,22 @@ type Task = Box<dyn FnOnce() + Send>;
 #[derive(Debug)]
 pub(super) struct Throttled {
     queue: SyncSender<Task>,
+    share: Share,
 }
 
 impl Throttled {
     /// Starts a thread that uses at most `percent` (1 to 100) of one core, and queues at most `capacity` tasks.
     pub(super) fn start(name: &str, percent: u32, capacity: usize) -> Result<Self> {
         let (queue, tasks) = sync_channel(capacity);
-        let started =
-            thread::Builder::new().name(name.to_owned()).spawn(move || work(&tasks, Share { percent }));
+        let share = Share { percent };
+        let started = thread::Builder::new().name(name.to_owned()).spawn(move || work(&tasks, share));
         started.map_err(|error| Error::internal(format!("failed to start the thread `{name}`: {error}")))?;
-        Ok(Throttled { queue })
+        Ok(Throttled { queue, share })
+    }
+
+    /// The processor time after which the thread pauses. A task that takes longer is not interrupted.
+    pub(super) fn quota(&self) -> Duration {
+        self.share.quota()
     }
 
     /// Queues a task without blocking. If the queue is full, drops the task and returns false.
@@ -43,7 +50,7 @@ impl Throttled {
 }
 
 /// A share of one core.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 struct Share {
     percent: u32,
 }
@@ -87,7 +94,7 @@ mod tests {
     #[test]
     fn pauses_keep_the_share() {
         let ms = Duration::from_millis;
-        assert_eq!(Share { percent: 10 }.pause_after(ms(0)), ms(9));
+        assert_eq!(Share { percent: 10 }.pause_after(ms(0)), PERIOD * 9 / 10);
         assert_eq!(Share { percent: 10 }.pause_after(ms(50)), ms(450));
         assert_eq!(Share { percent: 25 }.pause_after(ms(50)), ms(150));
     }

@@ -1,6 +1,6 @@
 //! The batches of a backtest, which run on the score pool at the priority of jobs.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
@@ -11,6 +11,9 @@ use embergrid_core::{
     comparison::{Backtest, Point, Summary},
     store::Record,
 };
+
+/// The processor time that a batch should take, because the pool cannot preempt it.
+const BATCH_TIME: Duration = Duration::from_millis(1);
 
 /// The results of a backtest on some rows.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -58,7 +61,7 @@ impl Grid {
         let (shared, count) = (self.inner.shared.clone(), rows.len());
         let work = move || {
             let (added, cost) = measured(|| tested.add(&shared.models, &backtest, partition, rows));
-            added.map(|()| (tested, BatchSize::after(count, cost)))
+            added.map(|()| (tested, BatchSize::after(count, cost, BATCH_TIME)))
         };
         self.inner.shared.in_background(work).await?
     }

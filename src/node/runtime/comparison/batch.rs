@@ -12,11 +12,9 @@ use embergrid_core::{
     comparison::{Case, Contender, Evaluated, Pairing, Summary},
 };
 
-/// The processor time that a batch should take, because it cannot be preempted.
-const TARGET: Duration = Duration::from_millis(1);
 const MAX_ROWS: u128 = 256;
 
-/// Adaptive batch size: the rows that take about a millisecond, judging by the batch before. It starts at one.
+/// Adaptive batch size: the rows that take about a target time, judging by the batch before. It starts at one.
 #[derive(Clone, Copy, Debug)]
 pub struct BatchSize(usize);
 
@@ -33,9 +31,9 @@ impl BatchSize {
     }
 
     /// The size after `rows` rows have taken `cost`.
-    pub(super) fn after(rows: usize, cost: Duration) -> Self {
+    pub(super) fn after(rows: usize, cost: Duration, target: Duration) -> Self {
         BatchSize(
-            (rows as u128 * TARGET.as_nanos()).div_ceil(cost.as_nanos().max(1)).clamp(1, MAX_ROWS) as usize
+            (rows as u128 * target.as_nanos()).div_ceil(cost.as_nanos().max(1)).clamp(1, MAX_ROWS) as usize
         )
     }
 }

@@ -152,7 +152,7 @@ impl Shadow {
 
         let (mut summary, pairing) = (Summary::from(traffic), self.pairing.load_full());
         let ((), cost) = measured(|| compare(&shared.models, &pairing, &cases, &mut summary, |_, _| ()));
-        self.backlog.lock().batch = BatchSize::after(cases.len(), cost);
+        self.backlog.lock().batch = BatchSize::after(cases.len(), cost, shared.shadows.thread.quota());
 
         let mut results = self.results.lock();
         if results.step == step {
