@@ -42,6 +42,15 @@ def write(grid, name):
     return write
 
 
+def test_a_backtest_skips_the_rows_of_a_canary_only_for_its_own_rules(grid, name, write):
+    binding = grid.binding(name)
+    binding.shadow(file=spec(name, 80))
+    binding.canary(50)
+    served = write().count(2)
+    assert binding.backtest(file=spec(name, 70)).skipped == 0
+    assert binding.backtest(file=spec(name, 80)).skipped == served
+
+
 def test_a_canary_is_sticky_and_a_rollback_can_be_retried(grid, address, name, write, tmp_path):
     def command(*arguments):
         return subprocess.check_output(
