@@ -1,14 +1,18 @@
 //! The retained log: the latest committed entries, for subscriptions that resume and learners that catch up.
 
-use std::{collections::VecDeque, hint::black_box, sync::Arc};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    hint::black_box,
+    sync::Arc,
+};
 
 use smallvec::SmallVec;
 
-use super::{Entry, Limits};
+use super::{Change, Entry, Limits};
 use crate::store::{PREFETCH_BATCH, Record};
 use embergrid_base::{
     mutant::Mutant,
-    types::{CatalogVersion, Position, Seq},
+    types::{CatalogVersion, MapId, Position, Seq},
 };
 
 /// A full log drops at most one in so many of its entries ahead of time.
@@ -19,6 +23,8 @@ const TRIMMED_PART: usize = 128;
 pub struct Log {
     entries: VecDeque<Arc<Entry>>,
     bytes: usize,
+    /// The part of `bytes` for rows of dropped maps, by the entry that wrote them, oldest first.
+    orphaned: VecDeque<(Seq, usize)>,
     /// The position before the first retained entry.
     floor: Position,
     last: Position,
@@ -54,6 +60,7 @@ impl Log {
         Log {
             entries: VecDeque::new(),
             bytes: 0,
+            orphaned: VecDeque::new(),
             floor: start,
             last: start,
             catalog,
@@ -120,8 +127,29 @@ impl Log {
         self.last = entry.position;
         self.catalog = entry.view;
         self.bytes += entry.size();
+        let drops_maps = dropped_maps(&entry).next().is_some();
         self.entries.push_back(entry);
+        if drops_maps {
+            self.count_orphaned_rows();
+        }
         self.trim();
+    }
+
+    /// Charges the entries for the rows that they wrote to maps which were dropped later: [`Entry::size`] leaves these to the
+    /// store, which no longer has them. A row that was replaced counts twice.
+    #[cold]
+    fn count_orphaned_rows(&mut self) {
+        self.bytes -= self.orphaned.drain(..).map(|(_, bytes)| bytes).sum::<usize>();
+        let mut dropped = BTreeSet::<MapId>::new();
+        for entry in self.entries.iter().rev() {
+            dropped.extend(dropped_maps(entry));
+            let rows = entry.changes.iter().filter_map(Change::row);
+            let orphans = rows.filter_map(|(map, _, new)| new.filter(|_| dropped.contains(&map.owner())));
+            if let bytes @ 1.. = orphans.map(Record::size).sum::<usize>() {
+                self.bytes += bytes;
+                self.orphaned.push_front((entry.position.seq, bytes));
+            }
+        }
     }
 
     /// Retains the entries after a seq beyond the normal limits, up to a higher limit. None: no learner needs
@@ -186,7 +214,8 @@ impl Log {
                     return;
                 }
                 let Some(oldest) = self.entries.pop_front() else { return };
-                self.bytes -= oldest.size();
+                let orphaned = self.orphaned.pop_front_if(|(seq, _)| *seq == oldest.position.seq);
+                self.bytes -= oldest.size() + orphaned.map_or(0, |(_, bytes)| bytes);
                 self.floor = oldest.position;
             }
         }
@@ -212,6 +241,13 @@ impl Log {
     }
 }
 
+fn dropped_maps(entry: &Entry) -> impl Iterator<Item = &MapId> {
+    entry.changes.iter().flat_map(|change| match change {
+        Change::Catalog(cutover) => &cutover.dropped[..],
+        _ => &[],
+    })
+}
+
 /// Whether the entries have consecutive seqs, beginning after `seq`.
 pub(super) fn is_unbroken(seq: Seq, entries: &[Arc<Entry>]) -> bool {
     let mut before = seq.0;
@@ -224,10 +260,9 @@ pub(super) fn is_unbroken(seq: Seq, entries: &[Arc<Entry>]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use smallvec::smallvec;
-
     use super::*;
-    use embergrid_base::types::{Epoch, Generation, Timestamp};
+    use crate::{partition::Cutover, store::Parts};
+    use embergrid_base::types::{Epoch, Generation, Key, Timestamp};
 
     fn at(epoch: u64, seq: u64) -> Position {
         Position { generation: Generation(1), epoch: Epoch(epoch), seq: Seq(seq) }
@@ -239,12 +274,16 @@ mod tests {
     }
 
     fn push(log: &mut Log, position: Position) {
+        push_change(log, position, None);
+    }
+
+    fn push_change(log: &mut Log, position: Position, change: Option<Change>) {
         log.push(Arc::new(Entry {
             position,
             time: Timestamp(0),
             view: CatalogVersion(0),
             answered: None,
-            changes: smallvec![],
+            changes: change.into_iter().collect(),
         }));
     }
 
@@ -328,6 +367,23 @@ mod tests {
         log.hold(Some(Seq(11)));
         push(&mut log, at(1, 1_033));
         assert_eq!((log.floor(), log.bytes()), (at(1, 11), 1_022 * size_of::<Entry>()));
+    }
+
+    #[test]
+    fn the_rows_of_dropped_maps_count_against_its_bytes() {
+        let mut log = log(100, 350_000);
+        let row = Record::new(&Parts::of(Key::from(0_i64).packed(), &vec![0; 100_000]));
+        for (seq, map) in (1..=10).zip([1, 2].map(MapId).into_iter().cycle()) {
+            push_change(&mut log, at(1, seq), Some(Change::Put { map, old: None, new: row.clone() }));
+        }
+        assert_eq!(log.floor(), at(1, 0));
+        for (seq, map, floor) in [(11, 1, 3), (12, 2, 7)] {
+            let cutover = Cutover { version: CatalogVersion(0), created: vec![], dropped: vec![MapId(map)] };
+            push_change(&mut log, at(1, seq), Some(Change::Catalog(Arc::new(cutover))));
+            assert_eq!(log.floor(), at(1, floor), "three rows fit");
+        }
+        (13..=112).for_each(|seq| push(&mut log, at(1, seq)));
+        assert_eq!(log.bytes(), 100 * size_of::<Entry>());
     }
 
     #[test]
