@@ -172,6 +172,7 @@ impl Log {
             self.entries.push_front(entry.clone());
             self.floor = at.checked_sub(1).map_or(floor, |before| entries[before].position);
         }
+        self.count_orphaned_rows();
         self.trim();
     }
 
@@ -377,11 +378,14 @@ mod tests {
             push_change(&mut log, at(1, seq), Some(Change::Put { map, old: None, new: row.clone() }));
         }
         assert_eq!(log.floor(), at(1, 0));
+        let on_disk: Vec<_> = log.upto(Seq(7)).cloned().collect();
         for (seq, map, floor) in [(11, 1, 3), (12, 2, 7)] {
             let cutover = Cutover { version: CatalogVersion(0), created: vec![], dropped: vec![MapId(map)] };
             push_change(&mut log, at(1, seq), Some(Change::Catalog(Arc::new(cutover))));
             assert_eq!(log.floor(), at(1, floor), "three rows fit");
         }
+        log.prepend(at(1, 0), &on_disk);
+        assert_eq!(log.floor(), at(1, 7));
         (13..=112).for_each(|seq| push(&mut log, at(1, seq)));
         assert_eq!(log.bytes(), 100 * size_of::<Entry>());
     }
