@@ -56,7 +56,8 @@ fn step() -> impl Strategy<Value = Step> {
     ];
     let result = prop_oneof![6 => Just(Scored::Right), 1 => Just(Scored::Refused), 1 => Just(Scored::Busy), 1 => Just(Scored::Twice)];
     prop_oneof![
-        6 => (key.clone(), any::<u8>(), mode.clone(), prop::bool::weighted(0.2))
+        // Few amounts, so that puts often repeat a row.
+        6 => (key.clone(), 0..4_u8, mode.clone(), prop::bool::weighted(0.2))
             .prop_map(|(key, amount, mode, ttl)| Step::Put { key, amount, mode, ttl }),
         2 => (key.clone(), mode).prop_map(|(key, mode)| Step::Remove { key, mode }),
         1 => (key, any::<bool>()).prop_map(|(key, ttl)| Step::SetTtl { key, ttl }),
@@ -108,6 +109,8 @@ struct Reference {
     asked: BTreeMap<u64, f64>,
     /// Whether the latest result of the model was a refusal.
     is_refusing: bool,
+    /// Whether scores follow their rows. Otherwise a put can itself be refused, so it asks the model again.
+    is_async: bool,
     entries: u64,
 }
 
@@ -211,7 +214,11 @@ impl Reference {
                 assert_eq!(row.expires_at.is_some(), ttl.is_some());
                 let was_refused =
                     self.rows.get(&key).is_some_and(|old| old.refused && old.amount == row.amount);
-                assert_eq!(row.refused, was_refused, "a refusal stays for as long as its input");
+                assert_eq!(
+                    row.refused,
+                    was_refused && self.is_async,
+                    "a refusal stays for as long as its input"
+                );
                 let score = (!row.unscored && !row.refused).then(|| right(row.amount));
                 assert_eq!(row.score, score, "row and score commit together");
             }
@@ -276,7 +283,8 @@ struct Pair {
 impl Pair {
     fn new(options: &str) -> Self {
         let bench = Bench::bound(options);
-        let reference = Reference { entries: bench.core.position().seq.0, ..Reference::default() };
+        let (entries, is_async) = (bench.core.position().seq.0, options.contains("async"));
+        let reference = Reference { entries, is_async, ..Reference::default() };
         Pair { bench, reference }
     }
 
