@@ -6,7 +6,7 @@ use embergrid_base::types::{Seq, Timestamp};
 use embergrid_core::partition::Entry;
 use embergrid_core::store::Record;
 
-use super::windows::{Values, agree, expected, in_time, nulls, stored};
+use super::windows::{Values, agree, expected, in_time, is_too_late, nulls, stored};
 use super::{AHEAD_MS, Card, Ledger, Verdict, Version, created, ensure};
 use crate::payments::{self, Payment};
 
@@ -16,6 +16,8 @@ pub(super) struct Snapshot {
     as_of: Seq,
     /// By card, then by the entry that created them.
     rows: BTreeMap<i64, BTreeMap<Seq, Payment>>,
+    /// The rows that have any feature.
+    with_features: BTreeSet<Seq>,
     /// The cards whose histories are yet to be rebuilt from them.
     left: BTreeSet<i64>,
 }
@@ -28,6 +30,9 @@ impl Ledger {
             let payment = Payment::of(row);
             let of_card = snapshot.rows.entry(payment.card).or_default();
             snapshot.left.insert(payment.card);
+            if (0..self.defined).any(|stage| stored(stage, row) != nulls(stage)) {
+                snapshot.with_features.insert(created(row));
+            }
             // The job's clock may be behind partition time.
             if payment.time <= now + AHEAD_MS {
                 of_card.insert(created(row), payment);
@@ -52,7 +57,7 @@ impl Ledger {
     }
 
     pub(super) fn activate(&mut self) -> Verdict {
-        let Snapshot { as_of, rows, left } = &self.snapshot;
+        let Snapshot { as_of, rows, left, .. } = &self.snapshot;
         ensure(left.is_empty(), || format!("features are ready without the histories of {left:?}"))?;
         for (id, versions) in &mut self.cards {
             if !rows.contains_key(id) && versions[0].seq <= *as_of {
@@ -94,7 +99,8 @@ impl Ledger {
                         .collect()
                 });
             ensure(allowed.iter().any(|expected| agree(&stored(stage, new), expected)), || {
-                format!("a wrong backfill of stage {stage}: {new:?} has none of {allowed:?}")
+                let rows = self.snapshot.rows.get(&Payment::of(old).card);
+                format!("a wrong backfill of stage {stage}: {new:?} has none of {allowed:?}, by {rows:?}")
             })
         })
     }
@@ -110,7 +116,13 @@ impl Ledger {
             let is_its_event = |version: &Version| version.seq == *created && version.event == Some(*row);
             counted[0].contains(row) && self.versions(card).iter().any(is_its_event)
         };
-        let is_regular = replaced.is_empty() && rows.iter().all(is_as_stated);
+        // Unless an earlier job has given features to a row that they make too late, as it does if its clock is behind.
+        let shows_outliers = |(created, row): (&Seq, &Payment)| {
+            self.snapshot.with_features.contains(created)
+                && rows.range(..created).any(|(_, earlier)| is_too_late(&[*earlier], row))
+        };
+        let is_regular =
+            replaced.is_empty() && rows.iter().all(is_as_stated) && !rows.iter().any(shows_outliers);
         let passed_over = if is_regular { expected } else { in_time };
         Some([expected(stage, &earlier, payment), passed_over(stage, &earlier, payment)])
     }
