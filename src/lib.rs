@@ -22,9 +22,9 @@
 //! | | `catalog` | PURE: the cluster's metadata as a state machine | types, row, resource, report, topology, mutant, expr, rolling, enrich |
 //! | | `binding` | PURE: a binding's model inputs and rules, compiled for one catalog version | types, row, resource, report, mutant, expr, catalog |
 //! | | `drift` | PURE: reference histograms, summaries of rows, and their distances | base, catalog, binding |
-//! | | `partition` | PURE: one replica of one partition | base, expr, store, rolling, enrich, catalog, binding |
-//! | | `ingest` | PURE: a source's reader: batches, retries and dead letters | base, catalog, partition |
 //! | | `filter` | PURE: the rows of a map that satisfy a SQL condition | types, row, expr, store, catalog |
+//! | | `partition` | PURE: one replica of one partition | base, expr, store, rolling, enrich, catalog, binding, filter |
+//! | | `ingest` | PURE: a source's reader: batches, retries and dead letters | base, catalog, partition |
 //! | | `comparison` | PURE: two revisions of a binding on the same rows: summaries, quality against labels | base, expr, store, catalog, binding, partition, filter |
 //! | | `feed` | PURE: subscriptions over committed entries | base, expr, store, catalog, partition, filter |
 //! | | `worker` | PURE: a node's workers: which replicas it holds, and what becomes of each message for them | base, expr, rolling, enrich, binding, store, catalog, partition, filter, feed |
@@ -36,6 +36,7 @@
 //! | | `net` | QUIC between nodes | types, telemetry |
 //! | `control` | `control` | consensus around catalog, its durable log | base, catalog, net, telemetry |
 //! | `node` | `scoring` | batches, pools and deadlines over models; explanations | base, catalog, binding, drift, engine |
+//! | | `sandbox` | WebAssembly for entry processors: imports, fuel and memory | base, store, catalog, binding, partition |
 //! | | `runtime` | the only owner of a node's threads and tasks | base, core, engine, telemetry, net, control, node |
 //! | `service` | `service` | what a client can ask of a node, with access checks and audit; no protocol | base, core, engine, wire, telemetry, net, control, node |
 //! | | `row_files` | readers and writers of CSV, JSONL and Parquet | types, row, client, runtime |
@@ -44,6 +45,7 @@
 //! | `server` | `server` | adapters: gRPC and HTTP | base, core, engine, wire, telemetry, net, node, service, row_files, row_json |
 //! | `cli` | `config` | one Options per component, composed | base, control, node, service, connectors, server |
 //! | | `cli` | one file a subcommand | all |
+//! | `guest` | `guest` | the library that entry processors are written with; no node links it | |
 //!
 //! `tests/architecture.rs` checks every import against this table.
 
@@ -103,6 +105,12 @@ pub mod docs {
     /// [durability]: durability
     #[doc = include_str!("docs/connectors.md")]
     pub mod connectors {}
+
+    /// [HTTP]: reference::http
+    /// [durable]: durability
+    /// [rolling features]: rolling
+    #[doc = include_str!("docs/processors.md")]
+    pub mod processors {}
 
     #[doc = include_str!("docs/durability.md")]
     pub mod durability {}

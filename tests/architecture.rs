@@ -53,6 +53,7 @@ const FENCED: &[(&str, &[&str])] = &[
     ("rcgen::", &["net"]),
     ("rustls::", &["connectors", "net", "server"]),
     ("sqlparser::", &["expr"]),
+    ("wasmi::", &["sandbox"]),
 ];
 
 /// Names that say nothing about what is inside.

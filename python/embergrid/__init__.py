@@ -17,15 +17,17 @@ from ._comparison import Comparison, Quality
 from ._explanation import Explanation, RowExplanation
 from ._grid import Grid, connect, local
 from ._map import Map
-from ._results import Applied, Defined, Deployed, Event, Put, Rows, StoredRow, Updated
+from ._results import Applied, Defined, Deployed, Event, Invoked, Job, Put, Rows, StoredRow, Updated
 from ._subscription import AsyncSubscription, Subscription
 from .errors import (
+    BatchError,
     ConflictError,
     DeadlineError,
     DeniedError,
     Error,
     ExportError,
     InvalidError,
+    JobError,
     LateRowsError,
     NotFoundError,
     OverloadedError,
@@ -42,6 +44,7 @@ __all__ = [
     "AsyncGrid",
     "AsyncMap",
     "AsyncSubscription",
+    "BatchError",
     "Binding",
     "Comparison",
     "Quality",
@@ -56,6 +59,9 @@ __all__ = [
     "ExportError",
     "Grid",
     "InvalidError",
+    "Invoked",
+    "Job",
+    "JobError",
     "LateRowsError",
     "Map",
     "NotFoundError",

@@ -9,6 +9,7 @@ import warnings
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from datetime import date
+from pathlib import Path
 from typing import Any, Literal
 
 import pyarrow as pa
@@ -20,7 +21,7 @@ from ._explanation import Explanation
 from ._frames import Frame, NumpyFrame, listed, wrap
 from ._model import ModelVersion, Score, move_alias
 from ._resources import Declared, Resource, documents, to_json
-from ._results import Applied, Defined, Deployed
+from ._results import Applied, Defined, Deployed, Job
 from ._session import AsyncioSession, Session
 from ._settings import Address, File
 from ._values import MILLISECOND, Seconds, Zone, duration
@@ -232,6 +233,27 @@ class AsyncGrid:
         await self._session.run((await self._session.client()).delete(kind, name))
         if kind == "map":
             self._session.maps.pop(name, None)
+
+    async def deploy_processor(self, name: str, module: File | bytes, *, alias: str | None = None) -> int:
+        """See `Grid.deploy_processor`."""
+        content = module if isinstance(module, bytes) else await self._session.compute(Path(module).read_bytes)
+        return await self._session.run((await self._session.client()).deploy_processor(name, content, alias))
+
+    async def job(self, job: int) -> Job:
+        """See `Grid.job`."""
+        return Job(**await self._session.run((await self._session.client()).job(job)))
+
+    async def pause_job(self, job: int) -> Job:
+        """See `Grid.pause_job`."""
+        return Job(**await self._session.run((await self._session.client()).pause_job(job)))
+
+    async def resume_job(self, job: int) -> Job:
+        """See `Grid.resume_job`."""
+        return Job(**await self._session.run((await self._session.client()).resume_job(job)))
+
+    async def cancel_job(self, job: int) -> Job:
+        """See `Grid.cancel_job`."""
+        return Job(**await self._session.run((await self._session.client()).cancel_job(job)))
 
     def binding(self, name: str) -> AsyncBinding:
         """See `Grid.binding`."""

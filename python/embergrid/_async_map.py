@@ -7,11 +7,12 @@ from datetime import datetime, timedelta
 from numbers import Integral
 from typing import Any
 
-from . import _label_columns, _loads, _native, _updates
+from . import _label_columns, _loads, _native, _processors, _updates
 from ._columns import to_table
 from ._explanation import RowExplanation, of_row
 from ._frames import Frame, listed, wrap
-from ._results import Defined, EventKind, Put, Rows, StoredRow, Updated
+from ._processors import FullKey
+from ._results import Defined, EventKind, Invoked, Job, Put, Rows, StoredRow, Updated
 from ._session import Session
 from ._subscription import AsyncSubscription
 from ._values import Key, Row, Seconds, TimeUnit, Zone, duration, normalize, to_tzinfo
@@ -130,6 +131,31 @@ class AsyncMap:
     async def execute(self, key: Key, update: str, *, affinity: Key | None = None) -> StoredRow:
         """See `Map.execute`."""
         return await self._session.run((await self._open()).execute((key, affinity), update))
+
+    async def execute_all(self, keys: Iterable[FullKey], update: str) -> list[StoredRow]:
+        """See `Map.execute_all`."""
+        call = (await self._open()).execute_all(_processors.with_affinities(keys), update)
+        return _processors.conclude(await self._session.run(call), lambda row: row)
+
+    async def execute_where(self, where: str | None, update: str, *, wait: bool = True) -> Job:
+        """See `Map.execute_where`."""
+        return await _processors.run_job(self._session, (await self._open()).execute_where(where, update), wait)
+
+    async def invoke(self, key: Key, processor: str, argument: Any = None, *, affinity: Key | None = None) -> Invoked:
+        """See `Map.invoke`."""
+        call = (await self._open()).invoke((key, affinity), processor, _processors.to_json(argument))
+        return _processors.invoked(await self._session.run(call))
+
+    async def invoke_all(self, keys: Iterable[FullKey], processor: str, argument: Any = None) -> list[Invoked]:
+        """See `Map.invoke_all`."""
+        native = await self._open()
+        call = native.invoke_all(_processors.with_affinities(keys), processor, _processors.to_json(argument))
+        return _processors.conclude(await self._session.run(call), _processors.invoked)
+
+    async def invoke_where(self, where: str | None, processor: str, argument: Any = None, *, wait: bool = True) -> Job:
+        """See `Map.invoke_where`."""
+        call = (await self._open()).invoke_where(where, processor, _processors.to_json(argument))
+        return await _processors.run_job(self._session, call, wait)
 
     async def predict(
         self, key: Key, row: Mapping[str, Any], *, timezone: Zone = None, time_unit: TimeUnit = None

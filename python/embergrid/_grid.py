@@ -13,7 +13,7 @@ from ._explanation import Explanation
 from ._map import Map
 from ._node import LocalNode
 from ._resources import Declared, Resource
-from ._results import Applied, Deployed
+from ._results import Applied, Deployed, Job
 from ._session import BlockingSession, complete
 from ._settings import Address, File, Settings
 from ._values import Seconds, Zone, duration
@@ -331,6 +331,29 @@ class Grid:
     def delete(self, kind: str, name: str) -> None:
         """Deletes a resource with its data. Raises `ConflictError` while another resource refers to it."""
         complete(self._grid.delete(kind, name))
+
+    def deploy_processor(self, name: str, module: File | bytes, *, alias: str | None = None) -> int:
+        """Deploys a WebAssembly module, or the file with it, as an entry processor. Returns its version.
+
+        That is a new one, unless the highest version has the same module.
+        """
+        return complete(self._grid.deploy_processor(name, module, alias=alias))
+
+    def job(self, job: int) -> Job:
+        """The state and the progress of the job with this id."""
+        return complete(self._grid.job(job))
+
+    def pause_job(self, job: int) -> Job:
+        """Pauses a job."""
+        return complete(self._grid.pause_job(job))
+
+    def resume_job(self, job: int) -> Job:
+        """Resumes a paused job."""
+        return complete(self._grid.resume_job(job))
+
+    def cancel_job(self, job: int) -> Job:
+        """Cancels a job. What it has written stays."""
+        return complete(self._grid.cancel_job(job))
 
     def binding(self, name: str) -> Binding:
         """The rollouts and reports of a binding. Its methods raise `NotFoundError` if there is none of this name.

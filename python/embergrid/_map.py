@@ -6,7 +6,8 @@ from typing import Any
 
 from ._async_map import AsyncMap
 from ._explanation import RowExplanation
-from ._results import EventKind, Put, Rows, StoredRow, Updated
+from ._processors import FullKey
+from ._results import EventKind, Invoked, Job, Put, Rows, StoredRow, Updated
 from ._session import complete
 from ._subscription import Subscription
 from ._values import Key, Row, Seconds, TimeUnit, Zone
@@ -176,6 +177,52 @@ class Map:
             payments.execute(17, "SET amount = amount + 5")["fraud"]
         """
         return complete(self._rows.execute(key, update, affinity=affinity))
+
+    def execute_all(self, keys: Iterable[FullKey], update: str) -> list[StoredRow]:
+        """Runs an update on many rows, on each atomically. A key with an affinity is a pair `(key, affinity)`.
+
+        Raises:
+            BatchError: Some keys have failed, for example because they have no row.
+        """
+        return complete(self._rows.execute_all(keys, update))
+
+    def execute_where(self, where: str | None, update: str, *, wait: bool = True) -> Job:
+        """Runs an update exactly once on each row that exists and satisfies `where` throughout; with None, on all.
+
+        It is a job, which continues if this call is interrupted. It needs the grants `admin`, `read` and `write`.
+
+        Raises:
+            JobError: With `wait`, if the job has refused rows, or is not done.
+
+        Example::
+
+            payments.execute_where("country = 'UK'", "SET country = 'GB'").done
+        """
+        return complete(self._rows.execute_where(where, update, wait=wait))
+
+    def invoke(self, key: Key, processor: str, argument: Any = None, *, affinity: Key | None = None) -> Invoked:
+        """Runs an entry processor on a key, atomically and at most once. The key need not have a row.
+
+        Args:
+            processor: `name@alias`, `name@1`, or `name` for the highest version.
+            argument: Anything that JSON can hold.
+
+        Raises:
+            InvalidError: The processor has refused the call, trapped or exceeded a limit. The row is unchanged.
+
+        Example::
+
+            buckets.invoke("c-17", "token-bucket", {"capacity": 100, "per_second": 10}).value["admitted"]
+        """
+        return complete(self._rows.invoke(key, processor, argument, affinity=affinity))
+
+    def invoke_all(self, keys: Iterable[FullKey], processor: str, argument: Any = None) -> list[Invoked]:
+        """Runs an entry processor on many keys. See `invoke` and `execute_all`."""
+        return complete(self._rows.invoke_all(keys, processor, argument))
+
+    def invoke_where(self, where: str | None, processor: str, argument: Any = None, *, wait: bool = True) -> Job:
+        """Runs an entry processor on the rows that satisfy `where`, and drops its values. See `execute_where`."""
+        return complete(self._rows.invoke_where(where, processor, argument, wait=wait))
 
     def predict(
         self, key: Key, row: Mapping[str, Any], *, timezone: Zone = None, time_unit: TimeUnit = None

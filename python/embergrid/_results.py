@@ -46,6 +46,39 @@ class Put:
 
 
 @dataclass(slots=True)
+class Invoked(Put):
+    """The result of an entry processor. It has scores if the row was written, and the version 0 if there is no row now.
+
+    Attributes:
+        value: What the processor has returned.
+        changed: Whether it has written or removed the row.
+    """
+
+    value: Any
+    changed: bool
+
+
+@dataclass(slots=True)
+class Job:
+    """The state of a job at one moment. The counts cover finished partitions, and are None without the grant `read`.
+
+    Attributes:
+        state: `running`, `paused`, `done`, `cancelled` or `failed`.
+        total: The number of rows to process; an estimate until the job is done.
+        reason: Why it has failed, or has paused by itself.
+        refusal: The error of one of the `refused` rows.
+    """
+
+    id: int
+    state: str
+    total: int | None
+    done: int | None
+    refused: int | None
+    reason: str | None
+    refusal: str | None
+
+
+@dataclass(slots=True)
 class Updated:
     """The result of `update_all`.
 

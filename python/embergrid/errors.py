@@ -121,6 +121,50 @@ class UpdateAllError(Error):
         return type(self), (self.failed, self.errors, self.result)
 
 
+class BatchError(Error):
+    """Some keys of `execute_all` or `invoke_all` have failed. The others are done, and must not be repeated.
+
+    Attributes:
+        errors: The error of each failed key, by its position.
+        results: What the call would have returned, with None for the failed keys.
+    """
+
+    def __init__(self, errors: dict[int, Error], results: list[Any]) -> None:
+        position, first = next(iter(errors.items()))
+        others = "the others are done; " if len(errors) < len(results) else ""
+        super().__init__(
+            f"{len(errors):,} of {len(results):,} keys have failed, the first at position {position:,}: {first}",
+            f"{others}see `.errors` and `.results`",
+        )
+        self.errors = errors
+        self.results = results
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return type(self), (self.errors, self.results)
+
+
+class JobError(Error):
+    """An update job has refused rows, has stopped early, or could not be followed. Updated rows stay so.
+
+    Attributes:
+        job: Its `Job`.
+    """
+
+    def __init__(self, job: Any) -> None:
+        if job.state == "done":
+            what = f"has refused {job.refused:,} of {job.total:,} rows"
+        else:
+            what = f"is {job.state}"
+        hint = (
+            f"`resume_job({job.id})` continues it" if job.state == "paused" else "another job would update rows twice"
+        )
+        super().__init__(": ".join(filter(None, [f"job {job.id} {what}", job.reason, job.refusal])), hint)
+        self.job = job
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return type(self), (self.job,)
+
+
 _CLASSES: dict[str, type[Error]] = {
     "invalid": InvalidError,
     "not_found": NotFoundError,

@@ -1,22 +1,19 @@
-//! Runs a backfill job to its end.
+//! Waits for jobs, such as a backfill.
 
 use std::time::Duration;
 
-use embergrid_client::{Client, Error, Result};
+use embergrid_client::{Client, Error, Result, wire::v1::JobDescription};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Starts the job, or joins the one that is running, and waits for it. If it has refused rows, returns their number and the
 /// first reason.
 pub(crate) async fn run(client: &Client, map: &str, recompute: bool) -> Result<Option<(u64, String)>> {
-    let mut job = match recompute {
+    let job = match recompute {
         true => client.start_recompute(map).await?,
         false => client.start_backfill(map).await?,
     };
-    while job.state == "running" {
-        tokio::time::sleep(POLL_INTERVAL).await;
-        job = client.job(job.job).await?;
-    }
+    let job = wait(client, job).await?;
     if job.state != "done" {
         let reason = job.reason.map(|reason| format!(": {reason}")).unwrap_or_default();
         let message = format!("the backfill of `{map}`, job {}, is {}{reason}", job.job, job.state);
@@ -25,4 +22,13 @@ pub(crate) async fn run(client: &Client, map: &str, recompute: bool) -> Result<O
         );
     }
     Ok(job.refusal.map(|reason| (job.refused, reason)))
+}
+
+/// Polls a job until it has ended or is paused.
+pub(crate) async fn wait(client: &Client, mut job: JobDescription) -> Result<JobDescription> {
+    while job.state == "running" {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        job = client.job(job.job).await?;
+    }
+    Ok(job)
 }

@@ -12,10 +12,12 @@ use embergrid_client::{Deployment, Error, Kind, Options, Output, Result, Scalar,
 use pyo3::prelude::*;
 
 use crate::{
+    backfill,
     binding::Binding,
     columns::{InputColumn, OutputColumn, Packer},
     describe::{BindingInfo, ModelInfo},
     map::Map,
+    processor::JobInfo,
     runtime::{Call, ForkSafe},
 };
 
@@ -96,6 +98,37 @@ impl Client {
     fn delete(&self, kind: String, name: String) -> Call {
         let client = self.0.clone();
         Call::new(async move { client.delete(&kind, &name).await })
+    }
+
+    fn deploy_processor(&self, name: String, module: &[u8], alias: Option<String>) -> Call {
+        let (client, module) = (self.0.clone(), Bytes::copy_from_slice(module));
+        Call::new(async move { Ok(client.deploy_processor(&name, module, alias.as_deref()).await?.version) })
+    }
+
+    fn job(&self, job: u32) -> Call {
+        let client = self.0.clone();
+        Call::new(async move { client.job(job).await.map(JobInfo::from) })
+    }
+
+    fn pause_job(&self, job: u32) -> Call {
+        let client = self.0.clone();
+        Call::new(async move { client.pause_job(job).await.map(JobInfo::from) })
+    }
+
+    fn resume_job(&self, job: u32) -> Call {
+        let client = self.0.clone();
+        Call::new(async move { client.resume_job(job).await.map(JobInfo::from) })
+    }
+
+    fn cancel_job(&self, job: u32) -> Call {
+        let client = self.0.clone();
+        Call::new(async move { client.cancel_job(job).await.map(JobInfo::from) })
+    }
+
+    /// Gives the job once it no longer runs.
+    fn wait_for_job(&self, job: u32) -> Call {
+        let client = self.0.clone();
+        Call::new(async move { backfill::wait(&client, client.job(job).await?).await.map(JobInfo::from) })
     }
 
     /// Gives JSON.

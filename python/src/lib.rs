@@ -12,6 +12,7 @@ mod describe;
 mod inference;
 mod lineage;
 mod map;
+mod processor;
 mod runtime;
 mod scores;
 mod subscription;

@@ -5,7 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use embergrid_base::{resource::Json, row::Builder};
 use embergrid_client::{
-    Description, Error, Key, Kind, Put, Result, Row, RowRef, Scalar, Score, Subscribe, TimeUnit, Timestamp,
+    Description, Error, Invocation, Key, Kind, Put, Result, Row, RowRef, Scalar, Score, Subscribe, TimeUnit,
+    Timestamp,
 };
 use pyo3::{
     IntoPyObjectExt,
@@ -20,6 +21,7 @@ use crate::{
     describe::{MapInfo, key_kind},
     exception,
     lineage::{self, Origin},
+    processor::{JobInfo, by_key, invoked},
     runtime::{Call, ForkSafe},
     subscription::Subscription,
     update,
@@ -141,6 +143,32 @@ impl Map {
         Call::new(async move { map.execute_on_key(key.0, &update).await.map(PyRow) })
     }
 
+    fn execute_all(&self, keys: Vec<PyKey>, update: String) -> Call {
+        let (map, keys) = (self.map.clone(), Vec::from_iter(keys.into_iter().map(|key| key.0)));
+        Call::new(async move { Ok(by_key(map.execute_on_keys(keys, &update).await?, PyRow)) })
+    }
+
+    fn execute_where(&self, condition: Option<String>, update: String) -> Call {
+        let map = self.map.clone();
+        Call::new(async move { map.execute_where(condition.as_deref(), &update).await.map(JobInfo::from) })
+    }
+
+    fn invoke(&self, key: PyKey, processor: &str, argument: String) -> Call {
+        let (map, call) = (self.map.clone(), Invocation::from_json(processor, argument));
+        Call::new(async move { map.invoke(key.0, &call?).await.map(invoked) })
+    }
+
+    fn invoke_all(&self, keys: Vec<PyKey>, processor: &str, argument: String) -> Call {
+        let (map, call) = (self.map.clone(), Invocation::from_json(processor, argument));
+        let keys = Vec::from_iter(keys.into_iter().map(|key| key.0));
+        Call::new(async move { Ok(by_key(map.invoke_all(keys, &call?).await?, invoked)) })
+    }
+
+    fn invoke_where(&self, condition: Option<String>, processor: &str, argument: String) -> Call {
+        let (map, call) = (self.map.clone(), Invocation::from_json(processor, argument));
+        Call::new(async move { map.invoke_where(condition.as_deref(), &call?).await.map(JobInfo::from) })
+    }
+
     fn size(&self) -> Call {
         let map = self.map.clone();
         Call::new(async move { map.size().await })
@@ -228,7 +256,7 @@ fn table(map: &Description, rows: &[(Key, Row)]) -> Result<Vec<OutputColumn>> {
 }
 
 /// In Python `(version, scores, model_versions, unscored, too_late, missed)`.
-struct PyPut(Put);
+pub(crate) struct PyPut(pub(crate) Put);
 
 impl<'py> IntoPyObject<'py> for PyPut {
     type Target = PyAny;

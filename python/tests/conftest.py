@@ -25,6 +25,19 @@ def address(tmp_path_factory) -> Iterator[str]:
             node.kill()
 
 
+@pytest.fixture
+def own_address():
+    """A node for one test alone, such as a guide that chooses its own names and adds users."""
+    ports = ["--listen", "127.0.0.1:0", "--peer-listen", "127.0.0.1:0"]
+    command = [os.environ["EMBERGRID_BINARY"], "--json", "node", *ports]
+    settings = {"EMBERGRID_NODE__PARTITIONS": "8", "EMBERGRID_NODE__FAILURE_TIMEOUT_MS": "10000"}
+    with subprocess.Popen(command, stdout=subprocess.PIPE, env=os.environ | settings) as node:
+        try:
+            yield json.loads(node.stdout.readline())["addr"]
+        finally:
+            node.kill()
+
+
 @pytest.fixture(scope="session")
 def grid(address):
     """A client with patience for a development build on a busy machine."""

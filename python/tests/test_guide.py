@@ -1,6 +1,5 @@
 """The commands of src/docs/production.md, in their order."""
 
-import json
 import os
 import re
 import subprocess
@@ -10,19 +9,6 @@ from pathlib import Path
 import pytest
 
 GUIDE = Path(__file__).parents[2] / "src/docs/production.md"
-
-
-@pytest.fixture
-def own_address():
-    """A node of its own, because the guide adds users."""
-    ports = ["--listen", "127.0.0.1:0", "--peer-listen", "127.0.0.1:0"]
-    command = [os.environ["EMBERGRID_BINARY"], "--json", "node", *ports]
-    settings = {"EMBERGRID_NODE__PARTITIONS": "8", "EMBERGRID_NODE__FAILURE_TIMEOUT_MS": "10000"}
-    with subprocess.Popen(command, stdout=subprocess.PIPE, env=os.environ | settings) as node:
-        try:
-            yield json.loads(node.stdout.readline())["addr"]
-        finally:
-            node.kill()
 
 
 @pytest.mark.long

@@ -355,6 +355,14 @@ mutants! {
     /// Rule 81: a step advances after its hold, however few rows were compared.
     AdvancesWithoutRows,
 
+    // Entry processors.
+    /// Rule 82: a processor runs without the lock of its key.
+    InvokesWithoutLock,
+    /// Rule 83: an update job also visits the keys up to its position.
+    IgnoresJobPosition,
+    /// Rule 83: the position of an update job is stored at the end of a batch, not with each row.
+    StoresJobPositionLater,
+
     // Time.
     /// Rule 55: a node trusts its own wall clock, even if the others disagree.
     TrustsOwnClock,

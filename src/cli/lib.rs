@@ -27,7 +27,9 @@ mod get;
 mod health;
 mod init;
 mod interrupt;
+mod invoke;
 mod job;
+mod keys;
 mod logging;
 mod map;
 mod mlflow;
@@ -36,6 +38,7 @@ mod node;
 mod output;
 mod output_file;
 pub mod payments;
+mod processor;
 #[cfg(test)]
 mod reference;
 mod restore;
@@ -111,10 +114,12 @@ enum Command {
     Map(map::Map),
     Model(model::Model),
     Binding(binding::Binding),
+    Processor(processor::Processor),
     Connector(connector::Connector),
     Job(job::Job),
     Subscribe(subscribe::Subscribe),
     Execute(execute::Execute),
+    Invoke(invoke::Invoke),
     Cluster(cluster::Cluster),
     Backup(backup::Backup),
     Restore(restore::Restore),
@@ -155,6 +160,8 @@ impl Command {
             Command::Job(command) => context.block_on(command.run(context)),
             Command::Subscribe(command) => context.block_on(command.run(context)),
             Command::Execute(command) => context.block_on(command.run(context)),
+            Command::Invoke(command) => context.block_on(command.run(context)),
+            Command::Processor(command) => context.block_on(command.run(context)),
             Command::Cluster(command) => context.block_on(command.run(context)),
             Command::Backup(command) => context.block_on(command.run(context)),
             Command::Restore(command) => context.block_on(command.run(context)),

@@ -4,7 +4,8 @@ use serde::Serialize;
 
 use super::{failure::Result, output::Output};
 use embergrid_base::types::Key;
-use embergrid_client::{Lineage, Row, Unscored};
+use embergrid_client::{Lineage, Put, Row, Scalar, Score, Unscored};
+use embergrid_core::store;
 use embergrid_service::row_json::{Contents, Stored, keyed};
 
 /// Prints a row with its version and lineage: one column per line, or one object with `--json`.
@@ -43,4 +44,30 @@ pub(super) fn no_score(unscored: &Unscored) -> String {
 /// Serializes a key, a row or a value, none of which can fail.
 pub(super) fn json(value: &impl Serialize) -> String {
     serde_json::to_string(value).unwrap_or_default()
+}
+
+/// Tells the user about features that a written row lacks.
+pub(super) fn note_gaps(output: Output, put: &Put) {
+    if put.too_late {
+        output.note("the row is too late to get rolling features, and is stored with nulls for them");
+    }
+    if put.missed {
+        output.note("the row has missed a read of its context: `__context` names the sections that are null");
+    }
+}
+
+/// The scores and decisions of a written row, each on a new, indented line.
+pub(super) fn scores(put: &Put) -> String {
+    let scores =
+        put.scores.iter().filter(|score| score.model_version != store::Lineage::REFUSED).map(score_line);
+    let decisions = put.decisions.iter().map(|(column, value)| format!("{column} = {}", Scalar::Str(value)));
+    let lines = scores.chain(put.unscored.iter().map(no_score)).chain(decisions);
+    lines.flat_map(|line| ["\n  ".to_owned(), line]).collect()
+}
+
+/// Formats the scores of one binding.
+fn score_line(score: &Score) -> String {
+    let values: Vec<String> = score.values().map(|(name, value)| format!("{name} = {value}")).collect();
+    let binding = &score.binding;
+    format!("{}  ({}, {} version {})", values.join(", "), binding.name, binding.model, score.model_version)
 }

@@ -51,7 +51,7 @@ impl Client {
             .await
     }
 
-    async fn request_job(&self, request: v1::StartJobRequest) -> Result<v1::JobDescription> {
+    pub(super) async fn request_job(&self, request: v1::StartJobRequest) -> Result<v1::JobDescription> {
         // A repeated backfill joins the first, or finds its work done.
         let effect = if request.backfill || request.recompute { Effect::Idempotent } else { Effect::Once };
         self.admin("StartJob", effect, request).await

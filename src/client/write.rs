@@ -266,10 +266,28 @@ impl Map {
         self.call_for_row(key, Verb::Execute(op)).await
     }
 
+    /// Runs an update on many rows in one batch. Each is atomic and has its own result; a key without a row is `not_found`.
+    pub async fn execute_on_keys<K: IntoKey>(
+        &self,
+        keys: impl IntoIterator<Item = K>,
+        update: &str,
+    ) -> Result<Vec<Result<Row>>> {
+        let verb = Verb::Execute(v1::ExecuteOp { update: update.to_string() });
+        let ops = self.encode(keys.into_iter().map(|key| (key, verb.clone())))?;
+        let mut rows = Vec::with_capacity(ops.len());
+        for answer in self.call_all(ops).await {
+            rows.push(self.row_answer(answer).await);
+        }
+        Ok(rows)
+    }
+
     /// Sends an operation whose answer has a row that the primary has computed.
     pub(super) async fn call_for_row(&self, key: impl IntoKey, verb: Verb) -> Result<Row> {
-        let written = written(self.call(key, verb).await?)?;
-        let row = written.row.ok_or_else(|| Error::internal("the answer lacks the row"))?;
+        self.row_answer(self.call(key, verb).await).await
+    }
+
+    async fn row_answer(&self, answer: Answer) -> Result<Row> {
+        let row = written(answer?)?.row.ok_or_else(|| Error::internal("the answer lacks the row"))?;
         self.row(*row).await
     }
 
@@ -300,7 +318,7 @@ impl Map {
         self.put_answer(answer).await
     }
 
-    async fn put_answer(&self, answer: Answer) -> Result<Put> {
+    pub(super) async fn put_answer(&self, answer: Answer) -> Result<Put> {
         let written = written(answer?)?;
         let description = self.description_for(|description| knows_written(description, &written)).await;
         put(&description, written)

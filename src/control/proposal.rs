@@ -311,6 +311,8 @@ fn is_metadata(command: &Command) -> bool {
         Command::Apply(_) | Command::Delete { .. } => command.changes_backed_up_resources(),
         Command::AddModel { .. }
         | Command::RemoveModel { .. }
+        | Command::AddProcessor { .. }
+        | Command::RemoveProcessor { .. }
         | Command::Rollout(_)
         | Command::SetReference { .. }
         | Command::Restore(_) => true,
@@ -334,7 +336,9 @@ fn is_metadata(command: &Command) -> bool {
         | Command::ResetTime
         | Command::StartJob { .. }
         | Command::StartBackfill { .. }
+        | Command::StartUpdate { .. }
         | Command::PauseJob { .. }
+        | Command::PauseJobOnError { .. }
         | Command::ResumeJob { .. }
         | Command::CancelJob { .. }
         | Command::JobProgress { .. }

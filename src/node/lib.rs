@@ -1,5 +1,6 @@
-//! Runs the pure state machines of `embergrid-core`: provides threads, disk I/O and scoring, and connects them
+//! Runs the pure state machines of `embergrid-core`: provides threads, disk I/O, scoring and a WebAssembly sandbox, and connects them
 //! to the network and the control group.
 
 pub mod runtime;
+pub mod sandbox;
 pub mod scoring;

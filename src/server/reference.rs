@@ -13,6 +13,7 @@ use embergrid_base::{
 use embergrid_client::wire::{MAX_OUTSTANDING, to_status};
 use embergrid_core::{catalog, expr::MAX_ROW_STEPS};
 use embergrid_net::telemetry::{Metrics, Outcome};
+use embergrid_node::sandbox;
 
 const HTTP: &str = "\
 # HTTP
@@ -96,8 +97,8 @@ These are fixed. [Settings] has those that can be changed. A request that exceed
 |---|---|
 ";
 
-fn limits() -> [(&'static str, usize); 23] {
-    [
+fn limits() -> Vec<(&'static str, usize)> {
+    vec![
         ("bytes of a key", MAX_KEY_BYTES),
         ("bytes of a row or value", MAX_ROW_BYTES),
         ("columns of a map, scores included", MAX_COLUMNS),
@@ -117,6 +118,17 @@ fn limits() -> [(&'static str, usize); 23] {
         ("reasons of a row", embergrid_base::resource::reasons::MAX_REASONS),
         ("revisions that are kept of a binding", catalog::MAX_REVISIONS),
         ("steps of a rollout", embergrid_base::resource::rollout::MAX_STEPS),
+        ("versions of all entry processors", catalog::MAX_PROCESSOR_VERSIONS),
+        ("bytes of all their modules", catalog::MAX_PROCESSOR_BYTES),
+        ("bytes of one module", embergrid_base::resource::processor::MAX_MODULE_BYTES),
+        (
+            "bytes of a processor's argument, and of its value",
+            embergrid_base::resource::processor::MAX_VALUE_BYTES,
+        ),
+        ("fuel of one call of a processor, about one unit for each instruction", sandbox::MAX_FUEL as usize),
+        ("bytes of a processor's memory", sandbox::MAX_MEMORY_BYTES),
+        ("scores that one call of a processor asks for", sandbox::MAX_SCORES),
+        ("bytes of a job's condition, SQL update or argument", catalog::MAX_CONDITION_BYTES),
         ("jobs that run at the same time", catalog::MAX_RUNNING_JOBS),
         ("users", catalog::MAX_USERS),
         ("grants of a user", catalog::MAX_GRANTS),

@@ -39,7 +39,7 @@ impl Service {
         let catalog = self.grid.catalog();
         let map = catalog.map(map)?;
         let running =
-            catalog.jobs().find(|job| job.map == map.id && job.binding().is_none() && !job.state.is_over());
+            catalog.jobs().find(|job| job.map == map.id && job.is_backfill() && !job.state.is_over());
         let features = match running.filter(|_| !recompute) {
             Some(job) if job.replay().is_none() && map.enrichment.sections.is_empty() => return Ok(job.id),
             // The catalog makes sure that its replay has the rows that were loaded meanwhile.

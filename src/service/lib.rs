@@ -66,7 +66,7 @@ mod turn;
 pub use self::{
     access::{Caller, model_of},
     limits::Limits,
-    pipeline::{ANSWER_BYTES, Bulk, Done, schema_to_update},
+    pipeline::{ANSWER_BYTES, Bulk, Done},
     query::{Query, RowForm, complete_key},
     service::{Service, no_row},
     session::{Frames, Session},

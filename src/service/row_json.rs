@@ -7,7 +7,7 @@ use std::{borrow::Cow, collections::BTreeMap};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde::{Serialize, Serializer};
-use serde_json::Value;
+use serde_json::{Value, value::RawValue};
 
 use super::rows::{names, score_values};
 use embergrid_base::{
@@ -202,6 +202,31 @@ pub struct Replaced<'a> {
     /// The previous row.
     #[serde(flatten)]
     pub old: Old<'a>,
+}
+
+/// The result of an entry processor. `version` is null if there is no row now.
+#[derive(Serialize)]
+pub struct Invoked<'a> {
+    value: &'a RawValue,
+    changed: bool,
+    #[serde(flatten)]
+    written: Written<'a>,
+}
+
+impl<'a> Invoked<'a> {
+    /// Fails as [`Stored::of_record`] does.
+    pub fn of_outcome(map: &'a MapView, outcome: &'a Outcome) -> Result<Self> {
+        let value = serde_json::from_str(outcome.value_json())
+            .map_err(|error| Error::internal(format!("the value is not JSON: {error}")))?;
+        Ok(Invoked { value, changed: outcome.applied, written: Written::of_outcome(map, outcome)? })
+    }
+
+    /// The result of a call through the SDK.
+    pub fn of_call(invoked: &'a client::Invoked) -> Result<Self> {
+        let version = Some(invoked.write.version).filter(|version| version.0 > 0);
+        let written = Written { version, ..Written::of_put(&invoked.write) };
+        Ok(Invoked { value: invoked.value()?, changed: invoked.write.applied, written })
+    }
 }
 
 /// A change of one row, as a subscription reports it.

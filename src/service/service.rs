@@ -114,6 +114,18 @@ impl Service {
         self.write(caller, (map, key), Verb::Execute(v1::ExecuteOp { update }), deadline_ms).await
     }
 
+    /// Runs an entry processor on one key; the outcome has its value.
+    pub async fn invoke(
+        &self,
+        caller: &Caller,
+        map: &MapView,
+        key: &Key,
+        call: v1::InvokeOp,
+        deadline_ms: u32,
+    ) -> Result<Outcome> {
+        self.write(caller, (map, key), Verb::Invoke(call), deadline_ms).await
+    }
+
     /// Gives one row a new time to live, 0 for none; no row is an error.
     pub async fn set_ttl(&self, caller: &Caller, map: &MapView, key: &Key, ttl_ms: u64) -> Result<Outcome> {
         let outcome = self.write(caller, (map, key), Verb::SetTtl(v1::TtlOp { ttl_ms }), 0).await?;

@@ -31,6 +31,7 @@ mod models;
 mod node;
 mod nodes;
 mod outage;
+mod processors;
 mod proxy;
 mod raw;
 mod restart;

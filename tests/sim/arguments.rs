@@ -19,6 +19,8 @@ pub(crate) struct Arguments {
     context: bool,
     /// Models change by rollouts.
     rollouts: bool,
+    /// Clients call a processor, and jobs update rows.
+    processors: bool,
     /// A source writes a scored map, and two sinks follow it.
     connectors: bool,
     /// Nodes keep their rows on disks.
@@ -82,6 +84,7 @@ impl Arguments {
                 "--rolling" => read.rolling = true,
                 "--context" => read.context = true,
                 "--rollouts" => read.rollouts = true,
+                "--processors" => read.processors = true,
                 "--connectors" => read.connectors = true,
                 "--durable" => read.durable = true,
                 "--json" => read.json = true,
@@ -112,6 +115,7 @@ impl Arguments {
             rolling: self.rolling,
             context: self.context,
             rollouts: self.rollouts,
+            processors: self.processors,
             connectors: self.connectors,
             durable: self.durable,
             only: self.only.clone(),

@@ -18,7 +18,7 @@ type Verdict = Result<(), String>;
 type Case = fn() -> Verdict;
 
 /// By name.
-pub(crate) const ALL: [(&str, Case); 19] = [
+pub(crate) const ALL: [(&str, Case); 20] = [
     ("the_search_for_an_order_refuses_what_cannot_be", the_search_for_an_order_refuses_what_cannot_be),
     ("the_search_for_an_order_finds_one_where_one_is", the_search_for_an_order_finds_one_where_one_is),
     ("the_promises_hold", the_promises_hold),
@@ -30,6 +30,7 @@ pub(crate) const ALL: [(&str, Case); 19] = [
     ("three_nodes_keep_the_promises", three_nodes_keep_the_promises),
     ("rolling_features_count_what_is_committed", rolling_features_count_what_is_committed),
     ("rollouts_serve_each_row_by_one_revision", rollouts_serve_each_row_by_one_revision),
+    ("jobs_update_each_row_once", jobs_update_each_row_once),
     ("context_counts_each_event_once", context_counts_each_event_once),
     ("connectors_move_each_record_once", connectors_move_each_record_once),
     ("rows_survive_on_disks", rows_survive_on_disks),
@@ -131,6 +132,14 @@ fn rollouts_serve_each_row_by_one_revision() -> Verdict {
         SEEDS / 5,
         &Plan { rollouts: true, ..Plan::short() },
         &floors::ROLLOUTS.map(|(name, _)| name),
+    )
+}
+
+fn jobs_update_each_row_once() -> Verdict {
+    pass_and_reach(
+        SEEDS / 5,
+        &Plan { processors: true, ..Plan::short() },
+        &floors::PROCESSORS.map(|(name, _)| name),
     )
 }
 

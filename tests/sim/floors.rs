@@ -60,6 +60,9 @@ pub(crate) const ROLLING: [(&str, u64); 13] = [
 pub(crate) const ROLLOUTS: [(&str, u64); 4] =
     [("canary_rows", 1_000), ("steps_passed", 50), ("steps_failed", 30), ("stale_verdicts", 50)];
 
+/// The same with processors.
+pub(crate) const PROCESSORS: [(&str, u64); 2] = [("updated_rows", 10_000), ("updates_cut", 1_000)];
+
 /// The same in a map with context.
 const CONTEXT: [(&str, u64); 17] = [
     ("promotions", 250),
@@ -156,6 +159,7 @@ pub(crate) fn reached(plan: &Plan, seen: &Seen, seeds: u64) -> Vec<Floor> {
     let floor = |(name, least)| Floor { name, least, reached: count(name) * 100 / seeds };
     let table = match (plan.durable, plan.rolling) {
         _ if plan.rollouts => &ROLLOUTS[..],
+        _ if plan.processors => &PROCESSORS[..],
         (true, _) if plan.connectors => &CONNECTORS[1..],
         (false, _) if plan.connectors => &CONNECTORS[..CONNECTORS.len() - 1],
         (true, true) => &DURABLE[..DURABLE.len() - 3],

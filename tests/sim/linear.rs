@@ -253,7 +253,7 @@ impl<'a> Search<'a> {
                 let fits = is_there && expected.is_none_or(|expected| self.is(state, expected));
                 fits.then_some(State::Missing)
             }
-            Op::Features { .. } | Op::RemoveUnchanged { .. } | Op::Patch(_) => None,
+            Op::Features { .. } | Op::RemoveUnchanged { .. } | Op::Patch(_) | Op::Invoke(_) => None,
             Op::SetTtl { ttl } => {
                 let state = if version.is_some() { self.shown(state, version)? } else { state };
                 let State::Stored(stored) = state else { return None };

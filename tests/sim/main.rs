@@ -9,6 +9,7 @@
 //! - `--only 3,8`, `--storm-ms 2500` and `--chance 2` run it so: with these troubles alone, in a storm as short, and with
 //!   another throw of all that is left to chance;
 //! - `--rolling` has clients that write events to a map with rolling features, in place of the usual ones;
+//! - `--processors` has clients call an entry processor, beside update jobs;
 //! - `--rollouts` adds shadows, canaries and guarded rollouts to any workload;
 //! - `--context` has clients that write events and labels to a map with windows of other entities and a lookup;
 //! - `--connectors` has a source that writes a scored map, and two sinks that follow it;
@@ -39,6 +40,7 @@ mod linear;
 #[cfg(feature = "mutants")]
 mod mutants;
 mod payments;
+mod processors;
 mod purchases;
 mod readings;
 mod seeds;

@@ -42,7 +42,9 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     // A mutant may well make the product panic: that is a way to be caught.
     std::panic::set_hook(Box::new(|_| {}));
     if let Some(Caught { seed, words }) = hunt(CLEAN, plan).or_else(|| {
-        [rolling, context, connectors, rollouts, durable].into_iter().find_map(|plan| hunt(CLEAN / 4, plan))
+        [rolling, context, connectors, rollouts, processors, durable]
+            .into_iter()
+            .find_map(|plan| hunt(CLEAN / 4, plan))
     }) {
         eprintln!("without a mutant, seed {seed} fails: {words}");
         return ExitCode::FAILURE;
@@ -106,17 +108,18 @@ fn told(mutant: Mutant, most: u64, caught: Option<&Caught>) -> serde_json::Value
     })
 }
 
-/// A fault of rolling features, context, connectors or rollouts shows only in its workload, one of durability only where nodes have disks.
+/// A fault of rolling features, context, connectors, rollouts or processors shows only in its workload, one of durability only where nodes have disks.
 fn plans_for(mutant: Mutant) -> fn(u64) -> Plan {
     if mutant == Mutant::ShipsNoOlderLog {
         return |seed| Plan { only_moves: true, ..durable(seed) };
     }
     let breaks = |rule| mutant.rule().starts_with(&format!("Rule {rule}:"));
-    match (27..=43).chain(45..=46).chain(48..=49).chain(59..=77).chain(80..=81).find(|rule| breaks(*rule)) {
+    match (27..=43).chain(45..=46).chain(48..=49).chain(59..=77).chain(80..=83).find(|rule| breaks(*rule)) {
         Some(..=36) => rolling,
         Some(59..=68) => context,
         Some(69..=77) => connectors,
-        Some(80..) => rollouts,
+        Some(80..=81) => rollouts,
+        Some(82..) => processors,
         Some(_) => durable,
         None => plan,
     }
@@ -137,6 +140,10 @@ fn connectors(seed: u64) -> Plan {
 
 fn rollouts(_: u64) -> Plan {
     Plan { rollouts: true, ..Plan::full() }
+}
+
+fn processors(seed: u64) -> Plan {
+    Plan { processors: true, ..plan(seed) }
 }
 
 fn durable(_: u64) -> Plan {

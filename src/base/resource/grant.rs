@@ -22,7 +22,7 @@ pub enum Grant {
     Admin(NamePattern),
     /// `predict:MODELS`: runs models on inputs that are not stored.
     Predict(NamePattern),
-    /// `deploy:MODELS`: deploys, tries and removes models, and moves their aliases.
+    /// `deploy:MODELS`: deploys, tries and removes models, and moves their aliases. It also covers the entry processors of these names.
     Deploy(NamePattern),
     /// `connect:CONNECTIONS`: defines sources and sinks that use these connections.
     Connect(NamePattern),

@@ -18,6 +18,7 @@ mod json;
 pub mod map;
 pub mod model;
 mod print;
+pub mod processor;
 pub mod reasons;
 pub mod rolling;
 pub mod rollout;

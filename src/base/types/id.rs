@@ -173,10 +173,12 @@ impl MapId {
     pub const MAX_MAPS: u32 = 1 << 24;
     /// The count of section numbers. They are never reused, so it bounds the sections of a map, retired ones included.
     pub const SECTION_NUMBERS: usize = 125;
-    /// The ids from this one on name hidden tables: histories, outboxes, marks and watermarks.
+    /// The ids from this one on name hidden tables: histories, outboxes, marks, watermarks and the positions of jobs.
     pub const HIDDEN: MapId = MapId(1 << 31);
     /// The table of the watermarks of all sources. No map has the id 0.
     pub const WATERMARKS: MapId = Self::HIDDEN;
+    /// The table of the positions of all update jobs.
+    pub const JOB_POSITIONS: MapId = MapId(Self::HIDDEN.0 + Self::MAX_MAPS);
     const MARKS: u8 = 126;
     const OUTBOX: u8 = 127;
 
@@ -205,10 +207,10 @@ impl MapId {
         self == self.outbox()
     }
 
-    /// Whether this is the [outbox](MapId::outbox) or the [marks](MapId::marks) of a map. Both hold positions in the logs of
-    /// partitions, which mean nothing in another cluster.
-    pub fn is_delivery_state(self) -> bool {
-        self.is_outbox() || self == self.marks()
+    /// Whether backups have this table. [Outboxes](MapId::outbox), [marks](MapId::marks) and the positions of jobs mean nothing
+    /// in another cluster.
+    pub fn is_backed_up(self) -> bool {
+        !self.is_outbox() && self != self.marks() && self != Self::JOB_POSITIONS
     }
 
     /// The map that this table or section belongs to.

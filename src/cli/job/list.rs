@@ -25,7 +25,11 @@ impl List {
             table.row([
                 job.job.to_string(),
                 job.map,
-                if job.binding.is_empty() { "(backfill)".to_owned() } else { job.binding },
+                match job.update {
+                    Some(_) => "(update)".to_owned(),
+                    None if job.binding.is_empty() => "(backfill)".to_owned(),
+                    None => job.binding,
+                },
                 job.r#where.unwrap_or_default(),
                 job.state,
                 shown(job.done),

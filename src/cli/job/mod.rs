@@ -18,10 +18,11 @@ mod progress;
 mod resume;
 mod score;
 mod show;
+mod update;
 
 pub(super) use self::progress::{check_outcome, follow};
 
-/// Score or backfill stored rows in the background, and manage those jobs.
+/// Score, backfill or update stored rows in the background, and manage those jobs.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid job score screening --binding screening-malignant")]
 pub(super) struct Job {
@@ -33,6 +34,7 @@ pub(super) struct Job {
 enum Command {
     Score(score::Score),
     Backfill(backfill::Backfill),
+    Update(update::Update),
     List(list::List),
     Show(show::Show),
     Pause(pause::Pause),
@@ -45,6 +47,7 @@ impl Job {
         match self.command {
             Command::Score(command) => command.run(context).await,
             Command::Backfill(command) => command.run(context).await,
+            Command::Update(command) => command.run(context).await,
             Command::List(command) => command.run(context).await,
             Command::Show(command) => command.run(context).await,
             Command::Pause(command) => command.run(context).await,
@@ -60,6 +63,10 @@ pub(super) fn text(job: &JobDescription) -> String {
     let reason = job.reason.as_ref().map(|reason| format!(" ({reason})")).unwrap_or_default();
     let (task, done) = if !job.binding.is_empty() {
         (format!("scores {} under {}{condition}", job.map, job.binding), "scored")
+    } else if let Some(update) = &job.update {
+        let texts = [&update.update, &update.processor].into_iter().filter(|text| !text.is_empty());
+        let with: String = texts.map(|text| format!(" with {text}")).collect();
+        (format!("updates {}{with}{condition}", job.map), "done")
     } else if job.recompute {
         (format!("recomputes the windows of {}", job.map), "done")
     } else if job.features.is_empty() {

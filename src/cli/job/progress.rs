@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::answer;
-use crate::{context::Context, failure::Result, interrupt::Interrupt};
+use crate::{context::Context, failure::Result, figures::count, interrupt::Interrupt};
 use embergrid_base::types::Error;
 use embergrid_client::{
     Client,
@@ -33,7 +33,7 @@ pub(super) async fn watch(
     check_outcome(&job)
 }
 
-/// Fails if the job has failed or was cancelled.
+/// Fails if the job has failed or was cancelled, or is an update that has stopped at an error or has refused rows.
 pub(crate) fn check_outcome(job: &JobDescription) -> Result {
     match job.state.as_str() {
         "cancelled" => Err(Error::conflict(format!("job {} was cancelled", job.job)).into()),
@@ -42,6 +42,19 @@ pub(crate) fn check_outcome(job: &JobDescription) -> Result {
             job.job,
             job.reason.as_deref().unwrap_or("unknown reason")
         ))
+        .into()),
+        "paused" if job.reason.is_some() => {
+            Err(Error::conflict(format!("job {} has paused: {}", job.job, job.reason()))
+                .hint(format!("remove the cause, then run `embergrid job resume {}`", job.job))
+                .into())
+        }
+        "done" if job.update.is_some() && job.refused > 0 => Err(Error::invalid(format!(
+            "job {} has refused {} of {} rows",
+            job.job,
+            count(job.refused),
+            count(job.total)
+        ))
+        .hint("the others are updated: another job must select only the refused rows")
         .into()),
         _ => Ok(()),
     }
@@ -111,7 +124,7 @@ fn memory_note(nodes: &[NodeStatus]) -> Option<String> {
 }
 
 fn is_active(job: &JobDescription) -> bool {
-    matches!(job.state.as_str(), "running" | "paused")
+    matches!(job.state.as_str(), "running" | "paused") && job.reason.is_none()
 }
 
 /// Tells the user how to manage a job that the command no longer follows.

@@ -12,8 +12,7 @@ use embergrid_base::{
     row::{Shallow, parse_json, read_json},
     types::{Error, Key, TimeUnit},
 };
-use embergrid_client::{Map, Scalar, Score};
-use embergrid_core::store::Lineage;
+use embergrid_client::Map;
 use embergrid_service::row_json::{Old, Replaced, Written, keyed, plain_value};
 
 /// Put one row; prints its version, the old row and the scores.
@@ -55,24 +54,10 @@ impl Put {
             return row_text::print(context.output, &key, &row);
         }
         let put = map.put_raw(&key, row).await?;
-        if put.too_late {
-            context
-                .output
-                .note("the row is too late to get rolling features, and is stored with nulls for them");
-        }
-        if put.missed {
-            context.output.note(
-                "the row has missed a read of its context: `__context` names the sections that are null",
-            );
-        }
+        row_text::note_gaps(context.output, &put);
         let object =
             keyed(&key, Replaced { written: Written::of_put(&put), old: Old::of_row(put.old.as_ref())? });
-        let scores =
-            put.scores.iter().filter(|score| score.model_version != Lineage::REFUSED).map(score_line);
-        let decisions =
-            put.decisions.iter().map(|(column, value)| format!("{column} = {}", Scalar::Str(value)));
-        let lines = scores.chain(put.unscored.iter().map(row_text::no_score)).chain(decisions);
-        let scores: String = lines.flat_map(|line| ["\n  ".to_owned(), line]).collect();
+        let scores = row_text::scores(&put);
         Ok(context.output.answer(&object, format_args!("{key}: version {}{scores}", put.version))?)
     }
 
@@ -84,11 +69,4 @@ impl Put {
         };
         Ok(read_json(schema, self.time_unit, self.row.as_bytes(), |_, _| false)?)
     }
-}
-
-/// Formats the scores of one binding.
-fn score_line(score: &Score) -> String {
-    let values: Vec<String> = score.values().map(|(name, value)| format!("{name} = {value}")).collect();
-    let binding = &score.binding;
-    format!("{}  ({}, {} version {})", values.join(", "), binding.name, binding.model, score.model_version)
 }

@@ -21,6 +21,8 @@ mod run;
 mod show;
 mod verify;
 
+pub(super) use self::remove::split_version;
+
 pub(super) use package::MANIFEST;
 
 /// Deploy, inspect, check and measure trained models.

@@ -22,19 +22,18 @@ pub(super) struct Remove {
 
 impl Remove {
     pub(super) async fn run(self, context: &Context) -> Result {
-        let (name, version) = match self.model.split_once('@') {
-            Some((name, version)) => (name, Some(number(version)?)),
-            None => (self.model.as_str(), None),
-        };
+        let (name, version) = split_version("model", &self.model)?;
         context.connect().await?.remove_model(name, version).await?;
         let object = json!({ "name": name, "version": version });
         Ok(context.output.answer(&object, format_args!("removed the model {}", self.model))?)
     }
 }
 
-fn number(version: &str) -> Result<u32> {
-    version.parse().map_err(|_| {
+/// Parses `NAME[@VERSION]` of a model or a processor.
+pub(crate) fn split_version<'a>(kind: &str, text: &'a str) -> Result<(&'a str, Option<u32>)> {
+    let Some((name, version)) = text.split_once('@') else { return Ok((text, None)) };
+    version.parse().map(|version| (name, Some(version))).map_err(|_| {
         let error = Error::invalid(format!("`{version}` is not a version number"));
-        Failure::Usage(error.hint("`embergrid model list` shows the versions"))
+        Failure::Usage(error.hint(format!("`embergrid {kind} list` shows the versions")))
     })
 }

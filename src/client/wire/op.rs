@@ -60,6 +60,9 @@ impl<'a> OpRef<'a> {
                 12 => {
                     op.verb = Some(Verb::Patch(v1::PatchOp::decode(delimited(wire_type, tag, &mut rest)?)?))
                 }
+                13 => {
+                    op.verb = Some(Verb::Invoke(v1::InvokeOp::decode(delimited(wire_type, tag, &mut rest)?)?))
+                }
                 _ => encoding::skip_field(wire_type, tag, &mut rest, context())?,
             }
         }
@@ -73,7 +76,7 @@ impl Verb {
         match self {
             Verb::Get(_) | Verb::Features(_) => true,
             Verb::Put(put) => put.mode == v1::PutMode::DryRun as i32,
-            Verb::Remove(_) | Verb::SetTtl(_) | Verb::Execute(_) | Verb::Patch(_) => false,
+            Verb::Remove(_) | Verb::SetTtl(_) | Verb::Execute(_) | Verb::Patch(_) | Verb::Invoke(_) => false,
         }
     }
 }

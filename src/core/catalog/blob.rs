@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::{Catalog, ModelVersion};
 use embergrid_base::types::Digest;
 
-/// A model file, or reference data.
+/// A model file, reference data, or the module of a processor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Blob {
     /// The digest of its content.
@@ -15,10 +15,11 @@ pub struct Blob {
 }
 
 impl Catalog {
-    /// All blobs, each with the version that it belongs to. Versions may share one.
-    pub fn blobs(&self) -> impl Iterator<Item = (&ModelVersion, Blob)> {
+    /// All blobs, each with the name and the number of the version that it belongs to. Versions may share one.
+    pub fn blobs(&self) -> impl Iterator<Item = ((&str, u32), Blob)> {
         let files = self.model_versions().map(|it| (&**it, Blob { digest: it.digest, bytes: it.bytes }));
-        files.chain(self.reference_blobs())
+        let of_models = files.chain(self.reference_blobs()).map(|(it, blob)| ((&*it.name, it.version), blob));
+        of_models.chain(self.processors().versions().map(|it| ((&*it.name, it.version), it.module)))
     }
 
     /// The blobs that hold reference data.

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Authority, Blob, ChangeSet, ConfigurationChange, ConnectorCommand, Format, Founding, Inventory, JobPart,
-    JobState, Keep, ModelVersion, Node, Restart, RestoreStep, RolloutCommand,
+    JobState, Keep, ModelVersion, Node, Restart, RestoreStep, RolloutCommand, RowUpdate,
 };
 use embergrid_base::{
     resource::Outcome,
@@ -123,6 +123,22 @@ pub enum Command {
         /// The version.
         version: u32,
     },
+    /// Adds a version of an entry processor, unless the highest version has this module.
+    AddProcessor {
+        /// The processor's name.
+        name: String,
+        /// The module, which the nodes have stored.
+        module: Blob,
+        /// An alias that names the version from now on.
+        alias: Option<String>,
+    },
+    /// Removes a version of an entry processor.
+    RemoveProcessor {
+        /// The processor's name.
+        name: String,
+        /// The version.
+        version: u32,
+    },
     /// Sets the reference data for the drift of one binding under one model version.
     SetReference {
         /// The binding's name.
@@ -163,6 +179,28 @@ pub enum Command {
         recompute: bool,
         /// The number of rows in the map.
         rows: u64,
+        /// The present time.
+        at: Timestamp,
+    },
+    /// Starts a job that updates the stored rows of a map.
+    StartUpdate {
+        /// The map's name.
+        map: String,
+        /// The update of each row.
+        update: RowUpdate,
+        /// A SQL condition that selects rows; all rows if none.
+        condition: Option<String>,
+        /// The number of rows in the map.
+        rows: u64,
+        /// The present time.
+        at: Timestamp,
+    },
+    /// Pauses a job that cannot go on without its user.
+    PauseJobOnError {
+        /// The job.
+        job: JobId,
+        /// The error that has stopped it.
+        reason: String,
         /// The present time.
         at: Timestamp,
     },
@@ -273,6 +311,13 @@ pub enum Response {
     },
     /// The model version was removed.
     ModelRemoved,
+    /// The version of the processor exists.
+    Processor {
+        /// Its number.
+        version: u32,
+        /// Whether this command has added it.
+        is_new: bool,
+    },
     /// The job exists.
     Job {
         /// Its id.

@@ -1,15 +1,16 @@
-//! The state of jobs, which score or backfill the stored rows of a map.
+//! The state of jobs, which score, backfill or update the stored rows of a map.
 
-use std::{collections::BTreeSet, fmt};
+use std::{collections::BTreeSet, fmt, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
+use super::Invocation;
 use embergrid_base::types::{BindingId, JobId, MapId, PartitionId, SchemaId, Timestamp};
 
 /// Works through the stored rows of a map, partition by partition, at the primaries.
 ///
 /// Progress is recorded by partition. An interrupted partition is scanned again from the beginning, and rows
-/// that the job has scored already are skipped: their lineage names the job.
+/// that the job has scored already are skipped: their lineage names the job. An update continues after its position instead.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Job {
     /// Its id, which is never reused.
@@ -27,6 +28,8 @@ pub struct Job {
     pub state: JobState,
     /// The reason for its failure.
     pub reason: Option<String>,
+    /// The error that has paused it.
+    pub pause_reason: Option<String>,
     /// The number of rows when the job began, as an estimate of the work.
     pub rows: u64,
     /// The results of the rows in finished partitions.
@@ -35,7 +38,8 @@ pub struct Job {
     pub(super) seed_refused: u64,
     /// The first reported reason for refusing a row.
     pub refusal: Option<String>,
-    /// How often its partitions have started over: for its next stage, or to replay rows that were loaded meanwhile.
+    /// Rises when its partitions start over: for its next stage, to replay rows that were loaded meanwhile, or to repeat updates
+    /// that a partition has lost.
     pub round: u32,
     /// The partitions that are finished in this round. Cleared when the job ends.
     pub(super) finished: BTreeSet<PartitionId>,
@@ -65,6 +69,23 @@ pub enum JobTask {
         /// The second stage; none if the map has no context and nothing is recomputed.
         replay: Option<JobReplay>,
     },
+    /// An update of each row, exactly once (protocol rule 83).
+    Update {
+        /// The update.
+        update: RowUpdate,
+        /// A SQL condition that selects rows; all rows if none.
+        condition: Option<String>,
+    },
+}
+
+/// The operation of an update job on each row.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RowUpdate {
+    /// `SET column = expression, ..`
+    Set(String),
+    /// A call of a processor. In a job, it names the version by its number.
+    Invoke(Arc<Invocation>),
 }
 
 /// The replay of a backfill (protocol rule 67).
@@ -110,7 +131,7 @@ pub enum JobState {
     Done,
     /// It was cancelled. Scores that it has stored stay.
     Cancelled,
-    /// Its binding or its map was changed or deleted, or it is a backfill that has refused every row or must not
+    /// Its binding or its map was changed or deleted, or it is a backfill or an update that has refused every row, or it must not
     /// recompute. Scores that it has stored stay.
     Failed,
 }
@@ -118,9 +139,9 @@ pub enum JobState {
 /// The results of rows, by number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobTally {
-    /// Rows with a score of the binding, from the job or from a later write.
+    /// Rows with a score of the binding, from the job or from a later write; or rows that were updated.
     pub done: u64,
-    /// Rows that cannot be scored.
+    /// Rows that cannot be scored or updated.
     pub refused: u64,
     /// Rows that do not meet the condition, or were removed meanwhile.
     pub passed: u64,
@@ -142,21 +163,44 @@ pub struct JobPart {
 impl JobPart {
     /// The longest explanation of a refusal, in characters. Longer ones are truncated.
     pub const MAX_REFUSAL_CHARS: usize = 512;
+
+    /// An explanation, cut to that length.
+    pub fn truncated(text: &str) -> String {
+        text.chars().take(Self::MAX_REFUSAL_CHARS).collect()
+    }
 }
 
 impl Job {
-    /// The binding that it scores under; none for a backfill.
+    /// The binding that it scores under; none for a backfill or an update.
     pub fn binding(&self) -> Option<BindingId> {
         match self.task {
             JobTask::Score { binding, .. } => Some(binding),
-            JobTask::Backfill { .. } => None,
+            JobTask::Backfill { .. } | JobTask::Update { .. } => None,
+        }
+    }
+
+    /// Whether it is a backfill.
+    pub fn is_backfill(&self) -> bool {
+        matches!(self.task, JobTask::Backfill { .. })
+    }
+
+    /// Whether it is an update.
+    pub fn is_update(&self) -> bool {
+        matches!(self.task, JobTask::Update { .. })
+    }
+
+    /// The call of a processor that it makes for each row.
+    pub fn invocation(&self) -> Option<&Invocation> {
+        match &self.task {
+            JobTask::Update { update: RowUpdate::Invoke(invocation), .. } => Some(invocation),
+            _ => None,
         }
     }
 
     /// The replay of a backfill that has one.
     pub fn replay(&self) -> Option<JobReplay> {
         match self.task {
-            JobTask::Score { .. } => None,
+            JobTask::Score { .. } | JobTask::Update { .. } => None,
             JobTask::Backfill { replay, .. } => replay,
         }
     }

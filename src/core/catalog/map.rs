@@ -12,7 +12,7 @@ use embergrid_base::{
         enrichment::{Enrichment, Lookup, Windows},
         rolling_file::{Feature, Rolling},
     },
-    types::{KeyKind, MapId, SchemaId},
+    types::{Error, KeyKind, MapId, Result, SchemaId},
 };
 
 /// A map of the cluster.
@@ -133,5 +133,12 @@ impl Map {
             MapKind::Plain => None,
             MapKind::Feature { schemas } => schemas.last(),
         }
+    }
+
+    /// The schema for an update of columns, which a plain map refuses.
+    pub fn schema_to_update(&self) -> Result<&Arc<Schema>> {
+        self.schema().ok_or_else(|| {
+            Error::invalid(format!("the map `{}` is plain: its values have no columns to update", self.name))
+        })
     }
 }

@@ -32,6 +32,7 @@ mod model;
 mod model_changes;
 mod name;
 mod output;
+mod processor;
 mod quantity;
 mod recovery;
 #[cfg(test)]
@@ -66,13 +67,14 @@ pub use embergrid_base::types::{MAX_NAME_CHARS, check_name};
 pub use format::Format;
 pub use founding::{DEFAULT_BACKUP_COUNT, DEFAULT_MIN_IN_SYNC, Founding};
 pub use health::Health;
-pub use job::{Job, JobPart, JobReplay, JobStage, JobState, JobTally, JobTask};
+pub use job::{Job, JobPart, JobReplay, JobStage, JobState, JobTally, JobTask, RowUpdate};
 pub use key::ClusterKey;
 pub use manifest::{GoldenFile, InputFile, Manifest, OutputFile};
 pub use map::{Map, MapKind};
 pub use member::{Member, MemberState, Node};
 pub use model::{ElementKind, InputSignature, LoadKey, Model, ModelKind, ModelVersion, NullPolicy};
 pub use output::{OutputRole, OutputSignature};
+pub use processor::{Invocation, ProcessorVersion, Processors};
 pub use quantity::{Location, Quantity};
 pub use recovery::{Divergence, FormerHolder, GenerationStart, Keep, Offer};
 pub use resource::{
@@ -102,8 +104,12 @@ pub const MAX_MODELS: usize = 4096;
 pub const MAX_MODEL_VERSIONS: usize = 4096;
 /// The most inputs or outputs of a model.
 pub const MAX_PORTS: usize = 256;
-/// The most aliases of a model.
+/// The most aliases of a model or a processor.
 pub const MAX_ALIASES: usize = 64;
+/// The most versions of all entry processors of a cluster.
+pub const MAX_PROCESSOR_VERSIONS: usize = 1024;
+/// The most bytes of their modules, all of which every node compiles.
+pub const MAX_PROCESSOR_BYTES: usize = 64 << 20;
 /// The most bindings of one map, all of which run at every write.
 pub const MAX_BINDINGS_OF_A_MAP: usize = 16;
 /// The most revisions that are kept of a binding.
@@ -126,7 +132,7 @@ pub const MAX_CONFIGURATION_CHANGES: usize = MAX_PARTITIONS as usize;
 pub const MAX_JOBS: usize = 64;
 /// The most jobs that are running or paused.
 pub const MAX_RUNNING_JOBS: usize = 16;
-/// The longest condition of a job, in bytes.
+/// The longest condition or SQL update of a job, in bytes.
 pub const MAX_CONDITION_BYTES: usize = 16 << 10;
 /// The most users of a cluster.
 pub const MAX_USERS: usize = 1024;

@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 use super::{BackendKind, Blob, OutputSignature};
 use embergrid_base::{
     resource::model::Training,
-    types::{Categories, Digest},
+    row::Kind,
+    types::{Categories, CategoryValues, Digest},
 };
 
 /// A model: its versions, and aliases that can be moved between them.
@@ -121,6 +122,18 @@ pub struct InputSignature {
     /// By feature: the categories that the model knows by codes, if it does. Empty: none.
     #[serde(default)]
     pub categories: Vec<Option<Arc<Categories>>>,
+}
+
+impl InputSignature {
+    /// The type of the values that it takes for a feature: that of its categories, if the model knows it by codes.
+    pub fn feature_kind(&self, feature: usize) -> Kind {
+        let categories = self.categories.get(feature).and_then(Option::as_ref);
+        match categories.map(|categories| &categories.values) {
+            Some(CategoryValues::Texts(_)) => Kind::Str,
+            Some(CategoryValues::Integers(_)) => Kind::I64,
+            _ => self.kind.column_kind(),
+        }
+    }
 }
 
 /// The type of the elements of an input or output.

@@ -93,9 +93,10 @@ impl Catalog {
         }
         let Some((what, name)) = parse_unknown(&error) else { return error };
         // The nearest name would be that of the model, whose deletion removes all its versions.
-        if what == "model" && name.contains('@') {
-            return error
-                .hint("a model's name has no `@`; to remove one version, use `embergrid model remove`");
+        if matches!(what, "model" | "processor") && name.contains('@') {
+            let hint =
+                format!("a {what}'s name has no `@`; to remove one version, use `embergrid {what} remove`");
+            return error.hint(hint);
         }
         let Ok(kind) = kind_named(what) else { return error };
         let visible = kind.names(self).into_iter().filter(|name| may(kind.to_see(self, name).action()));

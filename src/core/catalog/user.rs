@@ -50,6 +50,8 @@ pub enum Action<'a> {
     Predict(&'a str),
     /// Deploys or removes a version of a model, or moves an alias.
     Deploy(&'a str),
+    /// The same for an entry processor.
+    DeployProcessor(&'a str),
     /// Reads the definition of a connection.
     DescribeConnection(&'a str),
     /// Defines a source or a sink that uses a connection.
@@ -101,7 +103,7 @@ fn allows(grant: &Grant, action: Action<'_>) -> bool {
         | (Grant::Read(maps) | Grant::Write(maps) | Grant::Admin(maps), Action::Describe(map)) => {
             maps.matches(map)
         }
-        (Grant::Deploy(models), Action::Deploy(model))
+        (Grant::Deploy(models), Action::Deploy(model) | Action::DeployProcessor(model))
         | (
             Grant::Deploy(models) | Grant::Predict(models),
             Action::Predict(model) | Action::DescribeModel(model),
@@ -119,7 +121,7 @@ fn allows(grant: &Grant, action: Action<'_>) -> bool {
 }
 
 impl Action<'_> {
-    /// The name of the map, model or connection, truncated if it is long: it comes from the client.
+    /// The name of the map, model, processor or connection, truncated if it is long: it comes from the client.
     pub fn subject(&self) -> Option<String> {
         let name = match self {
             Action::Connect | Action::Monitor | Action::Operate => return None,
@@ -131,6 +133,7 @@ impl Action<'_> {
             | Action::DescribeModel(name)
             | Action::Predict(name)
             | Action::Deploy(name)
+            | Action::DeployProcessor(name)
             | Action::DescribeConnection(name)
             | Action::UseConnection(name) => name,
         };
@@ -149,7 +152,7 @@ impl Action<'_> {
             Action::Define(_) => format!("`admin:{name}`"),
             Action::DescribeModel(_) => format!("`predict:{name}`, `deploy:{name}` or `monitor`"),
             Action::Predict(_) => format!("`predict:{name}`"),
-            Action::Deploy(_) => format!("`deploy:{name}`"),
+            Action::Deploy(_) | Action::DeployProcessor(_) => format!("`deploy:{name}`"),
             Action::DescribeConnection(_) => format!("`connect:{name}` or `operate`"),
             Action::UseConnection(_) => format!("`connect:{name}`"),
             Action::Monitor => "`monitor`".to_owned(),
@@ -172,6 +175,7 @@ impl fmt::Display for Action<'_> {
             Action::DescribeModel(_) => write!(f, "see the model `{name}`"),
             Action::Predict(_) => write!(f, "run the model `{name}`"),
             Action::Deploy(_) => write!(f, "deploy the model `{name}`"),
+            Action::DeployProcessor(_) => write!(f, "deploy the processor `{name}`"),
             Action::DescribeConnection(_) => write!(f, "see the connection `{name}`"),
             Action::UseConnection(_) => write!(f, "use the connection `{name}`"),
             Action::Monitor => f.write_str("see the status of the cluster"),

@@ -26,6 +26,7 @@ impl Cost {
             Op::Put { value, .. } => value.len(),
             Op::Update(update) => update.text().len(),
             Op::Patch(patch) => patch.size(),
+            Op::Invoke(invocation) => invocation.size(),
             Op::Remove { .. } | Op::RemoveUnchanged { .. } | Op::SetTtl { .. } | Op::Features { .. } => 0,
         };
         Cost { bytes: FIXED + request.key.packed().len() + 2 * value }

@@ -202,6 +202,7 @@ impl Core {
         let origin = match input {
             Input::Request(request) => request.origin,
             Input::Job(batch) => batch.origin,
+            Input::Update(batch) => batch.origin,
             Input::Source(origin, _) => *origin,
             Input::EndSession(session) => return self.state.leave_session(*session),
             _ => return,

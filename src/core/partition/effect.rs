@@ -6,7 +6,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Decided, Entry, Exchange, FillKind, Frame, LogRange, MapView, Origin, Proposal, Request, Served,
+    Decided, Entry, Exchange, FillKind, Frame, LogRange, MapView, Origin, ProcessorTask, Proposal, Request,
+    Served,
 };
 use crate::{
     binding::Compiled,
@@ -26,6 +27,8 @@ pub enum Effect {
     Score(ScoreTask),
     /// Compute reasons, and hand them back as [`super::Input::Explained`]. The result may take any time, but must come.
     Explain(ReasonsTask),
+    /// Run a processor, and hand its output back as [`super::Input::Invoked`]. The result must come: a key is locked meanwhile.
+    Invoke(Box<ProcessorTask>),
     /// Send a reply to a client.
     Reply {
         /// The origin of the request.
@@ -162,4 +165,22 @@ pub struct Outcome {
     pub too_late: bool,
     /// The write was a put that replaced a row of a map with rolling features, and so was no event.
     pub overwrote: bool,
+    /// The value that a processor has returned, as JSON; none for null. A thin pointer, because every entry has an outcome.
+    pub value: Option<Arc<String>>,
+}
+
+impl Outcome {
+    /// The value that a processor has returned, as JSON.
+    pub fn value_json(&self) -> &str {
+        self.value.as_deref().map_or("null", String::as_str)
+    }
+
+    /// The bytes of its rows and its value.
+    pub(super) fn size(&self) -> usize {
+        [&self.old, &self.record].into_iter().flatten().map(Record::size).sum::<usize>() + self.value_size()
+    }
+
+    pub(super) fn value_size(&self) -> usize {
+        self.value.as_ref().map_or(0, |value| value.len())
+    }
 }

@@ -155,14 +155,18 @@ impl Change {
 }
 
 impl Entry {
-    /// About how many bytes it keeps in memory: its own, and the rows that it replaced. The rows that it
+    /// About how many bytes it keeps in memory: its own, those of its answer, and the rows that it replaced. The rows that it
     /// wrote belong to the store, or to the later entry that replaced them.
     pub fn size(&self) -> usize {
         let size = |change: &Change| match change.row() {
             Some((_, replaced, _)) => replaced.map_or(0, Record::size),
             None => change.extra_size(),
         };
-        size_of::<Entry>() + self.changes.iter().map(size).sum::<usize>()
+        let answer = self.answered.as_ref().map_or(0, |answered| match &answered.answer {
+            Ok(outcome) => outcome.value_size(),
+            Err(error) => error.message.len(),
+        });
+        size_of::<Entry>() + answer + self.changes.iter().map(size).sum::<usize>()
     }
 
     /// About how many bytes it adds to rows and histories. What it frees is not subtracted.
@@ -190,7 +194,7 @@ impl Entry {
         let rows = self.changes.iter().filter_map(Change::row);
         let rows = rows.flat_map(|(_, old, new)| [old, new]).flatten().map(Record::size).sum::<usize>();
         let answer = self.answered.as_ref().map_or(0, |answered| match &answered.answer {
-            Ok(outcome) => [&outcome.old, &outcome.record].into_iter().flatten().map(Record::size).sum(),
+            Ok(outcome) => outcome.size(),
             Err(error) => error.message.len() + error.hint.as_ref().map_or(0, |hint| hint.len()),
         });
         let extra = self.changes.iter().map(Change::extra_size).sum::<usize>();

@@ -8,10 +8,12 @@ use std::{
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Entry, Exchange, Frame, JobBatch, Receipt, SourceBatch, Ticket, View};
+use super::{
+    Entry, Exchange, Frame, JobBatch, ProcessorOutput, Receipt, SourceBatch, Ticket, UpdateBatch, View,
+};
 use crate::{
     binding::Scores,
-    catalog::{Configuration, WhenFull},
+    catalog::{Configuration, Invocation, WhenFull},
     expr::Update,
 };
 use embergrid_base::{
@@ -41,6 +43,15 @@ pub enum Input {
         /// The JSON to store, or a transient failure.
         result: Result<String, Error>,
     },
+    /// The result of an [`super::Effect::Invoke`].
+    Invoked {
+        /// The ticket that came with the effect.
+        ticket: Ticket,
+        /// The output, or the failure.
+        result: Result<ProcessorOutput, Error>,
+    },
+    /// An update job has found its next keys.
+    Update(UpdateBatch),
     /// A job has computed something for rows that are stored.
     Job(JobBatch),
     /// A source has read records, and waits for the reply at this origin.
@@ -156,6 +167,8 @@ pub enum Op {
     Update(Arc<Update>),
     /// Sets some columns of the current row. The expiry stays. Not applied if there is no row.
     Patch(Patch),
+    /// Runs an entry processor, which may create, change or remove the row. Not applied if it does none of that.
+    Invoke(Arc<Invocation>),
     /// Sets a row's time to live. Its version stays.
     SetTtl {
         /// Counted from now; for ever if none.

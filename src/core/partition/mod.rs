@@ -5,8 +5,8 @@
 //!
 //! 1. admission: the lease is valid, the limits are kept, and the request is no duplicate;
 //! 2. key locks: one operation at a time on each key, in order of arrival;
-//! 3. decision over the latest version of the row, committed or not; rolling features, if the map has any; reads of
-//!    its context from other partitions: [`Exchange`];
+//! 3. decision over the latest version of the row, committed or not, which may take a processor: [`Effect::Invoke`];
+//!    rolling features, if the map has any; reads of its context from other partitions: [`Exchange`];
 //! 4. scores, if the map has bindings: [`Effect::Score`] out, [`Input::Scored`] in;
 //! 5. a log entry: appended, replicated to every in-sync replica, committed, applied, published;
 //! 6. the reply. The entry carries it too, so that every replica can answer a retry. It waits for the delivery of
@@ -34,6 +34,7 @@ mod expiry;
 mod histories;
 mod input;
 mod int_map;
+mod invocation;
 mod job;
 mod kept;
 mod key_locks;
@@ -58,6 +59,7 @@ mod tail;
 #[cfg(test)]
 pub(crate) mod tests;
 mod unscored;
+mod update_job;
 mod view;
 mod written;
 
@@ -72,6 +74,7 @@ pub use entry::{Answer, Answered, Change, Entry, EvictedSession};
 pub use exchange::{Delivery, Exchange, OutboxEvent, Read, ReadId};
 pub use histories::{Definition, Definitions, HistoryChange};
 pub use input::{Input, Op, Origin, PutMode, Request, Ttl};
+pub use invocation::{ProcessorOutput, ProcessorTask, RowEdit};
 pub use job::{JobBatch, JobWork, ScoredRow};
 pub use limits::Limits;
 pub use log::{Gone, Log, LogRange};
@@ -86,4 +89,5 @@ pub use revise::{
 pub use sessions::SessionCopy;
 pub use source_batch::{BatchReply, RecordOp, SourceBatch, SourceRecord, SplitRange, SplitView, Watermark};
 pub use unscored::{Cause, Unscored};
+pub use update_job::{JobPosition, UpdateBatch, UpdateJob, UpdatePlan};
 pub use view::{Cutover, MapView, View};

@@ -7,19 +7,20 @@ use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
-    Answer, Change, MapView, Op, Origin, Outcome, PutMode, Request, Ttl,
+    Answer, Change, MapView, Op, Origin, Outcome, ProcessorOutput, PutMode, Request, RowEdit, Ttl,
     canary::Assignment,
     kept::KeptScores,
     primary::{AdmittedEvent, WriteContext},
     score_requests::ScoreSet,
 };
 use crate::{
+    catalog::Invocation,
     expr::Update,
     store::{KeyHash, Record},
 };
 use embergrid_base::{
     row::{Patch, RowRef},
-    types::{Error, Key, RowVersion, Timestamp},
+    types::{Error, JobId, Key, RowVersion, Timestamp},
 };
 
 /// Retries of one request that wait for its answer together. The oldest ones beyond that get no reply.
@@ -33,11 +34,27 @@ pub(super) struct Operation {
     /// The origins of the request's retries, which get the same answer.
     pub(super) retries: SmallVec<[Origin; 1]>,
     pub(super) admitted_us: u64,
-    /// If it is a record of a source, its index in the running batch. It then has no reply of its own.
-    pub(super) record: Option<u32>,
+    pub(super) issuer: Issuer,
+    /// The output of its processor, once that has run.
+    pub(super) output: Option<Box<ProcessorOutput>>,
+}
+
+/// The origin of an operation. Only a client's has a reply of its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Issuer {
+    Client,
+    /// The record with this index in the running batch of a source.
+    Source(u32),
+    /// A row of this update job.
+    Job(JobId),
 }
 
 impl Operation {
+    /// Whether it is a record of a source.
+    pub(super) fn is_record(&self) -> bool {
+        matches!(self.issuer, Issuer::Source(_))
+    }
+
     /// The request has arrived again.
     pub(super) fn add_retry(&mut self, origin: Origin) {
         if self.retries.len() == MAX_RETRIES {
@@ -93,6 +110,13 @@ pub(super) enum Lifetime {
     Kept(Option<Timestamp>),
 }
 
+impl Lifetime {
+    /// That of a put with this time to live, or else with the map's.
+    fn of_put(ttl: Option<Ttl>, map: &MapView) -> Self {
+        Lifetime::New(ttl.or(map.map.expiry.ttl_ms.map(|ms| Ttl { ms })))
+    }
+}
+
 /// The effect of an operation, given the current row.
 #[derive(Debug)]
 pub(super) enum Decision<'a> {
@@ -104,6 +128,8 @@ pub(super) enum Decision<'a> {
     Update(Record, Arc<Update>),
     /// Some columns of this row are set.
     Patch(Record, &'a Patch),
+    /// A processor has to run.
+    Invoke(&'a Arc<Invocation>),
     /// This row is removed.
     Remove(Record),
     /// This row's expiry changes.
@@ -121,12 +147,10 @@ pub(super) struct UnscoredWrite {
 }
 
 /// Decides an operation over the current row.
-pub(super) fn decide<'a>(op: &'a Op, current: Option<&Record>, map: &MapView) -> Decision<'a> {
-    match op {
+pub(super) fn decide<'a>(op: &'a Operation, current: Option<&Record>, map: &MapView) -> Decision<'a> {
+    match &op.request.op {
         Op::Put { value, mode, want_old, ttl } => match condition(*mode, current) {
-            Condition::Met => {
-                Decision::Write(value, Lifetime::New(ttl.or(map.map.expiry.ttl_ms.map(|ms| Ttl { ms }))))
-            }
+            Condition::Met => Decision::Write(value, Lifetime::of_put(*ttl, map)),
             Condition::NotMet => Decision::Answer(Ok(not_applied(current, *want_old))),
             Condition::Conflict(error) => Decision::Answer(Err(error)),
         },
@@ -153,11 +177,25 @@ pub(super) fn decide<'a>(op: &'a Op, current: Option<&Record>, map: &MapView) ->
             Some(record) => Decision::Patch(record.clone(), patch),
             None => Decision::Answer(Ok(not_applied(None, false))),
         },
+        Op::Invoke(invocation) => match &op.output {
+            Some(output) => decide_edit(&output.edit, current, map),
+            None => Decision::Invoke(invocation),
+        },
         Op::Features { at, entity } => Decision::Features(*at, entity.as_deref()),
         Op::SetTtl { ttl } => match current {
             Some(record) => Decision::SetTtl(record.clone(), *ttl),
             None => Decision::Answer(Ok(not_applied(None, false))),
         },
+    }
+}
+
+/// A processor creates a row as a put does, and changes one as an update does.
+fn decide_edit<'a>(edit: &'a RowEdit, current: Option<&Record>, map: &MapView) -> Decision<'a> {
+    match (edit, current) {
+        (RowEdit::Write(value), Some(old)) => Decision::Write(value, Lifetime::Kept(old.expires_at())),
+        (RowEdit::Write(value), None) => Decision::Write(value, Lifetime::of_put(None, map)),
+        (RowEdit::Remove, Some(old)) => Decision::Remove(old.clone()),
+        (RowEdit::Remove, None) | (RowEdit::Keep, _) => Decision::Answer(Ok(not_applied(current, false))),
     }
 }
 
@@ -236,7 +274,6 @@ pub(super) fn outcome(op: &Op, change: &Change, show_record: bool) -> Outcome {
         version: new.map(Record::row_version),
         old: old.filter(|_| want_old).cloned(),
         record: new.filter(|_| show_record).cloned(),
-        too_late: false,
-        overwrote: false,
+        ..Outcome::default()
     }
 }

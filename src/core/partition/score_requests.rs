@@ -14,7 +14,7 @@ use crate::{
     store::Lineage,
 };
 
-/// The purpose of a score request.
+/// The purpose of a request for scores, for reasons or for the run of a processor.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Requester {
     /// A write that waits for it.
@@ -23,6 +23,8 @@ pub(super) enum Requester {
     StoredRow(RowKey),
     /// The reasons of a row of this map.
     Reasons(MapId),
+    /// An operation that waits for its processor.
+    Invocation(OpId),
 }
 
 /// The requests that are valid. A result under any other ticket is stale and dropped.

@@ -21,7 +21,6 @@ pub use copy::SessionCopy;
 pub(super) use eviction::EvictionGoal;
 
 use super::{Answer, Answered, Limits, int_map::IntMap, key_locks::OpId};
-use crate::store::Record;
 use embergrid_base::{
     mutant::Mutant,
     types::{Error, RequestId, Seq, SessionId},
@@ -93,7 +92,7 @@ struct KeptAnswer {
 impl KeptAnswer {
     fn size(&self) -> usize {
         let answer = match &self.answer {
-            Ok(outcome) => [&outcome.old, &outcome.record].into_iter().flatten().map(Record::size).sum(),
+            Ok(outcome) => outcome.size(),
             Err(error) => error.message.len() + error.hint.as_ref().map_or(0, |hint| hint.len()),
         };
         size_of::<KeptAnswer>() + answer

@@ -8,16 +8,16 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use super::{CandidateView, SplitView};
+use super::{CandidateView, SplitView, UpdateJob, UpdatePlan};
 use crate::{
     binding::{Compiled, Decider, compile_all},
-    catalog::{Catalog, Connector, Map, RESTORING, RunState, Source, WHILE_RESTORING, WhenFull},
+    catalog::{Catalog, Connector, Map, Processors, RESTORING, RunState, Source, WHILE_RESTORING, WhenFull},
     enrich::{Enricher, Section},
     rolling::{Layout, Plan},
 };
 use embergrid_base::{
     row::Kind,
-    types::{BindingId, CatalogVersion, Error, MapId, Result, SplitId, cold_sort_by_key},
+    types::{BindingId, CatalogVersion, Error, JobId, MapId, Result, SplitId, cold_sort_by_key},
 };
 
 /// The maps and compiled bindings of one catalog version, shared by all partitions of a node.
@@ -35,6 +35,10 @@ pub struct View {
     pub caches: Vec<MapId>,
     /// The open splits of all sources.
     pub splits: BTreeMap<SplitId, SplitView>,
+    /// The entry processors.
+    pub processors: Processors,
+    /// The update jobs that are not over.
+    pub updates: BTreeMap<JobId, UpdateJob>,
     /// A backup is being restored: decisions and features would rest on a part of its rows.
     pub is_restoring: bool,
     /// For each map of that backup whose features await a backfill, the number of series that do not.
@@ -150,10 +154,26 @@ impl View {
             max_idle_ms,
             caches: catalog.maps().filter(|map| map.when_full == WhenFull::Evict).map(|map| map.id).collect(),
             splits: catalog.sources().values().flat_map(|source| split_views(source)).collect(),
+            processors: catalog.processors().clone(),
+            updates: catalog
+                .jobs()
+                .filter_map(|job| Some((job.id, UpdateJob::compile(catalog, job)?)))
+                .collect(),
             is_restoring: catalog.restoring.is_some(),
             restored_series: catalog.restored_series.clone(),
             time_reset: catalog.time_reset,
         })
+    }
+
+    /// The plan of an update job.
+    ///
+    /// # Errors
+    /// `unavailable` unless it runs at this version; `invalid` if it no longer fits its map.
+    pub fn update_plan(&self, job: JobId) -> Result<&UpdatePlan> {
+        match self.updates.get(&job) {
+            Some(UpdateJob::Running(plan)) => plan.as_ref().map_err(Error::clone),
+            Some(UpdateJob::Paused) | None => Err(Error::unavailable(format!("job {job} is not running"))),
+        }
     }
 
     /// Whether any map has, or has had, windows of other entities.

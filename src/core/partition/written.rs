@@ -3,7 +3,7 @@
 //! The rows in an answer are mostly rows that the entry changes anyway. Such a row is sent once, and the
 //! receiver keeps one copy of it.
 
-use std::fmt;
+use std::{fmt, sync::Arc};
 
 use serde::{
     Deserialize, Deserializer, Serialize, Serializer,
@@ -40,6 +40,7 @@ struct WrittenOutcome<R> {
     record: Shown<R>,
     too_late: bool,
     overwrote: bool,
+    value: Option<Arc<String>>,
 }
 
 /// An optional row in an answer.
@@ -91,6 +92,7 @@ impl Serialize for Entry {
                 record: Shown::of(outcome.record.as_ref(), new),
                 too_late: outcome.too_late,
                 overwrote: outcome.overwrote,
+                value: outcome.value.clone(),
             }),
         });
         let Entry { position, time, view, .. } = *self;
@@ -120,9 +122,9 @@ fn read(answer: WrittenAnswer<Record, Box<Error>>, changes: &[Change]) -> Option
     let [old, new] = rows(changes);
     let WrittenAnswer { id, acknowledged_below, result } = answer;
     let answer = match result {
-        Ok(WrittenOutcome { applied, version, old: shown, record, too_late, overwrote }) => {
+        Ok(WrittenOutcome { applied, version, old: shown, record, too_late, overwrote, value }) => {
             let (old, record) = (shown.resolve(old)?, record.resolve(new)?);
-            Ok(Outcome { applied, version, old, record, too_late, overwrote })
+            Ok(Outcome { applied, version, old, record, too_late, overwrote, value })
         }
         Err(error) => Err(error),
     };
@@ -183,6 +185,7 @@ mod tests {
             version: None,
             too_late: true,
             overwrote: true,
+            value: Some(Arc::new("[1]".to_owned())),
         };
         let id = RequestId { session: SessionId(1), number: 2 };
         Entry {

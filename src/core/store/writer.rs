@@ -148,11 +148,11 @@ impl Writer {
         self.bytes
     }
 
-    /// Removes all maps and rows. Every store has the table of watermarks.
+    /// Removes all maps and rows. Every store has the tables of watermarks and job positions.
     pub fn clear(&mut self) {
         let all: Vec<MapId> = self.tables().collect();
         self.change_maps(&[], &all);
-        self.change_maps(&[MapId::WATERMARKS], &[]);
+        self.change_maps(&[MapId::WATERMARKS, MapId::JOB_POSITIONS], &[]);
     }
 
     /// Stores a row. Does nothing if the map was dropped.

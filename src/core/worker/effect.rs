@@ -8,8 +8,8 @@ use crate::{
     enrich::Incident,
     feed,
     partition::{
-        Decided, Difference, Dormant, Entry, FillKind, Origin, Outcome, ReasonsTask, Request, ScoreTask,
-        Served,
+        Decided, Difference, Dormant, Entry, FillKind, Origin, Outcome, ProcessorTask, ReasonsTask, Request,
+        ScoreTask, Served,
     },
     rolling::Untimely,
     store::Reader,
@@ -30,6 +30,8 @@ pub enum Effect {
     Explain(PartitionId, ReasonsTask),
     /// Compute scores and hand them back as [`Input::Scored`](super::Input::Scored).
     Score(PartitionId, ScoreTask),
+    /// Run a processor and hand its output back as [`Input::Invoked`](super::Input::Invoked), without fail.
+    Invoke(PartitionId, Box<ProcessorTask>),
     /// Send a request to the partition's new primary.
     Forward(Forward),
     /// Propose a configuration change.

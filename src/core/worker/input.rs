@@ -7,7 +7,10 @@ use crate::{
     binding::Scores,
     catalog::Catalog,
     feed,
-    partition::{Entry, Frame, JobBatch, Origin, Receipt, Request, SourceBatch, Ticket, View},
+    partition::{
+        Entry, Frame, JobBatch, Origin, ProcessorOutput, Receipt, Request, SourceBatch, Ticket, UpdateBatch,
+        View,
+    },
 };
 use embergrid_base::types::{NodeId, PartitionId, Result, SessionId};
 
@@ -18,6 +21,10 @@ pub enum Input {
     Request(PartitionId, Box<Request>),
     /// Rows that a job has scored.
     Job(PartitionId, JobBatch),
+    /// The next keys of an update job.
+    Update(PartitionId, UpdateBatch),
+    /// The result of an [`Effect::Invoke`](super::Effect::Invoke).
+    Invoked(PartitionId, Ticket, Result<ProcessorOutput>),
     /// Records that a source has read, and the recipient of the reply.
     Source(PartitionId, Origin, SourceBatch),
     /// The result of an [`Effect::Explain`](super::Effect::Explain): the JSON to store, or a transient failure.

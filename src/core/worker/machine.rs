@@ -118,6 +118,12 @@ impl Worker {
             Input::Job(partition, batch) => {
                 self.ask(now, partition, batch.origin, partition::Input::Job(batch), effects);
             }
+            Input::Update(partition, batch) => {
+                self.ask(now, partition, batch.origin, partition::Input::Update(batch), effects);
+            }
+            Input::Invoked(partition, ticket, result) => {
+                self.tell(now, partition, partition::Input::Invoked { ticket, result }, effects);
+            }
             Input::Source(partition, origin, batch) => {
                 self.ask(now, partition, origin, partition::Input::Source(origin, batch), effects);
             }
@@ -359,6 +365,7 @@ impl Worker {
             effects.push(match effect {
                 partition::Effect::Reply { origin, answer } => Effect::Reply { origin, answer },
                 partition::Effect::Score(task) => Effect::Score(partition, task),
+                partition::Effect::Invoke(task) => Effect::Invoke(partition, task),
                 partition::Effect::Explain(task) => Effect::Explain(partition, task),
                 partition::Effect::Forward { to, request } => {
                     Effect::Forward(Forward { to, partition, placement: self.placement.placement, request })

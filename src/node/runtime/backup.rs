@@ -83,7 +83,7 @@ impl OpenSnapshots {
                     open.seq = at.seq;
                     open.ready_series = definitions.iter().map(|(map, one)| (*map, one.ready)).collect();
                 }
-                Part::Rows { map, rows } if !map.is_delivery_state() => {
+                Part::Rows { map, rows } if map.is_backed_up() => {
                     open.blocks.push(Block { table: map, rows })
                 }
                 _ => {}

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use serde::{Deserialize, Serialize};
 use tokio::{sync::watch, task::JoinSet, time::sleep};
 
-use super::{grid::Grid, models, reference};
+use super::{grid::Grid, models, processors, reference};
 use embergrid_base::types::{Backoff, CatalogVersion, Error, Result};
 use embergrid_core::{catalog::Catalog, partition::View, worker::Input};
 use embergrid_net::{Call, Net};
@@ -55,6 +55,7 @@ pub(super) async fn follow(grid: Grid, view: watch::Sender<Arc<View>>) {
 async fn cut_over(grid: &Grid, catalog: &Catalog, view: &watch::Sender<Arc<View>>) -> Result<()> {
     let (shared, engine) = (&grid.inner.shared, &grid.inner.options.engine);
     reference::follow(grid, catalog).await;
+    processors::follow(grid, catalog).await;
     models::load_missing(&shared.models, &grid.inner.control, engine, catalog).await;
     shared.reasons.follow(catalog);
     let compiled = Arc::new(View::compile(catalog)?);

@@ -19,6 +19,7 @@ use embergrid_base::{
     },
 };
 use embergrid_core::{
+    catalog::Invocation,
     expr::Update,
     partition::{Op, Origin, Outcome, PutMode, Request, Ttl, View},
     worker::{Forward, Primaries},
@@ -77,6 +78,7 @@ enum PackedOp {
     /// The text of the update, which the receiver compiles again.
     Update(String),
     Patch(Patch),
+    Invoke(Arc<Invocation>),
     SetTtl(Option<Ttl>),
     Features(Option<Timestamp>, Option<String>),
     RemoveUnchanged {
@@ -193,6 +195,7 @@ impl Packed {
             Op::RemoveUnchanged { version, value_hash } => PackedOp::RemoveUnchanged { version, value_hash },
             Op::Update(update) => PackedOp::Update(update.text().to_owned()),
             Op::Patch(patch) => PackedOp::Patch(patch),
+            Op::Invoke(invocation) => PackedOp::Invoke(invocation),
             Op::SetTtl { ttl } => PackedOp::SetTtl(ttl),
             Op::Features { at, entity } => PackedOp::Features(at, entity),
         };
@@ -205,6 +208,7 @@ impl Packed {
             PackedOp::Put { value: Raw(value), .. } => value.len(),
             PackedOp::Update(text) => text.len(),
             PackedOp::Patch(patch) => patch.size(),
+            PackedOp::Invoke(invocation) => invocation.size(),
             PackedOp::Features(_, entity) => entity.as_ref().map_or(0, String::len),
             PackedOp::Remove { .. } | PackedOp::RemoveUnchanged { .. } | PackedOp::SetTtl(_) => 0,
         };
@@ -221,6 +225,7 @@ impl Packed {
             PackedOp::RemoveUnchanged { version, value_hash } => Op::RemoveUnchanged { version, value_hash },
             PackedOp::Update(text) => Op::Update(Arc::new(update(view, map, &text, now.wall)?)),
             PackedOp::Patch(patch) => Op::Patch(patch),
+            PackedOp::Invoke(invocation) => Op::Invoke(invocation),
             PackedOp::SetTtl(ttl) => Op::SetTtl { ttl },
             PackedOp::Features(at, entity) => Op::Features { at, entity },
         };

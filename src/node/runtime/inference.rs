@@ -9,13 +9,16 @@ use bytes::Bytes;
 use tokio::{runtime::Handle, sync::Semaphore};
 
 use super::grid::Grid;
-use crate::scoring::{Batch, Batcher, Loaded};
+use crate::{
+    sandbox::ScoreRequest,
+    scoring::{Batch, Batcher, Loaded},
+};
 use embergrid_base::{
     row::{RowRef, Schema},
     types::{Error, Key, Result},
 };
 use embergrid_core::{
-    binding::{Compiled, Scores},
+    binding::{Compiled, ScoreValue, Scores},
     catalog::ModelVersion,
 };
 use embergrid_engine::{Data, Tensor};
@@ -145,6 +148,23 @@ impl Grid {
                 .collect()
         };
         self.run_measured(version, count, bytes, run).await
+    }
+
+    /// Computes the score that a processor has asked for.
+    pub(super) async fn predict_one(
+        &self,
+        version: &Arc<ModelVersion>,
+        request: ScoreRequest,
+    ) -> Result<ScoreValue> {
+        let (shared, model, bytes) = (self.inner.shared.clone(), version.clone(), request.size());
+        let run = move || {
+            let ((plan, schema, row), mut batcher) = (request.prepare(&model)?, Batcher::default());
+            batcher.add(&shared.models, &Arc::new(plan), &schema, &Key::from(0), &row, ())?;
+            let scores = batcher.take().flat_map(Batch::run).next().map(|((), scores)| scores).transpose()?;
+            let score = scores.and_then(|mut scores| scores.pop());
+            score.map(|score| score.value).ok_or_else(|| Error::internal("the model has returned no score"))
+        };
+        self.run_measured(version, 1, bytes, run).await
     }
 
     /// Queues a run, and counts it in the model's metrics.

@@ -6,6 +6,7 @@
 
 mod authority;
 mod backup;
+mod blobs;
 mod call;
 mod clock;
 mod cluster_events;
@@ -32,6 +33,7 @@ mod open_files;
 mod options;
 mod peer;
 mod pool;
+mod processors;
 mod proposals;
 mod reasons;
 mod receive_budget;

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::{
     grid::{Grid, Inner},
-    reference,
+    processors, reference,
 };
 use crate::scoring::{Loaded, Models, format_of, options_for};
 use embergrid_base::types::{Backoff, Class, Error, Result};
@@ -58,15 +58,15 @@ fn unavailable(cause: Error) -> Error {
     Error { class: Class::Unavailable, ..cause.within("the model cannot be loaded") }
 }
 
-/// Retries the models and the reference data that are unavailable: a node that has their bytes may have come back.
+/// Retries the models, the reference data and the processors that are unavailable: a node that has their bytes may have come back.
 pub(super) async fn repair(grid: Grid) {
     let Inner { shared, control, options, .. } = &*grid.inner;
     let mut backoff = RETRY;
     loop {
         tokio::time::sleep(backoff.next_delay(fastrand::u64(..))).await;
         let unavailable = grid.unavailable_models();
-        let lacked_references = reference::repair(&grid).await;
-        if unavailable.is_empty() && !lacked_references {
+        let lacked_blobs = reference::repair(&grid).await | processors::repair(&grid).await;
+        if unavailable.is_empty() && !lacked_blobs {
             backoff.reset();
         }
         for version in unavailable {

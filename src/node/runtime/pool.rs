@@ -1,4 +1,4 @@
-//! The score pool: threads for jobs, and for batches too expensive to run inline.
+//! Thread pools. The score pool runs jobs, and batches too expensive to run inline; another runs long calls of processors.
 
 use std::{
     collections::VecDeque,
@@ -37,11 +37,11 @@ struct Tasks {
 
 impl Pool {
     /// Starts `threads` threads, at least one.
-    pub(super) fn start(threads: usize) -> std::io::Result<Self> {
+    pub(super) fn start(name: &str, threads: usize) -> std::io::Result<Self> {
         let (queues, count) = (Arc::new(Queues::default()), threads.max(1));
         let start = |number: usize| {
             let queues = queues.clone();
-            thread::Builder::new().name(format!("score-{number}")).spawn(move || queues.work())
+            thread::Builder::new().name(format!("{name}-{number}")).spawn(move || queues.work())
         };
         let threads = (0..count).map(start).collect::<std::io::Result<Vec<_>>>()?;
         Ok(Pool { queues, threads: Mutex::new(threads), count })
@@ -98,7 +98,7 @@ impl Queues {
         while let Some(task) = self.next() {
             // The task's waiter sees its channel close. The thread continues with other tasks.
             if catch_unwind(AssertUnwindSafe(task)).is_err() {
-                tracing::error!("a task of the score pool has panicked: please report it");
+                tracing::error!("a task of a thread pool has panicked: please report it");
             }
         }
     }
@@ -131,7 +131,7 @@ mod tests {
 
     #[test]
     fn stop_waits_for_what_is_queued() {
-        let pool = Pool::start(2).expect("threads");
+        let pool = Pool::start("test", 2).expect("threads");
         let done = Arc::new(Mutex::new(0));
         for number in 0..100 {
             let done = done.clone();
@@ -145,7 +145,7 @@ mod tests {
 
     #[test]
     fn a_task_that_panics_takes_no_thread_along() {
-        let pool = Pool::start(1).expect("threads");
+        let pool = Pool::start("test", 1).expect("threads");
         let (sender, answer) = mpsc::channel::<()>();
         pool.run(move || {
             let _sender = sender;
@@ -159,7 +159,7 @@ mod tests {
 
     #[test]
     fn a_pool_that_is_let_go_ends() {
-        let pool = Pool::start(1).expect("threads");
+        let pool = Pool::start("test", 1).expect("threads");
         let (sender, done) = mpsc::channel();
         pool.run_later(move || sender.send(()).expect("the test waits"));
         let queues = Arc::downgrade(&pool.queues);
@@ -172,7 +172,7 @@ mod tests {
 
     #[test]
     fn what_can_wait_lets_others_pass() {
-        let pool = Pool::start(1).expect("threads");
+        let pool = Pool::start("test", 1).expect("threads");
         let (go, gate) = mpsc::channel();
         pool.run(move || gate.recv().expect("the test sends"));
         let order = Arc::new(Mutex::new(Vec::new()));

@@ -26,6 +26,7 @@ use super::{
     driver::{Driver, Message},
     meters::{Meters, Took},
     pool::Pool,
+    processors::Processors,
     reasons::Reasons,
     subscription::Subscribers,
     time::ClusterTime,
@@ -83,6 +84,7 @@ pub(super) struct Shared {
     pub(super) metrics: Arc<Metrics>,
     pub(super) meters: Meters,
     pub(super) pool: Pool,
+    pub(super) processors: Processors,
     /// None if rows are in memory only.
     pub(super) storage: Option<StorageHandle>,
     pub(super) reasons: Reasons,

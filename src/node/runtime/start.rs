@@ -20,6 +20,7 @@ use super::{
     storage::{self, DiskThreads, Recovered, StorageHandle},
 };
 use super::{
+    blobs,
     clock::Clock,
     combiner::Combiner,
     comparison::Shadows,
@@ -38,10 +39,10 @@ use super::{
     options::Options,
     peer,
     pool::Pool,
+    processors::{self, Processors},
     proposals,
     reasons::Reasons,
     receive_budget::ReceiveBudget,
-    reference,
     sessions::{self, SecretKey, Sessions},
     shared::{Shared, WorkerStatus},
     subscription::{self, Subscribers},
@@ -67,9 +68,12 @@ const SERVE_WITHIN: Duration = Duration::from_secs(10);
 /// The polling interval of that wait.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-// The fractions of the memory limit (1/n) for subscriber queues and incoming data.
+// The fractions of the memory limit (1/n) for subscriber queues, incoming data and the instances of processors.
 const SUBSCRIBER_PART: u64 = 16;
 const RECEIVE_PART: u64 = 4;
+const PROCESSOR_PART: u64 = 8;
+/// The maximum size of all instances of processors, if the memory limit allows.
+const PROCESSOR_BYTES: usize = 512 << 20;
 /// The key derivation context for subscription tokens.
 const TOKENS: &str = "embergrid 2026 subscription tokens";
 /// The maximum size of all subscriber queues, if the memory limit allows.
@@ -237,10 +241,10 @@ async fn start_workers(
     let catalog = control.watch();
     let first = catalog.borrow().clone();
     let started = control.started();
-    let workers = options.workers.unwrap_or_else(processors).clamp(1, usize::from(partitions).max(1));
+    let workers = options.workers.unwrap_or_else(cores).clamp(1, usize::from(partitions).max(1));
     let memory_limit = options.memory_limit.bytes();
     tracing::info!(bytes = memory_limit, "the memory limit of this node");
-    let score_threads = options.score_threads.unwrap_or_else(|| processors().saturating_sub(1));
+    let score_threads = options.score_threads.unwrap_or_else(|| cores().saturating_sub(1));
     // Models run on the workers, on the score pool, on as many inference threads, and on one loader thread.
     options.engine.limits =
         model_limits(options.engine.limits, memory_limit, workers + 2 * score_threads + 1);
@@ -259,6 +263,8 @@ async fn start_workers(
     };
     let (proposals, asked) = mpsc::unbounded_channel();
     let (forwards, waiting) = mpsc::unbounded_channel();
+    let (processors, unfinished) =
+        Processors::start(cores() / 2, within(memory_limit, PROCESSOR_PART, PROCESSOR_BYTES))?;
     let shared = Arc::new(Shared {
         me: started.node,
         cluster: first.cluster,
@@ -276,10 +282,11 @@ async fn start_workers(
         drift: drift::Monitors::default(),
         meters: Meters::new(&metrics),
         metrics,
-        pool: Pool::start(score_threads)
+        pool: Pool::start("score", score_threads)
             .map_err(|error| Error::internal(format!("failed to start the score pool: {error}")))?,
         storage,
         reasons: Reasons::start()?,
+        processors,
         inline_us: options.inline_us,
         token_key: TokenKey::derive(first.cluster, &first.derive_key(TOKENS)?),
         status: (0..workers).map(|_| WorkerStatus::default()).collect(),
@@ -319,7 +326,7 @@ async fn start_workers(
     if let Some(net) = &shared.net {
         peer::listen(&shared, net);
         cutover::answer(&grid, net);
-        reference::answer(&grid, net);
+        blobs::answer(&grid, net);
         drift::answer(&grid, net);
         subscription::answer(&grid, net);
         sessions::answer(&grid, net);
@@ -341,6 +348,7 @@ async fn start_workers(
     tasks.spawn(drift::export(grid.clone()));
     tasks.spawn(models::repair(grid.clone()));
     tasks.spawn(job::run(grid.clone()));
+    tasks.spawn(processors::run(grid.clone(), unfinished));
     #[cfg(feature = "next-release")]
     tasks.spawn(upkeep::propose_canary(grid.clone()));
     wait_until_settled(&grid).await;
@@ -362,7 +370,7 @@ async fn wait_until_settled(grid: &Grid) {
     }
 }
 
-pub(super) fn processors() -> usize {
+pub(super) fn cores() -> usize {
     available_parallelism().map_or(1, std::num::NonZero::get)
 }
 

@@ -7,7 +7,7 @@ use tokio::{
     task::JoinError,
 };
 
-use super::start::processors;
+use super::start::cores;
 use embergrid_base::types::{Error, Result};
 
 /// Creates a runtime for one node, with one thread per two processors.
@@ -17,7 +17,7 @@ use embergrid_base::types::{Error, Result};
 /// (the bench `replicated`).
 pub fn runtime() -> Result<Runtime> {
     Builder::new_multi_thread()
-        .worker_threads(processors().div_ceil(2))
+        .worker_threads(cores().div_ceil(2))
         .enable_all()
         .build()
         .map_err(|error| Error::internal(format!("failed to start the runtime's threads: {error}")))

@@ -29,7 +29,7 @@ pub(super) async fn wake_workers(grid: Grid) {
     }
 }
 
-/// Sends bookmarks to idle subscribers, expires abandoned subscribers, uploads and snapshots, and updates
+/// Sends bookmarks to idle subscribers, expires abandoned subscribers, uploads, instances and snapshots, and updates
 /// gauges.
 pub(super) async fn bookmark(grid: Grid) {
     let shared = &grid.inner.shared;
@@ -42,6 +42,7 @@ pub(super) async fn bookmark(grid: Grid) {
         }
         expire_remote_subscribers(shared);
         grid.expire_uploads();
+        shared.processors.instances.sweep();
         grid.inner.backups.expire(grid.mono_us());
         shared.metrics.unavailable_models().set(grid.unavailable_models().len() as u64);
         shared.metrics.subscriptions().set(shared.subscribers.len() as u64);

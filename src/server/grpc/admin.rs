@@ -36,6 +36,8 @@ pub(super) fn methods() -> Methods {
         .unary("DescribeMap", |adapter, request| adapter.describe_map(request))
         .client_streaming("Deploy", |adapter, request| adapter.deploy(request))
         .unary("RemoveModel", |adapter, request| adapter.remove_model(request))
+        .unary("DeployProcessor", |adapter, request| adapter.deploy_processor(request))
+        .unary("RemoveProcessor", |adapter, request| adapter.remove_processor(request))
         .unary("Drift", |adapter, request| adapter.drift(request))
         .unary("SetDriftReference", |adapter, request| adapter.set_drift_reference(request))
         .unary("StartJob", |adapter, request| adapter.start_job(request))
@@ -155,6 +157,23 @@ impl Admin for Adapter {
         let (caller, request) = accept(request)?;
         let result = self.service.remove_model_version(&caller, &request.name, request.version).await;
         self.reply(&caller, result.map(|()| v1::RemoveModelReply {}))
+    }
+
+    async fn deploy_processor(
+        &self,
+        request: Request<v1::DeployProcessorRequest>,
+    ) -> Reply<v1::DeployProcessorReply> {
+        let (caller, request) = accept(request)?;
+        self.reply(&caller, self.service.deploy_processor(&caller, request).await)
+    }
+
+    async fn remove_processor(
+        &self,
+        request: Request<v1::RemoveProcessorRequest>,
+    ) -> Reply<v1::RemoveProcessorReply> {
+        let (caller, request) = accept(request)?;
+        let result = self.service.remove_processor_version(&caller, &request.name, request.version).await;
+        self.reply(&caller, result.map(|()| v1::RemoveProcessorReply {}))
     }
 
     async fn drift(&self, request: Request<v1::DriftRequest>) -> Reply<v1::Report> {

@@ -22,7 +22,11 @@ use embergrid_client::wire::{
         grid_server::{Grid, SERVICE_NAME},
     },
 };
-use embergrid_core::{catalog::Action, partition::MapView, store::Record};
+use embergrid_core::{
+    catalog::Action,
+    partition::{MapView, Outcome},
+    store::Record,
+};
 use embergrid_service::{
     Caller, Service, Session,
     reservation::Reserver,
@@ -36,6 +40,7 @@ pub(super) fn methods() -> Methods {
         .hot_unary("Get", |adapter, request| adapter.get(request))
         .unary("Remove", |adapter, request| adapter.remove(request))
         .unary("Execute", |adapter, request| adapter.execute(request))
+        .unary("Invoke", |adapter, request| adapter.invoke(request))
         .server_streaming("Query", |adapter, request| adapter.query(request))
         .unary("Size", |adapter, request| adapter.size(request))
         .unary("Forget", |adapter, request| adapter.forget(request))
@@ -81,6 +86,11 @@ impl Grid for Adapter {
     async fn execute(&self, request: Request<v1::ExecuteRequest>) -> Reply<v1::ExecuteReply> {
         let (caller, request) = accept(request)?;
         self.reply(&caller, execute(&self.service, &caller, request).await)
+    }
+
+    async fn invoke(&self, request: Request<v1::InvokeRequest>) -> Reply<v1::InvokeReply> {
+        let (caller, request) = accept(request)?;
+        self.reply(&caller, invoke(&self.service, &caller, request).await)
     }
 
     async fn query(&self, request: Request<v1::QueryRequest>) -> Reply<Self::QueryStream> {
@@ -153,18 +163,30 @@ async fn put(service: &Service, caller: &Caller, request: v1::PutRequest) -> Res
     };
     let key = rows::key(request.key)?;
     let outcome = service.put(caller, &map, &key, put, request.deadline_ms).await?;
-    let map = service.for_reply(&map, &outcome);
-    let scores = outcome.record.as_ref().map(|record| named_scores(&map, record)).transpose()?;
+    put_reply(&service.for_reply(&map, &outcome), &outcome)
+}
+
+async fn invoke(service: &Service, caller: &Caller, request: v1::InvokeRequest) -> Result<v1::InvokeReply> {
+    let v1::InvokeRequest { map, key, processor, argument, deadline_ms } = request;
+    let map = open_map(service, caller, "Grid/Invoke", Action::Update, &map)?;
+    let call = v1::InvokeOp { processor, argument, user: None };
+    let outcome = service.invoke(caller, &map, &rows::key(key)?, call, deadline_ms).await?;
+    let write = put_reply(&service.for_reply(&map, &outcome), &outcome)?;
+    Ok(v1::InvokeReply { value: outcome.value_json().to_owned(), write: Some(write) })
+}
+
+fn put_reply(map: &MapView, outcome: &Outcome) -> Result<v1::PutReply> {
+    let scores = outcome.record.as_ref().map(|record| named_scores(map, record)).transpose()?;
     Ok(v1::PutReply {
         skipped: !outcome.applied,
         version: outcome.version.map_or(0, |version| version.0),
-        old: old(&map, outcome.old.as_ref())?,
+        old: old(map, outcome.old.as_ref())?,
         scores: scores.unwrap_or_default(),
-        unscored: outcome.record.as_ref().map(|record| unscored(&map, record)).unwrap_or_default(),
-        decisions: rows::decisions(&map, &outcome),
+        unscored: outcome.record.as_ref().map(|record| unscored(map, record)).unwrap_or_default(),
+        decisions: rows::decisions(map, outcome),
         too_late: outcome.too_late,
         overwrote: outcome.overwrote,
-        missed: map.missed_read(&outcome),
+        missed: map.missed_read(outcome),
     })
 }
 

@@ -215,7 +215,7 @@ async fn backfill(call: Call) -> Result<Response> {
     start_job(&call, v1::StartJobRequest { map, backfill: true, recompute, ..Default::default() }).await
 }
 
-async fn start_job(call: &Call, request: v1::StartJobRequest) -> Result<Response> {
+pub(super) async fn start_job(call: &Call, request: v1::StartJobRequest) -> Result<Response> {
     respond(&Job::from(call.service.start_job(&call.caller, request).await?)).map(accepted)
 }
 

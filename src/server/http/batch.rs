@@ -6,8 +6,10 @@ use axum::{
     http::StatusCode,
     response::{IntoResponse, Response},
 };
+use bytes::Bytes;
 use futures_util::stream::try_unfold;
-use serde_json::json;
+use serde::Deserialize;
+use serde_json::{json, value::RawValue};
 
 use super::{
     call::Call,
@@ -15,7 +17,7 @@ use super::{
     encode::{self, Page},
     error,
     route::Need,
-    rows::{put_options, written},
+    rows::{computed, put_options, written},
 };
 use embergrid_base::{
     row::{
@@ -25,14 +27,13 @@ use embergrid_base::{
     types::{Error, Key, Result},
 };
 use embergrid_client::wire::v1::{self, PutMode, op::Verb};
-use embergrid_core::partition::MapView;
+use embergrid_core::{expr::Update, partition::MapView};
 use embergrid_node::runtime::ReceiveShare;
 use embergrid_service::offload::offload;
 use embergrid_service::{
     ANSWER_BYTES, Bulk, Done, complete_key, no_row,
     reservation::{FREE_BYTES, charged},
     row_json::{Stored, keyed},
-    schema_to_update,
 };
 
 /// A batch with more malformed rows is refused entirely: building an error costs more than storing a row.
@@ -90,7 +91,7 @@ fn plan_load(call: &Call) -> Result<(v1::PutOp, LoadPlan)> {
 }
 
 pub(super) async fn update(call: Call) -> Result<Response> {
-    let patcher = Patcher::new(schema_to_update(&*call.map()?)?.clone())?;
+    let patcher = Patcher::new(call.map()?.map.schema_to_update()?.clone())?;
     let (unit, mut empty_keys) = (call.parse("time_unit")?, EmptyKeys::default());
     let decode = move |view: &MapView, text: &[u8]| {
         let update = decode::keyed_patch(&view.map, &patcher, unit, text);
@@ -114,6 +115,31 @@ pub(super) async fn remove(call: Call) -> Result<Response> {
     let encode: Encode =
         |page, _, key, done| page.push(&keyed(key, json!({ "removed": done.written()?.applied })));
     Batch::read(call, decode, encode).await?.write("").await
+}
+
+pub(super) async fn execute(call: Call) -> Result<Response> {
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Execute {
+        update: String,
+        keys: Box<RawValue>,
+    }
+    let Execute { update, keys } = call.json(r#"{"update": "SET n = n + 1", "keys": [17, 18]}"#).await?;
+    let map = &call.map()?.map;
+    Update::parse(&update, map.schema_to_update()?, map.key_kind, call.service.grid().cluster_time())?;
+    let encode: Encode =
+        |page, map, key, done| page.push(&keyed(key, Stored::of_record(map, &computed(done.written()?)?)?));
+    on_keys(call, &keys, Verb::Execute(v1::ExecuteOp { update }), encode).await
+}
+
+/// Executes the same write on each key of a JSON array.
+pub(super) async fn on_keys(call: Call, keys: &RawValue, verb: Verb, encode: Encode) -> Result<Response> {
+    let decode =
+        move |view: &MapView, text: &[u8]| Ok(decode::key(&view.map, text).map(|key| (key, verb.clone())));
+    let map = call.map()?;
+    let mut batch = Batch::decode(call, map, Bytes::from(keys.get().to_owned()), decode, encode).await?;
+    batch.max_answer_bytes = batch.call.service.limits().batch_bytes;
+    batch.write("").await
 }
 
 /// Streams its answer, which may be far longer than the request.
@@ -144,7 +170,7 @@ fn value(verb: &Verb) -> &[u8] {
 }
 
 /// Adds the answer for one row to a page.
-type Encode = fn(&mut Page, &MapView, &Key, Done) -> Result<()>;
+pub(super) type Encode = fn(&mut Page, &MapView, &Key, Done) -> Result<()>;
 
 /// A decoded element of a request. The inner error refuses this element, the outer one the whole batch.
 type Element = Result<Result<(Key, Verb)>>;
@@ -175,7 +201,7 @@ impl Decoded {
             match element.map_err(|error| error.within(format_args!("nothing was done; at index {index}")))? {
                 Ok(operation) => {
                     memory.take(
-                        size_of_val(&operation) + operation.0.packed().len() + value(&operation.1).len(),
+                        size_of_val(&operation) + operation.0.packed().len() + operation.1.encoded_len(),
                     )?;
                     operations.push(operation);
                 }
@@ -218,6 +244,8 @@ struct Batch {
     bulk: Bulk,
     decoded: Decoded,
     encode: Encode,
+    /// Once the answers are this long, the remaining operations are refused.
+    max_answer_bytes: usize,
     /// The number of operations whose answers are written.
     answered: usize,
     /// The results of the next ones.
@@ -232,11 +260,20 @@ struct Batch {
 impl Batch {
     async fn read(
         call: Call,
+        decode: impl FnMut(&MapView, &[u8]) -> Element + Send + 'static,
+        encode: Encode,
+    ) -> Result<Self> {
+        let (map, body) = (call.map()?, call.batch_body().await?);
+        Batch::decode(call, map, body, decode, encode).await
+    }
+
+    async fn decode(
+        call: Call,
+        map: Arc<MapView>,
+        body: Bytes,
         mut decode: impl FnMut(&MapView, &[u8]) -> Element + Send + 'static,
         encode: Encode,
     ) -> Result<Self> {
-        let map = call.map()?;
-        let body = call.batch_body().await?;
         let (view, budget) = (map.clone(), call.service.grid().receive_budget().clone());
         let decoding = offload(body.len(), move || {
             decode::batch(&body, |texts| {
@@ -254,6 +291,7 @@ impl Batch {
             bulk,
             decoded,
             encode,
+            max_answer_bytes: usize::MAX,
             answered: 0,
             results: VecDeque::new(),
             failed: 0,
@@ -266,7 +304,7 @@ impl Batch {
     /// The warnings about updated columns that may be undeclared labels.
     fn label_warnings(&self) -> Result<Vec<String>> {
         let mut undeclared =
-            UndeclaredLabels::new(schema_to_update(&self.map)?.clone(), &self.map.window_inputs);
+            UndeclaredLabels::new(self.map.map.schema_to_update()?.clone(), &self.map.window_inputs);
         let mut warnings = Vec::new();
         for (_, verb) in &self.decoded.operations {
             if let Verb::Patch(patch) = verb {
@@ -280,7 +318,7 @@ impl Batch {
     async fn complete_keys(&mut self) -> Result<()> {
         let keys = self.decoded.operations.iter().map(|(key, _)| key);
         let Some(mut found) = KeyLookup::new(keys) else { return Ok(()) };
-        if schema_to_update(&self.map)?.affinity().is_none() && self.are_keys_complete().await? {
+        if self.map.map.schema_to_update()?.affinity().is_none() && self.are_keys_complete().await? {
             return Ok(());
         }
         self.call.service.find_keys(&self.call.caller, &self.map, &mut found).await?;
@@ -369,7 +407,13 @@ impl Batch {
             } else if let Some(result) = self.results.pop_front() {
                 self.answer(result, &mut page)?;
             } else if let rest @ [_, ..] = &self.decoded.operations[self.answered..] {
-                self.results = self.bulk.execute_window(rest).await.into();
+                self.results = match page.bytes() < self.max_answer_bytes {
+                    true => self.bulk.execute_window(rest).await.into(),
+                    false => {
+                        [Err(Error::overloaded("not run: the response has reached `server.batch_bytes`"))]
+                            .into()
+                    }
+                };
                 self.map = self.call.service.latest(&self.map);
             } else {
                 break;

@@ -54,7 +54,7 @@ impl Call {
     /// Refuses a caller who may not do this to the map or model in the path.
     pub(super) fn check(&self, need: Need) -> Result<()> {
         let model = model_of(self.segment("model"));
-        self.caller.check(self.name, need.action(self.segment("map"), model))
+        self.caller.check(self.name, need.action(self.segment("map"), model, self.segment("processor")))
     }
 
     /// The decoded segment `{name}` of the path; empty if the route has none.

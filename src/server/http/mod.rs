@@ -22,6 +22,7 @@ mod json;
 mod models;
 mod openapi;
 mod predict;
+mod processors;
 mod query;
 mod resources;
 mod route;

@@ -22,10 +22,15 @@ use embergrid_service::row_files::take_reference;
 const MANIFEST: &str = "manifest.toml";
 const UPLOAD: &str = "send multipart/form-data, as `curl -F file=@manifest.toml -F file=@model.onnx` does";
 
+/// The version in the path.
+pub(super) fn version(call: &Call) -> Result<u32> {
+    call.segment("number")
+        .parse()
+        .map_err(|error| Error::invalid(format!("the version is not a number: {error}")))
+}
+
 pub(super) async fn remove_version(call: Call) -> Result<Response> {
-    let version = call.segment("number").parse();
-    let version = version.map_err(|error| Error::invalid(format!("the version is not a number: {error}")))?;
-    call.service.remove_model_version(&call.caller, call.segment("model"), version).await?;
+    call.service.remove_model_version(&call.caller, call.segment("model"), version(&call)?).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 

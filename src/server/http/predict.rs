@@ -17,7 +17,7 @@ use super::{
 };
 use embergrid_base::{
     row::{Column, Kind, Observed, Schema, read_json, special_float},
-    types::{CategoryValues, Error, Result, SchemaId},
+    types::{Error, Result, SchemaId},
 };
 use embergrid_core::{
     binding::Score,
@@ -89,13 +89,7 @@ struct Feature {
 
 impl Feature {
     fn new(input: &InputSignature, feature: usize) -> Self {
-        let categories = input.categories.get(feature).and_then(Option::as_ref);
-        let input = match categories.map(|categories| &categories.values) {
-            Some(CategoryValues::Texts(_)) => Kind::Str,
-            Some(CategoryValues::Integers(_)) => Kind::I64,
-            _ => input.kind.column_kind(),
-        };
-        Feature { input, values: Observed::default(), last_row: None }
+        Feature { input: input.feature_kind(feature), values: Observed::default(), last_row: None }
     }
 
     /// Records the JSON text of a value.

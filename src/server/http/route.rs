@@ -33,7 +33,7 @@ pub(super) enum Handler {
     Guarded(Need, Answer),
 }
 
-/// The [`Action`] of a route, on the map or model that its path names.
+/// The [`Action`] of a route, on the map, model or processor that its path names.
 #[derive(Clone, Copy)]
 pub(super) enum Need {
     Connect,
@@ -45,6 +45,9 @@ pub(super) enum Need {
     DescribeModel,
     Predict,
     Deploy,
+    DeployProcessor,
+    /// `admin`, and also `read` and `write`, which its handler checks.
+    UpdateJob,
     Monitor,
     Operate,
     /// `admin` on the map of the job in the path. The service looks up the map and checks the grant.
@@ -56,17 +59,18 @@ pub(super) enum Need {
 }
 
 impl Need {
-    pub(super) fn action<'a>(self, map: &'a str, model: &'a str) -> Action<'a> {
+    pub(super) fn action<'a>(self, map: &'a str, model: &'a str, processor: &'a str) -> Action<'a> {
         match self {
             Need::Connect | Need::Job | Need::Binding(_) | Need::ByKind => Action::Connect,
             Need::Describe => Action::Describe(map),
             Need::Read => Action::Read(map),
             Need::Write => Action::Write(map),
             Need::Update => Action::Update(map),
-            Need::Define => Action::Define(map),
+            Need::Define | Need::UpdateJob => Action::Define(map),
             Need::DescribeModel => Action::DescribeModel(model),
             Need::Predict => Action::Predict(model),
             Need::Deploy => Action::Deploy(model),
+            Need::DeployProcessor => Action::DeployProcessor(processor),
             Need::Monitor => Action::Monitor,
             Need::Operate => Action::Operate,
         }
@@ -143,7 +147,8 @@ impl Route {
             Need::Define | Need::Job => "admin",
             Need::DescribeModel => "predict, deploy or monitor",
             Need::Predict => "predict or deploy",
-            Need::Deploy => "deploy",
+            Need::Deploy | Need::DeployProcessor => "deploy",
+            Need::UpdateJob => "admin with read and write",
             Need::Monitor => "monitor",
             Need::Operate => "operate",
         })

@@ -115,7 +115,7 @@ async fn value(call: &Call, map: &Arc<MapView>) -> Result<Bytes> {
 }
 
 /// The row that the primary has computed.
-fn computed(outcome: Outcome) -> Result<Record> {
+pub(super) fn computed(outcome: Outcome) -> Result<Record> {
     outcome.record.ok_or_else(|| Error::internal("the answer lacks the row"))
 }
 
@@ -172,6 +172,6 @@ fn expected_version(call: &Call) -> Result<Option<u64>> {
     call.parse("if_version")
 }
 
-fn deadline_ms(call: &Call) -> Result<u32> {
+pub(super) fn deadline_ms(call: &Call) -> Result<u32> {
     Ok(call.parse("deadline_ms")?.unwrap_or(0))
 }

@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use super::{
     admin, batch, bindings, comparison, connectors, drift, events, explain, health, inference, models,
-    openapi, predict, query, resources,
+    openapi, predict, processors, query, resources,
     route::{Need::*, Route},
     rows,
 };
@@ -24,6 +24,7 @@ pub(crate) fn table() -> &'static [Route] {
             bindings::routes,
             comparison::routes,
             drift::routes,
+            processors::routes,
             connectors::routes,
             admin::job_routes,
             admin::cluster_routes,
@@ -101,6 +102,11 @@ fn many_rows() -> Vec<Route> {
             .takes("Records")
             .gives(200, "BatchPut")
             .gives(207, "BatchPut"),
+        Route::new("POST batch execute", "/v1/maps/{map}/execute", Update, batch::execute)
+            .says("Runs a SQL update on the rows of a batch of keys, on each atomically. Returns the new rows.")
+            .takes("BatchExecute")
+            .gives(200, "BatchExecuted")
+            .gives(207, "BatchExecuted"),
         Route::new("POST batch get", "/v1/maps/{map}/get", Read, batch::get)
             .says("The rows of a batch of keys; null where there is none.")
             .takes("Keys")

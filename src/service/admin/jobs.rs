@@ -1,21 +1,26 @@
 //! Jobs: how they are started and described.
 
 use futures_util::FutureExt;
+use serde_json::Value;
 
 use crate::{Caller, Service, access::Act, size};
-use embergrid_base::types::{JobId, Result, Timestamp};
+use embergrid_base::{
+    resource::processor::check_argument,
+    types::{Error, JobId, Result, Timestamp},
+};
 use embergrid_client::wire::v1;
-use embergrid_core::catalog::{Action, Job, JobTask};
+use embergrid_core::catalog::{Action, Invocation, Job, JobTask, RowUpdate};
 
 impl Service {
     /// Starts a job over the map's current rows. A condition requires `read`, because the progress reveals how many rows match
-    /// it. So does a recompute, which replaces values that were served.
+    /// it. So does a recompute, which replaces values that were served. An update requires `read` and `write`.
     pub async fn start_job(
         &self,
         caller: &Caller,
         request: v1::StartJobRequest,
     ) -> Result<v1::JobDescription> {
         let subject = match &request {
+            v1::StartJobRequest { update: Some(_), map, .. } => &format!("update of {map}"),
             v1::StartJobRequest { recompute: true, map, .. } => &format!("recompute of {map}"),
             v1::StartJobRequest { backfill: true, map, .. } => &format!("backfill of {map}"),
             v1::StartJobRequest { binding, .. } => binding,
@@ -26,7 +31,17 @@ impl Service {
     }
 
     async fn launch(&self, caller: &Caller, request: v1::StartJobRequest) -> Result<JobId> {
-        let v1::StartJobRequest { map, binding, r#where, backfill, recompute } = request;
+        let v1::StartJobRequest { map, binding, r#where, backfill, recompute, update } = request;
+        if let Some(update) = update {
+            caller.check("Admin/StartJob", Action::Update(&map))?;
+            if backfill || recompute || !binding.is_empty() {
+                return Err(Error::invalid(
+                    "an update job takes neither a binding nor `backfill` or `recompute`",
+                ));
+            }
+            let rows = size::size(&self.grid, self.map(&map)?.map.id).await?;
+            return self.grid.start_update(&map, row_update(caller, update)?, r#where, rows).await;
+        }
         if r#where.is_some() || recompute {
             caller.check("Admin/StartJob", Action::Read(&map))?;
         }
@@ -59,8 +74,11 @@ impl Service {
         self.job(caller, job)
     }
 
-    /// Resumes a paused job.
+    /// Resumes a paused job. An update requires `read` and `write`, as its start does.
     pub async fn resume_job(&self, caller: &Caller, job: JobId) -> Result<v1::JobDescription> {
+        if let Some(update) = self.grid.catalog().job(job).ok().filter(|job| job.is_update()) {
+            caller.check_indirect("Admin/ResumeJob", Action::Update(&update.map_name))?;
+        }
         let act = self.begin_on_job(caller, "Admin/ResumeJob", job)?;
         self.perform(act, self.grid.resume_job(job).boxed()).await?;
         self.job(caller, job)
@@ -86,12 +104,45 @@ impl Service {
     }
 }
 
+fn row_update(
+    caller: &Caller,
+    v1::RowUpdate { update, processor, argument }: v1::RowUpdate,
+) -> Result<RowUpdate> {
+    match (update.is_empty(), processor.is_empty()) {
+        (false, true) if argument.is_empty() => Ok(RowUpdate::Set(update)),
+        (true, false) => {
+            check_argument(&argument)?;
+            // One spelling, so that the catalog recognizes a repeated job.
+            let argument = argument.parse().map_or(argument, |json: Value| {
+                if json.is_null() { String::new() } else { json.to_string() }
+            });
+            let user = caller.user().map(|user| user.name.clone());
+            Ok(RowUpdate::Invoke(Invocation { processor, argument, user }.into()))
+        }
+        _ => Err(Error::invalid("an update job takes either a SQL update, or a processor with its argument")),
+    }
+}
+
+fn describe_update(job: &Job, may_read: bool) -> Option<v1::RowUpdate> {
+    let JobTask::Update { update, .. } = &job.task else { return None };
+    Some(match update {
+        _ if !may_read => v1::RowUpdate::default(),
+        RowUpdate::Set(update) => v1::RowUpdate { update: update.clone(), ..Default::default() },
+        RowUpdate::Invoke(call) => v1::RowUpdate {
+            processor: call.processor.clone(),
+            argument: call.argument.clone(),
+            ..Default::default()
+        },
+    })
+}
+
 /// Omits information about rows for a caller who may not read them.
 fn description(caller: &Caller, job: &Job, now: Timestamp) -> v1::JobDescription {
     let may_read = caller.may(Action::Read(&job.map_name));
     let (binding, condition, features) = match job.task.clone() {
         JobTask::Score { binding_name, condition, .. } => (binding_name, condition, Vec::new()),
         JobTask::Backfill { features, .. } => (String::new(), None, features),
+        JobTask::Update { condition, .. } => (String::new(), condition, Vec::new()),
     };
     let count = |rows: u64| if may_read { rows } else { 0 };
     v1::JobDescription {
@@ -108,7 +159,8 @@ fn description(caller: &Caller, job: &Job, now: Timestamp) -> v1::JobDescription
         refused: count(job.refused()),
         counts_withheld: !may_read,
         seconds: job.ran_ms(now) as f64 / 1e3,
-        reason: job.reason.clone(),
+        update: describe_update(job, may_read),
+        reason: job.reason.clone().or(job.pause_reason.clone().filter(|_| may_read)),
         refusal: job.refusal.clone().filter(|_| may_read),
     }
 }

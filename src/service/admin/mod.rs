@@ -4,6 +4,7 @@ mod cluster;
 mod describe;
 mod jobs;
 mod models;
+mod processors;
 mod resources;
 mod rollouts;
 mod users;

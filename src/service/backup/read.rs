@@ -123,7 +123,7 @@ impl Backup {
         Ok(Some((piece, self)))
     }
 
-    /// Reads a model file or reference data; `None` if it is skipped.
+    /// Reads a model file, reference data or the module of a processor; `None` if it is skipped.
     async fn read_model(&mut self, digest: Digest) -> Result<Option<BackupPiece>> {
         let error = match self.grid.model_bytes(digest).await {
             Ok(bytes) => return Ok(Some(whole(format!("{digest}.model"), bytes))),
@@ -131,9 +131,11 @@ impl Backup {
         };
         let catalog = self.grid.catalog();
         let versions = catalog.blobs().filter(|(_, blob)| blob.digest == digest).map(|(version, _)| version);
-        let names: Vec<_> = versions.map(|version| format!("{}@{}", version.name, version.version)).collect();
+        let names: Vec<_> = versions.map(|(name, version)| format!("{name}@{version}")).collect();
         if !self.skips_lost {
-            let error = error.within(format_args!("model {}", names.join(", ")));
+            let is_module = catalog.processors().versions().any(|version| version.module.digest == digest);
+            let kind = if is_module { "processor" } else { "model" };
+            let error = error.within(format_args!("{kind} {}", names.join(", ")));
             return Err(error.hint(format!("deploy the same file again; or {SKIP_LOST}")));
         }
         self.summary.skipped_models.extend(names);

@@ -35,6 +35,7 @@ pub(super) fn written(map: &MapView, outcome: Result<Outcome>, with_row: bool) -
         too_late: outcome.too_late,
         overwrote: outcome.overwrote,
         missed: map.missed_read(&outcome),
+        value: outcome.value.as_deref().cloned().unwrap_or_default(),
     })
 }
 
@@ -134,6 +135,7 @@ pub(super) fn outcome(map: &MapView, key: &Key, written: v1::Written) -> Result<
         record: record(written.row)?,
         too_late: written.too_late,
         overwrote: written.overwrote,
+        value: (!written.value.is_empty()).then(|| written.value.into()),
     })
 }
 

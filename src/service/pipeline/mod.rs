@@ -32,7 +32,6 @@ pub(super) use self::{
 pub use self::{
     bulk::Bulk,
     encoding::{decisions, named_scores, record, stored, unscored},
-    operation::schema_to_update,
     single::Done,
 };
 

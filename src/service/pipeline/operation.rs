@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use prost::DecodeError;
+use prost::{DecodeError, Message};
 
 use embergrid_base::{
-    row::{self, MAX_ROW_BYTES, Patch, RowRef, Schema, Writer},
+    resource::processor::{MAX_VALUE_BYTES, check_argument},
+    row::{self, MAX_ROW_BYTES, Patch, RowRef, Writer},
     types::{Error, Key, KeyKind, MapId, Precedence, RequestId, Result, RowVersion, SessionId, Timestamp},
 };
 use embergrid_client::wire::{
@@ -13,6 +14,7 @@ use embergrid_client::wire::{
     v1::{self, op::Verb},
 };
 use embergrid_core::{
+    catalog::Invocation,
     expr::Update,
     partition::{MapView, Op, Origin, PutMode, Request, Ttl, View},
 };
@@ -75,6 +77,8 @@ impl<'a> Operation<'a> {
             Verb::Put(put) => put.value.len(),
             Verb::Execute(execute) => PARSED_BYTES * execute.update.len(),
             Verb::Patch(patch) => patch.assigned.len() + patch.values.len(),
+            // A short call may have a long answer.
+            Verb::Invoke(invoke) => invoke.encoded_len() + MAX_VALUE_BYTES,
             Verb::Features(features) => features.entity.as_ref().map_or(0, String::len),
             Verb::Get(_) | Verb::Remove(_) | Verb::SetTtl(_) => 0,
         };
@@ -94,7 +98,7 @@ impl<'a> Operation<'a> {
             Verb::Put(_) => Kind::Put,
             Verb::Remove(_) => Kind::Remove,
             Verb::SetTtl(_) => Kind::SetTtl,
-            Verb::Execute(_) | Verb::Patch(_) => Kind::Execute,
+            Verb::Execute(_) | Verb::Patch(_) | Verb::Invoke(_) => Kind::Execute,
         }
     }
 }
@@ -148,6 +152,7 @@ impl<'a> BatchContext<'a> {
             Verb::Features(op) => Op::Features { at: op.at_ms.map(Timestamp), entity: op.entity },
             Verb::Execute(op) => update(map, &op.update, self.grid.cluster_time())?,
             Verb::Patch(op) => patch(map, op.into())?,
+            Verb::Invoke(op) => invoke(self.grid, op)?,
         };
         let request = Box::new(Request {
             origin: Origin { connection: 0, tag: slot as u64 },
@@ -225,21 +230,22 @@ fn remove(op: v1::RemoveOp) -> Result<Op> {
     }
 }
 
-/// The schema of a map whose rows are to be updated.
-pub fn schema_to_update(map: &MapView) -> Result<&Arc<Schema>> {
-    map.map.schema().ok_or_else(|| {
-        Error::invalid(format!("the map `{}` is plain: its values have no columns to update", map.map.name))
-    })
+/// The partition looks the processor up, so that a retry gets its first answer even if the processor is gone.
+fn invoke(grid: &Grid, v1::InvokeOp { processor, argument, user }: v1::InvokeOp) -> Result<Op> {
+    check_argument(&argument)?;
+    // Without users, no node has replaced the name that the client has sent.
+    let user = user.filter(|_| grid.catalog().has_users());
+    Ok(Op::Invoke(Arc::new(Invocation { processor, argument, user })))
 }
 
 /// Parses an update against the map's schema.
 fn update(map: &MapView, text: &str, now: Timestamp) -> Result<Op> {
-    Ok(Op::Update(Arc::new(Update::parse(text, schema_to_update(map)?, map.map.key_kind, now)?)))
+    Ok(Op::Update(Arc::new(Update::parse(text, map.map.schema_to_update()?, map.map.key_kind, now)?)))
 }
 
 /// Checks a patch against the map's schema.
 fn patch(map: &MapView, patch: Patch) -> Result<Op> {
-    patch.check(schema_to_update(map)?)?;
+    patch.check(map.map.schema_to_update()?)?;
     Ok(Op::Patch(patch))
 }
 

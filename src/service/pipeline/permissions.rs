@@ -43,7 +43,7 @@ impl Permissions {
     }
 
     /// Refuses an operation that the client may not perform. If the client may not read, removes the old row
-    /// and the context from the answer.
+    /// and the context from the answer. A call of a processor gets the name of the client.
     pub(super) fn restrict(&mut self, grid: &Grid, view: &View, operation: &mut Operation<'_>) -> Result<()> {
         let permissions = match self.last {
             Some((map, permissions)) if map == operation.map => permissions,
@@ -56,6 +56,10 @@ impl Permissions {
         }
         if matches!(&operation.verb, Verb::Put(put) if put.mode == PutMode::DryRun as i32) {
             self.check_lookups(grid, view, operation)?;
+        }
+        if let Verb::Invoke(invoke) = &mut operation.verb {
+            invoke.user = self.caller.user().map(|user| user.name.clone());
+            operation.encoded = None;
         }
         if !permissions.read && withhold(&mut operation.verb) {
             // The operation has changed, so forwarding must encode it again.
@@ -120,7 +124,12 @@ fn need(verb: &Verb) -> Need {
         Verb::Put(put) if put.mode == PutMode::History as i32 => Need::LoadHistory,
         Verb::Remove(remove) if remove.expected_version.is_none() => Need::Write,
         // Setting a time to live needs an existing row, so its answer reveals whether there is one.
-        Verb::Put(_) | Verb::Remove(_) | Verb::SetTtl(_) | Verb::Execute(_) | Verb::Patch(_) => Need::Update,
+        Verb::Put(_)
+        | Verb::Remove(_)
+        | Verb::SetTtl(_)
+        | Verb::Execute(_)
+        | Verb::Patch(_)
+        | Verb::Invoke(_) => Need::Update,
     }
 }
 
@@ -133,7 +142,12 @@ fn withhold(verb: &mut Verb) -> bool {
             is_changed
         }
         Verb::Remove(remove) => std::mem::take(&mut remove.want_old),
-        Verb::Get(_) | Verb::SetTtl(_) | Verb::Execute(_) | Verb::Patch(_) | Verb::Features(_) => false,
+        Verb::Get(_)
+        | Verb::SetTtl(_)
+        | Verb::Execute(_)
+        | Verb::Patch(_)
+        | Verb::Invoke(_)
+        | Verb::Features(_) => false,
     }
 }
 

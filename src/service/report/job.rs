@@ -5,14 +5,14 @@ use serde::Serialize;
 
 use embergrid_client::wire::v1;
 
-/// A job that scores or backfills the stored rows of a map. `where`, `total`, `done`, `refused` and `refusal` are null for a
+/// A job that scores, backfills or updates the stored rows of a map. `where`, `total`, `done`, `refused` and `refusal` are null for a
 /// caller without the grant `read` on the map.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct Job {
     /// The job's id.
     job: u32,
     map: String,
-    /// The binding that scores the rows; empty for a backfill.
+    /// The binding that scores the rows; empty for a backfill or an update.
     binding: String,
     /// The added columns that a backfill computes; absent if there are none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -23,6 +23,15 @@ pub struct Job {
     /// Whether a backfill replaces the windows of all rows; absent if not.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     recompute: bool,
+    /// The SQL update of an update job, which is empty without the grant `read`; absent for other jobs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    update: Option<String>,
+    /// The version of the processor that an update job runs instead, as `name@1`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    processor: Option<String>,
+    /// The argument of that processor; absent if it has none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    argument: Option<serde_json::Value>,
     /// The SQL condition that selects the rows; null for all rows.
     #[serde(rename = "where")]
     condition: Option<String>,
@@ -36,7 +45,7 @@ pub struct Job {
     refused: Option<u64>,
     /// Running time, excluding pauses.
     seconds: f64,
-    /// The reason for the state `failed`.
+    /// The reason for the state `failed`, or the error that has paused an update.
     reason: Option<String>,
     /// The error of the first refused row.
     refusal: Option<String>,
@@ -52,6 +61,7 @@ pub struct JobList {
 impl From<v1::JobDescription> for Job {
     fn from(job: v1::JobDescription) -> Self {
         let disclosed = |rows| (!job.counts_withheld).then_some(rows);
+        let call = job.update.clone().filter(|update| !update.processor.is_empty());
         Job {
             job: job.job,
             map: job.map,
@@ -59,6 +69,9 @@ impl From<v1::JobDescription> for Job {
             features: job.features,
             stage: job.stage,
             recompute: job.recompute,
+            update: job.update.filter(|_| call.is_none()).map(|update| update.update),
+            argument: call.as_ref().and_then(|call| call.argument.parse().ok()),
+            processor: call.map(|call| call.processor),
             condition: job.r#where,
             state: job.state,
             total: disclosed(job.total),

@@ -65,6 +65,7 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
             "writer both",
         ),
         ("Grid/Execute", v1::ExecuteRequest { map: map(), ..Default::default() }.encode_to_vec(), "both"),
+        ("Grid/Invoke", v1::InvokeRequest { map: map(), ..Default::default() }.encode_to_vec(), "both"),
         ("Grid/Query", v1::QueryRequest { map: map(), ..Default::default() }.encode_to_vec(), "reader both"),
         ("Grid/Forget", v1::ForgetRequest { map: map(), ..Default::default() }.encode_to_vec(), "both"),
         ("Grid/Size", v1::SizeRequest { map: map(), without_score: None }.encode_to_vec(), "reader both"),
@@ -118,6 +119,17 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
             v1::StartJobRequest { map: map(), binding: name(), ..Default::default() }.encode_to_vec(),
             "definer",
         ),
+        (
+            "Admin/DeployProcessor",
+            v1::DeployProcessorRequest { name: model(), ..Default::default() }.encode_to_vec(),
+            "deployer",
+        ),
+        (
+            "Admin/RemoveProcessor",
+            v1::RemoveProcessorRequest { name: model(), version: 9 }.encode_to_vec(),
+            "deployer",
+        ),
+        ("Admin/Delete", resource("processor", MODEL), "deployer"),
         ("Admin/ControlConnector", v1::ControlConnectorRequest::default().encode_to_vec(), "users"),
         (
             "Admin/Compare",
@@ -209,6 +221,7 @@ fn routes() -> Vec<(String, String)> {
         let path = path
             .replace("{map}", MAP)
             .replace("{model}", MODEL)
+            .replace("{processor}", MODEL)
             .replace("{job}", "1")
             .replace(['{', '}'], "");
         path.starts_with('/').then(|| (format!("{method} {path}"), grant.to_owned()))

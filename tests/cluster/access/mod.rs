@@ -2,6 +2,7 @@
 
 mod audit;
 mod grants;
+mod processors;
 mod tokens;
 
 use std::{fs, path::PathBuf};

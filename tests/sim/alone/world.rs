@@ -338,6 +338,7 @@ impl<'p> World<'p> {
                 | Effect::Propose { .. }
                 | Effect::Forward { .. }
                 | Effect::Explain(_)
+                | Effect::Invoke(_)
                 | Effect::Fill(_)
                 | Effect::Exchange { .. }
                 | Effect::Incident(..)

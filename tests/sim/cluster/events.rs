@@ -78,6 +78,8 @@ pub(crate) enum Event {
     Operator,
     /// The operator and the guards look at the candidates.
     Rollout,
+    /// Update jobs take their next steps.
+    Update,
     /// The job that backfills features has its turn.
     Backfill(PartitionId),
     /// The topic gets records.

@@ -47,7 +47,7 @@ pub(crate) fn score(
     scored
 }
 
-/// The same in runs with a source. Its records have no deadline, so every row gets a result, and each in its own time. The model
+/// The same in runs with a source or update jobs. Their rows have no deadline, so every row gets a result, and each in its own time. The model
 /// refuses negative amounts.
 pub(crate) fn score_apart(
     dice: &mut Dice,
@@ -88,4 +88,11 @@ fn scores(task: &ScoreTask, is_wrong: bool) -> Result<Scores, Error> {
     let value = grid::risk(data[0], task.binding.model.version) + f32::from(u8::from(is_wrong));
     let column = task.binding.outputs[0].column;
     Ok([Score { column, value: ScoreValue::F32(value) }].into_iter().collect())
+}
+
+/// The delay of a processor's output. Some calls find no instance.
+pub(crate) fn invoke<T>(dice: &mut Dice, output: Result<T, Error>, is_calm: bool) -> (u64, Result<T, Error>) {
+    let most_us = dice.one_of(&[10, 10, 2_000, 50_000]);
+    let is_refused = !is_calm && dice.percent(3);
+    (dice.between(1, most_us), if is_refused { Err(Error::overloaded("no instance")) } else { output })
 }

@@ -36,6 +36,8 @@ pub(crate) struct Seen {
     pub(crate) expired: u64,
     pub(crate) unserved: u64,
     pub(crate) upgrades: u64,
+    pub(crate) updated_rows: u64,
+    pub(crate) updates_cut: u64,
     pub(crate) canary_rows: u64,
     pub(crate) steps_passed: u64,
     pub(crate) steps_failed: u64,
@@ -163,7 +165,7 @@ impl Seen {
     }
 
     /// All counts by name, without the trace.
-    pub(crate) fn each(&mut self) -> [(&'static str, &mut u64); 92] {
+    pub(crate) fn each(&mut self) -> [(&'static str, &mut u64); 94] {
         [
             ("steps", &mut self.steps),
             ("operations", &mut self.operations),
@@ -188,6 +190,8 @@ impl Seen {
             ("expired", &mut self.expired),
             ("unserved", &mut self.unserved),
             ("upgrades", &mut self.upgrades),
+            ("updated_rows", &mut self.updated_rows),
+            ("updates_cut", &mut self.updates_cut),
             ("canary_rows", &mut self.canary_rows),
             ("steps_passed", &mut self.steps_passed),
             ("steps_failed", &mut self.steps_failed),

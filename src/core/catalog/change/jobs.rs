@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use super::{Change, check_limit, take};
 use crate::catalog::{
     Catalog, Job, JobPart, JobReplay, JobStage, JobState, JobTally, JobTask, MAX_CONDITION_BYTES, MAX_JOBS,
-    MAX_RUNNING_JOBS, Map, Response,
+    MAX_RUNNING_JOBS, Map, Response, RowUpdate,
 };
 use embergrid_base::types::{Error, JobId, JobsVersion, MapId, Result, SchemaId, Timestamp};
 
@@ -32,24 +32,91 @@ pub(super) fn start(catalog: &mut Catalog, asked: &Start<'_>) -> Change {
         return Err(Error::invalid(format!("the binding `{}` has no model to score with", asked.binding))
             .hint("a job makes no decisions: only writes do"));
     }
-    if let Some(bytes) = asked.condition.map(str::len).filter(|bytes| *bytes > MAX_CONDITION_BYTES) {
-        return Err(Error::invalid(format!(
-            "the condition has {bytes} bytes, more than {MAX_CONDITION_BYTES}"
-        )));
-    }
-
+    check_length("condition", asked.condition.unwrap_or_default())?;
     if let Some(other) = active(catalog).find(|job| job.binding() == Some(binding.id)) {
         return Err(Error::conflict(format!(
             "job {} scores `{}` under `{}` already: it is {}",
             other.id, asked.map, asked.binding, other.state
         ))
-        .hint(match other.state {
-            JobState::Paused => "resume it: `embergrid job resume`, or cancel it: `embergrid job cancel`",
-            _ => "wait for it: `embergrid job show`, or cancel it: `embergrid job cancel`",
-        }));
+        .hint(remedy(other)));
     }
     let (binding_name, condition) = (binding.name.clone(), asked.condition.map(str::to_owned));
     add(catalog, &map, JobTask::Score { binding: binding.id, binding_name, condition }, asked.rows, asked.at)
+}
+
+fn check_length(what: &str, text: &str) -> Result<()> {
+    match text.len() {
+        ..=MAX_CONDITION_BYTES => Ok(()),
+        bytes => {
+            Err(Error::invalid(format!("the {what} has {bytes} bytes, more than {MAX_CONDITION_BYTES}")))
+        }
+    }
+}
+
+/// The hint for a user whose new job conflicts with this one.
+fn remedy(other: &Job) -> &'static str {
+    match other.state {
+        JobState::Paused => "resume it: `embergrid job resume`, or cancel it: `embergrid job cancel`",
+        _ => "wait for it: `embergrid job show`, or cancel it: `embergrid job cancel`",
+    }
+}
+
+/// Starts an update. One that equals an unfinished job is refused: it is most likely a retry, and would update each row twice.
+pub(super) fn start_update(
+    catalog: &mut Catalog,
+    map: &str,
+    mut update: RowUpdate,
+    condition: Option<String>,
+    rows: u64,
+    at: Timestamp,
+) -> Change {
+    let map = catalog.map(map)?.clone();
+    check_length("condition", condition.as_deref().unwrap_or_default())?;
+    match &mut update {
+        RowUpdate::Set(text) => check_length("update", text)?,
+        RowUpdate::Invoke(call) => {
+            check_length("argument", &call.argument)?;
+            Arc::make_mut(call).processor = catalog.processors().select(&call.processor)?.to_string();
+        }
+    }
+    let task = JobTask::Update { update, condition };
+    if let Some(other) = active(catalog).find(|job| job.map == map.id && is_same_update(&job.task, &task)) {
+        let message =
+            format!("job {} makes this update of `{}` already: it is {}", other.id, map.name, other.state);
+        return Err(Error::conflict(message).hint(remedy(other)));
+    }
+    add(catalog, &map, task, rows, at)
+}
+
+/// Compares two tasks without their users.
+fn is_same_update(one: &JobTask, other: &JobTask) -> bool {
+    let anonymous = |mut task: JobTask| {
+        if let JobTask::Update { update: RowUpdate::Invoke(call), .. } = &mut task {
+            Arc::make_mut(call).user = None;
+        }
+        task
+    };
+    anonymous(one.clone()) == anonymous(other.clone())
+}
+
+/// Has the updates visit all partitions again if one has begun a new generation: it may have lost rows that it had reported as
+/// updated. Their positions were lost with them, so no row is updated twice (protocol rule 83).
+pub(super) fn follow_generations(catalog: &mut Catalog) {
+    let round = round_of_updates(catalog);
+    let is_behind = |job: &&mut Arc<Job>| job.is_update() && !job.state.is_over() && job.round != round;
+    let mut has_changed = false;
+    for job in catalog.jobs.values_mut().filter(is_behind).map(Arc::make_mut) {
+        next_round(job);
+        (job.round, has_changed) = (round, true);
+    }
+    if has_changed {
+        changed(catalog);
+    }
+}
+
+/// A number that rises with each new generation of a partition.
+fn round_of_updates(catalog: &Catalog) -> u32 {
+    catalog.configurations.iter().fold(0, |sum, held| sum.wrapping_add(held.generation.0))
 }
 
 pub(in crate::catalog) fn start_backfill(
@@ -64,7 +131,7 @@ pub(in crate::catalog) fn start_backfill(
     if recompute {
         check_recompute(&map)?;
     }
-    let earlier = active(catalog).find(|job| job.map == map.id && job.binding().is_none()).cloned();
+    let earlier = active(catalog).find(|job| job.map == map.id && job.is_backfill()).cloned();
     let (begun, begun_replay) = match earlier.as_ref().map(|job| &job.task) {
         Some(JobTask::Backfill { features, replay }) => (&features[..], *replay),
         _ => (&[][..], None),
@@ -136,13 +203,14 @@ fn next_round(job: &mut Job) {
     job.finished.clear();
 }
 
-fn active(catalog: &Catalog) -> impl Iterator<Item = &Arc<Job>> {
+pub(super) fn active(catalog: &Catalog) -> impl Iterator<Item = &Arc<Job>> {
     catalog.jobs.values().filter(|job| !job.state.is_over())
 }
 
 fn add(catalog: &mut Catalog, map: &Map, task: JobTask, rows: u64, at: Timestamp) -> Change {
     check_limit("unfinished jobs", active(catalog).count(), MAX_RUNNING_JOBS)?;
     let id = JobId(take(&mut catalog.next.job, "job")?);
+    let round = if matches!(task, JobTask::Update { .. }) { round_of_updates(catalog) } else { 0 };
     let job = Job {
         id,
         map: map.id,
@@ -151,19 +219,19 @@ fn add(catalog: &mut Catalog, map: &Map, task: JobTask, rows: u64, at: Timestamp
         started_at: at,
         state: JobState::Running,
         reason: None,
+        pause_reason: None,
         rows,
         tally: JobTally::default(),
         seed_refused: 0,
         refusal: None,
-        round: 0,
+        round,
         finished: BTreeSet::new(),
         ran_ms: 0,
         since: Some(at),
     };
     catalog.jobs.insert(id, Arc::new(job));
     forget_the_oldest(catalog);
-    changed(catalog);
-    answer(id, JobState::Running)
+    entered(catalog, id)
 }
 
 /// Removes the oldest ended jobs beyond the limit. There is always one to remove, because the limit for
@@ -178,6 +246,14 @@ fn forget_the_oldest(catalog: &mut Catalog) {
 
 pub(super) fn pause(catalog: &mut Catalog, id: JobId, at: Timestamp) -> Change {
     set_state(catalog, id, JobState::Paused, at)
+}
+
+/// Pauses a job because of an error.
+pub(super) fn pause_on_error(catalog: &mut Catalog, id: JobId, reason: &str, at: Timestamp) -> Change {
+    let paused = pause(catalog, id, at)?;
+    job_mut(catalog, id)?.pause_reason.get_or_insert_with(|| JobPart::truncated(reason));
+    changed(catalog);
+    Ok(paused)
 }
 
 pub(super) fn resume(catalog: &mut Catalog, id: JobId, at: Timestamp) -> Change {
@@ -198,11 +274,13 @@ fn set_state(catalog: &mut Catalog, id: JobId, state: JobState, at: Timestamp) -
         return Err(Error::conflict(format!("job {id} is {}", job.state)).hint(match job.task {
             JobTask::Score { .. } => "start another: `embergrid job score MAP --binding NAME`",
             JobTask::Backfill { .. } => "start another: `embergrid job backfill MAP`",
+            JobTask::Update { .. } => {
+                "another job would update the finished rows again, unless its condition excludes them"
+            }
         }));
     }
     enter(job_mut(catalog, id)?, state, at);
-    changed(catalog);
-    answer(id, state)
+    entered(catalog, id)
 }
 
 /// Records finished partitions. Repeated reports count once, so the command is idempotent. Reports for a
@@ -226,31 +304,34 @@ pub(super) fn progress(
         return answer(id, job.state);
     }
     let job = job_mut(catalog, id)?;
-    let cut = |text: &String| text.chars().take(JobPart::MAX_REFUSAL_CHARS).collect();
     let mut has_progressed = false;
     for part in parts {
         if job.finished.insert(part.partition) {
             job.tally += part.tally;
-            job.refusal = job.refusal.take().or_else(|| part.refusal.as_ref().map(cut));
-            job.reason = job.reason.take().or_else(|| part.failure.as_ref().map(cut));
+            job.refusal = job.refusal.take().or_else(|| part.refusal.as_deref().map(JobPart::truncated));
+            job.reason = job.reason.take().or_else(|| part.failure.as_deref().map(JobPart::truncated));
             has_progressed = true;
         }
     }
     let is_round_over = job.finished.len() == partitions || job.reason.is_some();
     let seeded = if is_round_over { end_round(job, at) } else { None };
-    let (map, state) = (job.map, job.state);
+    let (map, state, has_update_ended) = (job.map, job.state, job.is_update() && is_round_over);
     if has_progressed {
         changed(catalog);
     }
-    let is_new_version = seeded.is_some_and(|level| make_ready(catalog, map, level));
+    let is_new_version = has_update_ended || seeded.is_some_and(|level| make_ready(catalog, map, level));
     Ok((Response::Job { id, state }, is_new_version))
 }
 
 /// Ends a job, or begins its replay. Then it returns the level that is seeded.
 fn end_round(job: &mut Job, at: Timestamp) -> Option<SchemaId> {
     if job.binding().is_none() && job.tally.done == 0 && job.tally.refused > 0 {
-        let reason =
-            "it has refused every row, and new rows may be refused too: take the feature out of the schema";
+        let reason = match job.is_update() {
+            true => "it has refused every row, and has changed none",
+            false => {
+                "it has refused every row, and new rows may be refused too: take the feature out of the schema"
+            }
+        };
         job.reason.get_or_insert_with(|| reason.to_owned());
     }
     if let JobTask::Backfill { replay: Some(replay), .. } = &mut job.task
@@ -295,6 +376,7 @@ fn enter(job: &mut Job, state: JobState, at: Timestamp) {
     job.ran_ms = job.ran_ms(at);
     job.since = (state == JobState::Running).then_some(at);
     job.state = state;
+    job.pause_reason = None;
     if state.is_over() {
         job.finished.clear();
     }
@@ -309,7 +391,14 @@ fn changed(catalog: &mut Catalog) {
     catalog.jobs_version = JobsVersion(catalog.jobs_version.0 + 1);
 }
 
-/// Only the end of a seed changes the catalog's version, so no partition cuts over here.
+/// The response for a job that has a new state. Partitions must know the state of an update, so they cut over to it.
+fn entered(catalog: &mut Catalog, id: JobId) -> Change {
+    changed(catalog);
+    let job = catalog.job(id)?;
+    Ok((Response::Job { id, state: job.state }, job.is_update()))
+}
+
+/// The response for a job whose state stays. No partition cuts over.
 fn answer(id: JobId, state: JobState) -> Change {
     Ok((Response::Job { id, state }, false))
 }

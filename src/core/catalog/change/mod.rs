@@ -14,6 +14,7 @@ pub(super) mod jobs;
 pub(super) mod maps;
 pub(super) mod models;
 mod nodes;
+pub(super) mod processors;
 mod recovery;
 mod regroup;
 mod reset;
@@ -78,6 +79,10 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
             })
         }
         Command::RemoveModel { model, version } => models::remove(catalog, model, *version),
+        Command::AddProcessor { name, module, alias } => {
+            processors::add(catalog, name, *module, alias.as_deref())
+        }
+        Command::RemoveProcessor { name, version } => processors::remove(catalog, name, *version),
         Command::SetReference { binding, map, model, version, reference } => {
             models::set_reference(catalog, (binding, *map), (model, *version), *reference)
         }
@@ -89,6 +94,10 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
         Command::StartBackfill { map, features, recompute, rows, at } => {
             jobs::start_backfill(catalog, map, features, *recompute, *rows, *at)
         }
+        Command::StartUpdate { map, update, condition, rows, at } => {
+            jobs::start_update(catalog, map, update.clone(), condition.clone(), *rows, *at)
+        }
+        Command::PauseJobOnError { job, reason, at } => jobs::pause_on_error(catalog, *job, reason, *at),
         Command::PauseJob { job, at } => jobs::pause(catalog, *job, *at),
         Command::ResumeJob { job, at } => jobs::resume(catalog, *job, *at),
         Command::CancelJob { job, at } => jobs::cancel(catalog, *job, *at),
@@ -127,6 +136,7 @@ fn delete(catalog: &mut Catalog, kind: &str, name: &str) -> Change {
 /// Any of these may be what a recovery has waited for.
 fn bump_placement(catalog: &mut Catalog) {
     recovery::decide(catalog);
+    jobs::follow_generations(catalog);
     catalog.placement = PlacementVersion(catalog.placement.0 + 1);
 }
 

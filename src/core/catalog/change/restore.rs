@@ -34,9 +34,12 @@ pub(super) fn check_allowed(catalog: &Catalog, command: &Command) -> Result<()> 
             command,
             Command::AddModel { .. }
                 | Command::RemoveModel { .. }
+                | Command::AddProcessor { .. }
+                | Command::RemoveProcessor { .. }
                 | Command::Rollout(_)
                 | Command::StartJob { .. }
                 | Command::StartBackfill { .. }
+                | Command::StartUpdate { .. }
                 | Command::SetReference { .. }
                 | Command::Connector(_)
         );

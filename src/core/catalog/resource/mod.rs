@@ -15,6 +15,7 @@ mod events;
 mod kind;
 mod map;
 mod model;
+mod processor;
 #[cfg(test)]
 mod reference;
 mod revisions;
@@ -23,6 +24,7 @@ mod source;
 #[cfg(test)]
 mod tests;
 mod user;
+mod versions;
 
 use std::{
     collections::BTreeMap,
@@ -38,7 +40,7 @@ pub use self::{
     events::resource_events,
     kind::{KindInfo, Need, ResourceKind},
 };
-use super::{Binding, Map, Model, connector::Connectors, rollout::history::History};
+use super::{Binding, Map, Model, Processors, connector::Connectors, rollout::history::History};
 use embergrid_base::{
     resource::{self, unknown_kind},
     types::{Class, Error, MapId, Result},
@@ -55,6 +57,7 @@ pub fn kinds() -> &'static [&'static dyn ResourceKind] {
             erase::<resource::connection::ConnectionSpec>(),
             erase::<resource::source::SourceSpec>(),
             erase::<resource::sink::SinkSpec>(),
+            erase::<resource::processor::ProcessorSpec>(),
         ])
     });
     &KINDS
@@ -69,6 +72,7 @@ pub(super) struct Stored {
     pub(super) bindings: BTreeMap<String, Arc<Binding>>,
     pub(super) history: Arc<History>,
     pub(super) connectors: Connectors,
+    pub(super) processors: Processors,
 }
 
 /// The kind of this name.

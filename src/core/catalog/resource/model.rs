@@ -2,7 +2,11 @@
 
 use std::sync::Arc;
 
-use super::{ChangeSet, Definition, KindInfo, Need, kind::Kind};
+use super::{
+    ChangeSet, Definition, KindInfo, Need,
+    kind::Kind,
+    versions::{Versions, alias_list, check_aliases},
+};
 use crate::catalog::{
     Action, Catalog, Command, InputSignature, Model, ModelVersion, NullPolicy, OutputSignature,
     change::models,
@@ -10,7 +14,7 @@ use crate::catalog::{
 use embergrid_base::{
     resource::{
         SpecError,
-        model::{InputStatus, ModelSpec, ModelStatus, OutputStatus, VersionStatus, check_alias},
+        model::{InputStatus, ModelSpec, ModelStatus, OutputStatus, VersionStatus},
     },
     types::{Result, Timestamp},
 };
@@ -25,10 +29,7 @@ impl Kind for ModelSpec {
     type Entry = Model;
 
     fn validate(_: &str, spec: Self) -> std::result::Result<Self, SpecError> {
-        for alias in spec.aliases.keys() {
-            check_alias(alias).map_err(SpecError::at("aliases"))?;
-        }
-        Ok(spec)
+        check_aliases(&spec.aliases).map(|()| spec)
     }
 
     fn names(catalog: &Catalog) -> Vec<&str> {
@@ -57,9 +58,7 @@ impl Kind for ModelSpec {
     }
 
     fn audit_detail(spec: &Self) -> Option<String> {
-        let aliases: Vec<String> =
-            spec.aliases.iter().map(|(alias, version)| format!("{alias} = {version}")).collect();
-        (!aliases.is_empty()).then(|| aliases.join(", "))
+        alias_list(&spec.aliases)
     }
 
     fn apply(catalog: &mut Catalog, spec: Self, definition: &Definition, _: &ChangeSet) -> Result<()> {
@@ -81,16 +80,8 @@ impl Kind for ModelSpec {
     }
 
     fn changes(before: Option<&Model>, after: &Model) -> Vec<String> {
-        let none = Model::default();
-        let before = before.unwrap_or(&none);
-        let versions = |of: &Model, but: &Model, verb: &str| -> Vec<String> {
-            let only = of.versions().keys().filter(|version| !but.versions().contains_key(version));
-            only.map(|version| format!("version {version} was {verb}")).collect()
-        };
-        let moved = after.aliases().iter().filter(|(alias, to)| before.aliases().get(*alias) != Some(*to));
-        let moved =
-            moved.map(|(alias, to)| format!("the alias `{alias}` is version {to} from now on")).collect();
-        [versions(after, before, "deployed"), versions(before, after, "removed"), moved].concat()
+        let versions = |model: &Model| Versions::new(model.versions(), model.aliases());
+        versions(after).changes_since(&before.map(versions).unwrap_or_default())
     }
 }
 

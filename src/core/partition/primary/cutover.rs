@@ -8,7 +8,7 @@ use embergrid_base::{
 };
 
 use super::{Primary, log_writer::NewEntry, maintenance::Maintenance, operations::WaitingOperation};
-use crate::partition::{Change, Cutover, Definition, Effect, View, key_locks::OpId};
+use crate::partition::{Change, Cutover, Definition, Effect, View, key_locks::OpId, operation::Issuer};
 use crate::rolling::Layout;
 
 impl Primary<'_> {
@@ -45,6 +45,7 @@ impl Primary<'_> {
             }
             let mut entry = NewEntry::of(Change::Catalog(Arc::new(cutover)));
             entry.changes.extend(defined.into_iter().chain(self.log().closed_watermarks(&view)));
+            entry.changes.extend(self.log().closed_positions(&view));
             self.log().append(entry, effects);
         }
         let is_kept = |map: MapId| view.maps.contains_key(&map);
@@ -82,13 +83,13 @@ impl Primary<'_> {
             match event.zip(view.maps.get(&op.request.map)) {
                 // An admitted event keeps its features and its position in its entity's order (rule 29).
                 Some((write, map)) => requests.scoring.begin(op, Some(id), write, None, map.clone(), effects),
-                None => match op.record {
+                None => match op.issuer {
                     // Decided again, a record might be refused behind one that has become an event.
-                    Some(index) => {
+                    Issuer::Source(index) => {
                         let error = Error::unavailable("the map or its bindings have changed");
                         requests.scoring.operations.stop_batch(index, Some(id), error);
                     }
-                    None => requests.start(op, Some(id), effects),
+                    Issuer::Client | Issuer::Job(_) => requests.start(op, Some(id), effects),
                 },
             }
         }

@@ -150,7 +150,7 @@ impl LogWriter<'_> {
 }
 
 /// The refusal to read or backfill features that a map does not have.
-pub(super) fn no_features(view: &MapView) -> Error {
+pub(in crate::partition) fn no_features(view: &MapView) -> Error {
     Error::invalid(format!("the map `{}` has no rolling features", view.map.name))
         .hint("declare them under [rolling] in its schema")
 }

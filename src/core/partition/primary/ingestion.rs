@@ -19,7 +19,10 @@ use super::{
 };
 use crate::partition::{
     Answer, BatchReply, Change, Effect, Origin, RecordOp, Request, SourceBatch, SourceRecord, SplitRange,
-    SplitView, View, Watermark, key_locks::OpId, operation::Operation, pending::PendingReply,
+    SplitView, View, Watermark,
+    key_locks::OpId,
+    operation::{Issuer, Operation},
+    pending::PendingReply,
 };
 
 /// The most batches that wait for their turn. Each reader has one at a time, unless its calls time out.
@@ -219,7 +222,6 @@ impl Requests<'_> {
         let Operations { log, table } = &mut self.scoring.operations;
         let run = table.ingestion.running.as_mut()?;
         let (key, op) = run.next_record().map(|record| (record.key.clone(), record.op.to_op()))?;
-        let hash = log.state.store.hash(key.packed());
         let request = Box::new(Request {
             origin: run.origin,
             id: None,
@@ -230,8 +232,7 @@ impl Requests<'_> {
             deadline_us: None,
             precedence: Precedence::default(),
         });
-        let admitted_us = log.context.now.mono_us;
-        Some(Operation { request, hash, retries: SmallVec::new(), admitted_us, record: Some(run.next) })
+        Some(log.new_operation(request, Issuer::Source(run.next)))
     }
 
     fn run(&mut self) -> Option<&mut Run> {
@@ -290,10 +291,7 @@ impl Operations<'_> {
 impl LogWriter<'_> {
     /// The splits of a batch, if its records may be written now. No error is about a record.
     fn check_batch(&self, view: &View, batch: &SourceBatch) -> Result<SmallVec<[SplitView; 4]>> {
-        self.check_serving()?;
-        self.check_disks()?;
-        view.check_not_restoring()?;
-        self.context.now.wall.known()?;
+        self.check_writable(view)?;
         let open = |range: &SplitRange| {
             let split = view.splits.get(&range.split).filter(|split| split.revision == Some(batch.revision));
             split.copied().ok_or_else(|| {
@@ -332,23 +330,13 @@ impl LogWriter<'_> {
             return self
                 .append(NewEntry { changes, replies: smallvec![reply], ..NewEntry::default() }, effects);
         }
-        let (last, committed) = (self.head.seq, self.state.committed().seq);
-        match usize::try_from(last.0 - committed.0).ok().and_then(|pending| pending.checked_sub(1)) {
-            Some(index) => drop(self.head.pending.add_retry(index, reply)),
-            None => {
-                let until_us = self.context.now.mono_us + DELIVERY_WAIT_US;
-                self.maintenance.outbox.reply_after(last, reply, until_us, effects);
-            }
-        }
+        self.reply_after_delivery(reply, DELIVERY_WAIT_US, effects);
     }
 
     /// The changes that drop the committed watermarks of splits which a catalog version does not have.
     pub(super) fn closed_watermarks(&self, view: &View) -> Vec<Change> {
-        let store = &self.state.store;
-        let rows = (0..).map_while(|shard| store.shard(MapId::WATERMARKS, shard)).flatten();
-        rows.filter(|row| Watermark::split(row).is_none_or(|split| !view.splits.contains_key(&split)))
-            .filter_map(|row| self.latest(MapId::WATERMARKS, store.hash(row.key()), row.key()))
-            .map(|old| Change::Remove { map: MapId::WATERMARKS, old })
-            .collect()
+        self.removals(MapId::WATERMARKS, |row| {
+            Watermark::split(row).is_none_or(|split| !view.splits.contains_key(&split))
+        })
     }
 }

@@ -12,10 +12,11 @@ use super::{entities::PendingEntities, maintenance::Maintenance};
 use crate::{
     catalog::{Configuration, WhenFull},
     partition::{
-        Answered, Change, Definitions, Effect, Entry, HistoryChange, Ttl,
+        Answered, Change, Definitions, Effect, Entry, HistoryChange, Request, Ttl, View,
         admission::{Admission, Cost},
         context::Context,
         key_locks::MapKeyHash,
+        operation::{Issuer, Operation},
         pending::{OnCommit, PendingCommits, PendingReply},
         replication::{Lease, Peers, Phase},
         score_requests::ScoreRequests,
@@ -163,6 +164,46 @@ impl LogWriter<'_> {
             .hint("free some space in its data directory, and see its log; reads go on"));
         }
         Ok(())
+    }
+
+    /// Refuses the rows of a source or an update job while none can be written.
+    pub(super) fn check_writable(&self, view: &View) -> Result<(), Error> {
+        self.check_serving()?;
+        self.check_disks()?;
+        view.check_not_restoring()?;
+        self.context.now.wall.known().map(drop)
+    }
+
+    /// The operation of a request that is admitted now.
+    #[inline]
+    pub(super) fn new_operation(&self, request: Box<Request>, issuer: Issuer) -> Operation {
+        let (hash, admitted_us) = (self.state.store.hash(request.key.packed()), self.context.now.mono_us);
+        Operation { request, hash, retries: SmallVec::new(), admitted_us, issuer, output: None }
+    }
+
+    /// The changes that remove the obsolete ones among the committed rows of a small table.
+    pub(super) fn removals(&self, table: MapId, is_obsolete: impl Fn(&Record) -> bool) -> Vec<Change> {
+        let store = &self.state.store;
+        let rows = (0..).map_while(|shard| store.shard(table, shard)).flatten().filter(is_obsolete);
+        rows.filter_map(|row| self.latest(table, store.hash(row.key()), row.key()))
+            .map(|old| Change::Remove { map: table, old })
+            .collect()
+    }
+
+    /// Sends a reply once the last entry is committed and its events are delivered, for which it waits `wait_us` at most.
+    pub(super) fn reply_after_delivery(
+        &mut self,
+        reply: PendingReply,
+        wait_us: u64,
+        effects: &mut Vec<Effect>,
+    ) {
+        let (last, committed) = (self.head.seq, self.state.committed().seq);
+        match usize::try_from(last.0 - committed.0).ok().and_then(|pending| pending.checked_sub(1)) {
+            Some(index) => drop(self.head.pending.add_retry(index, reply)),
+            None => {
+                self.maintenance.outbox.reply_after(last, reply, self.context.now.mono_us + wait_us, effects)
+            }
+        }
     }
 
     /// Appends an entry under the next seq. It commits at once if neither a disk nor another replica has to have it.

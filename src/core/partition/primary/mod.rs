@@ -27,6 +27,7 @@ mod idle_entities;
 mod idle_rows;
 mod inbox;
 mod ingestion;
+mod invocations;
 mod jobs;
 mod log_writer;
 mod maintenance;
@@ -38,6 +39,7 @@ mod requests;
 mod rescoring;
 mod revisions;
 mod scoring;
+mod updates;
 
 use std::sync::Arc;
 
@@ -54,6 +56,7 @@ use self::{
 pub(super) use self::{
     enrichment::WriteContext,
     entities::AdmittedEvent,
+    events::no_features,
     log_writer::LogWriter,
     operations::{OperationTable, WaitingOperation},
 };
@@ -238,13 +241,19 @@ impl Primary<'_> {
                 Some(Requester::StoredRow(row)) => {
                     self.rescoring().handle_result(&row, ticket, result, effects);
                 }
-                Some(Requester::Reasons(_)) | None => {}
+                Some(Requester::Reasons(_) | Requester::Invocation(_)) | None => {}
             },
             Input::Explained { ticket, result } => {
                 if let Some(Requester::Reasons(map)) = self.primary.score_requests.redeem(ticket) {
                     self.explaining().handle_result(map, result, effects);
                 }
             }
+            Input::Invoked { ticket, result } => {
+                if let Some(Requester::Invocation(id)) = self.primary.score_requests.redeem(ticket) {
+                    self.requests().handle_output(id, result, effects);
+                }
+            }
+            Input::Update(batch) => self.requests().handle_update(batch, effects),
             Input::Job(batch) => self.job_results().store(batch, effects),
             Input::Source(origin, batch) => self.requests().handle_batch(origin, batch, effects),
             Input::EndSession(session) if self.is_serving() => self.log().end_session(session, effects),
@@ -274,12 +283,15 @@ impl Primary<'_> {
         self.resume_waiting(effects);
     }
 
-    /// Goes on with the operations and the batch that an input may have unblocked.
+    /// Goes on with the operations and the batches that an input may have unblocked.
     #[inline]
     fn resume_waiting(&mut self, effects: &mut Vec<Effect>) {
         self.requests().run_ready(effects);
         if !self.primary.operations.ingestion.is_idle() && self.is_serving() {
             self.requests().ingest(effects);
+        }
+        if !self.primary.operations.updates.is_idle() && self.is_serving() {
+            self.requests().run_updates(effects);
         }
     }
 

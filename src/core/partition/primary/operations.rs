@@ -14,6 +14,7 @@ use super::{
     log_writer::{LogWriter, NewEntry},
     outbox::Outgoing,
     predecessors::Predecessors,
+    updates::Updates,
 };
 use crate::{
     partition::{
@@ -21,7 +22,7 @@ use crate::{
         admission::Cost,
         int_map::IntMap,
         key_locks::{KeyLocks, OpId},
-        operation::{Lifetime, Operation, UnscoredWrite, outcome},
+        operation::{Issuer, Lifetime, Operation, UnscoredWrite, outcome},
         pending::PendingReply,
     },
     store::{Lineage, Parts, Record},
@@ -31,13 +32,14 @@ use crate::{
 #[derive(Debug, Default)]
 pub(in crate::partition) struct OperationTable {
     pub(super) locks: KeyLocks,
-    /// Operations that wait for a key lock, for their context or for scores.
+    /// Operations that wait for a key lock, for their processor, for their context or for scores.
     pub(in crate::partition) waiting: IntMap<OpId, WaitingOperation>,
     pub(super) deadlines: BTreeSet<(u64, OpId)>,
     /// Operations that have got their key locks and are yet to run, in order of arrival.
     pub(super) runnable: Vec<OpId>,
     pub(super) predecessors: Predecessors,
     pub(in crate::partition) ingestion: Ingestion,
+    pub(in crate::partition) updates: Updates,
     last_id: u64,
 }
 
@@ -46,7 +48,7 @@ pub(in crate::partition) struct OperationTable {
 pub(in crate::partition) struct WaitingOperation {
     pub(in crate::partition) op: Operation,
     pub(super) deadline_us: Option<u64>,
-    /// None while the operation waits for its key lock.
+    /// None while the operation waits for its key lock or its processor.
     pub(super) scoring: Option<UnscoredWrite>,
 }
 
@@ -185,9 +187,10 @@ impl Operations<'_> {
         let is_unscored = matches!(changes.first(), Some(Change::Put { new, .. }) if new.unscored());
         let live_row =
             (is_unscored && !op.request.op.is_history()).then(|| (op.request.map, op.request.key.clone()));
-        match op.record {
-            Some(index) => self.complete_record(index, held, answer, changes, effects),
-            None => self.complete_request(op, held, answer, changes, outgoing, effects),
+        match op.issuer {
+            Issuer::Client => self.complete_request(op, held, answer, changes, outgoing, effects),
+            Issuer::Source(index) => self.complete_record(index, held, answer, changes, effects),
+            Issuer::Job(job) => self.complete_update((job, &op), held, answer, changes, effects),
         }
         if let Some(row) = live_row {
             self.log.maintenance.rescoring.mark_live(&row);
@@ -199,11 +202,14 @@ impl Operations<'_> {
         &mut self,
         op: Operation,
         held: Option<OpId>,
-        answer: Answer,
+        mut answer: Answer,
         changes: SmallVec<[Change; 1]>,
         outgoing: Outgoing,
         effects: &mut Vec<Effect>,
     ) {
+        if let (Some(output), Ok(outcome)) = (op.output, &mut answer) {
+            outcome.value = output.value;
+        }
         let cost = Cost::of(&op.request);
         let Request { origin, id, acknowledged_below, .. } = *op.request;
         let recorded = match id {

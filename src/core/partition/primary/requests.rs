@@ -12,16 +12,17 @@ use smallvec::{SmallVec, smallvec};
 use super::{
     enrichment::Enrichment,
     events::{Events, no_features},
+    invocations::ResolvedCall,
     log_writer::{LogWriter, memory_limit_error},
     operations::{Completion, Operations, WaitingOperation},
     scoring::Scoring,
 };
 use crate::{
     partition::{
-        Change, Effect, MapView, Op, Origin, Request, View,
+        Change, Effect, MapView, Op, Origin, Outcome, Request, View,
         admission::Cost,
         key_locks::{MapKeyHash, OpId},
-        operation::{Decision, Lifetime, Operation, UnscoredWrite, Write, decide, patched, updated},
+        operation::{Decision, Issuer, Lifetime, Operation, UnscoredWrite, Write, decide, patched, updated},
         pending::PendingReply,
         sessions::{EvictionGoal, RequestStatus},
     },
@@ -39,6 +40,7 @@ enum Step {
     Complete(Completion),
     /// The row gets its rolling features and its scores. It replaces this record.
     Compute(Write, Arc<MapView>, Option<Record>),
+    Invoke(ResolvedCall),
     ReadFeatures(Arc<MapView>, Option<Timestamp>, Option<String>),
 }
 
@@ -65,12 +67,8 @@ impl<'a> Requests<'a> {
         if request.id.is_some_and(|id| log.state.sessions.is_full_for(id.session)) {
             log.evict_idle(EvictionGoal::Session, effects);
         }
-        let hash = log.state.store.hash(request.key.packed());
-        let admitted_us = log.context.now.mono_us;
-        self.lock_and_start(
-            Operation { hash, retries: SmallVec::new(), admitted_us, request, record: None },
-            effects,
-        );
+        let op = log.new_operation(request, Issuer::Client);
+        self.lock_and_start(op, effects);
     }
 
     /// Starts an operation, or parks it until its key is free.
@@ -82,7 +80,7 @@ impl<'a> Requests<'a> {
         } else {
             let id = table.new_id();
             table.locks.acquire(id, smallvec![key]);
-            if op.record.is_some() {
+            if op.is_record() {
                 table.ingestion.enqueue(id);
             }
             let deadline_us = op.request.deadline_us;
@@ -169,14 +167,14 @@ impl<'a> Requests<'a> {
         }
     }
 
-    /// Whether a request dates a row or an event, or reads windows (rule 55).
+    /// Whether a request dates a row or an event, or reads windows or the time (rule 55).
     #[cold]
     fn needs_time(&self, request: &Request) -> bool {
         let is_timed = |view: &Arc<MapView>| view.rolling.is_some() || view.map.expiry.ttl_ms.is_some();
         match &request.op {
             Op::Put { ttl, .. } => ttl.is_some() || self.view.maps.get(&request.map).is_some_and(is_timed),
             Op::SetTtl { ttl } => ttl.is_some(),
-            Op::Features { .. } => true,
+            Op::Features { .. } | Op::Invoke(_) => true,
             Op::Remove { .. } | Op::RemoveUnchanged { .. } | Op::Update(_) | Op::Patch(_) => false,
         }
     }
@@ -198,6 +196,7 @@ impl<'a> Requests<'a> {
                     Err(error) => Completion::refusal(error),
                 }
             }
+            Step::Invoke(call) => return self.invoke(op, held, call, effects),
             Step::ReadFeatures(map, at, Some(entity)) => {
                 Completion::Answer(self.log().read_entity(&map, &op.request, &entity, at).map_err(Box::new))
             }
@@ -258,11 +257,18 @@ impl<'a> Requests<'a> {
             ))));
         };
         let current = log.latest(*map, op.hash, key.packed());
+        if let Issuer::Job(job) = op.issuer {
+            match self.is_selected(job, current.as_ref()) {
+                Ok(is_selected) if is_selected || op.output.is_some() => {}
+                Ok(_) => return Step::Complete(Completion::Answer(Ok(Outcome::default()))),
+                Err(error) => return Step::Complete(Completion::refusal(error)),
+            }
+        }
         if view.map.expiry.max_idle_ms.is_some() && !op.request.op.is_read() {
             // Also a write that is not applied has read the row.
             log.state.store.touch(*map, op.hash);
         }
-        match decide(&op.request.op, current.as_ref(), view) {
+        match decide(op, current.as_ref(), view) {
             Decision::Answer(answer) => Step::Complete(Completion::Answer(answer)),
             Decision::Write(value, lifetime) => match check_schema(view, value) {
                 Ok(()) => self.write(op, view, current, value, lifetime),
@@ -278,6 +284,16 @@ impl<'a> Requests<'a> {
                     Err(error) => Step::Complete(Completion::refusal(error)),
                 }
             }
+            Decision::Invoke(invocation) => match self.view.processors.select(&invocation.processor).cloned()
+            {
+                Ok(processor) => Step::Invoke(ResolvedCall {
+                    processor,
+                    invocation: invocation.clone(),
+                    map: view.clone(),
+                    row: current,
+                }),
+                Err(error) => Step::Complete(Completion::refusal(error)),
+            },
             Decision::Features(at, entity) => match view.check_feature_entity(entity) {
                 Ok(()) => Step::ReadFeatures(view.clone(), at, entity.map(str::to_owned)),
                 Err(error) => Step::Complete(Completion::refusal(error)),
@@ -337,7 +353,10 @@ impl<'a> Requests<'a> {
                 }
                 Some(scoring) => self.scoring.complete(op, Some(id), scoring, effects),
                 None => {
-                    let error = Error::deadline("the request's deadline passed while its key was busy");
+                    let error = Error::deadline(match op.request.op {
+                        Op::Invoke(_) => "the request's deadline passed before its processor had finished",
+                        _ => "the request's deadline passed while its key was busy",
+                    });
                     self.operations().complete(op, Some(id), Completion::refusal(error), effects);
                 }
             }

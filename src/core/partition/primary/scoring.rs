@@ -18,7 +18,7 @@ use crate::{
         decisions::Undecided,
         kept::KeptScores,
         key_locks::{MapKeyHash, OpId},
-        operation::{Operation, UnscoredWrite, Write},
+        operation::{Issuer, Operation, UnscoredWrite, Write},
         score_requests::{Requester, ScoreSet},
     },
     rolling::Plan,
@@ -76,8 +76,8 @@ impl Scoring<'_> {
             (binding.mode == Mode::Sync || is_dry_run) && !kept.contains(binding.id) && !is_pending
         };
         let sync_bindings = || map.bindings.iter().filter(is_awaited);
-        // The scores of a source's records have no deadline, or a backlog would be stored unscored.
-        let since_us = if op.record.is_some() { u64::MAX } else { op.admitted_us };
+        // The scores of sources and jobs have no deadline, or a backlog would be stored unscored.
+        let since_us = if op.issuer == Issuer::Client { op.admitted_us } else { u64::MAX };
         let deadline = |binding: &Arc<Compiled>| since_us.saturating_add(binding.deadline_us);
         let deadlines = sync_bindings().map(deadline).chain(op.request.deadline_us);
         let deadline_us = deadlines.min().filter(|_| sync_bindings().next().is_some());
@@ -153,7 +153,7 @@ impl Scoring<'_> {
             }
             Err(mut error) => {
                 // A source would send a record on which the model fails for ever, instead of storing a dead letter.
-                if op.record.is_some() && error.class == Class::Internal {
+                if op.is_record() && error.class == Class::Internal {
                     error.class = Class::Invalid;
                 }
                 Some(match scores.binding(ticket) {
@@ -221,7 +221,7 @@ impl Scoring<'_> {
     pub(super) fn hold(&mut self, op: &Operation, held: Option<OpId>, write: &mut Write) -> OpId {
         let table = &mut self.operations.table;
         let id = held.unwrap_or_else(|| table.new_id());
-        if op.record.is_some() && held.is_none() {
+        if op.is_record() && held.is_none() {
             table.ingestion.enqueue(id);
         }
         if op.request.op.is_read() {
@@ -260,7 +260,7 @@ impl Scoring<'_> {
     }
 
     fn is_next(&self, op: &Operation, held: Option<OpId>) -> bool {
-        op.record.is_none() || self.operations.table.ingestion.is_next(held)
+        !op.is_record() || self.operations.table.ingestion.is_next(held)
     }
 
     fn store(

@@ -10,7 +10,8 @@ use super::handover::HandOver;
 use crate::{
     catalog::Configuration,
     partition::{
-        Effect, Input, JobBatch, Request,
+        Effect, Input, JobBatch, Request, UpdateBatch,
+        operation::Issuer,
         primary::{Primary, PrimaryState, WaitingOperation},
     },
 };
@@ -100,9 +101,11 @@ impl PrimaryState {
         let is_forwarded = next.handed_over && !Mutant::RefusesAtHandOver.is_on();
         let successor = next.primary_node().filter(|_| is_forwarded);
         let refuse = |origin| Effect::Reply { origin, answer: Err(not_primary.clone()) };
-        // A source sends its batch again, and the watermarks tell how far it has come.
-        effects.extend(self.operations.ingestion.origins().map(refuse));
-        let waiting = self.operations.waiting.into_iter().filter(|(_, waiting)| waiting.op.record.is_none());
+        // A source or a job sends its batch again, and watermarks or positions tell how far it has come.
+        effects
+            .extend(self.operations.ingestion.origins().chain(self.operations.updates.origins()).map(refuse));
+        let waiting =
+            self.operations.waiting.into_iter().filter(|(_, waiting)| waiting.op.issuer == Issuer::Client);
         let mut waiting: Vec<_> = waiting.collect();
         cold_sort_by_key(&mut waiting, |(id, _)| *id);
         for (_, WaitingOperation { op, .. }) in waiting {
@@ -117,9 +120,9 @@ impl PrimaryState {
                 Input::Request(request) => {
                     effects.push(forward_or_refuse(request, successor, &not_primary));
                 }
-                Input::Job(JobBatch { origin, .. }) | Input::Source(origin, _) => {
-                    effects.push(refuse(origin))
-                }
+                Input::Job(JobBatch { origin, .. })
+                | Input::Update(UpdateBatch { origin, .. })
+                | Input::Source(origin, _) => effects.push(refuse(origin)),
                 _ => {}
             }
         }

@@ -343,6 +343,7 @@ pub(crate) fn numbered(number: u64, request: Request) -> Request {
 /// One effect in one line.
 pub(crate) fn line(effect: &Effect) -> String {
     match effect {
+        Effect::Invoke(task) => format!("invoke {} {}", task.ticket.nonce, task.key),
         Effect::Explain(task) => format!("explain {}", task.ticket.nonce),
         Effect::Score(task) => {
             let key = Key::from_packed(task.key.packed()).unwrap();

@@ -9,6 +9,7 @@ mod jobs;
 mod kept;
 pub(crate) mod map_expiry;
 mod memory_limit;
+mod processors;
 mod reference;
 mod replicas;
 mod retries;

@@ -121,6 +121,7 @@ impl Reference {
         for effect in effects {
             match effect {
                 Effect::Explain(_) => panic!("no binding has reasons"),
+                Effect::Invoke(_) => panic!("there is no processor"),
                 Effect::Score(task) => {
                     let schema = cards(SchemaId(1));
                     let amount = RowRef::new(&schema, &task.row).unwrap().f64(0).unwrap();

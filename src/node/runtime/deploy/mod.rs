@@ -76,7 +76,7 @@ pub struct Deployed {
 #[derive(Debug, Default)]
 pub(super) struct Deploys {
     /// One deploy through this node at a time.
-    turn: tokio::sync::Mutex<()>,
+    pub(super) turn: tokio::sync::Mutex<()>,
     /// Serializes model loads, which slow down other work. The holder waits for nothing else, in particular not for another node.
     loading: tokio::sync::Mutex<()>,
     begun: AtomicU64,

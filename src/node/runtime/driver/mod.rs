@@ -1,11 +1,13 @@
 //! Drives a worker: hands it messages, and performs its effects with this node's sockets, models and threads.
 
+mod invocations;
 mod scores;
 
 use std::sync::{Arc, Weak, atomic::Ordering};
 
 use tokio::sync::oneshot;
 
+use self::invocations::Invocations;
 use super::{
     combiner::Owner, connection::Deliveries, drift::Drawn, incidents, peer, reasons, shared::Shared,
 };
@@ -63,6 +65,7 @@ pub(super) struct Driver {
     /// The catalog version last published in this worker's status.
     adopted: CatalogVersion,
     batcher: Batcher<Tag>,
+    invocations: Invocations,
     /// Rows that could not be added to a batch. Their errors have yet to be passed to the partitions.
     unscorable: Vec<(Row, Error)>,
     deliveries: Deliveries,
@@ -92,6 +95,7 @@ impl Owner for Driver {
 impl Driver {
     fn handle_all(&mut self, shared: &Arc<Shared>, messages: &mut Vec<Message>) {
         let now = shared.now();
+        self.invocations.begin_tick();
         if let Some(status) = shared.status.get(self.number) {
             let limit = Input::RowLimit(status.row_limit.load(Ordering::Relaxed));
             self.worker.handle(now, limit, &mut self.effects);
@@ -133,6 +137,7 @@ impl Driver {
             awaits_sync: false,
             adopted: CatalogVersion::default(),
             batcher: Batcher::default(),
+            invocations: Invocations::default(),
             unscorable: Vec::new(),
             deliveries: Deliveries::default(),
             forwards: Vec::new(),
@@ -190,8 +195,12 @@ impl Driver {
                 self.perform(shared, effect);
             }
             self.effects = effects;
-            let Some(((partition, ticket), error)) = self.unscorable.pop() else { return };
-            self.worker.handle(now, Input::Scored(partition, ticket, Err(error)), &mut self.effects);
+            let refused = self
+                .unscorable
+                .pop()
+                .map(|((partition, ticket), error)| Input::Scored(partition, ticket, Err(error)));
+            let Some(input) = refused.or_else(|| self.invocations.run_next(shared)) else { return };
+            self.worker.handle(now, input, &mut self.effects);
         }
     }
 
@@ -199,6 +208,7 @@ impl Driver {
         match effect {
             Effect::Reply { origin, answer } => self.deliveries.push(&shared.connections, origin, answer),
             Effect::Score(partition, task) => self.gather(shared, partition, &task),
+            Effect::Invoke(partition, task) => self.invocations.push(partition, task),
             Effect::Explain(partition, task) => reasons::request(shared, partition, task),
             Effect::Forward(forward) => self.forwards.push(forward),
             Effect::Propose(proposed) => shared.propose(proposed),
@@ -229,6 +239,7 @@ impl Driver {
 
     /// Flushes the tick's output. Frames go first, because commits wait for them.
     fn end_tick(&mut self, shared: &Arc<Shared>, now: Now) {
+        self.invocations.end_tick();
         self.worker.flush(now, &mut self.effects);
         self.send_frames(shared);
         self.perform_all(shared, now);
@@ -245,7 +256,7 @@ impl Driver {
         // The flush may have appended deliveries, which the next tick writes to the log.
         let deadline_us = self.worker.next_deadline();
         let has_writes = self.journal.is_some() && deadline_us == 0;
-        if self.worker.has_feeds_left() || has_writes {
+        if self.worker.has_feeds_left() || has_writes || !self.invocations.is_empty() {
             // Continue in another tick, after the messages that have arrived meanwhile.
             shared.defer_to(self.number, Input::Tick.into());
         }

@@ -3,8 +3,9 @@
 use crate::runtime::Grid;
 use embergrid_base::types::{Error, JobId, Result};
 use embergrid_core::{
-    catalog::{Command, Response},
+    catalog::{Command, Response, RowUpdate},
     filter::RowFilter,
+    partition::UpdatePlan,
 };
 
 impl Grid {
@@ -46,6 +47,19 @@ impl Grid {
             at: self.time_of_day(),
         })
         .await
+    }
+
+    /// Starts a job that updates each stored row of a map that satisfies the condition, exactly once. `rows` is the size of the map.
+    pub async fn start_update(
+        &self,
+        map: &str,
+        update: RowUpdate,
+        condition: Option<String>,
+        rows: u64,
+    ) -> Result<JobId> {
+        let at = self.cluster_time().known()?;
+        UpdatePlan::compile(self.catalog().map(map)?, &update, condition.as_deref(), at)?;
+        self.propose_job(Command::StartUpdate { map: map.to_owned(), update, condition, rows, at }).await
     }
 
     async fn propose_job(&self, command: Command) -> Result<JobId> {

@@ -6,7 +6,7 @@
 //! ([`reports`]). There is no other checkpoint: a pass that is interrupted by a pause or a node failure
 //! starts again, and skips the rows that are already marked with the job's id. The pass of a backfill is a
 //! [`seed`] instead. In a map with context a second stage follows, the [`replay`], which is one task for all
-//! partitions of a node.
+//! partitions of a node. The pass of an [`update`] continues after a position that commits with its rows.
 
 mod backfill;
 mod batch;
@@ -17,6 +17,7 @@ mod remote;
 mod replay;
 mod reports;
 mod seed;
+mod update;
 mod work;
 
 pub(super) use driver::run;

@@ -7,6 +7,7 @@ use tokio::sync::oneshot;
 use super::{
     batch::{self, Batch},
     seed::seed,
+    update::update,
     work::{Target, Work},
 };
 use crate::runtime::{Grid, connection::answered};
@@ -28,7 +29,10 @@ pub(super) const RETRY: Backoff = Backoff::new(Duration::from_millis(2), Duratio
 
 /// Processes a partition until no row is left to do.
 pub(super) async fn pass(grid: Grid, job: Arc<Job>, partition: PartitionId) -> Result<JobPart> {
-    grid.check_capacity(partition)?;
+    // An update may well free memory.
+    if !job.is_update() {
+        grid.check_capacity(partition)?;
+    }
     // The catalog shows a job before the partitions have cut over to the definition that has started it.
     grid.adopt(grid.catalog().version).await?;
     let target = Target::new(&grid, job.map, partition)?;
@@ -37,6 +41,7 @@ pub(super) async fn pass(grid: Grid, job: Arc<Job>, partition: PartitionId) -> R
             score(Work::prepare(target, &job, *binding, condition.as_deref())?).await
         }
         JobTask::Backfill { features, replay } => seed(target, features, *replay).await,
+        JobTask::Update { .. } => update(&grid, target, job.id).await,
     }
 }
 

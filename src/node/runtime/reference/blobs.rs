@@ -1,54 +1,20 @@
 //! Distributes, loads and deletes the blobs of reference data.
 
-use std::time::Duration;
-
-use bytes::Bytes;
-use futures_util::future::try_join_all;
-use serde::{Deserialize, Serialize};
-
 use crate::runtime::grid::Grid;
 use embergrid_base::types::{Class, Error, Result};
 use embergrid_core::{
     catalog::{Blob, Catalog},
     drift::Reference,
 };
-use embergrid_net::{Call, Net, codec};
-
-/// The timeout for another node to fetch and store a blob.
-const STORE_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// Asks a node to fetch and store a blob.
-#[derive(Serialize, Deserialize)]
-struct Store(Blob);
-
-impl Call for Store {
-    const NAME: &'static str = "reference.store";
-    type Answer = ();
-}
+use embergrid_net::codec;
 
 impl Grid {
-    /// Stores reference data on every node that is up, so that the catalog never names a blob that dies with this node. One that
-    /// the catalog does not come to name is deleted at the next start.
+    /// Stores reference data on every node that is up.
     pub(in crate::runtime) async fn store_reference(&self, reference: &Reference) -> Result<Blob> {
-        let content = Bytes::from(codec::encode(reference)?);
-        let store = Store(Blob {
-            bytes: content.len() as u64,
-            digest: self.inner.control.blobs().put(content).await?,
-        });
-        let stored =
-            try_join_all(self.others().into_iter().map(|node| self.call_node(node, &store, STORE_TIMEOUT)));
-        stored.await.map_err(|error| error.within("the reference data was not stored on every node"))?;
-        Ok(store.0)
+        self.store_blob(codec::encode(reference)?.into())
+            .await
+            .map_err(|error| error.within("the reference data"))
     }
-}
-
-/// Registers the handler of [`Store`].
-pub(in crate::runtime) fn answer(grid: &Grid, net: &Net) {
-    let grid = grid.downgrade();
-    net.answer(move |_, Store(blob)| {
-        let grid = grid.upgrade();
-        async move { grid?.inner.control.fetch_sized(blob.digest, blob.bytes).await.map(drop) }
-    });
 }
 
 /// Loads the reference data that is new in a catalog, and deletes what the catalog no longer names. Scoring does not need it, so
@@ -67,9 +33,7 @@ pub(in crate::runtime) async fn follow(grid: &Grid, catalog: &Catalog) {
     }
     for digest in unused {
         models.remove_reference(digest);
-        if let Err(error) = grid.inner.control.blobs().remove(digest).await {
-            tracing::warn!(%error, "failed to delete unused reference data; it stays until the node restarts");
-        }
+        grid.delete_blob(digest).await;
     }
 }
 

@@ -4,6 +4,6 @@ mod blobs;
 mod file;
 mod sample;
 
-pub(super) use blobs::{answer, follow, repair};
+pub(super) use blobs::{follow, repair};
 pub use file::{ReferenceFile, RowFile};
 pub(super) use sample::{RowSample, Scored};

@@ -10,7 +10,7 @@ use embergrid_core::{
 };
 
 use super::directory::Directory;
-use crate::runtime::{Clock, Options, start::processors};
+use crate::runtime::{Clock, Options, start::cores};
 use embergrid_control::create_private_dir;
 
 /// The subdirectory of the data directory that holds the rows.
@@ -114,7 +114,7 @@ fn settings(options: &Options, node: NodeId, disk_bytes: u64) -> storage::Option
 
 /// Replays the partitions in parallel. Only the first thread logs its progress.
 fn replay(recovery: &Recovery, limits: &Limits, seed: u64, clock: Clock) -> Result<Replayed> {
-    let threads = processors().min(MAX_THREADS);
+    let threads = cores().min(MAX_THREADS);
     let share = |number: usize| {
         let mut next_us = if number == 0 { PROGRESS_EVERY_US } else { u64::MAX };
         let is_mine = |partition: PartitionId| usize::from(partition.0) % threads == number;

@@ -1,6 +1,7 @@
 //! Clients: what each of them does with its session, and what it makes of the answers.
 
 mod counters;
+mod invokers;
 mod lists;
 mod members;
 mod meters;
@@ -116,6 +117,12 @@ pub(crate) fn shops() -> Vec<Client> {
 /// The clients of a run with connectors.
 pub(crate) fn meters() -> Vec<Client> {
     clients(vec![Box::new(meters::Meter)])
+}
+
+/// The clients of a run with processors.
+pub(crate) fn invokers() -> Vec<Client> {
+    let pair = |_| [Box::new(invokers::Invoker) as Box<dyn Work>, Box::new(scored::Scored::new())];
+    clients((0..6).flat_map(pair).collect())
 }
 
 /// The clients of any other run.

@@ -5,9 +5,9 @@ use embergrid_base::types::{Class, Error, MapId, RowVersion, Timestamp};
 use embergrid_core::partition::{Answer, Change, Entry, HistoryChange, Op, Outcome, Request, Ttl};
 use embergrid_core::store::Record;
 
-use super::{Timeline, Verdict, ensure, sources};
+use super::{Timeline, Verdict, ensure, processors, sources};
 use crate::asked::{condition, holds, old_is};
-use crate::{grid, readings};
+use crate::{grid, processors::TRAP, readings};
 
 /// The entry does what the request asks for.
 pub(super) fn explained(of: &Timeline, request: &Request, answer: &Answer, entry: &Entry) -> Verdict {
@@ -20,6 +20,10 @@ pub(super) fn explained(of: &Timeline, request: &Request, answer: &Answer, entry
             return ensure(may_refuse(of, request, before, error, entry), || wrong("no reason to refuse"));
         }
     };
+    if let Op::Invoke(call) = &request.op {
+        let is_effect = processors::is_effect(&of.view, (request.map, before), call, outcome, entry);
+        return ensure(is_effect, || wrong("the processor has seen another row"));
+    }
     ensure(outcome.applied == holds(&request.op, before), || wrong("the condition"))?;
     ensure(old_is(outcome, &request.op, before), || wrong("the row shown"))?;
     if !outcome.applied {
@@ -78,13 +82,14 @@ fn may_refuse(
     error: &Error,
     entry: &Entry,
 ) -> bool {
-    let is_write = matches!(request.op, Op::Put { .. } | Op::Update(_));
+    let is_write = matches!(request.op, Op::Put { .. } | Op::Update(_) | Op::Invoke(_));
     let strict = of.view.maps.get(&request.map).is_some_and(|map| {
         map.map.name == grid::STRICT || map.map.name == readings::MAP && map.rolling.is_none()
     });
     match error.class {
         Class::Conflict => !condition(&request.op, before),
         Class::NotFound => matches!(request.op, Op::Update(_)) && before.is_none(),
+        Class::Invalid if matches!(&request.op, Op::Invoke(call) if call.argument == TRAP) => true,
         Class::Invalid => of.is_payments(request.map) && of.ledger.refuses(&request.op, entry),
         // There was no score.
         Class::Deadline => is_write && strict,
@@ -104,9 +109,9 @@ pub(super) fn spontaneous(of: &Timeline, entry: &Entry) -> Verdict {
     let expected = match &entry.changes[..] {
         changes @ [_, ..] if changes.iter().all(is_upkeep) => true,
         [Change::Define { .. }] => true,
-        [Change::Catalog(_), defined @ ..] => {
-            defined.iter().all(|change| matches!(change, Change::Define { .. }))
-        }
+        [Change::Catalog(_), defined @ ..] => defined.iter().all(|change| {
+            matches!(change, Change::Define { .. } | Change::Remove { map: MapId::JOB_POSITIONS, .. })
+        }),
         [Change::Expire { old, .. }] => old.expires_at().is_some_and(|at| at <= entry.time),
         [Change::Scored { old, new, map }] => {
             old.row_version() == new.row_version()
@@ -115,7 +120,7 @@ pub(super) fn spontaneous(of: &Timeline, entry: &Entry) -> Verdict {
                 && grid::read(&of.view, *map, old.value()).0 == grid::read(&of.view, *map, new.value()).0
         }
         [Change::EvictSessions(_) | Change::EndSession(_)] => true,
-        _ => sources::explains(&of.view, entry),
+        _ => sources::explains(&of.view, entry) || processors::job_write(&of.view, entry).is_some(),
     };
     ensure(expected, || format!("nobody asked for {entry:?}"))
 }

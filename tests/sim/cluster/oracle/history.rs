@@ -9,7 +9,9 @@ use embergrid_core::partition::{Answer, Change, Entry, Request, View};
 use embergrid_core::store::Record;
 
 use super::recoveries::OfferedLog;
-use super::{Verdict, cutover, decisions, effects, ensure, once, reasons, rolling, scores, sources};
+use super::{
+    Verdict, cutover, decisions, effects, ensure, once, processors, reasons, rolling, scores, sources,
+};
 use crate::{payments, purchases, readings};
 
 pub(crate) type Rows = BTreeMap<(MapId, Vec<u8>), Record>;
@@ -46,6 +48,7 @@ pub(crate) struct Timeline {
     pub(crate) expired: u64,
     pub(crate) ledger: rolling::Ledger,
     pub(crate) sources: sources::Ledger,
+    pub(crate) updates: processors::Ledger,
 }
 
 impl History {
@@ -189,6 +192,7 @@ impl Timeline {
         let request = entry.answered.as_ref().and_then(|answered| requests.get(&answered.id));
         self.ledger.append(&self.view, entry, request)?;
         self.sources.append(&self.view, entry)?;
+        self.updates.append(&self.view, &self.rows, entry)?;
         self.entries.push(entry.clone());
         Ok(())
     }

@@ -19,6 +19,7 @@ pub(crate) mod lists;
 pub(crate) mod losses;
 pub(crate) mod moves;
 pub(crate) mod once;
+mod processors;
 pub(crate) mod reads;
 mod reasons;
 pub(crate) mod recoveries;

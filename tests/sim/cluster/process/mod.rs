@@ -16,7 +16,7 @@ use embergrid_core::enrich::Incident;
 use embergrid_core::feed::{self, SubscriberId};
 use embergrid_core::filter::RowFilter;
 use embergrid_core::partition::{
-    Core, Difference, Entry, Frame, Limits, Origin, Outcome, ScoreTask, Ticket, Timing, View,
+    Core, Difference, Entry, Frame, Limits, Origin, Outcome, ProcessorOutput, ScoreTask, Ticket, Timing, View,
 };
 use embergrid_core::store::Reader;
 use embergrid_core::worker::supervision::{self, Supervision};
@@ -85,6 +85,8 @@ pub(crate) enum Out {
     },
     /// A request for reasons, with the reasons that it will get.
     Explain(PartitionId, Ticket, String),
+    /// The output of a processor, which comes back after a while.
+    Invoked(PartitionId, Ticket, Result<ProcessorOutput, Error>),
     /// What one tick has for the models.
     Score(Vec<(PartitionId, ScoreTask)>),
     Feed {
@@ -351,6 +353,11 @@ impl Process {
                     });
                 }
                 Effect::Score(partition, task) => tasks.push((partition, task)),
+                Effect::Invoke(partition, task) => out.push(Out::Invoked(
+                    partition,
+                    task.ticket,
+                    crate::processors::run(self.worker.view(), &task),
+                )),
                 Effect::Explain(partition, task) => {
                     out.push(Out::Explain(partition, task.ticket, models::reasons(self.worker.view(), &task)))
                 }

@@ -42,6 +42,7 @@ impl Trace {
                 self.add_news(message);
             }
             Out::Feed { .. }
+            | Out::Invoked(..)
             | Out::Send { .. }
             | Out::Needless { .. }
             | Out::Propose { .. }

@@ -48,8 +48,13 @@ impl Trace {
             Event::Transaction(sink, transaction) => {
                 self.add((sink, transaction.number, &transaction.next.token, transaction.items.len()));
             }
-            Event::Mend | Event::Clear | Event::Elect | Event::Operator | Event::Rollout | Event::Produce => {
-            }
+            Event::Mend
+            | Event::Clear
+            | Event::Elect
+            | Event::Operator
+            | Event::Rollout
+            | Event::Update
+            | Event::Produce => {}
         }
     }
 

@@ -65,6 +65,8 @@ impl World {
             pass.answer = Some(answer);
         } else if let Some(pass) = self.seed_passes.iter_mut().flatten().find(|pass| pass.origin == origin) {
             pass.answer = Some(answer);
+        } else if let Some(pass) = self.updates.passes.iter_mut().find(|pass| pass.origin == origin) {
+            pass.answer = Some(answer);
         }
     }
 

@@ -102,6 +102,9 @@ impl World {
         if self.oracles.outbox_events() > 0 {
             return Some("events stay in outboxes".into());
         }
+        if let Some(job) = self.open_updates().first() {
+            return Some(format!("an update does not end: {job:?}"));
+        }
         if self.lacks_seed() {
             return Some("the seed does not end".into());
         }

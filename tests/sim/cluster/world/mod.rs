@@ -17,6 +17,7 @@ mod seeding;
 mod service;
 mod streams;
 mod subscribers;
+mod updates;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -42,7 +43,7 @@ use super::stream::{Stream, StreamId};
 use super::subscriber::Subscriber;
 use super::trace::Trace;
 use crate::dice::Dice;
-use crate::{grid, payments, purchases, readings};
+use crate::{grid, payments, processors, purchases, readings};
 use embergrid_core::catalog::Durability;
 
 pub(super) const PARTITIONS: u16 = 4;
@@ -72,6 +73,8 @@ pub(crate) struct Plan {
     pub(crate) context: bool,
     /// A source writes a scored map, and two sinks follow it.
     pub(crate) connectors: bool,
+    /// The clients call a processor on scored maps, and jobs update them.
+    pub(crate) processors: bool,
     /// Beside any workload, models change by rollouts instead of by their alias.
     pub(crate) rollouts: bool,
     /// Nodes keep their rows on disks, with `async` or `sync` by the seed.
@@ -97,6 +100,7 @@ impl Plan {
             rolling: false,
             context: false,
             connectors: false,
+            processors: false,
             rollouts: false,
             durable: false,
             only: None,
@@ -130,6 +134,9 @@ impl Plan {
         }
         if self.connectors {
             text += " --connectors";
+        }
+        if self.processors {
+            text += " --processors";
         }
         if self.rollouts {
             text += " --rollouts";
@@ -185,6 +192,7 @@ pub(crate) struct World {
     backfills: [backfills::Backfill; PARTITIONS as usize],
     seed_passes: [Option<seeding::SeedPass>; PARTITIONS as usize],
     pub(super) connectors: connectors::Connectors,
+    updates: updates::Updates,
     /// Between clients and nodes.
     streams: BTreeMap<StreamId, Stream>,
     last_stream: u64,
@@ -243,8 +251,11 @@ impl World {
         if plan.rollouts {
             birth.extend(grid::ROLLED_OUT.map(grid::deploy));
         }
+        birth.extend(plan.processors.then(processors::deploy));
         let (clients, subscribers) = if plan.connectors {
             (users::meters(), Vec::new())
+        } else if plan.processors {
+            (users::invokers(), vec![Subscriber::new(LENIENT, PARTITIONS)])
         } else if plan.context {
             (users::shops(), vec![Subscriber::new(PURCHASES, PARTITIONS)])
         } else if plan.rolling {
@@ -297,6 +308,7 @@ impl World {
             backfills: Default::default(),
             seed_passes: Default::default(),
             connectors: Default::default(),
+            updates: Default::default(),
             streams: BTreeMap::new(),
             last_stream: 0,
             over: BTreeSet::new(),
@@ -354,6 +366,9 @@ impl World {
         self.after(1_000_000, Event::Operator);
         if self.plan.rollouts {
             self.after(400_000, Event::Rollout);
+        }
+        if self.plan.processors {
+            self.after(600_000, Event::Update);
         }
         if self.plan.connectors {
             self.after(300_000, Event::Produce);
@@ -484,6 +499,7 @@ impl World {
             Event::Clear => self.network.weather = Default::default(),
             Event::Operator => self.operate(),
             Event::Rollout => return self.roll_out(),
+            Event::Update => return self.run_updates(),
             Event::Backfill(partition) => self.backfill(partition),
             Event::Produce => self.produce(),
             Event::Transaction(sink, transaction) => return self.commit_to_target(sink, &transaction),

@@ -170,9 +170,14 @@ impl World {
                 let input = embergrid_core::worker::Input::Explained(partition, ticket, result);
                 self.within_after(node, delay_us, Inner::Post(Message::Input(input)));
             }
+            Out::Invoked(partition, ticket, output) => {
+                let (delay_us, result) = models::invoke(&mut self.dice, output, self.is_calm);
+                let input = embergrid_core::worker::Input::Invoked(partition, ticket, result);
+                self.within_after(node, delay_us, Inner::Post(Message::Input(input)));
+            }
             Out::Score(tasks) => {
                 let wrong = self.plan.wrong_scores && self.dice.percent(20);
-                let results = match self.plan.connectors {
+                let results = match self.plan.connectors || self.plan.processors {
                     true => models::score_apart(&mut self.dice, tasks, self.is_calm),
                     false => models::score(&mut self.dice, tasks, wrong, self.is_calm),
                 };

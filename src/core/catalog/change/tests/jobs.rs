@@ -1,9 +1,12 @@
 //! Jobs, from their start to their end.
 
-use super::metadata::{alias, binding, refused, toured};
+use super::{
+    metadata::{alias, binding, refused, toured},
+    placement::{cluster, start},
+};
 use crate::catalog::{
     Catalog, Command, Job, JobPart, JobState, JobTally, MAX_CONDITION_BYTES, MAX_JOBS, MAX_RUNNING_JOBS,
-    MapFile, Response,
+    MapFile, Response, RowUpdate,
 };
 use embergrid_base::types::{JobId, PartitionId, Timestamp};
 
@@ -239,4 +242,23 @@ fn jobs_survive_a_snapshot() {
     step(&mut catalog, &report(FIRST, vec![part(1, 4, 0, 0)], 5));
     let restored: Catalog = serde_json::from_slice(&serde_json::to_vec(&catalog).unwrap()).unwrap();
     assert_eq!(restored, catalog);
+}
+
+#[test]
+fn an_update_visits_finished_partitions_again_in_a_new_generation() {
+    let mut catalog = cluster(1, 2, 0, 1);
+    catalog.apply(&Command::apply_map(&MapFile::plain("m"))).unwrap();
+    let (update, at) = (RowUpdate::Set("SET n = 1".into()), Timestamp(0));
+    catalog.apply(&Command::StartUpdate { map: "m".into(), update, condition: None, rows: 9, at }).unwrap();
+    let report = Command::JobProgress {
+        job: FIRST,
+        round: job(&catalog, FIRST).round,
+        finished: vec![part(0, 4, 0, 0)],
+        at,
+    };
+    assert_eq!(step(&mut catalog, &report), (JobState::Running, true));
+    // The only node has lost its rows, and its report arrives once more.
+    catalog.apply(&start(1)).unwrap();
+    assert_eq!(step(&mut catalog, &report), (JobState::Running, false));
+    assert!(job(&catalog, FIRST).is_open(PartitionId(0)) && job(&catalog, FIRST).tally.done == 0);
 }

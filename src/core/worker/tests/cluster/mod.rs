@@ -155,6 +155,7 @@ impl Cluster {
                 Effect::Reply { origin, answer } => self.replies.push((origin, answer)),
                 Effect::Score(_, task) => self.scores.push((by, task)),
                 Effect::Explain(..) => panic!("no binding has reasons"),
+                Effect::Invoke(..) => panic!("there is no processor"),
                 Effect::Forward(Forward { to, request, .. }) => self.forwarded.push((to, *request)),
                 Effect::Read(_, reader) => host.readers.extend(reader),
                 Effect::Decided(_)

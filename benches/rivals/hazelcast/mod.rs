@@ -1,0 +1,95 @@
+//! Hazelcast from its Maven jars: one member, and clients in Java. It needs `mvn` and a JDK 17.
+//!
+//! Every `.java` file of this directory is compiled, and is on the class path of the member and of the clients.
+
+use std::{
+    io::{BufRead, BufReader, Write},
+    path::Path,
+    process::{Child, ChildStdout, Command, Stdio},
+};
+
+use tempfile::TempDir;
+
+use crate::harness::run;
+
+const JVM_OPTIONS: [&str; 7] = [
+    // Hazelcast asks for these, for its best performance.
+    "--add-modules=java.se",
+    "--add-exports=java.base/jdk.internal.ref=ALL-UNNAMED",
+    "--add-opens=java.base/java.lang=ALL-UNNAMED",
+    "--add-opens=java.base/sun.nio.ch=ALL-UNNAMED",
+    "--add-opens=java.management/sun.management=ALL-UNNAMED",
+    "--add-opens=jdk.management/com.sun.management.internal=ALL-UNNAMED",
+    "-Dhazelcast.logging.type=none",
+];
+
+/// A running member.
+pub(crate) struct Hazelcast {
+    _member: Java,
+    port: String,
+    /// The jars and the classes.
+    build: TempDir,
+}
+
+impl Hazelcast {
+    /// Fetches the jars, compiles the classes, and starts the member.
+    pub(crate) fn start() -> Self {
+        let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("benches/rivals/hazelcast");
+        let build = tempfile::tempdir().expect("a temporary directory");
+        std::fs::copy(sources.join("pom.xml"), build.path().join("pom.xml")).expect("the list of jars");
+        run(Command::new("mvn")
+            .args(["-q", "dependency:copy-dependencies", "-DoutputDirectory=lib"])
+            .current_dir(&build));
+        let files = sources.read_dir().expect("the sources").flatten().map(|entry| entry.path());
+        let files = files.filter(|path| path.extension().is_some_and(|extension| extension == "java"));
+        run(Command::new("javac")
+            .args(["-proc:none", "-cp", "lib/*", "-d", "."])
+            .args(files)
+            .current_dir(&build));
+        let mut member = Java::start(build.path(), &["Member"]);
+        Hazelcast { port: member.line(), _member: member, build }
+    }
+
+    /// Starts the `main` of a class, with the member's port before the other arguments.
+    pub(crate) fn client(&self, class: &str, arguments: &[&str]) -> Java {
+        Java::start(self.build.path(), &[&[class, &self.port], arguments].concat())
+    }
+}
+
+/// A JVM, which ends with its handle. It lives through all rounds, so that it stays warm.
+pub(crate) struct Java {
+    child: Child,
+    output: BufReader<ChildStdout>,
+}
+
+impl Java {
+    fn start(build: &Path, arguments: &[&str]) -> Self {
+        // The default is one less than the cores, and with one thread `setAll` does not end.
+        let threads = std::thread::available_parallelism().map_or(2, usize::from).max(2);
+        let mut command = Command::new("java");
+        command
+            .args(JVM_OPTIONS)
+            .arg(format!("-Djava.util.concurrent.ForkJoinPool.common.parallelism={threads}"));
+        command.args(["-cp", ".:lib/*"]).args(arguments).current_dir(build);
+        let mut child =
+            command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("`java` is on the path");
+        Java { output: BufReader::new(child.stdout.take().expect("a pipe")), child }
+    }
+
+    /// Sends a line, and reads a line of numbers.
+    pub(crate) fn ask(&mut self, request: &str) -> Vec<f64> {
+        writeln!(self.child.stdin.as_mut().expect("a pipe"), "{request}").expect("the JVM reads");
+        self.line().split(' ').map(|number| number.parse().expect("a number")).collect()
+    }
+
+    fn line(&mut self) -> String {
+        (&mut self.output).lines().next().expect("the JVM answers").expect("text")
+    }
+}
+
+impl Drop for Java {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}

@@ -1,0 +1,58 @@
+//! `embergrid invoke`
+
+use clap::Args;
+
+use super::{context::Context, failure::Result, keys, row_text};
+use embergrid_client::{Invocation, Invoked};
+use embergrid_service::row_json::{self, keyed};
+
+/// Run an entry processor on keys, each atomically on its node, and print what it returns.
+///
+/// For all rows that satisfy a condition, see `embergrid job update`.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Example:\n  embergrid invoke buckets c-17 --processor token-bucket --argument '{\"capacity\": 5}'"
+)]
+pub(super) struct Invoke {
+    /// The map's name.
+    map: String,
+    /// The keys, which need not have rows. Write `--` before them if a text begins with a hyphen.
+    #[arg(value_name = "KEY", required = true, allow_negative_numbers = true)]
+    keys: Vec<String>,
+    /// The processor; without `@VERSION` or `@ALIAS`, its highest version.
+    #[arg(long, value_name = "NAME")]
+    processor: String,
+    /// The processor's argument; null by default.
+    #[arg(long, value_name = "JSON", allow_negative_numbers = true)]
+    argument: Option<String>,
+    /// The affinity of the rows; it is part of each key.
+    #[arg(long)]
+    affinity: Option<String>,
+}
+
+impl Invoke {
+    pub(super) async fn run(self, context: &Context) -> Result {
+        let invocation = Invocation::from_json(&self.processor, self.argument.unwrap_or_default())?;
+        let map = context.map(&self.map).await?;
+        let keys = keys::parse(&map, &self.keys, self.affinity.as_deref())?;
+        keys::report(context.output, &keys, map.invoke_all(&keys, &invocation).await?, |key, invoked| {
+            row_text::note_gaps(context.output, &invoked.write);
+            let text = format!(
+                "{key}: {}  ({}){}",
+                invoked.json(),
+                effect(&invoked),
+                row_text::scores(&invoked.write)
+            );
+            Ok(context.output.answer(&keyed(key, row_json::Invoked::of_call(&invoked)?), text)?)
+        })
+    }
+}
+
+fn effect(invoked: &Invoked) -> String {
+    match (invoked.write.applied, invoked.write.version.0) {
+        (true, 0) => "removed".to_owned(),
+        (true, version) => format!("written, version {version}"),
+        (false, 0) => "no row".to_owned(),
+        (false, _) => "unchanged".to_owned(),
+    }
+}

@@ -1,0 +1,56 @@
+//! `embergrid job update`
+
+use clap::{ArgGroup, Args};
+
+use super::progress::watch;
+use crate::{context::Context, failure::Result, interrupt::Interrupt};
+use embergrid_client::Invocation;
+
+/// Run a SQL update or an entry processor on the stored rows of a map: exactly once on each row that exists and matches throughout.
+///
+/// The job continues if this command ends or a node fails. A row on which the update fails stays as it is, and the command then
+/// ends with an error.
+#[derive(Debug, Args)]
+#[command(
+    group = ArgGroup::new("operation").required(true),
+    group = ArgGroup::new("rows").required(true),
+    after_help = "Example:\n  embergrid job update accounts 'SET balance = balance + 5' --where 'balance < 100'"
+)]
+pub(super) struct Update {
+    /// The map's name.
+    map: String,
+    /// `SET column = expression, ..`
+    #[arg(group = "operation")]
+    update: Option<String>,
+    /// A processor to run instead; without `@VERSION` or `@ALIAS`, its highest version.
+    #[arg(long, value_name = "NAME", group = "operation")]
+    processor: Option<String>,
+    /// The processor's argument; null by default.
+    #[arg(long, value_name = "JSON", conflicts_with = "update", allow_negative_numbers = true)]
+    argument: Option<String>,
+    /// The rows that satisfy a SQL condition.
+    #[arg(long = "where", value_name = "EXPR", group = "rows")]
+    condition: Option<String>,
+    /// All rows.
+    #[arg(long, group = "rows")]
+    all: bool,
+    /// Start the job and return without waiting for it.
+    #[arg(long)]
+    detach: bool,
+}
+
+impl Update {
+    pub(super) async fn run(self, context: &Context) -> Result {
+        let client = context.connect().await?;
+        let (map, condition) = (client.map(&self.map).await?, self.condition.as_deref());
+        let interrupt = Interrupt::listen()?;
+        let job = match &self.processor {
+            Some(name) => {
+                map.invoke_where(condition, &Invocation::from_json(name, self.argument.unwrap_or_default())?)
+                    .await?
+            }
+            None => map.execute_where(condition, &self.update.unwrap_or_default()).await?,
+        };
+        watch(context, client, job, (!self.detach).then_some(interrupt)).await
+    }
+}

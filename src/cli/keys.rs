@@ -1,0 +1,35 @@
+//! Commands that do the same to one key or to several.
+
+use super::{failure::Result, output::Output};
+use embergrid_base::types::{self, Error, Key};
+use embergrid_client::Map;
+
+/// Parses the keys of a map, which share an affinity or have none.
+pub(super) fn parse(map: &Map, texts: &[String], affinity: Option<&str>) -> Result<Vec<Key>> {
+    let kind = map.description().key_kind;
+    Ok(texts.iter().map(|text| Key::parse(text, kind, affinity)).collect::<types::Result<_>>()?)
+}
+
+/// Prints the result or the error of each key. Fails if any key has failed.
+pub(super) fn report<T>(
+    output: Output,
+    keys: &[Key],
+    results: Vec<types::Result<T>>,
+    print: impl Fn(&Key, T) -> Result,
+) -> Result {
+    let mut failed = Vec::new();
+    for (key, result) in keys.iter().zip(results) {
+        match result {
+            Ok(done) => print(key, done)?,
+            Err(error) if keys.len() == 1 => return Err(error.into()),
+            Err(error) => {
+                failed.push(error.class);
+                output.error(&error.within(format_args!("key {key}")));
+            }
+        }
+    }
+    let Some(class) = failed.first() else { return Ok(()) };
+    let error = Error::new(*class, format!("{} of {} keys have failed", failed.len(), keys.len()));
+    Err(if failed.len() < keys.len() { error.hint("the others are done: do not repeat them") } else { error }
+        .into())
+}

@@ -1,0 +1,32 @@
+//! `embergrid processor alias`
+
+use clap::Args;
+use serde_json::json;
+
+use crate::{context::Context, failure::Result};
+use embergrid_base::resource::processor::ProcessorSpec;
+
+/// Name a deployed version by an alias. Calls that use the alias follow; jobs keep their version.
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  embergrid processor alias token-bucket live 2")]
+pub(super) struct Alias {
+    /// The processor's name.
+    name: String,
+    /// The alias to set or move.
+    alias: String,
+    /// The version that it names from now on.
+    version: u32,
+}
+
+impl Alias {
+    pub(super) async fn run(self, context: &Context) -> Result {
+        let Alias { name, alias, version } = self;
+        context
+            .connect()
+            .await?
+            .apply_spec(&name, &ProcessorSpec { aliases: [(alias.clone(), version)].into() })
+            .await?;
+        let object = json!({ "name": name, "alias": alias, "version": version });
+        Ok(context.output.answer(&object, format_args!("{name}@{alias} is version {version}"))?)
+    }
+}

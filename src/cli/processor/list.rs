@@ -1,0 +1,34 @@
+//! `embergrid processor list`
+
+use std::collections::BTreeMap;
+
+use clap::Args;
+
+use crate::{context::Context, failure::Result, figures::count, table::Table};
+use embergrid_base::resource::processor::ProcessorSpec;
+
+/// List the versions of all processors.
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  embergrid processor list")]
+pub(super) struct List {}
+
+impl List {
+    pub(super) async fn run(self, context: &Context) -> Result {
+        let mut table = Table::new(["PROCESSOR", "VERSION", "ALIASES", "BYTES", "DIGEST"]);
+        let processors = context.connect().await?.list::<ProcessorSpec>().await?;
+        for processor in &processors {
+            for module in &processor.status.versions {
+                let aliases =
+                    processor.spec.aliases.iter().filter(|(_, version)| **version == module.version);
+                table.row([
+                    processor.name.clone(),
+                    module.version.to_string(),
+                    Vec::from_iter(aliases.map(|(alias, _)| alias.as_str())).join(", "),
+                    count(module.bytes),
+                    format!("{:.12}", module.digest),
+                ]);
+            }
+        }
+        Ok(context.output.answer(&BTreeMap::from([("processors", processors)]), table)?)
+    }
+}

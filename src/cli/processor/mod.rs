@@ -1,0 +1,39 @@
+//! `embergrid processor`: entry processors, which are WebAssembly modules.
+
+use clap::{Args, Subcommand};
+
+use super::{context::Context, failure::Result};
+
+mod alias;
+mod deploy;
+mod list;
+mod remove;
+
+/// Deploy and manage entry processors: WebAssembly code that runs on a row where it is stored.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Example:\n  embergrid processor deploy token-bucket models/processors/token-bucket.wasm"
+)]
+pub(super) struct Processor {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    Deploy(deploy::Deploy),
+    List(list::List),
+    Alias(alias::Alias),
+    Remove(remove::Remove),
+}
+
+impl Processor {
+    pub(super) async fn run(self, context: &Context) -> Result {
+        match self.command {
+            Command::Deploy(command) => command.run(context).await,
+            Command::List(command) => command.run(context).await,
+            Command::Alias(command) => command.run(context).await,
+            Command::Remove(command) => command.run(context).await,
+        }
+    }
+}

@@ -1,0 +1,26 @@
+//! `embergrid processor remove`
+
+use clap::Args;
+use serde_json::json;
+
+use crate::{context::Context, failure::Result, model::split_version};
+
+/// Remove a version of a processor, or the whole processor.
+///
+/// Refused while a job runs it, or an alias names that one version.
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  embergrid processor remove token-bucket@1")]
+pub(super) struct Remove {
+    /// One version, or without `@` all versions and aliases.
+    #[arg(value_name = "NAME[@VERSION]")]
+    processor: String,
+}
+
+impl Remove {
+    pub(super) async fn run(self, context: &Context) -> Result {
+        let (name, version) = split_version("processor", &self.processor)?;
+        context.connect().await?.remove_processor(name, version).await?;
+        let object = json!({ "name": name, "version": version });
+        Ok(context.output.answer(&object, format_args!("removed the processor {}", self.processor))?)
+    }
+}

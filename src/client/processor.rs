@@ -1,0 +1,167 @@
+//! Entry processors: their deployment, their calls, and jobs that update all rows.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::{Client, IntoKey, Map, Put, calls::Answer, unary::Effect};
+use crate::wire::v1::{self, op::Verb, reply};
+use embergrid_base::{
+    resource::{
+        Spec,
+        processor::{ProcessorSpec, check_argument, check_module_size},
+    },
+    types::{Error, Result},
+};
+
+/// A processor and its argument.
+#[derive(Clone, Debug)]
+pub struct Invocation(v1::InvokeOp);
+
+impl Invocation {
+    /// `processor` is `name@alias`, `name@1`, or `name` for the highest version. The argument is sent as JSON, in which NaN and
+    /// the infinities become null.
+    ///
+    /// # Errors
+    /// `invalid` if the argument has no JSON form, or that is longer than 64 KiB.
+    pub fn new<A: Serialize + ?Sized>(processor: &str, argument: &A) -> Result<Self> {
+        let json = serde_json::to_string(argument)
+            .map_err(|error| Error::invalid(format!("the argument: {error}")))?;
+        Invocation::from_json(processor, json)
+    }
+
+    /// The same for an argument that is JSON already. An empty one is null.
+    pub fn from_json(processor: &str, argument: String) -> Result<Self> {
+        check_argument(&argument)?;
+        Ok(Invocation(v1::InvokeOp { processor: processor.to_owned(), argument, user: None }))
+    }
+}
+
+/// The result of a processor.
+#[derive(Clone, Debug)]
+pub struct Invoked {
+    value: String,
+    /// Its effect on the row, with the scores and decisions of a written one. It is `applied` if the row was written or removed,
+    /// and its `version` is 0 if there is no row now.
+    pub write: Put,
+}
+
+impl Invoked {
+    /// The value that the processor has returned.
+    ///
+    /// # Errors
+    /// `invalid` if it is no `T`. The call has taken effect all the same.
+    pub fn value<'a, T: Deserialize<'a>>(&'a self) -> Result<T> {
+        serde_json::from_str(self.json()).map_err(|error| {
+            Error::invalid(format!("the processor has run, but its value has another type: {error}"))
+        })
+    }
+
+    /// The same as JSON.
+    pub fn json(&self) -> &str {
+        if self.value.is_empty() { "null" } else { &self.value }
+    }
+}
+
+impl Map {
+    /// Runs a processor on one key, atomically and at most once, also if the request has to be sent again.
+    ///
+    /// # Errors
+    /// `invalid` if the processor refuses the call, traps or exceeds a limit; `not_found` if it is not deployed, or a model that
+    /// it asks. The row is then unchanged.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn example(buckets: embergrid_client::Map) -> embergrid_client::Result<()> {
+    /// use embergrid_client::Invocation;
+    /// use serde_json::{Value, json};
+    ///
+    /// let take = Invocation::new("token-bucket", &json!({ "capacity": 100, "per_second": 10 }))?;
+    /// let verdict: Value = buckets.invoke("c-17", &take).await?.value()?;
+    /// println!("{}", verdict["admitted"]);
+    /// # Ok(()) }
+    /// ```
+    pub async fn invoke(&self, key: impl IntoKey, invocation: &Invocation) -> Result<Invoked> {
+        self.invoked(self.call(key, Verb::Invoke(invocation.0.clone())).await).await
+    }
+
+    /// Runs a processor on many keys in one batch. Each call is atomic and has its own result.
+    pub async fn invoke_all<K: IntoKey>(
+        &self,
+        keys: impl IntoIterator<Item = K>,
+        invocation: &Invocation,
+    ) -> Result<Vec<Result<Invoked>>> {
+        let ops = self.encode(keys.into_iter().map(|key| (key, Verb::Invoke(invocation.0.clone()))))?;
+        let mut results = Vec::with_capacity(ops.len());
+        for answer in self.call_all(ops).await {
+            results.push(self.invoked(answer).await);
+        }
+        Ok(results)
+    }
+
+    /// Starts a job that runs a processor on the rows that satisfy a SQL condition, or on all: exactly once on each row that
+    /// exists and matches throughout. Its values are dropped. [`Client::job`] reports its progress.
+    ///
+    /// # Errors
+    /// `conflict` while the same job is running or paused.
+    pub async fn invoke_where(
+        &self,
+        condition: Option<&str>,
+        invocation: &Invocation,
+    ) -> Result<v1::JobDescription> {
+        let v1::InvokeOp { processor, argument, .. } = invocation.0.clone();
+        self.start_update(condition, v1::RowUpdate { processor, argument, ..Default::default() }).await
+    }
+
+    /// The same for an update such as `SET visits = visits + 1`.
+    pub async fn execute_where(&self, condition: Option<&str>, update: &str) -> Result<v1::JobDescription> {
+        self.start_update(condition, v1::RowUpdate { update: update.to_owned(), ..Default::default() }).await
+    }
+
+    async fn start_update(
+        &self,
+        condition: Option<&str>,
+        update: v1::RowUpdate,
+    ) -> Result<v1::JobDescription> {
+        let (map, r#where) = (self.name(), condition.map(str::to_owned));
+        self.client()
+            .request_job(v1::StartJobRequest { map, r#where, update: Some(update), ..Default::default() })
+            .await
+    }
+
+    async fn invoked(&self, mut answer: Answer) -> Result<Invoked> {
+        let value = match &mut answer {
+            Ok(reply::Answer::Written(written)) => std::mem::take(&mut written.value),
+            _ => String::new(),
+        };
+        Ok(Invoked { value, write: self.put_answer(answer).await? })
+    }
+}
+
+impl Client {
+    /// Deploys a WebAssembly module as the next version of a processor, unless its highest version has the same module.
+    ///
+    /// # Errors
+    /// `invalid` if the module is damaged, larger than 2 MiB, or does not have the interface of a processor.
+    pub async fn deploy_processor(
+        &self,
+        name: &str,
+        module: Bytes,
+        alias: Option<&str>,
+    ) -> Result<v1::DeployProcessorReply> {
+        check_module_size(module.len())?;
+        let request =
+            v1::DeployProcessorRequest { name: name.to_owned(), module, alias: alias.map(str::to_owned) };
+        self.admin("DeployProcessor", Effect::Idempotent, request).await
+    }
+
+    /// Removes one version of a processor, or with `None` the whole processor.
+    ///
+    /// # Errors
+    /// `conflict` while a job runs it; for one version also if an alias names it, or it is the only one.
+    pub async fn remove_processor(&self, name: &str, version: Option<u32>) -> Result<()> {
+        let Some(version) = version else { return self.delete(ProcessorSpec::KIND, name).await };
+        let request = v1::RemoveProcessorRequest { name: name.to_owned(), version };
+        let v1::RemoveProcessorReply {} = self.admin("RemoveProcessor", Effect::Once, request).await?;
+        Ok(())
+    }
+}

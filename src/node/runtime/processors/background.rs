@@ -1,0 +1,141 @@
+//! Calls that wait for an instance or a model, or outlast their first slice.
+
+use std::sync::Arc;
+
+use tokio::{
+    sync::{mpsc, oneshot},
+    task::JoinSet,
+};
+
+use super::{
+    failure_of,
+    instances::{InstancePool, Slot},
+};
+use crate::{
+    runtime::{Grid, driver::Message, threads::outcome},
+    sandbox::{Call, Instance, Module, ScoreRequest, Step},
+};
+use embergrid_base::types::{Class, Error, PartitionId, Result};
+use embergrid_core::{
+    binding::ScoreValue,
+    catalog::{Action, Catalog, Invocation, ProcessorVersion},
+    partition::{ProcessorOutput, ProcessorTask, Ticket},
+    worker::Input,
+};
+
+/// The fuel of a slice on the processors' own threads.
+const LONG_SLICE: u64 = 500_000;
+
+/// A call that its worker has not finished.
+pub(in crate::runtime) struct Unfinished {
+    pub(super) partition: PartitionId,
+    pub(super) ticket: Ticket,
+    pub(super) deadline_us: Option<u64>,
+    pub(super) processor: Arc<ProcessorVersion>,
+    pub(super) invocation: Arc<Invocation>,
+    pub(super) progress: Progress,
+}
+
+pub(super) enum Progress {
+    Queued(Arc<InstancePool>, Box<ProcessorTask>),
+    Suspended(Slot, Step),
+}
+
+/// Finishes calls and posts their results, until shutdown.
+pub(in crate::runtime) async fn run(grid: Grid, mut queue: mpsc::UnboundedReceiver<Unfinished>) {
+    let mut calls = JoinSet::new();
+    loop {
+        tokio::select! {
+            Some(call) = queue.recv() => drop(calls.spawn(call.finish(grid.clone()))),
+            Some(ended) = calls.join_next() => drop(outcome(ended)),
+            else => return,
+        }
+    }
+}
+
+impl Unfinished {
+    async fn finish(self, grid: Grid) {
+        let Unfinished { partition, ticket, deadline_us, processor, invocation, progress } = self;
+        let result = grid.run_to_end(progress, &invocation, deadline_us).await;
+        let input = Input::Invoked(partition, ticket, result.map_err(|error| failure_of(&processor, error)));
+        let shared = &grid.inner.shared;
+        shared.defer_to(shared.worker_of(partition), Message::Input(input));
+    }
+}
+
+impl Grid {
+    async fn run_to_end(
+        &self,
+        progress: Progress,
+        invocation: &Invocation,
+        deadline_us: Option<u64>,
+    ) -> Result<ProcessorOutput> {
+        let (slot, mut step) = match progress {
+            Progress::Suspended(slot, step) => (slot, step),
+            Progress::Queued(pool, task) => {
+                let (slot, idle) = pool.acquire().await?;
+                let instance = match idle {
+                    Some(instance) => instance,
+                    None => self.instantiate(self.inner.shared.processors.module(&task.processor)?).await?,
+                };
+                (slot, Step::Yielded(Box::new(Call::new(instance, task))))
+            }
+        };
+        loop {
+            step = match step {
+                Step::Done(result, instance) => {
+                    slot.release(instance);
+                    return result;
+                }
+                _ if deadline_us.is_some_and(|deadline_us| deadline_us <= self.mono_us()) => {
+                    return Err(Error::deadline("the request's deadline passed before it had finished"));
+                }
+                Step::Yielded(call) => self.on_processor_thread(move || call.run(LONG_SLICE)).await?,
+                Step::Score(request, call) => {
+                    Step::Yielded(Box::new(call.answer(self.score_for(invocation, request).await?.scalar())))
+                }
+            };
+        }
+    }
+
+    pub(super) async fn instantiate(&self, module: Arc<Module>) -> Result<Box<Instance>> {
+        let shared = self.inner.shared.clone();
+        let instantiate = move || {
+            shared.processors.instances.reclaim();
+            module.instantiate(&shared.processors.instances.memory)
+        };
+        self.on_processor_thread(instantiate).await?
+    }
+
+    async fn on_processor_thread<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T> {
+        let (sender, done) = oneshot::channel();
+        self.inner.shared.processors.threads.run(move || drop(sender.send(work())));
+        done.await.map_err(|_| {
+            Error::internal("the interpreter has failed").hint("see the node's log, and please report this")
+        })
+    }
+
+    async fn score_for(&self, invocation: &Invocation, request: ScoreRequest) -> Result<ScoreValue> {
+        let catalog = self.catalog();
+        check_grant(&catalog, invocation.user.as_deref(), &request.model)?;
+        let version = catalog.select_model(&request.model)?;
+        let score = self.predict_one(version, request).await;
+        score.map_err(|error| error.within(format_args!("the model {}@{}", version.name, version.version)))
+    }
+}
+
+/// Checks the present grants of the caller, who may have started a job long ago.
+fn check_grant(catalog: &Catalog, caller: Option<&str>, model: &str) -> Result<()> {
+    let name = model.split_once('@').map_or(model, |(name, _)| name);
+    match catalog.users().find(|user| Some(user.name.as_str()) == caller) {
+        Some(user) => user.check(Action::Predict(name)),
+        None if catalog.has_users() => Err(Error::new(
+            Class::Denied,
+            "it asks a model, but its caller is not a user of the cluster any more",
+        )),
+        None => Ok(()),
+    }
+}

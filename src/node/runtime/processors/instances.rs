@@ -1,0 +1,110 @@
+//! Pools of instances. An instance keeps data of earlier calls in its memory, so it serves only one map and one user.
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use parking_lot::{Mutex, RwLock};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::{
+    runtime::start::cores,
+    sandbox::{Instance, MemoryBudget},
+};
+use embergrid_base::types::{Digest, Error, MapId, Result};
+use embergrid_core::partition::ProcessorTask;
+
+/// The concurrent calls of one pool, unless the node has more cores.
+const MIN_SLOTS: usize = 8;
+/// The longest wait for a slot.
+const SLOT_TIMEOUT: Duration = Duration::from_secs(5);
+/// A pool without calls is dropped after so many sweeps.
+const IDLE_SWEEPS: u32 = 60;
+
+/// A module, a map and a user.
+type PoolKey = (Digest, MapId, Option<String>);
+
+/// The pools of a node.
+pub(in crate::runtime) struct InstancePools {
+    pools: RwLock<BTreeMap<PoolKey, Arc<InstancePool>>>,
+    slots: usize,
+    pub(super) memory: MemoryBudget,
+}
+
+/// The instances of one module, for one map and one user.
+pub(super) struct InstancePool {
+    #[expect(clippy::vec_box, reason = "an instance is large, and moves with each call")]
+    idle: Mutex<Vec<Box<Instance>>>,
+    slots: Arc<Semaphore>,
+    idle_sweeps: AtomicU32,
+}
+
+/// The permission to run one call.
+pub(super) struct Slot {
+    pool: Arc<InstancePool>,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl InstancePools {
+    pub(super) fn new(memory: MemoryBudget) -> Self {
+        InstancePools { pools: RwLock::default(), slots: cores().max(MIN_SLOTS), memory }
+    }
+
+    pub(super) fn pool_for(&self, task: &ProcessorTask) -> Arc<InstancePool> {
+        let key = (task.processor.module.digest, task.map.map.id, task.invocation.user.clone());
+        if let Some(pool) = self.pools.read().get(&key) {
+            return pool.clone();
+        }
+        let slots = Arc::new(Semaphore::new(self.slots));
+        let pool = InstancePool { idle: Mutex::default(), slots, idle_sweeps: AtomicU32::new(0) };
+        self.pools.write().entry(key).or_insert(Arc::new(pool)).clone()
+    }
+
+    /// Drops the pools that have had no call for a minute. Call it once a second.
+    pub(in crate::runtime) fn sweep(&self) {
+        self.pools.write().retain(|_, pool| {
+            pool.idle_sweeps.fetch_add(1, Relaxed) < IDLE_SWEEPS || Arc::strong_count(pool) > 1
+        });
+    }
+
+    /// Drops idle instances while memory is scarce, so that they do not keep a call from running.
+    pub(super) fn reclaim(&self) {
+        for pool in self.pools.read().values().take_while(|_| self.memory.is_scarce()) {
+            let idle = std::mem::take(&mut *pool.idle.lock());
+            drop(idle);
+        }
+    }
+}
+
+impl InstancePool {
+    /// A slot and an idle instance, if both are there and no call waits.
+    pub(super) fn try_acquire(self: &Arc<Self>) -> Option<(Slot, Box<Instance>)> {
+        let slot = Slot { _permit: self.slots.clone().try_acquire_owned().ok()?, pool: self.clone() };
+        Some((slot, self.idle.lock().pop()?))
+    }
+
+    /// Waits for a slot. Returns it with an idle instance, if there is one.
+    pub(super) async fn acquire(self: Arc<Self>) -> Result<(Slot, Option<Box<Instance>>)> {
+        let Ok(Ok(permit)) = tokio::time::timeout(SLOT_TIMEOUT, self.slots.clone().acquire_owned()).await
+        else {
+            let seconds = SLOT_TIMEOUT.as_secs();
+            return Err(Error::overloaded(format!("earlier calls have kept it busy for {seconds} s"))
+                .hint("retry in a moment"));
+        };
+        let idle = self.idle.lock().pop();
+        Ok((Slot { pool: self, _permit: permit }, idle))
+    }
+}
+
+impl Slot {
+    /// Ends a call, and keeps its instance for the next.
+    pub(super) fn release(self, instance: Option<Box<Instance>>) {
+        self.pool.idle.lock().extend(instance);
+        self.pool.idle_sweeps.store(0, Relaxed);
+    }
+}

@@ -1,0 +1,92 @@
+//! Entry processors on this node: their modules, their instances, and the calls that have left their worker.
+//!
+//! A worker runs a call itself, for one short slice of fuel, if an instance is idle. Every other call becomes a task
+//! ([`background`]), and holds only its key's lock meanwhile.
+
+mod background;
+mod instances;
+mod modules;
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use parking_lot::RwLock;
+use tokio::sync::mpsc;
+
+pub(super) use self::{
+    background::run,
+    modules::{follow, repair},
+};
+use self::{
+    background::{Progress, Unfinished},
+    instances::InstancePools,
+};
+use super::pool::Pool;
+use crate::sandbox::{Call, MemoryBudget, Module, Step};
+use embergrid_base::types::{Digest, Error, PartitionId, Result};
+use embergrid_core::{
+    catalog::ProcessorVersion,
+    partition::{ProcessorOutput, ProcessorTask},
+};
+
+/// The fuel of a slice on a worker's thread.
+const SHORT_SLICE: u64 = 50_000;
+
+/// The state of all processors on one node.
+pub(super) struct Processors {
+    /// The modules of the catalog, or why they cannot be loaded.
+    modules: RwLock<BTreeMap<Digest, Result<Arc<Module>>>>,
+    pub(super) instances: InstancePools,
+    /// Runs long calls round robin. They stay off the score pool, where they would make scores late.
+    threads: Pool,
+    unfinished: mpsc::UnboundedSender<Unfinished>,
+}
+
+impl Processors {
+    /// Also returns the queue for [`run`], which the admission limits of the partitions bound.
+    pub(super) fn start(
+        threads: usize,
+        memory_bytes: usize,
+    ) -> Result<(Self, mpsc::UnboundedReceiver<Unfinished>)> {
+        let threads = Pool::start("processor", threads).map_err(|error| {
+            Error::internal(format!("failed to start the threads for processors: {error}"))
+        })?;
+        let (unfinished, queue) = mpsc::unbounded_channel();
+        let instances = InstancePools::new(MemoryBudget::new(memory_bytes));
+        Ok((Processors { modules: RwLock::default(), instances, threads, unfinished }, queue))
+    }
+
+    /// Begins a call on the worker's thread. Without a result, it goes on in the background, which posts the result.
+    pub(super) fn begin(
+        &self,
+        partition: PartitionId,
+        task: Box<ProcessorTask>,
+    ) -> Option<Result<ProcessorOutput>> {
+        let (ticket, deadline_us, processor, invocation) =
+            (task.ticket, task.deadline_us, task.processor.clone(), task.invocation.clone());
+        let pool = self.instances.pool_for(&task);
+        let progress = match pool.try_acquire() {
+            Some((slot, instance)) => match Call::new(instance, task).run(SHORT_SLICE) {
+                Step::Done(result, instance) => {
+                    slot.release(instance);
+                    return Some(result.map_err(|error| failure_of(&processor, error)));
+                }
+                step => Progress::Suspended(slot, step),
+            },
+            None => Progress::Queued(pool, task),
+        };
+        // Fails only during shutdown.
+        let _ = self.unfinished.send(Unfinished {
+            partition,
+            ticket,
+            deadline_us,
+            processor,
+            invocation,
+            progress,
+        });
+        None
+    }
+}
+
+fn failure_of(processor: &ProcessorVersion, error: Error) -> Error {
+    error.within(format_args!("the processor {processor}"))
+}

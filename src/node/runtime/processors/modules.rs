@@ -1,0 +1,89 @@
+//! Deploys, loads and deletes the modules of processors.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use bytes::Bytes;
+
+use super::Processors;
+use crate::{runtime::Grid, sandbox::Module};
+use embergrid_base::{
+    resource::model::check_alias,
+    types::{Class, Error, Result, check_name},
+};
+use embergrid_core::catalog::{Blob, Catalog, Command, ProcessorVersion, Response};
+
+impl Grid {
+    /// Compiles and instantiates a module, stores it on every node that is up, and adds it to the catalog. Returns its version,
+    /// and whether that is new. One trial is enough, because an interpreter behaves alike on all nodes.
+    pub async fn deploy_processor(
+        &self,
+        name: &str,
+        bytes: Bytes,
+        alias: Option<String>,
+    ) -> Result<(u32, bool)> {
+        check_name("processor", name)?;
+        alias.as_deref().map_or(Ok(()), check_alias)?;
+        let _one_at_a_time = self.inner.deploys.turn.lock().await;
+        self.instantiate(compile(bytes.clone()).await?).await?;
+        let module = self.store_blob(bytes).await?;
+        match self.propose(Command::AddProcessor { name: name.to_owned(), module, alias }).await? {
+            Response::Processor { version, is_new } => Ok((version, is_new)),
+            other => {
+                Err(Error::internal(format!("expected a processor from the control group, got {other:?}")))
+            }
+        }
+    }
+}
+
+impl Processors {
+    pub(super) fn module(&self, version: &ProcessorVersion) -> Result<Arc<Module>> {
+        let removed = || Err(Error::unavailable("it was removed before the call began").hint("retry"));
+        self.modules.read().get(&version.module.digest).cloned().unwrap_or_else(removed)
+    }
+}
+
+/// Loads the modules that are new in a catalog, and deletes those that it no longer names. A failure is left to [`repair`].
+pub(in crate::runtime) async fn follow(grid: &Grid, catalog: &Catalog) {
+    let modules = &grid.inner.shared.processors.modules;
+    let mut unused: BTreeSet<_> = modules.read().keys().copied().collect();
+    for version in Vec::from_iter(catalog.processors().versions()) {
+        let digest = version.module.digest;
+        unused.remove(&digest);
+        if !modules.read().contains_key(&digest) {
+            let loaded = load(grid, version.module).await;
+            modules
+                .write()
+                .insert(digest, loaded.inspect_err(|error| tracing::error!(processor = %version, "{error}")));
+        }
+    }
+    for digest in unused {
+        modules.write().remove(&digest);
+        grid.delete_blob(digest).await;
+    }
+}
+
+/// Retries the modules that are unavailable. Returns whether there were any.
+pub(in crate::runtime) async fn repair(grid: &Grid) -> bool {
+    let modules = &grid.inner.shared.processors.modules;
+    let mut failed: BTreeSet<Blob> =
+        grid.catalog().processors().versions().map(|version| version.module).collect();
+    failed.retain(|blob| modules.read().get(&blob.digest).is_some_and(Result::is_err));
+    for blob in &failed {
+        let loaded = load(grid, *blob).await;
+        modules.write().insert(blob.digest, loaded);
+    }
+    !failed.is_empty()
+}
+
+async fn load(grid: &Grid, blob: Blob) -> Result<Arc<Module>> {
+    let loaded = async { compile(grid.inner.control.fetch_sized(blob.digest, blob.bytes).await?).await };
+    loaded.await.map_err(|cause| {
+        Error { class: Class::Unavailable, ..cause.within("its module cannot be loaded") }
+            .hint("start a node that has it, or deploy the same file again")
+    })
+}
+
+async fn compile(bytes: Bytes) -> Result<Arc<Module>> {
+    let compiled = tokio::task::spawn_blocking(move || Module::compile(&bytes).map(Arc::new)).await;
+    compiled.map_err(|error| Error::internal(format!("failed to compile the module: {error}")))?
+}

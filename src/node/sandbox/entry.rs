@@ -1,0 +1,219 @@
+//! The entry that a call works on: its row, and the changes that the call has made so far.
+
+use std::{mem, sync::Arc};
+
+use rmpv::ValueRef;
+
+use super::msgpack;
+use embergrid_base::{
+    resource::processor::MAX_VALUE_BYTES,
+    row::{self, Builder, Kind, MAX_ROW_BYTES, RowRef, Scalar, Schema, Writer},
+    types::{Error, KeyRef, Result},
+};
+use embergrid_core::{
+    partition::{ProcessorOutput, ProcessorTask, RowEdit},
+    store::Record,
+};
+
+/// A column takes as long to handle as so many bytes.
+const COLUMN_WEIGHT: usize = 16;
+
+/// The state of one call outside of the module's memory.
+pub(super) struct Entry {
+    pub(super) task: Box<ProcessorTask>,
+    /// A row that it writes may lack values until the call ends.
+    output: ProcessorOutput,
+    /// The MessagePack value of the last `get_*`.
+    pub(super) result: Vec<u8>,
+    /// The error that the call ends with, if the module has refused it.
+    pub(super) refusal: Option<Error>,
+}
+
+impl Entry {
+    pub(super) fn new(task: Box<ProcessorTask>) -> Self {
+        Entry { task, output: ProcessorOutput::default(), result: Vec::new(), refusal: None }
+    }
+
+    /// The row with the changes of this call.
+    fn row(&self) -> Option<&[u8]> {
+        match &self.output.edit {
+            RowEdit::Keep => self.stored(),
+            RowEdit::Write(value) => Some(value),
+            RowEdit::Remove => None,
+        }
+    }
+
+    fn stored(&self) -> Option<&[u8]> {
+        self.task.row.as_ref().map(Record::value)
+    }
+
+    /// The work to read or write the row, in bytes.
+    pub(super) fn row_weight(&self) -> usize {
+        let weight = |kind: Kind| COLUMN_WEIGHT + kind.fixed_bytes().unwrap_or(0);
+        let columns = self.task.map.map.schema().into_iter().flat_map(|schema| schema.columns());
+        columns.map(|column| weight(column.kind)).sum::<usize>() + self.row().map_or(0, <[u8]>::len) / 16
+    }
+
+    pub(super) fn get_key(&mut self) {
+        self.result = msgpack::encode(&match self.task.key.payload() {
+            KeyRef::I64(number) => number.into(),
+            KeyRef::Str(text) => text.into(),
+            KeyRef::Bytes(bytes) => bytes.into(),
+        });
+    }
+
+    pub(super) fn get_argument(&mut self) -> Result<()> {
+        msgpack::from_json(&self.task.invocation.argument).map(|argument| self.result = argument)
+    }
+
+    /// `names` is an array of the wanted columns, or empty for all. Those that the grid fills have their stored values.
+    pub(super) fn get_row(&mut self, names: &[u8]) -> Result<()> {
+        let Some(schema) = self.task.map.map.schema() else {
+            self.result = msgpack::encode(&self.row().map_or(ValueRef::Nil, ValueRef::Binary));
+            return Ok(());
+        };
+        let (columns, row, stored) =
+            (columns(schema, names)?, read(schema, self.row())?, read(schema, self.stored())?);
+        let member = |at: usize| {
+            let source = if at < schema.data_columns() { row } else { stored };
+            (schema.columns()[at].name.as_str(), source.map_or(Scalar::Null, |row| row.value(at)))
+        };
+        self.result =
+            msgpack::encode(&row.map_or(ValueRef::Nil, |_| msgpack::map(columns.into_iter().map(member))));
+        Ok(())
+    }
+
+    /// `names` is as for [`get_row`](Self::get_row).
+    pub(super) fn get_features(&mut self, names: &[u8]) -> Result<()> {
+        let (features, schema) = (self.task.features()?, self.task.map.map.schema_to_update()?);
+        let name = |at: usize| schema.columns()[at].name.as_str();
+        let wanted =
+            if names.is_empty() { features.keys().copied().collect() } else { columns(schema, names)? };
+        if let Some(other) = wanted.iter().find(|at| !features.contains_key(at)) {
+            return Err(Error::invalid(format!("the column `{}` is not a rolling feature", name(*other))));
+        }
+        self.result = msgpack::encode(&msgpack::map(wanted.iter().map(|at| (name(*at), features[at]))));
+        Ok(())
+    }
+
+    pub(super) fn read_result(&self, buffer: &mut [u8]) -> Result<()> {
+        let (needed, given) = (self.result.len(), buffer.len());
+        let short = || {
+            Error::invalid(format!(
+                "the result has {needed} bytes, but the buffer of `read_result` only {given}"
+            ))
+        };
+        buffer.get_mut(..needed).ok_or_else(short)?.copy_from_slice(&self.result);
+        Ok(())
+    }
+
+    pub(super) fn set_row(&mut self, encoded: &[u8]) -> Result<()> {
+        let value = msgpack::decode(encoded)?;
+        let row = match self.task.map.map.schema() {
+            Some(schema) => self.with_columns(schema, &value)?,
+            None => plain_value(&value)?,
+        };
+        self.output.edit = RowEdit::Write(row.into());
+        Ok(())
+    }
+
+    /// The packed row with these columns set. A new row takes its affinity from the key.
+    fn with_columns(&self, schema: &Schema, columns: &ValueRef<'_>) -> Result<Vec<u8>> {
+        let (before, mut builder) = (read(schema, self.row())?, Builder::new(schema));
+        let mut is_set = vec![false; schema.data_columns()];
+        for (name, value) in msgpack::members(columns)? {
+            let at = schema.require(name)?;
+            let is_set = is_set.get_mut(at).ok_or_else(|| {
+                Error::invalid(format!("the grid fills the column `{name}`, and processors cannot set it"))
+                    .hint("leave it out; in Rust, mark its field with `#[serde(skip_serializing)]`")
+            })?;
+            // A time that is written back must not be taken for one in the wrong unit.
+            *is_set = !matches!(before.map(|row| row.value(at)), Some(Scalar::Timestamp(old)) if *value == old.0.into());
+            if *is_set {
+                msgpack::set_column(&mut builder, at, value)?;
+            }
+        }
+        for at in (0..schema.data_columns()).filter(|at| !is_set[*at]) {
+            let kept = before.map_or_else(|| self.initial_value(schema, at), |row| row.value(at));
+            if !kept.is_null() {
+                builder.set(at, kept)?;
+            }
+        }
+        builder.finish_partial()
+    }
+
+    fn initial_value(&self, schema: &Schema, column: usize) -> Scalar<'_> {
+        let affinity = self.task.key.affinity().filter(|_| schema.affinity() == Some(column));
+        let Some(text) = affinity.and_then(|affinity| str::from_utf8(affinity).ok()) else {
+            return Scalar::Null;
+        };
+        let number = text.parse().ok().filter(|_| schema.columns()[column].kind != Kind::Str);
+        number.map_or(Scalar::Str(text), Scalar::I64)
+    }
+
+    pub(super) fn remove_row(&mut self) {
+        self.output.edit = RowEdit::Remove;
+    }
+
+    pub(super) fn set_reply(&mut self, encoded: &[u8]) -> Result<()> {
+        let json = match msgpack::decode(encoded)? {
+            ValueRef::Nil => None,
+            value => Some(msgpack::to_json(&value)?),
+        };
+        Self::check_reply_size(json.as_ref().map_or(0, String::len))?;
+        self.output.value = json.map(Arc::new);
+        Ok(())
+    }
+
+    pub(super) fn check_reply_size(bytes: usize) -> Result<()> {
+        if bytes <= MAX_VALUE_BYTES {
+            return Ok(());
+        }
+        Err(Error::invalid(format!("it returns {bytes} bytes, more than the limit of {MAX_VALUE_BYTES}"))
+            .hint("return less, or store it in the row"))
+    }
+
+    /// Ends the call. A written row is checked like a client's.
+    pub(super) fn finish(self) -> Result<ProcessorOutput> {
+        self.refusal.map_or(Ok(()), Err)?;
+        if let (RowEdit::Write(value), Some(schema)) = (&self.output.edit, self.task.map.map.schema()) {
+            let row = RowRef::trusted(schema, value)?;
+            row::check(schema, row, Writer::Client)?;
+            row::with_affinity(self.task.key, row)
+                .map_err(|error| error.hint("the affinity is a part of the key, and cannot change"))?;
+        }
+        Ok(self.output)
+    }
+}
+
+fn read<'a>(schema: &'a Schema, row: Option<&'a [u8]>) -> Result<Option<RowRef<'a>>> {
+    row.map(|row| RowRef::trusted(schema, row)).transpose()
+}
+
+/// The indices of the named columns, each once; or of all but the internal ones.
+fn columns(schema: &Schema, names: &[u8]) -> Result<Vec<usize>> {
+    if names.is_empty() {
+        return Ok((0..schema.columns().len()).filter(|at| !schema.columns()[*at].is_internal()).collect());
+    }
+    let ValueRef::Array(names) = msgpack::decode(names)? else {
+        return Err(Error::invalid("expected an array with the names of columns"));
+    };
+    let mut columns =
+        names.iter().map(|name| schema.require(msgpack::text(name)?)).collect::<Result<Vec<_>>>()?;
+    let mut is_named = vec![false; schema.columns().len()];
+    columns.retain(|at| !mem::replace(&mut is_named[*at], true));
+    Ok(columns)
+}
+
+fn plain_value(value: &ValueRef<'_>) -> Result<Vec<u8>> {
+    let bytes = msgpack::bytes(value).ok_or_else(|| {
+        Error::invalid("the map is plain: its values are bytes, and have no columns")
+            .hint("create the map with a schema")
+    })?;
+    match bytes.len() {
+        ..=MAX_ROW_BYTES => Ok(bytes),
+        len => {
+            Err(Error::invalid(format!("the value has {len} bytes, more than the limit of {MAX_ROW_BYTES}")))
+        }
+    }
+}

@@ -1,0 +1,28 @@
+//! The WebAssembly sandbox of entry processors, on the interpreter wasmi.
+//!
+//! A [`Module`] is compiled once. An [`Instance`] of it runs one [`Call`] at a time, in slices of fuel, on whichever thread
+//! continues it. A call changes nothing outside of itself: the partition applies its output. `docs/processors.md` specifies the
+//! interface.
+
+mod call;
+mod entry;
+mod imports;
+mod locations;
+mod memory;
+mod module;
+mod msgpack;
+mod score;
+
+pub use self::{
+    call::{AwaitingScore, Call, Step},
+    memory::MemoryBudget,
+    module::{Instance, Module},
+    score::ScoreRequest,
+};
+
+/// The fuel of one call. A unit is about one instruction.
+pub const MAX_FUEL: u64 = 20_000_000;
+/// The linear memory of one instance, in bytes.
+pub const MAX_MEMORY_BYTES: usize = 16 << 20;
+/// The scores that one call may ask for.
+pub const MAX_SCORES: usize = 16;

@@ -1,0 +1,180 @@
+//! Modules, and their instances.
+
+use std::{fmt::Display, sync::Arc};
+
+use wasmi::{CompilationMode, Config, EnforcedLimits, Engine, ExternType, Global, Linker, Store, TypedFunc};
+use wasmparser::{ExternalKind, Parser, Payload, TypeRef};
+
+use super::{
+    MAX_FUEL, MemoryBudget,
+    imports::{self, Host, IMPORT_MODULE},
+    locations::{CURRENT_FUNCTION, FunctionNames, Instrumented},
+    memory::Limiter,
+};
+use embergrid_base::{
+    resource::processor::check_module_size,
+    types::{Error, Result, shown_name},
+};
+
+const MAGIC: &[u8] = b"\0asm";
+const PROCESS: &str = "process";
+const MEMORY: &str = "memory";
+/// The optional export that runs once for each instance, as in WASI's reactor model.
+const INITIALIZE: &str = "_initialize";
+/// Its fuel, which is small because it cannot be suspended.
+const INITIALIZE_FUEL: u64 = MAX_FUEL / 10;
+/// The largest element section, which each instance copies.
+const MAX_ELEMENT_BYTES: usize = 32 << 10;
+/// The interpreter's stack of one call.
+const MAX_STACK_BYTES: usize = 256 << 10;
+/// An instance whose memory has grown by more is not reused. So a module need not free what it allocates.
+const MAX_REUSED_GROWTH_BYTES: usize = 2 << 20;
+const BUILD: &str = "build it with `cargo build --release --target wasm32-unknown-unknown`, as a `cdylib` that uses `export!` of the crate `embergrid-guest`";
+
+/// A validated and compiled module. Each has an engine of its own, because an engine never frees code.
+pub struct Module {
+    module: wasmi::Module,
+    linker: Linker<Host>,
+    names: Arc<FunctionNames>,
+}
+
+impl Module {
+    /// Compiles all functions, so that no call pays for that.
+    ///
+    /// # Errors
+    /// `invalid` if the bytes are no valid module, or it lacks an export, or imports from elsewhere.
+    pub fn compile(bytes: &[u8]) -> Result<Module> {
+        check_module_size(bytes.len())?;
+        if !bytes.starts_with(MAGIC) {
+            return Err(Error::invalid("the file is not a binary WebAssembly module").hint(BUILD));
+        }
+        let engine = engine();
+        wasmi::Module::validate(&engine, bytes).map_err(malformed)?;
+        check_interface(bytes)?;
+        let Instrumented { bytes, names } = Instrumented::new(bytes).map_err(malformed)?;
+        let module = wasmi::Module::new(&engine, bytes).map_err(malformed)?;
+        for name in [PROCESS, INITIALIZE] {
+            let is_nullary = |it: ExternType| {
+                it.func().is_some_and(|it| it.params().is_empty() && it.results().is_empty())
+            };
+            if !module.get_export(name).is_none_or(is_nullary) {
+                return Err(Error::invalid(format!(
+                    "the export `{name}` must be a function without parameters and results"
+                )));
+            }
+        }
+        Ok(Module { module, linker: imports::linker(&engine).map_err(malformed)?, names: Arc::new(names) })
+    }
+
+    /// Creates an instance. It takes up to milliseconds.
+    ///
+    /// # Errors
+    /// `invalid` if an import is unknown or has another type, the memory is too large, or `_initialize` fails; `overloaded` if
+    /// the budget is used up.
+    pub fn instantiate(&self, budget: &MemoryBudget) -> Result<Box<Instance>> {
+        let mut store = Store::new(self.module.engine(), Host::new(Limiter::new(budget)?));
+        store.limiter(|host| &mut host.limiter);
+        let exports = self.link(&mut store).map_err(|error| {
+            let cause = store.data_mut().take_failure();
+            cause
+                .unwrap_or_else(|| Error::invalid(error.to_string()))
+                .within("the module cannot be instantiated")
+        })?;
+        let checked = || Error::internal("an export of the module is gone");
+        let memory = exports.get_memory(&store, MEMORY).ok_or_else(checked)?;
+        Ok(Box::new(Instance {
+            process: exports.get_typed_func(&store, PROCESS).map_err(|_| checked())?,
+            current_function: exports.get_global(&store, CURRENT_FUNCTION).ok_or_else(checked)?,
+            names: self.names.clone(),
+            initial_bytes: memory.data_size(&store),
+            store,
+        }))
+    }
+
+    fn link(&self, store: &mut Store<Host>) -> std::result::Result<wasmi::Instance, wasmi::Error> {
+        store.set_fuel(INITIALIZE_FUEL)?;
+        let exports = self.linker.instantiate_and_start(&mut *store, &self.module)?;
+        store.data_mut().memory = exports.get_memory(&*store, MEMORY);
+        if let Some(initialize) = exports.get_func(&*store, INITIALIZE) {
+            initialize.call(store, &[], &mut [])?;
+        }
+        Ok(exports)
+    }
+}
+
+fn engine() -> Engine {
+    let mut config = Config::default();
+    config.consume_fuel(true).compilation_mode(CompilationMode::Eager).wasm_multi_memory(false);
+    config.enforced_limits(EnforcedLimits::strict()).set_max_stack_height(MAX_STACK_BYTES);
+    // A branch that carries many values compiles to a copy of each, so a small module could take gigabytes.
+    config.wasm_multi_value(false);
+    // wasmi cannot resume a tail call of an import.
+    config.wasm_tail_call(false);
+    Engine::new(&config)
+}
+
+fn malformed(error: impl Display) -> Error {
+    Error::invalid(format!("the module is not valid: {error}"))
+        .hint("if the file is complete, build it for WebAssembly 2.0 without SIMD and multi-value")
+}
+
+/// Checks the origin of the imports, that the exports are there, and the limits that wasmi has no setting for.
+fn check_interface(bytes: &[u8]) -> Result<()> {
+    let mut missing = vec![(PROCESS, ExternalKind::Func), (MEMORY, ExternalKind::Memory)];
+    for payload in Parser::new(0).parse_all(bytes) {
+        match payload.map_err(malformed)? {
+            Payload::ImportSection(imports) => {
+                let mut imports = imports.into_iter().flatten();
+                if let Some(import) =
+                    imports.find(|it| it.module != IMPORT_MODULE || !matches!(it.ty, TypeRef::Func(_)))
+                {
+                    let (name, module) = (shown_name(import.name), shown_name(import.module));
+                    return Err(Error::invalid(format!(
+                        "the module imports `{name}` from `{module}`, but a processor has only the functions of `{IMPORT_MODULE}`"
+                    ))
+                    .hint(BUILD));
+                }
+            }
+            Payload::ExportSection(exports) => {
+                exports
+                    .into_iter()
+                    .flatten()
+                    .for_each(|it| missing.retain(|wanted| *wanted != (it.name, it.kind)));
+            }
+            Payload::ElementSection(elements) if elements.range().len() > MAX_ELEMENT_BYTES => {
+                return Err(Error::invalid(format!(
+                    "the module's element section has more than {MAX_ELEMENT_BYTES} bytes"
+                )));
+            }
+            Payload::StartSection { .. } => {
+                return Err(Error::invalid("the module has a start function")
+                    .hint(format!("export it as `{INITIALIZE}`")));
+            }
+            _ => {}
+        }
+    }
+    missing.first().map_or(Ok(()), |(name, _)| {
+        Err(Error::invalid(format!("the module does not export `{name}`")).hint(BUILD))
+    })
+}
+
+/// A module with its memory, between calls.
+pub struct Instance {
+    pub(super) store: Store<Host>,
+    pub(super) process: TypedFunc<(), ()>,
+    current_function: Global,
+    names: Arc<FunctionNames>,
+    initial_bytes: usize,
+}
+
+impl Instance {
+    /// The function that runs, or has run last.
+    pub(super) fn location(&self) -> String {
+        self.names.describe(self.current_function.get(&self.store).i32().unwrap_or_default().cast_unsigned())
+    }
+
+    pub(super) fn has_grown(&self) -> bool {
+        let bytes = self.store.data().memory.map_or(0, |memory| memory.data_size(&self.store));
+        bytes > self.initial_bytes + MAX_REUSED_GROWTH_BYTES
+    }
+}

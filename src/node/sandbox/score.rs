@@ -1,0 +1,96 @@
+//! A processor's request for a score.
+
+use std::collections::BTreeMap;
+
+use rmpv::ValueRef;
+
+use super::msgpack;
+use embergrid_base::{
+    row::{Builder, Column, Kind, Observed, Scalar, Schema},
+    types::{Error, Result, SchemaId},
+};
+use embergrid_core::{
+    binding::{Compiled, OutputPlan},
+    catalog::{Location, ModelVersion, Quantity},
+};
+
+/// One output of a model for one row of features.
+#[derive(Debug)]
+pub struct ScoreRequest {
+    /// `name@alias`, `name@1`, or `name` for the highest version.
+    pub model: String,
+    /// As a binding names it, such as `probabilities.fraud`.
+    output: String,
+    /// A MessagePack map from names to values.
+    features: Vec<u8>,
+}
+
+impl ScoreRequest {
+    pub(super) fn read(bytes: &[u8]) -> Result<Self> {
+        let request = msgpack::decode(bytes)?;
+        let Some([model, output, features]) = request.as_array().map(Vec::as_slice) else {
+            return Err(Error::invalid(
+                "`get_score` takes an array of the model, the output and the features",
+            ));
+        };
+        Ok(ScoreRequest {
+            model: msgpack::text(model)?.to_owned(),
+            output: msgpack::text(output)?.to_owned(),
+            features: msgpack::encode(features),
+        })
+    }
+
+    /// The bytes of its features.
+    pub fn size(&self) -> usize {
+        self.features.len()
+    }
+
+    /// The plan for its output, a schema for its features, and their packed row. Members that are not features are ignored.
+    ///
+    /// # Errors
+    /// `invalid` if a feature is missing or has a wrong type, or the model has no such output.
+    pub fn prepare(&self, model: &ModelVersion) -> Result<(Compiled, Schema, Vec<u8>)> {
+        let features = msgpack::decode(&self.features)?;
+        let values: BTreeMap<_, _> = msgpack::members(&features)?.into_iter().collect();
+        let mut columns = BTreeMap::new();
+        for input in &model.inputs {
+            for (at, name) in input.features.iter().enumerate() {
+                let missing = || {
+                    Error::invalid(format!("the feature `{name}` is not given"))
+                        .hint("pass null for a missing value")
+                };
+                let kind = observe(values.get(name.as_str()).ok_or_else(missing)?)
+                    .feature_kind(input.feature_kind(at))?;
+                columns.insert(name, Column::new(name, kind).nullable());
+            }
+        }
+        let schema = Schema::new(SchemaId(0), columns.into_values().collect())?;
+        let mut row = Builder::new(&schema);
+        for (name, value) in values {
+            schema.column(name).map_or(Ok(()), |at| msgpack::set_column(&mut row, at, value))?;
+        }
+        let (row, mut plan) = (row.finish()?, Compiled::unbound(&schema, model)?);
+        let Location { output, element, is_complement } =
+            Quantity::select(&self.output, model)?.locate(model)?;
+        plan.outputs = vec![OutputPlan {
+            column: 0,
+            kind: model.outputs[output].kind.column_kind(),
+            output,
+            element,
+            is_complement,
+        }];
+        Ok((plan, schema, row))
+    }
+}
+
+fn observe(value: &ValueRef<'_>) -> Observed {
+    let mut observed = Observed::default();
+    match (value, msgpack::to_scalar(value)) {
+        (ValueRef::Array(elements), _) => observed.add(Kind::Vector(elements.len() as u32)),
+        (_, Some(Scalar::I64(integer))) => observed.add_integer(integer),
+        (_, scalar) => {
+            scalar.and_then(|scalar| scalar.kind()).into_iter().for_each(|kind| observed.add(kind))
+        }
+    }
+    observed
+}

@@ -1,0 +1,58 @@
+//! The grants of entry processors, and the isolation of their users.
+
+use embergrid_client::{Class, Invocation};
+use embergrid_control::FirstAdministrator;
+use serde_json::{Value, json};
+
+use super::{admin, connect};
+use crate::{
+    http::request_with,
+    jobs_failover::over,
+    nodes::{self, Cluster},
+    processors::{COUNTS_CALLS, by_hand, deploy, invoke, withdrawals},
+};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_processor_runs_with_the_grants_of_its_caller_on_any_node() {
+    let mut options = nodes::options();
+    options.administrator = FirstAdministrator::Given(admin());
+    let cluster = Cluster::found_with(2, options).await;
+    let address = &cluster.nodes[0].address;
+    let client = connect(address, &admin()).await.unwrap();
+    deploy(&client, "balance-check").await;
+    client.deploy(withdrawals()).await.unwrap();
+    client.deploy_processor("calls", by_hand(COUNTS_CALLS), None).await.unwrap();
+    client.map("accounts").await.unwrap().set("ann", &json!({ "cents": 10_000 })).await.unwrap();
+    let fee = Invocation::new("balance-check", &json!({ "cents": 5 })).unwrap();
+    for (user, grants, status, job_state) in [
+        ("writer", "write:* admin:* predict:*", 403, None),
+        ("teller", "read:* write:* predict:withdrawals", 200, None),
+        ("clerk", "read:* write:* admin:* predict:other", 403, Some("paused")),
+        ("manager", "read:* write:* admin:* predict:*", 200, Some("done")),
+    ] {
+        let token = client.add_user(user, grants.split(' ')).await.unwrap();
+        let (header, body) = (
+            format!("authorization: Bearer {}\r\n", token.reveal()),
+            r#"{"processor": "balance-check", "argument": {"cents": 5}}"#,
+        );
+        for node in &cluster.nodes {
+            let (found, reply) =
+                request_with(&node.address, "POST", "/v1/maps/accounts/rows/ann/invoke", &header, body).await;
+            assert_eq!(found, status, "{user}: {reply}");
+        }
+        let map = connect(address, &token).await.unwrap().map("accounts").await.unwrap();
+        let calls = invoke(&map, "ann", "calls", Value::Null).await.map_err(|error| error.class);
+        assert_eq!(
+            calls,
+            if user == "writer" { Err(Class::Denied) } else { Ok(json!(1)) },
+            "{user} has an instance of its own"
+        );
+        match (map.invoke_where(None, &fee).await, job_state) {
+            (Ok(job), Some(state)) => {
+                assert_eq!(over(&client, job.job).await.state, state);
+                assert_eq!(client.cancel_job(job.job).await.is_ok(), state == "paused");
+            }
+            (refused, _) => assert_eq!((refused.unwrap_err().class, job_state), (Class::Denied, None)),
+        }
+    }
+}

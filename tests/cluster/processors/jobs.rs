@@ -1,0 +1,133 @@
+//! Jobs that update each row exactly once.
+
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use embergrid_base::types::{MapId, PartitionId};
+use embergrid_client::wire::v1::JobDescription;
+use embergrid_node::runtime::Grid;
+
+use super::*;
+use crate::{jobs_failover::over, node};
+
+fn counts(job: &JobDescription) -> (&str, u64, u64) {
+    (&job.state, job.done, job.refused)
+}
+
+/// The map `counters`, in which `n` equals the key.
+async fn counters(client: &Client, rows: i64) -> Map {
+    deploy(client, "counter").await;
+    let map = client.map("counters").await.unwrap();
+    for keys in Vec::from_iter(0..rows).chunks(2_000) {
+        assert!(
+            map.put_all(keys.iter().map(|key| (*key, json!({ "n": key }))))
+                .await
+                .unwrap()
+                .iter()
+                .all(Result::is_ok)
+        );
+    }
+    map
+}
+
+/// What has been added to each row, by key.
+async fn added(map: &Map) -> Vec<i64> {
+    let rows = map.query("", None).await.unwrap().all().await.unwrap();
+    let mut added = vec![0; rows.len()];
+    for (key, row) in rows {
+        let key: usize = key.to_string().parse().unwrap();
+        added[key] = row.columns().unwrap().i64(0).unwrap() - key as i64;
+    }
+    added
+}
+
+/// One job adds 1 by SQL and another 1,000 by a processor. A client adds a million at a time.
+async fn add_beside_clients_and_through_a_failover(rows: i64) {
+    let mut cluster = Cluster::found(3).await;
+    cluster.wait_until_healthy().await;
+    let client = patient_client(&cluster).await;
+    let (map, is_over) = (counters(&client, rows).await, AtomicBool::new(false));
+    let mut expected = vec![1_001; rows as usize];
+    let writing = async {
+        while !is_over.load(Relaxed) {
+            let keys = [(); 20].map(|()| fastrand::i64(0..rows));
+            assert!(
+                map.execute_on_keys(keys, "SET n = n + 1000000").await.unwrap().iter().all(Result::is_ok)
+            );
+            keys.into_iter().for_each(|key| expected[key as usize] += 1_000_000);
+        }
+    };
+    let running = async {
+        let jobs = [
+            map.invoke_where(None, &Invocation::new("counter", &1_000).unwrap()).await.unwrap().job,
+            map.execute_where(Some("n >= 0"), "SET n = n + 1").await.unwrap().job,
+        ];
+        let has_begun = |grid: &Grid| {
+            let has_position = |at| {
+                matches!(
+                    grid.read(PartitionId(at), MapId::JOB_POSITIONS, &i64::from(jobs[0]).into()),
+                    Ok(Some(_))
+                )
+            };
+            (0..grid.partition_count()).any(has_position)
+                || grid.catalog().jobs().any(|job| job.state.is_over())
+        };
+        cluster.wait_until("every node has updated rows", has_begun).await;
+        cluster.kill(2);
+        for job in jobs {
+            assert_eq!(counts(&over(&client, job).await), ("done", rows as u64, 0));
+        }
+        is_over.store(true, Relaxed);
+    };
+    tokio::join!(writing, running);
+    assert!(added(&map).await == expected);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn jobs_add_once_beside_clients_and_through_a_failover() {
+    // `.ci/run --long` runs it with optimisation.
+    add_beside_clients_and_through_a_failover(if cfg!(debug_assertions) { 3_000 } else { 100_000 }).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_job_changes_only_matching_rows_and_counts_those_that_it_cannot() {
+    let node = node::start().await;
+    let client = node.client().await;
+    let map = counters(&client, 6).await;
+    assert_fails(map.execute_where(None, "SET m = 1").await, "`m`");
+    assert_fails(map.execute_where(Some("m = 1"), "SET n = 1").await, "`m`");
+    assert_fails(
+        map.invoke_where(None, &Invocation::new("nobody", &1).unwrap()).await,
+        "there is no processor",
+    );
+    assert_eq!(client.jobs().await.unwrap(), []);
+
+    let job = map.invoke_where(None, &Invocation::new("counter", "one").unwrap()).await.unwrap();
+    assert_eq!(counts(&over(&client, job.job).await), ("failed", 0, 6));
+    let job = map.execute_where(Some("n >= 2"), "SET n = CASE WHEN n <> 4 THEN n + 10 END").await.unwrap();
+    let job = over(&client, job.job).await;
+    assert_eq!(counts(&job), ("done", 3, 1));
+    assert!(job.refusal().starts_with("row 4: SET n"), "{job:?}");
+    assert_eq!(added(&map).await, [0, 0, 10, 10, 0, 10]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_job_pauses_while_its_model_is_missing_and_keeps_its_version() {
+    let node = node::start().await;
+    let client = node.client().await;
+    deploy(&client, "balance-check").await;
+    let map = client.map("accounts").await.unwrap();
+    map.put_all((0..100).map(|key| (key.to_string(), json!({ "cents": 10_000 })))).await.unwrap();
+    let fee = Invocation::new("balance-check", &json!({ "cents": 5 })).unwrap();
+    let job = over(&client, map.invoke_where(None, &fee).await.unwrap().job).await;
+    assert!(job.state == "paused" && job.reason().contains("there is no model `withdrawals`"), "{job:?}");
+    let same = Invocation::from_json("balance-check@1", r#"{ "cents": 5 }"#.into()).unwrap();
+    assert_fails(map.invoke_where(None, &same).await, "makes this update of `accounts` already");
+    assert_fails(client.remove_processor("balance-check", None).await, "job 1 runs balance-check@1");
+
+    client.deploy_processor("balance-check", by_hand(COUNTS_CALLS), None).await.unwrap();
+    client.deploy(withdrawals()).await.unwrap();
+    client.resume_job(job.job).await.unwrap();
+    let job = over(&client, job.job).await;
+    assert_eq!((counts(&job), &job.reason), (("done", 100, 0), &None));
+    assert_eq!(map.query("cents = 9995", None).await.unwrap().all().await.unwrap().len(), 100);
+}
