@@ -47,6 +47,7 @@ mod row_text;
 mod rows;
 mod running;
 mod shell;
+mod sql;
 mod subscribe;
 mod table;
 mod token;
@@ -112,6 +113,7 @@ enum Command {
     Get(get::Get),
     Delete(delete::Delete),
     Map(map::Map),
+    Sql(sql::Sql),
     Model(model::Model),
     Binding(binding::Binding),
     Processor(processor::Processor),
@@ -155,6 +157,7 @@ impl Command {
             Command::Get(command) => context.block_on(command.run(context)),
             Command::Delete(command) => context.block_on(command.run(context)),
             Command::Map(command) => context.block_on(command.run(context)),
+            Command::Sql(command) => context.block_on(command.run(context)),
             Command::Binding(command) => context.block_on(command.run(context)),
             Command::Connector(command) => context.block_on(command.run(context)),
             Command::Job(command) => context.block_on(command.run(context)),

@@ -3,7 +3,10 @@
 //! The first [`SAMPLE_ROWS`] rows are held back to size the columns; later rows are printed as they arrive. Only text, bytes
 //! and vectors are truncated. A later cell that is wider than its column shifts the rest of its line.
 
-use std::iter;
+use std::{
+    io::{self, Write},
+    iter,
+};
 
 use console::{Alignment, measure_text_width, pad_str, truncate_str};
 
@@ -102,6 +105,11 @@ impl RowTable {
         }
         layout
     }
+}
+
+/// Writes lines of a table to stdout.
+pub(super) fn print(lines: &[String]) -> io::Result<()> {
+    lines.iter().try_for_each(|line| writeln!(io::stdout(), "{line}"))
 }
 
 fn line(cells: &[Cell], layout: &[(usize, Alignment)]) -> String {

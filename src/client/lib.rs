@@ -11,6 +11,7 @@
 //! | write rows and get their scores | [`Map::put`], [`Put::score`], [`Map::put_all`], [`RetryingWriter::new`] |
 //! | load history | [`Map::load`], [`Client::start_backfill`] |
 //! | read | [`Map::get`], [`Map::query`], [`Map::get_features`] |
+//! | aggregate, sort and project | [`Client::sql`] |
 //! | change some columns | [`Map::update_all`], [`Map::execute_on_key`] |
 //! | follow changes | [`Map::subscribe`] |
 //! | score without storing | [`Map::predict`], [`Client::predict`] |
@@ -65,6 +66,7 @@ mod resources;
 mod rolling;
 mod row;
 mod score;
+mod sql;
 mod subscription;
 mod tls;
 mod unary;
@@ -83,7 +85,8 @@ pub use description::Description;
 pub use embergrid_base::{
     report, resource,
     row::{
-        Expiry, Kind, LoadMode, LoadOptions, LoadPlan, PastEvents, Patch, Patcher, RowRef, Scalar, Schema,
+        Column, Expiry, Kind, LoadMode, LoadOptions, LoadPlan, PastEvents, Patch, Patcher, RowRef, Scalar,
+        Schema,
     },
     types::{AccessToken, Backoff, Class, Error, Key, KeyKind, Result, RowVersion, TimeUnit, Timestamp},
 };
@@ -96,6 +99,7 @@ pub use read::Rows;
 pub use remove_where::Removal;
 pub use row::{Lineage, Row};
 pub use score::{Binding, Cause, Score, Unscored};
+pub use sql::{SqlBatch, SqlRows};
 pub use subscription::{Event, EventKind, Subscribe, Subscription};
 pub use tls::Tls;
 pub use update::{UpdateAnswer, Updated, Updater};

@@ -50,6 +50,11 @@ impl RowFilter {
         self.map
     }
 
+    /// The condition; none if it selects every row.
+    pub fn predicate(&self) -> Option<&Predicate> {
+        self.predicate.as_deref()
+    }
+
     /// Compiles the condition again if the map has a later schema, which reads the rows of all earlier ones.
     pub fn upgrade(&mut self, map: &Map) -> Result<()> {
         let id = |schema: Option<&Arc<Schema>>| schema.map(|schema| schema.id());

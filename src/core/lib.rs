@@ -13,6 +13,7 @@ pub mod feed;
 pub mod filter;
 pub mod ingest;
 pub mod partition;
+pub mod query;
 pub mod rolling;
 pub mod storage;
 pub mod store;

@@ -101,6 +101,7 @@ fn limits() -> Vec<(&'static str, usize)> {
     vec![
         ("bytes of a key", MAX_KEY_BYTES),
         ("bytes of a row or value", MAX_ROW_BYTES),
+        ("bytes of a row of the result of a `SELECT`", embergrid_core::query::MAX_RESULT_ROW_BYTES),
         ("columns of a map, scores included", MAX_COLUMNS),
         ("steps that expressions may take on one row, of about a nanosecond each", MAX_ROW_STEPS as usize),
         (

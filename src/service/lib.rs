@@ -8,7 +8,7 @@
 //! |---|---|
 //! | one row | [`Service::get`], [`Service::put`], [`Service::remove`], [`Service::execute`] |
 //! | many rows | [`Bulk`], [`Service::open_session`] |
-//! | scans and changes | [`Service::query`], [`Service::count`], [`Service::subscribe`] |
+//! | scans and changes | [`Service::sql`], [`Service::query`], [`Service::count`], [`Service::subscribe`] |
 //! | models | [`Service::predict`], [`Service::infer`], [`Service::explain`], [`Service::deploy`] |
 //! | resources | [`Service::apply`], [`Service::get_resource`], [`Service::list_resources`], [`Service::delete_resource`] |
 //! | models in production | [`Service::control_rollout`], [`Service::binding_history`] |
@@ -67,7 +67,7 @@ pub use self::{
     access::{Caller, model_of},
     limits::Limits,
     pipeline::{ANSWER_BYTES, Bulk, Done},
-    query::{Query, RowForm, complete_key},
+    query::{Query, RowForm, SqlResult, complete_key},
     service::{Service, no_row},
     session::{Frames, Session},
     start::{Background, Options},

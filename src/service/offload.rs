@@ -1,4 +1,4 @@
-//! Moves the decoding and encoding of long messages off the threads that serve connections.
+//! Moves long work, such as the decoding of a long message, off the threads that serve connections.
 
 use std::{any::Any, sync::LazyLock, thread::available_parallelism};
 
@@ -8,7 +8,7 @@ use crate::stream::fault;
 use embergrid_base::types::Result;
 
 /// A message up to this length is not worth a thread switch.
-const INLINE_BYTES: usize = 32 << 10;
+pub(crate) const INLINE_BYTES: usize = 32 << 10;
 
 /// Allows one long message per core at a time, which bounds the threads and the memory used for decoding.
 static PERMITS: LazyLock<Semaphore> =
@@ -22,6 +22,13 @@ pub async fn offload<T: Send + 'static>(
     if bytes <= INLINE_BYTES {
         return work();
     }
+    always_offload(work).await
+}
+
+/// Runs `work` on a blocking thread.
+pub(crate) async fn always_offload<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
     let result = run_blocking(Box::new(move || -> AnyResult { Box::new(work()) })).await?;
     *result.downcast::<Result<T>>().expect("the result is that of `work`")
 }

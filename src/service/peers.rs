@@ -10,10 +10,10 @@ use embergrid_node::runtime::Grid;
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Answers the calls of other nodes from now on.
-pub(super) fn serve(grid: &Grid, limits: Limits) {
+pub(super) fn serve(grid: &Grid, limits: Limits, scans: &query::Scans) {
     let Some(net) = grid.net() else { return };
     pipeline::serve(grid, net);
-    query::serve(grid, net);
+    query::serve(grid, net, scans);
     size::serve(grid, net);
     comparison::serve(grid, net);
     forget::serve(grid, net);

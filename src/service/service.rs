@@ -7,7 +7,7 @@ use super::{
     access::{Access, Caller},
     connectors::ConnectorHost,
     pipeline::{read_row, write_row},
-    query::{Lookups, OpenQueries},
+    query::{Lookups, Scans},
 };
 use embergrid_base::types::{Error, Key, Result, Timestamp};
 use embergrid_client::wire::v1::{self, op::Verb};
@@ -23,7 +23,7 @@ pub struct Service {
     pub(super) grid: Grid,
     pub(super) limits: Limits,
     pub(super) access: Access,
-    pub(super) queries: OpenQueries,
+    pub(super) scans: Scans,
     pub(super) lookups: Lookups,
     /// Held by the backtest that this node coordinates, which bounds the memory of samples.
     pub(super) backtest_turn: Arc<tokio::sync::Mutex<()>>,

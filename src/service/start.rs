@@ -11,7 +11,7 @@ use crate::{
     audit::Audit,
     connectors::{self, ConnectorHost},
     guards, peers,
-    query::{Lookups, OpenQueries},
+    query::{Lookups, Scans},
 };
 use embergrid_base::types::{Error, Result};
 use embergrid_node::runtime::Grid;
@@ -55,15 +55,15 @@ impl Service {
         tasks.spawn(grid.clone().serve_token_requests(note));
         tasks.spawn(guards::run(grid.clone(), audit.clone()));
         let access = Access::start(&grid, audit.clone(), shutdown.clone(), &mut tasks);
-        peers::serve(&grid, limits);
+        let scans = Scans::default();
+        peers::serve(&grid, limits, &scans);
         connectors::serve(&grid, host.as_ref());
-        let (queries, lookups) = (OpenQueries::default(), Lookups::default());
         let service = Service {
             grid,
             limits,
             access,
-            queries,
-            lookups,
+            scans,
+            lookups: Lookups::default(),
             backtest_turn: Arc::default(),
             has_operators_certificate,
             connectors: host,

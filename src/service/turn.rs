@@ -63,6 +63,14 @@ impl Turns {
         }
     }
 
+    /// Ends the turn, so that other scans work while this one waits for `event`. Then begins the next.
+    pub(super) async fn wait_for<T>(&mut self, event: impl Future<Output = T>) -> T {
+        self.permit = None;
+        let outcome = event.await;
+        self.next().await;
+        outcome
+    }
+
     async fn next(&mut self) {
         self.permit = None;
         // The semaphore is never closed.

@@ -23,6 +23,7 @@ mod reasons;
 mod removal;
 mod resources;
 mod row_json;
+mod sql;
 mod storage;
 mod texts;
 mod tour;

@@ -470,6 +470,10 @@ async fn a_partition_that_nobody_has_is_an_error_at_every_node() {
         };
         assert_eq!(outcome.unwrap_err().code(), Code::Unavailable);
     };
+    let sum = async {
+        let body = json!({"statement": "SELECT sum(amount) FROM payments"}).to_string();
+        assert_eq!(json_of(address, "POST", "/v1/sql", &body).await.0, 503);
+    };
     // The node retries each request for seconds, so they run concurrently.
-    tokio::join!(soon(get), soon(size), soon(query));
+    tokio::join!(soon(get), soon(size), soon(query), soon(sum));
 }

@@ -39,6 +39,7 @@ mod rolling;
 mod rows;
 mod scoring;
 mod sessions;
+mod sql;
 mod stale;
 mod subscription;
 mod time;

@@ -100,6 +100,9 @@ pub struct KeySpec {
     /// A column that is part of the key: rows with the same value there share a partition.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub affinity: Option<String>,
+    /// Whether rows are indexed by `affinity`, so that a query finds those of one value without a scan. By default they are not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub index: bool,
 }
 
 /// A column that clients write.
@@ -196,6 +199,7 @@ impl MapSpec {
                 name,
                 kind,
                 affinity,
+                index: file.has_affinity_index,
             }),
         }
     }
@@ -204,6 +208,7 @@ impl MapSpec {
     pub fn check(&self, name: &str) -> Checked<MapFile> {
         if let Some(key) = &self.key {
             check_letters("key", &key.name)?;
+            check_index(key).map_err(SpecError::at("key.index"))?;
         }
         let mut schema = self.schema()?;
         if schema.is_some() && self.when_full == WhenFull::Evict {
@@ -227,6 +232,7 @@ impl MapSpec {
             map: name.to_owned(),
             key_name: self.key.as_ref().map(|key| key.name.clone()),
             key_kind: self.key.as_ref().map(|key| key.kind),
+            has_affinity_index: self.key.as_ref().is_some_and(|key| key.index),
             schema,
             when_full: self.when_full,
             rolling,
@@ -299,6 +305,14 @@ impl MapSpec {
             .hint("leave that column out, declare it as a nullable timestamp, or rename the label")),
         }
     }
+}
+
+fn check_index(key: &KeySpec) -> Result<()> {
+    if key.index && key.affinity.is_none() {
+        return Err(Error::invalid("the key has no affinity to index")
+            .hint("name a column with `affinity`, or leave out `index`"));
+    }
+    Ok(())
 }
 
 fn check_next_column(column: &Column, key: &str, earlier: &[Column]) -> Result<()> {

@@ -16,7 +16,14 @@ use crate::types::Error;
 /// Reads a row into a struct or a map: fields by name, null as `None`, timestamps as [`Timestamp`](crate::types::Timestamp)
 /// or, for text, RFC 3339. Columns without a field are passed over.
 pub fn from_row<T: DeserializeOwned>(row: RowRef<'_>) -> Result<T, Error> {
-    T::deserialize(Columns { row, next: 0 }).map_err(|refusal| refusal.0)
+    from_values(row.schema().columns().iter().map(|column| column.name.as_str()).zip(row.values()))
+}
+
+/// Like [`from_row`], for values with the names of their columns.
+pub fn from_values<'a, T: DeserializeOwned>(
+    values: impl Iterator<Item = (&'a str, Scalar<'a>)>,
+) -> Result<T, Error> {
+    T::deserialize(Columns { rest: values, current: ("", Scalar::Null) }).map_err(|refusal| refusal.0)
 }
 
 /// Wraps [`Error`] to implement serde's error trait.
@@ -38,13 +45,13 @@ impl de::Error for Refusal {
 }
 
 /// The row as a map from name to value.
-struct Columns<'a> {
-    row: RowRef<'a>,
-    /// The column whose name comes next; its value comes after.
-    next: usize,
+struct Columns<'a, I> {
+    rest: I,
+    /// The column whose name was read last.
+    current: (&'a str, Scalar<'a>),
 }
 
-impl<'de> Deserializer<'de> for Columns<'de> {
+impl<'de, I: Iterator<Item = (&'de str, Scalar<'de>)>> Deserializer<'de> for Columns<'de, I> {
     type Error = Refusal;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refusal> {
@@ -69,23 +76,19 @@ impl<'de> Deserializer<'de> for Columns<'de> {
     }
 }
 
-impl<'de> MapAccess<'de> for Columns<'de> {
+impl<'de, I: Iterator<Item = (&'de str, Scalar<'de>)>> MapAccess<'de> for Columns<'de, I> {
     type Error = Refusal;
 
     fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, Refusal> {
-        match self.row.schema().columns().get(self.next) {
-            Some(column) => seed.deserialize(StrDeserializer::new(&column.name)).map(Some),
-            None => Ok(None),
-        }
+        let Some(next) = self.rest.next() else { return Ok(None) };
+        self.current = next;
+        seed.deserialize(StrDeserializer::new(next.0)).map(Some)
     }
 
     fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Refusal> {
-        let at = self.next;
-        self.next += 1;
-        seed.deserialize(Cell(self.row.value(at))).map_err(|Refusal(error)| {
-            let name = self.row.schema().columns().get(at).map_or("", |column| column.name.as_str());
-            Refusal(error.within(format_args!("the column `{name}`")))
-        })
+        let (name, value) = self.current;
+        seed.deserialize(Cell(value))
+            .map_err(|Refusal(error)| Refusal(error.within(format_args!("the column `{name}`"))))
     }
 }
 

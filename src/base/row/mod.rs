@@ -38,13 +38,14 @@ mod scores;
 mod ser;
 mod shallow;
 pub mod text;
+pub mod tuple;
 
 pub use admission::{Writer, check, check_history};
 pub use affinity::{check_entity, require_affinity, with_affinity};
 pub use builder::Builder;
 pub use bulk::{EmptyKeys, require_inputs};
 pub use column::Column;
-pub use de::from_row;
+pub use de::{from_row, from_values};
 pub use event_order::{EventOrder, SortKey, event_order};
 pub use expiry::Expiry;
 pub use inference::Observed;

@@ -15,6 +15,9 @@ pub struct MapFile {
     pub key_name: Option<String>,
     /// The type of the keys; `None` for a plain map that accepts any.
     pub key_kind: Option<KeyKind>,
+    /// Whether its rows are indexed by their affinity.
+    #[serde(default)]
+    pub has_affinity_index: bool,
     /// A feature map's columns, under schema id 0 until the catalog gives one; `None` for a plain map.
     pub schema: Option<Schema>,
     /// The policy for writes at the memory limit.
@@ -49,6 +52,7 @@ impl MapFile {
             map: map.into(),
             key_name: None,
             key_kind: None,
+            has_affinity_index: false,
             schema: None,
             when_full: WhenFull::default(),
             rolling: None,

@@ -182,6 +182,11 @@ fn split(packed: &[u8]) -> Option<Sections<'_>> {
     Some(Sections { kind: tag & !WITH_AFFINITY, affinity: Some(affinity), payload })
 }
 
+/// [`Key::affinity`] of a packed key.
+pub fn affinity_of(packed: &[u8]) -> Option<&[u8]> {
+    split(packed)?.affinity
+}
+
 /// [`Key::placement_hash`] of a packed key that has not been validated. It is defined for any bytes.
 pub fn placement_hash(packed: &[u8]) -> u64 {
     match split(packed) {

@@ -30,7 +30,7 @@ pub use id::{
     JobsVersion, JoinId, MapId, NodeId, PartitionId, PlacementVersion, Position, RequestId, RowVersion,
     SchemaId, Seq, SessionId, SplitId, SupervisorTerm,
 };
-pub use key::{Key, KeyError, KeyKind, KeyRef, MAX_KEY_BYTES, placement_hash};
+pub use key::{Key, KeyError, KeyKind, KeyRef, MAX_KEY_BYTES, affinity_of, placement_hash};
 pub use label::{canonical_label, class_number, is_same_class, label_words};
 pub use name::{MAX_NAME_CHARS, check_name};
 pub use offset::Offset;

@@ -76,7 +76,8 @@ impl Sketch<'_> {
         let key = map.and_then(|map| map.key_name.as_deref()).unwrap_or(table.key.name());
         let schema = map.and_then(|map| map.schema.as_ref());
         let affinity = schema.and_then(|schema| schema.columns().get(schema.affinity()?));
-        let affinity = affinity.map(|column| format!(", affinity = {}", literal(&column.name)));
+        let index = if map.is_some_and(|map| map.has_affinity_index) { ", index = true" } else { "" };
+        let affinity = affinity.map(|column| format!(", affinity = {}{index}", literal(&column.name)));
         format!("key = {{ name = {}, type = \"{kind}\"{} }}\n", literal(key), affinity.unwrap_or_default())
     }
 

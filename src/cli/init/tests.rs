@@ -341,7 +341,7 @@ fn bundled_models_bind_without_an_edit() {
 fn a_wider_schema_keeps_labels_computed_columns_and_context() {
     let before = r#"format = 1
 map = "things"
-key = { name = "id", type = "i64", affinity = "card" }
+key = { name = "id", type = "i64", affinity = "card", index = true }
 columns = [
   { name = "card", type = "str" },
   { name = "shop", type = "str" },

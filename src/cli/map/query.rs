@@ -1,6 +1,6 @@
 //! `embergrid map query`
 
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, IsTerminal};
 
 use clap::Args;
 use rustix::termios::tcgetwinsize;
@@ -9,7 +9,7 @@ use crate::{
     context::Context,
     failure::Result,
     output::Output,
-    row_table::{Cell, RowTable},
+    row_table::{Cell, RowTable, print},
 };
 use embergrid_base::{
     row::{RowRef, Scalar, Schema},
@@ -165,10 +165,6 @@ async fn push_rows(mut rows: Rows, fields: &[Field], table: &mut RowTable) -> Re
         print(&table.push(cells(fields, &key, &row)?))?;
     }
     Ok(())
-}
-
-fn print(lines: &[String]) -> io::Result<()> {
-    lines.iter().try_for_each(|line| writeln!(io::stdout(), "{line}"))
 }
 
 fn cells(fields: &[Field], key: &Key, row: &Row) -> Result<Vec<Cell>> {

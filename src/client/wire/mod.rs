@@ -41,4 +41,4 @@ pub use limits::{MAX_FRAME_BYTES, MAX_OUTSTANDING};
 pub use op::OpRef;
 pub use raw::RawCodec;
 pub use schema::present_schema;
-pub(crate) use schema::{key_kind, schema_chain};
+pub(crate) use schema::{column, key_kind, schema_chain};

@@ -104,7 +104,7 @@ pub(crate) fn schema_chain(schema: &Schema) -> Vec<v1::Schema> {
     ids.into_iter().map(|id| v1::Schema { id: id.0, columns: columns(id) }).collect()
 }
 
-fn column(wire: &v1::Column) -> Result<Column> {
+pub(crate) fn column(wire: &v1::Column) -> Result<Column> {
     let kind = wire.kind().column(wire.elements).ok_or_else(|| {
         Error::internal(format!("the column `{}` has a kind that this client does not know", wire.name))
             .hint("update the client")

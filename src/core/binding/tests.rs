@@ -34,6 +34,7 @@ fn map() -> Map {
         key_name: Some("id".into()),
         key_kind: None,
         kind: MapKind::Feature { schemas: vec![schema.into()] },
+        has_affinity_index: false,
         when_full: WhenFull::Refuse,
         rolling: None,
         enrichment: Default::default(),

@@ -26,6 +26,9 @@ pub struct Map {
     pub key_name: Option<String>,
     /// The type of its keys; any type if none.
     pub key_kind: Option<KeyKind>,
+    /// Whether its rows are indexed by their affinity.
+    #[serde(default)]
+    pub has_affinity_index: bool,
     /// The type of its values.
     pub kind: MapKind,
     /// The policy for writes at the memory limit.

@@ -8,7 +8,7 @@ use embergrid_base::types::{Error, Result, Timestamp};
 
 /// The Gregorian calendar repeats after 400 years, weekdays included.
 const CYCLE_YEARS: i64 = 400;
-const CYCLE_MS: i64 = 146_097 * 86_400_000;
+pub(super) const CYCLE_MS: i64 = 146_097 * 86_400_000;
 
 /// The time zone of an IANA name, as `Europe/Paris`.
 pub(super) fn zone(name: &str) -> Result<TimeZone> {

@@ -69,7 +69,7 @@ pub(super) fn eval<'v>(node: &'v Node, source: &Source<'v>) -> Result<'v> {
                 Value::Float(number) if source.nan_is_null && number.is_nan() => Value::Null,
                 value => value,
             },
-            Stored::Plain(_) => Value::Null,
+            Stored::Plain(_) | Stored::Group(_) => Value::Null,
         }),
         Node::Key { declared } => {
             if let (false, KeyRef::Bytes(key)) = (declared, source.key) {
@@ -79,9 +79,13 @@ pub(super) fn eval<'v>(node: &'v Node, source: &Source<'v>) -> Result<'v> {
             Ok(Value::key(source.key, *declared))
         }
         Node::This => Ok(match source.value {
-            Stored::Row(_) => Value::Null,
+            Stored::Row(_) | Stored::Group(_) => Value::Null,
             Stored::Plain(bytes) => Value::Bytes(bytes.into()),
         }),
+        Node::Slot(at) => match source.value {
+            Stored::Group(values) if let Some(value) = values.get(*at) => Ok((*value).into()),
+            _ => Err(Fault::Schema),
+        },
         Node::Not(_) | Node::And(_) | Node::Or(_) | Node::Compare { .. } => {
             Ok(test(node, source)?.map_or(Value::Null, Value::Bool))
         }
@@ -142,6 +146,10 @@ pub(super) fn eval<'v>(node: &'v Node, source: &Source<'v>) -> Result<'v> {
         Node::Cast { of, to, or_null } => match to.cast(eval(of, source)?, source) {
             Err(Fault::Cast(_) | Fault::Unit(_) | Fault::Overflow) if *or_null => Ok(Value::Null),
             cast => cast,
+        },
+        Node::Truncate { unit, of } => match eval(of, source)? {
+            Value::Timestamp(at) => unit.truncate(at).map(Value::Timestamp).ok_or(Fault::Overflow),
+            _ => Ok(Value::Null),
         },
         Node::Extract { field, zone, of } => Ok(match eval(of, source)? {
             Value::Timestamp(at) => field.extract(at, zone),

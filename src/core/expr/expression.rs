@@ -43,7 +43,11 @@ impl Expr {
     }
 
     pub(super) fn compile(text: Arc<str>, tree: &sqlparser::ast::Expr, scope: &Scope<'_>) -> Result<Expr> {
-        let (node, value_type) = compile::compile(tree, scope)?;
+        Ok(Expr::new(text, compile::compile(tree, scope)?, scope.schema.map(|schema| schema.id())))
+    }
+
+    /// `schema` is `None` for a plain map, and for a group.
+    pub(super) fn new(text: Arc<str>, (node, value_type): (Node, Type), schema: Option<SchemaId>) -> Expr {
         let (mut nodes, mut columns) = (0, Vec::new());
         node.walk(&mut |node| {
             nodes += 1;
@@ -53,14 +57,7 @@ impl Expr {
         });
         columns.sort_unstable();
         columns.dedup();
-        Ok(Expr {
-            text,
-            node,
-            steps: nodes * NODE_STEPS,
-            value_type,
-            schema: scope.schema.map(|schema| schema.id()),
-            columns: columns.into(),
-        })
+        Expr { text, node, steps: nodes * NODE_STEPS, value_type, schema, columns: columns.into() }
     }
 
     /// The text it was parsed from.
@@ -83,6 +80,10 @@ impl Expr {
         self.admit(source).and_then(|node| eval(node, source)).map_err(|fault| fault.explain(&self.text))
     }
 
+    pub(super) fn node(&self) -> &Node {
+        &self.node
+    }
+
     pub(super) fn value_type(&self) -> Type {
         self.value_type
     }
@@ -91,7 +92,7 @@ impl Expr {
     pub(super) fn admit(&self, source: &Source<'_>) -> std::result::Result<&Node, Fault> {
         let schema = match source.value {
             Stored::Row(row) => Some(row.schema().id()),
-            Stored::Plain(_) => None,
+            Stored::Plain(_) | Stored::Group(_) => None,
         };
         if schema != self.schema {
             return Err(Fault::Schema);

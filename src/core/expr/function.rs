@@ -13,6 +13,8 @@ use super::{
 pub(super) enum Callee {
     /// The first argument that is not null.
     Coalesce,
+    /// A timestamp, rounded down.
+    DateTrunc,
     /// The greatest or the least argument that is not null.
     Extreme { greatest: bool },
     /// The time of the query or operation.
@@ -46,6 +48,12 @@ pub(super) const TABLE: &[Entry] = &[
     ),
     entry(&["coalesce"], Callee::Coalesce, "COALESCE(x, ..)", "the first argument that is not null"),
     entry(&["cos"], Callee::Strict(Function::Cos), "COS(x)", "the cosine of an angle in radians"),
+    entry(
+        &["date_trunc"],
+        Callee::DateTrunc,
+        "DATE_TRUNC('unit', timestamp)",
+        "the start of the second, minute, hour, day, week (Monday), month, quarter or year, in UTC",
+    ),
     entry(&["exp"], Callee::Strict(Function::Exp), "EXP(x)", "e to the power of x"),
     entry(&["floor"], Callee::Strict(Function::Floor), "FLOOR(x)", "the next integer that is not greater"),
     entry(

@@ -10,7 +10,7 @@ use super::{eval::Fault, scope::Source};
 const SEARCH_STEPS: usize = 50;
 
 /// A pattern: `%` is any text, `_` any one character.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) struct Pattern {
     /// The part that the text must begin with; the whole text if there is no `%`.
     first: Part,
@@ -21,14 +21,14 @@ pub(super) struct Pattern {
 }
 
 /// A part of a pattern without `%`.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 struct Part {
     head: Piece,
     tail: Vec<Piece>,
 }
 
 /// Some `_`, and the literal after them.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 struct Piece {
     skip: usize,
     literal: String,

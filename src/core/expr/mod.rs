@@ -1,4 +1,4 @@
-//! SQL scalar expressions over packed rows: predicates, derived features and updates.
+//! SQL scalar expressions over packed rows: predicates, derived features, updates and the clauses of a `SELECT`.
 //!
 //! An expression is parsed by `sqlparser` (at most 16 KiB, nesting bounded before anything recurses), type-checked once
 //! against a schema and evaluated on packed rows; numbers are never allocated. Each operation is compiled and evaluated once, and a
@@ -17,15 +17,20 @@ mod node;
 mod parse;
 mod predicate;
 mod scope;
+mod select;
+mod statement;
 mod steps;
 #[cfg(test)]
 mod tests;
+mod truncate;
 mod update;
 mod value;
 
 pub use expression::Expr;
 pub use predicate::Predicate;
 pub use scope::{Scope, Source};
+pub use select::{Aggregate, AggregateFunction, Direction, Grouping, Select};
+pub use statement::Statement;
 pub use steps::{MAX_ROW_STEPS, StepBudget, TURN_STEPS};
 pub use update::Update;
 pub use value::Value;

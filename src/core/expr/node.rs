@@ -2,10 +2,10 @@
 
 use jiff::tz::TimeZone;
 
-use super::{calendar::Field, cast::Target, function::Function, like::Pattern, value::Value};
+use super::{calendar::Field, cast::Target, function::Function, like::Pattern, truncate::Unit, value::Value};
 
 /// One step of a type-checked expression; depth is bounded by the compiler.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) enum Node {
     Constant(Value<'static>),
     Column(usize),
@@ -13,6 +13,8 @@ pub(super) enum Node {
         declared: bool,
     },
     This,
+    /// A value of a group: its keys come first, then its aggregates.
+    Slot(usize),
     Not(Box<Node>),
     And(Vec<Node>),
     Or(Vec<Node>),
@@ -91,10 +93,14 @@ pub(super) enum Node {
         zone: TimeZone,
         of: Box<Node>,
     },
+    Truncate {
+        unit: Unit,
+        of: Box<Node>,
+    },
 }
 
 /// One of several values that an operand is compared with. The operand is evaluated only once.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) struct Comparand {
     pub(super) node: Node,
     /// The operand as it is compared here, if it is a literal that takes on the type of `node`.
@@ -120,6 +126,53 @@ pub(super) enum Operator {
     Remainder,
 }
 
+/// One traversal for shared and for mutable references.
+macro_rules! visit_operands {
+    ($node:ident, $iter:ident, $visit:ident) => {
+        match $node {
+            Node::Constant(_) | Node::Column(_) | Node::Key { .. } | Node::This | Node::Slot(_) => {}
+            Node::Not(of) | Node::Negate(of) => $visit(of),
+            Node::IsNull { of, .. } | Node::Is { of, .. } | Node::Like { of, .. } => $visit(of),
+            Node::Cast { of, .. } | Node::Extract { of, .. } | Node::Truncate { of, .. } => $visit(of),
+            Node::And(of) | Node::Or(of) | Node::Coalesce(of) => of.$iter().for_each($visit),
+            Node::Extreme { of, .. } | Node::Call { of, .. } => of.$iter().for_each($visit),
+            Node::Compare { left, right, .. }
+            | Node::Arithmetic { left, right, .. }
+            | Node::Concat { left, right } => {
+                $visit(left);
+                $visit(right);
+            }
+            Node::NullIf { of, equals } => {
+                $visit(of);
+                $visit(equals);
+            }
+            Node::In { of, list, .. } => {
+                $visit(of);
+                list.$iter().for_each(|Comparand { node, .. }| $visit(node));
+            }
+            Node::Between { of, bounds, .. } => {
+                $visit(of);
+                bounds.$iter().for_each(|Comparand { node, .. }| $visit(node));
+            }
+            Node::Case { branches, otherwise } => {
+                for (condition, result) in branches {
+                    $visit(condition);
+                    $visit(result);
+                }
+                $visit(otherwise);
+            }
+            Node::SimpleCase { of, branches, otherwise } => {
+                $visit(of);
+                for (Comparand { node, .. }, result) in branches {
+                    $visit(node);
+                    $visit(result);
+                }
+                $visit(otherwise);
+            }
+        }
+    };
+}
+
 impl Node {
     pub(super) fn boxed(self) -> Box<Node> {
         Box::new(self)
@@ -127,47 +180,12 @@ impl Node {
 
     /// Hands each operand to `visit`.
     pub(super) fn each_operand<'n>(&'n self, visit: &mut dyn FnMut(&'n Node)) {
-        match self {
-            Node::Constant(_) | Node::Column(_) | Node::Key { .. } | Node::This => {}
-            Node::Not(of) | Node::Negate(of) => visit(of),
-            Node::IsNull { of, .. } | Node::Is { of, .. } | Node::Like { of, .. } => visit(of),
-            Node::Cast { of, .. } | Node::Extract { of, .. } => visit(of),
-            Node::And(of) | Node::Or(of) | Node::Coalesce(of) => of.iter().for_each(visit),
-            Node::Extreme { of, .. } | Node::Call { of, .. } => of.iter().for_each(visit),
-            Node::Compare { left, right, .. }
-            | Node::Arithmetic { left, right, .. }
-            | Node::Concat { left, right } => {
-                visit(left);
-                visit(right);
-            }
-            Node::NullIf { of, equals } => {
-                visit(of);
-                visit(equals);
-            }
-            Node::In { of, list, .. } => {
-                visit(of);
-                list.iter().for_each(|comparand| visit(&comparand.node));
-            }
-            Node::Between { of, bounds, .. } => {
-                visit(of);
-                bounds.iter().for_each(|comparand| visit(&comparand.node));
-            }
-            Node::Case { branches, otherwise } => {
-                for (condition, result) in branches {
-                    visit(condition);
-                    visit(result);
-                }
-                visit(otherwise);
-            }
-            Node::SimpleCase { of, branches, otherwise } => {
-                visit(of);
-                for (comparand, result) in branches {
-                    visit(&comparand.node);
-                    visit(result);
-                }
-                visit(otherwise);
-            }
-        }
+        visit_operands!(self, iter, visit)
+    }
+
+    /// The same, to change them.
+    pub(super) fn each_operand_mut(&mut self, visit: &mut dyn FnMut(&mut Node)) {
+        visit_operands!(self, iter_mut, visit)
     }
 
     /// Whether it is an operation on constants alone.

@@ -33,7 +33,7 @@ const QUERY_WORDS: [Keyword; 8] = [
 
 /// Plain SQL, without any product's additions.
 #[derive(Debug, Default)]
-struct Sql {
+pub(super) struct Sql {
     /// The operands that the parser may still begin to read.
     operands_left: Cell<usize>,
 }
@@ -95,7 +95,7 @@ pub(super) fn position(location: Location) -> String {
     }
 }
 
-fn parser<'a>(text: &str, dialect: &'a Sql) -> Result<Parser<'a>> {
+pub(super) fn parser<'a>(text: &str, dialect: &'a Sql) -> Result<Parser<'a>> {
     check_expression_length(text)?;
     let mut tokens: Vec<TokenWithSpan> = Tokenizer::new(dialect, text)
         .tokenize_with_location()
@@ -135,22 +135,25 @@ fn end(parser: &Parser<'_>) -> Result<()> {
     }
 }
 
-/// sqlparser writes positions as " at Line: 1, Column: 5".
 fn explain(error: ParserError, text: &str) -> Error {
+    if text.trim().is_empty() {
+        return Error::invalid("the expression is empty");
+    }
+    match query(text).filter(|_| error != ParserError::RecursionLimitExceeded) {
+        Some(query) => Error::invalid(format!("subqueries are not supported{}", position(query))),
+        None => syntax_error(error),
+    }
+}
+
+/// sqlparser writes positions as " at Line: 1, Column: 5".
+pub(super) fn syntax_error(error: ParserError) -> Error {
     match error {
         ParserError::RecursionLimitExceeded => {
             Error::invalid(format!("the expression nests deeper than {MAX_NESTING}, or in too many ways"))
         }
         ParserError::TokenizerError(message) | ParserError::ParserError(message) => {
             let message = message.replace(" at Line: 1, Column: ", " at column ");
-            let message = message.replace(" at Line: ", " at line ").replace(", Column: ", ", column ");
-            if text.trim().is_empty() {
-                return Error::invalid("the expression is empty");
-            }
-            if let Some(query) = query(text) {
-                return Error::invalid(format!("subqueries are not supported{}", position(query)));
-            }
-            Error::invalid(message)
+            Error::invalid(message.replace(" at Line: ", " at line ").replace(", Column: ", ", column "))
         }
     }
 }

@@ -3,7 +3,8 @@
 use super::{
     Expr, Scope, Source,
     eval::{Fault, Truth, test},
-    value::Type,
+    node::{Comparison, Node},
+    value::{Type, Value},
 };
 use embergrid_base::types::{Error, Result, shown_name};
 
@@ -14,11 +15,16 @@ pub struct Predicate(Expr);
 impl Predicate {
     /// Parses and type-checks `text`, which must be a condition.
     pub fn parse(text: &str, scope: &Scope<'_>) -> Result<Predicate> {
-        let expr = Expr::parse(text, scope)?;
+        Predicate::new(Expr::parse(text, scope)?)
+    }
+
+    pub(super) fn new(expr: Expr) -> Result<Predicate> {
         match expr.value_type() {
             Type::Bool | Type::Null => Ok(Predicate(expr)),
-            other => Err(Error::invalid(format!("`{}` is {other}, not a condition", shown_name(text)))
-                .hint("compare it with something, for example `score > 0.9`")),
+            other => {
+                Err(Error::invalid(format!("`{}` is {other}, not a condition", shown_name(expr.text())))
+                    .hint("compare it with something, for example `score > 0.9`"))
+            }
         }
     }
 
@@ -49,7 +55,37 @@ impl Predicate {
         }
     }
 
+    /// Constants of which the key equals one in every matching row. `None` if it finds none, or the key has no declared type.
+    pub(crate) fn key_values(&self) -> Option<Vec<&Value<'static>>> {
+        required_values(self.0.node(), &Node::Key { declared: true })
+    }
+
+    /// The same for a column.
+    pub(crate) fn column_values(&self, column: usize) -> Option<Vec<&Value<'static>>> {
+        required_values(self.0.node(), &Node::Column(column))
+    }
+
     fn truth(&self, source: &Source<'_>) -> Truth {
         test(self.0.admit(source)?, source)
+    }
+}
+
+/// Constants of which `subject` equals one wherever `condition` is true.
+fn required_values<'n>(condition: &'n Node, subject: &Node) -> Option<Vec<&'n Value<'static>>> {
+    let constant = |node: &'n Node| if let Node::Constant(value) = node { Some(value) } else { None };
+    let required = |term| required_values(term, subject);
+    match condition {
+        Node::Compare { op: Comparison::Equal, left, right } if **left == *subject => {
+            Some(vec![constant(right)?])
+        }
+        Node::Compare { op: Comparison::Equal, left, right } if **right == *subject => {
+            Some(vec![constant(left)?])
+        }
+        Node::In { of, list, negated: false } if **of == *subject => {
+            list.iter().map(|comparand| constant(&comparand.node)).collect()
+        }
+        Node::And(terms) => terms.iter().filter_map(required).min_by_key(Vec::len),
+        Node::Or(terms) => Some(terms.iter().map(required).collect::<Option<Vec<_>>>()?.concat()),
+        _ => None,
     }
 }

@@ -1,7 +1,7 @@
 //! The names that an expression may use, and the row that it is evaluated on.
 
 use embergrid_base::{
-    row::{MAX_ROW_BYTES, RowRef, Schema},
+    row::{MAX_ROW_BYTES, RowRef, Scalar, Schema},
     types::{KeyKind, KeyRef, Timestamp},
 };
 
@@ -57,6 +57,7 @@ pub struct Source<'a> {
 pub(super) enum Stored<'a> {
     Row(RowRef<'a>),
     Plain(&'a [u8]),
+    Group(&'a [Scalar<'a>]),
 }
 
 impl<'a> Source<'a> {
@@ -73,6 +74,16 @@ impl<'a> Source<'a> {
     /// A value of a plain map.
     pub fn plain(value: &'a [u8], key: KeyRef<'a>, steps: &'a StepBudget) -> Self {
         Source { value: Stored::Plain(value), key, steps, nan_is_null: false }
+    }
+
+    /// A group of a query: the values of its keys, then those of its aggregates.
+    pub(crate) fn group(values: &'a [Scalar<'a>], steps: &'a StepBudget) -> Self {
+        Source { value: Stored::Group(values), key: KeyRef::I64(0), steps, nan_is_null: false }
+    }
+
+    /// The budget that its expressions spend.
+    pub(crate) fn steps(&self) -> &StepBudget {
+        self.steps
     }
 
     /// Takes steps for work that is about to be done.

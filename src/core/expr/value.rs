@@ -54,7 +54,7 @@ impl<'a> Value<'a> {
     }
 
     /// The bytes of text or bytes.
-    pub(super) fn as_bytes(&self) -> Option<&[u8]> {
+    pub(crate) fn as_bytes(&self) -> Option<&[u8]> {
         match self {
             Value::Str(text) => Some(text.as_bytes()),
             Value::Bytes(bytes) => Some(bytes),

@@ -380,7 +380,12 @@ mod tests {
         assert_eq!(log.floor(), at(1, 0));
         let on_disk: Vec<_> = log.upto(Seq(7)).cloned().collect();
         for (seq, map, floor) in [(11, 1, 3), (12, 2, 7)] {
-            let cutover = Cutover { version: CatalogVersion(0), created: vec![], dropped: vec![MapId(map)] };
+            let cutover = Cutover {
+                version: CatalogVersion(0),
+                created: vec![],
+                indexed: vec![],
+                dropped: vec![MapId(map)],
+            };
             push_change(&mut log, at(1, seq), Some(Change::Catalog(Arc::new(cutover))));
             assert_eq!(log.floor(), at(1, floor), "three rows fit");
         }

@@ -55,6 +55,7 @@ impl ReplicaState {
     ) {
         self.persistence.begin_copy(at.seq);
         self.store.clear();
+        self.store.create_indexed(&catalog.indexed);
         self.store.change_maps(&catalog.created, &catalog.dropped);
         self.histories = Histories::awaiting_copy(definitions, &mut self.store);
         self.log = Log::new(at, catalog.version, limits);
@@ -66,7 +67,8 @@ impl ReplicaState {
     /// The cut-over that takes an empty replica to the catalog as of the last committed entry.
     pub(super) fn catalog(&self) -> Cutover {
         let created = self.store.maps().collect();
-        Cutover { version: self.log.catalog(), created, dropped: Vec::new() }
+        let indexed = self.store.maps().filter(|map| self.store.is_indexed(*map)).collect();
+        Cutover { version: self.log.catalog(), created, indexed, dropped: Vec::new() }
     }
 
     /// The last committed entry's position.
@@ -162,6 +164,7 @@ impl ReplicaState {
         for change in &entry.changes {
             match change {
                 Change::Catalog(catalog) => {
+                    self.store.create_indexed(&catalog.indexed);
                     self.store.change_maps(&catalog.created, &catalog.dropped);
                     self.histories.drop_maps(&catalog.dropped, &mut self.store);
                 }

@@ -57,6 +57,8 @@ pub struct Cutover {
     pub version: CatalogVersion,
     /// The maps that the partition gets, by id.
     pub created: Vec<MapId>,
+    /// Those of them that have an index on their affinity.
+    pub indexed: Vec<MapId>,
     /// The maps that it loses with their rows, by id.
     pub dropped: Vec<MapId>,
 }
@@ -201,7 +203,7 @@ impl View {
             true => known.filter(|map| !self.maps.contains_key(map)).collect(),
             false => Vec::new(),
         };
-        Cutover { version: self.version, created, dropped }
+        self.cutover_with(created, dropped)
     }
 
     /// The same for maps that need not be those of an earlier version: the catalog of a forced cluster may be older than the rows.
@@ -209,7 +211,13 @@ impl View {
         let stored: BTreeSet<MapId> = stored.collect();
         let created = self.maps.keys().copied().filter(|map| !stored.contains(map)).collect();
         let dropped = stored.into_iter().filter(|map| !self.maps.contains_key(map)).collect();
-        Cutover { version: self.version, created, dropped }
+        self.cutover_with(created, dropped)
+    }
+
+    fn cutover_with(&self, created: Vec<MapId>, dropped: Vec<MapId>) -> Cutover {
+        let is_indexed = |id: &MapId| self.maps.get(id).is_some_and(|view| view.map.has_affinity_index);
+        let indexed = created.iter().copied().filter(is_indexed).collect();
+        Cutover { version: self.version, created, indexed, dropped }
     }
 }
 
@@ -227,7 +235,8 @@ impl Cutover {
 
     /// About how many bytes it takes.
     pub(super) fn size(&self) -> usize {
-        size_of::<Cutover>() + size_of::<MapId>() * (self.created.len() + self.dropped.len())
+        size_of::<Cutover>()
+            + size_of::<MapId>() * (self.created.len() + self.indexed.len() + self.dropped.len())
     }
 }
 

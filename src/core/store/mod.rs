@@ -7,6 +7,7 @@
 //!   new primary may lack rows that its predecessor has committed.
 //! - No lock is held when a call returns: rows are returned as reference-counted handles.
 
+mod affinity_index;
 mod ages;
 mod counted;
 mod lease;
@@ -16,6 +17,7 @@ mod prefetch;
 mod reader;
 mod record;
 mod table;
+mod table_reader;
 #[cfg(test)]
 mod tests;
 mod uses;
@@ -25,6 +27,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use parking_lot::RwLock;
 
+pub use affinity_index::AffinityIndex;
 pub use lineage::{Lineage, MAX_LINEAGE};
 pub use packed::Malformed;
 pub use prefetch::{PREFETCH_BATCH, PrefetchGuard, prefetch};
@@ -32,6 +35,7 @@ pub use reader::{Cursor, NotServing, Reader};
 pub use record::{Parts, Record};
 pub use table::KeyHash;
 pub(crate) use table::SHARDS;
+pub use table_reader::TableReader;
 pub use writer::Writer;
 
 use embergrid_base::types::MapId;

@@ -14,8 +14,8 @@ use hashbrown::raw::RawTable;
 use smallvec::SmallVec;
 use xxhash_rust::xxh3::{Xxh3DefaultBuilder, xxh3_64_with_seed};
 
-use super::{PREFETCH_BATCH, PrefetchGuard, Record, ages::Ages, uses::Uses};
-use embergrid_base::types::MapId;
+use super::{AffinityIndex, PREFETCH_BATCH, PrefetchGuard, Record, ages::Ages, uses::Uses};
+use embergrid_base::types::{MapId, affinity_of};
 
 /// The shards of a table. Few, because there is a table for every map and partition.
 pub(crate) const SHARDS: usize = 4;
@@ -67,6 +67,9 @@ pub(super) struct Table {
     checksum: AtomicU64,
     /// The sum of their sizes. Only the writer changes it.
     bytes: AtomicU64,
+    /// The number of keys with an affinity. Only the writer changes it.
+    affinities: AtomicU64,
+    index: Option<Box<AffinityIndex>>,
     /// None until the first eviction.
     uses: OnceLock<Uses>,
     /// None until the first sweep for idle rows.
@@ -79,12 +82,14 @@ pub(super) struct Table {
 type Records = DashMap<Record, (), Xxh3DefaultBuilder>;
 
 impl Table {
-    pub(super) fn new(seed: Seed, map: MapId) -> Self {
+    pub(super) fn new(seed: Seed, map: MapId, is_indexed: bool) -> Self {
         Table {
             seed,
             map,
             checksum: AtomicU64::new(0),
             bytes: AtomicU64::new(0),
+            affinities: AtomicU64::new(0),
+            index: is_indexed.then(Box::default),
             uses: OnceLock::new(),
             ages: OnceLock::new(),
             records: OnceLock::new(),
@@ -103,6 +108,22 @@ impl Table {
     /// The sum of the records' sizes.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn index(&self) -> Option<&AffinityIndex> {
+        self.index.as_deref()
+    }
+
+    pub(super) fn has_affinities(&self) -> bool {
+        self.affinities.load(Ordering::Relaxed) > 0
+    }
+
+    /// Counts a key that is added (1) or removed (-1).
+    fn count_affinity(&self, key: &[u8], change: i64) {
+        if affinity_of(key).is_some() {
+            let count = self.affinities.load(Ordering::Relaxed).wrapping_add_signed(change);
+            self.affinities.store(count, Ordering::Relaxed);
+        }
     }
 
     fn share(&self, record: &Record) -> Share {
@@ -181,6 +202,9 @@ impl Table {
         {
             ages.reset(hash);
         }
+        if let Some(index) = &self.index {
+            index.insert(&record);
+        }
         let old = self.replace(hash, record);
         self.note(added, old.as_ref().map_or(Share::default(), |old| self.share(old)));
         old
@@ -191,6 +215,7 @@ impl Table {
         match shard.get_mut(hash.0, |(stored, _)| stored.key() == record.key()) {
             Some((stored, _)) => Some(std::mem::replace(stored, record)),
             None => {
+                self.count_affinity(record.key(), 1);
                 if self.is_due_to_grow(&shard) {
                     self.grow(&mut shard);
                 }
@@ -230,6 +255,10 @@ impl Table {
         let mut shard = shard(self.records.get()?, hash).write();
         let (record, _) = shard.remove_entry(hash.0, |(stored, _)| stored.key() == key)?;
         drop(shard);
+        if let Some(index) = &self.index {
+            index.remove(&record);
+        }
+        self.count_affinity(key, -1);
         self.touch(hash);
         self.note(Share::default(), self.share(&record));
         Some(record)
@@ -245,6 +274,21 @@ impl Table {
         let Some(records) = self.records.get() else { return self.has_shard(index).then(Vec::new) };
         let copy = records.shards().get(index)?.read().clone();
         Some(copy.into_iter().map(|(record, _)| record).collect())
+    }
+
+    /// The handles of all shards, each copied under its lock. The rows are prefetched in batches: raising their reference counts
+    /// would wait for one at a time.
+    pub(super) fn rows(&self) -> Vec<Record> {
+        let mut rows = Vec::with_capacity(self.len());
+        let mut entries = self.records.get().into_iter().flatten().peekable();
+        while entries.peek().is_some() {
+            let batch: SmallVec<[_; 2 * PREFETCH_BATCH]> =
+                entries.by_ref().take(2 * PREFETCH_BATCH).collect();
+            let records: SmallVec<[_; 2 * PREFETCH_BATCH]> = batch.iter().map(|entry| entry.key()).collect();
+            Record::prefetch(&records);
+            rows.extend(records.into_iter().cloned());
+        }
+        rows
     }
 
     /// Visits every record. The handles of one shard at a time are copied, and visited without a lock.

@@ -173,14 +173,29 @@ impl Writer {
         }
     }
 
+    /// Creates maps with an index on their affinity. The maps that are there already stay as they are.
+    pub fn create_indexed(&mut self, maps: &[MapId]) {
+        self.create(maps, true);
+    }
+
+    /// Whether a map has an index on its affinity.
+    pub fn is_indexed(&self, map: MapId) -> bool {
+        self.tables.get(&map).is_some_and(|table| table.index().is_some())
+    }
+
+    fn create(&mut self, maps: &[MapId], is_indexed: bool) {
+        let seed = self.shared.seed;
+        for map in maps {
+            let table =
+                self.tables.entry(*map).or_insert_with(|| Arc::new(Table::new(seed, *map, is_indexed)));
+            self.shared.tables.write().insert(*map, table.clone());
+        }
+    }
+
     /// Creates maps, and drops others with their rows. The maps that are there already stay as they are.
     pub fn change_maps(&mut self, created: &[MapId], dropped: &[MapId]) {
-        let seed = self.shared.seed;
+        self.create(created, false);
         let mut shared = self.shared.tables.write();
-        for map in created {
-            let table = self.tables.entry(*map).or_insert_with(|| Arc::new(Table::new(seed, *map)));
-            shared.insert(*map, table.clone());
-        }
         dropped.iter().for_each(|map| drop(shared.remove(map)));
         // The rows are freed when readers can go on.
         drop(shared);

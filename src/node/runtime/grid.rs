@@ -29,7 +29,7 @@ use embergrid_control::Control;
 use embergrid_core::{
     catalog::{Catalog, ClusterHealth, Command, Observations, Replica, Response, supervisor::MemoryUse},
     partition::{Account, BatchReply, Origin, Outcome, Request, SourceBatch, View},
-    store::{Cursor, NotServing, PREFETCH_BATCH, Record, prefetch},
+    store::{Cursor, NotServing, PREFETCH_BATCH, Record, TableReader, prefetch},
     worker::{Input, Primaries},
 };
 use embergrid_net::{
@@ -298,6 +298,17 @@ impl Grid {
             reader.check(shared.clock.mono_us())?;
             Ok::<_, NotServing>(Shard { replica: reader.join(), records, next })
         })
+    }
+
+    /// Runs `read` on the committed rows of a map in a partition that this node leads.
+    pub fn read_table<T>(
+        &self,
+        map: MapId,
+        partition: PartitionId,
+        read: impl FnOnce(&TableReader) -> T,
+    ) -> Result<T> {
+        let shared = &self.inner.shared;
+        shared.read(partition, |reader| reader.read_table(map, read, || shared.clock.mono_us()))
     }
 
     /// The number of rows of a map in a partition that this node leads.

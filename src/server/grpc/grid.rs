@@ -42,6 +42,7 @@ pub(super) fn methods() -> Methods {
         .unary("Execute", |adapter, request| adapter.execute(request))
         .unary("Invoke", |adapter, request| adapter.invoke(request))
         .server_streaming("Query", |adapter, request| adapter.query(request))
+        .server_streaming("Sql", |adapter, request| adapter.sql(request))
         .unary("Size", |adapter, request| adapter.size(request))
         .unary("Forget", |adapter, request| adapter.forget(request))
         .server_streaming("Subscribe", |adapter, request| adapter.subscribe(request))
@@ -55,6 +56,7 @@ pub(super) fn methods() -> Methods {
 impl Grid for Adapter {
     type SessionStream = MapErr<Session, fn(Error) -> Status>;
     type QueryStream = BoxStream<v1::QueryReply>;
+    type SqlStream = BoxStream<v1::SqlReply>;
     type SubscribeStream = BoxStream<v1::SubscribeReply>;
     type WatchTopologyStream = BoxStream<v1::Topology>;
 
@@ -97,6 +99,12 @@ impl Grid for Adapter {
         let timeout = query::timeout(request.metadata());
         let (caller, request) = accept(request)?;
         self.reply(&caller, query::open(&self.service, &caller, request, timeout))
+    }
+
+    async fn sql(&self, request: Request<v1::SqlRequest>) -> Reply<Self::SqlStream> {
+        let timeout = query::timeout(request.metadata());
+        let (caller, request) = accept(request)?;
+        self.reply(&caller, query::sql(&self.service, &caller, request, timeout).await)
     }
 
     async fn size(&self, request: Request<v1::SizeRequest>) -> Reply<v1::SizeReply> {

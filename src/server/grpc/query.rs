@@ -1,16 +1,23 @@
-//! gRPC query: pages of rows, as fast as the client reads them.
+//! gRPC queries: pages of rows, as fast as the client reads them.
 
 use std::time::Duration;
 
-use futures_util::FutureExt;
-use tokio::time::sleep;
+use bytes::Bytes;
+use futures_util::{
+    FutureExt, StreamExt, TryStreamExt,
+    stream::{BoxStream as Replies, iter},
+};
+use tokio::time::{Sleep, sleep};
 use tonic::{codegen::BoxStream, metadata::MetadataMap};
 
 use super::{grid::open_map, streaming};
-use embergrid_base::types::{Error, Result};
+use embergrid_base::{
+    row::Column,
+    types::{Error, Result},
+};
 use embergrid_client::wire::v1;
 use embergrid_core::catalog::Action;
-use embergrid_service::{Caller, Query, RowForm, Service, stream};
+use embergrid_service::{Caller, Query, RowForm, Service, SqlResult, stream};
 
 /// Starts a query. It ends when its stream is dropped, or at the client's deadline.
 pub(super) fn open(
@@ -27,11 +34,38 @@ pub(super) fn open(
         (false, false) => RowForm::Columns,
     };
     let pages = service.query(caller, Query { map, condition: request.r#where, limit, form })?;
+    Ok(until_deadline(pages, timeout.map(sleep)))
+}
+
+/// The same for a `SELECT`.
+pub(super) async fn sql(
+    service: &Service,
+    caller: &Caller,
+    request: v1::SqlRequest,
+    timeout: Option<Duration>,
+) -> Result<BoxStream<v1::SqlReply>> {
+    let reply = |columns: &[Column], values| v1::SqlReply {
+        columns: columns.iter().map(Into::into).collect(),
+        values,
+    };
+    if request.only_columns {
+        return Ok(iter([Ok(reply(&service.sql_columns(caller, &request.statement)?, Bytes::new()))]).boxed());
+    }
+    let deadline = timeout.map(sleep);
+    let SqlResult { columns, first, rest } = service.sql(caller, &request.statement).await?;
+    let replies = iter([Ok(reply(&columns, first))]).chain(rest.map_ok(move |values| reply(&[], values)));
+    Ok(until_deadline(replies.boxed(), deadline))
+}
+
+fn until_deadline<T: Send + 'static>(
+    replies: Replies<'static, Result<T>>,
+    deadline: Option<Sleep>,
+) -> BoxStream<T> {
     let expired = |()| Error::deadline("the query was not finished by the client's deadline");
-    Ok(streaming(match timeout {
-        Some(timeout) => stream::until(pages, sleep(timeout).map(expired)),
-        None => pages,
-    }))
+    streaming(match deadline {
+        Some(deadline) => stream::until(replies, deadline.map(expired)),
+        None => replies,
+    })
 }
 
 /// The client's `grpc-timeout`. tonic applies it only to the start of a stream.

@@ -62,8 +62,17 @@ pub(super) async fn stream_rows(
     caller: Caller,
 ) -> Result<Response> {
     let mut pages = stream::until(pages, caller.ended()).fuse();
-    let head = [br#"{"rows":["#, pages.try_next().await?.unwrap_or_default().as_first()].concat();
-    let text =
-        once(ready(Ok(head))).chain(pages.map_ok(|page| page.0)).chain(once(ready(Ok(b"]}".to_vec()))));
-    Ok(response(Body::from_stream(text)))
+    let first = pages.try_next().await?.unwrap_or_default();
+    Ok(stream_array(r#"{"rows":["#, &first, pages))
+}
+
+/// Streams an object whose last member is an array. `opening` is the text before its first element.
+pub(super) fn stream_array(
+    opening: &str,
+    first: &Page,
+    rest: impl Stream<Item = Result<Page>> + Send + 'static,
+) -> Response {
+    let head = [opening.as_bytes(), first.as_first()].concat();
+    let text = once(ready(Ok(head))).chain(rest.map_ok(|page| page.0)).chain(once(ready(Ok(b"]}".to_vec()))));
+    response(Body::from_stream(text))
 }

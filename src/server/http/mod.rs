@@ -27,6 +27,7 @@ mod query;
 mod resources;
 mod route;
 mod rows;
+mod sql;
 mod table;
 
 use std::sync::Arc;

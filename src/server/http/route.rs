@@ -54,6 +54,8 @@ pub(super) enum Need {
     Job,
     /// These grants, in words, on the map of the binding in the path. The service checks them.
     Binding(&'static str),
+    /// `read` on the map that the statement names. The service checks it.
+    Select,
     /// The grants of each resource's kind, which the service checks.
     ByKind,
 }
@@ -61,7 +63,7 @@ pub(super) enum Need {
 impl Need {
     pub(super) fn action<'a>(self, map: &'a str, model: &'a str, processor: &'a str) -> Action<'a> {
         match self {
-            Need::Connect | Need::Job | Need::Binding(_) | Need::ByKind => Action::Connect,
+            Need::Connect | Need::Job | Need::Binding(_) | Need::Select | Need::ByKind => Action::Connect,
             Need::Describe => Action::Describe(map),
             Need::Read => Action::Read(map),
             Need::Write => Action::Write(map),
@@ -141,7 +143,7 @@ impl Route {
             Need::ByKind => "by kind",
             Need::Binding(grants) => grants,
             Need::Describe => "read, write or admin",
-            Need::Read => "read",
+            Need::Read | Need::Select => "read",
             Need::Write => "write",
             Need::Update => "read and write",
             Need::Define | Need::Job => "admin",

@@ -6,7 +6,7 @@ use super::{
     admin, batch, bindings, comparison, connectors, drift, events, explain, health, inference, models,
     openapi, predict, processors, query, resources,
     route::{Need::*, Route},
-    rows,
+    rows, sql,
 };
 
 /// Every route.
@@ -124,6 +124,10 @@ fn many_rows() -> Vec<Route> {
             .says("The number of rows that satisfy a SQL condition, or have no score of a binding.")
             .query(&["where", "without_score"])
             .gives(200, "Count"),
+        Route::new("POST sql", "/v1/sql", Select, sql::run)
+            .says("The result of a `SELECT` over one map.")
+            .takes("Sql")
+            .gives(200, "SqlResult"),
         Route::new("GET events", "/v1/maps/{map}/events", Read, events::subscribe)
             .says("Server-sent events: the rows that satisfy a SQL condition, then every change.")
             .query(&["where", "kinds", "snapshot", "from"])

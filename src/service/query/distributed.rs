@@ -1,194 +1,172 @@
-//! Distributed scan: runs a query over all partitions.
+//! Distributed scan: reads the partitions of a query at all their nodes at once, one page at a time at each.
+//!
+//! The position in a partition advances only with a page that has arrived, and is valid at every replica. So after any failure the
+//! scan continues at the partition's present primary, and no row is repeated or omitted (protocol rule 84).
 
-use std::collections::VecDeque;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
-use prost::Message;
+use tokio::task::JoinSet;
 
 use super::{
+    Scans,
     open::OpenQuery,
-    page::{self, PageRequest, PageSize, Progress},
-    selection::Selection,
+    page::{self, PageRequest, Progress, Resume, Split, Stop},
+    scanner::{CompiledScan, PageSize, Scanner},
 };
-use crate::{
-    gather::RETRY_FOR,
-    peers::CALL_TIMEOUT,
-    scan::{Order, PartitionScan, ScanPosition},
-};
+use crate::{gather::RETRY_FOR, peers::CALL_TIMEOUT, stream::fault};
 use embergrid_base::types::{Error, NodeId, PartitionId, Result};
-use embergrid_client::wire::v1;
 use embergrid_node::runtime::{FanOut, Grid};
 
-/// Reads all partitions, one node after another.
-///
-/// Each partition is read completely at one replica. If that fails, it is read again at its new primary,
-/// unless some of its rows were already returned: then the query fails. So no row is returned twice, and none
-/// is omitted.
-pub(crate) struct DistributedScan {
+/// The size of a page of groups or sorted rows. The more groups it holds, the less often each is sent.
+const BLOCKING_PAGE_BYTES: usize = 1 << 20;
+
+/// A running scan. Dropping it cancels the reads.
+pub(super) struct DistributedScan<S: Scanner> {
     grid: Grid,
-    selection: Selection,
-    /// The number of rows that may still be returned.
-    limit: u64,
+    scans: Scans,
+    scan: Arc<CompiledScan<S>>,
     open: OpenQuery,
     fan_out: FanOut,
-    nodes: VecDeque<NodeScan>,
+    /// The partitions that wait for the next request to their node. No list is empty.
+    queued: BTreeMap<NodeId, Vec<PartitionId>>,
+    /// The positions in the partitions that have been begun.
+    positions: BTreeMap<PartitionId, Resume>,
+    /// The nodes of `reads`.
+    busy: BTreeSet<NodeId>,
+    /// Tasks, so that a read never holds its thread's turn while the client is not polling.
+    reads: JoinSet<Read<S::Page>>,
 }
 
-/// The partitions that are read at one node.
-struct NodeScan {
+/// The outcome of one request.
+struct Read<P> {
     node: NodeId,
-    partitions: VecDeque<PartitionId>,
-    /// The resume position in the first partition.
-    resume: Option<Resume>,
-    /// Whether any rows of the first partition were returned.
-    has_returned_rows: bool,
+    partitions: Vec<PartitionId>,
+    answer: Result<(P, Progress)>,
+    /// A failure is judged as of this time, because a slow client takes it much later.
+    answered_us: u64,
 }
 
-/// The rows of a page, and the progress that it made.
-type Page = (v1::QueryReply, Progress<Resume>);
-
-/// The resume position in a partly read partition, on this node or on another.
-enum Resume {
-    Here(PartitionScan),
-    There(ScanPosition),
-}
-
-impl Resume {
-    fn scan(self) -> Option<PartitionScan> {
-        if let Resume::Here(scan) = self { Some(scan) } else { None }
+impl<S: Scanner> DistributedScan<S> {
+    /// Fails if one of the partitions is lost.
+    pub(super) fn new(grid: Grid, scans: Scans, scan: CompiledScan<S>) -> Result<Self> {
+        let mut fan_out = FanOut::new(scan.access.partitions(grid.partition_count()), RETRY_FOR);
+        Ok(DistributedScan {
+            queued: fan_out.assign(&grid.primaries(), grid.mono_us())?,
+            open: scans.open.begin(),
+            scan: Arc::new(scan),
+            positions: BTreeMap::new(),
+            busy: BTreeSet::new(),
+            reads: JoinSet::new(),
+            grid,
+            scans,
+            fan_out,
+        })
     }
 
-    fn position(self) -> Option<ScanPosition> {
-        if let Resume::There(position) = self { Some(position) } else { None }
-    }
-}
-
-impl DistributedScan {
-    pub(crate) fn new(grid: Grid, selection: Selection, limit: u64, open: OpenQuery) -> Result<Self> {
-        let fan_out = FanOut::new(grid.partitions(), RETRY_FOR);
-        let mut scan = DistributedScan { grid, selection, limit, open, fan_out, nodes: VecDeque::new() };
-        scan.assign()?;
-        Ok(scan)
+    /// The size of a page for the client, in bytes.
+    pub(super) fn page_bytes(&self) -> usize {
+        self.open.page_bytes()
     }
 
-    /// Returns the next rows, or `None` at the end.
-    pub(crate) async fn next(&mut self) -> Result<Option<v1::QueryReply>> {
-        while self.limit > 0 {
-            let Some(scan) = self.nodes.front_mut() else {
-                let Some(due_us) = self.fan_out.next_due_us() else { return Ok(None) };
-                self.grid.sleep_until(due_us).await;
-                self.assign()?;
-                continue;
+    /// Returns the next page, or `None` at the end or if no rows are wanted. A page may be empty, or have more rows than are wanted.
+    pub(super) async fn next(&mut self, rows_wanted: u64) -> Result<Option<S::Page>> {
+        if rows_wanted == 0 {
+            return Ok(None);
+        }
+        loop {
+            self.start_reads(rows_wanted)?;
+            let due_us = self.fan_out.next_due_us();
+            let read = tokio::select! {
+                Some(read) = self.reads.join_next() => read.map_err(|_| fault())?,
+                () = self.grid.sleep_until(due_us.unwrap_or_default()), if due_us.is_some() => continue,
+                else => return Ok(None),
             };
-            if scan.partitions.is_empty() {
-                self.nodes.pop_front();
-                continue;
-            }
-            let mut reply = self.read_page().await?;
-            reply.rows.truncate(usize::try_from(self.limit).unwrap_or(usize::MAX));
-            if !reply.rows.is_empty() {
-                self.limit -= reply.rows.len() as u64;
-                return Ok(Some(reply));
+            if let Some(page) = self.advance(read)? {
+                return Ok(Some(page));
             }
         }
-        Ok(None)
     }
 
-    fn assign(&mut self) -> Result<()> {
-        let assigned = self.fan_out.assign(&self.grid.primaries(), self.grid.mono_us())?;
-        self.nodes.extend(assigned.into_iter().map(|(node, partitions)| NodeScan {
-            node,
-            partitions: partitions.into(),
-            resume: None,
-            has_returned_rows: false,
-        }));
+    /// Asks each idle node that has partitions left for its next page.
+    fn start_reads(&mut self, rows: u64) -> Result<()> {
+        if !self.scan.is_current(&self.grid) {
+            self.scan = Arc::new(CompiledScan::compile(&self.grid, self.scan.map, self.scan.spec.clone())?);
+        }
+        for (node, partitions) in self.fan_out.assign(&self.grid.primaries(), self.grid.mono_us())? {
+            // Retries come first, as their time is limited.
+            self.queued.entry(node).or_default().splice(..0, partitions);
+        }
+        let idle: Vec<_> = self.queued.extract_if(.., |node, _| self.busy.insert(*node)).collect();
+        for (node, partitions) in idle {
+            let is_blocking = self.scan.scanner.is_blocking();
+            let bytes = if is_blocking { BLOCKING_PAGE_BYTES } else { self.page_bytes() / self.busy.len() };
+            let reading = self.read(node, &partitions, PageSize { rows, bytes });
+            let grid = self.grid.clone();
+            self.reads.spawn(async move {
+                let answer = reading.await;
+                Read { node, partitions, answer, answered_us: grid.mono_us() }
+            });
+        }
         Ok(())
     }
 
-    /// Reads the next page at the first node.
-    async fn read_page(&mut self) -> Result<v1::QueryReply> {
-        let Some(scan) = self.nodes.front_mut() else { return Ok(v1::QueryReply::default()) };
-        let (node, resume) = (scan.node, scan.resume.take());
-        let partitions: Vec<PartitionId> = scan.partitions.iter().copied().collect();
-        let page = match node == self.grid.me() {
-            true => self.read_here(&partitions, resume).await,
-            false => self.read_there(node, &partitions, resume).await,
-        };
-        match page {
-            Ok((reply, progress)) => {
-                self.advance(progress)?;
-                Ok(reply)
-            }
-            Err(error) => {
-                for partition in partitions {
-                    self.retry(partition, error.clone())?;
-                }
-                Ok(v1::QueryReply::default())
-            }
-        }
-    }
-
-    fn page_size(&self) -> PageSize {
-        PageSize { rows: self.limit, bytes: self.open.page_bytes() }
-    }
-
-    async fn read_here(&self, partitions: &[PartitionId], resume: Option<Resume>) -> Result<Page> {
-        let scan = resume.and_then(Resume::scan);
-        let (reply, progress) =
-            page::read(&self.grid, &self.selection, self.page_size(), partitions, scan, Order::Any).await;
-        Ok((reply, progress.try_map(|scan| Ok(Resume::Here(scan)))?))
-    }
-
-    async fn read_there(
+    fn read(
         &self,
         node: NodeId,
         partitions: &[PartitionId],
-        resume: Option<Resume>,
-    ) -> Result<Page> {
-        let request = PageRequest {
-            catalog: self.grid.view().version,
-            map: self.selection.map.map.id,
-            condition: self.selection.condition.clone(),
-            now: self.selection.now,
-            form: self.selection.form,
-            size: self.page_size(),
-            partitions: partitions.to_vec(),
-            from: resume.and_then(Resume::position),
+        limit: PageSize,
+    ) -> impl Future<Output = Result<(S::Page, Progress)>> + use<S> {
+        let split = |partition: &PartitionId| Split {
+            partition: *partition,
+            from: self.positions.get(partition).cloned(),
         };
-        let (reply, progress) = self.grid.call_node(node, &request, CALL_TIMEOUT).await?;
-        let reply = v1::QueryReply::decode(reply.0).ok();
-        let moves_on = progress.finished > 0 || progress.next.is_some() || progress.error.is_some();
-        match reply.filter(|_| moves_on && progress.finished <= partitions.len()) {
-            Some(reply) => Ok((reply, progress.try_map(|position| Ok(Resume::There(position)))?)),
-            None => Err(Error::internal(format!("a page from node {node} is malformed"))),
+        let splits: Vec<Split> = partitions.iter().map(split).collect();
+        let (grid, scans, scan) = (self.grid.clone(), self.scans.clone(), self.scan.clone());
+        async move {
+            if node == grid.me() {
+                return page::read(&grid, &scans, &scan, limit, &splits).await;
+            }
+            let catalog = grid.newest_view().version;
+            let request = PageRequest::<S> { catalog, map: scan.map, spec: scan.spec.clone(), limit, splits };
+            grid.call_node(node, &request, CALL_TIMEOUT).await
         }
     }
 
-    /// Records the progress of a page in the first node's partitions.
-    fn advance(&mut self, progress: Progress<Resume>) -> Result<()> {
-        let Some(scan) = self.nodes.front_mut() else { return Ok(()) };
-        if progress.finished > 0 {
-            scan.partitions.drain(..progress.finished);
-            scan.has_returned_rows = false;
+    /// Records the progress of a request, and returns its page.
+    fn advance(&mut self, read: Read<S::Page>) -> Result<Option<S::Page>> {
+        let Read { node, partitions, answer, answered_us } = read;
+        self.busy.remove(&node);
+        let (page, Progress { finished, next }) = match answer {
+            Ok(answer) => answer,
+            Err(error) => {
+                partitions
+                    .into_iter()
+                    .try_for_each(|partition| self.retry(partition, error.clone(), answered_us))?;
+                return Ok(None);
+            }
+        };
+        let unfinished = match (partitions.get(finished..), next) {
+            (Some(rest), None) if finished > 0 => rest,
+            (Some(rest @ [partition, ..]), Some(Stop::Full(position))) => {
+                self.positions.insert(*partition, position);
+                self.fan_out.served(*partition);
+                rest
+            }
+            (Some([partition, rest @ ..]), Some(Stop::Failed(error))) => {
+                self.retry(*partition, error, answered_us).map(|()| rest)?
+            }
+            _ => return Err(Error::internal(format!("a page from node {node} is malformed"))),
+        };
+        if !unfinished.is_empty() {
+            self.queued.entry(node).or_default().extend(unfinished);
         }
-        scan.resume = progress.next;
-        scan.has_returned_rows |= progress.has_rows;
-        match (progress.error, scan.partitions.front().copied()) {
-            (Some(error), Some(partition)) => self.retry(partition, error),
-            _ => Ok(()),
-        }
+        Ok(Some(page))
     }
 
-    /// Schedules the first node's first partition to be read again. Fails if some of its rows were already returned.
-    fn retry(&mut self, partition: PartitionId, error: Error) -> Result<()> {
-        self.fan_out.retry(partition, error, self.grid.mono_us(), fastrand::u64(..))?;
-        let Some(scan) = self.nodes.front_mut() else { return Ok(()) };
-        scan.partitions.pop_front();
-        if std::mem::take(&mut scan.has_returned_rows) {
-            return Err(Error::unavailable(format!(
-                "partition {partition} has moved while its rows were read"
-            ))
-            .hint("run the query again"));
-        }
-        Ok(())
+    fn retry(&mut self, partition: PartitionId, error: Error, failed_us: u64) -> Result<()> {
+        self.fan_out.retry(partition, error, failed_us, fastrand::u64(..))
     }
 }

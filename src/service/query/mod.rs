@@ -1,30 +1,59 @@
-//! Queries: the rows of a map that satisfy a condition, from all partitions.
+//! Queries: a `SELECT`, or the stored rows that satisfy a condition.
 //!
-//! Each partition is read at its primary, page by page, and the condition is evaluated there. The next page is read when the
-//! client has taken the last.
+//! Both are a distributed scan. Each partition is read at its primary, page by page, and a `Scanner` turns the rows into the page there.
+//! The next pages are read when the last has been taken.
 
+mod cursors;
 mod distributed;
 mod keys;
 mod lookups;
+mod memory;
+mod merge;
 mod open;
 mod page;
+mod scanner;
 mod selection;
+mod sql;
 
 use std::sync::Arc;
 
 use futures_util::stream::{BoxStream, try_unfold};
 
-pub use self::{keys::complete_key, selection::RowForm};
-pub(super) use self::{lookups::Lookups, open::OpenQueries, page::serve};
+pub(super) use self::lookups::Lookups;
+pub use self::{keys::complete_key, selection::RowForm, sql::SqlResult};
 
-use self::{distributed::DistributedScan, selection::Selection};
+use self::{
+    cursors::Cursors,
+    distributed::DistributedScan,
+    memory::QueryMemory,
+    open::OpenQueries,
+    scanner::CompiledScan,
+    selection::{RowScan, Selection, SelectionSpec},
+};
 use crate::{Caller, Service, stream};
 use embergrid_base::{row::PastEvents, types::Result};
 use embergrid_client::wire::v1;
 use embergrid_core::{
     catalog::{Action, JobStage},
     partition::MapView,
+    query::Plan,
 };
+use embergrid_net::Net;
+use embergrid_node::runtime::Grid;
+
+/// The state that all scans at a node share.
+#[derive(Clone, Default)]
+pub(crate) struct Scans {
+    open: OpenQueries,
+    cursors: Cursors,
+    memory: QueryMemory,
+}
+
+/// Reads pages for other nodes from now on.
+pub(crate) fn serve(grid: &Grid, net: &Net, scans: &Scans) {
+    page::serve::<Selection>(grid, net, scans);
+    page::serve::<Plan>(grid, net, scans);
+}
 
 /// The parameters of [`Service::query`].
 #[derive(Clone, Debug)]
@@ -43,7 +72,7 @@ impl Service {
     /// Streams pages of rows, in no order. A page is read when the stream is polled; the result is no snapshot.
     ///
     /// # Errors
-    /// `invalid` if the condition does not compile. The stream ends with an error if a partition moves while it is read, the
+    /// `invalid` if the condition does not compile. The stream ends with an error if a partition is lost, the
     /// caller's token is revoked, or the node shuts down.
     pub fn query(&self, caller: &Caller, query: Query) -> Result<BoxStream<'static, Result<v1::QueryReply>>> {
         let pages = try_unfold(self.scan(caller, query)?, |mut scan| async move {
@@ -82,9 +111,10 @@ impl Service {
         Ok(false)
     }
 
-    fn scan(&self, caller: &Caller, Query { map, condition, limit, form }: Query) -> Result<DistributedScan> {
+    fn scan(&self, caller: &Caller, Query { map, condition, limit, form }: Query) -> Result<RowScan> {
         caller.check("Grid/Query", Action::Read(&map.map.name))?;
-        let selection = Selection::new(map, condition, self.grid.cluster_time(), form)?;
-        DistributedScan::new(self.grid.clone(), selection, limit, self.queries.begin())
+        let spec = SelectionSpec { condition, now: self.grid.cluster_time(), form };
+        let compiled = CompiledScan::compile(&self.grid, map.map.id, spec)?;
+        Ok(RowScan { pages: DistributedScan::new(self.grid.clone(), self.scans.clone(), compiled)?, limit })
     }
 }

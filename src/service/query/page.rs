@@ -1,184 +1,183 @@
-//! Reads pages of rows from the partitions that this node leads, for local and remote queries.
+//! Reads pages from the partitions that this node leads, for local and remote queries.
 
-use prost::Message;
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 
-use super::{RowForm, Selection};
-use crate::{
-    pipeline::no_map,
-    scan::{Order, PartitionScan, ScanPosition},
-    turn::Turns,
+use super::{
+    Scans,
+    cursors::CursorId,
+    memory::MemoryShare,
+    scanner::{CompiledScan, PageSize, Scanner},
 };
-use embergrid_base::types::{CatalogVersion, Error, MapId, PartitionId, Result, Timestamp};
-use embergrid_client::wire::v1;
-use embergrid_core::expr::StepBudget;
-use embergrid_net::{Call, Net, Raw};
+use crate::{offload::always_offload, turn::Turns};
+use embergrid_base::types::{CatalogVersion, Error, Key, MapId, PartitionId, Result};
+use embergrid_core::{expr::StepBudget, query::ScanCursor};
+use embergrid_net::{Call, Net};
 use embergrid_node::runtime::Grid;
 
 /// The maximum number of scheduler turns for one page. A remote node notices only between pages that the
 /// client has gone.
 const PAGE_TURNS: usize = 10;
-/// The cost of encoding one byte of a selected row, in steps.
-const ENCODE_STEPS: u64 = 4;
-/// The cost of reading a shard, in steps. Even an empty shard takes time.
-const SHARD_STEPS: u64 = 100;
+/// The cost of opening a cursor, in steps: once, and for each row.
+const OPEN_STEPS: u64 = 100;
+/// The most rows of a cursor that is opened within a turn. A larger one is opened on another thread.
+const INLINE_ROWS: usize = 8_192;
 
-/// The size limits of a page.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(super) struct PageSize {
-    /// The maximum number of rows.
-    pub(super) rows: u64,
-    /// The approximate maximum number of bytes.
-    pub(super) bytes: usize,
+/// The unread rows of a partition.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Split {
+    pub(super) partition: PartitionId,
+    /// `None` at the beginning.
+    pub(super) from: Option<Resume>,
 }
 
-/// A request to another node for the next rows of partitions that it leads, in the given order.
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) struct PageRequest {
+/// A position within a partition. It is valid at every replica (protocol rule 84).
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Resume {
+    /// The last row that was read.
+    after: Key,
+    /// The rest of the partition, if the node still has it.
+    cursor: Option<CursorId>,
+}
+
+/// A request to another node for the next page of partitions that it leads, in the given order.
+#[derive(Serialize, Deserialize)]
+#[serde(bound = "")]
+pub(super) struct PageRequest<S: Scanner> {
     /// The catalog version that the sender knows.
     pub(super) catalog: CatalogVersion,
     pub(super) map: MapId,
-    pub(super) condition: String,
-    pub(super) now: Timestamp,
-    pub(super) form: RowForm,
-    pub(super) size: PageSize,
-    pub(super) partitions: Vec<PartitionId>,
-    /// The resume position in the first partition; `None` starts at its beginning.
-    pub(super) from: Option<ScanPosition>,
+    pub(super) spec: S::Spec,
+    pub(super) limit: PageSize,
+    pub(super) splits: Vec<Split>,
 }
 
-impl Call for PageRequest {
-    const NAME: &'static str = "server.query";
-    /// The rows are a [`v1::QueryReply`].
-    type Answer = (Raw, Progress<ScanPosition>);
+impl<S: Scanner> Call for PageRequest<S> {
+    const NAME: &'static str = S::NAME;
+    type Answer = (S::Page, Progress);
 }
 
-/// The progress of a page through its partitions.
+/// The progress of a page through its splits.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Progress<P> {
-    /// The number of partitions that were read to their end.
+pub(super) struct Progress {
+    /// The number of splits that were read to their end.
     pub(super) finished: usize,
-    /// The resume position in the next partition; `None` if it was not started, or cannot be read here.
-    pub(super) next: Option<P>,
-    /// Whether the page has rows of that partition.
-    pub(super) has_rows: bool,
-    /// The error, if that partition cannot be read here.
-    pub(super) error: Option<Error>,
+    /// The state of the next one; `None` if it was not tried.
+    pub(super) next: Option<Stop>,
 }
 
-impl<P> Progress<P> {
-    /// Converts the resume position to another type.
-    pub(super) fn try_map<Q>(self, form: impl FnOnce(P) -> Result<Q>) -> Result<Progress<Q>> {
-        let Progress { finished, next, has_rows, error } = self;
-        Ok(Progress { finished, next: next.map(form).transpose()?, has_rows, error })
-    }
-}
-
-/// A page that is being filled.
-struct Page {
-    size: PageSize,
-    reply: v1::QueryReply,
-    bytes: usize,
+/// The reason why a split was not finished.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Stop {
+    /// The page has its rows up to this position.
+    Full(Resume),
+    /// It cannot be read here. The page has none of its rows.
+    Failed(Error),
 }
 
 /// Registers the handler for page requests from other nodes.
-pub(crate) fn serve(grid: &Grid, net: &Net) {
-    let grid = grid.downgrade();
-    net.answer(move |_, request: PageRequest| {
-        let grid = grid.upgrade();
-        async move { answer(&grid?, request).await }
+pub(super) fn serve<S: Scanner>(grid: &Grid, net: &Net, scans: &Scans) {
+    let (grid, scans) = (grid.downgrade(), scans.clone());
+    net.answer(move |_, request: PageRequest<S>| {
+        let (grid, scans) = (grid.upgrade(), scans.clone());
+        async move {
+            let grid = grid?;
+            grid.adopt(request.catalog).await?;
+            let scan = Arc::new(CompiledScan::<S>::compile(&grid, request.map, request.spec)?);
+            read(&grid, &scans, &scan, request.limit, &request.splits).await
+        }
     });
 }
 
-async fn answer(grid: &Grid, request: PageRequest) -> Result<(Raw, Progress<ScanPosition>)> {
-    grid.adopt(request.catalog).await?;
-    let map = grid.view().maps.get(&request.map).cloned().ok_or_else(|| no_map(grid, request.map))?;
-    let selection = Selection::new(map, request.condition, request.now, request.form)?;
-    let scan = match (request.from, request.partitions.first()) {
-        (Some(position), Some(first)) => match PartitionScan::resume(grid, request.map, *first, &position) {
-            Ok(scan) => Some(scan),
-            Err(error) => {
-                let progress = Progress { finished: 0, next: None, has_rows: false, error: Some(error) };
-                return Ok((Raw::default(), progress));
-            }
-        },
-        _ => None,
-    };
-    let (reply, progress) =
-        read(grid, &selection, request.size, &request.partitions, scan, Order::ByKey).await;
-    Ok((Raw(reply.encode_to_vec().into()), progress.try_map(|scan| scan.position())?))
-}
-
-/// Reads partitions that this node leads, in their order, until the page is full. `scan` continues the first of them.
-pub(super) async fn read(
+/// Reads splits in their order, until the page is full. Fails if the scanner does.
+pub(super) async fn read<S: Scanner>(
     grid: &Grid,
-    selection: &Selection,
-    size: PageSize,
-    partitions: &[PartitionId],
-    mut scan: Option<PartitionScan>,
-    order: Order,
-) -> (v1::QueryReply, Progress<PartitionScan>) {
-    let mut page = Page { size, reply: v1::QueryReply::default(), bytes: 0 };
-    let mut progress = Progress { finished: 0, next: None, has_rows: false, error: None };
-    let mut turns = Turns::begin().await;
-    for partition in partitions {
-        if page.is_full(&turns) {
+    scans: &Scans,
+    scan: &Arc<CompiledScan<S>>,
+    limit: PageSize,
+    splits: &[Split],
+) -> Result<(S::Page, Progress)> {
+    let memory = scan.scanner.is_blocking().then(|| scans.memory.share(grid));
+    let (page, size, turns) = (S::Page::default(), PageSize::default(), Turns::begin().await);
+    let mut reader = PageReader { grid, scans, scan, limit, page, size, memory, turns };
+    let mut progress = Progress { finished: 0, next: None };
+    for split in splits {
+        progress.next = match reader.open(split).await {
+            Ok(cursor) => reader.fill(cursor).await?.map(Stop::Full),
+            Err(error) => Some(Stop::Failed(error)),
+        };
+        progress.finished += usize::from(progress.next.is_none());
+        if progress.next.is_some() || reader.is_full() {
             break;
         }
-        let rows_before = page.reply.rows.len();
-        let mut scan = scan.take().unwrap_or_else(|| PartitionScan::begin(*partition, order));
-        match page.fill(grid, selection, &mut scan, &mut turns).await {
-            Ok(true) => {
-                progress.finished += 1;
-                continue;
-            }
-            Ok(false) => progress.next = Some(scan),
-            Err(error) => {
-                // The partition moved between two shards. Discard its rows, so that it can be read again at
-                // its new primary.
-                page.reply.rows.truncate(rows_before);
-                progress.error = Some(error);
-            }
-        }
-        progress.has_rows = page.reply.rows.len() > rows_before;
-        break;
     }
-    (page.reply, progress)
+    Ok((reader.page, progress))
 }
 
-impl Page {
-    fn is_full(&self, turns: &Turns) -> bool {
-        self.bytes >= self.size.bytes
-            || turns.count() > PAGE_TURNS
-            || self.reply.rows.len() as u64 >= self.size.rows
+/// A page that is being filled.
+struct PageReader<'a, S: Scanner> {
+    grid: &'a Grid,
+    scans: &'a Scans,
+    scan: &'a Arc<CompiledScan<S>>,
+    limit: PageSize,
+    page: S::Page,
+    size: PageSize,
+    memory: Option<MemoryShare>,
+    turns: Turns,
+}
+
+impl<S: Scanner> PageReader<'_, S> {
+    fn is_full(&self) -> bool {
+        self.size.bytes >= self.limit.bytes
+            || self.size.rows >= self.limit.rows
+            || self.turns.count() > PAGE_TURNS
     }
 
-    /// Reads a partition into the page. Returns true at the end of the partition, or false if the page fills first.
-    async fn fill(
-        &mut self,
-        grid: &Grid,
-        selection: &Selection,
-        scan: &mut PartitionScan,
-        turns: &mut Turns,
-    ) -> Result<bool> {
-        loop {
-            while let Some(record) = scan.next_record() {
-                let steps = StepBudget::for_row();
-                if let Some(row) = selection.row(record, &steps)? {
-                    let bytes = row.encoded_len();
-                    steps.spend(ENCODE_STEPS * bytes as u64);
-                    self.bytes += bytes;
-                    self.reply.rows.push(row);
-                }
-                turns.spend(steps.spent()).await;
-                if self.is_full(turns) && !scan.is_over() {
-                    return Ok(false);
-                }
+    async fn open(&mut self, split: &Split) -> Result<ScanCursor> {
+        if let Some(cursor) = split.from.as_ref().and_then(|from| self.scans.cursors.take(from.cursor?)) {
+            return Ok(cursor);
+        }
+        if let Some(cursor) = open(self.grid, self.scan, split, INLINE_ROWS)? {
+            self.turns.spend(OPEN_STEPS * (1 + cursor.remaining() as u64)).await;
+            return Ok(cursor);
+        }
+        let (grid, scan, split) = (self.grid.clone(), self.scan.clone(), split.clone());
+        let opened =
+            self.turns.wait_for(always_offload(move || open(&grid, &scan, &split, usize::MAX))).await?;
+        opened.ok_or_else(|| Error::internal("a partition has more rows than can be counted"))
+    }
+
+    /// Adds the rows of a cursor. Returns the position if the page is full before their end.
+    async fn fill(&mut self, mut cursor: ScanCursor) -> Result<Option<Resume>> {
+        while let Some(record) = cursor.next() {
+            let steps = StepBudget::for_row();
+            self.size = self.scan.scanner.add(&mut self.page, &record, &steps)?;
+            if let Some(memory) = &mut self.memory {
+                memory.grow_to(self.size.bytes)?;
             }
-            turns.spend(SHARD_STEPS).await;
-            if !scan.next_shard(grid, selection.map.map.id)? {
-                return Ok(true);
+            self.turns.spend(steps.spent()).await;
+            if self.is_full() && cursor.remaining() > 0 {
+                let cursor = (self.size.rows < self.limit.rows).then(|| self.scans.cursors.keep(cursor));
+                return Ok(Some(Resume { after: Key::from_packed(record.key())?, cursor }));
             }
         }
+        Ok(None)
     }
+}
+
+/// Opens a cursor on the candidate rows of a split; `None` if there are more than `max_rows`.
+fn open<S: Scanner>(
+    grid: &Grid,
+    scan: &CompiledScan<S>,
+    split: &Split,
+    max_rows: usize,
+) -> Result<Option<ScanCursor>> {
+    let rows = grid
+        .read_table(scan.map, split.partition, |table| scan.access.read(split.partition, table, max_rows))?;
+    if !scan.is_current(grid) {
+        // The retry compiles the scan again.
+        return Err(Error::unavailable("the map was altered while it was read").hint("run the query again"));
+    }
+    Ok(rows.map(|rows| ScanCursor::new(rows, split.from.as_ref().map(|from| &from.after))))
 }

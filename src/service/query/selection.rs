@@ -1,13 +1,27 @@
-//! The filter and row format of a query.
+//! The scan for stored rows: whole, with their versions and lineage.
 
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use prost::Message;
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
+use super::{
+    distributed::DistributedScan,
+    scanner::{PageSize, Scanner},
+};
 use crate::{pipeline::stored, rows};
 use embergrid_base::types::{Key, Result, Timestamp};
 use embergrid_client::wire::v1::{self, keyed_row};
-use embergrid_core::{expr::StepBudget, filter::RowFilter, partition::MapView, store::Record};
+use embergrid_core::{
+    expr::{Predicate, StepBudget},
+    filter::RowFilter,
+    partition::MapView,
+    store::Record,
+};
+use embergrid_net::Raw;
+
+/// The cost of encoding one byte of a selected row, in steps.
+const ENCODE_STEPS: u64 = 4;
 
 /// The form in which a query returns rows.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -20,29 +34,79 @@ pub enum RowForm {
     Keys,
 }
 
-/// Selects the rows that a query returns, and their format.
-#[derive(Debug)]
-pub(crate) struct Selection {
-    pub(super) map: Arc<MapView>,
+/// A running scan for stored rows.
+pub(super) struct RowScan {
+    pub(super) pages: DistributedScan<Selection>,
+    /// The number of rows that may still be returned.
+    pub(super) limit: u64,
+}
+
+impl RowScan {
+    /// Returns the next rows, or `None` at the end.
+    pub(super) async fn next(&mut self) -> Result<Option<v1::QueryReply>> {
+        while let Some(RowPage { mut reply, .. }) = self.pages.next(self.limit).await? {
+            reply.rows.truncate(usize::try_from(self.limit).unwrap_or(usize::MAX));
+            if !reply.rows.is_empty() {
+                self.limit -= reply.rows.len() as u64;
+                return Ok(Some(reply));
+            }
+        }
+        Ok(None)
+    }
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct SelectionSpec {
     /// A SQL condition; all rows if it is blank.
     pub(super) condition: String,
     /// The value of `now()` in the condition, the same on every node.
     pub(super) now: Timestamp,
     pub(super) form: RowForm,
+}
+
+/// Selects the rows that a query returns, and their format.
+pub(super) struct Selection {
+    map: Arc<MapView>,
+    form: RowForm,
     filter: RowFilter,
 }
 
-impl Selection {
-    pub(crate) fn new(map: Arc<MapView>, condition: String, now: Timestamp, form: RowForm) -> Result<Self> {
-        let text = Some(condition.as_str()).filter(|text| !text.trim().is_empty());
-        Ok(Selection { filter: RowFilter::compile_at(&map.map, text, now)?, map, condition, now, form })
+impl Scanner for Selection {
+    const NAME: &'static str = "server.query";
+    type Spec = SelectionSpec;
+    type Page = RowPage;
+
+    fn compile(map: &Arc<MapView>, spec: &SelectionSpec) -> Result<Self> {
+        let text = Some(spec.condition.as_str()).filter(|text| !text.trim().is_empty());
+        Ok(Selection {
+            filter: RowFilter::compile_at(&map.map, text, spec.now)?,
+            map: map.clone(),
+            form: spec.form,
+        })
     }
 
-    /// Returns the row in the query's format, if it matches.
-    pub(super) fn row(&self, record: &Record, steps: &StepBudget) -> Result<Option<v1::KeyedRow>> {
-        if !self.filter.matches(record, steps)? {
-            return Ok(None);
+    fn condition(&self) -> Option<&Predicate> {
+        self.filter.predicate()
+    }
+
+    fn is_blocking(&self) -> bool {
+        false
+    }
+
+    fn add(&self, page: &mut RowPage, record: &Record, steps: &StepBudget) -> Result<PageSize> {
+        if self.filter.matches(record, steps)? {
+            let row = self.encode(record)?;
+            let bytes = row.encoded_len();
+            steps.spend(ENCODE_STEPS * bytes as u64);
+            page.bytes += bytes;
+            page.reply.rows.push(row);
         }
+        Ok(PageSize { rows: page.reply.rows.len() as u64, bytes: page.bytes })
+    }
+}
+
+impl Selection {
+    fn encode(&self, record: &Record) -> Result<v1::KeyedRow> {
         let (key, row) = match self.form {
             RowForm::Columns => {
                 let view = rows::view(&self.map, record)?;
@@ -53,6 +117,26 @@ impl Selection {
             }
             RowForm::Keys => (rows::packed_key(record), None),
         };
-        Ok(Some(v1::KeyedRow { key: Some(key), row }))
+        Ok(v1::KeyedRow { key: Some(key), row })
+    }
+}
+
+/// Rows, which travel between nodes as protobuf.
+#[derive(Default)]
+pub(super) struct RowPage {
+    reply: v1::QueryReply,
+    bytes: usize,
+}
+
+impl Serialize for RowPage {
+    fn serialize<S: Serializer>(&self, serializer: S) -> std::result::Result<S::Ok, S::Error> {
+        Raw(self.reply.encode_to_vec().into()).serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for RowPage {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> std::result::Result<Self, D::Error> {
+        let Raw(encoded) = Raw::deserialize(deserializer)?;
+        Ok(RowPage { bytes: encoded.len(), reply: Message::decode(encoded).map_err(de::Error::custom)? })
     }
 }

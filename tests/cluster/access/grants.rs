@@ -54,6 +54,9 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
         let documents = vec![v1::Document { place: "test".into(), text: text.into() }];
         v1::ApplyRequest { documents, ..Default::default() }.encode_to_vec()
     };
+    let sql = |verb, only_columns| {
+        v1::SqlRequest { statement: format!("{verb} count(*) FROM {MAP}"), only_columns }.encode_to_vec()
+    };
     vec![
         ("Grid/Session", hello.encode_to_vec(), "users"),
         ("Grid/WatchTopology", v1::WatchTopologyRequest {}.encode_to_vec(), "users"),
@@ -67,6 +70,9 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
         ("Grid/Execute", v1::ExecuteRequest { map: map(), ..Default::default() }.encode_to_vec(), "both"),
         ("Grid/Invoke", v1::InvokeRequest { map: map(), ..Default::default() }.encode_to_vec(), "both"),
         ("Grid/Query", v1::QueryRequest { map: map(), ..Default::default() }.encode_to_vec(), "reader both"),
+        ("Grid/Sql", sql("SELECT", false), "reader both"),
+        ("Grid/Sql", sql("SELECT", true), "reader both"),
+        ("Grid/Sql", sql("EXPLAIN SELECT", false), "reader both"),
         ("Grid/Forget", v1::ForgetRequest { map: map(), ..Default::default() }.encode_to_vec(), "both"),
         ("Grid/Size", v1::SizeRequest { map: map(), without_score: None }.encode_to_vec(), "reader both"),
         (
@@ -297,7 +303,9 @@ async fn every_call_and_route_is_open_to_those_who_have_the_grant() {
             let is_open = matches!(grant.as_str(), "any" | "by kind") || route.contains(" /v1/bindings/");
             let may = (is_open && token.is_some())
                 || grant.split(" or ").flat_map(|grants| grants.split(", ")).any(holds);
-            let (status, _) = soon(head(address, (&route, ""), token.as_ref(), b"")).await;
+            let body =
+                if route == "POST /v1/sql" { r#"{"statement": "SELECT * FROM screening"}"# } else { "" };
+            let (status, _) = soon(head(address, (&route, ""), token.as_ref(), body.as_bytes())).await;
             let refused = if token.is_some() { 403 } else { 401 };
             assert_eq!(status != refused, may, "{route} by {role}: {status}");
         }

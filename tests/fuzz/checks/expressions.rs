@@ -6,7 +6,7 @@ use embergrid_base::{
     row::{Builder, Column, Kind, RowRef, Scalar, Schema, VectorRef},
     types::{KeyKind, KeyRef, SchemaId, Timestamp},
 };
-use embergrid_core::expr::{Expr, Predicate, Scope, Source, StepBudget, Update};
+use embergrid_core::expr::{Expr, Predicate, Scope, Select, Source, Statement, StepBudget, Update};
 
 static SCHEMA: LazyLock<Schema> = LazyLock::new(|| {
     let columns = vec![
@@ -50,6 +50,10 @@ pub fn read(text: &str) {
     let expression = Expr::parse(text, &scope);
     let condition = Predicate::parse(text, &scope);
     let update = Update::parse(text, &SCHEMA, Some(KeyKind::Str), Default::default());
+    for text in [text, &format!("SELECT {text} FROM m GROUP BY name")] {
+        let _ =
+            Statement::parse(text).map(|statement| Select::compile(&statement, &scope, Some(SCHEMA.id())));
+    }
     let key = KeyRef::Str("{a}b");
     for row in ROWS.iter().map(|row| RowRef::new(&SCHEMA, row).expect("a row")) {
         let steps = StepBudget::for_row();

@@ -62,6 +62,7 @@ fn add(catalog: &mut Catalog, file: &MapFile) -> Result<()> {
         name: file.map.clone(),
         key_name: file.key_name.clone(),
         key_kind: file.key_kind,
+        has_affinity_index: file.has_affinity_index,
         kind,
         when_full: file.when_full,
         rolling: file.rolling.clone(),
@@ -90,6 +91,9 @@ fn check_key_name(key: Option<&str>, schema: &Schema) -> Result<()> {
 fn evolve(catalog: &mut Catalog, map: &Map, file: &MapFile) -> Result<()> {
     let place = format!("map `{}`", map.name);
     check_same_key(map, file).map_err(|error| error.within(&place))?;
+    if map.has_affinity_index != file.has_affinity_index {
+        return Err(Error::conflict(format!("{place} has another `key.index`")).hint(KEEP_HINT));
+    }
     if map.when_full != file.when_full {
         return Err(Error::conflict(format!("{place} has another `when_full`")).hint(KEEP_HINT));
     }

@@ -37,7 +37,7 @@ fn spec() -> MapSpec {
         max: None,
     };
     MapSpec {
-        key: Some(KeySpec { name: "id".to_owned(), kind: KeyKind::Str, affinity: None }),
+        key: Some(KeySpec { name: "id".to_owned(), kind: KeyKind::Str, affinity: None, index: false }),
         columns: vec![
             column("split", row::Kind::Str, false),
             column("offset", row::Kind::Str, false),

@@ -45,6 +45,7 @@ impl Kind for MapSpec {
             map: map.name.clone(),
             key_name: map.key_name.clone(),
             key_kind: map.key_kind,
+            has_affinity_index: map.has_affinity_index,
             schema: map.schema().map(|schema| schema.as_ref().clone()),
             when_full: map.when_full,
             rolling: map.rolling.clone(),

@@ -1,7 +1,9 @@
 //! From sqlparser's tree to a type-checked one.
 
+mod aggregate;
 mod condition;
 mod operand;
+mod select;
 mod time;
 
 use std::cell::Cell;
@@ -11,6 +13,9 @@ use sqlparser::{
     tokenizer::Location,
 };
 
+pub(super) use self::select::select;
+
+use self::{aggregate::Aggregates, select::Aliases};
 use super::{
     calendar::Field,
     cast::Target,
@@ -46,11 +51,21 @@ struct Compiler<'a> {
     scope: &'a Scope<'a>,
     operations_left: Cell<usize>,
     unknown_column: Cell<Option<String>>,
+    /// Collects the aggregates of a query; `None` where they are refused.
+    aggregates: Cell<Option<&'a Aggregates>>,
+    /// The names from a query's select list; `None` where they are not visible.
+    aliases: Cell<Option<&'a Aliases<'a>>>,
 }
 
 impl<'a> Compiler<'a> {
     fn new(scope: &'a Scope<'a>, operations: usize) -> Self {
-        Compiler { scope, operations_left: Cell::new(operations), unknown_column: Cell::new(None) }
+        Compiler {
+            scope,
+            operations_left: Cell::new(operations),
+            unknown_column: Cell::new(None),
+            aggregates: Cell::new(None),
+            aliases: Cell::new(None),
+        }
     }
 
     fn expr(&self, tree: &Expr, depth: usize) -> Result<Typed> {
@@ -68,7 +83,7 @@ impl<'a> Compiler<'a> {
     fn unfolded(&self, tree: &Expr, depth: usize) -> Result<Typed> {
         match tree {
             Expr::Nested(inner) => self.expr(inner, depth),
-            Expr::Identifier(name) => self.name(name),
+            Expr::Identifier(name) => self.alias(name, depth).unwrap_or_else(|| self.name(name)),
             Expr::Value(literal) => constant(literal),
             Expr::TypedString(typed) => match Target::of(&typed.data_type) {
                 Some(Target::Timestamp) => timestamp_literal(&typed.value),

@@ -6,7 +6,7 @@ use sqlparser::ast::{
     FunctionArgExpr, FunctionArguments, ValueWithSpan,
 };
 
-use super::{Compiler, Typed, at, condition::comparable, unsupported, widened};
+use super::{Compiler, Typed, aggregate, at, condition::comparable, time, unsupported, widened};
 use crate::expr::{
     calendar::{self, Field},
     cast::Target,
@@ -144,16 +144,23 @@ impl Compiler<'_> {
     pub(super) fn function(&self, call: &Call, depth: usize) -> Result<Typed> {
         let tree_at = call.name.0.first().and_then(|part| part.as_ident());
         let position = tree_at.map(|name| super::position(name.span.start)).unwrap_or_default();
-        let plain = call.filter.is_none() && call.over.is_none() && call.within_group.is_empty();
+        let plain = call.filter.is_none()
+            && call.over.is_none()
+            && call.within_group.is_empty()
+            && call.null_treatment.is_none()
+            && matches!(call.parameters, FunctionArguments::None);
         let ([name], FunctionArguments::List(list), true) = (call.name.0.as_slice(), &call.args, plain)
         else {
             return Err(Error::invalid(format!("this kind of function is not supported{position}")));
         };
+        let name = name.as_ident().map(|name| name.value.to_lowercase()).unwrap_or_default();
+        if aggregate::NAMES.contains(&name.as_str()) {
+            return self.aggregate(&name, list, &position, depth);
+        }
         if list.duplicate_treatment.is_some() || !list.clauses.is_empty() {
-            return Err(Error::invalid(format!("aggregate functions are not supported{position}")));
+            return Err(Error::invalid(format!("this kind of function is not supported{position}")));
         }
         let arguments = list.args.iter().map(argument).collect::<Result<Vec<_>>>()?;
-        let name = name.as_ident().map(|name| name.value.to_lowercase()).unwrap_or_default();
         self.call(&name, &arguments, &position, depth)
     }
 
@@ -162,7 +169,8 @@ impl Compiler<'_> {
         for tree in arguments {
             typed.push((self.expr(tree, depth)?, *tree));
         }
-        let entry = Entry::named(name).ok_or_else(|| unknown(name, position))?;
+        let entry =
+            Entry::named(name).ok_or_else(|| unknown(name, position, self.aggregates.get().is_some()))?;
         let wrong = |expected: &str| {
             Error::invalid(format!("{name} takes {expected}{position}"))
                 .hint(format!("{} gives {}", entry.usage, entry.gives))
@@ -178,6 +186,9 @@ impl Compiler<'_> {
                 joined(typed).map(|(of, value_type)| (Node::Extreme { of, greatest }, value_type))
             }
             (Callee::Coalesce | Callee::Extreme { .. }, _) => Err(wrong("one value at least")),
+            (Callee::DateTrunc, _) => {
+                time::truncation(typed).ok_or_else(|| wrong("a unit in quotes and a timestamp"))
+            }
             (Callee::Now, 0) => self.now(position),
             (Callee::Now, _) => Err(wrong("no arguments")),
             (Callee::NullIf, _) => {
@@ -209,7 +220,7 @@ fn joined(results: Vec<(Typed, &Expr)>) -> Result<(Vec<Node>, Type)> {
     Ok((results.into_iter().map(|((node, from), _)| widened(node, from, whole)).collect(), whole))
 }
 
-fn argument(argument: &FunctionArg) -> Result<&Expr> {
+pub(super) fn argument(argument: &FunctionArg) -> Result<&Expr> {
     match argument {
         FunctionArg::Unnamed(FunctionArgExpr::Expr(tree)) => Ok(tree),
         FunctionArg::Named { arg: FunctionArgExpr::Expr(tree), .. } => Err(unsupported(tree)),
@@ -226,10 +237,11 @@ fn time_zone_named(name: &Expr) -> Result<TimeZone> {
     }
 }
 
-fn unknown(name: &str, position: &str) -> Error {
+fn unknown(name: &str, position: &str, with_aggregates: bool) -> Error {
+    let names = || function::names().chain(aggregate::NAMES.into_iter().filter(|_| with_aggregates));
     let error = Error::invalid(format!("there is no function `{}`{position}", shown_name(name)));
-    match nearest(name, function::names()) {
+    match nearest(name, names()) {
         Some(near) => error.hint(format!("did you mean `{near}`?")),
-        None => error.hint(format!("functions are {}", function::names().collect::<Vec<_>>().join(", "))),
+        None => error.hint(format!("functions are {}", names().collect::<Vec<_>>().join(", "))),
     }
 }

@@ -1,4 +1,4 @@
-//! `NOW()` and intervals. Both compile to constants.
+//! `DATE_TRUNC`, and `NOW()` and intervals, which compile to constants.
 
 use jiff::{Span, SpanRelativeTo};
 use sqlparser::ast::{Expr, Interval, Value as Literal};
@@ -6,6 +6,7 @@ use sqlparser::ast::{Expr, Interval, Value as Literal};
 use super::{Compiler, Typed, at};
 use crate::expr::{
     node::Node,
+    truncate::Unit,
     value::{Type, Value},
 };
 use embergrid_base::types::{Error, Result};
@@ -18,6 +19,16 @@ impl Compiler<'_> {
             )
         })?;
         Ok((Node::Constant(Value::Timestamp(now.known()?)), Type::Timestamp))
+    }
+}
+
+/// `DATE_TRUNC`; `None` unless the arguments are the name of a unit and a timestamp.
+pub(super) fn truncation(arguments: Vec<(Typed, &Expr)>) -> Option<Typed> {
+    match <[_; 2]>::try_from(arguments).ok()?.map(|(typed, _)| typed) {
+        [(Node::Constant(Value::Str(unit)), _), (of, Type::Timestamp | Type::Null)] => {
+            Some((Node::Truncate { unit: Unit::named(&unit)?, of: of.boxed() }, Type::Timestamp))
+        }
+        _ => None,
     }
 }
 

@@ -63,8 +63,11 @@ fn refusals_name_position_and_nearest_name() {
             "there is no time zone `Paris` (zones have their IANA names, as 'Europe/Paris')",
         ),
         ("EXTRACT(HOUR FROM small)", "EXTRACT takes a timestamp, not integer at column 19"),
-        ("COUNT(*)", "arguments of functions are expressions"),
-        ("SUM(DISTINCT small)", "aggregate functions are not supported at column 1"),
+        ("ABS(*)", "arguments of functions are expressions"),
+        (
+            "SUM(DISTINCT small)",
+            "aggregate functions are not supported at column 1 (they belong in SELECT, HAVING or ORDER BY of a query, and not inside of each other)",
+        ),
         ("EXISTS (SELECT 1)", "subqueries are not supported at column 9"),
         ("small IN (SELECT 1)", "subqueries are not supported at column 11"),
         ("a.b", "this kind of expression is not supported at column 1"),

@@ -1,0 +1,88 @@
+//! `embergrid sql`
+
+mod prompt;
+
+use std::io::{self, BufWriter, IsTerminal, Write};
+
+use clap::Args;
+
+use crate::{
+    context::Context,
+    failure::Result,
+    figures,
+    output::Output,
+    row_table::{Cell, RowTable, print},
+    row_text::json,
+};
+use embergrid_base::{row::Scalar, types::visible};
+use embergrid_client::{Client, SqlRows};
+use embergrid_service::row_json::Members;
+
+/// Run a SELECT over one map.
+///
+/// A terminal gets a table. A pipe or a file gets one JSON object per row, as does `--json`.
+///
+/// Without a statement it reads statements from stdin, each up to a line that ends with `;`. On a terminal that is a prompt: Ctrl-C
+/// cancels a query, Ctrl-D exits, and the history is kept in `~/.embergrid_history`. Otherwise the first error ends the command.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Example:\n  embergrid sql \"SELECT diagnosis, count(*), avg(malignant) FROM screening GROUP BY diagnosis\""
+)]
+pub(super) struct Sql {
+    /// A SELECT. With EXPLAIN before it, its steps are printed instead.
+    statement: Option<String>,
+}
+
+impl Sql {
+    pub(super) async fn run(self, context: &Context) -> Result {
+        let client = context.connect().await?;
+        match self.statement {
+            Some(statement) => execute(&client, context.output, &statement).await,
+            None if io::stdin().is_terminal() => prompt::interact(&client, context.output).await,
+            None => prompt::run_script(&client, context.output).await,
+        }
+    }
+}
+
+async fn execute(client: &Client, output: Output, statement: &str) -> Result {
+    let rows = client.sql(statement).await?;
+    if output.json() || !io::stdout().is_terminal() {
+        return print_json(rows).await;
+    }
+    let mut table =
+        RowTable::new(rows.columns().iter().map(|column| Cell::label(&column.name)).collect(), usize::MAX);
+    let pushed = push_rows(rows, &mut table).await;
+    // The rows that were held back are printed even if the query has failed.
+    print(&table.flush())?;
+    match pushed? {
+        1 => output.note("1 row"),
+        count => output.note(format_args!("{} rows", figures::count(count))),
+    }
+    Ok(())
+}
+
+async fn print_json(mut rows: SqlRows) -> Result {
+    while let Some(batch) = rows.next_batch().await? {
+        let mut stdout = BufWriter::new(io::stdout().lock());
+        for row in batch.values()?.chunks(rows.columns().len()) {
+            let names = rows.columns().iter().map(|column| column.name.as_str());
+            writeln!(stdout, "{}", visible(&json(&Members(names.zip(row.iter().copied()).collect()))))?;
+        }
+        stdout.flush()?;
+    }
+    Ok(())
+}
+
+/// Returns the number of rows.
+async fn push_rows(mut rows: SqlRows, table: &mut RowTable) -> Result<u64> {
+    // Texts are not truncated: they may be keys.
+    let cell = |value: &Scalar<'_>| value.as_str().map_or_else(|| Cell::value(*value), Cell::label);
+    let mut count = 0;
+    while let Some(batch) = rows.next_batch().await? {
+        for row in batch.values()?.chunks(rows.columns().len()) {
+            print(&table.push(row.iter().map(cell).collect()))?;
+            count += 1;
+        }
+    }
+    Ok(count)
+}

@@ -1,0 +1,90 @@
+//! Statements from stdin: typed at a prompt, or from a script.
+
+use std::{env, fmt::Display, io, mem, path::Path};
+
+use rustyline::{Behavior, Config, DefaultEditor, error::ReadlineError};
+use tokio::signal::ctrl_c;
+
+use super::execute;
+use crate::{
+    failure::{Failure, Result},
+    output::Output,
+};
+use embergrid_base::types::Error;
+use embergrid_client::Client;
+
+/// In the user's home directory.
+const HISTORY_FILE: &str = ".embergrid_history";
+
+/// The lines of a statement that has not ended yet.
+#[derive(Default)]
+struct Pending(String);
+
+impl Pending {
+    /// Adds a line, and returns the statement if the line ends it. Blank lines and comments between statements are skipped.
+    fn push(&mut self, line: &str) -> Option<String> {
+        // Pasted text may have several lines.
+        let is_blank = line.lines().map(str::trim).all(|line| line.is_empty() || line.starts_with("--"));
+        if !(is_blank && self.0.is_empty()) {
+            self.0.extend([line, "\n"]);
+        }
+        (!is_blank && line.trim().ends_with(';')).then(|| mem::take(&mut self.0))
+    }
+}
+
+/// Runs the statements of stdin, until one fails. The last needs no `;`.
+pub(super) async fn run_script(client: &Client, output: Output) -> Result {
+    let mut pending = Pending::default();
+    for line in io::stdin().lines() {
+        if let Some(statement) = pending.push(&line.map_err(unreadable)?) {
+            execute(client, output, &statement).await?;
+        }
+    }
+    if pending.0.is_empty() { Ok(()) } else { execute(client, output, &pending.0).await }
+}
+
+/// Runs the prompt until Ctrl-D. It blocks this thread, while the client's tasks run on others.
+pub(super) async fn interact(client: &Client, output: Output) -> Result {
+    // The prompt goes to the terminal even if the rows go to a file.
+    let config = Config::builder().behavior(Behavior::PreferTerm).build();
+    let mut editor = DefaultEditor::with_config(config).map_err(unreadable)?;
+    let mut history = env::home_dir().map(|home| home.join(HISTORY_FILE));
+    // The history is a convenience: after a warning the prompt goes on without the file.
+    let warn = |file: &Path, error| {
+        output.note(format_args!("the history is not kept in {}: {error}", file.display()))
+    };
+    history.take_if(|file| {
+        file.exists() && editor.load_history(file).map_err(|error| warn(file, error)).is_err()
+    });
+    output.note("End a statement with `;`. Ctrl-C cancels, Ctrl-D exits.");
+    while let Some(statement) = read_statement(&mut editor)? {
+        editor.add_history_entry(statement.trim()).map_err(unreadable)?;
+        history.take_if(|file| editor.append_history(file).map_err(|error| warn(file, error)).is_err());
+        tokio::select! {
+            outcome = execute(client, output, &statement) => match outcome {
+                Err(Failure::Refused(error)) => output.error(&error),
+                other => other?,
+            },
+            Ok(()) = ctrl_c() => output.note("cancelled"),
+        }
+    }
+    Ok(())
+}
+
+/// `None` at the end of the input.
+fn read_statement(editor: &mut DefaultEditor) -> Result<Option<String>> {
+    let mut pending = Pending::default();
+    loop {
+        match editor.readline(if pending.0.is_empty() { "sql> " } else { "  .. " }) {
+            Ok(line) if let Some(statement) = pending.push(&line) => return Ok(Some(statement)),
+            Ok(_) => {}
+            Err(ReadlineError::Interrupted) => pending = Pending::default(),
+            Err(ReadlineError::Eof) => return Ok(None),
+            Err(error) => return Err(unreadable(error).into()),
+        }
+    }
+}
+
+fn unreadable(error: impl Display) -> Error {
+    Error::invalid(format!("failed to read stdin: {error}"))
+}

@@ -1,0 +1,43 @@
+//! Keyset pagination over one partition (protocol rule 84).
+
+use std::vec;
+
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::store::Record;
+use embergrid_base::types::Key;
+
+/// Rows in scan order: by an unseeded hash of the key, then by key. The order depends on nothing but the keys, so the last key is a
+/// position on every replica. With the hash first, sorting does not touch the rows.
+#[derive(Debug)]
+pub struct ScanCursor(vec::IntoIter<(u64, Record)>);
+
+impl ScanCursor {
+    /// Sorts the rows that follow `after`, whose row need not exist any more.
+    pub fn new(rows: Vec<Record>, after: Option<&Key>) -> Self {
+        let mut rows: Vec<_> = rows.into_iter().map(|row| (xxh3_64(row.key()), row)).collect();
+        if let Some(after) = after.map(|key| (xxh3_64(key.packed()), key.packed())) {
+            rows.retain(|(hash, row)| (*hash, row.key()) > after);
+        }
+        // Two passes, because a comparison of numbers alone has no branch.
+        rows.sort_unstable_by_key(|(hash, _)| *hash);
+        for collisions in rows.chunk_by_mut(|a, b| a.0 == b.0) {
+            collisions.sort_unstable_by(|a, b| a.1.key().cmp(b.1.key()));
+        }
+        ScanCursor(rows.into_iter())
+    }
+
+    /// The number of rows that are left.
+    pub fn remaining(&self) -> usize {
+        self.0.len()
+    }
+}
+
+impl Iterator for ScanCursor {
+    type Item = Record;
+
+    #[inline]
+    fn next(&mut self) -> Option<Record> {
+        self.0.next().map(|(_, row)| row)
+    }
+}

@@ -1,0 +1,29 @@
+//! PURE: the execution of a `SELECT` over one map, as two-phase aggregation.
+//!
+//! 1. The [`Access`] path names the partitions, and reads the candidate rows of each.
+//! 2. A [`ScanCursor`] puts them in an order that all replicas share, so that a scan can continue at another primary.
+//! 3. On a primary, the [`Plan`] filters rows into a [`Partial`] result of bounded size: rows, the top rows, or groups.
+//! 4. On the node that was asked, the [`Merger`] combines the partial results, and returns the result in [`Batch`]es.
+
+mod access;
+mod accumulator;
+mod batch;
+mod cursor;
+mod explain;
+mod groups;
+mod merger;
+mod plan;
+mod quantiles;
+mod sorter;
+mod sum;
+#[cfg(test)]
+mod tests;
+mod values;
+
+pub use access::Access;
+pub use batch::Batch;
+pub use cursor::ScanCursor;
+pub use explain::explain;
+pub use merger::Merger;
+pub use plan::{Partial, Plan};
+pub use values::MAX_RESULT_ROW_BYTES;

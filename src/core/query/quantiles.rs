@@ -1,0 +1,92 @@
+//! A mergeable quantile sketch with a deterministic bound on the rank error.
+//!
+//! It is a hierarchy of compactors, after Manku, Rajagopalan and Lindsay, "Approximate Medians and other Quantiles in One Pass and with
+//! Limited Memory", 1998. A value on level `h` stands for 2^h values. A full level is sorted, and every other value moves up, which
+//! shifts any rank by at most 2^h. So each level that was compacted adds an error of at most `n / CAPACITY`: less than 1 % of `n` in
+//! all, for `n` below 2^31. Unlike a t-digest it does not interpolate, so the bound holds with ties and infinities.
+
+use serde::{Deserialize, Serialize};
+
+/// The number of values at which a level is compacted.
+const CAPACITY: usize = 2048;
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct Quantiles(Vec<Level>);
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Level {
+    values: Vec<f64>,
+    /// Alternates, so that the errors of compactions tend to cancel.
+    keeps_greater: bool,
+}
+
+impl Quantiles {
+    pub(super) fn add(&mut self, value: f64) {
+        self.add_at(0, value);
+    }
+
+    pub(super) fn merge(&mut self, other: Quantiles) {
+        for (height, level) in other.0.into_iter().enumerate() {
+            level.values.into_iter().for_each(|value| self.add_at(height, value));
+        }
+    }
+
+    fn add_at(&mut self, height: usize, value: f64) {
+        if self.0.len() <= height {
+            self.0.resize_with(height + 1, Level::default);
+        }
+        let level = &mut self.0[height];
+        level.values.push(value);
+        if level.values.len() >= CAPACITY {
+            let mut values = std::mem::take(&mut level.values);
+            values.sort_unstable_by(f64::total_cmp);
+            level.keeps_greater = !level.keeps_greater;
+            let kept = values.into_iter().skip(level.keeps_greater.into()).step_by(2);
+            kept.for_each(|value| self.add_at(height + 1, value));
+        }
+    }
+
+    /// The least value that at least `fraction` of all values do not exceed; `None` if there are no values.
+    pub(super) fn quantile(&self, fraction: f64) -> Option<f64> {
+        let mut weighted = Vec::new();
+        for (level, height) in self.0.iter().zip(0..) {
+            weighted.extend(level.values.iter().map(|value| (*value, 2_f64.powi(height))));
+        }
+        weighted.sort_unstable_by(|a, b| a.0.total_cmp(&b.0));
+        let (total, mut rank) = (weighted.iter().map(|(_, weight)| weight).sum::<f64>(), 0.0);
+        weighted.into_iter().find_map(|(value, weight)| {
+            rank += weight;
+            (rank / total >= fraction).then_some(value)
+        })
+    }
+
+    /// Its memory on the heap.
+    pub(super) fn bytes(&self) -> usize {
+        let values: usize = self.0.iter().map(|level| level.values.capacity()).sum();
+        self.0.capacity() * size_of::<Level>() + values * size_of::<f64>()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn merged_sketches_stay_small_and_within_one_percent_of_rank() {
+        const VALUES: u64 = 200_003;
+        // Ascending, scattered and descending.
+        for stride in [1, 77_777, VALUES - 1] {
+            let values: Vec<f64> = (0..VALUES).map(|at| (at * stride % VALUES) as f64).collect();
+            let mut whole = Quantiles::default();
+            for chunk in values.chunks(9_001) {
+                let mut part = Quantiles::default();
+                chunk.iter().for_each(|value| part.add(*value));
+                whole.merge(part);
+            }
+            for fraction in [0.0, 0.01, 0.5, 0.99, 1.0] {
+                assert!((whole.quantile(fraction).unwrap() / VALUES as f64 - fraction).abs() < 0.01);
+            }
+            assert!(whole.bytes() < 140_000, "{}", whole.bytes());
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! Top-k sort by normalized keys, which compare as bytes (Graefe, "Implementing Sorting in Database Systems", 2006).
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::values::{normalized, project};
+use crate::expr::{Direction, Select, Source, Value};
+use embergrid_base::types::Result;
+
+/// The memory of a row beside its bytes and its key: its share of a tree node, and the allocator's rounding.
+const ENTRY_BYTES: usize = 96;
+/// The steps to insert a row.
+const INSERT_STEPS: u64 = 300;
+
+/// A normalized key, and a serial number that keeps ties apart.
+type SortKey = (Box<[u8]>, u64);
+
+/// The first `LIMIT` rows in the order of a query.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct Sorter {
+    rows: BTreeMap<SortKey, Box<[u8]>>,
+    inserted: u64,
+    bytes: usize,
+}
+
+impl Sorter {
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.rows.is_empty()
+    }
+
+    /// Adds a row or group. One beyond the limit is not projected.
+    pub(super) fn add(&mut self, select: &Select, source: &Source<'_>) -> Result<()> {
+        let mut key = Vec::with_capacity(16 * select.order.len());
+        for (expr, direction) in &select.order {
+            push_key(&mut key, &normalized(expr, source)?, *direction);
+        }
+        let is_full = select.limit == Some(self.rows.len() as u64);
+        if !is_full || self.rows.last_key_value().is_some_and(|((last, _), _)| *key < **last) {
+            self.insert(key.into(), project(select, source)?.into(), select.limit);
+            source.steps().spend(INSERT_STEPS);
+        }
+        Ok(())
+    }
+
+    pub(super) fn merge(&mut self, other: Sorter, limit: Option<u64>) {
+        other.rows.into_iter().for_each(|((key, _), row)| self.insert(key, row, limit));
+    }
+
+    /// Removes the first row.
+    pub(super) fn pop(&mut self) -> Option<Box<[u8]>> {
+        let ((key, _), row) = self.rows.pop_first()?;
+        self.bytes -= entry_bytes(&key, &row);
+        Some(row)
+    }
+
+    fn insert(&mut self, key: Box<[u8]>, row: Box<[u8]>, limit: Option<u64>) {
+        self.bytes += entry_bytes(&key, &row);
+        self.inserted += 1;
+        self.rows.insert((key, self.inserted), row);
+        if limit.is_some_and(|limit| self.rows.len() as u64 > limit)
+            && let Some(((key, _), row)) = self.rows.pop_last()
+        {
+            self.bytes -= entry_bytes(&key, &row);
+        }
+    }
+}
+
+fn entry_bytes(key: &[u8], row: &[u8]) -> usize {
+    ENTRY_BYTES + key.len() + row.len()
+}
+
+/// Appends a value that is not NaN. No encoding is a prefix of another of the same type.
+fn push_key(key: &mut Vec<u8>, value: &Value<'_>, direction: Direction) {
+    key.push(u8::from((*value == Value::Null) != direction.nulls_first));
+    let start = key.len();
+    match value {
+        // The compiler refuses vectors.
+        Value::Null | Value::Vector(_) => {}
+        Value::Bool(flag) => key.push(u8::from(*flag)),
+        Value::Int(number) => key.extend((number ^ i64::MIN).to_be_bytes()),
+        Value::Timestamp(at) => key.extend((at.0 ^ i64::MIN).to_be_bytes()),
+        Value::Float(number) if *number < 0.0 => key.extend((!number.to_bits()).to_be_bytes()),
+        Value::Float(number) => key.extend((number.to_bits() | 1 << 63).to_be_bytes()),
+        Value::Str(text) => push_escaped(key, text.as_bytes()),
+        Value::Bytes(bytes) => push_escaped(key, bytes),
+    }
+    if direction.is_descending {
+        key[start..].iter_mut().for_each(|byte| *byte = !*byte);
+    }
+}
+
+/// A zero byte becomes `00 01`, and the end `00 00`.
+fn push_escaped(key: &mut Vec<u8>, bytes: &[u8]) {
+    for byte in bytes {
+        key.push(*byte);
+        if *byte == 0 {
+            key.push(1);
+        }
+    }
+    key.extend([0, 0]);
+}

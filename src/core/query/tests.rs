@@ -1,0 +1,263 @@
+//! Queries over rows in memory. `python/tests/test_sql_duckdb.py` compares generated ones with DuckDB.
+
+use std::collections::BTreeSet;
+
+use proptest::prelude::*;
+
+use super::*;
+use crate::{
+    catalog::{Map, MapFile, MapKind},
+    expr::{Statement, StepBudget},
+    store::{Parts, Record, Writer},
+};
+use embergrid_base::{
+    row::{Builder, Column, Kind, Scalar, tuple},
+    types::{Class, Epoch, JoinId, Key, KeyRef, MapId, PartitionId, Result, SchemaId, Timestamp},
+};
+
+const MAP: MapId = MapId(1);
+
+/// The map `m`, with these settings of its key.
+fn map(key: &str) -> Map {
+    let text = format!(
+        "format = 1\nmap = 'm'\nkey = {{ name = 'id', type = 'i64'{key} }}\ncolumns = [{{ name = 'card', type = 'str' }},
+         {{ name = 'x', type = 'f32', nullable = true }}, {{ name = 'n', type = 'i64' }},
+         {{ name = 'v', type = 'vector<f32,2>', nullable = true }}]"
+    );
+    let file = MapFile::parse("test", &text).unwrap();
+    Map {
+        id: MAP,
+        name: file.map,
+        key_name: file.key_name,
+        key_kind: file.key_kind,
+        has_affinity_index: file.has_affinity_index,
+        kind: MapKind::Feature { schemas: vec![file.schema.unwrap().into()] },
+        when_full: file.when_full,
+        rolling: None,
+        enrichment: file.enrichment,
+        expiry: file.expiry,
+        had_expiry: false,
+    }
+}
+
+fn rows(map: &Map) -> Vec<Record> {
+    let rows = [
+        ("a", Some(0.1), i64::MAX),
+        ("a", Some(f32::NAN), i64::MAX),
+        ("a\0", None, -i64::MAX),
+        ("b", Some(0.0), -i64::MAX),
+        ("b", Some(-0.0), 3),
+        ("", Some(-2.0), 3),
+    ];
+    let record = |((card, x, n), id): ((&str, Option<f32>, i64), i64)| {
+        let mut row = Builder::new(map.schema().unwrap());
+        let values = [Scalar::Str(card), x.map_or(Scalar::Null, Scalar::F32), Scalar::I64(n)];
+        values.into_iter().enumerate().for_each(|(at, value)| row.set(at, value).unwrap());
+        Record::new(&Parts::of(Key::from(id).packed(), &row.finish().unwrap()))
+    };
+    rows.into_iter().zip(1..).map(record).collect()
+}
+
+fn plan(map: &Map, text: &str) -> Result<Plan> {
+    Plan::compile(&Statement::parse(text)?, map, Timestamp(0), Some(SchemaId(0)))
+}
+
+fn shown(batches: Vec<Batch>, width: usize) -> String {
+    let bytes: Vec<u8> = batches.into_iter().flat_map(Batch::into_values).collect();
+    let values: Vec<String> = tuple::values(&bytes).unwrap().iter().map(ToString::to_string).collect();
+    values.chunks(width).map(|row| row.join(" ")).collect::<Vec<_>>().join("; ").replace('"', "'")
+}
+
+fn run(text: &str, page_rows: usize) -> Result<String> {
+    let map = map("");
+    let plan = plan(&map, text)?;
+    let (mut merger, mut batches) = (Merger::new(plan.clone()), Vec::new());
+    for page in rows(&map).chunks(page_rows) {
+        let mut partial = Partial::default();
+        page.iter().try_for_each(|row| plan.add(&mut partial, row, &StepBudget::for_row()))?;
+        batches.push(merger.merge(partial)?);
+    }
+    while !merger.is_empty() {
+        batches.push(merger.drain(1)?);
+    }
+    assert_eq!(merger.bytes(), 0);
+    Ok(shown(batches, plan.select().outputs.len()))
+}
+
+#[test]
+fn results_do_not_depend_on_the_pages() {
+    for (text, expected) in [
+        ("select * from m where id = 6;", "6 '' -2 3 null"),
+        ("SELECT x FROM m LIMIT 3", "0.1; NaN; null"),
+        ("SELECT id FROM m ORDER BY x, id", "6; 4; 5; 1; 2; 3"),
+        ("SELECT id FROM m ORDER BY x DESC NULLS FIRST, 1 DESC LIMIT 3", "3; 2; 1"),
+        ("SELECT id FROM m ORDER BY card DESC, id", "4; 5; 3; 1; 2; 6"),
+        ("SELECT -id AS id FROM m ORDER BY id LIMIT 1", "-6"),
+        (
+            "SELECT count(*), count(x), count(DISTINCT x), min(card), max(x), sum(n), avg(n) FROM m",
+            "6 4 3 '' 0.1 6 1",
+        ),
+        ("SELECT count(*), sum(n), min(x), approx_quantile(x, 1) FROM m WHERE id > 9", "0 null null null"),
+        ("SELECT count(*) FROM m WHERE id > 9 GROUP BY card", ""),
+        ("SELECT count(*) FROM m LIMIT 0", ""),
+        ("SELECT approx_quantile(id, 0.5), sum(1 / 0.0) FROM m", "3 inf"),
+        ("SELECT sum(CASE id WHEN 1 THEN 1e30 WHEN 6 THEN -1e30 ELSE 1 END) FROM m", "4"),
+        ("SELECT x, count(*) FROM m GROUP BY x ORDER BY x", "-2 1; 0 2; 0.1 1; null 2"),
+        ("SELECT (__key % 2) + 1, sum(id) s FROM m GROUP BY \"id\"%2 HAVING s > 9", "1 12"),
+        ("SELECT id / 4 AS q FROM m GROUP BY q ORDER BY max(id) DESC", "1; 0"),
+        ("SELECT card FROM m GROUP BY 1 HAVING max(x) = 0.1", "'a'"),
+        ("SELECT DISTINCT length(card) FROM m ORDER BY 1", "0; 1; 2"),
+        ("SELECT id FROM m WHERE 1 / (id - 1) = 1", "2"),
+    ] {
+        for page_rows in [1, 2, 6] {
+            assert_eq!(run(text, page_rows).as_deref(), Ok(expected), "{text}");
+        }
+    }
+}
+
+#[test]
+fn unsupported_sql_is_refused() {
+    for (text, expected) in [
+        ("", "expected SELECT, found the end"),
+        ("DELETE FROM m", "expected SELECT, found `DELETE` at column 1"),
+        ("SELECT id, FROM m", "expected an expression, found `FROM`"),
+        ("SELECT * FROM m a LEFT JOIN o b ON a.id = b.id", "joins are not supported at column 24"),
+        ("SELECT * FROM m, o", "DuckDB"),
+        ("SELECT * FROM m WHERE id IN (SELECT id FROM m)", "subqueries"),
+        ("SELECT id FROM m UNION SELECT id FROM m", "unions"),
+        ("SELECT id FROM my-map", "double quotes"),
+        ("SELECT id FROM m; SELECT id FROM m", "expected the end"),
+        ("SELECT id FROM m LIMIT 1 OFFSET 1", "found `OFFSET`"),
+        ("SELECT id FROM m LIMIT -1", "a number of rows"),
+        ("SELECT DISTINCT ON (card) id FROM m", "expected FROM"),
+        ("SELECT DISTINCT count(*) FROM m", "DISTINCT is not supported"),
+        ("SELECT count(*) FILTER (WHERE x > 0) FROM m", "found `FILTER`"),
+        ("SELECT sum(x) OVER () FROM m", "not supported"),
+        ("SELECT sum(x) IGNORE NULLS FROM m", "not supported"),
+        ("SELECT sum(x ORDER BY id) FROM m", "no clause"),
+        ("SELECT sum(DISTINCT x) FROM m", "no DISTINCT"),
+        ("SELECT sum() FROM m", "one number"),
+        ("SELECT summ(x) FROM m", "did you mean `sum`"),
+        ("SELECT approx_quantile(x, 50) FROM m", "from 0 to 1"),
+        ("SELECT date_trunc('day', n) FROM m", "a unit in quotes and a timestamp"),
+        ("SELECT max(count(*)) FROM m", "aggregate functions are not supported at column 12"),
+        ("SELECT id FROM m WHERE count(*) > 1", "aggregate functions"),
+        ("SELECT count(*) FROM m GROUP BY 1", "aggregate functions"),
+        ("SELECT card FROM m GROUP BY ROLLUP(card)", "no function"),
+        ("SELECT x + 1 FROM m GROUP BY card", "in `x + 1` the column `x` is neither"),
+        ("SELECT id FROM m ORDER BY 2", "from 1 to 1"),
+        ("SELECT id FROM m ORDER BY 'id'", "without single quotes"),
+        ("SELECT id FROM m ORDER BY v", "vector"),
+        ("SELECT *, x FROM m", "two columns `x`"),
+        ("SELECT 1 / (id - 2) FROM m", "row 2: in `1 / (id - 2)` an integer is divided by zero"),
+        ("SELECT sum(n) FROM m GROUP BY card", "in `sum(n)` a sum of integers overflows"),
+        (&format!("SELECT id FROM m ORDER BY 1{}", ",1".repeat(64)), "more than 64 times"),
+        (&format!("SELECT {}x{} FROM m", "max(".repeat(500), ")".repeat(500)), "nests deeper"),
+    ] {
+        let error = run(text, 6).expect_err(text);
+        assert!(error.class == Class::Invalid && error.to_string().contains(expected), "{text}: {error}");
+    }
+}
+
+#[test]
+fn a_column_that_is_added_during_a_query_does_not_change_it() {
+    let before = map("");
+    let schema = before.schema().unwrap();
+    let columns = [&[Column::new("q", Kind::I64).nullable()], schema.columns()].concat();
+    let schemas = vec![schema.evolve(SchemaId(1), columns).unwrap().into()];
+    let after = Map { kind: MapKind::Feature { schemas }, ..before };
+    assert_eq!(plan(&after, "SELECT * FROM m").unwrap().select().outputs.len(), 5);
+    plan(&after, "SELECT n / 2 AS q FROM m GROUP BY q").unwrap();
+}
+
+#[test]
+fn conditions_on_key_and_affinity_narrow_the_access() {
+    let (by_card, indexed) = (", affinity = 'card'", ", affinity = 'card', index = true");
+    for (key, condition, expected) in [
+        ("", "id = 1 + 1 AND x > 0", "'key lookup' '1 of"),
+        ("", "id = 1.0", "'scan' '271 of"),
+        ("", "card = 'a'", "'scan' '271 of"),
+        (by_card, "'a' = card", "'scan' '1 of"),
+        (by_card, "id = 1", "'scan' '271 of"),
+        (by_card, "card = 'a' AND id IN (1, 2)", "'key lookup' '1 of"),
+        (", affinity = 'n'", "n = -7", "'scan' '1 of"),
+        (indexed, "card IN ('a', 'b') OR card = 'a' AND x > 0", "'index lookup' '2 of"),
+        (indexed, "card = 'a' OR x > 0", "'scan' '271 of"),
+        (indexed, "NOT card = 'a' AND card NOT IN ('b')", "'scan' '271 of"),
+    ] {
+        let map = map(key);
+        let plan = plan(&map, &format!("SELECT id FROM m WHERE {condition}")).unwrap();
+        let access = Access::choose(&map, plan.select().filter.as_ref(), 271);
+        let steps = shown(vec![explain(plan.select(), &access, &map, 271).1], 2);
+        assert!(steps.starts_with(expected), "{condition}: {steps}");
+    }
+}
+
+fn store(seed: u64) -> Writer {
+    let mut store = Writer::new(JoinId::NOBODY, Epoch(0), seed);
+    store.create_indexed(&[MAP]);
+    store.lease(u64::MAX);
+    store
+}
+
+fn put(store: &mut Writer, key: &Key, value: u8) {
+    store.put(MAP, store.hash(key.packed()), Record::new(&Parts::of(key.packed(), &[value])));
+}
+
+fn cursor(store: &Writer, access: &Access, after: Option<&Key>) -> ScanCursor {
+    let rows = store.reader().read_table(MAP, |table| access.read(PartitionId(0), table, usize::MAX), || 0);
+    ScanCursor::new(rows.unwrap().unwrap(), after)
+}
+
+fn key_of(row: &Record) -> Key {
+    Key::from_packed(row.key()).unwrap()
+}
+
+#[test]
+fn a_scan_continues_at_another_replica_while_rows_come_and_go() {
+    let (mut replicas, mut seen) = ([store(1), store(2)], Vec::new());
+    replicas.iter_mut().for_each(|store| (0..200).for_each(|id| put(store, &Key::from(id), 0)));
+    for page in 0..50 {
+        let rows = cursor(&replicas[page % 2], &Access::Scan, seen.last());
+        seen.extend(rows.take(7).map(|row| key_of(&row)));
+        for store in &mut replicas {
+            let last = seen.last().unwrap().packed();
+            store.remove(MAP, store.hash(last), last);
+            put(store, &Key::from(200 + page as i64), 0);
+        }
+    }
+    assert_eq!(BTreeSet::from_iter(&seen).len(), seen.len());
+    assert!((0..200).all(|id| seen.contains(&Key::from(id))));
+}
+
+proptest! {
+    #[test]
+    fn lookups_find_what_a_scan_finds(changes in prop::collection::vec((0..3_usize, 0..3_i64, any::<Option<u8>>()), 0..40)) {
+        let mut store = store(1);
+        for (affinity, id, value) in changes {
+            let key = Key::new(KeyRef::I64(id), [None, Some(&b""[..]), Some(b"a")][affinity]).unwrap();
+            match value {
+                Some(value) => put(&mut store, &key, value),
+                None => store.remove(MAP, store.hash(key.packed()), key.packed()),
+            }
+        }
+        let only = |key| [(PartitionId(0), [key].into())].into();
+        let read = |access| cursor(&store, &access, None);
+        let of_entity = read(Access::Scan).filter(|row| key_of(row).affinity() == Some(b""));
+        prop_assert!(of_entity.eq(read(Access::Entities(only(Key::of_entity(b"").unwrap())))));
+        let has_id = |row: &Record| key_of(row).payload() == KeyRef::I64(1);
+        prop_assert!(read(Access::Scan).filter(has_id).eq(read(Access::BareKeys(only(Key::from(1)))).filter(has_id)));
+    }
+
+    #[test]
+    fn no_statement_panics(words in prop::collection::vec(prop::sample::select(WORDS), 0..8), at in 0..8_usize) {
+        let (list, clauses) = words.split_at(at.min(words.len()));
+        let outcome = run(&format!("SELECT {} FROM m {}", list.join(" "), clauses.join(" ")), 2);
+        prop_assert!(outcome.err().is_none_or(|error| error.class == Class::Invalid));
+    }
+}
+
+const WORDS: &[&str] = &[
+    "*", ",", "x", "v", "1", "NULL", "min(", "sum(n)", ")", "DISTINCT", "GROUP BY", "HAVING", "ORDER BY",
+    "LIMIT", "AS",
+];

@@ -1,0 +1,69 @@
+//! `embergrid sql`, and the memory of queries.
+
+use std::io::{Seek, Write};
+
+use embergrid_client::{
+    Class, Client,
+    wire::{
+        from_status,
+        v1::{SqlRequest, grid_client::GridClient},
+    },
+};
+use serde_json::json;
+use tonic::transport::Channel;
+
+use crate::process::{Ended, Node, embergrid};
+
+async fn fill(node: &Node, rows: i64) -> Client {
+    let client = Client::connect(&node.address).await.unwrap();
+    client.create_map("blobs", None).await.unwrap();
+    let map = client.map("blobs").await.unwrap();
+    assert!(map.put_all_raw((0..rows).map(|key| (key, "x".into()))).await.unwrap().iter().all(Result::is_ok));
+    client
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn statements_come_from_the_argument_or_from_stdin() {
+    let node = Node::start(&[]);
+    fill(&node, 3).await;
+    let top = node.run(&["sql", "SELECT * FROM blobs ORDER BY __key DESC LIMIT 2"]).lines();
+    assert_eq!(top, [json!({"__key": "2", "this": "eA=="}), json!({"__key": "1", "this": "eA=="})]);
+    let join = node.run(&["sql", "SELECT * FROM blobs JOIN others USING (id)"]).refusal(1);
+    assert!(join["hint"].as_str().unwrap().contains("DuckDB"));
+
+    let script = |text: &str| {
+        let mut file = tempfile::tempfile().unwrap();
+        file.write_all(text.as_bytes()).and_then(|()| file.rewind()).unwrap();
+        Ended::from(embergrid(&["--addr", &node.address, "sql"]).stdin(file).output().unwrap())
+    };
+    let both = script("-- two;\nSELECT count(*)\nFROM blobs;\n\nEXPLAIN SELECT this FROM blobs").lines();
+    assert_eq!(both, [json!({"count(*)": 3}), json!({"step": "scan", "detail": "271 of 271 partitions"})]);
+    let failed = script("SELECT;\nSELECT count(*) FROM blobs;");
+    assert_eq!((failed.code, failed.stdout.as_str()), (Some(1), ""));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sort_needs_memory_until_its_client_hangs_up() {
+    let status = Node::start(&[]).run(&["cluster", "status"]).json();
+    let limit = status["nodes"][0]["memory"]["used"].as_u64().unwrap() + (400 << 20);
+    let node = Node::start_with(&[], &[("EMBERGRID_NODE__MEMORY_LIMIT", &limit.to_string())]);
+    let client = fill(&node, 15_000).await;
+    // Queries have less than 200 MiB, and a row takes 16 kB.
+    let sort =
+        |rows| format!("SELECT '{}' AS long FROM blobs ORDER BY __key LIMIT {rows}", "x".repeat(16_000));
+
+    let unread = client.sql(&sort(7_000)).await.unwrap();
+    // Not the SDK, which retries while the node is overloaded.
+    let mut grid =
+        GridClient::new(Channel::from_shared(format!("http://{}", node.address)).unwrap().connect_lazy());
+    let mut start = async |rows| {
+        let request = SqlRequest { statement: sort(rows), only_columns: false };
+        grid.sql(request).await.map(drop).map_err(from_status)
+    };
+    assert_eq!(start(7_000).await.unwrap_err().class, Class::Overloaded);
+    drop(unread);
+    // The query is refused as too large only once it has the memory to itself.
+    let refusal = client.sql(&sort(15_000)).await.unwrap_err();
+    assert!(refusal.class == Class::Invalid && refusal.message.contains("groups and sorting"), "{refusal}");
+    start(10).await.unwrap();
+}
