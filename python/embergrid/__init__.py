@@ -18,6 +18,7 @@ from ._explanation import Explanation, RowExplanation
 from ._grid import Grid, connect, local
 from ._map import Map
 from ._results import Applied, Defined, Deployed, Event, Invoked, Job, Put, Rows, StoredRow, Updated
+from ._sql import AsyncQuery, Query
 from ._subscription import AsyncSubscription, Subscription
 from .errors import (
     BatchError,
@@ -43,6 +44,7 @@ __all__ = [
     "AsyncBinding",
     "AsyncGrid",
     "AsyncMap",
+    "AsyncQuery",
     "AsyncSubscription",
     "BatchError",
     "Binding",
@@ -68,6 +70,7 @@ __all__ = [
     "OverloadedError",
     "Put",
     "PutAllError",
+    "Query",
     "RowExplanation",
     "Rows",
     "StoredRow",

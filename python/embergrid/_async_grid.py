@@ -24,6 +24,7 @@ from ._resources import Declared, Resource, documents, to_json
 from ._results import Applied, Defined, Deployed, Job
 from ._session import AsyncioSession, Session
 from ._settings import Address, File
+from ._sql import AsyncQuery
 from ._values import MILLISECOND, Seconds, Zone, duration
 from .errors import InvalidError, NotFoundError
 
@@ -197,6 +198,11 @@ class AsyncGrid:
         opened = await self.map(name, timezone=timezone)
         opened.defined = defined
         return opened
+
+    async def sql(self, statement: str) -> AsyncQuery:
+        """See `Grid.sql`."""
+        columns = await self._session.run((await self._session.client()).sql_columns(statement))
+        return AsyncQuery(self._session, statement, columns)
 
     async def map(self, name: str, *, timezone: Zone = None) -> AsyncMap:
         """See `Grid.map`."""

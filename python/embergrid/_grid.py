@@ -16,6 +16,7 @@ from ._resources import Declared, Resource
 from ._results import Applied, Deployed, Job
 from ._session import BlockingSession, complete
 from ._settings import Address, File, Settings
+from ._sql import Query
 from ._values import Seconds, Zone, duration
 
 
@@ -277,6 +278,22 @@ class Grid:
             )
         """
         return Map(complete(self._grid.create_map(name, sample=sample, labels=labels, timezone=timezone, **schema)))
+
+    def sql(self, statement: str) -> Query:
+        """Checks a `SELECT` over one map. It runs when the result is read, without a time limit.
+
+        Raises:
+            InvalidError: The statement is wrong or not supported, such as a join.
+            NotFoundError: There is no such map.
+
+        Example::
+
+            grid.sql("SELECT country, avg(fraud) AS risk FROM payments GROUP BY country").to_pandas()
+
+            payments = grid.sql("SELECT card, amount FROM payments")
+            duckdb.sql("SELECT bank, sum(amount) FROM payments JOIN 'cards.parquet' USING (card) GROUP BY bank")
+        """
+        return Query(complete(self._grid.sql(statement)))
 
     def map(self, name: str, *, timezone: Zone = None) -> Map:
         """Opens a map, or raises `NotFoundError`. `timezone` is the zone of written times that have none."""

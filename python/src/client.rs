@@ -19,6 +19,7 @@ use crate::{
     map::Map,
     processor::JobInfo,
     runtime::{Call, ForkSafe},
+    sql::{SqlRows, transpose},
 };
 
 /// `embergrid._settings.Settings`
@@ -71,6 +72,17 @@ impl Client {
             }
             Ok(Map { map: ForkSafe::new(map), client: ForkSafe::new(client) })
         })
+    }
+
+    fn sql(&self, statement: String) -> Call {
+        let client = self.0.clone();
+        Call::new(async move { client.sql(&statement).await.map(SqlRows::new) })
+    }
+
+    /// Gives the columns of the result, without rows.
+    fn sql_columns(&self, statement: String) -> Call {
+        let client = self.0.clone();
+        Call::new(async move { Ok(transpose(&client.sql_columns(&statement).await?, &[])) })
     }
 
     /// Takes the name and the text of each document, and gives JSON.

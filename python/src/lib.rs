@@ -15,6 +15,7 @@ mod map;
 mod processor;
 mod runtime;
 mod scores;
+mod sql;
 mod subscription;
 mod update;
 mod value;
@@ -30,6 +31,7 @@ mod _native {
         inference::{column_kind, feature_kind},
         map::Map,
         runtime::{Call, Completions, Runtime, Task},
+        sql::SqlRows,
         subscription::Subscription,
     };
 }

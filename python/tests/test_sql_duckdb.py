@@ -1,0 +1,148 @@
+"""Differential test: generated statements give what DuckDB gives, on three nodes, also while partitions move."""
+
+import itertools
+import json
+import math
+import os
+import socket
+import subprocess
+import time
+from bisect import bisect_left, bisect_right
+from collections import defaultdict
+from contextlib import ExitStack
+from urllib.request import urlopen
+
+import duckdb
+import pyarrow as pa
+import pytest
+import statements
+
+import embergrid
+
+#: The same rows under each kind of key.
+MAPS = {"bare": {}, "by_card": {"affinity": "card"}, "by_index": {"affinity": "card", "index": True}}
+SETTINGS = {
+    "EMBERGRID_CLUSTER_SECRET": "a secret of the tests",
+    "EMBERGRID_NODE__PARTITIONS": "23",
+    # A busy machine is no dead node.
+    "EMBERGRID_NODE__FAILURE_TIMEOUT_MS": "5000",
+}
+
+
+def free_peer_addresses(count: int) -> list[str]:
+    """The probes are open together, so their ports differ."""
+    with ExitStack() as stack:
+        probes = [stack.enter_context(socket.socket(type=socket.SOCK_DGRAM)) for _ in range(count)]
+        for probe in probes:
+            probe.bind(("127.0.0.1", 0))
+        return [f"127.0.0.1:{probe.getsockname()[1]}" for probe in probes]
+
+
+class Cluster:
+    """Three nodes, `n0` to `n2`, which end with `stack`."""
+
+    def __init__(self, stack: ExitStack, directory) -> None:
+        self.stack, self.directory = stack, directory
+        self.peers = free_peer_addresses(3)
+        self.nodes = [self.start(number) for number in range(3)]
+        self.addresses = [json.loads(node.stdout.readline())["addr"] for node in self.nodes]
+
+    def spawn(self, *arguments, **settings) -> subprocess.Popen:
+        command = [os.environ["EMBERGRID_BINARY"], "--json", *arguments]
+        process = self.stack.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE, env=os.environ | settings))
+        self.stack.callback(process.kill)
+        return process
+
+    def start(self, number: int) -> subprocess.Popen:
+        options = ["--listen", "127.0.0.1:0", "--peer-listen", self.peers[number], "--seeds", ",".join(self.peers)]
+        options += ["--expect", "3", "--data-dir", self.directory / str(number)]
+        return self.spawn("node", *options, **SETTINGS, EMBERGRID_NODE__NAME=f"n{number}")
+
+    def primaries(self, number: int) -> int:
+        status = json.loads(self.spawn("--addr", self.addresses[0], "cluster", "status").communicate()[0])
+        return next(node["primaries"] for node in status["nodes"] if node["name"] == f"n{number}")
+
+    def drain(self, number: int) -> subprocess.Popen:
+        return self.spawn("--addr", self.addresses[0], "cluster", "drain", f"n{number}")
+
+    def restart(self, number: int) -> None:
+        self.nodes[number].terminate()
+        self.nodes[number].wait()
+        self.nodes[number] = self.start(number)
+
+
+def load(grid, table: pa.Table) -> None:
+    """Writes over HTTP, because a NaN in a frame is stored as null."""
+    columns = [{"name": name, "type": kind, "nullable": name != "card"} for name, kind in statements.COLUMNS.items()]
+    for name, key in MAPS.items():
+        grid.create_map(name, key={"name": "id", "type": "i64"} | key, columns=columns)
+        for batch in table.to_batches(1000):
+            body = json.dumps(batch.to_pylist(), default=lambda at: f"{at.isoformat()}Z")
+            # So is a bare NaN in JSON.
+            body = body.replace("NaN", '"NaN"')
+            with urlopen(f"http://{grid.address}/v1/maps/{name}/rows", body.encode()) as response:
+                assert response.status == 200, response.read()
+
+
+def tuples(table: pa.Table) -> list[tuple]:
+    def plain(column):
+        return column.cast(pa.timestamp("ms")).cast(pa.int64()) if pa.types.is_timestamp(column.type) else column
+
+    columns = (["NaN" if value != value else value for value in plain(column).to_pylist()] for column in table.columns)
+    return list(zip(*columns, strict=True))
+
+
+def is_close(output: statements.Term, ours, theirs) -> bool:
+    if ours in (None, "NaN") or theirs in (None, "NaN"):
+        return ours == theirs
+    if output.fraction is None:
+        return math.isclose(ours, theirs, rel_tol=1e-9, abs_tol=1e-9)
+    low, high = bisect_left(theirs, ours) / len(theirs), bisect_right(theirs, ours) / len(theirs)
+    return low < high and low - 0.01 <= output.fraction <= high + 0.01
+
+
+def check(grid, reference, seed: int) -> None:
+    """Each row must be one of DuckDB's that tie at its place. The exact columns, with the group keys, identify it."""
+    statement = statements.Generator(seed).statement(list(MAPS))
+    context = f"seed {seed}: {statement.ours}"
+    ours, theirs = tuples(grid.sql(statement.ours).to_arrow()), tuples(pa.table(reference.sql(statement.theirs)))
+    places = [row[-1] for row in theirs[: statement.limit]]
+    assert len(ours) == len(places), context
+    is_exact = [output.is_exact for output in statement.outputs]
+    unmatched = defaultdict(list)
+    for *row, place in theirs:
+        unmatched[(place, *itertools.compress(row, is_exact))].append(row)
+    for row, place in zip(ours, places, strict=True):
+        matches = unmatched[(place, *itertools.compress(row, is_exact))]
+        assert matches, f"{context}: {row} does not belong at place {place}"
+        for output, value, expected in zip(statement.outputs, row, matches.pop(), strict=True):
+            assert output.is_exact or is_close(output, value, expected), f"{context}: {row}"
+
+
+@pytest.mark.parametrize(
+    ("rows", "at_rest", "moving"), [(3_000, 150, 1), pytest.param(20_000, 900, 100, marks=pytest.mark.long)]
+)
+def test_generated_statements_give_what_duckdb_gives(tmp_path, rows, at_rest, moving):
+    table, reference, seeds = statements.rows(rows), duckdb.connect(), itertools.count()
+    reference.from_arrow(table).create("reference")
+    reference.execute(statements.MACROS)
+    with ExitStack() as stack:
+        cluster = Cluster(stack, tmp_path)
+        grids = [stack.enter_context(embergrid.connect(address, timeout=120)) for address in cluster.addresses]
+        load(grids[0], table)
+        for seed in itertools.islice(seeds, at_rest):
+            check(grids[seed % 3], reference, seed)
+
+        # Only statements that begin during a drain count. More run while the partitions move back.
+        while moving > 0:
+            drain, deadline = cluster.drain(2), time.monotonic() + 300
+            while drain.poll() is None:
+                assert time.monotonic() < deadline
+                check(grids[moving % 2], reference, next(seeds))
+                moving -= 1
+            assert drain.returncode == 0 and cluster.primaries(2) == 0
+            cluster.restart(2)
+            while cluster.primaries(2) < 7:
+                assert time.monotonic() < deadline
+                check(grids[0], reference, next(seeds))
+    print(f"{next(seeds)} statements")
