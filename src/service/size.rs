@@ -45,7 +45,7 @@ impl PartitionRequest for Count {
         let view = grid.view();
         let map = view.maps.get(&self.map).ok_or_else(|| no_map(grid, self.map));
         let condition = self.condition.as_deref();
-        let filter = match map.and_then(|map| RowFilter::compile_at(&map.map, condition, self.now)) {
+        let mut filter = match map.and_then(|map| RowFilter::compile_at(&map.map, condition, self.now)) {
             Ok(filter) => filter,
             Err(error) => {
                 return partitions.into_iter().map(|partition| (partition, Err(error.clone()))).collect();
@@ -58,7 +58,7 @@ impl PartitionRequest for Count {
         let mut parts = Vec::with_capacity(partitions.len());
         let mut turns = Turns::begin().await;
         for partition in partitions {
-            parts.push((partition, scan(grid, &filter, partition, self.without_score, &mut turns).await));
+            parts.push((partition, scan(grid, &mut filter, partition, self.without_score, &mut turns).await));
         }
         parts
     }
@@ -105,7 +105,7 @@ pub(super) fn serve(grid: &Grid, net: &Net) {
 
 async fn scan(
     grid: &Grid,
-    filter: &RowFilter,
+    filter: &mut RowFilter,
     partition: PartitionId,
     without_score: Option<BindingId>,
     turns: &mut Turns,
@@ -116,6 +116,10 @@ async fn scan(
     let mut scan = PartitionScan::begin(partition, Order::Any);
     let mut rows = 0;
     while scan.next_shard(grid, filter.map())? {
+        // The shard may hold rows of a schema that is newer than the filter.
+        if let Some(current) = grid.view().maps.get(&filter.map()) {
+            filter.upgrade(&current.map)?;
+        }
         while let Some(record) = scan.next_record() {
             let steps = StepBudget::for_row();
             rows += u64::from(filter.matches(record, &steps)? && !is_scored(record));
