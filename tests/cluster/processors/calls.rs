@@ -17,7 +17,9 @@ use crate::{
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_token_bucket_admits_exactly_its_capacity_through_a_failover() {
-    const CAPACITY: u64 = 6_000;
+    // `.ci/run --long` runs it with optimisation.
+    const CALLS: u64 = if cfg!(debug_assertions) { 2_500 } else { 10_000 };
+    const CAPACITY: u64 = CALLS * 3 / 5;
     let mut cluster = Cluster::found(3).await;
     cluster.wait_until_healthy().await;
     let client = patient_client(&cluster).await;
@@ -35,7 +37,7 @@ async fn a_token_bucket_admits_exactly_its_capacity_through_a_failover() {
         cluster.wait_until("some calls are answered", |_| answered.load(Relaxed) >= 500).await;
         cluster.kill(primary);
     };
-    let (verdicts, ()) = tokio::join!(join_all((0..10_000).map(take)), kill);
+    let (verdicts, ()) = tokio::join!(join_all((0..CALLS).map(take)), kill);
     let mut remaining = Vec::from_iter(verdicts.into_iter().flatten());
     remaining.sort_unstable();
     assert_eq!(remaining, Vec::from_iter(0..CAPACITY));
