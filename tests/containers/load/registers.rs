@@ -184,6 +184,7 @@ fn removed(old: Option<Row>) -> Outcome {
 
 fn written(put: &Put) -> Outcome {
     Outcome {
+        value: None,
         too_late: false,
         overwrote: false,
         applied: put.applied,
