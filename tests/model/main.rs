@@ -109,7 +109,7 @@ fn the_bundled_models_reproduce_their_golden_samples() {
         let options = Options { backend: Some(backend), ..Options::default() };
         let report = verify_dirs(&[models()], tolerance, &options).expect("models");
         assert!(report.all_ok(), "{backend}: {:#?}", report.cases);
-        assert_eq!(report.ok, 5);
+        assert_eq!(report.ok, 6);
     }
 }
 
