@@ -117,7 +117,7 @@ async fn scan(
     let mut rows = 0;
     while scan.next_shard(grid, filter.map())? {
         // The shard may hold rows of a schema that is newer than the filter.
-        if let Some(current) = grid.view().maps.get(&filter.map()) {
+        if let Some(current) = grid.newest_view().maps.get(&filter.map()) {
             filter.upgrade(&current.map)?;
         }
         while let Some(record) = scan.next_record() {
