@@ -29,7 +29,7 @@ async fn counters(client: &Client, rows: i64) -> Map {
     map
 }
 
-/// What has been added to each row, by key.
+/// The total increment of each row, by key.
 async fn added(map: &Map) -> Vec<i64> {
     let rows = map.query("", None).await.unwrap().all().await.unwrap();
     let mut added = vec![0; rows.len()];
