@@ -148,6 +148,7 @@ impl Function {
             (Function::Power, [a, b]) if numeric(*a) && numeric(*b) => Ok(Type::Float),
             (Function::Power, _) => Err("two numbers"),
             (Function::Round, [of, Type::Int | Type::Null]) if numeric(*of) => Ok(Type::Float),
+            (Function::Abs, [Type::Single]) => Ok(Type::Single),
             (Function::Abs | Function::Ceil | Function::Floor | Function::Round | Function::Sign, [of])
                 if numeric(*of) =>
             {

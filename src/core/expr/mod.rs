@@ -27,6 +27,7 @@ mod update;
 mod value;
 
 pub use expression::Expr;
+pub(crate) use parse::is_same_sql;
 pub use predicate::Predicate;
 pub use scope::{Scope, Source};
 pub use select::{Aggregate, AggregateFunction, Direction, Grouping, Select};

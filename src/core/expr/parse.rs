@@ -106,6 +106,7 @@ pub(super) fn parser<'a>(text: &str, dialect: &'a Sql) -> Result<Parser<'a>> {
             tokens.len()
         )));
     }
+    check_numbers(&tokens)?;
     // They are names like any other.
     for token in &mut tokens {
         if let Token::Word(word) = &mut token.token
@@ -116,6 +117,36 @@ pub(super) fn parser<'a>(text: &str, dialect: &'a Sql) -> Result<Parser<'a>> {
     }
     dialect.operands_left.set(OPERANDS_A_TOKEN * (tokens.len() + 1));
     Ok(Parser::new(dialect).with_recursion_limit(MAX_NESTING).with_tokens_with_locations(tokens))
+}
+
+/// Refuses letters directly after a number. sqlparser reads `1_000` as `1` with the alias `_000`, and `0x10` as bytes.
+fn check_numbers(tokens: &[TokenWithSpan]) -> Result<()> {
+    for (at, TokenWithSpan { token, span }) in tokens.iter().enumerate() {
+        let is_malformed = match (token, tokens.get(at + 1).map(|next| &next.token)) {
+            (Token::Number(..), Some(Token::Word(_))) => true,
+            (Token::Number(_, has_suffix), _) => *has_suffix,
+            (Token::HexStringLiteral(digits), _) => span.end.column == span.start.column + ("0x".len() + digits.len()) as u64,
+            _ => false,
+        };
+        if is_malformed {
+            return Err(Error::invalid(format!("the number{} is malformed", position(span.start)))
+                .hint("write it as 1000, 0.5 or 1e3, with a space before the next word"));
+        }
+    }
+    Ok(())
+}
+
+/// Whether two texts differ only in spaces, comments, and the case and quotes of words.
+pub(crate) fn is_same_sql(one: &str, other: &str) -> bool {
+    let tokens = |text| {
+        let tokens = Tokenizer::new(&Sql::default(), text).tokenize().map_err(|_| text)?;
+        Ok::<_, &str>(Vec::from_iter(tokens.into_iter().filter_map(|token| match token {
+            Token::Whitespace(_) => None,
+            Token::Word(word) => Some(word.value.to_ascii_lowercase()),
+            token => Some(token.to_string()),
+        })))
+    };
+    tokens(one) == tokens(other)
 }
 
 /// The position of a subquery in a text that failed to parse.

@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use sqlparser::ast::{self, Ident, Value as Literal};
+use sqlparser::ast::{self, Ident, Value as Literal, ValueWithSpan};
 
 use super::{Aggregates, Compiler, MAX_OPERATIONS, Typed, at};
 use crate::expr::{
@@ -57,7 +57,9 @@ pub(in crate::expr) fn select(
             .hint("leave out DISTINCT, and name the columns in GROUP BY")),
         _ => {
             let keys = each(&key_terms, |term| compiler.key(term))?;
-            let regroup = |expr: &Expr| over_groups(expr, &keys, scope);
+            let regroup = |expr: &Expr| {
+                over_groups(expr, &keys, scope).map_err(|column| ungrouped(expr, column, statement.is_distinct))
+            };
             let having = having.map(|expr| Predicate::new(regroup(&expr)?)).transpose()?;
             Ok(Select {
                 outputs: each(&select.outputs, |(column, expr)| Ok((column.clone(), regroup(expr)?)))?,
@@ -104,8 +106,8 @@ fn column(name: &str, expr: &Expr) -> Column {
     Column::new(name, kind).nullable()
 }
 
-/// Rewrites an expression on rows as one on groups.
-fn over_groups(expr: &Expr, keys: &[Expr], scope: &Scope<'_>) -> Result<Expr> {
+/// Rewrites an expression on rows as one on groups. The error is a column that it reads outside of the keys.
+fn over_groups<'s>(expr: &Expr, keys: &[Expr], scope: &Scope<'s>) -> std::result::Result<Expr, &'s str> {
     let (mut node, mut ungrouped) = (expr.node().clone(), None);
     replace_keys(&mut node, keys);
     node.walk(&mut |node| match node {
@@ -114,14 +116,16 @@ fn over_groups(expr: &Expr, keys: &[Expr], scope: &Scope<'_>) -> Result<Expr> {
         Node::This => ungrouped = Some("this"),
         _ => {}
     });
-    match ungrouped {
-        None => Ok(Expr::new(expr.text().into(), (node, expr.value_type()), None)),
-        Some(name) => Err(Error::invalid(format!(
-            "in `{}` the column `{name}` is neither grouped nor aggregated",
-            shown_name(expr.text())
-        ))
-        .hint(format!("add it to GROUP BY, or write for example min({name})"))),
+    ungrouped.map_or_else(|| Ok(Expr::new(expr.text().into(), (node, expr.value_type()), None)), Err)
+}
+
+fn ungrouped(expr: &Expr, column: &str, is_distinct: bool) -> Error {
+    let text = shown_name(expr.text());
+    if is_distinct {
+        return Error::invalid(format!("SELECT DISTINCT cannot be sorted by `{text}`")).hint("add it to the select list");
     }
+    Error::invalid(format!("in `{text}` the column `{column}` is neither grouped nor aggregated"))
+        .hint(format!("add it to GROUP BY, or write for example min({column})"))
 }
 
 fn replace_keys(node: &mut Node, keys: &[Expr]) {
@@ -150,9 +154,12 @@ impl<'a> Aliases<'a> {
 
     /// Resolves a literal as a position in the list, counted from 1. Any other term stays.
     fn by_position(&self, term: &'a Term) -> Result<&'a Term> {
-        let ast::Expr::Value(literal) = unnested(&term.tree) else { return Ok(term) };
-        let position =
-            if let Literal::Number(digits, _) = &literal.value { digits.parse().ok() } else { None };
+        let position = match unnested(&term.tree) {
+            ast::Expr::Value(ValueWithSpan { value: Literal::Number(digits, _), .. }) => digits.parse().ok(),
+            ast::Expr::Value(_) => None,
+            ast::Expr::UnaryOp { expr, .. } if matches!(unnested(expr), ast::Expr::Value(_)) => None,
+            _ => return Ok(term),
+        };
         match position.and_then(|position: usize| self.list.get(position.checked_sub(1)?)) {
             Some((_, term)) => self.refer(term),
             None => Err(Error::invalid(format!(

@@ -61,6 +61,9 @@ fn values() {
         ("single IN (0.1, 0.2)", "true"),
         ("single BETWEEN 0.1 AND 0.1", "true"),
         ("single * 1.0 = 0.1", "false"),
+        ("ABS(-score) >= 0.9 AND COALESCE(score, 0) >= 0.9 AND LEAST(score, 0.95) = 0.9", "true"),
+        ("CASE WHEN flag THEN 0.7 ELSE score END = 0.7", "true"),
+        ("GREATEST(score, 16777217)", "16777217"),
         // Three-valued logic.
         ("flag AND absent > 0", "null"),
         ("NOT flag AND absent > 0", "false"),
