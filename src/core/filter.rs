@@ -9,7 +9,7 @@ use crate::{
 };
 use embergrid_base::{
     row::{RowRef, Schema},
-    types::{KeyRef, MapId, Result, Timestamp},
+    types::{Error, KeyRef, MapId, Result, Timestamp},
 };
 
 /// The steps to read a row, beside those of the condition.
@@ -65,19 +65,42 @@ impl RowFilter {
         Ok(())
     }
 
-    /// Whether the filter selects the row. It does not if the condition is unknown, in the sense of SQL. An error if the condition
-    /// exhausts the steps.
+    /// Whether the filter selects the row. It does not if the condition is unknown in the sense of SQL, or fails on the row.
+    ///
+    /// # Errors
+    /// `invalid` if the condition exhausts the steps; `unavailable` if the row has a later schema than the filter.
     pub fn matches(&self, record: &Record, steps: &StepBudget) -> Result<bool> {
+        self.evaluate(record, steps, |predicate, row, key| {
+            predicate.matches(row).map_err(|error| error.within(format_args!("row {key}")))
+        })
+    }
+
+    /// Like [`matches`](Self::matches), but a condition that fails on the row is `invalid` too. The error does not name the row.
+    pub fn matches_strictly(&self, record: &Record, steps: &StepBudget) -> Result<bool> {
+        self.evaluate(record, steps, |predicate, row, _| Ok(predicate.test(row)? == Some(true)))
+    }
+
+    fn evaluate(
+        &self,
+        record: &Record,
+        steps: &StepBudget,
+        test: impl FnOnce(&Predicate, &Source<'_>, KeyRef<'_>) -> Result<bool>,
+    ) -> Result<bool> {
         steps.spend(READ_STEPS);
         let Some(predicate) = &self.predicate else { return Ok(true) };
-        let Ok(key) = KeyRef::from_packed(record.key()) else { return Ok(false) };
+        let key = KeyRef::from_packed(record.key())?;
         let source = match &self.schema {
-            Some(schema) => match RowRef::trusted(schema, record.value()) {
-                Ok(row) => Source::row(row, key, steps),
-                Err(_) => return Ok(false),
-            },
+            Some(schema) => Source::row(read_scanned(schema, record)?, key, steps),
             None => Source::plain(record.value(), key, steps),
         };
-        predicate.matches(&source).map_err(|error| error.within(format_args!("row {key}")))
+        test(predicate, &source, key)
     }
+}
+
+/// Reads a row that a scan has found.
+///
+/// # Errors
+/// `unavailable` if it has a later schema: the scan must be compiled again.
+pub fn read_scanned<'a>(schema: &'a Schema, record: &'a Record) -> Result<RowRef<'a>> {
+    RowRef::trusted(schema, record.value()).map_err(|error| Error::unavailable(error.message))
 }

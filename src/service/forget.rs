@@ -9,7 +9,7 @@ use tokio::task::yield_now;
 use super::{
     Caller, Service,
     gather::{self, PartitionRequest, Parts, gather},
-    scan::{Order, PartitionScan},
+    scan::PartitionScan,
 };
 use embergrid_base::{
     row::{check_entity, require_affinity},
@@ -157,14 +157,10 @@ impl Forget {
         since: Timestamp,
     ) -> Result<u64> {
         let is_idle = |history: &Record| History(history.value()).newest() <= Some(since.0);
-        let (mut count, mut scan) = (0, PartitionScan::begin(partition, Order::Any));
-        while scan.next_shard(grid, scanned.histories())? {
-            let mut idle = Vec::new();
-            while let Some(history) = scan.next_record() {
-                if is_idle(history) {
-                    idle.push(Key::from_packed(history.key())?);
-                }
-            }
+        let (mut count, mut scan) = (0, PartitionScan::new(scanned.histories(), partition));
+        while let Some(histories) = scan.next_shard(grid)? {
+            let idle = histories.into_iter().filter(is_idle).map(|history| Ok(Key::from_packed(history.key())?));
+            let mut idle = idle.collect::<Result<Vec<_>>>()?;
             // The partition checks this again, but does not say how many it has kept.
             for other in ids.iter().filter(|id| **id != scanned) {
                 for key in std::mem::take(&mut idle) {

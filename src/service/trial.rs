@@ -8,7 +8,7 @@ use super::{
     access::Caller,
     admin::APPLY,
     gather::{self, PartitionRequest, Parts, gather},
-    scan::{Order, PartitionScan},
+    scan::PartitionScan,
     turn::Turns,
 };
 use embergrid_base::{
@@ -136,11 +136,11 @@ impl Trial {
         partition: PartitionId,
         turns: &mut Turns,
     ) -> Result<()> {
-        let (mut scan, mut left) = (PartitionScan::begin(partition, Order::Any), TRIED_ROWS);
-        while left > 0 && scan.next_shard(grid, self.map)? {
-            while left > 0
-                && let Some(record) = scan.next_record()
-            {
+        let (mut scan, mut left) = (PartitionScan::new(self.map, partition), TRIED_ROWS);
+        while left > 0
+            && let Some(records) = scan.next_shard(grid)?
+        {
+            for record in records.iter().take(left) {
                 let steps = StepBudget::for_row();
                 probe.try_row(record, &steps)?;
                 left -= 1;

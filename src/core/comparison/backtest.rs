@@ -9,7 +9,7 @@ use crate::{
     binding::preview,
     catalog::{Binding, Catalog, Map},
     expr::{Predicate, Source, StepBudget},
-    filter::RowFilter,
+    filter::{RowFilter, read_scanned},
     partition::MapView,
     store::Record,
 };
@@ -17,7 +17,7 @@ use embergrid_base::{
     report::comparison::{BacktestOptions, Baseline, Comparison},
     resource::rollout::CandidateSource,
     row::{Column, Kind, RowRef, Schema, enrichment::label_time},
-    types::{Error, KeyRef, MapId, PartitionId, Result, Timestamp, shown_name},
+    types::{Error, KeyRef, MapId, Result, Timestamp, shown_name},
 };
 
 const DEFAULT_THRESHOLD: f64 = 0.5;
@@ -126,8 +126,7 @@ impl Backtest {
     /// # Errors
     /// `invalid` if the label or the condition fails on the row; `unavailable` if the row has a later schema.
     pub fn select(&self, record: Record, summary: &mut Summary) -> Result<Option<Case>> {
-        let row = RowRef::trusted(&self.pairing.schema, record.value())
-            .map_err(|error| Error::unavailable(error.message))?;
+        let row = read_scanned(&self.pairing.schema, &record)?;
         let steps = StepBudget::for_row();
         if !self.filter.matches(&record, &steps)? {
             return Ok(None);
@@ -184,15 +183,10 @@ impl Backtest {
     }
 
     /// The point of a labelled row that both sides have scored.
-    pub fn point(
-        &self,
-        partition: PartitionId,
-        case: &Case,
-        results: &[Result<Evaluated<'_>>; 2],
-    ) -> Option<Point> {
+    pub fn point(&self, case: &Case, results: &[Result<Evaluated<'_>>; 2]) -> Option<Point> {
         let column = self.label.as_ref()?.score?;
         let score = |side: usize| results[side].as_ref().ok()?.score(&self.pairing.schema, column);
-        Some(Point::new(partition, case.record.key(), [score(0)?, score(1)?], case.label?))
+        Some(Point::new(case.record.key(), [score(0)?, score(1)?], case.label?))
     }
 
     /// The report of all partitions. It sorts the sample twice, and passes over it about 40 times.

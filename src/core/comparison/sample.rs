@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use embergrid_base::types::{PartitionId, placement_hash};
+use embergrid_base::types::placement_hash;
 
 /// The most rows that the quality of a score is computed from.
 pub const MAX_SAMPLE_ROWS: usize = 5_000_000;
@@ -18,13 +18,12 @@ pub struct Point {
     /// The group of its entity: its affinity, or else its key.
     pub(super) group: u8,
     hash: u32,
-    partition: PartitionId,
 }
 
 impl Point {
-    pub(super) fn new(partition: PartitionId, key: &[u8], scores: [f64; 2], is_positive: bool) -> Self {
+    pub(super) fn new(key: &[u8], scores: [f64; 2], is_positive: bool) -> Self {
         let group = (placement_hash(key) % u64::from(GROUPS)) as u8;
-        Point { scores, is_positive, group, hash: xxh3_64(key) as u32, partition }
+        Point { scores, is_positive, group, hash: xxh3_64(key) as u32 }
     }
 }
 
@@ -50,11 +49,6 @@ impl Sample {
             self.points.retain(|point| u64::from(point.hash) < self.cutoff);
         }
     }
-
-    /// Drops the points of a partition whose scan starts over.
-    pub fn forget(&mut self, partition: PartitionId) {
-        self.points.retain(|point| point.partition != partition);
-    }
 }
 
 #[cfg(test)]
@@ -63,19 +57,11 @@ mod tests {
 
     #[test]
     fn the_sample_is_bounded_and_independent_of_order() {
-        let point = |row: u16| Point::new(PartitionId(row % 2), &row.to_le_bytes(), [row.into(); 2], true);
+        let point = |row: u16| Point::new(&row.to_le_bytes(), [row.into(); 2], true);
         let (mut at_once, mut backwards) = (Sample::new(1_000), Sample::new(1_000));
         at_once.extend((0..10_000).map(point).collect());
         (0..10_000).rev().for_each(|row| backwards.extend(vec![point(row)]));
         assert!(at_once.points.iter().eq(backwards.points.iter().rev()));
         assert!((800..=1_000).contains(&at_once.points.len()));
-        at_once.forget(PartitionId(1));
-        assert!(
-            at_once.points.iter().eq(backwards
-                .points
-                .iter()
-                .rev()
-                .filter(|point| point.scores[0] % 2.0 == 0.0))
-        );
     }
 }

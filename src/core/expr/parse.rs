@@ -125,7 +125,9 @@ fn check_numbers(tokens: &[TokenWithSpan]) -> Result<()> {
         let is_malformed = match (token, tokens.get(at + 1).map(|next| &next.token)) {
             (Token::Number(..), Some(Token::Word(_))) => true,
             (Token::Number(_, has_suffix), _) => *has_suffix,
-            (Token::HexStringLiteral(digits), _) => span.end.column == span.start.column + ("0x".len() + digits.len()) as u64,
+            (Token::HexStringLiteral(digits), _) => {
+                span.end.column == span.start.column + ("0x".len() + digits.len()) as u64
+            }
             _ => false,
         };
         if is_malformed {

@@ -72,7 +72,7 @@ impl Access {
             Access::Entities(keys) if let Some(index) = table.index() => {
                 index.rows_of(here(keys).filter_map(Key::affinity), max_rows)
             }
-            _ => table.rows(max_rows),
+            _ => (table.row_count() <= max_rows).then(|| table.rows()),
         }
     }
 }

@@ -8,6 +8,7 @@ use super::*;
 use crate::{
     catalog::{Map, MapFile, MapKind},
     expr::{Statement, StepBudget},
+    filter::RowFilter,
     store::{Parts, Record, Writer},
 };
 use embergrid_base::{
@@ -172,9 +173,15 @@ fn a_column_that_is_added_during_a_query_does_not_change_it() {
     let schema = before.schema().unwrap();
     let columns = [&[Column::new("q", Kind::I64).nullable()], schema.columns()].concat();
     let schemas = vec![schema.evolve(SchemaId(1), columns).unwrap().into()];
-    let after = Map { kind: MapKind::Feature { schemas }, ..before };
+    let after = Map { kind: MapKind::Feature { schemas }, ..before.clone() };
     assert_eq!(plan(&after, "SELECT * FROM m").unwrap().select().outputs.len(), 5);
     plan(&after, "SELECT n / 2 AS q FROM m GROUP BY q").unwrap();
+
+    let mut row = Builder::new(after.schema().unwrap());
+    row.set_named("card", Scalar::Str("a")).and(row.set_named("n", Scalar::I64(1))).unwrap();
+    let row = Record::new(&Parts::of(Key::from(1).packed(), &row.finish().unwrap()));
+    let stale = RowFilter::compile(&before, Some("n = 1")).unwrap();
+    assert_eq!(stale.matches(&row, &StepBudget::for_row()).unwrap_err().class, Class::Unavailable);
 }
 
 #[test]
@@ -235,6 +242,14 @@ fn a_scan_continues_at_another_replica_while_rows_come_and_go() {
     }
     assert_eq!(BTreeSet::from_iter(&seen).len(), seen.len());
     assert!((0..200).all(|id| seen.contains(&Key::from(id))));
+}
+
+#[test]
+fn the_index_finds_each_row_of_a_large_entity_once() {
+    let (mut store, entity) = (store(1), Key::of_entity(b"a").unwrap());
+    (0..1_024).for_each(|id| put(&mut store, &Key::new(KeyRef::I64(id), entity.affinity()).unwrap(), 0));
+    let access = Access::Entities([(PartitionId(0), [entity].into())].into());
+    assert!(cursor(&store, &access, None).eq(cursor(&store, &Access::Scan, None)));
 }
 
 proptest! {

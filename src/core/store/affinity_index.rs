@@ -1,12 +1,15 @@
 //! A secondary index of one table: its rows by the affinity of their keys.
 
-use std::{cmp::Ordering, collections::BTreeSet};
+use std::{cmp::Ordering, collections::BTreeSet, ops::Bound};
 
 use parking_lot::RwLock;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::Record;
 use embergrid_base::types::affinity_of;
+
+/// The most rows that a reader copies under one lock, so that a large entity does not hold up writes.
+const CHUNK_ROWS: usize = 256;
 
 /// A B-tree of row handles, in which the rows of an entity are neighbours. A change takes logarithmic time, however many rows the
 /// entity has.
@@ -38,18 +41,30 @@ impl AffinityIndex {
     ) -> Option<Vec<Record>> {
         let mut rows = Vec::new();
         for affinity in affinities {
-            let (entries, hash) = (self.0.read(), xxh3_64(affinity));
-            let range = entries.range(Entry { hash, row: None }..).take_while(|entry| entry.hash == hash);
-            let allowed = max_rows - rows.len();
-            let found: Vec<&Record> =
-                range.flat_map(|entry| &entry.row).take(allowed.saturating_add(1)).collect();
-            if found.len() > allowed {
-                return None;
+            let mut position = Entry { hash: xxh3_64(affinity), row: None };
+            loop {
+                let chunk = self.chunk_after(&position);
+                position.row = chunk.get(CHUNK_ROWS - 1).cloned();
+                rows.extend(chunk.into_iter().filter(|row| affinity_of(row.key()) == Some(affinity)));
+                if rows.len() > max_rows {
+                    return None;
+                }
+                if position.row.is_none() {
+                    break;
+                }
             }
-            Record::prefetch(&found);
-            rows.extend(found.into_iter().filter(|row| affinity_of(row.key()) == Some(affinity)).cloned());
         }
         Some(rows)
+    }
+
+    /// The next rows with the hash of `position`.
+    fn chunk_after(&self, position: &Entry) -> Vec<Record> {
+        let entries = self.0.read();
+        let range = entries.range((Bound::Excluded(position), Bound::Unbounded));
+        let same_hash = range.take_while(|entry| entry.hash == position.hash);
+        let rows: Vec<&Record> = same_hash.flat_map(|entry| &entry.row).take(CHUNK_ROWS).collect();
+        Record::prefetch(&rows);
+        rows.into_iter().cloned().collect()
     }
 }
 

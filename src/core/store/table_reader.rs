@@ -35,9 +35,14 @@ impl TableReader {
         self.table.find(self.seed.hash(key), key)
     }
 
-    /// All rows; `None` if there are more than `max_rows` at the start. Concurrent writes may be included or not.
-    pub fn rows(&self, max_rows: usize) -> Option<Vec<Record>> {
-        (self.table.len() <= max_rows).then(|| self.table.rows())
+    /// The number of rows.
+    pub fn row_count(&self) -> usize {
+        self.table.len()
+    }
+
+    /// All rows, in no order.
+    pub fn rows(&self) -> Vec<Record> {
+        self.table.rows()
     }
 
     /// Whether the key of any row has an affinity.

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::round::{Page, Round};
-use crate::{Caller, Service, gather::gather, scan::ScanPosition, stream::fault};
+use crate::{Caller, Service, gather::gather, stream::fault};
 use embergrid_base::{
     report::comparison::{BacktestOptions, Comparison},
     resource::rollout::CandidateSource,
-    types::{PartitionId, Result},
+    types::{Key, PartitionId, Result},
 };
 use embergrid_core::{
     catalog::Action,
@@ -23,9 +23,9 @@ const SAMPLE_PART: u64 = 16;
 struct Progress {
     /// The partitions that have rows left.
     unfinished: BTreeSet<PartitionId>,
-    /// Those of them that have a page. Their summaries stay apart, because their scans may start over.
-    begun: BTreeMap<PartitionId, (ScanPosition, Summary)>,
-    finished: Summary,
+    /// The last keys of those that have a page.
+    positions: BTreeMap<PartitionId, Key>,
+    summary: Summary,
     sample: Sample,
 }
 
@@ -33,24 +33,20 @@ impl Progress {
     fn new(partitions: impl Iterator<Item = PartitionId>, sample: Sample) -> Self {
         Progress {
             unfinished: partitions.collect(),
-            begun: BTreeMap::new(),
-            finished: Summary::default(),
+            positions: BTreeMap::new(),
+            summary: Summary::default(),
             sample,
         }
     }
 
-    fn add(&mut self, partition: PartitionId, Page { mut tested, is_first, next }: Page) {
-        match self.begun.remove(&partition) {
-            Some(_) if is_first => self.sample.forget(partition),
-            Some((_, earlier)) => tested.summary.merge(&earlier),
-            None => {}
-        }
+    fn add(&mut self, partition: PartitionId, Page { tested, position }: Page) {
+        self.summary.merge(&tested.summary);
         self.sample.extend(tested.points);
-        if let Some(position) = next {
-            self.begun.insert(partition, (position, tested.summary));
+        if let Some(position) = position {
+            self.positions.insert(partition, position);
         } else {
+            self.positions.remove(&partition);
             self.unfinished.remove(&partition);
-            self.finished.merge(&tested.summary);
         }
     }
 }
@@ -88,8 +84,7 @@ impl Service {
         let turn = self.backtest_turn.clone().lock_owned().await;
         let mut progress = Progress::new(self.grid.partitions(), Sample::new(sample_rows(&self.grid)));
         while !progress.unfinished.is_empty() {
-            round.positions =
-                progress.begun.iter().map(|(partition, (at, _))| (*partition, at.clone())).collect();
+            round.positions = progress.positions.clone();
             let partitions = progress.unfinished.clone();
             let add = |partition, page: Option<Page>| {
                 page.into_iter().for_each(|page| progress.add(partition, page))
@@ -99,7 +94,7 @@ impl Service {
         }
         let report = tokio::task::spawn_blocking(move || {
             let _turn = turn;
-            backtest.report(&progress.finished, progress.sample)
+            backtest.report(&progress.summary, progress.sample)
         });
         report.await.map_err(|_| fault())?
     }

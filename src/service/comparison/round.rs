@@ -16,15 +16,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     gather::{PartitionRequest, Parts},
-    scan::{Order, PartitionScan, ScanPosition},
+    offload::always_offload,
 };
 use embergrid_base::{
     report::comparison::BacktestOptions,
-    types::{Error, MapId, PartitionId, Result, Timestamp},
+    types::{Error, Key, MapId, PartitionId, Result, Timestamp},
 };
 use embergrid_core::{
     comparison::{Backtest, BacktestIdentity},
-    store::Record,
+    query::ScanCursor,
 };
 use embergrid_net::Lane;
 use embergrid_node::runtime::{BatchSize, Grid, Tested};
@@ -41,18 +41,16 @@ pub(super) struct Round {
     /// The value of `now()`, at every node.
     pub(super) now: Timestamp,
     pub(super) identity: BacktestIdentity,
-    /// The partitions that earlier rounds have begun.
-    pub(super) positions: BTreeMap<PartitionId, ScanPosition>,
+    /// The last key of each partition that earlier rounds have begun (protocol rule 84).
+    pub(super) positions: BTreeMap<PartitionId, Key>,
 }
 
 /// The results of consecutive rows of one partition.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Page {
     pub(super) tested: Tested,
-    /// Whether it begins at the first row. A scan starts over when another replica has become the primary.
-    pub(super) is_first: bool,
-    /// The position of the next page; none after the last.
-    pub(super) next: Option<ScanPosition>,
+    /// Its last key; none if the partition has no more rows.
+    pub(super) position: Option<Key>,
 }
 
 struct RoundBudget {
@@ -106,35 +104,25 @@ impl Round {
         if budget.is_spent(grid) {
             return Ok(None);
         }
-        let map = backtest.map();
-        let resumed = self
-            .positions
-            .get(&partition)
-            .and_then(|at| PartitionScan::resume(grid, map, partition, at).ok());
-        let is_first = resumed.is_none();
-        let mut scan = resumed.unwrap_or_else(|| PartitionScan::begin(partition, Order::ByKey));
+        let mut cursor = self.open(grid, backtest.map(), partition).await?;
         let (mut tested, mut size) = (Tested::default(), BatchSize::default());
         loop {
-            let rows = next_rows(grid, map, &mut scan, size)?;
+            let rows: Vec<_> = cursor.by_ref().take(size.rows()).collect();
+            let last = rows.last().filter(|_| cursor.remaining() > 0);
+            let position = last.map(|row| Key::from_packed(row.key())).transpose()?;
             budget.rows.fetch_add(rows.len(), Ordering::Relaxed);
-            (tested, size) = grid.backtest_batch(backtest.clone(), partition, rows, tested).await?;
-            if scan.is_over() || budget.is_spent(grid) {
-                let next = (!scan.is_over()).then(|| scan.position()).transpose()?;
-                return Ok(Some(Page { tested, is_first, next }));
+            (tested, size) = grid.backtest_batch(backtest.clone(), rows, tested).await?;
+            if position.is_none() || budget.is_spent(grid) {
+                return Ok(Some(Page { tested, position }));
             }
         }
     }
-}
 
-/// The next batch of a scan. It is short only at the end of the partition.
-fn next_rows(grid: &Grid, map: MapId, scan: &mut PartitionScan, size: BatchSize) -> Result<Vec<Record>> {
-    let mut rows = Vec::with_capacity(size.rows());
-    while rows.len() < size.rows() {
-        if let Some(row) = scan.next_record() {
-            rows.push(row.clone());
-        } else if !scan.next_shard(grid, map)? {
-            break;
-        }
+    async fn open(&self, grid: &Grid, map: MapId, partition: PartitionId) -> Result<ScanCursor> {
+        let (grid, after) = (grid.clone(), self.positions.get(&partition).cloned());
+        always_offload(move || {
+            Ok(ScanCursor::new(grid.read_table(map, partition, |table| table.rows())?, after.as_ref()))
+        })
+        .await
     }
-    Ok(rows)
 }

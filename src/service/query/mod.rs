@@ -1,8 +1,9 @@
-//! Queries: a `SELECT`, or the stored rows that satisfy a condition.
+//! Queries: a `SELECT`, the stored rows that satisfy a condition, or their number.
 //!
-//! Both are a distributed scan. Each partition is read at its primary, page by page, and a `Scanner` turns the rows into the page there.
+//! Each is a distributed scan. Each partition is read at its primary, page by page, and a `Scanner` turns the rows into the page there.
 //! The next pages are read when the last has been taken.
 
+mod count;
 mod cursors;
 mod distributed;
 mod keys;
@@ -23,6 +24,7 @@ pub(super) use self::lookups::Lookups;
 pub use self::{keys::complete_key, selection::RowForm, sql::SqlResult};
 
 use self::{
+    count::Count,
     cursors::Cursors,
     distributed::DistributedScan,
     memory::QueryMemory,
@@ -52,6 +54,7 @@ pub(crate) struct Scans {
 /// Reads pages for other nodes from now on.
 pub(crate) fn serve(grid: &Grid, net: &Net, scans: &Scans) {
     page::serve::<Selection>(grid, net, scans);
+    page::serve::<Count>(grid, net, scans);
     page::serve::<Plan>(grid, net, scans);
 }
 

@@ -58,7 +58,8 @@ pub(in crate::expr) fn select(
         _ => {
             let keys = each(&key_terms, |term| compiler.key(term))?;
             let regroup = |expr: &Expr| {
-                over_groups(expr, &keys, scope).map_err(|column| ungrouped(expr, column, statement.is_distinct))
+                over_groups(expr, &keys, scope)
+                    .map_err(|column| ungrouped(expr, column, statement.is_distinct))
             };
             let having = having.map(|expr| Predicate::new(regroup(&expr)?)).transpose()?;
             Ok(Select {
@@ -122,7 +123,8 @@ fn over_groups<'s>(expr: &Expr, keys: &[Expr], scope: &Scope<'s>) -> std::result
 fn ungrouped(expr: &Expr, column: &str, is_distinct: bool) -> Error {
     let text = shown_name(expr.text());
     if is_distinct {
-        return Error::invalid(format!("SELECT DISTINCT cannot be sorted by `{text}`")).hint("add it to the select list");
+        return Error::invalid(format!("SELECT DISTINCT cannot be sorted by `{text}`"))
+            .hint("add it to the select list");
     }
     Error::invalid(format!("in `{text}` the column `{column}` is neither grouped nor aggregated"))
         .hint(format!("add it to GROUP BY, or write for example min({column})"))

@@ -10,6 +10,7 @@ use embergrid_base::types::{Error, Key, Result};
 use embergrid_core::{
     catalog::JobTally,
     expr::{StepBudget, TURN_STEPS},
+    filter::read_scanned,
     partition::{Outcome, ScoredRow},
     store::Record,
 };
@@ -46,6 +47,7 @@ pub(super) fn score(work: &Work, rows: Vec<Record>) -> Result<Batch> {
             batch.tally.done += 1;
             continue;
         }
+        read_scanned(schema, &row)?;
         if work.target.map.is_pending(&row) {
             batch.tally.passed += 1;
             continue;

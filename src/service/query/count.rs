@@ -1,0 +1,104 @@
+//! The scan that counts rows.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    distributed::DistributedScan,
+    scanner::{CompiledScan, PageSize, Scanner},
+};
+use crate::{Caller, Service, size::size};
+use embergrid_base::types::{BindingId, Error, Result, Timestamp, shown_name};
+use embergrid_core::{
+    catalog::{Action, Map},
+    expr::{Predicate, StepBudget},
+    filter::RowFilter,
+    partition::MapView,
+    store::Record,
+};
+
+impl Service {
+    /// The number of rows of a map that satisfy a SQL condition, or of all. Each partition counts once, or the call fails.
+    pub async fn count(&self, caller: &Caller, map: &Map, condition: Option<&str>) -> Result<u64> {
+        caller.check("Grid/Size", Action::Read(&map.name))?;
+        match condition {
+            Some(_) => self.count_by_scan(map, condition, None).await,
+            None => size(&self.grid, map.id).await,
+        }
+    }
+
+    /// The number of rows of a map that have no score of one of its bindings; 0 if that has no model.
+    pub async fn count_unscored(&self, caller: &Caller, map: &Map, binding: &str) -> Result<u64> {
+        caller.check("Grid/Size", Action::Read(&map.name))?;
+        let found = self.grid.catalog().bindings_of(map.id).find(|one| one.name == binding).cloned();
+        let missing =
+            || Error::not_found(format!("the map `{}` has no binding `{}`", map.name, shown_name(binding)));
+        let found = found.ok_or_else(missing)?;
+        if found.spec.model.is_none() {
+            return Ok(0);
+        }
+        self.count_by_scan(map, None, Some(found.id)).await
+    }
+
+    async fn count_by_scan(
+        &self,
+        map: &Map,
+        condition: Option<&str>,
+        without_score: Option<BindingId>,
+    ) -> Result<u64> {
+        let spec = CountSpec {
+            condition: condition.map(str::to_owned),
+            now: self.grid.cluster_time(),
+            without_score,
+        };
+        let compiled = CompiledScan::<Count>::compile(&self.grid, map.id, spec)?;
+        let (mut scan, mut total) =
+            (DistributedScan::new(self.grid.clone(), self.scans.clone(), compiled)?, 0);
+        while let Some(rows) = scan.next(u64::MAX).await? {
+            total += rows;
+        }
+        Ok(total)
+    }
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct CountSpec {
+    /// Only the rows that satisfy this SQL condition.
+    condition: Option<String>,
+    /// The value of `now()` in it, the same on every node.
+    now: Timestamp,
+    /// Only the rows that have no score of this binding.
+    without_score: Option<BindingId>,
+}
+
+/// A compiled [`CountSpec`].
+pub(super) struct Count {
+    filter: RowFilter,
+    without_score: Option<BindingId>,
+}
+
+impl Scanner for Count {
+    const NAME: &'static str = "server.count";
+    type Spec = CountSpec;
+    type Page = u64;
+
+    fn compile(map: &Arc<MapView>, spec: &CountSpec) -> Result<Self> {
+        let filter = RowFilter::compile_at(&map.map, spec.condition.as_deref(), spec.now)?;
+        Ok(Count { filter, without_score: spec.without_score })
+    }
+
+    fn condition(&self) -> Option<&Predicate> {
+        self.filter.predicate()
+    }
+
+    fn is_blocking(&self) -> bool {
+        false
+    }
+
+    fn add(&self, rows: &mut u64, record: &Record, steps: &StepBudget) -> Result<PageSize> {
+        let has_score = |binding| record.lineage().any(|from| from.binding == binding && !from.is_refused());
+        *rows += u64::from(self.filter.matches(record, steps)? && !self.without_score.is_some_and(has_score));
+        Ok(PageSize::default())
+    }
+}
