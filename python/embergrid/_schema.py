@@ -26,6 +26,8 @@ def feature_columns(model: ModelVersion, sample: Frame, present: Resource | None
 
 def define(schema: dict[str, Any], sample: Frame | None, labels: Sequence[str]) -> dict[str, Any]:
     """The spec of `create_map`: the given entries, the sample's other columns, and the declaration of the labels."""
+    if isinstance(name := schema.get("key"), str):
+        raise InvalidError("`key` needs a name and a type", f'write key={{"name": "{name}", "type": "i64"}}, or "str"')
     if sample is None and not labels:
         return schema
     columns = list(schema.get("columns") or [])

@@ -159,7 +159,8 @@ impl Forget {
         let is_idle = |history: &Record| History(history.value()).newest() <= Some(since.0);
         let (mut count, mut scan) = (0, PartitionScan::new(scanned.histories(), partition));
         while let Some(histories) = scan.next_shard(grid)? {
-            let idle = histories.into_iter().filter(is_idle).map(|history| Ok(Key::from_packed(history.key())?));
+            let idle =
+                histories.into_iter().filter(is_idle).map(|history| Ok(Key::from_packed(history.key())?));
             let mut idle = idle.collect::<Result<Vec<_>>>()?;
             // The partition checks this again, but does not say how many it has kept.
             for other in ids.iter().filter(|id| **id != scanned) {

@@ -40,6 +40,7 @@ mod forget;
 pub mod gather;
 mod guards;
 pub mod inference;
+mod job_tally;
 mod limits;
 mod memory;
 pub mod offload;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Limits, forget, guards, memory, pipeline, query, replication, size, trial};
+use super::{Limits, forget, guards, job_tally, memory, pipeline, query, replication, size, trial};
 use super::{backup, comparison};
 use embergrid_node::runtime::Grid;
 
@@ -18,6 +18,7 @@ pub(super) fn serve(grid: &Grid, limits: Limits, scans: &query::Scans) {
     comparison::serve(grid, net);
     forget::serve(grid, net);
     guards::serve(grid, net);
+    job_tally::serve(grid, net);
     trial::serve(grid, net);
     backup::serve(grid, net);
     replication::serve(grid, net);

@@ -5,7 +5,7 @@ use clap::Args;
 use super::answer;
 use crate::{context::Context, failure::Result};
 
-/// Cancel a job. The scores that it has stored are kept.
+/// Cancel a job. The scores and updates that it has stored are kept.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid job cancel 1")]
 pub(super) struct Cancel {

@@ -54,7 +54,7 @@ pub(crate) fn check_outcome(job: &JobDescription) -> Result {
             count(job.refused),
             count(job.total)
         ))
-        .hint("the others are updated: another job must select only the refused rows")
+        .hint("the others are updated, and another job would update them again unless its `--where` excludes them")
         .into()),
         _ => Ok(()),
     }

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Authority, Blob, ChangeSet, ConfigurationChange, ConnectorCommand, Format, Founding, Inventory, JobPart,
-    JobState, Keep, ModelVersion, Node, Restart, RestoreStep, RolloutCommand, RowUpdate,
+    JobState, JobTally, Keep, ModelVersion, Node, Restart, RestoreStep, RolloutCommand, RowUpdate,
 };
 use embergrid_base::{
     resource::Outcome,
@@ -222,6 +222,8 @@ pub enum Command {
     CancelJob {
         /// The job.
         job: JobId,
+        /// The final counts of a paused update, which include its unfinished partitions.
+        tally: Option<JobTally>,
         /// The present time.
         at: Timestamp,
     },

@@ -20,7 +20,7 @@ use embergrid_base::types::{Error, JobId, Key, KeyRef, Result, RowVersion, Times
 /// The next keys of a job in one partition.
 ///
 /// The reply has the [`JobPosition`] as its record, once that and all earlier entries are committed. After an error, the position
-/// tells how far the batch has come.
+/// tells how far the batch has come. A batch without keys only asks for the position, which a paused job answers too.
 #[derive(Clone, Debug)]
 pub struct UpdateBatch {
     /// The recipient of the reply.

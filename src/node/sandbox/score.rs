@@ -7,7 +7,7 @@ use rmpv::ValueRef;
 use super::msgpack;
 use embergrid_base::{
     row::{Builder, Column, Kind, Observed, Scalar, Schema},
-    types::{Error, Result, SchemaId},
+    types::{Class, Error, Result, SchemaId},
 };
 use embergrid_core::{
     binding::{Compiled, OutputPlan},
@@ -48,7 +48,7 @@ impl ScoreRequest {
     /// The plan for its output, a schema for its features, and their packed row. Members that are not features are ignored.
     ///
     /// # Errors
-    /// `invalid` if a feature is missing or has a wrong type, or the model has no such output.
+    /// `invalid` if a feature has a wrong type. `not_found` if one is missing, or the model has no such output: that pauses a job.
     pub fn prepare(&self, model: &ModelVersion) -> Result<(Compiled, Schema, Vec<u8>)> {
         let features = msgpack::decode(&self.features)?;
         let values: BTreeMap<_, _> = msgpack::members(&features)?.into_iter().collect();
@@ -56,7 +56,7 @@ impl ScoreRequest {
         for input in &model.inputs {
             for (at, name) in input.features.iter().enumerate() {
                 let missing = || {
-                    Error::invalid(format!("the feature `{name}` is not given"))
+                    Error::not_found(format!("the feature `{name}` is not given"))
                         .hint("pass null for a missing value")
                 };
                 let kind = observe(values.get(name.as_str()).ok_or_else(missing)?)
@@ -70,8 +70,9 @@ impl ScoreRequest {
             schema.column(name).map_or(Ok(()), |at| msgpack::set_column(&mut row, at, value))?;
         }
         let (row, mut plan) = (row.finish()?, Compiled::unbound(&schema, model)?);
-        let Location { output, element, is_complement } =
-            Quantity::select(&self.output, model)?.locate(model)?;
+        let Location { output, element, is_complement } = Quantity::select(&self.output, model)
+            .and_then(|quantity| quantity.locate(model))
+            .map_err(|error| Error { class: Class::NotFound, ..error })?;
         plan.outputs = vec![OutputPlan {
             column: 0,
             kind: model.outputs[output].kind.column_kind(),

@@ -196,13 +196,13 @@ impl Admin for Adapter {
 
     async fn list_jobs(&self, request: Request<v1::ListJobsRequest>) -> Reply<v1::ListJobsReply> {
         let (caller, _) = accept(request)?;
-        let result = self.service.list_jobs(&caller);
+        let result = self.service.list_jobs(&caller).await;
         self.reply(&caller, result.map(|jobs| v1::ListJobsReply { jobs }))
     }
 
     async fn describe_job(&self, request: Request<v1::DescribeJobRequest>) -> Reply<v1::JobDescription> {
         let (caller, request) = accept(request)?;
-        self.reply(&caller, self.service.describe_job(&caller, JobId(request.job)))
+        self.reply(&caller, self.service.describe_job(&caller, JobId(request.job)).await)
     }
 
     async fn pause_job(&self, request: Request<v1::PauseJobRequest>) -> Reply<v1::JobDescription> {

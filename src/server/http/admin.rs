@@ -220,11 +220,11 @@ pub(super) async fn start_job(call: &Call, request: v1::StartJobRequest) -> Resu
 }
 
 async fn list_jobs(call: Call) -> Result<Response> {
-    respond(&JobList::from(call.service.list_jobs(&call.caller)?))
+    respond(&JobList::from(call.service.list_jobs(&call.caller).await?))
 }
 
 async fn show_job(call: Call) -> Result<Response> {
-    respond(&Job::from(call.service.describe_job(&call.caller, job_id(&call)?)?))
+    respond(&Job::from(call.service.describe_job(&call.caller, job_id(&call)?).await?))
 }
 
 async fn pause_job(call: Call) -> Result<Response> {

@@ -1,9 +1,9 @@
 //! Jobs: how they are started and described.
 
-use futures_util::FutureExt;
+use futures_util::{FutureExt, future::join_all};
 use serde_json::Value;
 
-use crate::{Caller, Service, access::Act, size};
+use crate::{Caller, Service, access::Act, job_tally, size};
 use embergrid_base::{
     resource::processor::check_argument,
     types::{Error, JobId, Result, Timestamp},
@@ -27,7 +27,7 @@ impl Service {
         };
         let act = caller.begin("Admin/StartJob", Action::Define(&request.map), subject)?;
         let job = self.perform(act, self.launch(caller, request).boxed()).await?;
-        self.job(caller, job)
+        self.job(caller, job).await
     }
 
     async fn launch(&self, caller: &Caller, request: v1::StartJobRequest) -> Result<JobId> {
@@ -53,25 +53,25 @@ impl Service {
     }
 
     /// The jobs that the cluster remembers, on maps that the caller may define.
-    pub fn list_jobs(&self, caller: &Caller) -> Result<Vec<v1::JobDescription>> {
+    pub async fn list_jobs(&self, caller: &Caller) -> Result<Vec<v1::JobDescription>> {
         caller.check("Admin/ListJobs", Action::Connect)?;
-        let (catalog, now) = (self.grid.catalog(), self.grid.time_of_day());
+        let catalog = self.grid.catalog();
         let jobs = catalog.jobs().filter(|job| caller.may(Action::Define(&job.map_name)));
-        Ok(jobs.map(|job| description(caller, job, now)).collect())
+        Ok(join_all(jobs.map(|job| self.job_description(caller, job))).await)
     }
 
     /// The state and progress of a job.
-    pub fn describe_job(&self, caller: &Caller, job: JobId) -> Result<v1::JobDescription> {
+    pub async fn describe_job(&self, caller: &Caller, job: JobId) -> Result<v1::JobDescription> {
         caller
             .check_indirect("Admin/DescribeJob", Action::Define(&self.grid.catalog().job(job)?.map_name))?;
-        self.job(caller, job)
+        self.job(caller, job).await
     }
 
     /// Pauses a job.
     pub async fn pause_job(&self, caller: &Caller, job: JobId) -> Result<v1::JobDescription> {
         let act = self.begin_on_job(caller, "Admin/PauseJob", job)?;
         self.perform(act, self.grid.pause_job(job).boxed()).await?;
-        self.job(caller, job)
+        self.job(caller, job).await
     }
 
     /// Resumes a paused job. An update requires `read` and `write`, as its start does.
@@ -81,14 +81,23 @@ impl Service {
         }
         let act = self.begin_on_job(caller, "Admin/ResumeJob", job)?;
         self.perform(act, self.grid.resume_job(job).boxed()).await?;
-        self.job(caller, job)
+        self.job(caller, job).await
     }
 
-    /// Cancels a job. The scores that it has written stay.
+    /// Cancels a job. Its writes stay.
     pub async fn cancel_job(&self, caller: &Caller, job: JobId) -> Result<v1::JobDescription> {
         let act = self.begin_on_job(caller, "Admin/CancelJob", job)?;
-        self.perform(act, self.grid.cancel_job(job).boxed()).await?;
-        self.job(caller, job)
+        self.perform(act, self.cancel(job).boxed()).await?;
+        self.job(caller, job).await
+    }
+
+    /// An update is paused and counted first, because the partitions drop its positions when it ends.
+    async fn cancel(&self, id: JobId) -> Result<()> {
+        if self.grid.catalog().job(id).is_ok_and(|job| job.is_update() && !job.state.is_over()) {
+            self.grid.pause_job(id).await?;
+        }
+        let tally = job_tally::of_paused_update(&self.grid, self.grid.catalog().job(id)?).await;
+        self.grid.cancel_job(id, tally).await
     }
 
     fn begin_on_job(&self, caller: &Caller, call: &'static str, job: JobId) -> Result<Act> {
@@ -99,8 +108,14 @@ impl Service {
         )
     }
 
-    fn job(&self, caller: &Caller, job: JobId) -> Result<v1::JobDescription> {
-        Ok(description(caller, self.grid.catalog().job(job)?, self.grid.time_of_day()))
+    async fn job(&self, caller: &Caller, job: JobId) -> Result<v1::JobDescription> {
+        Ok(self.job_description(caller, self.grid.catalog().job(job)?).await)
+    }
+
+    async fn job_description(&self, caller: &Caller, job: &Job) -> v1::JobDescription {
+        let mut job = job.clone();
+        job.tally = job_tally::of_paused_update(&self.grid, &job).await.unwrap_or(job.tally);
+        description(caller, &job, self.grid.time_of_day())
     }
 }
 

@@ -103,6 +103,8 @@ async fn a_job_changes_only_matching_rows_and_counts_those_that_it_cannot() {
 
     let job = map.invoke_where(None, &Invocation::new("counter", "one").unwrap()).await.unwrap();
     assert_eq!(counts(&over(&client, job.job).await), ("failed", 0, 6));
+    let job = over(&client, map.execute_where(Some("n / 0 > 1"), "SET n = 1").await.unwrap().job).await;
+    assert!(counts(&job) == ("failed", 0, 6) && job.refusal().contains("divided by zero"), "{job:?}");
     let job = map.execute_where(Some("n >= 2"), "SET n = CASE WHEN n <> 4 THEN n + 10 END").await.unwrap();
     let job = over(&client, job.job).await;
     assert_eq!(counts(&job), ("done", 3, 1));
@@ -130,4 +132,33 @@ async fn a_job_pauses_while_its_model_is_missing_and_keeps_its_version() {
     let job = over(&client, job.job).await;
     assert_eq!((counts(&job), &job.reason), (("done", 100, 0), &None));
     assert_eq!(map.query("cents = 9995", None).await.unwrap().all().await.unwrap().len(), 100);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_job_that_stops_within_a_partition_counts_its_rows() {
+    let node = node::start().await;
+    let client = node.client().await;
+    deploy(&client, "balance-check").await;
+    let map = client.map("accounts").await.unwrap();
+    // Only the last account covers the fee, so only its call asks for the model, which is missing.
+    let rows = [("a", 1), ("b", 1), ("c", 9)].map(|(key, cents)| (("bank", key), json!({ "cents": cents })));
+    map.put_all(rows).await.unwrap();
+    let fee = Invocation::new("balance-check", &json!({ "cents": 5 })).unwrap();
+    let job = over(&client, map.invoke_where(Some("abs(cents) > 0"), &fee).await.unwrap().job).await;
+    assert_eq!(counts(&job), ("paused", 2, 0));
+    assert_eq!(counts(&client.jobs().await.unwrap()[0]), ("paused", 2, 0));
+    assert_fails(map.invoke_where(Some(" ABS(\"cents\")>0"), &fee).await, "already");
+    assert_eq!(counts(&client.cancel_job(job.job).await.unwrap()), ("cancelled", 2, 0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_job_pauses_if_its_model_takes_other_features() {
+    let node = node::start().await;
+    let client = node.client().await;
+    let map = counters(&client, 6).await;
+    deploy(&client, "script").await;
+    client.deploy(withdrawals()).await.unwrap();
+    let steps = Invocation::new("script", &json!([{ "score": ["withdrawals", "label", {}] }])).unwrap();
+    let job = over(&client, map.invoke_where(None, &steps).await.unwrap().job).await;
+    assert!(counts(&job) == ("paused", 0, 0) && job.reason().contains("is not given"), "{job:?}");
 }

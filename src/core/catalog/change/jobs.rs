@@ -4,9 +4,12 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use super::{Change, check_limit, take};
-use crate::catalog::{
-    Catalog, Job, JobPart, JobReplay, JobStage, JobState, JobTally, JobTask, MAX_CONDITION_BYTES, MAX_JOBS,
-    MAX_RUNNING_JOBS, Map, Response, RowUpdate,
+use crate::{
+    catalog::{
+        Catalog, Job, JobPart, JobReplay, JobStage, JobState, JobTally, JobTask, MAX_CONDITION_BYTES,
+        MAX_JOBS, MAX_RUNNING_JOBS, Map, Response, RowUpdate,
+    },
+    expr::is_same_sql,
 };
 use embergrid_base::types::{Error, JobId, JobsVersion, MapId, Result, SchemaId, Timestamp};
 
@@ -88,15 +91,24 @@ pub(super) fn start_update(
     add(catalog, &map, task, rows, at)
 }
 
-/// Compares two tasks without their users.
+/// Compares two updates, apart from their users and the spelling of their SQL.
 fn is_same_update(one: &JobTask, other: &JobTask) -> bool {
-    let anonymous = |mut task: JobTask| {
-        if let JobTask::Update { update: RowUpdate::Invoke(call), .. } = &mut task {
-            Arc::make_mut(call).user = None;
-        }
-        task
+    let (
+        JobTask::Update { update, condition },
+        JobTask::Update { update: other, condition: other_condition },
+    ) = (one, other)
+    else {
+        return false;
     };
-    anonymous(one.clone()) == anonymous(other.clone())
+    let is_same = match (update, other) {
+        (RowUpdate::Set(one), RowUpdate::Set(other)) => is_same_sql(one, other),
+        (RowUpdate::Invoke(one), RowUpdate::Invoke(other)) => {
+            one.processor == other.processor && one.argument == other.argument
+        }
+        _ => false,
+    };
+    is_same
+        && is_same_sql(condition.as_deref().unwrap_or("TRUE"), other_condition.as_deref().unwrap_or("TRUE"))
 }
 
 /// Has the updates visit all partitions again if one has begun a new generation: it may have lost rows that it had reported as
@@ -260,7 +272,12 @@ pub(super) fn resume(catalog: &mut Catalog, id: JobId, at: Timestamp) -> Change 
     set_state(catalog, id, JobState::Running, at)
 }
 
-pub(super) fn cancel(catalog: &mut Catalog, id: JobId, at: Timestamp) -> Change {
+pub(super) fn cancel(catalog: &mut Catalog, id: JobId, tally: Option<JobTally>, at: Timestamp) -> Change {
+    if let Some(tally) = tally
+        && catalog.job(id)?.state == JobState::Paused
+    {
+        job_mut(catalog, id)?.tally = tally;
+    }
     set_state(catalog, id, JobState::Cancelled, at)
 }
 

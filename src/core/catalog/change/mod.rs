@@ -100,7 +100,7 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
         Command::PauseJobOnError { job, reason, at } => jobs::pause_on_error(catalog, *job, reason, *at),
         Command::PauseJob { job, at } => jobs::pause(catalog, *job, *at),
         Command::ResumeJob { job, at } => jobs::resume(catalog, *job, *at),
-        Command::CancelJob { job, at } => jobs::cancel(catalog, *job, *at),
+        Command::CancelJob { job, tally, at } => jobs::cancel(catalog, *job, *tally, *at),
         Command::JobProgress { job, round, finished, at } => {
             jobs::progress(catalog, *job, *round, finished, *at)
         }

@@ -19,7 +19,7 @@ use super::{
 use crate::{
     expr::StepBudget,
     partition::{
-        Answer, Change, Effect, JobPosition, Origin, Outcome, Request, UpdateBatch, View,
+        Answer, Change, Effect, JobPosition, Origin, Outcome, Request, UpdateBatch, UpdateJob, View,
         key_locks::OpId,
         operation::{Issuer, Operation},
         pending::PendingReply,
@@ -76,6 +76,9 @@ impl Run {
         if let RunState::Stopped(error) = &self.state {
             return Err(error.clone());
         }
+        if self.keys.len() == 0 && matches!(view.updates.get(&job), Some(UpdateJob::Paused)) {
+            return Ok(None);
+        }
         log.check_writable(view)?;
         let plan = view.update_plan(job)?;
         let next =
@@ -128,7 +131,7 @@ impl Requests<'_> {
                     let op = log.new_operation(request, Issuer::Job(job));
                     self.lock_and_start(op, effects);
                 }
-                end => self.scoring.operations.end_update(job, end.map(drop), effects),
+                end => self.scoring.operations.end_update(job, end.map(drop), self.view, effects),
             }
         }
     }
@@ -138,7 +141,7 @@ impl Requests<'_> {
         // The error is not the row's fault. The next batch reports it.
         let plan =
             self.view.update_plan(job).map_err(|error| Error { class: Class::Unavailable, ..error })?;
-        row.map_or(Ok(false), |row| plan.filter.matches(row, &StepBudget::for_row()))
+        row.map_or(Ok(false), |row| plan.filter.matches_strictly(row, &StepBudget::for_row()))
     }
 }
 
@@ -178,10 +181,11 @@ impl Operations<'_> {
         }
     }
 
-    /// Replies to a batch. A complete one stores its position first.
-    fn end_update(&mut self, job: JobId, result: Result<()>, effects: &mut Vec<Effect>) {
+    /// Replies to a batch. It stores the position first, if the job still has one and the log takes entries.
+    fn end_update(&mut self, job: JobId, result: Result<()>, view: &View, effects: &mut Vec<Effect>) {
         let Some(Run { origin, position, .. }) = self.table.updates.0.remove(&job) else { return };
-        if let Some(change) = self.log.move_position(job, &position).filter(|_| result.is_ok()) {
+        let may_store = view.updates.contains_key(&job) && self.log.check_writable(view).is_ok();
+        if let Some(change) = self.log.move_position(job, &position).filter(|_| may_store) {
             self.log.append(NewEntry::of(change), effects);
         }
         let outcome = Outcome { applied: true, record: self.log.position_row(job), ..Outcome::default() };

@@ -122,7 +122,7 @@ fn a_paused_job_keeps_its_position_and_an_ended_one_takes_no_batch() {
     assert!(bench.output(2, Ok("new"))[0].starts_with("reply 0 unavailable"));
     bench.change(Command::ResumeJob { job: JOB, at: AT });
     assert_eq!(bench.update(), ["invoke 3 b"]);
-    bench.change(Command::CancelJob { job: JOB, at: AT });
+    bench.change(Command::CancelJob { job: JOB, tally: None, at: AT });
     bench.output(3, Ok("new"));
     assert_eq!((bench.core.reader().len(MapId::JOB_POSITIONS), &*bench.row(PLAIN, "b")), (Ok(0), "b=old@4"));
     assert!(bench.update()[0].starts_with("reply 0 unavailable"));

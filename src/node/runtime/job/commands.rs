@@ -3,7 +3,7 @@
 use crate::runtime::Grid;
 use embergrid_base::types::{Error, JobId, Result};
 use embergrid_core::{
-    catalog::{Command, Response, RowUpdate},
+    catalog::{Command, JobTally, Response, RowUpdate},
     filter::RowFilter,
     partition::UpdatePlan,
 };
@@ -79,8 +79,8 @@ impl Grid {
         self.propose(Command::ResumeJob { job, at: self.time_of_day() }).await.map(drop)
     }
 
-    /// Cancels a job. The scores that it has written remain.
-    pub async fn cancel_job(&self, job: JobId) -> Result<()> {
-        self.propose(Command::CancelJob { job, at: self.time_of_day() }).await.map(drop)
+    /// Cancels a job. Its writes remain. `tally` has the final counts of a paused update.
+    pub async fn cancel_job(&self, job: JobId, tally: Option<JobTally>) -> Result<()> {
+        self.propose(Command::CancelJob { job, tally, at: self.time_of_day() }).await.map(drop)
     }
 }

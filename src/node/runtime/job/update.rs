@@ -1,8 +1,8 @@
 //! One pass of an update job over one partition (protocol rule 83).
 
 use super::{pass::RETRY, work::Target};
-use crate::runtime::{Grid, connection::answered};
-use embergrid_base::types::{Class, Error, JobId, Key, Result};
+use crate::runtime::{Grid, connection::answered, shared::Shared};
+use embergrid_base::types::{Class, Error, JobId, Key, PartitionId, Result};
 use embergrid_core::{
     catalog::{Command, JobPart, JobTally},
     expr::{StepBudget, TURN_STEPS},
@@ -65,7 +65,7 @@ fn next_keys(rows: &mut Vec<Record>, plan: &UpdatePlan) -> Result<Vec<Key>> {
         && let Some(row) = rows.pop()
     {
         let steps = StepBudget::for_row();
-        if plan.filter.matches(&row, &steps).unwrap_or(true) {
+        if plan.filter.matches_strictly(&row, &steps).unwrap_or(true) {
             keys.push(Key::from_packed(row.key())?);
             weight += plan.weight(&row);
         }
@@ -81,11 +81,9 @@ async fn submit(target: &Target, job: JobId, keys: Vec<Key>) -> Result<JobPositi
     loop {
         let now_us = shared.clock.mono_us();
         reader.check(now_us)?;
-        let (origin, answer) = shared.connections.call();
-        shared.post(*partition, Input::Update(*partition, UpdateBatch { origin, job, keys: keys.clone() }));
-        let error = match answered(answer).await {
+        let error = match submit_once(shared, *partition, job, keys.clone()).await {
             Err(error) if error.is_transient() => error,
-            answer => return JobPosition::of(answer?.record.as_ref()),
+            answer => return answer,
         };
         let since_us = stall.filter(|(before, _)| *before == error).map_or(now_us, |(_, since_us)| since_us);
         if now_us - since_us > STALL_SECONDS * 1_000_000 {
@@ -96,6 +94,27 @@ async fn submit(target: &Target, job: JobId, keys: Vec<Key>) -> Result<JobPositi
         }
         stall = Some((error, since_us));
         tokio::time::sleep(backoff.next_delay(fastrand::u64(..))).await;
+    }
+}
+
+async fn submit_once(
+    shared: &Shared,
+    partition: PartitionId,
+    job: JobId,
+    keys: Vec<Key>,
+) -> Result<JobPosition> {
+    let (origin, answer) = shared.connections.call();
+    shared.post(partition, Input::Update(partition, UpdateBatch { origin, job, keys }));
+    JobPosition::of(answered(answer).await?.record.as_ref())
+}
+
+impl Grid {
+    /// The committed position of an unfinished update in a partition that this node leads.
+    ///
+    /// # Errors
+    /// `overloaded` while a batch of the job is under way there.
+    pub async fn job_position(&self, job: JobId, partition: PartitionId) -> Result<JobPosition> {
+        submit_once(&self.inner.shared, partition, job, Vec::new()).await
     }
 }
 

@@ -76,7 +76,7 @@ impl World {
                     self.dice.percent(40),
                 )
             }
-            (Some((job, _)), 0) => Command::CancelJob { job, at },
+            (Some((job, _)), 0) => Command::CancelJob { job, tally: None, at },
             (Some((job, _)), 1..5) => Command::PauseJob { job, at },
             _ => return None,
         })

@@ -45,7 +45,7 @@ fn resume(job: JobId, at: i64) -> Command {
 }
 
 fn cancel(job: JobId, at: i64) -> Command {
-    Command::CancelJob { job, at: Timestamp(at) }
+    Command::CancelJob { job, tally: None, at: Timestamp(at) }
 }
 
 /// Applies a command about a job, which never lets a partition cut over: the state of the job after it, and whether it

@@ -1,0 +1,41 @@
+//! The exact counts of a paused update job. The catalog has only those of its finished partitions.
+
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+
+use super::gather::{self, PartitionRequest, Parts, gather};
+use embergrid_base::types::{JobId, PartitionId};
+use embergrid_core::catalog::{Job, JobState, JobTally};
+use embergrid_net::Net;
+use embergrid_node::runtime::Grid;
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct TallyOf(JobId);
+
+impl PartitionRequest for TallyOf {
+    const NAME: &'static str = "server.job_tally";
+    type Part = JobTally;
+
+    async fn answer(&self, grid: &Grid, partitions: Vec<PartitionId>) -> Parts<JobTally> {
+        let tally = |partition| async move {
+            let position = grid.job_position(self.0, partition).await;
+            (partition, position.map(|at| JobTally { done: at.done, refused: at.refused, passed: 0 }))
+        };
+        join_all(partitions.into_iter().map(tally)).await
+    }
+}
+
+/// Adds the positions in the unfinished partitions. None for any other job, and if a partition does not answer: the job must
+/// still be shown and cancelled then.
+pub(super) async fn of_paused_update(grid: &Grid, job: &Job) -> Option<JobTally> {
+    let mut tally = (job.is_update() && job.state == JobState::Paused).then_some(job.tally)?;
+    let unfinished: Vec<_> = grid.partitions().filter(|partition| !job.is_finished(*partition)).collect();
+    let gathered = gather(grid, &TallyOf(job.id), unfinished, |_, part| tally += part).await;
+    gathered.inspect_err(|error| tracing::warn!(job = %job.id, %error, "the counts of a job omit its unfinished partitions")).ok()?;
+    Some(tally)
+}
+
+/// Answers other nodes from now on.
+pub(super) fn serve(grid: &Grid, net: &Net) {
+    gather::serve::<TallyOf>(grid, net);
+}
