@@ -157,6 +157,7 @@ async fn p99_beside(node: &Server, body: &str, callers: usize) -> f64 {
     let ((client, counters), faulty) = (connect(node).await, Invocation::new("faulty", &()).expect("null"));
     let deploy = async || client.deploy_processor("faulty", module.clone(), None).await.is_ok();
     let (is_valid, is_over) = (deploy().await, std::cell::Cell::new(false));
+    assert_eq!(is_valid, body != FAULTS[FAULTS.len() - 1].1, "only the last module is refused");
     let misbehave = async |caller: usize| {
         while !is_over.get() {
             assert!(if is_valid {

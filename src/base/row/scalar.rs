@@ -128,7 +128,6 @@ impl fmt::Display for Scalar<'_> {
             Scalar::I32(value) => write!(f, "{value}"),
             Scalar::I64(value) => write!(f, "{value}"),
             Scalar::F32(value) => write!(f, "{value}"),
-            Scalar::F64(value) if value.to_string().len() > SHOWN => write!(f, "{value:e}"),
             Scalar::F64(value) => write!(f, "{value}"),
             Scalar::Str(text) => match text.char_indices().nth(SHOWN) {
                 Some((cut, _)) => write!(f, "{:?}..", &text[..cut]),

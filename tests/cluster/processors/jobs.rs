@@ -7,7 +7,7 @@ use embergrid_client::wire::v1::JobDescription;
 use embergrid_node::runtime::Grid;
 
 use super::*;
-use crate::{jobs_failover::over, node};
+use crate::{jobs_failover::over, node, nodes::soon};
 
 fn counts(job: &JobDescription) -> (&str, u64, u64) {
     (&job.state, job.done, job.refused)
@@ -161,4 +161,19 @@ async fn a_job_pauses_if_its_model_takes_other_features() {
     let steps = Invocation::new("script", &json!([{ "score": ["withdrawals", "label", {}] }])).unwrap();
     let job = over(&client, map.invoke_where(None, &steps).await.unwrap().job).await;
     assert!(counts(&job) == ("paused", 0, 0) && job.reason().contains("is not given"), "{job:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_busy_job_that_is_cancelled_counts_the_rows_that_it_has_changed() {
+    let node = node::start().await;
+    let client = node.client().await;
+    deploy(&client, "script").await;
+    let map = client.map("counters").await.unwrap();
+    map.put_all((0..2_000_i64).map(|key| (("one partition", key), json!({ "n": 0 })))).await.unwrap();
+    let slow = Invocation::new("script", &json!([{ "spin": 500_000 }, { "set": { "n": 1 } }])).unwrap();
+    let job = map.invoke_where(None, &slow).await.unwrap().job;
+    let changed = async || map.query("n = 1", None).await.unwrap().all().await.unwrap().len() as u64;
+    soon(async { while changed().await == 0 {} }).await;
+    let job = client.cancel_job(job).await.unwrap();
+    assert_eq!(counts(&job), ("cancelled", changed().await, 0));
 }

@@ -223,16 +223,15 @@ fn joined(results: Vec<(Typed, &Expr)>) -> Result<(Vec<Node>, Type)> {
     Ok((results.into_iter().map(|((node, from), _)| widened(node, from, whole)).collect(), whole))
 }
 
-/// Keeps `f32` values with literals an `f32`, as PostgreSQL does, so that `COALESCE(score, 0) >= 0.7` finds what `score >= 0.7` finds.
-/// None if another type is among them, or a literal would lose digits.
+/// Keeps `f32` values with literals an `f32`, so that `COALESCE(score, 0) >= 0.7` finds what `score >= 0.7` finds.
+/// None if another type is among them, or a literal is not exactly an `f32`.
 fn joined_as_f32(results: &[(Typed, &Expr)]) -> Option<Vec<Node>> {
     results.iter().find(|((_, value_type), _)| *value_type == Type::Single)?;
     let narrowed = |((node, value_type), _): &(Typed, &Expr)| match (node, value_type) {
         (_, Type::Single | Type::Null) => Some(node.clone()),
         (Node::Constant(literal), Type::Int | Type::Float) => {
             let number = literal.as_f64()?;
-            let has_same_digits = (number as f32).to_string() == number.to_string();
-            has_same_digits.then(|| Node::Constant(Value::Float((number as f32).into())))
+            (f64::from(number as f32) == number).then_some(Node::Constant(Value::Float(number)))
         }
         _ => None,
     };
