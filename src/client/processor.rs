@@ -67,7 +67,7 @@ impl Map {
     ///
     /// # Errors
     /// `invalid` if the processor refuses the call, traps or exceeds a limit; `not_found` if it is not deployed, or a model that
-    /// it asks. The row is then unchanged.
+    /// it asks, or if that model needs other features or lacks the output. The row is then unchanged.
     ///
     /// # Examples
     /// ```no_run

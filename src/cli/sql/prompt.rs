@@ -12,6 +12,7 @@ use crate::{
 };
 use embergrid_base::types::Error;
 use embergrid_client::Client;
+use embergrid_core::expr::ends_with_semicolon;
 
 /// In the user's home directory.
 const HISTORY_FILE: &str = ".embergrid_history";
@@ -28,7 +29,7 @@ impl Pending {
         if !(is_blank && self.0.is_empty()) {
             self.0.extend([line, "\n"]);
         }
-        (!is_blank && line.trim().ends_with(';')).then(|| mem::take(&mut self.0))
+        (line.contains(';') && ends_with_semicolon(&self.0)).then(|| mem::take(&mut self.0))
     }
 }
 
@@ -87,4 +88,16 @@ fn read_statement(editor: &mut DefaultEditor) -> Result<Option<String>> {
 
 fn unreadable(error: impl Display) -> Error {
     Error::invalid(format!("failed to read stdin: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_semicolon_in_a_comment_or_in_quotes_ends_nothing() {
+        let mut pending = Pending::default();
+        let lines = ["SELECT n FROM m -- WHERE a = 1;", "WHERE s = 'a;", "b'; -- note"];
+        assert_eq!(lines.map(|line| pending.push(line)), [None, None, Some(lines.join("\n") + "\n")]);
+    }
 }

@@ -27,6 +27,7 @@ mod update;
 mod value;
 
 pub use expression::Expr;
+pub use parse::ends_with_semicolon;
 pub(crate) use parse::is_same_sql;
 pub use predicate::Predicate;
 pub use scope::{Scope, Source};

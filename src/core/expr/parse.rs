@@ -138,6 +138,12 @@ fn check_numbers(tokens: &[TokenWithSpan]) -> Result<()> {
     Ok(())
 }
 
+/// Whether the last token of a text, apart from spaces and comments, is `;`. Not within open quotes.
+pub fn ends_with_semicolon(text: &str) -> bool {
+    let tokens = Tokenizer::new(&Sql::default(), text).tokenize().unwrap_or_default();
+    tokens.iter().rfind(|token| !matches!(token, Token::Whitespace(_))) == Some(&Token::SemiColon)
+}
+
 /// Whether two texts differ only in spaces, comments, and the case and quotes of words.
 pub(crate) fn is_same_sql(one: &str, other: &str) -> bool {
     let tokens = |text| {

@@ -36,7 +36,7 @@ fn read_step(access: &Access, map: &Map, partition_count: u16) -> (&'static str,
         Access::Scan | Access::Entities(_) => ("scan", partitions),
         Access::Rows(_) => ("key lookup", partitions),
         Access::BareKeys(keys) => {
-            let others = "and a scan of any partition that holds keys with an affinity";
+            let others = "but all are asked, and any that holds keys with an affinity is scanned";
             ("key lookup", format!("{} of {partition_count} partitions, {others}", keys.len()))
         }
     }
