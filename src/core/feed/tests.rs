@@ -6,11 +6,11 @@ use super::*;
 use crate::{
     catalog::{Command, MapFile},
     partition::{Limits, Op, PutMode, Ttl, tests::bench::*},
-    store::Record,
+    store::{Parts, Record},
 };
 use embergrid_base::{
     row::{Builder, Column, Kind, Scalar, Schema},
-    types::{Epoch, Generation, SchemaId, Seq},
+    types::{Class, Epoch, Generation, Key, SchemaId, Seq},
 };
 
 const NOTHING: [&str; 0] = [];
@@ -540,4 +540,12 @@ fn other_kinds_are_left_out_and_the_ranges_have_no_gap() {
     stream.bench.request(remove(0, "a", None));
     assert_eq!(stream.advance(), NOTHING);
     assert_eq!(stream.bookmark(), ["(4, 5]"]);
+}
+
+#[test]
+fn a_filter_fails_on_a_row_of_a_later_schema() {
+    let later = Schema::new(SchemaId(999), vec![Column::new("n", Kind::I64).nullable()]).unwrap();
+    let row = Record::new(&Parts::of(Key::from(1).packed(), &Builder::new(&later).finish().unwrap()));
+    let filter = RowFilter::compile(Stream::new().bench.catalog.map("cards").unwrap(), Some("TRUE")).unwrap();
+    assert_eq!(filter.matches(&row, &StepBudget::for_row()).unwrap_err().class, Class::Unavailable);
 }

@@ -8,7 +8,6 @@ use super::*;
 use crate::{
     catalog::{Map, MapFile, MapKind},
     expr::{Statement, StepBudget},
-    filter::RowFilter,
     store::{Parts, Record, Writer},
 };
 use embergrid_base::{
@@ -173,15 +172,9 @@ fn a_column_that_is_added_during_a_query_does_not_change_it() {
     let schema = before.schema().unwrap();
     let columns = [&[Column::new("q", Kind::I64).nullable()], schema.columns()].concat();
     let schemas = vec![schema.evolve(SchemaId(1), columns).unwrap().into()];
-    let after = Map { kind: MapKind::Feature { schemas }, ..before.clone() };
+    let after = Map { kind: MapKind::Feature { schemas }, ..before };
     assert_eq!(plan(&after, "SELECT * FROM m").unwrap().select().outputs.len(), 5);
     plan(&after, "SELECT n / 2 AS q FROM m GROUP BY q").unwrap();
-
-    let mut row = Builder::new(after.schema().unwrap());
-    row.set_named("card", Scalar::Str("a")).and(row.set_named("n", Scalar::I64(1))).unwrap();
-    let row = Record::new(&Parts::of(Key::from(1).packed(), &row.finish().unwrap()));
-    let stale = RowFilter::compile(&before, Some("n = 1")).unwrap();
-    assert_eq!(stale.matches(&row, &StepBudget::for_row()).unwrap_err().class, Class::Unavailable);
 }
 
 #[test]
