@@ -206,10 +206,18 @@ impl Compiler<'_> {
     }
 }
 
-/// Brings results to one type.
-fn joined(results: Vec<(Typed, &Expr)>) -> Result<(Vec<Node>, Type)> {
-    if let Some(nodes) = joined_as_f32(&results) {
-        return Ok((nodes, Type::Single));
+/// Brings results to one type. As in PostgreSQL, a literal among `f32` values is one too, so that `COALESCE(score, 0.1) >= 0.7` finds
+/// what `score >= 0.7` finds.
+fn joined(mut results: Vec<(Typed, &Expr)>) -> Result<(Vec<Node>, Type)> {
+    let is_single = |(typed, _): &(Typed, &Expr)| matches!(typed.1, Type::Single | Type::Null);
+    if results.iter().any(|(typed, _)| typed.1 == Type::Single)
+        && results.iter().all(|result| is_single(result) || f32_literal(result).is_some())
+    {
+        for result in &mut results {
+            if let Some(number) = f32_literal(result) {
+                result.0 = (Node::Constant(Value::Float(number.into())), Type::Single);
+            }
+        }
     }
     let mut whole = Type::Null;
     for ((_, value_type), tree) in &results {
@@ -223,19 +231,14 @@ fn joined(results: Vec<(Typed, &Expr)>) -> Result<(Vec<Node>, Type)> {
     Ok((results.into_iter().map(|((node, from), _)| widened(node, from, whole)).collect(), whole))
 }
 
-/// Keeps `f32` values with literals an `f32`, so that `COALESCE(score, 0) >= 0.7` finds what `score >= 0.7` finds.
-/// None if another type is among them, or a literal is not exactly an `f32`.
-fn joined_as_f32(results: &[(Typed, &Expr)]) -> Option<Vec<Node>> {
-    results.iter().find(|((_, value_type), _)| *value_type == Type::Single)?;
-    let narrowed = |((node, value_type), _): &(Typed, &Expr)| match (node, value_type) {
-        (_, Type::Single | Type::Null) => Some(node.clone()),
-        (Node::Constant(literal), Type::Int | Type::Float) => {
-            let number = literal.as_f64()?;
-            (f64::from(number as f32) == number).then_some(Node::Constant(Value::Float(number)))
-        }
-        _ => None,
-    };
-    results.iter().map(narrowed).collect()
+/// A constant as an `f32`: if that is exact, or it is a decimal literal of which that keeps all digits.
+fn f32_literal(((node, _), tree): &(Typed, &Expr)) -> Option<f32> {
+    let Node::Constant(constant @ (Value::Int(_) | Value::Float(_))) = node else { return None };
+    let number = constant.as_f64()?;
+    let (single, unsigned) =
+        (number as f32, if let Expr::UnaryOp { expr, .. } = tree { &**expr } else { *tree });
+    let is_decimal = matches!(unsigned, Expr::Value(_)) && number.fract() != 0.0;
+    (f64::from(single) == number || is_decimal && single.to_string().parse() == Ok(number)).then_some(single)
 }
 
 pub(super) fn argument(argument: &FunctionArg) -> Result<&Expr> {
