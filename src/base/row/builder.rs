@@ -269,7 +269,7 @@ mod tests {
             ("small", Scalar::I32(101), "the column `small` takes -100 to 100, not 101"),
             ("double", Scalar::F64(-0.5), "the column `double` takes at least 0, not -0.5"),
             ("big", Scalar::F64(9.3e18), "the column `big` is i64: 9300000000000000000 does not fit"),
-            ("single", Scalar::F64(1e40), "does not fit"),
+            ("single", Scalar::F64(1e300), "is f32: 1e300 does not fit"),
             ("single", Scalar::I64((1 << 53) + 1), "9007199254740993 would be rounded as a float"),
             ("double", Scalar::I64(i64::MAX), "9223372036854775807 would be rounded as a float"),
             ("at", Scalar::I32(1_709_251_198), "1709251198 looks like seconds since 1970"),

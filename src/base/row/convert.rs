@@ -20,7 +20,7 @@ pub(super) fn fit<'a>(column: &Column, value: Scalar<'a>, unit: Option<TimeUnit>
     }
     let stored = match value.kind() == Some(column.kind) {
         true => value,
-        false => cast(column.kind, value, unit).map_err(|why| misfit(column, value, why))?,
+        false => cast(column.kind, value, unit).map_err(|why| misfit(column, shown(value), why))?,
     };
     // A time that the grid has computed is kept: its row is not at fault.
     if matches!(stored, Scalar::Timestamp(at) if !at.is_in_range()) && !column.is_generated() {
@@ -39,14 +39,22 @@ fn misfit(column: &Column, value: impl fmt::Display, why: Misfit) -> Error {
         (_, Misfit::Rounded) => error.hint("write large integers without a decimal point or an exponent"),
         (_, Misfit::Inexact) => error.hint(INEXACT_HINT),
         (_, Misfit::Unit(WrongUnit(likely))) => error.hint(format!(
-            "write RFC 3339 text, or give the unit: `--time-unit {0}`, over HTTP and in Python `time_unit={0}`, in a source \
-             `time_unit = \"{0}\"`",
+            "write RFC 3339 text or epoch milliseconds; a put or a load can give the unit instead: `--time-unit {0}`, over HTTP and in \
+             Python `time_unit={0}`, in a source `time_unit = \"{0}\"`",
             likely.symbol()
         )),
         (Kind::Timestamp, Misfit::Type | Misfit::Fraction) => {
             error.hint("timestamps are RFC 3339 text or epoch milliseconds")
         }
         _ => error,
+    }
+}
+
+/// A value in a message. A huge or tiny float gets an exponent, in place of hundreds of digits.
+fn shown(value: Scalar<'_>) -> String {
+    match value {
+        Scalar::F64(number) if number != 0.0 && !(1e-21..1e21).contains(&number.abs()) => format!("{number:e}"),
+        value => value.to_string(),
     }
 }
 
@@ -102,7 +110,7 @@ pub(super) fn in_range(column: &Column, value: Scalar<'_>) -> Result<()> {
         (None, Some(max)) => format!("at most {max}"),
         (None, None) => String::new(),
     };
-    Err(Error::invalid(format!("the column `{}` takes {bounds}, not {value}", column.name)))
+    Err(Error::invalid(format!("the column `{}` takes {bounds}, not {}", column.name, shown(value))))
 }
 
 pub(super) fn missing(column: &Column) -> Error {

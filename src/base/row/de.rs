@@ -42,6 +42,11 @@ impl de::Error for Refusal {
     fn custom<T: fmt::Display>(message: T) -> Self {
         Refusal(Error::invalid(message.to_string()))
     }
+
+    fn invalid_type(found: de::Unexpected<'_>, expected: &dyn de::Expected) -> Self {
+        let found = if found == de::Unexpected::Unit { de::Unexpected::Other("null") } else { found };
+        Self::custom(format_args!("invalid type: {found}, expected {expected}"))
+    }
 }
 
 /// The row as a map from name to value.
@@ -264,6 +269,12 @@ mod tests {
     }
 
     #[test]
+    fn null_is_called_null() {
+        let error = from_values::<BTreeMap<String, f64>>([("total", Scalar::Null)].into_iter()).unwrap_err();
+        assert_eq!(error.message, "the column `total`: invalid type: null, expected f64");
+    }
+
+    #[test]
     fn refusals_name_the_column() {
         let schema = samples::schema();
         let refusal = |value: serde_json::Value| to_row(&schema, &value).unwrap_err().to_string();
@@ -300,7 +311,7 @@ mod tests {
         let error = from_row::<Sample>(RowRef::new(&schema, &bytes).unwrap()).unwrap_err();
         assert_eq!(
             error.message,
-            "the column `embedding`: invalid type: unit value, expected an array of length 3"
+            "the column `embedding`: invalid type: null, expected an array of length 3"
         );
     }
 }

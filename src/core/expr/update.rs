@@ -83,13 +83,6 @@ impl Update {
             let value: Value<'_> = assignment.value.eval(&source)?;
             builder
                 .set(assignment.column, value.scalar())
-                .map_err(|error| match schema.columns()[assignment.column].kind {
-                    // The usual hint names the options of writes, which an update does not have.
-                    Kind::Timestamp if value != Value::Null => {
-                        error.hint("give milliseconds since the Unix epoch, or RFC 3339 text")
-                    }
-                    _ => error,
-                })
                 .map_err(|error| error.within(format_args!("SET {}", assignment.name)))?;
         }
         builder.finish()

@@ -96,18 +96,14 @@ pub(super) fn set_column(builder: &mut Builder<'_>, at: usize, value: &ValueRef<
     if let Some(bytes) = (column.kind == Kind::Bytes).then(|| bytes(value)).flatten() {
         return builder.set(at, Scalar::Bytes(&bytes));
     }
-    let set = match to_scalar(value) {
+    match to_scalar(value) {
         Some(scalar) => builder.set(at, scalar),
         // A vector, a large integer, or something that no column holds.
         None => match serde_json::to_value(AsJson(value)) {
             Ok(json) => set_json(builder, at, &json),
             Err(error) => Err(Error::invalid(format!("the column `{}`: {error}", column.name))),
         },
-    };
-    set.map_err(|error| match column.kind {
-        Kind::Timestamp => error.hint("give milliseconds since the Unix epoch, or RFC 3339 text"),
-        _ => error,
-    })
+    }
 }
 
 /// Encodes the argument of a call. An empty one is nil.

@@ -148,7 +148,7 @@ async fn a_created_row_is_an_event_of_the_entity_whose_features_the_processor_re
     assert_fails(invoke(&map, key(0), "script", json!([{ "set": { "card": 18 } }])).await, "cannot change");
     assert_fails(
         invoke(&map, key(0), "script", json!([{ "set": { "time": now / 1_000 } }])).await,
-        "give milliseconds",
+        "write RFC 3339 text or epoch milliseconds",
     );
 }
 
