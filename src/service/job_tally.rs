@@ -4,7 +4,7 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
 use super::gather::{self, PartitionRequest, Parts, gather};
-use embergrid_base::types::{Class, Error, JobId, PartitionId};
+use embergrid_base::types::{JobId, PartitionId};
 use embergrid_core::catalog::{Job, JobState, JobTally};
 use embergrid_net::Net;
 use embergrid_node::runtime::Grid;
@@ -18,11 +18,7 @@ impl PartitionRequest for TallyOf {
 
     async fn answer(&self, grid: &Grid, partitions: Vec<PartitionId>) -> Parts<JobTally> {
         let tally = |partition| async move {
-            let position = grid.job_position(self.0, partition).await.map_err(|error| match error.class {
-                // The job's last row is still under way, and `gather` does not retry `overloaded`.
-                Class::Overloaded => Error { class: Class::Unavailable, ..error },
-                _ => error,
-            });
+            let position = grid.job_position(self.0, partition).await;
             (partition, position.map(|at| JobTally { done: at.done, refused: at.refused, passed: 0 }))
         };
         join_all(partitions.into_iter().map(tally)).await

@@ -26,7 +26,7 @@ pub struct Job {
     pub started_at: Timestamp,
     /// Its state.
     pub state: JobState,
-    /// The reason for its failure.
+    /// The reason for its failure, or why the counts of a cancelled update are incomplete.
     pub reason: Option<String>,
     /// The error that has paused it.
     pub pause_reason: Option<String>,

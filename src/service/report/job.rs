@@ -45,7 +45,7 @@ pub struct Job {
     refused: Option<u64>,
     /// Running time, excluding pauses.
     seconds: f64,
-    /// The reason for the state `failed`, or the error that has paused an update.
+    /// The reason for the state `failed`, the error that has paused an update, or why the counts of a cancelled one are incomplete.
     reason: Option<String>,
     /// The error of the first refused row.
     refusal: Option<String>,

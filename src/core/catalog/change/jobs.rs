@@ -273,10 +273,13 @@ pub(super) fn resume(catalog: &mut Catalog, id: JobId, at: Timestamp) -> Change 
 }
 
 pub(super) fn cancel(catalog: &mut Catalog, id: JobId, tally: Option<JobTally>, at: Timestamp) -> Change {
-    if let Some(tally) = tally
-        && catalog.job(id)?.state == JobState::Paused
-    {
-        job_mut(catalog, id)?.tally = tally;
+    let job = catalog.job(id)?;
+    if job.is_update() && !job.state.is_over() {
+        let job = job_mut(catalog, id)?;
+        match tally.filter(|_| job.state == JobState::Paused) {
+            Some(tally) => job.tally = tally,
+            None => job.reason = Some("more rows may be updated than are counted: not all partitions have reported".into()),
+        }
     }
     set_state(catalog, id, JobState::Cancelled, at)
 }

@@ -107,7 +107,7 @@ impl Requests<'_> {
     ) {
         let Operations { log, table } = &mut self.scoring.operations;
         let position = log.check_serving().and_then(|()| match table.updates.0.contains_key(&job) {
-            true => Err(Error::overloaded(format!("job {job} has another batch under way"))),
+            true => Err(Error::unavailable(format!("job {job} has another batch under way"))),
             false => JobPosition::of(log.position_row(job).as_ref()),
         });
         match position {

@@ -112,7 +112,7 @@ impl Grid {
     /// The committed position of an unfinished update in a partition that this node leads.
     ///
     /// # Errors
-    /// `overloaded` while a batch of the job is under way there.
+    /// `unavailable` while a batch of the job is under way there.
     pub async fn job_position(&self, job: JobId, partition: PartitionId) -> Result<JobPosition> {
         submit_once(&self.inner.shared, partition, job, Vec::new()).await
     }

@@ -262,3 +262,17 @@ fn an_update_visits_finished_partitions_again_in_a_new_generation() {
     assert_eq!(step(&mut catalog, &report), (JobState::Running, false));
     assert!(job(&catalog, FIRST).is_open(PartitionId(0)) && job(&catalog, FIRST).tally.done == 0);
 }
+
+#[test]
+fn a_cancelled_update_says_if_its_counts_are_incomplete() {
+    for tally in [Some(JobTally { done: 4, ..JobTally::default() }), None] {
+        let mut catalog = cluster(1, 2, 0, 1);
+        catalog.apply(&Command::apply_map(&MapFile::plain("m"))).unwrap();
+        let (update, at) = (RowUpdate::Set("SET n = 1".into()), Timestamp(0));
+        catalog.apply(&Command::StartUpdate { map: "m".into(), update, condition: None, rows: 9, at }).unwrap();
+        catalog.apply(&pause(FIRST, 1)).unwrap();
+        catalog.apply(&Command::CancelJob { job: FIRST, tally, at }).unwrap();
+        let job = job(&catalog, FIRST);
+        assert_eq!((job.tally, job.reason.is_some()), (tally.unwrap_or_default(), tally.is_none()));
+    }
+}
