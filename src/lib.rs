@@ -23,7 +23,7 @@
 //! | | `binding` | PURE: a binding's model inputs and rules, compiled for one catalog version | types, row, resource, report, mutant, expr, catalog |
 //! | | `drift` | PURE: reference histograms, summaries of rows, and their distances | base, catalog, binding |
 //! | | `filter` | PURE: the rows of a map that satisfy a SQL condition | types, row, expr, store, catalog |
-//! | | `query` | PURE: a `SELECT`: access paths, scan order, partial results and their merge | types, row, topology, expr, store, catalog |
+//! | | `query` | PURE: a `SELECT`: access paths, scan order, partial results and their merge | types, row, topology, expr, store, catalog, filter |
 //! | | `partition` | PURE: one replica of one partition | base, expr, store, rolling, enrich, catalog, binding, filter |
 //! | | `ingest` | PURE: a source's reader: batches, retries and dead letters | base, catalog, partition |
 //! | | `comparison` | PURE: two revisions of a binding on the same rows: summaries, quality against labels | base, expr, store, catalog, binding, partition, filter |

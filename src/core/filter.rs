@@ -89,12 +89,22 @@ impl RowFilter {
         steps.spend(READ_STEPS);
         let Some(predicate) = &self.predicate else { return Ok(true) };
         let key = KeyRef::from_packed(record.key())?;
-        let source = match &self.schema {
-            Some(schema) => Source::row(read_scanned(schema, record)?, key, steps),
-            None => Source::plain(record.value(), key, steps),
-        };
-        test(predicate, &source, key)
+        test(predicate, &scanned_source(self.schema.as_deref(), record, key, steps)?, key)
     }
+}
+
+/// A row that a scan has found, as expressions read it. `schema` is `None` for a plain map. Fails as [`read_scanned`] does.
+#[inline]
+pub(crate) fn scanned_source<'a>(
+    schema: Option<&'a Schema>,
+    record: &'a Record,
+    key: KeyRef<'a>,
+    steps: &'a StepBudget,
+) -> Result<Source<'a>> {
+    Ok(match schema {
+        Some(schema) => Source::row(read_scanned(schema, record)?, key, steps),
+        None => Source::plain(record.value(), key, steps),
+    })
 }
 
 /// Reads a row that a scan has found.

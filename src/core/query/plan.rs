@@ -8,10 +8,11 @@ use super::{Batch, groups::PartialGroups, sorter::Sorter, values::project};
 use crate::{
     catalog::Map,
     expr::{Select, Source, Statement, StepBudget},
+    filter::scanned_source,
     store::Record,
 };
 use embergrid_base::{
-    row::{RowRef, Schema},
+    row::Schema,
     types::{KeyRef, Result, SchemaId, Timestamp},
 };
 
@@ -74,15 +75,12 @@ impl Plan {
     /// Adds a row to `partial`, if it satisfies the condition.
     ///
     /// # Errors
-    /// `invalid`, with the row's key, if an expression outside of the condition fails or the steps are exhausted. `internal` if
+    /// `invalid`, with the row's key, if an expression outside of the condition fails or the steps are exhausted. `unavailable` if
     /// the row has a later schema than the plan.
     pub fn add(&self, partial: &mut Partial, record: &Record, steps: &StepBudget) -> Result<()> {
         steps.spend(READ_STEPS);
         let key = KeyRef::from_packed(record.key())?;
-        let row = match &self.schema {
-            Some(schema) => Source::row(RowRef::trusted(schema, record.value())?, key, steps),
-            None => Source::plain(record.value(), key, steps),
-        };
+        let row = scanned_source(self.schema.as_deref(), record, key, steps)?;
         add(&self.select, partial, &row).map_err(|error| error.within(format_args!("row {key}")))
     }
 }

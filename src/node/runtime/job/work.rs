@@ -10,7 +10,7 @@ use embergrid_core::{
     catalog::{Job, JobPart},
     filter::RowFilter,
     partition::{JobBatch, JobWork, MapView, Outcome, ReviseStep, RowCounts, ScoredRow},
-    store::{Cursor, Reader, Record},
+    store::{Reader, Record, TableReader},
     worker::Input,
 };
 use tokio::sync::oneshot;
@@ -66,15 +66,7 @@ impl Target {
 
     /// The committed records of a table, read under the lease.
     pub(super) fn records(&self, table: MapId) -> Result<Vec<Record>> {
-        self.reader.begun()?;
-        let (mut records, mut cursor) = (Vec::new(), Some(Cursor::default()));
-        while let Some(here) = cursor {
-            let (shard, next) = self.reader.scan(table, here)?;
-            records.extend(shard);
-            cursor = next;
-        }
-        self.reader.check(self.shared.clock.mono_us())?;
-        Ok(records)
+        Ok(self.reader.read_table(table, TableReader::rows, || self.shared.clock.mono_us())?)
     }
 
     /// The report of the finished partition.
