@@ -13,6 +13,9 @@ const MAX_TABLE_ELEMENTS: usize = 16_384;
 /// An estimate of what an instance takes beside its linear memory: functions, table, globals and stack, at their limits.
 const OVERHEAD_BYTES: usize = 1 << 20;
 
+/// The least budget of a node. Half of it holds an instance of the largest size.
+const MIN_BUDGET_BYTES: usize = 40 << 20;
+
 /// The memory that all instances of a node share. Clones share it too.
 #[derive(Clone, Debug)]
 pub struct MemoryBudget {
@@ -20,11 +23,26 @@ pub struct MemoryBudget {
     bytes: usize,
 }
 
+/// The part of a budget that one pool of instances may use: half, so that a faulty module leaves memory for the others.
+#[derive(Clone, Debug)]
+pub struct MemoryQuota {
+    own: MemoryBudget,
+    node: MemoryBudget,
+}
+
 impl MemoryBudget {
-    /// A budget of so many bytes, but at least enough for two instances of the largest size.
+    /// A budget of so many bytes, but at least 40 MiB.
     pub fn new(bytes: usize) -> Self {
-        let bytes = bytes.max(2 * (MAX_MEMORY_BYTES + OVERHEAD_BYTES));
+        MemoryBudget::exactly(bytes.max(MIN_BUDGET_BYTES))
+    }
+
+    fn exactly(bytes: usize) -> Self {
         MemoryBudget { free: Arc::new(Semaphore::new(bytes)), bytes }
+    }
+
+    /// A new, unused quota.
+    pub fn quota(&self) -> MemoryQuota {
+        MemoryQuota { own: MemoryBudget::exactly(self.bytes / 2), node: self.clone() }
     }
 
     /// Whether more than half of it is in use.
@@ -32,29 +50,39 @@ impl MemoryBudget {
         self.free.available_permits() < self.bytes / 2
     }
 
-    fn take(&self, bytes: usize) -> Result<OwnedSemaphorePermit> {
+    fn take(&self, bytes: usize, users: &str) -> Result<OwnedSemaphorePermit> {
         self.free.clone().try_acquire_many_owned(bytes as u32).map_err(|_| {
-            Error::overloaded(format!(
-                "the processors on this node have reached their limit of {} MiB",
-                self.bytes >> 20
-            ))
-            .hint("retry in a moment")
+            let limit = self.bytes >> 20;
+            Error::overloaded(format!("{users} on this node have reached their limit of {limit} MiB"))
+                .hint("retry in a moment")
         })
+    }
+}
+
+impl MemoryQuota {
+    /// Its size.
+    pub fn bytes(&self) -> usize {
+        self.own.bytes
+    }
+
+    fn take(&self, bytes: usize) -> Result<[OwnedSemaphorePermit; 2]> {
+        Ok([self.own.take(bytes, "its calls")?, self.node.take(bytes, "the processors")?])
     }
 }
 
 /// The memory of one instance. Growth beyond a limit is a trap, because most allocators would only abort without a reason.
 #[derive(Debug)]
 pub(super) struct Limiter {
-    budget: MemoryBudget,
-    held: OwnedSemaphorePermit,
+    quota: MemoryQuota,
+    /// The same number of bytes, of the quota and of the node's budget.
+    held: [OwnedSemaphorePermit; 2],
     /// The reason for the trap that it has caused.
     pub(super) refusal: Option<Error>,
 }
 
 impl Limiter {
-    pub(super) fn new(budget: &MemoryBudget) -> Result<Self> {
-        Ok(Limiter { held: budget.take(OVERHEAD_BYTES)?, budget: budget.clone(), refusal: None })
+    pub(super) fn new(quota: &MemoryQuota) -> Result<Self> {
+        Ok(Limiter { held: quota.take(OVERHEAD_BYTES)?, quota: quota.clone(), refusal: None })
     }
 
     fn grow_to(&mut self, bytes: usize) -> Result<()> {
@@ -65,8 +93,9 @@ impl Limiter {
             ))
             .hint("allocate less, or reduce the module's initial memory"));
         }
-        let missing = (bytes + OVERHEAD_BYTES).saturating_sub(self.held.num_permits());
-        self.budget.take(missing).map(|more| self.held.merge(more))
+        let missing = (bytes + OVERHEAD_BYTES).saturating_sub(self.held[0].num_permits());
+        self.held.iter_mut().zip(self.quota.take(missing)?).for_each(|(held, more)| held.merge(more));
+        Ok(())
     }
 
     fn deny(&mut self, error: Error) -> LimiterError {
@@ -109,5 +138,27 @@ impl ResourceLimiter for Limiter {
 
     fn memories(&self) -> usize {
         1
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use embergrid_base::types::Class;
+
+    #[test]
+    fn one_pool_leaves_half_of_the_smallest_budget_to_the_others() {
+        let budget = MemoryBudget::new(0);
+        let largest = |quota: &MemoryQuota| {
+            let mut limiter = Limiter::new(quota)?;
+            limiter.grow_to(MAX_MEMORY_BYTES).map(|()| limiter)
+        };
+        let greedy = budget.quota();
+        let first = largest(&greedy).unwrap();
+        assert_eq!(largest(&greedy).unwrap_err().class, Class::Overloaded);
+        let _other = largest(&budget.quota()).unwrap();
+        assert!(largest(&budget.quota()).unwrap_err().message.contains("limit of 40 MiB"));
+        drop(first);
+        largest(&greedy).unwrap();
     }
 }

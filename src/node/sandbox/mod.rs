@@ -15,7 +15,7 @@ mod score;
 
 pub use self::{
     call::{AwaitingScore, Call, Step},
-    memory::MemoryBudget,
+    memory::{MemoryBudget, MemoryQuota},
     module::{Instance, Module},
     score::ScoreRequest,
 };

@@ -6,7 +6,7 @@ use wasmi::{CompilationMode, Config, EnforcedLimits, Engine, ExternType, Global,
 use wasmparser::{ExternalKind, Parser, Payload, TypeRef};
 
 use super::{
-    MAX_FUEL, MemoryBudget,
+    MAX_FUEL, MemoryQuota,
     imports::{self, Host, IMPORT_MODULE},
     locations::{CURRENT_FUNCTION, FunctionNames, Instrumented},
     memory::Limiter,
@@ -70,9 +70,9 @@ impl Module {
     ///
     /// # Errors
     /// `invalid` if an import is unknown or has another type, the memory is too large, or `_initialize` fails; `overloaded` if
-    /// the budget is used up.
-    pub fn instantiate(&self, budget: &MemoryBudget) -> Result<Box<Instance>> {
-        let mut store = Store::new(self.module.engine(), Host::new(Limiter::new(budget)?));
+    /// the quota is used up.
+    pub fn instantiate(&self, quota: &MemoryQuota) -> Result<Box<Instance>> {
+        let mut store = Store::new(self.module.engine(), Host::new(Limiter::new(quota)?));
         store.limiter(|host| &mut host.limiter);
         let exports = self.link(&mut store).map_err(|error| {
             let cause = store.data_mut().take_failure();

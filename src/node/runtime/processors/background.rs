@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     runtime::{Grid, driver::Message, threads::outcome},
-    sandbox::{Call, Instance, Module, ScoreRequest, Step},
+    sandbox::{Call, Instance, MemoryQuota, Module, ScoreRequest, Step},
 };
 use embergrid_base::types::{Class, Error, PartitionId, Result};
 use embergrid_core::{
@@ -73,10 +73,13 @@ impl Grid {
         let (slot, mut step) = match progress {
             Progress::Suspended(slot, step) => (slot, step),
             Progress::Queued(pool, task) => {
-                let (slot, idle) = pool.acquire().await?;
+                let (slot, idle) = pool.clone().acquire().await?;
                 let instance = match idle {
                     Some(instance) => instance,
-                    None => self.instantiate(self.inner.shared.processors.module(&task.processor)?).await?,
+                    None => {
+                        let module = self.inner.shared.processors.module(&task.processor)?;
+                        self.instantiate(module, pool.memory.clone()).await?
+                    }
                 };
                 (slot, Step::Yielded(Box::new(Call::new(instance, task))))
             }
@@ -84,7 +87,7 @@ impl Grid {
         loop {
             step = match step {
                 Step::Done(result, instance) => {
-                    slot.release(instance);
+                    slot.release(&result, instance);
                     return result;
                 }
                 _ if deadline_us.is_some_and(|deadline_us| deadline_us <= self.mono_us()) => {
@@ -98,11 +101,11 @@ impl Grid {
         }
     }
 
-    pub(super) async fn instantiate(&self, module: Arc<Module>) -> Result<Box<Instance>> {
+    pub(super) async fn instantiate(&self, module: Arc<Module>, quota: MemoryQuota) -> Result<Box<Instance>> {
         let shared = self.inner.shared.clone();
         let instantiate = move || {
             shared.processors.instances.reclaim();
-            module.instantiate(&shared.processors.instances.memory)
+            module.instantiate(&quota)
         };
         self.on_processor_thread(instantiate).await?
     }

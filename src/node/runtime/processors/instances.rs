@@ -14,13 +14,15 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::{
     runtime::start::cores,
-    sandbox::{Instance, MemoryBudget},
+    sandbox::{Instance, MemoryBudget, MemoryQuota},
 };
-use embergrid_base::types::{Digest, Error, MapId, Result};
-use embergrid_core::partition::ProcessorTask;
+use embergrid_base::types::{Class, Digest, Error, MapId, Result};
+use embergrid_core::partition::{ProcessorOutput, ProcessorTask};
 
 /// The concurrent calls of one pool, unless the node has more cores.
 const MIN_SLOTS: usize = 8;
+/// The memory to expect of an instance: a usual Rust module, grown as far as one is reused. A small node has fewer slots.
+const SLOT_BYTES: usize = 5 << 20;
 /// The longest wait for a slot.
 const SLOT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A pool without calls is dropped after so many sweeps.
@@ -42,6 +44,7 @@ pub(super) struct InstancePool {
     idle: Mutex<Vec<Box<Instance>>>,
     slots: Arc<Semaphore>,
     idle_sweeps: AtomicU32,
+    pub(super) memory: MemoryQuota,
 }
 
 /// The permission to run one call.
@@ -52,7 +55,8 @@ pub(super) struct Slot {
 
 impl InstancePools {
     pub(super) fn new(memory: MemoryBudget) -> Self {
-        InstancePools { pools: RwLock::default(), slots: cores().max(MIN_SLOTS), memory }
+        let slots = cores().max(MIN_SLOTS).min(memory.quota().bytes() / SLOT_BYTES);
+        InstancePools { pools: RwLock::default(), slots, memory }
     }
 
     pub(super) fn pool_for(&self, task: &ProcessorTask) -> Arc<InstancePool> {
@@ -60,8 +64,8 @@ impl InstancePools {
         if let Some(pool) = self.pools.read().get(&key) {
             return pool.clone();
         }
-        let slots = Arc::new(Semaphore::new(self.slots));
-        let pool = InstancePool { idle: Mutex::default(), slots, idle_sweeps: AtomicU32::new(0) };
+        let (slots, memory) = (Arc::new(Semaphore::new(self.slots)), self.memory.quota());
+        let pool = InstancePool { idle: Mutex::default(), slots, idle_sweeps: AtomicU32::new(0), memory };
         self.pools.write().entry(key).or_insert(Arc::new(pool)).clone()
     }
 
@@ -75,13 +79,17 @@ impl InstancePools {
     /// Drops idle instances while memory is scarce, so that they do not keep a call from running.
     pub(super) fn reclaim(&self) {
         for pool in self.pools.read().values().take_while(|_| self.memory.is_scarce()) {
-            let idle = std::mem::take(&mut *pool.idle.lock());
-            drop(idle);
+            pool.drop_idle();
         }
     }
 }
 
 impl InstancePool {
+    fn drop_idle(&self) {
+        let idle = std::mem::take(&mut *self.idle.lock());
+        drop(idle);
+    }
+
     /// A slot and an idle instance, if both are there and no call waits.
     pub(super) fn try_acquire(self: &Arc<Self>) -> Option<(Slot, Box<Instance>)> {
         let slot = Slot { _permit: self.slots.clone().try_acquire_owned().ok()?, pool: self.clone() };
@@ -102,8 +110,11 @@ impl InstancePool {
 }
 
 impl Slot {
-    /// Ends a call, and keeps its instance for the next.
-    pub(super) fn release(self, instance: Option<Box<Instance>>) {
+    /// Ends a call, and keeps its instance for the next. If it has lacked memory, its retry gets that of the idle instances.
+    pub(super) fn release(self, result: &Result<ProcessorOutput>, instance: Option<Box<Instance>>) {
+        if result.as_ref().is_err_and(|error| error.class == Class::Overloaded) {
+            self.pool.drop_idle();
+        }
         self.pool.idle.lock().extend(instance);
         self.pool.idle_sweeps.store(0, Relaxed);
     }

@@ -67,7 +67,7 @@ impl Processors {
         let progress = match pool.try_acquire() {
             Some((slot, instance)) => match Call::new(instance, task).run(SHORT_SLICE) {
                 Step::Done(result, instance) => {
-                    slot.release(instance);
+                    slot.release(&result, instance);
                     return Some(result.map_err(|error| failure_of(&processor, error)));
                 }
                 step => Progress::Suspended(slot, step),

@@ -24,7 +24,8 @@ impl Grid {
         check_name("processor", name)?;
         alias.as_deref().map_or(Ok(()), check_alias)?;
         let _one_at_a_time = self.inner.deploys.turn.lock().await;
-        self.instantiate(compile(bytes.clone()).await?).await?;
+        let quota = self.inner.shared.processors.instances.memory.quota();
+        self.instantiate(compile(bytes.clone()).await?, quota).await?;
         let module = self.store_blob(bytes).await?;
         match self.propose(Command::AddProcessor { name: name.to_owned(), module, alias }).await? {
             Response::Processor { version, is_new } => Ok((version, is_new)),
