@@ -62,3 +62,19 @@ async fn the_last_update_wins_if_its_row_is_created_after_the_first() {
     }
     assert_eq!((stored(&map, "a").await, answered), (Some(2), vec![1, 2]));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn updates_that_arrive_together_keep_their_own_text_and_map() {
+    let (cluster, notes) = notes().await;
+    let client = cluster.client(0).await;
+    // The same column, at another place.
+    let schema = SCHEMA.replace("notes", "others").replace("[{", "[{ name = 'w', type = 'i64' }, {");
+    client.create_map("others", Some(&schema)).await.unwrap();
+    let others = client.map("others").await.unwrap();
+    notes.set("a", &json!({ "x": 0 })).await.unwrap();
+    others.set("a", &json!({ "w": 0, "x": 0 })).await.unwrap();
+    let calls = [(&notes, 1), (&notes, 1), (&others, 1), (&others, 1_000), (&notes, 1_000)].repeat(20);
+    let add = async |(map, step): (&Map, i64)| map.execute_on_key("a", &format!("SET x = x + {step}")).await;
+    futures_util::future::try_join_all(calls.into_iter().map(add)).await.unwrap();
+    assert_eq!((stored(&notes, "a").await, stored(&others, "a").await), (Some(20_040), Some(20_020)));
+}

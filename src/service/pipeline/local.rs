@@ -13,7 +13,7 @@ use slab::Slab;
 
 use super::{
     answer::{Answer, AnswerSink},
-    operation::{BatchContext, Checked, Operation, no_map},
+    operation::{BatchContext, Checked, LastUpdate, Operation, no_map},
 };
 use embergrid_base::types::{Error, Key, MapId, PartitionId};
 use embergrid_client::wire::v1::op::Verb;
@@ -39,6 +39,7 @@ pub(super) struct LocalExecutor {
     bytes: usize,
     /// Empty between calls; kept for its capacity.
     received: Vec<Reply>,
+    last_update: LastUpdate,
     tally: Tally,
 }
 
@@ -73,6 +74,7 @@ impl LocalExecutor {
             under_way: Slab::new(),
             bytes: 0,
             received: Vec::new(),
+            last_update: LastUpdate::default(),
         }
     }
 
@@ -107,7 +109,7 @@ impl LocalExecutor {
         let (tag, kind, bytes, since_us) =
             (operation.tag, operation.kind(), operation.size(), context.now_us);
         let redact = matches!(&operation.verb, Verb::Put(put) if put.redact);
-        match context.check(operation, self.under_way.vacant_key()) {
+        match context.check(operation, self.under_way.vacant_key(), &mut self.last_update) {
             Ok(Checked::Read { map, key, only_version }) => {
                 self.reads.push_back(Read { tag, partition, map, key, only_version, since_us });
             }

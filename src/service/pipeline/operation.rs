@@ -1,6 +1,6 @@
 //! Operations on one row: decoded, and checked against their map before anything is executed.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use prost::{DecodeError, Message};
 
@@ -123,7 +123,7 @@ pub(super) enum Checked<'a> {
 
 impl<'a> BatchContext<'a> {
     /// Checks an operation against its map. `slot` is returned with the answer to a write.
-    pub(super) fn check(&self, operation: Operation<'_>, slot: usize) -> Result<Checked<'a>> {
+    pub(super) fn check(&self, operation: Operation<'_>, slot: usize, last_update: &mut LastUpdate) -> Result<Checked<'a>> {
         let Operation { number, map: id, key, deadline_ms, verb, .. } = operation;
         let map = self.view.maps.get(&id).ok_or_else(|| no_map(self.grid, id))?;
         // A features request uses only the affinity of its key.
@@ -150,7 +150,7 @@ impl<'a> BatchContext<'a> {
             Verb::Remove(op) => remove(op)?,
             Verb::SetTtl(op) => Op::SetTtl { ttl: ttl(op.ttl_ms) },
             Verb::Features(op) => Op::Features { at: op.at_ms.map(Timestamp), entity: op.entity },
-            Verb::Execute(op) => update(map, &op.update, self.grid.cluster_time())?,
+            Verb::Execute(op) => Op::Update(last_update.parse(map, &op.update, self.grid.cluster_time())?),
             Verb::Patch(op) => patch(map, op.into())?,
             Verb::Invoke(op) => invoke(self.grid, op)?,
         };
@@ -238,9 +238,24 @@ fn invoke(grid: &Grid, v1::InvokeOp { processor, argument, user }: v1::InvokeOp)
     Ok(Op::Invoke(Arc::new(Invocation { processor, argument, user })))
 }
 
-/// Parses an update against the map's schema.
-fn update(map: &MapView, text: &str, now: Timestamp) -> Result<Op> {
-    Ok(Op::Update(Arc::new(Update::parse(text, map.map.schema_to_update()?, map.map.key_kind, now)?)))
+/// A cache of one parsed update, so that an update of many keys is not parsed for each. It keeps none alive.
+#[derive(Default)]
+pub(super) struct LastUpdate(Option<(MapId, Timestamp, Weak<Update>)>);
+
+impl LastUpdate {
+    /// Parses an update against the map's schema.
+    fn parse(&mut self, map: &MapView, text: &str, now: Timestamp) -> Result<Arc<Update>> {
+        let schema = map.map.schema_to_update()?;
+        if let Some((id, at, last)) = &self.0
+            && (*id, *at) == (map.map.id, now)
+            && let Some(last) = last.upgrade().filter(|last| last.schema() == schema.id() && last.text() == text)
+        {
+            return Ok(last);
+        }
+        let update = Arc::new(Update::parse(text, schema, map.map.key_kind, now)?);
+        self.0 = Some((map.map.id, now, Arc::downgrade(&update)));
+        Ok(update)
+    }
 }
 
 /// Checks a patch against the map's schema.
