@@ -11,8 +11,11 @@ use embergrid_base::types::Result;
 pub(crate) const INLINE_BYTES: usize = 32 << 10;
 
 /// Allows one long message per core at a time, which bounds the threads and the memory used for decoding.
-static PERMITS: LazyLock<Semaphore> =
-    LazyLock::new(|| Semaphore::new(available_parallelism().map_or(1, usize::from)));
+static PERMITS: LazyLock<Semaphore> = LazyLock::new(permit_per_core);
+
+pub(crate) fn permit_per_core() -> Semaphore {
+    Semaphore::new(available_parallelism().map_or(1, usize::from))
+}
 
 /// Runs `work` on a message of about `bytes` bytes: inline if it is short, otherwise on a blocking thread.
 pub async fn offload<T: Send + 'static>(
@@ -29,15 +32,23 @@ pub async fn offload<T: Send + 'static>(
 pub(crate) async fn always_offload<T: Send + 'static>(
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
-    let result = run_blocking(Box::new(move || -> AnyResult { Box::new(work()) })).await?;
+    offload_with(&PERMITS, work).await
+}
+
+/// The same, with a permit of another semaphore.
+pub(crate) async fn offload_with<T: Send + 'static>(
+    permits: &'static Semaphore,
+    work: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
+    let result = run_blocking(permits, Box::new(move || -> AnyResult { Box::new(work()) })).await?;
     *result.downcast::<Result<T>>().expect("the result is that of `work`")
 }
 
 type AnyResult = Box<dyn Any + Send>;
 
 /// Not generic, so that all callers share one copy of tokio's task machinery.
-async fn run_blocking(work: Box<dyn FnOnce() -> AnyResult + Send>) -> Result<AnyResult> {
-    let permit = PERMITS.acquire().await;
+async fn run_blocking(permits: &'static Semaphore, work: Box<dyn FnOnce() -> AnyResult + Send>) -> Result<AnyResult> {
+    let permit = permits.acquire().await;
     let working = spawn_blocking(move || {
         let _permit = permit;
         work()

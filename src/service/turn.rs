@@ -1,5 +1,5 @@
-//! Cooperative scheduling: a scan works for about a millisecond (one turn), then yields to the other tasks of
-//! its thread.
+//! Cooperative scheduling: a session or the trial of a schema works for about a millisecond (one turn), then yields to the
+//! other tasks of its thread.
 
 use std::{
     pin::Pin,
@@ -39,20 +39,14 @@ pub(super) struct Turns {
     steps: StepBudget,
     /// `None` between turns.
     permit: Option<OwnedSemaphorePermit>,
-    begun: usize,
 }
 
 impl Turns {
     /// Begins the first turn.
     pub(super) async fn begin() -> Self {
-        let mut turns = Turns { steps: StepBudget::new(0), permit: None, begun: 0 };
+        let mut turns = Turns { steps: StepBudget::new(0), permit: None };
         turns.next().await;
         turns
-    }
-
-    /// The number of turns so far, which is roughly the work done in milliseconds.
-    pub(super) fn count(&self) -> usize {
-        self.begun
     }
 
     /// Records work done. If that exhausts the turn, waits for the next one; the scan may be dropped while it waits.
@@ -63,14 +57,6 @@ impl Turns {
         }
     }
 
-    /// Ends the turn, so that other scans work while this one waits for `event`. Then begins the next.
-    pub(super) async fn wait_for<T>(&mut self, event: impl Future<Output = T>) -> T {
-        self.permit = None;
-        let outcome = event.await;
-        self.next().await;
-        outcome
-    }
-
     async fn next(&mut self) {
         self.permit = None;
         // The semaphore is never closed.
@@ -78,7 +64,6 @@ impl Turns {
         // Yield after acquiring the permit: otherwise this scan would run directly after the previous one.
         yield_now().await;
         self.steps = StepBudget::new(TURN_STEPS);
-        self.begun += 1;
     }
 }
 
@@ -102,8 +87,7 @@ mod tests {
         let scanned = Arc::new(AtomicUsize::new(0));
         let scan = |scanned: Arc<AtomicUsize>| async move {
             let mut turns = Turns::begin().await;
-            for turn in 1..=5 {
-                assert_eq!(turns.count(), turn);
+            for _ in 0..5 {
                 scanned.fetch_add(1, Relaxed);
                 turns.spend(TURN_STEPS / 2).await;
                 turns.spend(TURN_STEPS / 2).await;

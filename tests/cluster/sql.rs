@@ -75,6 +75,22 @@ async fn a_condition_on_the_key_finds_it_under_any_affinity() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn lookups_and_groups_continue_over_many_turns_and_pages() {
+    const ROWS: i64 = 4_000;
+    let cluster = Cluster::found_with(2, Options { partition_count: 7, ..options() }).await;
+    let client = cluster.client(0).await;
+    cards(&client, ROWS, &"n".repeat(2_000)).await;
+    // A row takes about 20,000 steps, so even the 200 rows of one card outlast the inline turn, and a partition outlasts a page.
+    let slow = ["length(upper(note))"; 10].join(" + ");
+    for (condition, ids) in [("card = 3", (3..ROWS).step_by(20)), ("TRUE", (0..ROWS).step_by(1))] {
+        let statement =
+            format!("SELECT count(*) AS n, sum(id) AS ids FROM cards WHERE {condition} AND {slow} > 0");
+        let expected = json!([{"n": ids.clone().count(), "ids": ids.sum::<i64>()}]);
+        assert_eq!(rows(&client, &statement).await, expected);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn each_row_comes_once_though_a_node_dies_and_the_map_gains_a_column() {
     const ROWS: i64 = 1_200;
     let mut cluster =

@@ -10,7 +10,10 @@ use embergrid_base::types::Key;
 /// Rows in scan order: by an unseeded hash of the key, then by key. The order depends on nothing but the keys, so the last key is a
 /// position on every replica. With the hash first, sorting does not touch the rows.
 #[derive(Debug)]
-pub struct ScanCursor(vec::IntoIter<(u64, Record)>);
+pub struct ScanCursor {
+    rows: vec::IntoIter<(u64, Record)>,
+    bytes: usize,
+}
 
 impl ScanCursor {
     /// Sorts the rows that follow `after`, whose row need not exist any more.
@@ -24,12 +27,17 @@ impl ScanCursor {
         for collisions in rows.chunk_by_mut(|a, b| a.0 == b.0) {
             collisions.sort_unstable_by(|a, b| a.1.key().cmp(b.1.key()));
         }
-        ScanCursor(rows.into_iter())
+        ScanCursor { bytes: rows.capacity() * size_of::<(u64, Record)>(), rows: rows.into_iter() }
     }
 
     /// The number of rows that are left.
     pub fn remaining(&self) -> usize {
-        self.0.len()
+        self.rows.len()
+    }
+
+    /// Its memory, without the rows.
+    pub fn bytes(&self) -> usize {
+        self.bytes
     }
 }
 
@@ -38,6 +46,6 @@ impl Iterator for ScanCursor {
 
     #[inline]
     fn next(&mut self) -> Option<Record> {
-        self.0.next().map(|(_, row)| row)
+        self.rows.next().map(|(_, row)| row)
     }
 }

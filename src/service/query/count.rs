@@ -93,7 +93,7 @@ impl Scanner for Count {
     }
 
     fn is_blocking(&self) -> bool {
-        false
+        true
     }
 
     fn add(&self, rows: &mut u64, record: &Record, steps: &StepBudget) -> Result<PageSize> {

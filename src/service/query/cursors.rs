@@ -4,12 +4,17 @@ use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use tokio::time::sleep;
+use tokio::{task::spawn_blocking, time::sleep};
 
 use embergrid_core::query::ScanCursor;
+use embergrid_node::runtime::Grid;
 
-/// The most cursors. One takes 16 bytes for each row of its partition, and keeps rows alive that have been replaced.
-const MAX_CURSORS: usize = 32;
+const MAX_CURSORS: usize = 1_024;
+/// So many stay whatever their size: without its cursor, a scan sorts the partition again for each page.
+const MIN_CURSORS: usize = 8;
+/// The part of the node's memory limit (1/n) that more cursors than those may take together.
+const MEMORY_PART: u64 = 64;
+/// Short, because a cursor keeps rows alive that have been replaced.
 const KEEP_FOR: Duration = Duration::from_secs(2);
 
 /// Random, so that it means nothing to another node, or after a restart.
@@ -21,16 +26,29 @@ pub(super) struct CursorId(u64);
 pub(super) struct Cursors(Arc<Mutex<VecDeque<(CursorId, ScanCursor)>>>);
 
 impl Cursors {
-    pub(super) fn keep(&self, cursor: ScanCursor) -> CursorId {
+    pub(super) fn keep(&self, cursor: ScanCursor, grid: &Grid) -> CursorId {
+        let limit = grid.memory().get(&grid.me()).and_then(|memory| memory.limit);
+        self.keep_within(cursor, (limit.unwrap_or(u64::MAX) / MEMORY_PART) as usize)
+    }
+
+    fn keep_within(&self, cursor: ScanCursor, max_bytes: usize) -> CursorId {
         let (id, cursors) = (CursorId(fastrand::u64(..)), self.clone());
-        let _evicted = {
-            let mut kept = self.0.lock();
+        let _evicted: Vec<_> = {
+            let (mut kept, mut bytes) = (self.0.lock(), 0);
             kept.push_back((id, cursor));
-            if kept.len() > MAX_CURSORS { kept.pop_front() } else { None }
+            let fits = |(_, cursor): &&(CursorId, ScanCursor)| {
+                bytes += cursor.bytes();
+                bytes <= max_bytes
+            };
+            let fitting = kept.iter().rev().take_while(fits).count().clamp(MIN_CURSORS, MAX_CURSORS);
+            let excess = kept.len().saturating_sub(fitting);
+            kept.drain(..excess).collect()
         };
         tokio::spawn(async move {
             sleep(KEEP_FOR).await;
-            cursors.take(id);
+            if let Some(expired) = cursors.take(id) {
+                spawn_blocking(move || drop(expired));
+            }
         });
         id
     }
@@ -40,5 +58,22 @@ impl Cursors {
         let mut kept = self.0.lock();
         let at = kept.iter().position(|(other, _)| *other == id)?;
         kept.remove(at).map(|(_, cursor)| cursor)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use embergrid_core::store::{Parts, Record};
+
+    #[tokio::test]
+    async fn the_newest_cursors_stay_while_they_fit_and_a_few_always() {
+        let cursor = |rows| ScanCursor::new(vec![Record::new(&Parts::of(b"key", b"")); rows], None);
+        for (rows, expected) in [(1, 50), (10, 20), (1_000, MIN_CURSORS)] {
+            let cursors = Cursors::default();
+            let ids = [rows; 50].map(|rows| cursors.keep_within(cursor(rows), cursor(200).bytes()));
+            let kept = ids.into_iter().rev().take_while(|id| cursors.take(*id).is_some());
+            assert_eq!(kept.count(), expected);
+        }
     }
 }

@@ -1,10 +1,10 @@
-//! Distributed scan: reads the partitions of a query at all their nodes at once, one page at a time at each.
+//! Distributed scan: reads the partitions of a query at all their nodes at once, one page or a few at a time at each.
 //!
 //! The position in a partition advances only with a page that has arrived, and is valid at every replica. So after any failure the
 //! scan continues at the partition's present primary, and no row is repeated or omitted (protocol rule 84).
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     sync::Arc,
 };
 
@@ -18,10 +18,11 @@ use super::{
 };
 use crate::{gather::RETRY_FOR, peers::CALL_TIMEOUT, stream::fault};
 use embergrid_base::types::{Error, NodeId, PartitionId, Result};
+use embergrid_core::query::Access;
 use embergrid_node::runtime::{FanOut, Grid};
 
-/// The size of a page of groups or sorted rows. The more groups it holds, the less often each is sent.
-const BLOCKING_PAGE_BYTES: usize = 1 << 20;
+/// A page of groups or sorted rows is so many times as large as one for the client. The more groups it holds, the less often each is sent.
+const BLOCKING_PAGE_FACTOR: usize = 4;
 
 /// A running scan. Dropping it cancels the reads.
 pub(super) struct DistributedScan<S: Scanner> {
@@ -34,9 +35,9 @@ pub(super) struct DistributedScan<S: Scanner> {
     queued: BTreeMap<NodeId, Vec<PartitionId>>,
     /// The positions in the partitions that have been begun.
     positions: BTreeMap<PartitionId, Resume>,
-    /// The nodes of `reads`.
-    busy: BTreeSet<NodeId>,
-    /// Tasks, so that a read never holds its thread's turn while the client is not polling.
+    /// The number of `reads` at each node.
+    busy: BTreeMap<NodeId, usize>,
+    /// Tasks, so that reads go on while the client is not polling.
     reads: JoinSet<Read<S::Page>>,
 }
 
@@ -58,7 +59,7 @@ impl<S: Scanner> DistributedScan<S> {
             open: scans.open.begin(),
             scan: Arc::new(scan),
             positions: BTreeMap::new(),
-            busy: BTreeSet::new(),
+            busy: BTreeMap::new(),
             reads: JoinSet::new(),
             grid,
             scans,
@@ -90,7 +91,7 @@ impl<S: Scanner> DistributedScan<S> {
         }
     }
 
-    /// Asks each idle node that has partitions left for its next page.
+    /// Divides the waiting partitions of each node among the reads that may still start there.
     fn start_reads(&mut self, rows: u64) -> Result<()> {
         if !self.scan.is_current(&self.grid) {
             self.scan = Arc::new(CompiledScan::compile(&self.grid, self.scan.map, self.scan.spec.clone())?);
@@ -99,18 +100,35 @@ impl<S: Scanner> DistributedScan<S> {
             // Retries come first, as their time is limited.
             self.queued.entry(node).or_default().splice(..0, partitions);
         }
-        let idle: Vec<_> = self.queued.extract_if(.., |node, _| self.busy.insert(*node)).collect();
-        for (node, partitions) in idle {
-            let is_blocking = self.scan.scanner.is_blocking();
-            let bytes = if is_blocking { BLOCKING_PAGE_BYTES } else { self.page_bytes() / self.busy.len() };
-            let reading = self.read(node, &partitions, PageSize { rows, bytes });
-            let grid = self.grid.clone();
+        let max_reads = self.max_reads();
+        let mut starting = Vec::new();
+        for (node, partitions) in self.queued.extract_if(.., |node, _| self.busy.get(node) < Some(&max_reads))
+        {
+            let free = max_reads - self.busy.get(&node).unwrap_or(&0);
+            starting
+                .extend(partitions.chunks(partitions.len().div_ceil(free)).map(|part| (node, part.to_vec())));
+        }
+        let bytes = match self.scan.scanner.is_blocking() {
+            true => BLOCKING_PAGE_FACTOR * self.page_bytes(),
+            false => self.page_bytes() / (self.reads.len() + starting.len()).max(1),
+        };
+        for (node, partitions) in starting {
+            *self.busy.entry(node).or_default() += 1;
+            let (reading, grid) = (self.read(node, &partitions, PageSize { rows, bytes }), self.grid.clone());
             self.reads.spawn(async move {
                 let answer = reading.await;
                 Read { node, partitions, answer, answered_us: grid.mono_us() }
             });
         }
         Ok(())
+    }
+
+    /// The most reads at one node. Rows that stream wait for their client, and a lookup is short, so they gain nothing from several.
+    fn max_reads(&self) -> usize {
+        match (&self.scan.access, self.scan.scanner.is_blocking()) {
+            (Access::Scan, true) => self.open.parallel_reads().min(self.grid.workers()),
+            _ => 1,
+        }
     }
 
     fn read(
@@ -127,7 +145,7 @@ impl<S: Scanner> DistributedScan<S> {
         let (grid, scans, scan) = (self.grid.clone(), self.scans.clone(), self.scan.clone());
         async move {
             if node == grid.me() {
-                return page::read(&grid, &scans, &scan, limit, &splits).await;
+                return page::read(grid, scans, scan, limit, splits).await;
             }
             let catalog = grid.newest_view().version;
             let request = PageRequest::<S> { catalog, map: scan.map, spec: scan.spec.clone(), limit, splits };
@@ -138,7 +156,7 @@ impl<S: Scanner> DistributedScan<S> {
     /// Records the progress of a request, and returns its page.
     fn advance(&mut self, read: Read<S::Page>) -> Result<Option<S::Page>> {
         let Read { node, partitions, answer, answered_us } = read;
-        self.busy.remove(&node);
+        self.busy.entry(node).and_modify(|reads| *reads -= 1);
         let (page, Progress { finished, next }) = match answer {
             Ok(answer) => answer,
             Err(error) => {

@@ -18,7 +18,7 @@ const STEP_BYTES: u64 = 16 << 10;
 #[derive(Clone, Default)]
 pub(super) struct QueryMemory(Arc<AtomicU64>);
 
-/// The memory of one query or page. It is released on drop.
+/// The memory of one query. It is released on drop.
 pub(super) struct MemoryShare {
     all: QueryMemory,
     bytes: u64,

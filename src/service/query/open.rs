@@ -5,12 +5,15 @@ use std::sync::{
     atomic::{AtomicUsize, Ordering::Relaxed},
 };
 
-/// The approximate total size of all pages. Each query has one page in flight to a client that may never read it.
+/// The approximate total size of all pages for clients. Each query has one page in flight to a client that may never read it.
 const MAX_BYTES: usize = 64 << 20;
 /// The maximum page size.
 const MAX_PAGE_BYTES: usize = 256 << 10;
 /// The minimum page size. A call uses this much memory even without a page.
 const MIN_PAGE_BYTES: usize = 8 << 10;
+
+/// The most pages that one query reads at a node at a time, each on a core.
+const MAX_PARALLEL_READS: usize = 4;
 
 /// The queries that clients have open at this node.
 #[derive(Clone, Debug, Default)]
@@ -33,6 +36,12 @@ impl OpenQuery {
     pub(super) fn page_bytes(&self) -> usize {
         // The count includes this query, so it is not zero.
         (MAX_BYTES / self.0.load(Relaxed)).clamp(MIN_PAGE_BYTES, MAX_PAGE_BYTES)
+    }
+
+    /// The number of pages that it may read at a node at a time. It falls to one as more queries are open: those use the other cores,
+    /// and each read takes a page of memory and a stream to the node.
+    pub(super) fn parallel_reads(&self) -> usize {
+        (2 * MAX_PARALLEL_READS / self.0.load(Relaxed)).clamp(1, MAX_PARALLEL_READS)
     }
 }
 
@@ -58,7 +67,9 @@ mod tests {
             })
             .collect();
         assert!(bytes < 5 * MAX_BYTES, "{bytes}");
+        assert_eq!(queries.begin().parallel_reads(), 1);
         drop(unread);
+        assert_eq!(queries.begin().parallel_reads(), MAX_PARALLEL_READS);
         assert_eq!(queries.begin().page_bytes(), MAX_PAGE_BYTES);
     }
 }

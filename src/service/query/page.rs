@@ -1,28 +1,36 @@
-//! Reads pages from the partitions that this node leads, for local and remote queries.
+//! Reads pages from the partitions that this node leads, for local and remote queries. A scan runs on a blocking thread.
 
-use std::sync::Arc;
+use std::{
+    sync::{Arc, LazyLock},
+    thread,
+};
 
 use serde::{Deserialize, Serialize};
+use tokio::sync::Semaphore;
 
 use super::{
     Scans,
     cursors::CursorId,
-    memory::MemoryShare,
     scanner::{CompiledScan, PageSize, Scanner},
 };
-use crate::{offload::always_offload, turn::Turns};
+use crate::offload::{offload_with, permit_per_core};
 use embergrid_base::types::{CatalogVersion, Error, Key, MapId, PartitionId, Result};
-use embergrid_core::{expr::StepBudget, query::ScanCursor};
+use embergrid_core::{
+    expr::{StepBudget, TURN_STEPS},
+    query::{Access, ScanCursor},
+};
 use embergrid_net::{Call, Net};
 use embergrid_node::runtime::Grid;
 
-/// The maximum number of scheduler turns for one page. A remote node notices only between pages that the
-/// client has gone.
+/// The most turns for one page. Only between pages does a query make way for others, or notice that its client has gone.
 const PAGE_TURNS: usize = 10;
 /// The cost of opening a cursor, in steps: once, and for each row.
 const OPEN_STEPS: u64 = 100;
-/// The most rows of a cursor that is opened within a turn. A larger one is opened on another thread.
-const INLINE_ROWS: usize = 8_192;
+/// The steps that a lookup takes on the caller's thread. A few rows are not worth a thread switch.
+const INLINE_STEPS: u64 = 100_000;
+
+/// Scans have their own permits, so that the decoding of long messages does not wait for them.
+static PERMITS: LazyLock<Semaphore> = LazyLock::new(permit_per_core);
 
 /// The unread rows of a partition.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -85,99 +93,119 @@ pub(super) fn serve<S: Scanner>(grid: &Grid, net: &Net, scans: &Scans) {
             let grid = grid?;
             grid.adopt(request.catalog).await?;
             let scan = Arc::new(CompiledScan::<S>::compile(&grid, request.map, request.spec)?);
-            read(&grid, &scans, &scan, request.limit, &request.splits).await
+            read(grid, scans, scan, request.limit, request.splits).await
         }
     });
 }
 
 /// Reads splits in their order, until the page is full. Fails if the scanner does.
 pub(super) async fn read<S: Scanner>(
-    grid: &Grid,
-    scans: &Scans,
-    scan: &Arc<CompiledScan<S>>,
+    grid: Grid,
+    scans: Scans,
+    scan: Arc<CompiledScan<S>>,
     limit: PageSize,
-    splits: &[Split],
+    splits: Vec<Split>,
 ) -> Result<(S::Page, Progress)> {
-    let memory = scan.scanner.is_blocking().then(|| scans.memory.share(grid));
-    let (page, size, turns) = (S::Page::default(), PageSize::default(), Turns::begin().await);
-    let mut reader = PageReader { grid, scans, scan, limit, page, size, memory, turns };
-    let mut progress = Progress { finished: 0, next: None };
-    for split in splits {
-        progress.next = match reader.open(split).await {
-            Ok(cursor) => reader.fill(cursor).await?.map(Stop::Full),
-            Err(error) => Some(Stop::Failed(error)),
-        };
-        progress.finished += usize::from(progress.next.is_none());
-        if progress.next.is_some() || reader.is_full() {
-            break;
-        }
+    let is_lookup = !matches!(scan.access, Access::Scan);
+    let (page, size) = Default::default();
+    let mut reader = PageReader { grid, scans, scan, limit, splits, page, size, finished: 0, open: None, failure: None };
+    if is_lookup {
+        reader.work(INLINE_STEPS, (INLINE_STEPS / OPEN_STEPS) as usize)?;
     }
-    Ok((reader.page, progress))
+    if reader.is_done() {
+        return Ok(reader.finish());
+    }
+    offload_with(&PERMITS, move || {
+        for _ in 0..PAGE_TURNS {
+            reader.work(TURN_STEPS, usize::MAX)?;
+            if reader.is_done() {
+                break;
+            }
+            // Scans may occupy all cores, and the threads that serve requests must not wait for a whole time slice.
+            thread::yield_now();
+        }
+        Ok(reader.finish())
+    })
+    .await
 }
 
 /// A page that is being filled.
-struct PageReader<'a, S: Scanner> {
-    grid: &'a Grid,
-    scans: &'a Scans,
-    scan: &'a Arc<CompiledScan<S>>,
+struct PageReader<S: Scanner> {
+    grid: Grid,
+    scans: Scans,
+    scan: Arc<CompiledScan<S>>,
     limit: PageSize,
+    splits: Vec<Split>,
     page: S::Page,
     size: PageSize,
-    memory: Option<MemoryShare>,
-    turns: Turns,
+    /// The number of splits that were read to their end.
+    finished: usize,
+    /// The last key that was read from the next split, and the rest of its rows.
+    open: Option<(Key, ScanCursor)>,
+    /// The reason why the next split cannot be read.
+    failure: Option<Error>,
 }
 
-impl<S: Scanner> PageReader<'_, S> {
+impl<S: Scanner> PageReader<S> {
     fn is_full(&self) -> bool {
-        self.size.bytes >= self.limit.bytes
-            || self.size.rows >= self.limit.rows
-            || self.turns.count() > PAGE_TURNS
+        self.size.bytes >= self.limit.bytes || self.size.rows >= self.limit.rows
     }
 
-    async fn open(&mut self, split: &Split) -> Result<ScanCursor> {
-        if let Some(cursor) = split.from.as_ref().and_then(|from| self.scans.cursors.take(from.cursor?)) {
-            return Ok(cursor);
-        }
-        if let Some(cursor) = open(self.grid, self.scan, split, INLINE_ROWS)? {
-            self.turns.spend(OPEN_STEPS * (1 + cursor.remaining() as u64)).await;
-            return Ok(cursor);
-        }
-        let (grid, scan, split) = (self.grid.clone(), self.scan.clone(), split.clone());
-        let opened =
-            self.turns.wait_for(always_offload(move || open(&grid, &scan, &split, usize::MAX))).await?;
-        opened.ok_or_else(|| Error::internal("a partition has more rows than can be counted"))
+    /// An empty page is never done for being full, so that each page makes progress.
+    fn is_done(&self) -> bool {
+        let has_begun = self.finished > 0 || self.open.is_some();
+        self.finished == self.splits.len() || self.failure.is_some() || has_begun && self.is_full()
     }
 
-    /// Adds the rows of a cursor. Returns the position if the page is full before their end.
-    async fn fill(&mut self, mut cursor: ScanCursor) -> Result<Option<Resume>> {
+    /// Reads for about `steps`. It stops before a split that has more than `max_rows` candidates.
+    fn work(&mut self, steps: u64, max_rows: usize) -> Result<()> {
+        let turn = StepBudget::new(steps);
+        while !self.is_done() && !turn.is_exhausted() {
+            match self.next_cursor(max_rows, &turn) {
+                Ok(Some(cursor)) => self.fill(cursor, &turn)?,
+                Ok(None) => break,
+                Err(error) => self.failure = Some(error),
+            }
+        }
+        Ok(())
+    }
+
+    /// The unread candidates of the next split; `None` if they must be found among more than `max_rows`.
+    fn next_cursor(&mut self, max_rows: usize, turn: &StepBudget) -> Result<Option<ScanCursor>> {
+        let Split { partition, from } = &self.splits[self.finished];
+        let kept = || self.scans.cursors.take(from.as_ref()?.cursor?);
+        if let Some(cursor) = self.open.take().map(|(_, cursor)| cursor).or_else(kept) {
+            return Ok(Some(cursor));
+        }
+        let CompiledScan { map, access, .. } = &*self.scan;
+        let rows = self.grid.read_table(*map, *partition, |table| access.read(*partition, table, max_rows))?;
+        if !self.scan.is_current(&self.grid) {
+            // The retry compiles the scan again.
+            return Err(Error::unavailable("the map was altered while it was read").hint("run the query again"));
+        }
+        turn.spend(OPEN_STEPS * (1 + rows.as_ref().map_or(0, Vec::len) as u64));
+        Ok(rows.map(|rows| ScanCursor::new(rows, from.as_ref().map(|from| &from.after))))
+    }
+
+    /// Adds rows of the next split, at least one, until the page is full or the turn is over.
+    fn fill(&mut self, mut cursor: ScanCursor, turn: &StepBudget) -> Result<()> {
         while let Some(record) = cursor.next() {
             let steps = StepBudget::for_row();
             self.size = self.scan.scanner.add(&mut self.page, &record, &steps)?;
-            if let Some(memory) = &mut self.memory {
-                memory.grow_to(self.size.bytes)?;
-            }
-            self.turns.spend(steps.spent()).await;
-            if self.is_full() && cursor.remaining() > 0 {
-                let cursor = (self.size.rows < self.limit.rows).then(|| self.scans.cursors.keep(cursor));
-                return Ok(Some(Resume { after: Key::from_packed(record.key())?, cursor }));
+            turn.spend(steps.spent());
+            if (self.is_full() || turn.is_exhausted()) && cursor.remaining() > 0 {
+                self.open = Some((Key::from_packed(record.key())?, cursor));
+                return Ok(());
             }
         }
-        Ok(None)
+        self.finished += 1;
+        Ok(())
     }
-}
 
-/// Opens a cursor on the candidate rows of a split; `None` if there are more than `max_rows`.
-fn open<S: Scanner>(
-    grid: &Grid,
-    scan: &CompiledScan<S>,
-    split: &Split,
-    max_rows: usize,
-) -> Result<Option<ScanCursor>> {
-    let rows = grid
-        .read_table(scan.map, split.partition, |table| scan.access.read(split.partition, table, max_rows))?;
-    if !scan.is_current(grid) {
-        // The retry compiles the scan again.
-        return Err(Error::unavailable("the map was altered while it was read").hint("run the query again"));
+    fn finish(self) -> (S::Page, Progress) {
+        let wants_more = self.size.rows < self.limit.rows;
+        let keep = |cursor| wants_more.then(|| self.scans.cursors.keep(cursor, &self.grid));
+        let full = self.open.map(|(after, cursor)| Stop::Full(Resume { after, cursor: keep(cursor) }));
+        (self.page, Progress { finished: self.finished, next: self.failure.map(Stop::Failed).or(full) })
     }
-    Ok(rows.map(|rows| ScanCursor::new(rows, split.from.as_ref().map(|from| &from.after))))
 }

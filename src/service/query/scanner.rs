@@ -29,7 +29,7 @@ pub(super) trait Scanner: Sized + Send + Sync + 'static {
     /// The condition that [`add`](Self::add) applies.
     fn condition(&self) -> Option<&Predicate>;
 
-    /// Whether its pages are groups or sorted rows, which count against the memory for queries.
+    /// Whether the client gets nothing until all pages are merged, as with groups or sorted rows.
     fn is_blocking(&self) -> bool;
 
     /// Offers a row to a page, and returns the page's new size.
