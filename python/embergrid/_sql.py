@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import AsyncIterator, Iterator
 from typing import Any
 
@@ -13,6 +14,7 @@ from ._columns import to_table
 from ._results import Rows
 from ._session import Session, complete
 from ._values import Row
+from .errors import ConflictError
 
 
 class AsyncQuery:
@@ -47,8 +49,14 @@ class AsyncQuery:
 
     async def _next_batch(self, rows: _native.SqlRows) -> pa.RecordBatch | None:
         columns = await self._session.run(rows.next_batch())
-        # `*` may have gained columns since the schema was read.
-        return None if columns is None else to_table(columns).select(self.schema.names).to_batches()[0]
+        if columns is None:
+            return None
+        # `*` may have gained columns since the schema was read. Arrow's readers would reinterpret one of another type.
+        with contextlib.suppress(KeyError):
+            table = to_table(columns).select(self.schema.names)
+            if table.schema.equals(self.schema):
+                return table.to_batches()[0]
+        raise ConflictError("the columns of the map have changed since the query was made", "call `sql` again")
 
 
 class Query:

@@ -46,6 +46,21 @@ def test_a_failure_never_looks_like_the_end(grid, name):
         duckdb.sql("SELECT sum(x) FROM query").fetchall()
 
 
+def test_a_query_is_refused_once_its_column_has_another_type(grid, name):
+    def create(value):
+        frame = pa.table({"id": [1], "a": [value]})
+        grid.create_map(name, key={"name": "id", "type": "i64"}, sample=frame).put_all(frame)
+
+    create(1)
+    query = grid.sql(f"SELECT a FROM {name}")
+    grid.drop_map(name)
+    create(1.5)
+    with pytest.raises(embergrid.ConflictError, match="columns of the map have changed"):
+        query.to_arrow()
+    with pytest.raises(duckdb.Error, match="columns of the map have changed"):
+        duckdb.sql("SELECT a FROM query").fetchall()
+
+
 def test_asyncio(grid, name):
     async def read():
         query = await (await embergrid.connect_async(grid.address)).sql(f"SELECT id FROM {name} ORDER BY id DESC")
