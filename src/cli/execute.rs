@@ -2,24 +2,24 @@
 
 use clap::Args;
 
-use super::{context::Context, failure::Result, keys, row_text};
+use super::{context::Context, failure::{Failure, Result}, keys, row_text};
+use embergrid_base::types::Error;
 
 /// Update rows on their nodes with SQL assignments, each atomically.
 ///
 /// For all rows that satisfy a condition, see `embergrid job update`.
 #[derive(Debug, Args)]
 #[command(
+    override_usage = "embergrid execute [OPTIONS] <MAP> <KEY>... <UPDATE>",
     after_help = "Example:\n  embergrid execute accounts c-17 \"SET balance = balance + 25, updates = updates + 1\""
 )]
 pub(super) struct Execute {
     /// The map's name.
     map: String,
-    /// The keys of the rows. Write `--` before them if a text begins with a hyphen.
-    #[arg(value_name = "KEY", required = true, allow_negative_numbers = true)]
-    keys: Vec<String>,
-    /// `SET column = expression, ..`
-    #[arg(value_name = "UPDATE")]
-    update: String,
+    /// The keys of the rows, then `SET column = expression, ..`. Write `--` before them if a text begins with a hyphen.
+    // One list, because clap takes any value before an option for the last positional argument.
+    #[arg(value_name = "KEYS_AND_UPDATE", required = true, allow_negative_numbers = true)]
+    words: Vec<String>,
     /// The affinity that the rows were written with; it is part of each key.
     #[arg(long)]
     affinity: Option<String>,
@@ -27,9 +27,13 @@ pub(super) struct Execute {
 
 impl Execute {
     pub(super) async fn run(self, context: &Context) -> Result {
+        let Some((update, keys)) = self.words.split_last().filter(|(_, keys)| !keys.is_empty()) else {
+            let error = Error::invalid("`execute` takes one key at least, and then the update");
+            return Err(Failure::Usage(error.hint("for all rows that match, use `embergrid job update`")));
+        };
         let map = context.map(&self.map).await?;
-        let keys = keys::parse(&map, &self.keys, self.affinity.as_deref())?;
-        let rows = map.execute_on_keys(&keys, &self.update).await?;
+        let keys = keys::parse(&map, keys, self.affinity.as_deref())?;
+        let rows = map.execute_on_keys(&keys, update).await?;
         keys::report(context.output, &keys, rows, |key, row| row_text::print(context.output, key, &row))
     }
 }

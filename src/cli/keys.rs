@@ -1,6 +1,6 @@
 //! Commands that do the same to one key or to several.
 
-use super::{failure::Result, output::Output};
+use super::{failure::{Failure, Result}, output::Output};
 use embergrid_base::types::{self, Error, Key};
 use embergrid_client::Map;
 
@@ -20,7 +20,11 @@ pub(super) fn report<T>(
     let mut failed = Vec::new();
     for (key, result) in keys.iter().zip(results) {
         match result {
-            Ok(done) => print(key, done)?,
+            Ok(done) => match print(key, done) {
+                // All keys have run, so a closed pipe must not hide the errors of the later ones.
+                Ok(()) | Err(Failure::Closed) => {}
+                Err(failure) => return Err(failure),
+            },
             Err(error) if keys.len() == 1 => return Err(error.into()),
             Err(error) => {
                 failed.push(error.class);

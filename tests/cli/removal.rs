@@ -40,6 +40,8 @@ fn old_rows_are_removed_once_that_is_confirmed() {
     node.run(&["map", "create", "logins", "--schema", &path("schema")]).json();
     node.run(&["map", "load", "logins", &path("rows.csv")]).json();
     node.run(&["execute", "logins", "7", "SET time = now()", "--affinity", "u7"]).json();
+    node.run(&["execute", "logins", "7", "--affinity", "u7", "SET time = now()"]).json();
+    node.run(&["execute", "logins", "SET time = now()"]).refusal(2);
 
     let remove = ["map", "remove", "logins", "--where", "time < now() - interval '30 days'", "--yes"];
     let unconfirmed = node.run(&remove[..5]).refusal(2);

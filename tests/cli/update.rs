@@ -177,3 +177,14 @@ fn the_refusal_of_key_columns_alone_names_the_affinity() {
     let refusal = Payments::new(1).update("a.csv", "id,card\n0,c0\n", &[]).refusal(1);
     assert!(refusal["hint"].as_str().unwrap().contains("`card` is the affinity"), "{refusal}");
 }
+
+#[test]
+fn a_closed_pipe_does_not_hide_the_keys_that_have_failed() {
+    let payments = Payments::new(1);
+    let (reader, writer) = std::io::pipe().unwrap();
+    drop(reader);
+    let words = ["execute", "payments", "0", "1", "SET amount = 2", "--affinity", "c0"];
+    let ended =
+        embergrid(&words).args(["--json", "--addr", &payments.node.address]).stdout(writer).output().unwrap();
+    assert_eq!(Ended::from(ended).refusal(1)["message"], "1 of 2 keys have failed");
+}
