@@ -57,6 +57,9 @@ pub(in crate::runtime) async fn follow(grid: &Grid, catalog: &Catalog) {
                 .insert(digest, loaded.inspect_err(|error| tracing::error!(processor = %version, "{error}")));
         }
     }
+    // A deploy at this node may have stored the same file again, and this may be its last copy. A later call deletes it then.
+    let Ok(_no_deploy) = grid.inner.deploys.turn.try_lock() else { return };
+    grid.catalog().processors().versions().for_each(|version| _ = unused.remove(&version.module.digest));
     for digest in unused {
         modules.write().remove(&digest);
         grid.delete_blob(digest).await;
