@@ -2,7 +2,11 @@
 
 use clap::Args;
 
-use super::{context::Context, failure::{Failure, Result}, keys, row_text};
+use super::{
+    context::Context,
+    failure::{Failure, Result},
+    keys, row_text,
+};
 use embergrid_base::types::Error;
 
 /// Update rows on their nodes with SQL assignments, each atomically.

@@ -1,6 +1,9 @@
 //! Commands that do the same to one key or to several.
 
-use super::{failure::{Failure, Result}, output::Output};
+use super::{
+    failure::{Failure, Result},
+    output::Output,
+};
 use embergrid_base::types::{self, Error, Key};
 use embergrid_client::Map;
 

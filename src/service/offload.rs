@@ -47,7 +47,10 @@ pub(crate) async fn offload_with<T: Send + 'static>(
 type AnyResult = Box<dyn Any + Send>;
 
 /// Not generic, so that all callers share one copy of tokio's task machinery.
-async fn run_blocking(permits: &'static Semaphore, work: Box<dyn FnOnce() -> AnyResult + Send>) -> Result<AnyResult> {
+async fn run_blocking(
+    permits: &'static Semaphore,
+    work: Box<dyn FnOnce() -> AnyResult + Send>,
+) -> Result<AnyResult> {
     let permit = permits.acquire().await;
     let working = spawn_blocking(move || {
         let _permit = permit;

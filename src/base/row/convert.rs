@@ -53,7 +53,9 @@ fn misfit(column: &Column, value: impl fmt::Display, why: Misfit) -> Error {
 /// A value in a message. A huge or tiny float gets an exponent, in place of hundreds of digits.
 fn shown(value: Scalar<'_>) -> String {
     match value {
-        Scalar::F64(number) if number != 0.0 && !(1e-21..1e21).contains(&number.abs()) => format!("{number:e}"),
+        Scalar::F64(number) if number != 0.0 && !(1e-21..1e21).contains(&number.abs()) => {
+            format!("{number:e}")
+        }
         value => value.to_string(),
     }
 }

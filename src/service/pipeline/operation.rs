@@ -123,7 +123,12 @@ pub(super) enum Checked<'a> {
 
 impl<'a> BatchContext<'a> {
     /// Checks an operation against its map. `slot` is returned with the answer to a write.
-    pub(super) fn check(&self, operation: Operation<'_>, slot: usize, last_update: &mut LastUpdate) -> Result<Checked<'a>> {
+    pub(super) fn check(
+        &self,
+        operation: Operation<'_>,
+        slot: usize,
+        last_update: &mut LastUpdate,
+    ) -> Result<Checked<'a>> {
         let Operation { number, map: id, key, deadline_ms, verb, .. } = operation;
         let map = self.view.maps.get(&id).ok_or_else(|| no_map(self.grid, id))?;
         // A features request uses only the affinity of its key.
@@ -248,7 +253,8 @@ impl LastUpdate {
         let schema = map.map.schema_to_update()?;
         if let Some((id, at, last)) = &self.0
             && (*id, *at) == (map.map.id, now)
-            && let Some(last) = last.upgrade().filter(|last| last.schema() == schema.id() && last.text() == text)
+            && let Some(last) =
+                last.upgrade().filter(|last| last.schema() == schema.id() && last.text() == text)
         {
             return Ok(last);
         }

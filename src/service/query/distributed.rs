@@ -3,10 +3,7 @@
 //! The position in a partition advances only with a page that has arrived, and is valid at every replica. So after any failure the
 //! scan continues at the partition's present primary, and no row is repeated or omitted (protocol rule 84).
 
-use std::{
-    collections::BTreeMap,
-    sync::Arc,
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use tokio::task::JoinSet;
 

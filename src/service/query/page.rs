@@ -108,7 +108,8 @@ pub(super) async fn read<S: Scanner>(
 ) -> Result<(S::Page, Progress)> {
     let is_lookup = !matches!(scan.access, Access::Scan);
     let (page, size) = Default::default();
-    let mut reader = PageReader { grid, scans, scan, limit, splits, page, size, finished: 0, open: None, failure: None };
+    let mut reader =
+        PageReader { grid, scans, scan, limit, splits, page, size, finished: 0, open: None, failure: None };
     if is_lookup {
         reader.work(INLINE_STEPS, (INLINE_STEPS / OPEN_STEPS) as usize)?;
     }
@@ -178,10 +179,13 @@ impl<S: Scanner> PageReader<S> {
             return Ok(Some(cursor));
         }
         let CompiledScan { map, access, .. } = &*self.scan;
-        let rows = self.grid.read_table(*map, *partition, |table| access.read(*partition, table, max_rows))?;
+        let rows =
+            self.grid.read_table(*map, *partition, |table| access.read(*partition, table, max_rows))?;
         if !self.scan.is_current(&self.grid) {
             // The retry compiles the scan again.
-            return Err(Error::unavailable("the map was altered while it was read").hint("run the query again"));
+            return Err(
+                Error::unavailable("the map was altered while it was read").hint("run the query again")
+            );
         }
         turn.spend(OPEN_STEPS * (1 + rows.as_ref().map_or(0, Vec::len) as u64));
         Ok(rows.map(|rows| ScanCursor::new(rows, from.as_ref().map(|from| &from.after))))

@@ -278,7 +278,10 @@ pub(super) fn cancel(catalog: &mut Catalog, id: JobId, tally: Option<JobTally>, 
         let job = job_mut(catalog, id)?;
         match tally.filter(|_| job.state == JobState::Paused) {
             Some(tally) => job.tally = tally,
-            None => job.reason = Some("more rows may be updated than are counted: not all partitions have reported".into()),
+            None => {
+                job.reason =
+                    Some("more rows may be updated than are counted: not all partitions have reported".into())
+            }
         }
     }
     set_state(catalog, id, JobState::Cancelled, at)

@@ -269,7 +269,9 @@ fn a_cancelled_update_says_if_its_counts_are_incomplete() {
         let mut catalog = cluster(1, 2, 0, 1);
         catalog.apply(&Command::apply_map(&MapFile::plain("m"))).unwrap();
         let (update, at) = (RowUpdate::Set("SET n = 1".into()), Timestamp(0));
-        catalog.apply(&Command::StartUpdate { map: "m".into(), update, condition: None, rows: 9, at }).unwrap();
+        catalog
+            .apply(&Command::StartUpdate { map: "m".into(), update, condition: None, rows: 9, at })
+            .unwrap();
         catalog.apply(&pause(FIRST, 1)).unwrap();
         catalog.apply(&Command::CancelJob { job: FIRST, tally, at }).unwrap();
         let job = job(&catalog, FIRST);
