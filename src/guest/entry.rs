@@ -1,5 +1,7 @@
 //! The entry that a processor runs on.
 
+use std::ptr;
+
 use rmp_serde::{Deserializer, Serializer};
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -17,12 +19,13 @@ use crate::{
 pub struct Entry {
     /// MessagePack on its way in or out.
     buffer: Vec<u8>,
+    /// The fields of the struct that was last asked for, and their encoding.
+    fields: (&'static [&'static str], Vec<u8>),
 }
 
 impl Entry {
-    #[inline]
-    pub(crate) fn new() -> Self {
-        Entry { buffer: Vec::with_capacity(200) }
+    pub(crate) const fn new() -> Self {
+        Entry { buffer: Vec::new(), fields: (&[], Vec::new()) }
     }
 
     /// The key, without its affinity: an `i64`, a `String` or a `Vec<u8>`, as the map has it.
@@ -36,8 +39,7 @@ impl Entry {
     /// timestamp an `i64` of milliseconds since the Unix epoch, and a vector a `Vec<f32>`. Scores and features have their stored
     /// values. The value of a plain map is a `Vec<u8>` or a `String`.
     pub fn get<T: DeserializeOwned>(&mut self) -> Result<Option<T>> {
-        let names = fields_of::<T>().map_or(Ok(&[][..]), |fields| self.encode(fields))?;
-        let len = send(imports::get_row, names);
+        let len = send(imports::get_row, self.names_of::<T>()?);
         self.decode(len, "the row")
     }
 
@@ -62,8 +64,7 @@ impl Entry {
     /// The rolling features of the key's entity, over its committed events until [`now`](Self::now). Each field of a struct must be
     /// a feature.
     pub fn features<T: DeserializeOwned>(&mut self) -> Result<T> {
-        let names = fields_of::<T>().map_or(Ok(&[][..]), |fields| self.encode(fields))?;
-        let len = send(imports::get_features, names);
+        let len = send(imports::get_features, self.names_of::<T>()?);
         self.decode(len, "the features")
     }
 
@@ -87,6 +88,15 @@ impl Entry {
 
     pub(crate) fn reply(&mut self, value: &impl Serialize) -> Result<()> {
         self.encode(value).map(|value| send(imports::set_reply, value))
+    }
+
+    /// The encoded names of the fields of `T`; empty, which asks for all columns, unless it is a struct.
+    fn names_of<T: DeserializeOwned>(&mut self) -> Result<&[u8]> {
+        let Some(fields) = fields_of::<T>() else { return Ok(&[]) };
+        if self.fields.1.is_empty() || !ptr::eq(self.fields.0, fields) {
+            self.fields = (fields, self.encode(fields)?.to_vec());
+        }
+        Ok(&self.fields.1)
     }
 
     fn encode<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<&[u8]> {
