@@ -75,9 +75,9 @@ fn counter(node: &Server, arguments: &Arguments, report: &mut Report) {
     let (redis, hazelcast) = (Server::redis(), Hazelcast::start());
     let mut java = hazelcast.client("Counter", &[&CALLERS.to_string(), &KEYS.to_string()]);
     let mut on_hazelcast = || java.ask(&load.requests.to_string());
-    // For the JIT compiler.
-    medians(4, &mut [&mut on_hazelcast]);
     let [mut processor, mut sql] = [false, true].map(|is_sql| move || vec![throughput(node, load, is_sql)]);
+    // For the JIT compiler, and until both heaps have stopped growing.
+    medians(4, &mut [&mut on_hazelcast, &mut processor]);
     let rates = medians(
         arguments.rounds,
         &mut [&mut processor, &mut sql, &mut on_hazelcast, &mut || vec![evalsha(&redis, load)]],
@@ -160,11 +160,12 @@ async fn p99_beside(node: &Server, body: &str, callers: usize) -> f64 {
     assert_eq!(is_valid, body != FAULTS[FAULTS.len() - 1].1, "only the last module is refused");
     let misbehave = async |caller: usize| {
         while !is_over.get() {
-            assert!(if is_valid {
-                counters.invoke(-1 - caller as i64, &faulty).await.is_err()
+            if is_valid {
+                let error = counters.invoke(-1 - caller as i64, &faulty).await.expect_err("the call fails");
+                assert!(error.message.starts_with("the processor faulty@"), "{error}");
             } else {
-                !deploy().await
-            });
+                assert!(!deploy().await);
+            }
         }
     };
     let measure = async {
