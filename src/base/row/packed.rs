@@ -36,6 +36,7 @@ impl<'a> RowRef<'a> {
 
     /// Takes bytes that [`RowRef::new`] or a [`Builder`](super::Builder) has seen. Fails only if they were written
     /// under a schema that `schema` does not read.
+    #[inline]
     pub fn trusted(schema: &'a Schema, bytes: &'a [u8]) -> Result<Self> {
         let id = written_under(bytes).ok_or_else(|| malformed("it is shorter than its header"))?;
         let layout = match schema.layout() {
@@ -66,6 +67,7 @@ impl<'a> RowRef<'a> {
     }
 
     /// The value of column `i`.
+    #[inline]
     pub fn value(&self, i: usize) -> Scalar<'a> {
         self.read(i).unwrap_or(Scalar::Null)
     }

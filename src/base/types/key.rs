@@ -62,6 +62,7 @@ pub enum KeyRef<'a> {
 
 impl<'a> KeyRef<'a> {
     /// The payload of a packed key.
+    #[inline]
     pub fn from_packed(packed: &'a [u8]) -> Result<Self, KeyError> {
         parse(packed).map(|(_, payload)| payload)
     }

@@ -11,7 +11,7 @@ use super::{
     value::{Type, Value},
 };
 use embergrid_base::{
-    row::Kind,
+    row::{Kind, Scalar},
     types::{Result, SchemaId},
 };
 
@@ -80,6 +80,30 @@ impl Expr {
         self.admit(source).and_then(|node| eval(node, source)).map_err(|fault| fault.explain(&self.text))
     }
 
+    /// Passes its value to `take`. A column or a constant skips the interpreter, whose results go through memory: for an aggregate,
+    /// that takes longer than all else.
+    #[inline(always)]
+    pub(crate) fn with_scalar<T>(
+        &self,
+        source: &Source<'_>,
+        take: impl FnOnce(Scalar<'_>) -> T,
+    ) -> Result<T> {
+        let evaluated;
+        let value = match (self.admit(source).map_err(|fault| fault.explain(&self.text))?, &source.value) {
+            (Node::Column(at), Stored::Row(row)) if !source.nan_is_null => match row.value(*at) {
+                Scalar::I32(number) => Scalar::I64(number.into()),
+                Scalar::F32(number) => Scalar::F64(number.into()),
+                value => value,
+            },
+            (Node::Constant(value), _) => value.scalar(),
+            (node, _) => {
+                evaluated = eval(node, source).map_err(|fault| fault.explain(&self.text))?;
+                evaluated.scalar()
+            }
+        };
+        Ok(take(value))
+    }
+
     pub(super) fn node(&self) -> &Node {
         &self.node
     }
@@ -89,6 +113,7 @@ impl Expr {
     }
 
     /// Checks the schema of a row, and spends the steps of one evaluation. Returns the tree to evaluate.
+    #[inline]
     pub(super) fn admit(&self, source: &Source<'_>) -> std::result::Result<&Node, Fault> {
         let schema = match source.value {
             Stored::Row(row) => Some(row.schema().id()),

@@ -30,6 +30,7 @@ pub enum Value<'a> {
 
 impl<'a> Value<'a> {
     /// The value as a row's [`Scalar`]: integers as `I64`, floats as `F64`.
+    #[inline]
     pub fn scalar(&self) -> Scalar<'_> {
         match self {
             Value::Null => Scalar::Null,

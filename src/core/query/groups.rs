@@ -6,7 +6,7 @@ use hashbrown::HashTable;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{accumulator::Accumulator, values::normalized};
+use super::{accumulator::Accumulator, values::with_normalized};
 use crate::expr::{Grouping, Source};
 use embergrid_base::{
     row::{Scalar, tuple},
@@ -65,13 +65,13 @@ impl PartialGroups {
     pub(super) fn add(&mut self, grouping: &Grouping, row: &Source<'_>) -> Result<()> {
         self.key.clear();
         for key in &grouping.keys {
-            tuple::push(&mut self.key, normalized(key, row)?.scalar());
+            with_normalized(key, row, |value| tuple::push(&mut self.key, value))?;
         }
         row.steps().spend(LOOKUP_STEPS);
         let at = self.find_or_insert(grouping);
         for (accumulator, aggregate) in self.groups[at].accumulators.iter_mut().zip(&grouping.aggregates) {
             let before = accumulator.bytes();
-            accumulator.add(normalized(&aggregate.argument, row)?.scalar())?;
+            with_normalized(&aggregate.argument, row, |value| accumulator.add(value))??;
             row.steps().spend(accumulator.steps());
             self.bytes = self.bytes + accumulator.bytes() - before;
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::values::{normalized, project};
+use super::values::{project, with_normalized};
 use crate::expr::{Direction, Select, Source, Value};
 use embergrid_base::types::Result;
 
@@ -37,7 +37,7 @@ impl Sorter {
     pub(super) fn add(&mut self, select: &Select, source: &Source<'_>) -> Result<()> {
         let mut key = Vec::with_capacity(16 * select.order.len());
         for (expr, direction) in &select.order {
-            push_key(&mut key, &normalized(expr, source)?, *direction);
+            with_normalized(expr, source, |value| push_key(&mut key, Value::from(value), *direction))?;
         }
         let is_full = select.limit == Some(self.rows.len() as u64);
         if !is_full || self.rows.last_key_value().is_some_and(|((last, _), _)| *key < **last) {
@@ -75,10 +75,10 @@ fn entry_bytes(key: &[u8], row: &[u8]) -> usize {
 }
 
 /// Appends a value that is not NaN. No encoding is a prefix of another of the same type.
-fn push_key(key: &mut Vec<u8>, value: &Value<'_>, direction: Direction) {
-    key.push(u8::from((*value == Value::Null) != direction.nulls_first));
+fn push_key(key: &mut Vec<u8>, value: Value<'_>, direction: Direction) {
+    key.push(u8::from((value == Value::Null) != direction.nulls_first));
     let start = key.len();
-    match value {
+    match &value {
         // The compiler refuses vectors.
         Value::Null | Value::Vector(_) => {}
         Value::Bool(flag) => key.push(u8::from(*flag)),

@@ -1,6 +1,6 @@
 //! Evaluates the expressions of a query. A byte that is copied costs a step, which bounds the memory that one row can add.
 
-use crate::expr::{Expr, Select, Source, Value};
+use crate::expr::{Expr, Select, Source};
 use embergrid_base::{
     row::{Kind, MAX_ROW_BYTES, Scalar, tuple},
     types::{Error, Result},
@@ -9,16 +9,25 @@ use embergrid_base::{
 /// The longest row of a result, in bytes.
 pub const MAX_RESULT_ROW_BYTES: usize = 2 * MAX_ROW_BYTES;
 
-/// The value as aggregates, groups and order see it: NaN is null, and -0 is 0.
-#[inline]
-pub(super) fn normalized<'v>(expr: &'v Expr, source: &Source<'v>) -> Result<Value<'v>> {
-    Ok(match expr.eval(source)? {
-        Value::Float(number) if number.is_nan() => Value::Null,
-        Value::Float(number) => Value::Float(number + 0.0),
-        value => {
-            source.steps().spend(value.as_bytes().map_or(0, <[u8]>::len) as u64);
-            value
-        }
+/// Passes on the value as aggregates, groups and order see it: NaN is null, and -0 is 0.
+#[inline(always)]
+pub(super) fn with_normalized<T>(
+    expr: &Expr,
+    source: &Source<'_>,
+    take: impl FnOnce(Scalar<'_>) -> T,
+) -> Result<T> {
+    expr.with_scalar(source, |value| {
+        let bytes = match value {
+            Scalar::Str(text) => text.len(),
+            Scalar::Bytes(bytes) => bytes.len(),
+            _ => 0,
+        };
+        source.steps().spend(bytes as u64);
+        take(match value {
+            Scalar::F64(number) if number.is_nan() => Scalar::Null,
+            Scalar::F64(number) => Scalar::F64(number + 0.0),
+            value => value,
+        })
     })
 }
 
@@ -27,10 +36,10 @@ pub(super) fn project(select: &Select, source: &Source<'_>) -> Result<Vec<u8>> {
     // A number takes nine bytes.
     let mut row = Vec::with_capacity(12 * select.outputs.len());
     for (column, expr) in &select.outputs {
-        match (column.kind, expr.eval(source)?) {
-            (Kind::F32, Value::Float(number)) => tuple::push(&mut row, Scalar::F32(number as f32)),
-            (_, value) => tuple::push(&mut row, value.scalar()),
-        }
+        expr.with_scalar(source, |value| match (column.kind, value) {
+            (Kind::F32, Scalar::F64(number)) => tuple::push(&mut row, Scalar::F32(number as f32)),
+            (_, value) => tuple::push(&mut row, value),
+        })?;
         if row.len() > MAX_RESULT_ROW_BYTES {
             return Err(Error::invalid(format!(
                 "a row of the result exceeds the limit of {MAX_RESULT_ROW_BYTES} bytes"
