@@ -93,6 +93,13 @@ pub(super) fn bytes(value: &ValueRef<'_>) -> Option<Vec<u8>> {
 /// Sets a column by the rules for clients.
 pub(super) fn set_column(builder: &mut Builder<'_>, at: usize, value: &ValueRef<'_>) -> Result<()> {
     let column = &builder.schema().columns()[at];
+    if column.kind == Kind::Bytes && matches!(value, ValueRef::String(_)) {
+        return Err(Error::invalid(format!(
+            "the column `{}` is bytes, and a string may be text or base64",
+            column.name
+        ))
+        .hint("pass the bytes themselves: binary, or an array of numbers"));
+    }
     if let Some(bytes) = (column.kind == Kind::Bytes).then(|| bytes(value)).flatten() {
         return builder.set(at, Scalar::Bytes(&bytes));
     }

@@ -112,6 +112,14 @@ async fn a_processor_creates_changes_and_removes_rows_by_the_rules_for_clients()
     let blobs = node.blobs().await;
     assert_eq!(invoke(&blobs, "k", "script", json!([{ "set": [104, 105] }, "get"])).await.unwrap()[1], "hi");
     assert_fails(invoke(&blobs, "k", "script", json!([{ "set": { "a": 1 } }])).await, "the map is plain");
+
+    let schema = "format = 1\nmap = 'files'\nkey = { name = 'id', type = 'i64' }\ncolumns = [{ name = 'data', type = 'bytes' }]";
+    let client = node.client().await;
+    client.create_map("files", Some(schema)).await.unwrap();
+    let files = client.map("files").await.unwrap();
+    assert_fails(invoke(&files, 1, "script", json!([{ "set": { "data": "aGk=" } }])).await, "text or base64");
+    invoke(&files, 1, "script", json!([{ "set": { "data": [104, 105] } }])).await.unwrap();
+    assert_eq!(row(&files, 1).await["data"], "aGk=");
 }
 
 #[tokio::test(flavor = "multi_thread")]
