@@ -10,7 +10,7 @@ use embergrid_core::catalog::{
     BindingFile, Catalog, Command, Configuration, ElementKind, Founding, InputSignature, MapFile, Mode,
     ModelKind, ModelVersion, Node, NullPolicy, OutputRole, OutputSignature, Replica,
 };
-use embergrid_core::expr::Update;
+use embergrid_core::expr::{Scope, Update};
 use embergrid_core::partition::View;
 
 /// A plain map.
@@ -237,9 +237,7 @@ pub(crate) fn append(view: &View, item: i64) -> Update {
     let schema = schema(view, map_id(view, LISTS)).unwrap();
     Update::parse(
         &format!("SET amount = amount + 1, items = items || '{item} '"),
-        schema,
-        None,
-        Default::default(),
+        &Scope::feature(schema, None),
     )
     .unwrap()
 }

@@ -5,14 +5,17 @@ use std::{collections::BTreeSet, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use super::WhenFull;
-use crate::{enrich::MapShape, expr::Scope};
+use crate::{
+    enrich::MapShape,
+    expr::{Scope, Update},
+};
 use embergrid_base::{
     row::{
         Expiry, Schema,
         enrichment::{Enrichment, Lookup, Windows},
         rolling_file::{Feature, Rolling},
     },
-    types::{Error, KeyKind, MapId, Result, SchemaId},
+    types::{Error, KeyKind, MapId, Result, SchemaId, Timestamp},
 };
 
 /// A map of the cluster.
@@ -123,6 +126,12 @@ impl Map {
             Some(schema) => Scope::feature(schema, self.key_kind).with_key_name(self.key_name.as_deref()),
             None => Scope::plain(self.key_kind),
         }
+    }
+
+    /// Parses `SET column = expression, ..` for its present schema. `now` is the value of `now()`.
+    pub fn parse_update(&self, text: &str, now: Timestamp) -> Result<Update> {
+        self.schema_to_update()?;
+        Update::parse(text, &self.scope().with_now(Some(now)))
     }
 
     /// Whether its settings may have removed rows, whose events a recompute would miss.

@@ -8,8 +8,8 @@ use super::{
     value::{Type, Value},
 };
 use embergrid_base::{
-    row::{Builder, Column, Kind, RowRef, Schema},
-    types::{Error, KeyKind, KeyRef, Result, SchemaId, Timestamp},
+    row::{Builder, Column, Kind, RowRef},
+    types::{Error, KeyRef, Result, SchemaId},
 };
 
 /// Assignments to columns of a feature map. All right sides see the row as it was.
@@ -30,9 +30,9 @@ struct Assignment {
 }
 
 impl Update {
-    /// Parses and type-checks `SET column = expression, ..`. `now` is the value of `now()`.
-    pub fn parse(text: &str, schema: &Schema, key: Option<KeyKind>, now: Timestamp) -> Result<Update> {
-        let scope = Scope::feature(schema, key).with_now(Some(now));
+    /// Parses and type-checks `SET column = expression, ..`.
+    pub fn parse(text: &str, scope: &Scope<'_>) -> Result<Update> {
+        let schema = scope.schema.ok_or_else(|| Error::invalid("a plain map has no columns to update"))?;
         let whole: Arc<str> = text.into();
         let mut assignments = Vec::new();
         let mut assigned = vec![false; schema.columns().len()].into_boxed_slice();
@@ -41,7 +41,7 @@ impl Update {
             let column = schema
                 .require(&name.value)
                 .map_err(|error| Error { message: format!("{}{at}", error.message).into(), ..error })?;
-            let value = Expr::compile(whole.clone(), &tree, &scope)?;
+            let value = Expr::compile(whole.clone(), &tree, scope)?;
             assignable(&schema.columns()[column], value.value_type(), &at)?;
             if mem::replace(&mut assigned[column], true) {
                 return Err(Error::invalid(format!("the column `{}` is set twice{at}", name.value)));
@@ -127,6 +127,7 @@ fn assignable(column: &Column, value: Type, at: &str) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use embergrid_base::row::Schema;
 
     #[test]
     fn assignments_share_the_text() {
@@ -135,7 +136,7 @@ mod tests {
         let schema = Schema::new(SchemaId(1), columns).unwrap();
         let assignments: Vec<String> = (0..100).map(|column| format!("c{column} = 1")).collect();
         let update =
-            Update::parse(&format!("SET {}", assignments.join(", ")), &schema, None, Default::default())
+            Update::parse(&format!("SET {}", assignments.join(", ")), &Scope::feature(&schema, None))
                 .unwrap();
         let texts: Vec<&str> = update.assignments.iter().map(|assignment| assignment.value.text()).collect();
         assert!(texts.len() == 100 && texts.iter().all(|text| std::ptr::eq(*text, update.text())));

@@ -11,7 +11,6 @@ use bytes::{Buf, BufMut};
 use super::{Op, Origin};
 use crate::{
     catalog::{Catalog, Job, JobPart, JobState, JobTask, Map, RowUpdate},
-    expr::Update,
     filter::RowFilter,
     store::{Parts, Record},
 };
@@ -78,9 +77,7 @@ impl UpdatePlan {
         now: Timestamp,
     ) -> Result<UpdatePlan> {
         let op = match update {
-            RowUpdate::Set(text) => {
-                Op::Update(Arc::new(Update::parse(text, map.schema_to_update()?, map.key_kind, now)?))
-            }
+            RowUpdate::Set(text) => Op::Update(Arc::new(map.parse_update(text, now)?)),
             RowUpdate::Invoke(invocation) => Op::Invoke(invocation.clone()),
         };
         Ok(UpdatePlan { filter: RowFilter::compile_at(map, condition, now)?, op })

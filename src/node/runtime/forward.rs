@@ -241,5 +241,5 @@ fn update(view: &View, map: MapId, text: &str, now: Timestamp) -> Result<Update>
             .hint("retry in a moment")
     };
     let map = &view.maps.get(&map).ok_or_else(unknown)?.map;
-    Update::parse(text, map.schema().ok_or_else(unknown)?, map.key_kind, now)
+    map.parse_update(text, now)
 }

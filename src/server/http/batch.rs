@@ -27,7 +27,7 @@ use embergrid_base::{
     types::{Error, Key, Result},
 };
 use embergrid_client::wire::v1::{self, PutMode, op::Verb};
-use embergrid_core::{expr::Update, partition::MapView};
+use embergrid_core::partition::MapView;
 use embergrid_node::runtime::ReceiveShare;
 use embergrid_service::offload::offload;
 use embergrid_service::{
@@ -126,7 +126,7 @@ pub(super) async fn execute(call: Call) -> Result<Response> {
     }
     let Execute { update, keys } = call.json(r#"{"update": "SET n = n + 1", "keys": [17, 18]}"#).await?;
     let map = &call.map()?.map;
-    Update::parse(&update, map.schema_to_update()?, map.key_kind, call.service.grid().cluster_time())?;
+    map.parse_update(&update, call.service.grid().cluster_time())?;
     let encode: Encode =
         |page, map, key, done| page.push(&keyed(key, Stored::of_record(map, &computed(done.written()?)?)?));
     on_keys(call, &keys, Verb::Execute(v1::ExecuteOp { update }), encode).await

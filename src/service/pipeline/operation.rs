@@ -258,7 +258,7 @@ impl LastUpdate {
         {
             return Ok(last);
         }
-        let update = Arc::new(Update::parse(text, schema, map.map.key_kind, now)?);
+        let update = Arc::new(map.map.parse_update(text, now)?);
         self.0 = Some((map.map.id, now, Arc::downgrade(&update)));
         Ok(update)
     }

@@ -110,6 +110,9 @@ async fn a_job_changes_only_matching_rows_and_counts_those_that_it_cannot() {
     assert_eq!(counts(&job), ("done", 3, 1));
     assert!(job.refusal().starts_with("row 4: SET n"), "{job:?}");
     assert_eq!(added(&map).await, [0, 0, 10, 10, 0, 10]);
+    map.execute_on_key(2, "SET n = id + 1").await.unwrap();
+    over(&client, map.execute_where(Some("id > 2"), "SET n = id + 2").await.unwrap().job).await;
+    assert_eq!(added(&map).await, [0, 0, 1, 2, 2, 2]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -49,7 +49,7 @@ pub fn read(text: &str) {
     let scope = Scope::feature(&SCHEMA, Some(KeyKind::Str));
     let expression = Expr::parse(text, &scope);
     let condition = Predicate::parse(text, &scope);
-    let update = Update::parse(text, &SCHEMA, Some(KeyKind::Str), Default::default());
+    let update = Update::parse(text, &scope.with_now(Some(Default::default())));
     for text in [text, &format!("SELECT {text} FROM m GROUP BY name")] {
         let _ =
             Statement::parse(text).map(|statement| Select::compile(&statement, &scope, Some(SCHEMA.id())));

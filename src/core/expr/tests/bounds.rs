@@ -108,7 +108,7 @@ fn no_value_is_longer_than_a_row() {
     let mut builder = Builder::new(&schema);
     builder.set_named("name", Scalar::Str(&text)).unwrap();
     let row = builder.finish().unwrap();
-    let update = Update::parse("SET small = LENGTH(UPPER(name))", &schema, None, Default::default()).unwrap();
+    let update = Update::parse("SET small = LENGTH(UPPER(name))", &Scope::feature(&schema, None)).unwrap();
     let error = update.apply(RowRef::new(&schema, &row).unwrap(), KeyRef::I64(1)).unwrap_err();
     assert!(error.message.contains("longer than a row may be"), "{error}");
 }

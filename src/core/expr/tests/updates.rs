@@ -1,7 +1,7 @@
 //! Updates.
 
 use super::{row, schema};
-use crate::expr::Update;
+use crate::expr::{Scope, Update};
 use embergrid_base::{
     row::{RowRef, Scalar, Writer, to_json, with_scores},
     types::{KeyKind, KeyRef},
@@ -13,9 +13,7 @@ fn updates_see_the_row_as_it_was() {
     let bytes = row(&schema);
     let row = RowRef::new(&schema, &bytes).unwrap();
     let update = Update::parse(
-        "SET small = big / big + small, big = small, name = NULL, at = '2024-01-01T00:00:00Z', absent = __key",
-        &schema,
-        Some(KeyKind::I64), Default::default())
+        "SET small = big / big + small, big = small, name = NULL, at = '2024-01-01T00:00:00Z', absent = __key", &Scope::feature(&schema, Some(KeyKind::I64)))
     .unwrap();
     let updated = update.apply(row, KeyRef::I64(42)).unwrap();
     let after = RowRef::new(&schema, &updated).unwrap();
@@ -40,7 +38,7 @@ fn updates_see_the_row_as_it_was() {
 fn updates_are_refused_with_the_position() {
     let schema = schema();
     let bytes = row(&schema);
-    let refusal = |text: &str| match Update::parse(text, &schema, None, Default::default()) {
+    let refusal = |text: &str| match Update::parse(text, &Scope::feature(&schema, None)) {
         Err(error) => error.to_string(),
         Ok(update) => {
             update.apply(RowRef::new(&schema, &bytes).unwrap(), KeyRef::I64(1)).unwrap_err().to_string()

@@ -3,7 +3,7 @@
 use super::bench::*;
 use crate::{
     catalog::Command,
-    expr::Update,
+    expr::{Scope, Update},
     partition::{Cause, Input, JobWork, Op, PutMode, Request, ScoredRow},
 };
 use embergrid_base::types::Error;
@@ -23,7 +23,7 @@ fn served(options: &str, amount: f64) -> Bench {
 /// An update of the row `a`.
 fn set_amount(bench: &Bench, tag: u64, amount: f64) -> Request {
     let schema = bench.catalog.map("cards").unwrap().schema().unwrap();
-    let update = Update::parse(&format!("SET amount = {amount}"), schema, None, Default::default());
+    let update = Update::parse(&format!("SET amount = {amount}"), &Scope::feature(schema, None));
     op(tag, SCORED, "a", Op::Update(update.unwrap().into()))
 }
 

@@ -2,7 +2,7 @@
 
 use super::bench::*;
 use crate::{
-    expr::Update,
+    expr::{Scope, Update},
     partition::{Op, Request, Ticket},
 };
 use embergrid_base::types::{Epoch, Error, SchemaId};
@@ -243,7 +243,7 @@ fn an_update_computes_the_row_from_what_it_is_and_triggers_its_binding() {
     let mut bench = Bench::bound("");
     let update = |bench: &Bench, text: &str| {
         let map = bench.catalog.map("cards").unwrap();
-        Op::Update(Update::parse(text, map.schema().unwrap(), None, Default::default()).unwrap().into())
+        Op::Update(Update::parse(text, &Scope::feature(map.schema().unwrap(), None)).unwrap().into())
     };
     let more = update(&bench, "SET amount = amount + 1");
     assert_eq!(
@@ -261,7 +261,7 @@ fn an_update_computes_the_row_from_what_it_is_and_triggers_its_binding() {
         ]
     );
     let foreign = Op::Update(
-        Update::parse("SET amount = 1.0", &cards(SchemaId(9)), None, Default::default()).unwrap().into(),
+        Update::parse("SET amount = 1.0", &Scope::feature(&cards(SchemaId(9)), None)).unwrap().into(),
     );
     assert_eq!(
         bench.request(op(4, SCORED, "a", foreign)),

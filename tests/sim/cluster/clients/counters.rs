@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use embergrid_base::types::{Class, Error, Key};
-use embergrid_core::expr::Update;
+use embergrid_core::expr::{Scope, Update};
 use embergrid_core::partition::{Op, Outcome, PutMode};
 
 use super::{Deed, Desk, Work};
@@ -32,7 +32,7 @@ impl Work for Counters {
         }
         let key = Key::from(desk.dice.below(COUNTERS) as i64);
         let schema = grid::schema(desk.view, map).unwrap();
-        let update = Update::parse("SET amount = amount + 1", schema, None, Default::default()).unwrap();
+        let update = Update::parse("SET amount = amount + 1", &Scope::feature(schema, None)).unwrap();
         desk.oracles.once.asked(&key);
         Some(Deed::Write(map, key, Op::Update(Arc::new(update))))
     }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use embergrid_base::types::{Error, Key};
-use embergrid_core::expr::Update;
+use embergrid_core::expr::{Scope, Update};
 use embergrid_core::partition::{Op, Outcome, PutMode, Ttl};
 
 use super::{Deed, Desk, Work};
@@ -33,7 +33,7 @@ impl Work for Scored {
         let op = match dice.below(10) {
             0 => Op::Remove { expected: None, want_old: true },
             1 => Op::Update(Arc::new(
-                Update::parse("SET amount = amount + 1", schema, None, Default::default()).unwrap(),
+                Update::parse("SET amount = amount + 1", &Scope::feature(schema, None)).unwrap(),
             )),
             _ => {
                 // Some writes leave the amount as it is.

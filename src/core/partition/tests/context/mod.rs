@@ -20,7 +20,7 @@ use embergrid_base::{
 use super::bench::{self, Bench, WALL};
 use crate::{
     catalog::Command,
-    expr::Update,
+    expr::{Scope, Update},
     partition::{Body, Effect, Exchange, Input, Limits, Op, PutMode, Request, View},
     store::Record,
 };
@@ -143,7 +143,7 @@ impl Payments {
     }
 
     fn update(&mut self, row: &str, text: &str) -> Vec<String> {
-        let update = Update::parse(text, self.schema(), None, Default::default()).unwrap();
+        let update = Update::parse(text, &Scope::feature(self.schema(), None)).unwrap();
         self.write(about(row, Op::Update(update.into())))
     }
 

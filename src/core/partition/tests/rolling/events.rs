@@ -3,7 +3,7 @@
 use embergrid_base::row::CREATED;
 
 use super::*;
-use crate::expr::Update;
+use crate::expr::{Scope, Update};
 
 #[test]
 fn an_event_counts_the_earlier_ones_of_its_entity_in_a_half_open_window() {
@@ -22,7 +22,7 @@ fn an_overwrite_and_an_update_keep_the_features_and_do_not_count() {
     map.pay("a2", 1);
     let first = map.record("a1").row_version();
     assert_eq!(map.request(map.payment("a1", 5, 70.0)), ["a1 n=0 sum=0"]);
-    let update = Update::parse("SET amount = amount + n", map.schema(), None, Default::default()).unwrap();
+    let update = Update::parse("SET amount = amount + n", &Scope::feature(map.schema(), None)).unwrap();
     assert_eq!(map.request(about("a2", Op::Update(Arc::new(update)))), ["a2 n=1 sum=1"]);
     assert_eq!(map.pay("a3", 9), ["a3 n=2 sum=2"]);
     assert_eq!(map.integer("a1", CREATED), Some(first.0 as i64));
@@ -32,7 +32,7 @@ fn an_overwrite_and_an_update_keep_the_features_and_do_not_count() {
 fn an_update_sets_neither_a_feature_nor_the_entity() {
     let map = Payments::new();
     for update in ["SET n = 1", "SET __created = 1", "SET card = 'b'"] {
-        assert!(Update::parse(update, map.schema(), None, Default::default()).is_err(), "{update}");
+        assert!(Update::parse(update, &Scope::feature(map.schema(), None)).is_err(), "{update}");
     }
 }
 
@@ -110,8 +110,7 @@ fn an_event_from_the_future_is_refused_or_taken_as_now() {
 fn no_overwrite_or_update_moves_a_row_into_the_future() {
     let mut map = Payments::new();
     let postpone = |map: &Payments| {
-        let update =
-            Update::parse("SET time = time + INTERVAL '1 day'", map.schema(), None, Default::default());
+        let update = Update::parse("SET time = time + INTERVAL '1 day'", &Scope::feature(map.schema(), None));
         about("a1", Op::Update(Arc::new(update.unwrap())))
     };
     map.pay("a1", -5);
