@@ -18,7 +18,7 @@ pub(super) struct List {}
 impl List {
     pub(super) async fn run(self, context: &Context) -> Result {
         let mut table =
-            Table::new(["JOB", "MAP", "BINDING", "WHERE", "STATE", "DONE", "TOTAL", "REFUSED", "TOOK"]);
+            Table::new(["JOB", "MAP", "TASK", "WHERE", "STATE", "DONE", "TOTAL", "REFUSED", "TOOK"]);
         let jobs = context.connect().await?.jobs().await?;
         for job in jobs.iter().cloned() {
             let shown = |rows: u64| if job.counts_withheld { String::new() } else { count(rows) };
@@ -26,7 +26,10 @@ impl List {
                 job.job.to_string(),
                 job.map,
                 match job.update {
-                    Some(_) => "(update)".to_owned(),
+                    Some(update) if update.update.is_empty() && update.processor.is_empty() => {
+                        "(update)".to_owned()
+                    }
+                    Some(update) => update.update + &update.processor,
                     None if job.binding.is_empty() => "(backfill)".to_owned(),
                     None => job.binding,
                 },

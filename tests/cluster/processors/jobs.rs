@@ -130,6 +130,7 @@ async fn a_job_pauses_while_its_model_is_missing_and_keeps_its_version() {
     assert_fails(client.remove_processor("balance-check", None).await, "job 1 runs balance-check@1");
 
     client.deploy_processor("balance-check", by_hand(COUNTS_CALLS), None).await.unwrap();
+    assert_fails(map.invoke_where(None, &fee).await, "makes this update of `accounts` already");
     client.deploy(withdrawals()).await.unwrap();
     client.resume_job(job.job).await.unwrap();
     let job = over(&client, job.job).await;

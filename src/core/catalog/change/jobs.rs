@@ -91,7 +91,7 @@ pub(super) fn start_update(
     add(catalog, &map, task, rows, at)
 }
 
-/// Compares two updates, apart from their users and the spelling of their SQL.
+/// Compares two updates, apart from their users, the versions of their processor and the spelling of their SQL.
 fn is_same_update(one: &JobTask, other: &JobTask) -> bool {
     let (
         JobTask::Update { update, condition },
@@ -103,7 +103,8 @@ fn is_same_update(one: &JobTask, other: &JobTask) -> bool {
     let is_same = match (update, other) {
         (RowUpdate::Set(one), RowUpdate::Set(other)) => is_same_sql(one, other),
         (RowUpdate::Invoke(one), RowUpdate::Invoke(other)) => {
-            one.processor == other.processor && one.argument == other.argument
+            one.processor.split('@').next() == other.processor.split('@').next()
+                && one.argument == other.argument
         }
         _ => false,
     };
@@ -350,7 +351,7 @@ pub(super) fn progress(
 fn end_round(job: &mut Job, at: Timestamp) -> Option<SchemaId> {
     if job.binding().is_none() && job.tally.done == 0 && job.tally.refused > 0 {
         let reason = match job.is_update() {
-            true => "it has refused every row, and has changed none",
+            true => "it has refused rows, and has updated none",
             false => {
                 "it has refused every row, and new rows may be refused too: take the feature out of the schema"
             }
