@@ -16,7 +16,10 @@ use super::{
     route::{Need, Route},
     rows::{deadline_ms, locate},
 };
-use embergrid_base::{resource::processor::check_argument, types::Result};
+use embergrid_base::{
+    resource::processor::check_argument,
+    types::{Error, Result},
+};
 use embergrid_client::wire::v1::{self, op::Verb};
 use embergrid_service::row_json::{Invoked, keyed};
 
@@ -111,10 +114,14 @@ async fn start_update(call: Call) -> Result<Response> {
         processor: String,
         argument: Option<Box<RawValue>>,
         r#where: Option<String>,
+        all: bool,
     }
     call.check(Need::Update)?;
-    let UpdateJob { update, processor, argument, r#where } =
+    let UpdateJob { update, processor, argument, r#where, all } =
         call.json(r#"{"update": "SET n = n + 1", "where": "n < 100"}"#).await?;
+    if all == r#where.is_some() {
+        return Err(Error::invalid(r#"an update job takes either `"where": "CONDITION"` or `"all": true`"#));
+    }
     let (map, update) = (
         call.segment("map").to_owned(),
         Some(v1::RowUpdate { update, processor, argument: text(argument)? }),

@@ -182,8 +182,13 @@ async fn any_node_takes_calls_over_http() {
     assert_eq!((status, [0, 1, 2].map(|at| reply["rows"][at]["value"].as_i64().unwrap())), (200, [7, 1, 8]));
     let (status, reply) = post(2, "execute", json!({ "update": "SET n = 10 * n", "keys": [2, 3] })).await;
     assert_eq!((status, &reply["failed"], &reply["rows"][0]["row"]), (207, &json!(1), &json!({ "n": 10 })));
-    assert_eq!(post(0, "jobs/update", json!({ "update": "SET n = 0", "processor": "counter" })).await.0, 400);
+    assert_eq!(
+        post(0, "jobs/update", json!({ "update": "SET n = 0", "processor": "counter", "all": true })).await.0,
+        400
+    );
+    assert_eq!(post(0, "jobs/update", json!({ "update": "SET n = 0" })).await.0, 400);
     assert_eq!(post(0, "jobs/update", json!({ "update": "SET n = 0", "where": "" })).await.0, 400);
-    let (status, job) = post(0, "jobs/update", json!({ "processor": "counter", "argument": 5 })).await;
+    let (status, job) =
+        post(0, "jobs/update", json!({ "processor": "counter", "argument": 5, "all": true })).await;
     assert_eq!((status, &job["processor"], &job["argument"]), (202, &json!("counter@1"), &json!(5)));
 }
