@@ -57,7 +57,7 @@ pub(super) async fn interact(client: &Client, output: Output) -> Result {
     history.take_if(|file| {
         file.exists() && editor.load_history(file).map_err(|error| warn(file, error)).is_err()
     });
-    output.note("End a statement with `;`. Ctrl-C cancels, Ctrl-D exits.");
+    output.note("End a statement with `;`. Ctrl-C cancels; `exit` or Ctrl-D leaves.");
     while let Some(statement) = read_statement(&mut editor)? {
         editor.add_history_entry(statement.trim()).map_err(unreadable)?;
         history.take_if(|file| editor.append_history(file).map_err(|error| warn(file, error)).is_err());
@@ -77,6 +77,7 @@ fn read_statement(editor: &mut DefaultEditor) -> Result<Option<String>> {
     let mut pending = Pending::default();
     loop {
         match editor.readline(if pending.0.is_empty() { "sql> " } else { "  .. " }) {
+            Ok(line) if pending.0.is_empty() && is_exit(&line) => return Ok(None),
             Ok(line) if let Some(statement) = pending.push(&line) => return Ok(Some(statement)),
             Ok(_) => {}
             Err(ReadlineError::Interrupted) => pending = Pending::default(),
@@ -84,6 +85,11 @@ fn read_statement(editor: &mut DefaultEditor) -> Result<Option<String>> {
             Err(error) => return Err(unreadable(error).into()),
         }
     }
+}
+
+/// The words that leave the prompts of other databases.
+fn is_exit(line: &str) -> bool {
+    ["exit", "quit", "\\q"].iter().any(|word| line.trim().trim_end_matches(';').eq_ignore_ascii_case(word))
 }
 
 fn unreadable(error: impl Display) -> Error {

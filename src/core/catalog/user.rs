@@ -148,7 +148,7 @@ impl Action<'_> {
             Action::Describe(_) => format!("`read:{name}`, `write:{name}` or `admin:{name}`"),
             Action::Read(_) => format!("`read:{name}`"),
             Action::Write(_) => format!("`write:{name}`"),
-            Action::Update(_) => format!("`read:{name}` beside `write:{name}`"),
+            Action::Update(_) => format!("`read:{name}` together with `write:{name}`"),
             Action::Define(_) => format!("`admin:{name}`"),
             Action::DescribeModel(_) => format!("`predict:{name}`, `deploy:{name}` or `monitor`"),
             Action::Predict(_) => format!("`predict:{name}`"),
@@ -170,7 +170,7 @@ impl fmt::Display for Action<'_> {
             Action::Describe(_) => write!(f, "use the map `{name}`"),
             Action::Read(_) => write!(f, "read the map `{name}`"),
             Action::Write(_) => write!(f, "write to the map `{name}`"),
-            Action::Update(_) => write!(f, "write to the map `{name}` depending on what is there"),
+            Action::Update(_) => write!(f, "both read and write rows of the map `{name}`"),
             Action::Define(_) => write!(f, "define the map `{name}`, its bindings or its jobs"),
             Action::DescribeModel(_) => write!(f, "see the model `{name}`"),
             Action::Predict(_) => write!(f, "run the model `{name}`"),
@@ -245,7 +245,7 @@ mod tests {
         );
         assert_eq!(
             refusal(Action::Update("payments")).hint.unwrap(),
-            "it takes the grant `read:payments` beside `write:payments`"
+            "it takes the grant `read:payments` together with `write:payments`"
         );
         assert!(refusal(Action::Read(&"\u{1b}[2J".repeat(1 << 20))).to_string().len() < 2000);
     }

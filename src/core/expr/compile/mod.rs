@@ -125,6 +125,11 @@ impl<'a> Compiler<'a> {
             Expr::Ceil { expr, field } => self.rounding("ceil", expr, field, depth),
             Expr::Floor { expr, field } => self.rounding("floor", expr, field, depth),
             Expr::Function(function) => self.function(function, depth),
+            Expr::Substring { expr, .. } => self.call("substring", &[], &at(expr), depth),
+            Expr::Trim { expr, .. } => self.call("trim", &[], &at(expr), depth),
+            Expr::CompoundIdentifier(_) => {
+                Err(unsupported(tree).hint("name a column without its map; one with a dot needs double quotes"))
+            }
             _ => Err(unsupported(tree)),
         }
     }

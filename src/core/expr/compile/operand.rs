@@ -164,7 +164,13 @@ impl Compiler<'_> {
         self.call(&name, &arguments, &position, depth)
     }
 
-    fn call(&self, name: &str, arguments: &[&Expr], position: &str, depth: usize) -> Result<Typed> {
+    pub(super) fn call(
+        &self,
+        name: &str,
+        arguments: &[&Expr],
+        position: &str,
+        depth: usize,
+    ) -> Result<Typed> {
         let mut typed = Vec::with_capacity(arguments.len());
         for tree in arguments {
             typed.push((self.expr(tree, depth)?, *tree));

@@ -70,7 +70,10 @@ fn refusals_name_position_and_nearest_name() {
         ),
         ("EXISTS (SELECT 1)", "subqueries are not supported at column 9"),
         ("small IN (SELECT 1)", "subqueries are not supported at column 11"),
-        ("a.b", "this kind of expression is not supported at column 1"),
+        (
+            "a.b",
+            "this kind of expression is not supported at column 1 (name a column without its map; one with a dot needs double quotes)",
+        ),
         ("small & 1", "the operator & is not supported at column 1"),
         ("1e999", "`1e999` is not a number in the supported range at column 1"),
         ("X'0' = blob", "X'0' is not hexadecimal at column 1"),
