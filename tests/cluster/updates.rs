@@ -3,6 +3,10 @@
 use embergrid_base::row::to_row;
 use embergrid_client::{IntoKey, Map, Patcher, Updater};
 use serde_json::json;
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::TcpStream,
+};
 
 use crate::{
     http::json_of,
@@ -77,4 +81,27 @@ async fn updates_that_arrive_together_keep_their_own_text_and_map() {
     let add = async |(map, step): (&Map, i64)| map.execute_on_key("a", &format!("SET x = x + {step}")).await;
     futures_util::future::try_join_all(calls.into_iter().map(add)).await.unwrap();
     assert_eq!((stored(&notes, "a").await, stored(&others, "a").await), (Some(20_040), Some(20_020)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_update_whose_map_gains_a_column_meanwhile_is_answered() {
+    let (cluster, map) = notes().await;
+    map.set("a", &json!({ "x": 0 })).await.unwrap();
+    // The node looks the map up, and then waits for the body.
+    let body = r#"{"update": "SET x = x + 1"}"#;
+    let mut socket = TcpStream::connect(&cluster.nodes[0].address).await.unwrap();
+    let head = format!(
+        "POST /v1/maps/notes/rows/a/execute HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\nexpect: 100-continue\r\n\
+         content-length: {}\r\n\r\n",
+        body.len()
+    );
+    socket.write_all(head.as_bytes()).await.unwrap();
+    socket.read_exact(&mut [0; "HTTP/1.1 100 Continue\r\n\r\n".len()]).await.unwrap();
+
+    let wider = SCHEMA.replace("[{", "[{ name = 'new', type = 'i64', nullable = true }, {");
+    cluster.client(0).await.create_map("notes", Some(&wider)).await.unwrap();
+    socket.write_all(body.as_bytes()).await.unwrap();
+    let mut answer = String::new();
+    socket.read_to_string(&mut answer).await.unwrap();
+    assert!(answer.starts_with("HTTP/1.1 200") && answer.contains(r#""x":1"#), "{answer}");
 }

@@ -201,14 +201,14 @@ fn put_reply(map: &MapView, outcome: &Outcome) -> Result<v1::PutReply> {
 async fn get(service: &Service, caller: &Caller, request: v1::GetRequest) -> Result<v1::GetReply> {
     let map = open_map(service, caller, "Grid/Get", Action::Read, &request.map)?;
     let record = service.get(caller, &map, &rows::key(request.key)?).await?;
-    Ok(v1::GetReply { row: Some(rows::view(&map, &record)?) })
+    Ok(v1::GetReply { row: Some(rows::view(&service.latest(&map), &record)?) })
 }
 
 async fn remove(service: &Service, caller: &Caller, request: v1::RemoveRequest) -> Result<v1::RemoveReply> {
     let map = open_map(service, caller, "Grid/Remove", Action::Write, &request.map)?;
     let (key, expected) = (rows::key(request.key)?, request.expected_version);
     let outcome = service.remove(caller, &map, &key, expected, request.deadline_ms).await?;
-    let old = old(&map, outcome.old.as_ref())?;
+    let old = old(&service.latest(&map), outcome.old.as_ref())?;
     Ok(v1::RemoveReply { skipped: !outcome.applied, old })
 }
 
@@ -221,7 +221,7 @@ async fn execute(
     let key = rows::key(request.key)?;
     let outcome = service.execute(caller, &map, &key, request.update, request.deadline_ms).await?;
     let record = outcome.record.ok_or_else(|| Error::internal("the update returned no row"))?;
-    Ok(v1::ExecuteReply { row: Some(rows::view(&map, &record)?) })
+    Ok(v1::ExecuteReply { row: Some(rows::view(&service.latest(&map), &record)?) })
 }
 
 async fn size(service: &Service, caller: &Caller, request: v1::SizeRequest) -> Result<v1::SizeReply> {

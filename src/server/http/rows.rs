@@ -38,7 +38,7 @@ pub(super) fn written<'a>(map: &'a MapView, key: &Key, outcome: &'a Outcome) -> 
 pub(super) async fn get(call: Call) -> Result<Response> {
     let (map, key) = locate(&call)?;
     let record = call.service.get(&call.caller, &map, &key).await?;
-    respond(&keyed(&key, Stored::of_record(&map, &record)?))
+    respond(&keyed(&key, Stored::of_record(&call.service.latest(&map), &record)?))
 }
 
 pub(super) async fn put(call: Call) -> Result<Response> {
@@ -56,7 +56,7 @@ pub(super) async fn remove(call: Call) -> Result<Response> {
     let (map, key) = locate(&call)?;
     let outcome =
         call.service.remove(&call.caller, &map, &key, expected_version(&call)?, deadline_ms(&call)?).await?;
-    respond(&keyed(&key, Old::of_record(&map, outcome.old.as_ref())?))
+    respond(&keyed(&key, Old::of_record(&call.service.latest(&map), outcome.old.as_ref())?))
 }
 
 pub(super) async fn execute(call: Call) -> Result<Response> {
@@ -68,7 +68,7 @@ pub(super) async fn execute(call: Call) -> Result<Response> {
     let (map, key) = locate(&call)?;
     let Execute { update } = call.json(r#"{"update": "SET n = n + 1"}"#).await?;
     let outcome = call.service.execute(&call.caller, &map, &key, update, deadline_ms(&call)?).await?;
-    respond(&keyed(&key, Stored::of_record(&map, &computed(outcome)?)?))
+    respond(&keyed(&key, Stored::of_record(&call.service.latest(&map), &computed(outcome)?)?))
 }
 
 pub(super) async fn predict(call: Call) -> Result<Response> {
@@ -76,7 +76,7 @@ pub(super) async fn predict(call: Call) -> Result<Response> {
     let value = value(&call, &map).await?;
     let put = v1::PutOp { value, mode: PutMode::DryRun.into(), ..Default::default() };
     let record = computed(call.service.put(&call.caller, &map, &key, put, 0).await?)?;
-    respond(&keyed(&key, Stored::of_record(&map, &record)?))
+    respond(&keyed(&key, Stored::of_record(&call.service.latest(&map), &record)?))
 }
 
 pub(super) async fn features(call: Call) -> Result<Response> {
