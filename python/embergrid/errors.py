@@ -155,9 +155,9 @@ class JobError(Error):
             what = f"has refused {job.refused:,} of {job.total:,} rows"
         else:
             what = f"is {job.state}"
-        hint = (
-            f"`resume_job({job.id})` continues it" if job.state == "paused" else "another job would update rows twice"
-        )
+        hint = "another job would update its finished rows again"
+        if job.state == "paused":
+            hint = f"`resume_job({job.id})` continues it"
         super().__init__(": ".join(filter(None, [f"job {job.id} {what}", job.reason, job.refusal])), hint)
         self.job = job
 

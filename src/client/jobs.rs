@@ -53,7 +53,8 @@ impl Client {
 
     pub(super) async fn request_job(&self, request: v1::StartJobRequest) -> Result<v1::JobDescription> {
         // A repeated backfill joins the first, or finds its work done.
-        let effect = if request.backfill || request.recompute { Effect::Idempotent } else { Effect::Once };
+        let is_idempotent = request.backfill || request.recompute || request.request_id.is_some();
+        let effect = if is_idempotent { Effect::Idempotent } else { Effect::Once };
         self.admin("StartJob", effect, request).await
     }
 

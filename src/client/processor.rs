@@ -10,7 +10,7 @@ use embergrid_base::{
         Spec,
         processor::{ProcessorSpec, check_argument, check_module_size},
     },
-    types::{Error, Result},
+    types::{Class, Error, Result},
 };
 
 /// A processor and its argument.
@@ -123,9 +123,14 @@ impl Map {
         update: v1::RowUpdate,
     ) -> Result<v1::JobDescription> {
         let (map, r#where) = (self.name(), condition.map(str::to_owned));
-        self.client()
-            .request_job(v1::StartJobRequest { map, r#where, update: Some(update), ..Default::default() })
-            .await
+        let (update, request_id) = (Some(update), Some(fastrand::u64(..)));
+        let request = v1::StartJobRequest { map, r#where, update, request_id, ..Default::default() };
+        self.client().request_job(request).await.map_err(|error| match error.class {
+            Class::Unavailable | Class::Deadline => error.hint(
+                "the job may have started, and a second would update its rows again: list the jobs first",
+            ),
+            _ => error,
+        })
     }
 
     async fn invoked(&self, mut answer: Answer) -> Result<Invoked> {

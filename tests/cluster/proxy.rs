@@ -43,9 +43,14 @@ impl Proxy {
         Proxy { address, deaf, broken }
     }
 
+    /// The node hears and is not heard, until the next [`cut`](Self::cut).
+    pub(crate) fn deafen(&self) {
+        self.deaf.store(true, Ordering::SeqCst);
+    }
+
     /// For a moment the node hears and is not heard; then the connections break.
     pub(crate) async fn cut(&self) {
-        self.deaf.store(true, Ordering::SeqCst);
+        self.deafen();
         tokio::time::sleep(Duration::from_millis(20)).await;
         // There may be no connection at the moment.
         let _ = self.broken.send(());

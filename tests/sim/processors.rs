@@ -51,7 +51,14 @@ pub(crate) fn start_job(map: &str, step: i64, is_sql: bool) -> Command {
         false => RowUpdate::Invoke(call(&step.to_string())),
     };
     let condition = Some(format!("amount < {SELECTED_BELOW}"));
-    Command::StartUpdate { map: map.into(), update, condition, rows: 0, at: Default::default() }
+    Command::StartUpdate {
+        map: map.into(),
+        update,
+        condition,
+        rows: 0,
+        at: Default::default(),
+        request_id: None,
+    }
 }
 
 pub(crate) fn step_of(job: &Job) -> i64 {

@@ -194,6 +194,8 @@ pub enum Command {
         rows: u64,
         /// The present time.
         at: Timestamp,
+        /// The client's id of this request. If a job of the map has it, that job is the answer.
+        request_id: Option<u64>,
     },
     /// Pauses a job that cannot go on without its user.
     PauseJobOnError {

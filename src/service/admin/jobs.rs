@@ -31,7 +31,7 @@ impl Service {
     }
 
     async fn launch(&self, caller: &Caller, request: v1::StartJobRequest) -> Result<JobId> {
-        let v1::StartJobRequest { map, binding, r#where, backfill, recompute, update } = request;
+        let v1::StartJobRequest { map, binding, r#where, backfill, recompute, update, request_id } = request;
         if let Some(update) = update {
             caller.check("Admin/StartJob", Action::Update(&map))?;
             if backfill || recompute || !binding.is_empty() {
@@ -40,7 +40,10 @@ impl Service {
                 ));
             }
             let rows = size::size(&self.grid, self.map(&map)?.map.id).await?;
-            return self.grid.start_update(&map, row_update(caller, update)?, r#where, rows).await;
+            return self
+                .grid
+                .start_update(&map, row_update(caller, update)?, r#where, rows, request_id)
+                .await;
         }
         if r#where.is_some() || recompute {
             caller.check("Admin/StartJob", Action::Read(&map))?;

@@ -7,7 +7,7 @@ use embergrid_client::wire::v1::JobDescription;
 use embergrid_node::runtime::Grid;
 
 use super::*;
-use crate::{jobs_failover::over, node, nodes::soon};
+use crate::{jobs_failover::over, node, nodes::soon, proxy::Proxy};
 
 fn counts(job: &JobDescription) -> (&str, u64, u64) {
     (&job.state, job.done, job.refused)
@@ -113,6 +113,22 @@ async fn a_job_changes_only_matching_rows_and_counts_those_that_it_cannot() {
     map.execute_on_key(2, "SET n = id + 1").await.unwrap();
     over(&client, map.execute_where(Some("id > 2"), "SET n = id + 2").await.unwrap().job).await;
     assert_eq!(added(&map).await, [0, 0, 1, 2, 2, 2]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_start_whose_reply_is_lost_is_repeated_and_gives_the_first_job() {
+    let node = node::start().await;
+    let (client, proxy) = (node.client().await, Proxy::start(&node.address).await);
+    let map = counters(&client, 6).await;
+    let behind_proxy = Client::connect(&proxy.address).await.unwrap().map("counters").await.unwrap();
+    proxy.deafen();
+    let cut = async {
+        soon(async { while client.jobs().await.unwrap().iter().all(|job| job.state != "done") {} }).await;
+        proxy.cut().await;
+    };
+    let (job, ()) = tokio::join!(behind_proxy.execute_where(None, "SET n = n + 1"), cut);
+    assert_eq!((job.unwrap().job, client.jobs().await.unwrap().len()), (1, 1));
+    assert_eq!(added(&map).await, [1; 6]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

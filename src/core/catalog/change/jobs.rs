@@ -72,8 +72,14 @@ pub(super) fn start_update(
     condition: Option<String>,
     rows: u64,
     at: Timestamp,
+    request_id: Option<u64>,
 ) -> Change {
     let map = catalog.map(map)?.clone();
+    let is_repeat =
+        |job: &&Arc<Job>| request_id.is_some() && (job.map, job.request_id) == (map.id, request_id);
+    if let Some(first) = catalog.jobs.values().find(is_repeat) {
+        return answer(first.id, first.state);
+    }
     check_length("condition", condition.as_deref().unwrap_or_default())?;
     match &mut update {
         RowUpdate::Set(text) => check_length("update", text)?,
@@ -88,7 +94,10 @@ pub(super) fn start_update(
             format!("job {} makes this update of `{}` already: it is {}", other.id, map.name, other.state);
         return Err(Error::conflict(message).hint(remedy(other)));
     }
-    add(catalog, &map, task, rows, at)
+    let id = JobId(catalog.next.job);
+    let started = add(catalog, &map, task, rows, at)?;
+    job_mut(catalog, id)?.request_id = request_id;
+    Ok(started)
 }
 
 /// Compares two updates, apart from their users, the versions of their processor and the spelling of their SQL.
@@ -233,6 +242,7 @@ fn add(catalog: &mut Catalog, map: &Map, task: JobTask, rows: u64, at: Timestamp
         state: JobState::Running,
         reason: None,
         pause_reason: None,
+        request_id: None,
         rows,
         tally: JobTally::default(),
         seed_refused: 0,

@@ -94,8 +94,8 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
         Command::StartBackfill { map, features, recompute, rows, at } => {
             jobs::start_backfill(catalog, map, features, *recompute, *rows, *at)
         }
-        Command::StartUpdate { map, update, condition, rows, at } => {
-            jobs::start_update(catalog, map, update.clone(), condition.clone(), *rows, *at)
+        Command::StartUpdate { map, update, condition, rows, at, request_id } => {
+            jobs::start_update(catalog, map, update.clone(), condition.clone(), *rows, *at, *request_id)
         }
         Command::PauseJobOnError { job, reason, at } => jobs::pause_on_error(catalog, *job, reason, *at),
         Command::PauseJob { job, at } => jobs::pause(catalog, *job, *at),

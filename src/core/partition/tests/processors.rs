@@ -37,7 +37,14 @@ impl Bench {
         let mut bench = Bench::with_processor();
         ["a", "b"].into_iter().for_each(|key| drop(bench.request(put(0, key, "old"))));
         let update = RowUpdate::Invoke(invocation());
-        bench.change(Command::StartUpdate { map: "plain".into(), update, condition: None, rows: 2, at: AT });
+        bench.change(Command::StartUpdate {
+            map: "plain".into(),
+            update,
+            condition: None,
+            rows: 2,
+            at: AT,
+            request_id: None,
+        });
         bench
     }
 

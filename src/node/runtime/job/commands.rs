@@ -50,16 +50,26 @@ impl Grid {
     }
 
     /// Starts a job that updates each stored row of a map that satisfies the condition, exactly once. `rows` is the size of the map.
+    /// A repeated `request_id` gives the first job.
     pub async fn start_update(
         &self,
         map: &str,
         update: RowUpdate,
         condition: Option<String>,
         rows: u64,
+        request_id: Option<u64>,
     ) -> Result<JobId> {
         let at = self.cluster_time().known()?;
         UpdatePlan::compile(self.catalog().map(map)?, &update, condition.as_deref(), at)?;
-        self.propose_job(Command::StartUpdate { map: map.to_owned(), update, condition, rows, at }).await
+        self.propose_job(Command::StartUpdate {
+            map: map.to_owned(),
+            update,
+            condition,
+            rows,
+            at,
+            request_id,
+        })
+        .await
     }
 
     async fn propose_job(&self, command: Command) -> Result<JobId> {

@@ -249,7 +249,16 @@ fn an_update_visits_finished_partitions_again_in_a_new_generation() {
     let mut catalog = cluster(1, 2, 0, 1);
     catalog.apply(&Command::apply_map(&MapFile::plain("m"))).unwrap();
     let (update, at) = (RowUpdate::Set("SET n = 1".into()), Timestamp(0));
-    catalog.apply(&Command::StartUpdate { map: "m".into(), update, condition: None, rows: 9, at }).unwrap();
+    catalog
+        .apply(&Command::StartUpdate {
+            map: "m".into(),
+            update,
+            condition: None,
+            rows: 9,
+            at,
+            request_id: None,
+        })
+        .unwrap();
     let report = Command::JobProgress {
         job: FIRST,
         round: job(&catalog, FIRST).round,
@@ -270,7 +279,14 @@ fn a_cancelled_update_says_if_its_counts_are_incomplete() {
         catalog.apply(&Command::apply_map(&MapFile::plain("m"))).unwrap();
         let (update, at) = (RowUpdate::Set("SET n = 1".into()), Timestamp(0));
         catalog
-            .apply(&Command::StartUpdate { map: "m".into(), update, condition: None, rows: 9, at })
+            .apply(&Command::StartUpdate {
+                map: "m".into(),
+                update,
+                condition: None,
+                rows: 9,
+                at,
+                request_id: None,
+            })
             .unwrap();
         catalog.apply(&pause(FIRST, 1)).unwrap();
         catalog.apply(&Command::CancelJob { job: FIRST, tally, at }).unwrap();
