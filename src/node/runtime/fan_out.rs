@@ -67,6 +67,12 @@ impl FanOut {
         self.failing.remove(&partition);
     }
 
+    /// Resets all retry budgets, for a request that has made progress and reads its partitions one after another: the time that
+    /// one has waited for its turn says nothing about its primary.
+    pub fn reset_retries(&mut self) {
+        self.failing.clear();
+    }
+
     /// The time at which the next partition is due; `None` if all are assigned.
     pub fn next_due_us(&self) -> Option<u64> {
         self.waiting.values().min().copied()

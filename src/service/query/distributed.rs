@@ -43,8 +43,6 @@ struct Read<P> {
     node: NodeId,
     partitions: Vec<PartitionId>,
     answer: Result<(P, Progress)>,
-    /// A failure is judged as of this time, because a slow client takes it much later.
-    answered_us: u64,
 }
 
 impl<S: Scanner> DistributedScan<S> {
@@ -111,11 +109,8 @@ impl<S: Scanner> DistributedScan<S> {
         };
         for (node, partitions) in starting {
             *self.busy.entry(node).or_default() += 1;
-            let (reading, grid) = (self.read(node, &partitions, PageSize { rows, bytes }), self.grid.clone());
-            self.reads.spawn(async move {
-                let answer = reading.await;
-                Read { node, partitions, answer, answered_us: grid.mono_us() }
-            });
+            let reading = self.read(node, &partitions, PageSize { rows, bytes });
+            self.reads.spawn(async move { Read { node, partitions, answer: reading.await } });
         }
         Ok(())
     }
@@ -152,26 +147,26 @@ impl<S: Scanner> DistributedScan<S> {
 
     /// Records the progress of a request, and returns its page.
     fn advance(&mut self, read: Read<S::Page>) -> Result<Option<S::Page>> {
-        let Read { node, partitions, answer, answered_us } = read;
+        let Read { node, partitions, answer } = read;
         self.busy.entry(node).and_modify(|reads| *reads -= 1);
         let (page, Progress { finished, next }) = match answer {
             Ok(answer) => answer,
             Err(error) => {
-                partitions
-                    .into_iter()
-                    .try_for_each(|partition| self.retry(partition, error.clone(), answered_us))?;
+                partitions.into_iter().try_for_each(|partition| self.retry(partition, error.clone()))?;
                 return Ok(None);
             }
         };
+        if finished > 0 || matches!(next, Some(Stop::Full(_))) {
+            self.fan_out.reset_retries();
+        }
         let unfinished = match (partitions.get(finished..), next) {
             (Some(rest), None) if finished > 0 => rest,
             (Some(rest @ [partition, ..]), Some(Stop::Full(position))) => {
                 self.positions.insert(*partition, position);
-                self.fan_out.served(*partition);
                 rest
             }
             (Some([partition, rest @ ..]), Some(Stop::Failed(error))) => {
-                self.retry(*partition, error, answered_us).map(|()| rest)?
+                self.retry(*partition, error).map(|()| rest)?
             }
             _ => return Err(Error::internal(format!("a page from node {node} is malformed"))),
         };
@@ -181,7 +176,7 @@ impl<S: Scanner> DistributedScan<S> {
         Ok(Some(page))
     }
 
-    fn retry(&mut self, partition: PartitionId, error: Error, failed_us: u64) -> Result<()> {
-        self.fan_out.retry(partition, error, failed_us, fastrand::u64(..))
+    fn retry(&mut self, partition: PartitionId, error: Error) -> Result<()> {
+        self.fan_out.retry(partition, error, self.grid.mono_us(), fastrand::u64(..))
     }
 }
