@@ -6,6 +6,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::{task::spawn_blocking, time::sleep};
 
+use super::memory;
 use embergrid_core::query::ScanCursor;
 use embergrid_node::runtime::Grid;
 
@@ -27,8 +28,7 @@ pub(super) struct Cursors(Arc<Mutex<VecDeque<(CursorId, ScanCursor)>>>);
 
 impl Cursors {
     pub(super) fn keep(&self, cursor: ScanCursor, grid: &Grid) -> CursorId {
-        let limit = grid.memory().get(&grid.me()).and_then(|memory| memory.limit);
-        self.keep_within(cursor, (limit.unwrap_or(u64::MAX) / MEMORY_PART) as usize)
+        self.keep_within(cursor, (memory::limit(grid).unwrap_or(u64::MAX) / MEMORY_PART) as usize)
     }
 
     fn keep_within(&self, cursor: ScanCursor, max_bytes: usize) -> CursorId {

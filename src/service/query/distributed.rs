@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use tokio::task::JoinSet;
 
 use super::{
-    Scans,
+    Scans, memory,
     open::OpenQuery,
     page::{self, PageRequest, Progress, Resume, Split, Stop},
     scanner::{CompiledScan, PageSize, Scanner},
@@ -17,9 +17,6 @@ use crate::{gather::RETRY_FOR, peers::CALL_TIMEOUT, stream::fault};
 use embergrid_base::types::{Error, NodeId, PartitionId, Result};
 use embergrid_core::query::Access;
 use embergrid_node::runtime::{FanOut, Grid};
-
-/// A page of groups or sorted rows is so many times as large as one for the client. The more groups it holds, the less often each is sent.
-const BLOCKING_PAGE_FACTOR: usize = 4;
 
 /// A running scan. Dropping it cancels the reads.
 pub(super) struct DistributedScan<S: Scanner> {
@@ -51,7 +48,7 @@ impl<S: Scanner> DistributedScan<S> {
         let mut fan_out = FanOut::new(scan.access.partitions(grid.partition_count()), RETRY_FOR);
         Ok(DistributedScan {
             queued: fan_out.assign(&grid.primaries(), grid.mono_us())?,
-            open: scans.open.begin(),
+            open: scans.open.begin(memory::limit(&grid)),
             scan: Arc::new(scan),
             positions: BTreeMap::new(),
             busy: BTreeMap::new(),
@@ -103,10 +100,10 @@ impl<S: Scanner> DistributedScan<S> {
             starting
                 .extend(partitions.chunks(partitions.len().div_ceil(free)).map(|part| (node, part.to_vec())));
         }
-        let bytes = match self.scan.scanner.is_blocking() {
-            true => BLOCKING_PAGE_FACTOR * self.page_bytes(),
-            false => self.page_bytes() / (self.reads.len() + starting.len()).max(1),
-        };
+        let pages = (self.reads.len() + starting.len()).max(1);
+        let is_blocking = self.scan.scanner.is_blocking();
+        let bytes =
+            if is_blocking { self.open.blocking_page_bytes(pages) } else { self.page_bytes() / pages };
         for (node, partitions) in starting {
             *self.busy.entry(node).or_default() += 1;
             let reading = self.read(node, &partitions, PageSize { rows, bytes });

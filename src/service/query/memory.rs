@@ -14,6 +14,11 @@ const MIN_PART: u64 = 64;
 /// A share grows by multiples of this.
 const STEP_BYTES: u64 = 16 << 10;
 
+/// The memory limit of this node, if it has one.
+pub(super) fn limit(grid: &Grid) -> Option<u64> {
+    grid.memory().get(&grid.me())?.limit
+}
+
 /// The bytes that all shares hold.
 #[derive(Clone, Default)]
 pub(super) struct QueryMemory(Arc<AtomicU64>);
