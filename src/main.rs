@@ -15,6 +15,8 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 fn main() -> ExitCode {
     share_one_arena();
+    #[cfg(not(feature = "jemalloc"))]
+    purge_in_background();
     if embergrid_base::mutant::BUILT_IN {
         eprintln!(
             "embergrid: built with the feature `mutants`, which is for the simulator alone: it does not start"
@@ -36,4 +38,19 @@ fn share_one_arena() {
     unsafe {
         libc::mallopt(libc::M_ARENA_MAX, 1);
     }
+}
+
+/// Returns freed memory to the system, as jemalloc's background threads do. mimalloc does so only while more is being freed, so a
+/// node that queries had taken to its limit would stay there, and refuse writes.
+#[cfg(not(feature = "jemalloc"))]
+fn purge_in_background() {
+    use std::{thread, time::Duration};
+
+    // Without the thread, memory only stays resident for longer.
+    let _ = thread::Builder::new().name("purge".into()).stack_size(64 << 10).spawn(|| {
+        loop {
+            thread::sleep(Duration::from_secs(1));
+            mimalloc::collect(true);
+        }
+    });
 }
