@@ -6,6 +6,7 @@ use bytes::Bytes;
 use parking_lot::RwLock;
 use serde::Serialize;
 use smallvec::smallvec;
+use tokio::time::{Instant, sleep};
 
 use super::{
     Client, Description, IntoKey,
@@ -14,11 +15,12 @@ use super::{
     encode::{EncodedOp, OpEncoder},
     row::{Lineage, Row},
     score::{Binding, Score, Unscored},
+    unary::RETRY,
 };
 use crate::wire::v1::{self, op::Verb};
 use embergrid_base::{
     row::{self, MAX_ROW_BYTES, Schema},
-    types::{Error, Key, Result, RowVersion},
+    types::{Error, Key, Result, RowVersion, SchemaId},
 };
 
 /// A map. Cheap to clone.
@@ -110,20 +112,31 @@ impl Map {
             .collect()
     }
 
-    /// The description, fetched again unless the cached one `suffices` to decode an answer.
+    /// The description, fetched again unless the cached one `suffices` to decode an answer. `schema` is the [`latest_schema`] of the
+    /// answer's rows: the node that is asked may learn of it a moment after their primary.
     pub(super) async fn description_for(
         &self,
+        schema: Option<SchemaId>,
         suffices: impl Fn(&Description) -> bool,
     ) -> Result<Arc<Description>> {
         let present = self.description();
-        match suffices(&present) {
-            true => Ok(present),
-            false => self.refresh().await,
+        if suffices(&present) {
+            return Ok(present);
+        }
+        let (started, mut backoff) = (Instant::now(), RETRY);
+        loop {
+            let fresh = self.refresh().await?;
+            let is_behind = fresh.schema.as_ref().is_some_and(|fresh| Some(fresh.id()) < schema);
+            if !is_behind || started.elapsed() >= self.client().options().timeout {
+                return Ok(fresh);
+            }
+            sleep(backoff.next_delay(fastrand::u64(..))).await;
         }
     }
 
     pub(super) async fn row(&self, stored: v1::Stored) -> Result<Row> {
-        let description = self.description_for(|description| knows(description, &stored)).await?;
+        let description =
+            self.description_for(latest_schema([&stored]), |description| knows(description, &stored)).await?;
         Ok(row(&description, stored))
     }
 
@@ -189,6 +202,11 @@ pub(super) fn scores(description: &Description, wire: Vec<v1::Score>) -> Result<
 fn binding(description: &Description, id: u32) -> Arc<Binding> {
     let deleted = || Arc::new(Binding::deleted(id, &description.name));
     description.binding(id).cloned().unwrap_or_else(deleted)
+}
+
+/// The latest schema that one of the rows was written under. It means nothing for a plain map.
+pub(super) fn latest_schema<'a>(rows: impl IntoIterator<Item = &'a v1::Stored>) -> Option<SchemaId> {
+    rows.into_iter().filter_map(|stored| row::written_under(&stored.value)).max()
 }
 
 /// Whether a description has the schema and the bindings of a row.

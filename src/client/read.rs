@@ -59,7 +59,8 @@ impl Map {
         let answers = self.call_all(ops).await;
         let rows: Vec<Result<Option<v1::Stored>>> =
             answers.into_iter().map(|answer| answer.and_then(stored)).collect();
-        let description = self.description_for(|description| {
+        let schema = map::latest_schema(rows.iter().flatten().flatten());
+        let description = self.description_for(schema, |description| {
             rows.iter().flatten().flatten().all(|stored| map::knows(description, stored))
         });
         let description = description.await;

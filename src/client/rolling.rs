@@ -68,7 +68,7 @@ impl Map {
         let op = v1::FeaturesOp { at_ms: at.map(|at| at.0), entity: entity.map(str::to_owned) };
         let row = self.call_for_row(Key::of_entity(value.as_bytes())?, Verb::Features(op)).await?;
         let description =
-            self.description_for(|description| description.features_of(entity).is_some()).await?;
+            self.description_for(None, |description| description.features_of(entity).is_some()).await?;
         row.retain_features(description.features_of(entity).unwrap_or_default())
     }
 

@@ -18,7 +18,7 @@ use crate::wire::{NOT_EXECUTED, RawCodec, from_status};
 use embergrid_base::types::{Backoff, CallError, Result};
 
 /// Delays between attempts.
-const RETRY: Backoff = Backoff::new(Duration::from_millis(25), Duration::from_millis(500));
+pub(super) const RETRY: Backoff = Backoff::new(Duration::from_millis(25), Duration::from_millis(500));
 
 /// The channel for unary calls. A failover replaces it.
 #[derive(Debug)]

@@ -226,7 +226,9 @@ impl Map {
         let answers = self.call_all(ops).await;
         let written: Vec<Result<v1::Written>> =
             answers.into_iter().map(|answer| answer.and_then(self::written)).collect();
-        let description = self.description_for(|description| {
+        let schema =
+            map::latest_schema(written.iter().flatten().filter_map(|written| written.old.as_deref()));
+        let description = self.description_for(schema, |description| {
             written.iter().flatten().all(|written| knows_written(description, written))
         });
         let description = description.await;
@@ -320,7 +322,9 @@ impl Map {
 
     pub(super) async fn put_answer(&self, answer: Answer) -> Result<Put> {
         let written = written(answer?)?;
-        let description = self.description_for(|description| knows_written(description, &written)).await;
+        let schema = map::latest_schema(written.old.as_deref());
+        let description =
+            self.description_for(schema, |description| knows_written(description, &written)).await;
         put(&description, written)
     }
 }

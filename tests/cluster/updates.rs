@@ -1,5 +1,7 @@
 //! Partial updates in bulk on a map without an affinity column.
 
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
 use embergrid_base::row::to_row;
 use embergrid_client::{IntoKey, Map, Patcher, Updater};
 use serde_json::json;
@@ -104,4 +106,39 @@ async fn an_update_whose_map_gains_a_column_meanwhile_is_answered() {
     let mut answer = String::new();
     socket.read_to_string(&mut answer).await.unwrap();
     assert!(answer.starts_with("HTTP/1.1 200") && answer.contains(r#""x":1"#), "{answer}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn updates_through_any_node_are_answered_while_the_map_gains_columns() {
+    let cluster = Cluster::found(3).await;
+    cluster.wait_until_healthy().await;
+    let client = cluster.client(0).await;
+    client.create_map("notes", Some(SCHEMA)).await.unwrap();
+    client.map("notes").await.unwrap().set("a", &json!({ "x": 0 })).await.unwrap();
+    let is_over = AtomicBool::new(false);
+    let add_through = async |node: usize| {
+        let (map, mut added) = (cluster.client(node).await.map("notes").await.unwrap(), 0);
+        while !is_over.load(Relaxed) {
+            let (address, body) = (&cluster.nodes[node].address, r#"{"update": "SET x = x + 1"}"#);
+            let (status, answer) = json_of(address, "POST", "/v1/maps/notes/rows/a/execute", body).await;
+            assert!(status == 200 || status == 503, "{answer}");
+            map.execute_on_key("a", "SET x = x + 1").await.unwrap().columns().unwrap();
+            added += 1 + i64::from(status == 200);
+        }
+        added
+    };
+    let widen = async {
+        let mut schema = SCHEMA.to_owned();
+        for column in 0..20 {
+            schema = schema.replacen(
+                "[{",
+                &format!("[{{ name = 'c{column}', type = 'i64', nullable = true }}, {{"),
+                1,
+            );
+            cluster.client(column % 3).await.create_map("notes", Some(&schema)).await.unwrap();
+        }
+        is_over.store(true, Relaxed);
+    };
+    let (first, second, third, ()) = tokio::join!(add_through(0), add_through(1), add_through(2), widen);
+    assert_eq!(stored(&client.map("notes").await.unwrap(), "a").await, Some(first + second + third));
 }

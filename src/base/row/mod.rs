@@ -55,7 +55,7 @@ pub use json_text::{WideIntegers, parse_json, with_bare_words};
 pub use kind::Kind;
 pub use load::{LoadMode, LoadOptions, LoadPlan, LoadTarget};
 pub use lookup::{Found, KeyLookup};
-pub use packed::RowRef;
+pub use packed::{RowRef, written_under};
 pub use past_events::PastEvents;
 pub use patch::{Patch, Patcher, UndeclaredLabels};
 pub use scalar::{Scalar, VectorRef};

@@ -243,7 +243,8 @@ impl<'a> RowRef<'a> {
     }
 }
 
-fn written_under(bytes: &[u8]) -> Option<SchemaId> {
+/// The id of the schema that a packed row was written under; `None` if it is too short for a row.
+pub fn written_under(bytes: &[u8]) -> Option<SchemaId> {
     bytes.first_chunk().map(|raw| SchemaId(u32::from_le_bytes(*raw)))
 }
 

@@ -174,14 +174,14 @@ impl<'a> SingleAnswer<'a> {
     }
 
     fn decode(&self, answer: reply::Answer, newest: &View) -> std::result::Result<Done, Failure> {
+        let map = newest.maps.get(&self.map.map.id).map_or(self.map, |map| &**map);
         match answer {
             reply::Answer::Error(error) => Err(self.failure(error.into())),
             reply::Answer::Absent(_) if self.is_read => Ok(Done::Read(None)),
-            reply::Answer::Stored(stored) if self.is_read => encoding::record(self.map, self.key, &stored)
+            reply::Answer::Stored(stored) if self.is_read => encoding::record(map, self.key, &stored)
                 .map(|record| Done::Read(Some(record)))
                 .map_err(Failure::Final),
             reply::Answer::Written(written) => {
-                let map = newest.maps.get(&self.map.map.id).map_or(self.map, |map| &**map);
                 encoding::outcome(map, self.key, written).map(Done::Written).map_err(Failure::Final)
             }
             _ => Err(Failure::Final(unexpected())),

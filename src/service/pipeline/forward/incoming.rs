@@ -2,7 +2,7 @@
 
 use std::future::poll_fn;
 
-use super::{ForwardedBatch, ForwardedReplies, REPLY_BYTES};
+use super::{ForwardedBatch, ForwardedReplies, NewerCatalog, REPLY_BYTES};
 use crate::pipeline::{
     answer::{Answer, AnswerSink, EncodedReplies},
     local::LocalExecutor,
@@ -20,7 +20,8 @@ const OPS: u32 = 3;
 pub(super) async fn execute(grid: Grid, batch: ForwardedBatch) -> Result<ForwardedReplies> {
     let _under_way = grid.delay_goodbye();
     // The sender may know a map that this node has not seen yet.
-    grid.adopt(batch.catalog).await?;
+    let known = batch.catalog;
+    grid.adopt(known).await?;
     let mut replies = EncodedReplies::with_rows(batch.needs_rows);
     let mut executor = LocalExecutor::open(grid.clone());
     push_all(&grid, &mut executor, batch, &mut replies)?;
@@ -28,7 +29,9 @@ pub(super) async fn execute(grid: Grid, batch: ForwardedBatch) -> Result<Forward
     while executor.under_way() > 0 {
         poll_fn(|cx| executor.poll_answers(cx, &mut replies)).await;
     }
-    let catalog = (replies.needs_rows() && replies.has_decisions).then(|| grid.newest_view().version);
+    let view = grid.newest_view();
+    let catalog = (replies.needs_rows() && view.version > known)
+        .then(|| NewerCatalog::of(&view, replies.has_decisions));
     Ok(ForwardedReplies { catalog, replies: Raw(replies.take(usize::MAX).into_bytes()) })
 }
 

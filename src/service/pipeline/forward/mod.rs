@@ -10,7 +10,8 @@ mod outgoing;
 
 use serde::{Deserialize, Serialize};
 
-use embergrid_base::types::{CatalogVersion, SessionId};
+use embergrid_base::types::{CatalogVersion, MapId, SchemaId, SessionId};
+use embergrid_core::partition::View;
 use embergrid_net::{Call, Net, Raw};
 use embergrid_node::runtime::Grid;
 
@@ -42,11 +43,34 @@ impl Call for ForwardedBatch {
     type Answer = ForwardedReplies;
 }
 
+/// A catalog version that the sender of a batch did not know. It waits for that only if it cannot read the rows without, because a
+/// node that is cut off from the control group must go on forwarding.
+#[derive(Debug, Serialize, Deserialize)]
+struct NewerCatalog {
+    version: CatalogVersion,
+    /// Whether a row has a decision.
+    has_decisions: bool,
+    schemas: Vec<(MapId, SchemaId)>,
+}
+
+impl NewerCatalog {
+    fn of(view: &View, has_decisions: bool) -> Self {
+        let schemas = view.maps.iter().filter_map(|(id, map)| Some((*id, map.map.schema()?.id())));
+        NewerCatalog { version: view.version, has_decisions, schemas: schemas.collect() }
+    }
+
+    fn is_needed_beside(&self, view: &View) -> bool {
+        let known = |id| view.maps.get(id).and_then(|map| map.map.schema());
+        self.has_decisions
+            || self.schemas.iter().any(|(id, schema)| known(id).is_some_and(|known| known.id() < *schema))
+    }
+}
+
 /// The answer to a [`ForwardedBatch`].
 #[derive(Debug, Serialize, Deserialize)]
 struct ForwardedReplies {
-    /// The catalog version that the sender needs to find the decisions in the rows; none if it reads no decisions from rows.
-    catalog: Option<CatalogVersion>,
+    /// None if the sender reads no rows, or knows this node's catalog version.
+    catalog: Option<NewerCatalog>,
     /// Encoded [`embergrid_client::wire::v1::Reply`]s.
     replies: Raw,
 }

@@ -256,11 +256,11 @@ async fn send(
     }
     let since_us = grid.mono_us();
     let answer = grid.call_node(node, &batch, timeout).await.map_err(CallError::Unknown)?;
-    if let Some(version) = answer.catalog.filter(|version| *version > batch.catalog) {
+    if let Some(newer) = answer.catalog.filter(|newer| newer.is_needed_beside(&grid.newest_view())) {
         let left = timeout.saturating_sub(Duration::from_micros(grid.mono_us().saturating_sub(since_us)));
         let behind =
-            |_| Err(Error::unavailable("this node has not received the catalog that decided the write"));
-        tokio::time::timeout(left, grid.adopt(version))
+            |_| Err(Error::unavailable("this node has not received the catalog that describes the reply"));
+        tokio::time::timeout(left, grid.adopt(newer.version))
             .await
             .unwrap_or_else(behind)
             .map_err(CallError::Unknown)?;
