@@ -85,6 +85,18 @@ def test_connections_work_on_both_sides_of_a_fork(address, payments):
     assert {events.next(60).key for _ in range(5)} == {-2, -1, 1, 2, 3}
 
 
+def test_forked_workers_start_their_own_jobs(grid, name):
+    counters = grid.create_map(name, key={"name": "id", "type": "i64"}, columns=[{"name": "n", "type": "i64"}])
+    counters.put(1, {"n": 0})
+    for _ in range(2):
+        fork = multiprocessing.get_context("fork")
+        child = fork.Process(target=counters.execute_where, args=[None, "SET n = n + 1"], daemon=True)
+        child.start()
+        child.join(120)
+        assert child.exitcode == 0
+    assert counters.get(1)["n"] == 2
+
+
 def test_a_signal_interrupts_a_wait(payments):
     events = payments.subscribe()
     before = signal.signal(signal.SIGALRM, signal.default_int_handler)

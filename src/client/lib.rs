@@ -70,6 +70,7 @@ mod sql;
 mod subscription;
 mod tls;
 mod unary;
+mod unique;
 mod update;
 mod users;
 pub mod wire;

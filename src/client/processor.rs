@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Client, IntoKey, Map, Put, calls::Answer, unary::Effect};
+use super::{Client, IntoKey, Map, Put, calls::Answer, unary::Effect, unique::unique_id};
 use crate::wire::v1::{self, op::Verb, reply};
 use embergrid_base::{
     resource::{
@@ -123,7 +123,7 @@ impl Map {
         update: v1::RowUpdate,
     ) -> Result<v1::JobDescription> {
         let (map, r#where) = (self.name(), condition.map(str::to_owned));
-        let (update, request_id) = (Some(update), Some(fastrand::u64(..)));
+        let (update, request_id) = (Some(update), Some(unique_id()));
         let request = v1::StartJobRequest { map, r#where, update, request_id, ..Default::default() };
         self.client().request_job(request).await.map_err(|error| match error.class {
             Class::Unavailable | Class::Deadline => error.hint(

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{Map, Put};
+use super::{Map, Put, unique::unique_id};
 use crate::wire::v1::{self, op::Verb};
 use embergrid_base::{
     row::{LoadMode, Patch, SortKey, event_order},
@@ -60,7 +60,7 @@ impl RetryingWriter {
     /// # Ok(()) }
     /// ```
     pub fn new(map: Map, max_batch: usize) -> Self {
-        let (max_batch, sequencer) = (max_batch.max(1), Sequencer::new(fastrand::u64(..)));
+        let (max_batch, sequencer) = (max_batch.max(1), Sequencer::new(unique_id()));
         let pace = Pace { max_batch, batch: max_batch, max_stalls: MAX_STALLS };
         RetryingWriter { map, mode: v1::PutMode::Always, pace, sequencer }
     }
