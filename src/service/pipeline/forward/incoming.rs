@@ -1,6 +1,6 @@
 //! Batches that other nodes forward to this one.
 
-use std::future::poll_fn;
+use std::{collections::BTreeSet, future::poll_fn};
 
 use super::{ForwardedBatch, ForwardedReplies, NewerCatalog, REPLY_BYTES};
 use crate::pipeline::{
@@ -8,7 +8,7 @@ use crate::pipeline::{
     local::LocalExecutor,
     operation::{BatchContext, Operation},
 };
-use embergrid_base::types::{Error, Result};
+use embergrid_base::types::{Error, MapId, Result};
 use embergrid_client::wire::Elements;
 use embergrid_net::Raw;
 use embergrid_node::runtime::{Grid, Primaries};
@@ -24,25 +24,26 @@ pub(super) async fn execute(grid: Grid, batch: ForwardedBatch) -> Result<Forward
     grid.adopt(known).await?;
     let mut replies = EncodedReplies::with_rows(batch.needs_rows);
     let mut executor = LocalExecutor::open(grid.clone());
-    push_all(&grid, &mut executor, batch, &mut replies)?;
+    let maps = push_all(&grid, &mut executor, batch, &mut replies)?;
     executor.submit();
     while executor.under_way() > 0 {
         poll_fn(|cx| executor.poll_answers(cx, &mut replies)).await;
     }
     let view = grid.newest_view();
     let catalog = (replies.needs_rows() && view.version > known)
-        .then(|| NewerCatalog::of(&view, replies.has_decisions));
+        .then(|| NewerCatalog::of(&view, maps, replies.has_decisions));
     Ok(ForwardedReplies { catalog, replies: Raw(replies.take(usize::MAX).into_bytes()) })
 }
 
 /// Decodes the operations in their order. Writes are submitted only after all are decoded, so that a malformed batch
-/// changes nothing.
+/// changes nothing. Returns their maps, if the sender reads their rows.
 fn push_all(
     grid: &Grid,
     executor: &mut LocalExecutor,
     batch: ForwardedBatch,
     replies: &mut EncodedReplies,
-) -> Result<()> {
+) -> Result<BTreeSet<MapId>> {
+    let mut maps = BTreeSet::new();
     let (view, primaries) = (grid.view(), grid.primaries());
     let context = BatchContext {
         grid,
@@ -67,7 +68,10 @@ fn push_all(
             }
         });
         match accepted {
-            Ok((partition, operation)) => executor.push(&context, partition, operation, replies),
+            Ok((partition, operation)) => {
+                maps.extend(batch.needs_rows.then_some(operation.map));
+                executor.push(&context, partition, operation, replies);
+            }
             Err(error) => replies.push(tag, Answer::Refused(error)),
         }
         if executor.has_full_group() {
@@ -75,7 +79,7 @@ fn push_all(
         }
     }
     executor.read(&view, usize::MAX, replies);
-    Ok(())
+    Ok(maps)
 }
 
 fn malformed(why: impl std::fmt::Display) -> Error {

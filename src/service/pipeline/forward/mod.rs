@@ -8,6 +8,8 @@
 mod incoming;
 mod outgoing;
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use embergrid_base::types::{CatalogVersion, MapId, SchemaId, SessionId};
@@ -50,12 +52,13 @@ struct NewerCatalog {
     version: CatalogVersion,
     /// Whether a row has a decision.
     has_decisions: bool,
+    /// The present schemas of the maps of the batch.
     schemas: Vec<(MapId, SchemaId)>,
 }
 
 impl NewerCatalog {
-    fn of(view: &View, has_decisions: bool) -> Self {
-        let schemas = view.maps.iter().filter_map(|(id, map)| Some((*id, map.map.schema()?.id())));
+    fn of(view: &View, maps: BTreeSet<MapId>, has_decisions: bool) -> Self {
+        let schemas = maps.into_iter().filter_map(|id| Some((id, view.maps.get(&id)?.map.schema()?.id())));
         NewerCatalog { version: view.version, has_decisions, schemas: schemas.collect() }
     }
 
