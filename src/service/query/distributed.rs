@@ -157,7 +157,8 @@ impl<S: Scanner> DistributedScan<S> {
             self.fan_out.reset_retries();
         }
         let unfinished = match (partitions.get(finished..), next) {
-            (Some(rest), None) if finished > 0 => rest,
+            // A failure counts only on a page without progress, after which the client cannot pause.
+            (Some(rest), None | Some(Stop::Failed(_))) if finished > 0 => rest,
             (Some(rest @ [partition, ..]), Some(Stop::Full(position))) => {
                 self.positions.insert(*partition, position);
                 rest
