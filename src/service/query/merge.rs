@@ -31,8 +31,8 @@ pub(super) fn start(
             () = client.closed() => Ok(()),
         };
         if merge.merger.as_ref().is_some_and(|merger| merger.bytes() > INLINE_BYTES) {
-            // Freeing millions of groups takes long too.
-            spawn_blocking(move || drop(merge));
+            // Freeing millions of groups takes long too. The error waits for it, so that the client's next query finds the memory.
+            spawn_blocking(move || drop(merge)).await.map_err(|_| fault())?;
         }
         outcome
     });
