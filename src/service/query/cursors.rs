@@ -6,15 +6,11 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::{task::spawn_blocking, time::sleep};
 
-use super::memory;
 use embergrid_core::query::ScanCursor;
-use embergrid_node::runtime::Grid;
 
 const MAX_CURSORS: usize = 1_024;
 /// So many stay whatever their size: without its cursor, a scan sorts the partition again for each page.
 const MIN_CURSORS: usize = 8;
-/// The part of the node's memory limit (1/n) that more cursors than those may take together.
-const MEMORY_PART: u64 = 64;
 /// Short, because a cursor keeps rows alive that have been replaced.
 const KEEP_FOR: Duration = Duration::from_secs(2);
 
@@ -27,11 +23,8 @@ pub(super) struct CursorId(u64);
 pub(super) struct Cursors(Arc<Mutex<VecDeque<(CursorId, ScanCursor)>>>);
 
 impl Cursors {
-    pub(super) fn keep(&self, cursor: ScanCursor, grid: &Grid) -> CursorId {
-        self.keep_within(cursor, (memory::limit(grid).unwrap_or(u64::MAX) / MEMORY_PART) as usize)
-    }
-
-    fn keep_within(&self, cursor: ScanCursor, max_bytes: usize) -> CursorId {
+    /// Adds a cursor, and drops the oldest ones that do not fit into `max_bytes`.
+    pub(super) fn keep(&self, cursor: ScanCursor, max_bytes: usize) -> CursorId {
         let (id, cursors) = (CursorId(fastrand::u64(..)), self.clone());
         let _evicted: Vec<_> = {
             let (mut kept, mut bytes) = (self.0.lock(), 0);
@@ -71,7 +64,7 @@ mod tests {
         let cursor = |rows| ScanCursor::new(vec![Record::new(&Parts::of(b"key", b"")); rows], None);
         for (rows, expected) in [(1, 50), (10, 20), (1_000, MIN_CURSORS)] {
             let cursors = Cursors::default();
-            let ids = [rows; 50].map(|rows| cursors.keep_within(cursor(rows), cursor(200).bytes()));
+            let ids = [rows; 50].map(|rows| cursors.keep(cursor(rows), cursor(200).bytes()));
             let kept = ids.into_iter().rev().take_while(|id| cursors.take(*id).is_some());
             assert_eq!(kept.count(), expected);
         }

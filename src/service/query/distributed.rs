@@ -48,7 +48,7 @@ impl<S: Scanner> DistributedScan<S> {
         let mut fan_out = FanOut::new(scan.access.partitions(grid.partition_count()), RETRY_FOR);
         Ok(DistributedScan {
             queued: fan_out.assign(&grid.primaries(), grid.mono_us())?,
-            open: scans.open.begin(memory::limit(&grid)),
+            open: scans.open.begin(memory::allowance(&grid)),
             scan: Arc::new(scan),
             positions: BTreeMap::new(),
             busy: BTreeMap::new(),

@@ -9,14 +9,17 @@ use embergrid_base::types::{Error, Result};
 use embergrid_core::catalog::supervisor::MemoryUse;
 use embergrid_node::runtime::Grid;
 
-/// The part of the memory limit (1/n) that queries get even on a full node, so that one can find out what has filled it.
-const MIN_PART: u64 = 64;
 /// A share grows by multiples of this.
 const STEP_BYTES: u64 = 16 << 10;
 
-/// The memory limit of this node, if it has one.
-pub(super) fn limit(grid: &Grid) -> Option<u64> {
-    grid.memory().get(&grid.me())?.limit
+/// The bytes that each of groups, pages and cursors may take even on a full node, so that a query can find out what has filled it.
+fn allowance_of(limit: Option<u64>) -> u64 {
+    limit.unwrap_or(u64::MAX) / 64
+}
+
+/// The [allowance](allowance_of) at this node.
+pub(super) fn allowance(grid: &Grid) -> usize {
+    allowance_of(grid.memory().get(&grid.me()).and_then(|memory| memory.limit)) as usize
 }
 
 /// The bytes that all shares hold.
@@ -41,7 +44,8 @@ impl QueryMemory {
     /// The budget is half of the memory that would be free without queries, which leaves the other half to writes.
     fn share_of(&self, MemoryUse { used, limit, .. }: MemoryUse) -> MemoryShare {
         let others = used.saturating_sub(self.0.load(Relaxed));
-        let budget = limit.map_or(u64::MAX, |limit| (limit.saturating_sub(others) / 2).max(limit / MIN_PART));
+        let free = limit.unwrap_or(u64::MAX).saturating_sub(others);
+        let budget = (free / 2).max(allowance_of(limit));
         MemoryShare { all: self.clone(), bytes: 0, budget }
     }
 }

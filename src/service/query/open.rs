@@ -7,8 +7,6 @@ use std::sync::{
 
 /// The approximate total size of all pages. Each query has pages in flight to a client that may never read them.
 const MAX_BYTES: usize = 64 << 20;
-/// On a small node it is this part (1/n) of the memory limit: a page is held in several forms on its way.
-const MEMORY_PART: u64 = 64;
 /// The maximum size of a page for the client.
 const MAX_PAGE_BYTES: usize = 256 << 10;
 /// The maximum size of a page of groups or sorted rows. The more groups it holds, the less often each is sent.
@@ -24,12 +22,10 @@ const MAX_PARALLEL_READS: usize = 4;
 pub(crate) struct OpenQueries(Arc<AtomicUsize>);
 
 impl OpenQueries {
-    /// Registers a new query, at a node with this memory limit.
-    pub(crate) fn begin(&self, memory_limit: Option<u64>) -> OpenQuery {
+    /// Registers a new query. The pages of all take about `max_bytes` at most.
+    pub(crate) fn begin(&self, max_bytes: usize) -> OpenQuery {
         self.0.fetch_add(1, Relaxed);
-        let total_bytes =
-            memory_limit.map_or(MAX_BYTES, |limit| MAX_BYTES.min((limit / MEMORY_PART) as usize));
-        OpenQuery { count: self.0.clone(), total_bytes }
+        OpenQuery { count: self.0.clone(), total_bytes: max_bytes.min(MAX_BYTES) }
     }
 }
 
@@ -79,22 +75,22 @@ mod tests {
         let mut bytes = 0;
         let unread: Vec<OpenQuery> = (0..8_000)
             .map(|_| {
-                let query = queries.begin(None);
+                let query = queries.begin(usize::MAX);
                 bytes += query.page_bytes();
                 query
             })
             .collect();
         assert!(bytes < 5 * MAX_BYTES, "{bytes}");
-        assert_eq!(queries.begin(None).parallel_reads(), 1);
+        assert_eq!(queries.begin(usize::MAX).parallel_reads(), 1);
         drop(unread);
-        assert_eq!(queries.begin(None).parallel_reads(), MAX_PARALLEL_READS);
-        assert_eq!(queries.begin(None).page_bytes(), MAX_PAGE_BYTES);
+        assert_eq!(queries.begin(usize::MAX).parallel_reads(), MAX_PARALLEL_READS);
+        assert_eq!(queries.begin(usize::MAX).page_bytes(), MAX_PAGE_BYTES);
     }
 
     #[test]
     fn the_pages_of_a_small_node_take_a_small_part_of_it() {
         let queries = OpenQueries::default();
-        let open = Vec::from_iter((0..30).map(|_| queries.begin(Some(128 << 20))));
+        let open = Vec::from_iter((0..30).map(|_| queries.begin(2 << 20)));
         assert!(open.iter().map(|query| 3 * query.blocking_page_bytes(3)).sum::<usize>() <= 2 << 20);
         assert!(open.iter().map(OpenQuery::page_bytes).sum::<usize>() <= 2 << 20);
     }
