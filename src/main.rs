@@ -15,8 +15,6 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 fn main() -> ExitCode {
     share_one_arena();
-    #[cfg(not(feature = "jemalloc"))]
-    purge_in_background();
     if embergrid_base::mutant::BUILT_IN {
         eprintln!(
             "embergrid: built with the feature `mutants`, which is for the simulator alone: it does not start"
@@ -24,7 +22,13 @@ fn main() -> ExitCode {
         return ExitCode::FAILURE;
     }
     match Cli::from_arguments(std::env::args_os()) {
-        Ok(cli) => cli.run(),
+        Ok(cli) => {
+            #[cfg(not(feature = "jemalloc"))]
+            if cli.runs_nodes() {
+                purge_in_background();
+            }
+            cli.run()
+        }
         Err(usage) => usage.report(),
     }
 }

@@ -137,6 +137,11 @@ impl Cli {
         Self::try_parse_from(&arguments).map_err(|error| Usage::new(error, &arguments))
     }
 
+    /// Whether the command keeps nodes running in this process.
+    pub fn runs_nodes(&self) -> bool {
+        matches!(self.command, Command::Node(_) | Command::Demo(_))
+    }
+
     /// Runs the command, prints any error, and returns the exit code.
     pub fn run(self) -> ExitCode {
         let output = Output::new(self.global.json);
