@@ -42,7 +42,12 @@ impl MemoryBudget {
 
     /// A new, unused quota.
     pub fn quota(&self) -> MemoryQuota {
-        MemoryQuota { own: MemoryBudget::exactly(self.bytes / 2), node: self.clone() }
+        MemoryQuota { own: MemoryBudget::exactly(self.quota_bytes()), node: self.clone() }
+    }
+
+    /// The size of each quota.
+    pub fn quota_bytes(&self) -> usize {
+        self.bytes / 2
     }
 
     /// Whether more than half of it is in use.
@@ -60,11 +65,6 @@ impl MemoryBudget {
 }
 
 impl MemoryQuota {
-    /// Its size.
-    pub fn bytes(&self) -> usize {
-        self.own.bytes
-    }
-
     fn take(&self, bytes: usize) -> Result<[OwnedSemaphorePermit; 2]> {
         Ok([self.own.take(bytes, "its calls")?, self.node.take(bytes, "the processors")?])
     }

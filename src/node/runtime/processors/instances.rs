@@ -55,7 +55,7 @@ pub(super) struct Slot {
 
 impl InstancePools {
     pub(super) fn new(memory: MemoryBudget) -> Self {
-        let slots = cores().max(MIN_SLOTS).min(memory.quota().bytes() / SLOT_BYTES);
+        let slots = cores().max(MIN_SLOTS).min(memory.quota_bytes() / SLOT_BYTES);
         InstancePools { pools: RwLock::default(), slots, memory }
     }
 
