@@ -6,7 +6,7 @@ use super::{Client, channel};
 use crate::wire::{schema_chain, v1};
 use embergrid_base::{
     row::Schema,
-    types::{Error, Result},
+    types::{Error, Result, unversioned},
 };
 
 /// The size limit for the rows of one request, in bytes; only a single row may exceed it.
@@ -74,7 +74,7 @@ impl Client {
     ) -> Result<Prediction> {
         let rows: Vec<Bytes> = rows.into_iter().map(Into::into).collect();
         let first = self.predict_part(model, schema, &rows, 0).await?;
-        let pinned = format!("{}@{}", model.split('@').next().unwrap_or(model), first.version);
+        let pinned = format!("{}@{}", unversioned(model), first.version);
         let (mut outputs, mut done) = (first.outputs, first.rows as usize);
         // A slow model takes few rows at a time: larger requests would mostly be sent twice.
         let most = 2 * done;

@@ -65,7 +65,7 @@ mod trial;
 mod turn;
 
 pub use self::{
-    access::{Caller, model_of},
+    access::Caller,
     limits::Limits,
     pipeline::{ANSWER_BYTES, Bulk, Done},
     query::{Query, RowForm, SqlResult, complete_key},

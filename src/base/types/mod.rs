@@ -32,7 +32,7 @@ pub use id::{
 };
 pub use key::{Key, KeyError, KeyKind, KeyRef, MAX_KEY_BYTES, affinity_of, placement_hash};
 pub use label::{canonical_label, class_number, is_same_class, label_words};
-pub use name::{MAX_NAME_CHARS, check_name};
+pub use name::{MAX_NAME_CHARS, check_name, unversioned};
 pub use offset::Offset;
 pub use precedence::Precedence;
 pub use resume::ResumeToken;

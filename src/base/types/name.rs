@@ -5,6 +5,11 @@ use super::{Error, Result, shown_name};
 /// The longest name, in characters.
 pub const MAX_NAME_CHARS: usize = 64;
 
+/// The name of the model or processor in `name`, `name@alias` or `name@1`.
+pub fn unversioned(reference: &str) -> &str {
+    reference.split_once('@').map_or(reference, |(name, _)| name)
+}
+
 /// Refuses what cannot name a `what`: names are 1 to 64 of `[a-zA-Z0-9_-]`.
 pub fn check_name(what: &str, name: &str) -> Result<()> {
     let fits = (1..=MAX_NAME_CHARS).contains(&name.len());

@@ -17,9 +17,9 @@ use super::{
     json::{Object, Short},
     route::{Need, Route},
 };
-use embergrid_base::types::{Error, Result, shown_name};
+use embergrid_base::types::{Error, Result, shown_name, unversioned};
 use embergrid_core::partition::MapView;
-use embergrid_service::{Caller, model_of};
+use embergrid_service::Caller;
 
 pub(super) struct Call {
     pub(super) service: Arc<Service>,
@@ -53,7 +53,7 @@ impl Call {
 
     /// Refuses a caller who may not do this to the map or model in the path.
     pub(super) fn check(&self, need: Need) -> Result<()> {
-        let model = model_of(self.segment("model"));
+        let model = unversioned(self.segment("model"));
         self.caller.check(self.name, need.action(self.segment("map"), model, self.segment("processor")))
     }
 

@@ -89,11 +89,6 @@ impl Service {
     }
 }
 
-/// The model's name in `name`, `name@alias` or `name@1`.
-pub fn model_of(reference: &str) -> &str {
-    reference.split('@').next().unwrap_or_default()
-}
-
 /// Keeps the logins in step with the catalog, and ends the streams of those that are no longer valid.
 async fn follow(grid: Grid, sender: watch::Sender<Arc<Logins>>, shutdown: CancellationToken) {
     let mut catalog = grid.follow();

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use crate::{Caller, Service, model_of};
+use crate::{Caller, Service};
 use embergrid_base::{
     report::explanation::Explanation,
-    types::{Key, Result},
+    types::{Key, Result, unversioned},
 };
 use embergrid_core::{
     catalog::{Action, ModelVersion},
@@ -16,7 +16,7 @@ use embergrid_node::runtime::RowsToExplain;
 impl Service {
     /// Selects a version for [`explain`](Self::explain) by `name`, `name@alias` or `name@1`.
     pub fn model_to_explain(&self, caller: &Caller, reference: &str) -> Result<Arc<ModelVersion>> {
-        caller.check("Grid/Explain", Action::Predict(model_of(reference)))?;
+        caller.check("Grid/Explain", Action::Predict(unversioned(reference)))?;
         self.grid.catalog().select_model(reference).cloned()
     }
 

@@ -1,8 +1,8 @@
 //! Metadata of the server and of a model version.
 
 use super::{select, tensor::datatype};
-use crate::{Caller, Service, model_of};
-use embergrid_base::types::Result;
+use crate::{Caller, Service};
+use embergrid_base::types::{Result, unversioned};
 use embergrid_client::wire::inference::{
     DataType, ModelConfig, ModelInput, ModelMetadataResponse, ModelOutput, ServerMetadataResponse,
     model_metadata_response::TensorMetadata,
@@ -33,13 +33,13 @@ impl Service {
         name: &str,
         version: &str,
     ) -> Result<ModelMetadataResponse> {
-        caller.check("GRPCInferenceService/ModelMetadata", Action::DescribeModel(model_of(name)))?;
+        caller.check("GRPCInferenceService/ModelMetadata", Action::DescribeModel(unversioned(name)))?;
         model(&self.grid, &*select(&self.grid, name, version)?)
     }
 
     /// The configuration of a version, in Triton's form. An empty `version` is the highest.
     pub fn model_config(&self, caller: &Caller, name: &str, version: &str) -> Result<ModelConfig> {
-        caller.check("GRPCInferenceService/ModelConfig", Action::DescribeModel(model_of(name)))?;
+        caller.check("GRPCInferenceService/ModelConfig", Action::DescribeModel(unversioned(name)))?;
         config(&self.grid, &*select(&self.grid, name, version)?)
     }
 }

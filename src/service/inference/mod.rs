@@ -13,8 +13,8 @@ use std::sync::Arc;
 pub use self::metadata::server_metadata;
 
 use self::tensor::datatype;
-use crate::{Caller, Service, model_of};
-use embergrid_base::types::{Error, Result, shown_name};
+use crate::{Caller, Service};
+use embergrid_base::types::{Error, Result, shown_name, unversioned};
 use embergrid_core::catalog::{Action, ElementKind, ModelVersion};
 use embergrid_engine::{Data, Tensor};
 use embergrid_node::runtime::{Grid, ReceiveShare};
@@ -33,7 +33,7 @@ fn select(grid: &Grid, name: &str, version: &str) -> Result<Arc<ModelVersion>> {
 impl Service {
     /// Selects a version for [`infer`](Self::infer): by number or alias, or the highest if `version` is empty.
     pub fn model_to_infer(&self, caller: &Caller, name: &str, version: &str) -> Result<Arc<ModelVersion>> {
-        caller.check("GRPCInferenceService/ModelInfer", Action::Predict(model_of(name)))?;
+        caller.check("GRPCInferenceService/ModelInfer", Action::Predict(unversioned(name)))?;
         select(&self.grid, name, version)
     }
 

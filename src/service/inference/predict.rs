@@ -4,8 +4,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::{Caller, Service, model_of};
-use embergrid_base::{row::Schema, types::Result};
+use crate::{Caller, Service};
+use embergrid_base::{
+    row::Schema,
+    types::{Result, unversioned},
+};
 use embergrid_core::{
     binding::Scores,
     catalog::{Action, ModelVersion},
@@ -14,7 +17,7 @@ use embergrid_core::{
 impl Service {
     /// Selects a version for [`predict`](Self::predict) by `name`, `name@alias` or `name@1`.
     pub fn model_to_predict(&self, caller: &Caller, reference: &str) -> Result<Arc<ModelVersion>> {
-        caller.check("Grid/Predict", Action::Predict(model_of(reference)))?;
+        caller.check("Grid/Predict", Action::Predict(unversioned(reference)))?;
         self.grid.catalog().select_model(reference).cloned()
     }
 

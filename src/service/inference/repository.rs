@@ -3,8 +3,8 @@
 use std::{convert::Infallible, sync::Arc};
 
 use super::select;
-use crate::{Caller, Service, model_of};
-use embergrid_base::types::{Error, Result};
+use crate::{Caller, Service};
+use embergrid_base::types::{Error, Result, unversioned};
 use embergrid_client::wire::inference::{
     InferStatistics, ModelStatistics, ModelStatisticsResponse, StatisticDuration,
     repository_index_response::ModelIndex,
@@ -45,13 +45,13 @@ impl Service {
 
     /// Succeeds if this node can run the version. An empty `version` is the highest.
     pub fn check_model_ready(&self, caller: &Caller, name: &str, version: &str) -> Result<()> {
-        caller.check("GRPCInferenceService/ModelReady", Action::DescribeModel(model_of(name)))?;
+        caller.check("GRPCInferenceService/ModelReady", Action::DescribeModel(unversioned(name)))?;
         self.grid.loaded_model(&*select(&self.grid, name, version)?).map(drop)
     }
 
     /// Handles a request to load a model. Every deployed version is already loaded, so this changes nothing.
     pub fn load_model(&self, caller: &Caller, name: &str, has_parameters: bool) -> Result<()> {
-        caller.check("GRPCInferenceService/RepositoryModelLoad", Action::Predict(model_of(name)))?;
+        caller.check("GRPCInferenceService/RepositoryModelLoad", Action::Predict(unversioned(name)))?;
         self.grid.loaded_model(&*select(&self.grid, name, "")?)?;
         if has_parameters {
             return Err(Error::invalid("a load cannot replace the configuration or the files of a model")
@@ -62,7 +62,7 @@ impl Service {
 
     /// Refuses a request to unload a model. Clients expect a load to undo an unload, but a removal is permanent.
     pub fn unload_model(&self, caller: &Caller, name: &str) -> Result<Infallible> {
-        caller.check("GRPCInferenceService/RepositoryModelUnload", Action::Predict(model_of(name)))?;
+        caller.check("GRPCInferenceService/RepositoryModelUnload", Action::Predict(unversioned(name)))?;
         select(&self.grid, name, "")?;
         Err(Error::conflict("a deployed model stays loaded")
             .hint("`embergrid model remove` removes it permanently"))
@@ -76,7 +76,7 @@ impl Service {
         name: &str,
         version: &str,
     ) -> Result<ModelStatisticsResponse> {
-        let action = if name.is_empty() { Action::Connect } else { Action::DescribeModel(model_of(name)) };
+        let action = if name.is_empty() { Action::Connect } else { Action::DescribeModel(unversioned(name)) };
         caller.check("GRPCInferenceService/ModelStatistics", action)?;
         let grid = &self.grid;
         let models = match (name, version) {

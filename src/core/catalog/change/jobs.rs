@@ -11,7 +11,7 @@ use crate::{
     },
     expr::is_same_sql,
 };
-use embergrid_base::types::{Error, JobId, JobsVersion, MapId, Result, SchemaId, Timestamp};
+use embergrid_base::types::{Error, JobId, JobsVersion, MapId, Result, SchemaId, Timestamp, unversioned};
 
 /// The parameters of a new job.
 pub(super) struct Start<'a> {
@@ -44,7 +44,14 @@ pub(super) fn start(catalog: &mut Catalog, asked: &Start<'_>) -> Change {
         .hint(remedy(other)));
     }
     let (binding_name, condition) = (binding.name.clone(), asked.condition.map(str::to_owned));
-    add(catalog, &map, JobTask::Score { binding: binding.id, binding_name, condition }, asked.rows, asked.at)
+    add(
+        catalog,
+        &map,
+        JobTask::Score { binding: binding.id, binding_name, condition },
+        asked.rows,
+        asked.at,
+        None,
+    )
 }
 
 fn check_length(what: &str, text: &str) -> Result<()> {
@@ -94,10 +101,7 @@ pub(super) fn start_update(
             format!("job {} makes this update of `{}` already: it is {}", other.id, map.name, other.state);
         return Err(Error::conflict(message).hint(remedy(other)));
     }
-    let id = JobId(catalog.next.job);
-    let started = add(catalog, &map, task, rows, at)?;
-    job_mut(catalog, id)?.request_id = request_id;
-    Ok(started)
+    add(catalog, &map, task, rows, at, request_id)
 }
 
 /// Compares two updates, apart from their users, the versions of their processor and the spelling of their SQL.
@@ -112,8 +116,7 @@ fn is_same_update(one: &JobTask, other: &JobTask) -> bool {
     let is_same = match (update, other) {
         (RowUpdate::Set(one), RowUpdate::Set(other)) => is_same_sql(one, other),
         (RowUpdate::Invoke(one), RowUpdate::Invoke(other)) => {
-            one.processor.split('@').next() == other.processor.split('@').next()
-                && one.argument == other.argument
+            unversioned(&one.processor) == unversioned(&other.processor) && one.argument == other.argument
         }
         _ => false,
     };
@@ -189,7 +192,7 @@ pub(in crate::catalog) fn start_backfill(
         ))
         .hint("resume it: `embergrid job resume`, or cancel it: `embergrid job cancel`"));
     }
-    let started = add(catalog, &map, JobTask::Backfill { features: added, replay }, rows, at)?;
+    let started = add(catalog, &map, JobTask::Backfill { features: added, replay }, rows, at, None)?;
     let earlier = earlier.map(|job| job.id);
     fail(catalog, |job| Some(job.id) == earlier, "a later backfill has taken over");
     Ok(started)
@@ -229,7 +232,14 @@ pub(super) fn active(catalog: &Catalog) -> impl Iterator<Item = &Arc<Job>> {
     catalog.jobs.values().filter(|job| !job.state.is_over())
 }
 
-fn add(catalog: &mut Catalog, map: &Map, task: JobTask, rows: u64, at: Timestamp) -> Change {
+fn add(
+    catalog: &mut Catalog,
+    map: &Map,
+    task: JobTask,
+    rows: u64,
+    at: Timestamp,
+    request_id: Option<u64>,
+) -> Change {
     check_limit("unfinished jobs", active(catalog).count(), MAX_RUNNING_JOBS)?;
     let id = JobId(take(&mut catalog.next.job, "job")?);
     let round = if matches!(task, JobTask::Update { .. }) { round_of_updates(catalog) } else { 0 };
@@ -242,7 +252,7 @@ fn add(catalog: &mut Catalog, map: &Map, task: JobTask, rows: u64, at: Timestamp
         state: JobState::Running,
         reason: None,
         pause_reason: None,
-        request_id: None,
+        request_id,
         rows,
         tally: JobTally::default(),
         seed_refused: 0,

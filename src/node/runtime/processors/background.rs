@@ -15,7 +15,7 @@ use crate::{
     runtime::{Grid, driver::Message, threads::outcome},
     sandbox::{Call, Instance, MemoryQuota, Module, ScoreRequest, Step},
 };
-use embergrid_base::types::{Class, Error, PartitionId, Result};
+use embergrid_base::types::{Class, Error, PartitionId, Result, unversioned};
 use embergrid_core::{
     binding::ScoreValue,
     catalog::{Action, Catalog, Invocation, ProcessorVersion},
@@ -132,9 +132,8 @@ impl Grid {
 
 /// Checks the present grants of the caller, who may have started a job long ago.
 fn check_grant(catalog: &Catalog, caller: Option<&str>, model: &str) -> Result<()> {
-    let name = model.split_once('@').map_or(model, |(name, _)| name);
     match catalog.users().find(|user| Some(user.name.as_str()) == caller) {
-        Some(user) => user.check(Action::Predict(name)),
+        Some(user) => user.check(Action::Predict(unversioned(model))),
         None if catalog.has_users() => Err(Error::new(
             Class::Denied,
             "it asks a model, but its caller is not a user of the cluster any more",

@@ -244,21 +244,19 @@ fn jobs_survive_a_snapshot() {
     assert_eq!(restored, catalog);
 }
 
-#[test]
-fn an_update_visits_finished_partitions_again_in_a_new_generation() {
+/// One node with two partitions, and a running update.
+fn with_update() -> Catalog {
     let mut catalog = cluster(1, 2, 0, 1);
     catalog.apply(&Command::apply_map(&MapFile::plain("m"))).unwrap();
-    let (update, at) = (RowUpdate::Set("SET n = 1".into()), Timestamp(0));
+    let (map, update, at) = ("m".into(), RowUpdate::Set("SET n = 1".into()), Timestamp(0));
+    let start = Command::StartUpdate { map, update, condition: None, rows: 9, at, request_id: None };
+    catalog.apply(&start).unwrap();
     catalog
-        .apply(&Command::StartUpdate {
-            map: "m".into(),
-            update,
-            condition: None,
-            rows: 9,
-            at,
-            request_id: None,
-        })
-        .unwrap();
+}
+
+#[test]
+fn an_update_visits_finished_partitions_again_in_a_new_generation() {
+    let (mut catalog, at) = (with_update(), Timestamp(0));
     let report = Command::JobProgress {
         job: FIRST,
         round: job(&catalog, FIRST).round,
@@ -275,19 +273,7 @@ fn an_update_visits_finished_partitions_again_in_a_new_generation() {
 #[test]
 fn a_cancelled_update_says_if_its_counts_are_incomplete() {
     for tally in [Some(JobTally { done: 4, ..JobTally::default() }), None] {
-        let mut catalog = cluster(1, 2, 0, 1);
-        catalog.apply(&Command::apply_map(&MapFile::plain("m"))).unwrap();
-        let (update, at) = (RowUpdate::Set("SET n = 1".into()), Timestamp(0));
-        catalog
-            .apply(&Command::StartUpdate {
-                map: "m".into(),
-                update,
-                condition: None,
-                rows: 9,
-                at,
-                request_id: None,
-            })
-            .unwrap();
+        let (mut catalog, at) = (with_update(), Timestamp(0));
         catalog.apply(&pause(FIRST, 1)).unwrap();
         catalog.apply(&Command::CancelJob { job: FIRST, tally, at }).unwrap();
         let job = job(&catalog, FIRST);
