@@ -138,6 +138,7 @@ fn unsupported_sql_is_refused() {
         ("SELECT sum(DISTINCT x) FROM m", "no DISTINCT"),
         ("SELECT sum() FROM m", "one number"),
         ("SELECT summ(x) FROM m", "did you mean `sum`"),
+        ("SELECT count_distinct(x) FROM m", "count(DISTINCT x)"),
         ("SELECT COUNT_IF(x > 0) FROM m", "count(CASE WHEN"),
         ("SELECT approx_quantile(x, 50) FROM m", "from 0 to 1"),
         ("SELECT date_trunc('day', n) FROM m", "a unit in quotes and a timestamp"),

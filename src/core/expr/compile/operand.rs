@@ -268,10 +268,11 @@ fn unknown(name: &str, position: &str, with_aggregates: bool) -> Error {
     let names = || function::names().chain(aggregate::NAMES.into_iter().filter(|_| with_aggregates));
     let error = Error::invalid(format!("there is no function `{}`{position}", shown_name(name)));
     match nearest(name, names()) {
-        // `count(condition)` would count the false ones too.
-        _ if matches!(name, "count_if" | "countif") => {
+        // The nearest name is `count`, which would accept their argument and give another number.
+        _ if with_aggregates && matches!(name, "count_if" | "countif") => {
             error.hint("write `count(CASE WHEN condition THEN 1 END)`")
         }
+        _ if with_aggregates && name.contains("distinct") => error.hint("write `count(DISTINCT x)`"),
         Some(near) => error.hint(format!("did you mean `{near}`?")),
         None => error.hint(format!("functions are {}", names().collect::<Vec<_>>().join(", "))),
     }
