@@ -85,16 +85,12 @@ async fn updates_that_arrive_together_keep_their_own_text_and_map() {
     assert_eq!((stored(&notes, "a").await, stored(&others, "a").await), (Some(20_040), Some(20_020)));
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn an_update_whose_map_gains_a_column_meanwhile_is_answered() {
+/// The answer to a call on the row `a`, which is rewritten under a wider schema while the node waits for the body.
+async fn answer_across_a_schema_change(call: &str, body: &str) -> String {
     let (cluster, map) = notes().await;
-    map.set("a", &json!({ "x": 0 })).await.unwrap();
-    // The node looks the map up, and then waits for the body.
-    let body = r#"{"update": "SET x = x + 1"}"#;
     let mut socket = TcpStream::connect(&cluster.nodes[0].address).await.unwrap();
     let head = format!(
-        "POST /v1/maps/notes/rows/a/execute HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\nexpect: 100-continue\r\n\
-         content-length: {}\r\n\r\n",
+        "{call} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\nexpect: 100-continue\r\ncontent-length: {}\r\n\r\n",
         body.len()
     );
     socket.write_all(head.as_bytes()).await.unwrap();
@@ -102,10 +98,25 @@ async fn an_update_whose_map_gains_a_column_meanwhile_is_answered() {
 
     let wider = SCHEMA.replace("[{", "[{ name = 'new', type = 'i64', nullable = true }, {");
     cluster.client(0).await.create_map("notes", Some(&wider)).await.unwrap();
+    map.refresh().await.unwrap();
+    map.set("a", &json!({ "x": 0, "new": 7 })).await.unwrap();
     socket.write_all(body.as_bytes()).await.unwrap();
     let mut answer = String::new();
     socket.read_to_string(&mut answer).await.unwrap();
+    answer
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_update_whose_map_gains_a_column_meanwhile_is_answered() {
+    let (call, body) = ("POST /v1/maps/notes/rows/a/execute", r#"{"update": "SET x = x + 1"}"#);
+    let answer = answer_across_a_schema_change(call, body).await;
     assert!(answer.starts_with("HTTP/1.1 200") && answer.contains(r#""x":1"#), "{answer}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_put_returns_an_old_row_that_has_a_later_schema() {
+    let answer = answer_across_a_schema_change("PUT /v1/maps/notes/rows/a", r#"{"x": 1}"#).await;
+    assert!(answer.starts_with("HTTP/1.1 200") && answer.contains(r#""new":7"#), "{answer}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -11,7 +11,10 @@ use embergrid_base::{
 };
 
 use super::{MapView, Outcome, View};
-use crate::enrich::{Section, SectionKind};
+use crate::{
+    enrich::{Section, SectionKind},
+    store::Record,
+};
 
 impl MapView {
     /// Whether writes read windows of other entities, or other maps.
@@ -54,16 +57,23 @@ impl MapView {
     }
 
     /// The view that describes the reply to a write that was validated against this one. That is the map in `newest` if the write
-    /// has overlapped a cut-over, and its row has a schema, a score or a decision that this view lacks.
+    /// has overlapped a cut-over, and its reply has a schema, a score or a decision that this view lacks.
     pub fn for_reply<'a>(self: &'a Arc<Self>, newest: &'a View, outcome: &Outcome) -> &'a Arc<Self> {
-        let Some(record) = &outcome.record else { return self };
+        if outcome.record.is_none() && outcome.old.is_none() {
+            return self;
+        }
         let Some(newer) = newest.maps.get(&self.map.id).filter(|newer| !Arc::ptr_eq(self, newer)) else {
             return self;
         };
-        let suffices = self.map.schema().is_none_or(|schema| RowRef::trusted(schema, record.value()).is_ok())
-            && record.lineage().all(|from| self.owner(from.binding).is_some())
-            && newer.decisions(record).all(|value| self.decisions(record).any(|known| known == value));
-        if suffices { self } else { newer }
+        let reads = |row: &Record| {
+            self.map.schema().is_none_or(|schema| RowRef::trusted(schema, row.value()).is_ok())
+        };
+        let describes = |record: &Record| {
+            reads(record)
+                && record.lineage().all(|from| self.owner(from.binding).is_some())
+                && newer.decisions(record).all(|value| self.decisions(record).any(|known| known == value))
+        };
+        if outcome.record.iter().all(describes) && outcome.old.iter().all(reads) { self } else { newer }
     }
 
     /// Whether the row of a write lacks a section of its context, because a read was missed.
