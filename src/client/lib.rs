@@ -62,6 +62,7 @@ mod predict;
 mod processor;
 mod read;
 mod remove_where;
+mod requirements;
 mod resources;
 mod rolling;
 mod row;

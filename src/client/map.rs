@@ -13,6 +13,7 @@ use super::{
     calls::Answer,
     connection::EncodedOps,
     encode::{EncodedOp, OpEncoder},
+    requirements::Requirements,
     row::{Lineage, Row},
     score::{Binding, Score, Unscored},
     unary::RETRY,
@@ -20,7 +21,7 @@ use super::{
 use crate::wire::v1::{self, op::Verb};
 use embergrid_base::{
     row::{self, MAX_ROW_BYTES, Schema},
-    types::{Error, Key, Result, RowVersion, SchemaId},
+    types::{Error, Key, Result, RowVersion},
 };
 
 /// A map. Cheap to clone.
@@ -112,32 +113,30 @@ impl Map {
             .collect()
     }
 
-    /// The description, fetched again unless the cached one `suffices` to decode an answer. `schema` is the [`latest_schema`] of the
-    /// answer's rows: the node that is asked may learn of it a moment after their primary.
-    pub(super) async fn description_for(
-        &self,
-        schema: Option<SchemaId>,
-        suffices: impl Fn(&Description) -> bool,
-    ) -> Result<Arc<Description>> {
+    /// The description, fetched again unless the cached one can decode an answer. The node that is asked may learn of a schema a
+    /// moment after the primary that has answered.
+    pub(super) async fn description_for(&self, required: Requirements) -> Result<Arc<Description>> {
         let present = self.description();
-        if suffices(&present) {
+        if required.has_schema(&present) && required.has_bindings(&present) {
             return Ok(present);
         }
         let (started, mut backoff) = (Instant::now(), RETRY);
-        loop {
+        while started.elapsed() < self.client().options().timeout {
             let fresh = self.refresh().await?;
-            let is_behind = fresh.schema.as_ref().is_some_and(|fresh| Some(fresh.id()) < schema);
-            if !is_behind || started.elapsed() >= self.client().options().timeout {
+            if required.has_schema(&fresh) {
                 return Ok(fresh);
             }
             sleep(backoff.next_delay(fastrand::u64(..))).await;
         }
+        Err(Error::deadline(format!(
+            "the answer has a schema of `{}` that the contacted node lacks",
+            present.name
+        ))
+        .hint("a write has taken effect; `embergrid cluster status` shows which node is cut off"))
     }
 
     pub(super) async fn row(&self, stored: v1::Stored) -> Result<Row> {
-        let description =
-            self.description_for(latest_schema([&stored]), |description| knows(description, &stored)).await?;
-        Ok(row(&description, stored))
+        Ok(row(&*self.description_for(Requirements::of_rows([&stored])).await?, stored))
     }
 
     pub(super) async fn optional_row(&self, stored: Option<v1::Stored>) -> Result<Option<Row>> {
@@ -168,7 +167,7 @@ fn encode(
     Ok(encoder.encode(key.packed(), verb))
 }
 
-/// Decodes a row. The description must [know](knows) it.
+/// Decodes a row. The description must meet its [`Requirements`].
 pub(super) fn row(description: &Description, stored: v1::Stored) -> Row {
     let lineage = stored.lineage.iter().map(|from| Lineage {
         binding: binding(description, from.binding),
@@ -186,7 +185,7 @@ pub(super) fn row(description: &Description, stored: v1::Stored) -> Row {
     )
 }
 
-/// Decodes scores. The description must [know](knows_score) them.
+/// Decodes scores. The description must meet their [`Requirements`].
 pub(super) fn scores(description: &Description, wire: Vec<v1::Score>) -> Result<Vec<Score>> {
     if wire.is_empty() {
         return Ok(Vec::new());
@@ -202,27 +201,6 @@ pub(super) fn scores(description: &Description, wire: Vec<v1::Score>) -> Result<
 fn binding(description: &Description, id: u32) -> Arc<Binding> {
     let deleted = || Arc::new(Binding::deleted(id, &description.name));
     description.binding(id).cloned().unwrap_or_else(deleted)
-}
-
-/// The latest schema that one of the rows was written under. It means nothing for a plain map.
-pub(super) fn latest_schema<'a>(rows: impl IntoIterator<Item = &'a v1::Stored>) -> Option<SchemaId> {
-    rows.into_iter().filter_map(|stored| row::written_under(&stored.value)).max()
-}
-
-/// Whether a description has the schema and the bindings of a row.
-pub(super) fn knows(description: &Description, stored: &v1::Stored) -> bool {
-    let schema = match &description.schema {
-        Some(schema) => row::RowRef::trusted(schema, &stored.value).is_ok(),
-        None => true,
-    };
-    schema && stored.lineage.iter().all(|from| description.binding(from.binding).is_some())
-}
-
-/// Whether a description has the binding and the columns of a score.
-pub(super) fn knows_score(description: &Description, score: &v1::Score) -> bool {
-    let columns = description.schema.as_ref().map_or(0, |schema| schema.columns().len());
-    description.binding(score.binding).is_some()
-        && score.values.iter().all(|value| (value.column as usize) < columns)
 }
 
 /// Decodes a key.

@@ -81,7 +81,8 @@ impl Map {
     /// # Ok(()) }
     /// ```
     pub async fn invoke(&self, key: impl IntoKey, invocation: &Invocation) -> Result<Invoked> {
-        self.invoked(self.call(key, Verb::Invoke(invocation.0.clone())).await).await
+        let mut answer = self.call(key, Verb::Invoke(invocation.0.clone())).await;
+        Ok(Invoked { value: take_value(&mut answer), write: self.put_answer(answer).await? })
     }
 
     /// Runs a processor on many keys in one batch. Each call is atomic and has its own result.
@@ -91,11 +92,14 @@ impl Map {
         invocation: &Invocation,
     ) -> Result<Vec<Result<Invoked>>> {
         let ops = self.encode(keys.into_iter().map(|key| (key, Verb::Invoke(invocation.0.clone()))))?;
-        let mut results = Vec::with_capacity(ops.len());
-        for answer in self.call_all(ops).await {
-            results.push(self.invoked(answer).await);
-        }
-        Ok(results)
+        let mut answers = self.call_all(ops).await;
+        let values = Vec::from_iter(answers.iter_mut().map(take_value));
+        let writes = self.put_answers(answers).await;
+        Ok(values
+            .into_iter()
+            .zip(writes)
+            .map(|(value, write)| Ok(Invoked { value, write: write? }))
+            .collect())
     }
 
     /// Starts a job that runs a processor on the rows that satisfy a SQL condition, or on all: exactly once on each row that
@@ -132,13 +136,12 @@ impl Map {
             _ => error,
         })
     }
+}
 
-    async fn invoked(&self, mut answer: Answer) -> Result<Invoked> {
-        let value = match &mut answer {
-            Ok(reply::Answer::Written(written)) => std::mem::take(&mut written.value),
-            _ => String::new(),
-        };
-        Ok(Invoked { value, write: self.put_answer(answer).await? })
+fn take_value(answer: &mut Answer) -> String {
+    match answer {
+        Ok(reply::Answer::Written(written)) => std::mem::take(&mut written.value),
+        _ => String::new(),
     }
 }
 

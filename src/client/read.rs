@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use serde::de::DeserializeOwned;
 use tonic::Streaming;
 
-use super::{IntoKey, Map, channel, map, row::Row};
+use super::{IntoKey, Map, channel, map, requirements::Requirements, row::Row};
 use crate::wire::{
     from_status,
     v1::{self, op::Verb, reply},
@@ -59,11 +59,8 @@ impl Map {
         let answers = self.call_all(ops).await;
         let rows: Vec<Result<Option<v1::Stored>>> =
             answers.into_iter().map(|answer| answer.and_then(stored)).collect();
-        let schema = map::latest_schema(rows.iter().flatten().flatten());
-        let description = self.description_for(schema, |description| {
-            rows.iter().flatten().flatten().all(|stored| map::knows(description, stored))
-        });
-        let description = description.await;
+        let required = Requirements::of_rows(rows.iter().flatten().flatten());
+        let description = self.description_for(required).await;
         Ok(rows
             .into_iter()
             .map(|stored| match (stored?, &description) {

@@ -67,8 +67,10 @@ impl Map {
     async fn read_features(&self, entity: Option<&str>, value: String, at: Option<Timestamp>) -> Result<Row> {
         let op = v1::FeaturesOp { at_ms: at.map(|at| at.0), entity: entity.map(str::to_owned) };
         let row = self.call_for_row(Key::of_entity(value.as_bytes())?, Verb::Features(op)).await?;
-        let description =
-            self.description_for(None, |description| description.features_of(entity).is_some()).await?;
+        let mut description = self.description();
+        if description.features_of(entity).is_none() {
+            description = self.refresh().await?;
+        }
         row.retain_features(description.features_of(entity).unwrap_or_default())
     }
 

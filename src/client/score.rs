@@ -62,7 +62,15 @@ pub struct Score {
 }
 
 impl Score {
-    pub(super) fn new(wire: v1::Score, binding: Arc<Binding>, schema: Arc<Schema>) -> Self {
+    /// `schema` is that of the score, or a later one.
+    pub(super) fn new(mut wire: v1::Score, binding: Arc<Binding>, schema: Arc<Schema>) -> Self {
+        if wire.schema != schema.id().0 {
+            let earlier = (0..).zip(schema.columns()).filter(|(_, column)| column.since().0 <= wire.schema);
+            let indexes = Vec::from_iter(earlier.map(|(index, _)| index));
+            for value in &mut wire.values {
+                value.column = indexes.get(value.column as usize).copied().unwrap_or(u32::MAX);
+            }
+        }
         Score { binding, model_version: wire.model_version, values: wire.values, schema }
     }
 
@@ -160,5 +168,27 @@ fn scalar(value: Option<&Value>) -> Scalar<'_> {
         Some(Value::Int(value)) => Scalar::I64(*value),
         Some(Value::Bool(value)) => Scalar::Bool(*value),
         Some(Value::Str(value)) => Scalar::Str(value),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use embergrid_base::{
+        row::{Column, Kind},
+        types::SchemaId,
+    };
+
+    #[test]
+    fn a_score_under_an_earlier_schema_keeps_its_name() {
+        let columns = |names: &[&str]| {
+            Vec::from_iter(names.iter().map(|name| Column::new(*name, Kind::F64).nullable()))
+        };
+        let first = Schema::new(SchemaId(1), columns(&["x", "y"])).unwrap();
+        let second = first.evolve(SchemaId(2), columns(&["x", "new", "y"])).unwrap();
+        let values = vec![v1::ScoreValue { column: 1, value: Some(Value::F64(0.5)) }];
+        let wire = v1::Score { values, schema: 1, ..Default::default() };
+        let score = Score::new(wire, Arc::new(Binding::deleted(1, "m")), Arc::new(second));
+        assert_eq!(Vec::from_iter(score.values()), [("y", Scalar::F64(0.5))]);
     }
 }

@@ -10,6 +10,7 @@ use super::{
     calls::Answer,
     connection::EncodedOps,
     map,
+    requirements::Requirements,
     row::Row,
     score::{Score, Unscored},
 };
@@ -223,16 +224,14 @@ impl Map {
 
     /// Sends puts or patches together; their results come in their order.
     pub(super) async fn put_batch(&self, ops: EncodedOps) -> Result<Vec<Result<Put>>> {
-        let answers = self.call_all(ops).await;
-        let written: Vec<Result<v1::Written>> =
-            answers.into_iter().map(|answer| answer.and_then(self::written)).collect();
-        let schema =
-            map::latest_schema(written.iter().flatten().filter_map(|written| written.old.as_deref()));
-        let description = self.description_for(schema, |description| {
-            written.iter().flatten().all(|written| knows_written(description, written))
-        });
-        let description = description.await;
-        Ok(written.into_iter().map(|written| self::put(&description, written?)).collect())
+        Ok(self.put_answers(self.call_all(ops).await).await)
+    }
+
+    pub(super) async fn put_answers(&self, answers: Vec<Answer>) -> Vec<Result<Put>> {
+        let written = Vec::from_iter(answers.into_iter().map(|answer| answer.and_then(self::written)));
+        let required = Requirements::of_writes(written.iter().flatten());
+        let description = self.description_for(required).await;
+        written.into_iter().map(|written| self::put(&description, written?)).collect()
     }
 
     /// Removes a row and returns it.
@@ -276,21 +275,16 @@ impl Map {
     ) -> Result<Vec<Result<Row>>> {
         let verb = Verb::Execute(v1::ExecuteOp { update: update.to_string() });
         let ops = self.encode(keys.into_iter().map(|key| (key, verb.clone())))?;
-        let mut rows = Vec::with_capacity(ops.len());
-        for answer in self.call_all(ops).await {
-            rows.push(self.row_answer(answer).await);
-        }
-        Ok(rows)
+        let rows = Vec::from_iter(self.call_all(ops).await.into_iter().map(new_row));
+        let required = Requirements::of_rows(rows.iter().flatten());
+        let description = self.description_for(required).await;
+        let decode = |row| Ok(map::row(description.as_ref().map_err(Clone::clone)?, row));
+        Ok(rows.into_iter().map(|row| row.and_then(decode)).collect())
     }
 
     /// Sends an operation whose answer has a row that the primary has computed.
     pub(super) async fn call_for_row(&self, key: impl IntoKey, verb: Verb) -> Result<Row> {
-        self.row_answer(self.call(key, verb).await).await
-    }
-
-    async fn row_answer(&self, answer: Answer) -> Result<Row> {
-        let row = written(answer?)?.row.ok_or_else(|| Error::internal("the answer lacks the row"))?;
-        self.row(*row).await
+        self.row(new_row(self.call(key, verb).await)?).await
     }
 
     /// Packs and stores a row. If the map's schema has changed meanwhile, tries once more with the new one.
@@ -322,9 +316,7 @@ impl Map {
 
     pub(super) async fn put_answer(&self, answer: Answer) -> Result<Put> {
         let written = written(answer?)?;
-        let schema = map::latest_schema(written.old.as_deref());
-        let description =
-            self.description_for(schema, |description| knows_written(description, &written)).await;
+        let description = self.description_for(Requirements::of_writes([&written])).await;
         put(&description, written)
     }
 }
@@ -350,9 +342,8 @@ fn put(description: &Result<Arc<Description>>, written: v1::Written) -> Result<P
     Ok(put)
 }
 
-fn knows_written(description: &Description, written: &v1::Written) -> bool {
-    written.old.iter().all(|old| map::knows(description, old))
-        && written.scores.iter().all(|score| map::knows_score(description, score))
+fn new_row(answer: Answer) -> Result<v1::Stored> {
+    Ok(*written(answer?)?.row.ok_or_else(|| Error::internal("the answer lacks the row"))?)
 }
 
 fn conditional(mode: PutMode, expected_version: u64) -> v1::PutOp {

@@ -206,3 +206,24 @@ async fn a_model_that_takes_too_much_memory_is_not_deployed() {
     assert!(client.models().await.unwrap().is_empty());
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_score_keeps_its_name_for_a_handle_that_has_missed_a_new_column() {
+    let node = node::start().await;
+    let client = node.client().await;
+    screening(&client).await;
+    let schema = text("cluster/screening.schema.toml")
+        .replace(r#""f32" }]"#, r#""f32" }, { name = "other", type = "f32" }]"#);
+    client.create_map("screening", Some(&schema)).await.unwrap();
+    let (stale, patient) = (client.map("screening").await.unwrap(), &patients()[0].1);
+    let expected = stale.put(1, patient).await.unwrap().score("malignant").unwrap().as_f32();
+
+    // The scores follow the computed columns, so each moves to the index of the next.
+    let wider = schema + "computed = [{ name = 'twice', expr = '2 * mean_radius' }]";
+    client.create_map("screening", Some(&wider)).await.unwrap();
+    let put = stale.put(2, patient).await.unwrap();
+    assert_eq!(
+        (put.score("malignant").map(|score| score.as_f32()), put.score("other")),
+        (Some(expected), None)
+    );
+}

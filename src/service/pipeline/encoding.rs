@@ -149,7 +149,12 @@ fn scores(map: &MapView, record: &Record) -> Vec<v1::Score> {
             let columns =
                 map.owner(from.binding).into_iter().flat_map(|owner| owner.columns_under(from.binding));
             let values = columns.map(|column| score_value(row, column)).collect();
-            v1::Score { binding: from.binding.0, model_version: from.model_version, values }
+            v1::Score {
+                binding: from.binding.0,
+                model_version: from.model_version,
+                values,
+                schema: schema.id().0,
+            }
         })
         .collect()
 }
