@@ -96,10 +96,9 @@ async fn answer_across_a_schema_change(call: &str, body: &str) -> String {
     socket.write_all(head.as_bytes()).await.unwrap();
     socket.read_exact(&mut [0; "HTTP/1.1 100 Continue\r\n\r\n".len()]).await.unwrap();
 
-    let wider = SCHEMA.replace("[{", "[{ name = 'new', type = 'i64', nullable = true }, {");
+    let wider = format!("{SCHEMA}\ncomputed = [{{ name = 'new', expr = 'x + 7' }}]");
     cluster.client(0).await.create_map("notes", Some(&wider)).await.unwrap();
-    map.refresh().await.unwrap();
-    map.set("a", &json!({ "x": 0, "new": 7 })).await.unwrap();
+    map.set("a", &json!({ "x": 0 })).await.unwrap();
     socket.write_all(body.as_bytes()).await.unwrap();
     let mut answer = String::new();
     socket.read_to_string(&mut answer).await.unwrap();
