@@ -256,7 +256,10 @@ impl Process {
         self.worker.send_frames(|to, _, frames| out.push(Out::Frames { to, frames: frames.collect() }));
         self.worker.serve_feeds(&mut self.effects);
         self.perform(&mut tasks, out);
-        debug_assert!(tasks.is_empty(), "who flushes asks for no scores");
+        // A hand-over that the flush has given up resumes the writes that were waiting for it.
+        if !tasks.is_empty() {
+            out.push(Out::Score(tasks));
+        }
         self.propose(out);
     }
 
