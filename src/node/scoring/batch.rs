@@ -54,6 +54,11 @@ impl<T> Batcher<T> {
     pub fn take(&mut self) -> impl Iterator<Item = Batch<T>> + use<T> {
         std::mem::take(&mut self.open).into_iter().filter(|batch| !batch.tags.is_empty())
     }
+
+    /// Whether no row waits.
+    pub fn is_empty(&self) -> bool {
+        self.open.iter().all(|batch| batch.tags.is_empty())
+    }
 }
 
 /// Rows that wait for the same model under the same binding.

@@ -256,7 +256,9 @@ impl Driver {
         // The flush may have appended deliveries, which the next tick writes to the log.
         let deadline_us = self.worker.next_deadline();
         let has_writes = self.journal.is_some() && deadline_us == 0;
-        if self.worker.has_feeds_left() || has_writes || !self.invocations.is_empty() {
+        // If it has given up a hand-over, the writes that were waiting have asked for their scores.
+        let has_tasks = !self.batcher.is_empty() || !self.invocations.is_empty();
+        if self.worker.has_feeds_left() || has_writes || has_tasks {
             // Continue in another tick, after the messages that have arrived meanwhile.
             shared.defer_to(self.number, Input::Tick.into());
         }
