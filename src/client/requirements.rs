@@ -1,4 +1,4 @@
-//! What the description of a map must have to decode an answer.
+//! Decoding requirements: the schema and the bindings that the description of a map needs for an answer.
 
 use smallvec::SmallVec;
 
