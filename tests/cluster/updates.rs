@@ -85,8 +85,8 @@ async fn updates_that_arrive_together_keep_their_own_text_and_map() {
     assert_eq!((stored(&notes, "a").await, stored(&others, "a").await), (Some(20_040), Some(20_020)));
 }
 
-/// The answer to a call on the row `a`, which is rewritten under a wider schema while the node waits for the body.
-async fn answer_across_a_schema_change(call: &str, body: &str) -> String {
+/// The answer to a call on the row `a`, which is rewritten under the schema `wider` while the node waits for the body.
+async fn answer_across_a_schema_change(call: &str, body: &str, wider: &str) -> String {
     let (cluster, map) = notes().await;
     let mut socket = TcpStream::connect(&cluster.nodes[0].address).await.unwrap();
     let head = format!(
@@ -96,8 +96,8 @@ async fn answer_across_a_schema_change(call: &str, body: &str) -> String {
     socket.write_all(head.as_bytes()).await.unwrap();
     socket.read_exact(&mut [0; "HTTP/1.1 100 Continue\r\n\r\n".len()]).await.unwrap();
 
-    let wider = format!("{SCHEMA}\ncomputed = [{{ name = 'new', expr = 'x + 7' }}]");
-    cluster.client(0).await.create_map("notes", Some(&wider)).await.unwrap();
+    cluster.client(0).await.create_map("notes", Some(wider)).await.unwrap();
+    map.refresh().await.unwrap();
     map.set("a", &json!({ "x": 0 })).await.unwrap();
     socket.write_all(body.as_bytes()).await.unwrap();
     let mut answer = String::new();
@@ -108,13 +108,15 @@ async fn answer_across_a_schema_change(call: &str, body: &str) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_update_whose_map_gains_a_column_meanwhile_is_answered() {
     let (call, body) = ("POST /v1/maps/notes/rows/a/execute", r#"{"update": "SET x = x + 1"}"#);
-    let answer = answer_across_a_schema_change(call, body).await;
+    let wider = SCHEMA.replace("[{", "[{ name = 'new', type = 'i64', nullable = true }, {");
+    let answer = answer_across_a_schema_change(call, body, &wider).await;
     assert!(answer.starts_with("HTTP/1.1 200") && answer.contains(r#""x":1"#), "{answer}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_put_returns_an_old_row_that_has_a_later_schema() {
-    let answer = answer_across_a_schema_change("PUT /v1/maps/notes/rows/a", r#"{"x": 1}"#).await;
+    let wider = format!("{SCHEMA}\ncomputed = [{{ name = 'new', expr = 'x + 7' }}]");
+    let answer = answer_across_a_schema_change("PUT /v1/maps/notes/rows/a", r#"{"x": 1}"#, &wider).await;
     assert!(answer.starts_with("HTTP/1.1 200") && answer.contains(r#""new":7"#), "{answer}");
 }
 

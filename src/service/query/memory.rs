@@ -12,9 +12,12 @@ use embergrid_node::runtime::Grid;
 /// A share grows by multiples of this.
 const STEP_BYTES: u64 = 16 << 10;
 
+/// The [allowance](allowance_of) is one in so many bytes of the memory limit.
+const ALLOWANCE_DIVISOR: u64 = 64;
+
 /// The bytes that each of groups, pages and cursors may take even on a full node, so that a query can find out what has filled it.
-fn allowance_of(limit: Option<u64>) -> u64 {
-    limit.unwrap_or(u64::MAX) / 64
+pub(super) fn allowance_of(limit: Option<u64>) -> u64 {
+    limit.unwrap_or(u64::MAX) / ALLOWANCE_DIVISOR
 }
 
 /// The [allowance](allowance_of) at this node.
