@@ -132,11 +132,17 @@ impl Map {
             "the answer has a schema of `{}` that the contacted node lacks",
             present.name
         ))
-        .hint("a write has taken effect; `embergrid cluster status` shows which node is cut off"))
+        .hint("if this was a write, it has taken effect; `embergrid cluster status` shows which node is cut off"))
     }
 
     pub(super) async fn row(&self, stored: v1::Stored) -> Result<Row> {
         Ok(row(&*self.description_for(Requirements::of_rows([&stored])).await?, stored))
+    }
+
+    /// A decoder for the rows of one batch. If the description cannot be fetched, it fails for each row.
+    pub(super) async fn row_decoder(&self, required: Requirements) -> impl Fn(v1::Stored) -> Result<Row> {
+        let description = self.description_for(required).await;
+        move |stored| Ok(row(description.as_ref().map_err(Clone::clone)?, stored))
     }
 
     pub(super) async fn optional_row(&self, stored: Option<v1::Stored>) -> Result<Option<Row>> {
@@ -195,7 +201,7 @@ pub(super) fn scores(description: &Description, wire: Vec<v1::Score>) -> Result<
         let binding = binding(description, score.binding);
         Score::new(score, binding, schema.clone())
     };
-    Ok(wire.into_iter().map(named).collect())
+    wire.into_iter().map(named).collect()
 }
 
 fn binding(description: &Description, id: u32) -> Arc<Binding> {

@@ -59,16 +59,8 @@ impl Map {
         let answers = self.call_all(ops).await;
         let rows: Vec<Result<Option<v1::Stored>>> =
             answers.into_iter().map(|answer| answer.and_then(stored)).collect();
-        let required = Requirements::of_rows(rows.iter().flatten().flatten());
-        let description = self.description_for(required).await;
-        Ok(rows
-            .into_iter()
-            .map(|stored| match (stored?, &description) {
-                (Some(stored), Ok(description)) => Ok(Some(map::row(description, stored))),
-                (Some(_), Err(error)) => Err(error.clone()),
-                (None, _) => Ok(None),
-            })
-            .collect())
+        let decode = self.row_decoder(Requirements::of_rows(rows.iter().flatten().flatten())).await;
+        Ok(rows.into_iter().map(|row| row?.map(&decode).transpose()).collect())
     }
 
     /// Whether the key has a row.

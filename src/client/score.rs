@@ -7,7 +7,7 @@ use serde::Serialize;
 use crate::wire::v1::{self, score_value::Value};
 use embergrid_base::{
     row::{Scalar, Schema},
-    types::BindingId,
+    types::{BindingId, Error, Result, SchemaId},
 };
 
 /// A binding as scores and lineage refer to it. [`Client::bindings`](super::Client::bindings) returns the whole definitions.
@@ -63,15 +63,15 @@ pub struct Score {
 
 impl Score {
     /// `schema` is that of the score, or a later one.
-    pub(super) fn new(mut wire: v1::Score, binding: Arc<Binding>, schema: Arc<Schema>) -> Self {
+    pub(super) fn new(mut wire: v1::Score, binding: Arc<Binding>, schema: Arc<Schema>) -> Result<Self> {
         if wire.schema != schema.id().0 {
-            let earlier = (0..).zip(schema.columns()).filter(|(_, column)| column.since().0 <= wire.schema);
-            let indexes = Vec::from_iter(earlier.map(|(index, _)| index));
+            let indexes = Vec::from_iter(schema.columns_at(SchemaId(wire.schema)).map(|(index, _)| index));
             for value in &mut wire.values {
-                value.column = indexes.get(value.column as usize).copied().unwrap_or(u32::MAX);
+                let unknown = || Error::internal("a score is for a column that its schema lacks");
+                value.column = *indexes.get(value.column as usize).ok_or_else(unknown)? as u32;
             }
         }
-        Score { binding, model_version: wire.model_version, values: wire.values, schema }
+        Ok(Score { binding, model_version: wire.model_version, values: wire.values, schema })
     }
 
     /// The score columns by name.
@@ -188,7 +188,7 @@ mod tests {
         let second = first.evolve(SchemaId(2), columns(&["x", "new", "y"])).unwrap();
         let values = vec![v1::ScoreValue { column: 1, value: Some(Value::F64(0.5)) }];
         let wire = v1::Score { values, schema: 1, ..Default::default() };
-        let score = Score::new(wire, Arc::new(Binding::deleted(1, "m")), Arc::new(second));
+        let score = Score::new(wire, Arc::new(Binding::deleted(1, "m")), Arc::new(second)).unwrap();
         assert_eq!(Vec::from_iter(score.values()), [("y", Scalar::F64(0.5))]);
     }
 }

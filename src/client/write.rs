@@ -219,12 +219,12 @@ impl Map {
     ) -> Result<Vec<Result<Put>>> {
         let put = |value| Verb::Put(v1::PutOp { value, mode: mode.into(), ..Default::default() });
         let ops = self.encode(entries.into_iter().map(|(key, value)| (key, put(value))))?;
-        self.put_batch(ops).await
+        Ok(self.put_batch(ops).await)
     }
 
     /// Sends puts or patches together; their results come in their order.
-    pub(super) async fn put_batch(&self, ops: EncodedOps) -> Result<Vec<Result<Put>>> {
-        Ok(self.put_answers(self.call_all(ops).await).await)
+    pub(super) async fn put_batch(&self, ops: EncodedOps) -> Vec<Result<Put>> {
+        self.put_answers(self.call_all(ops).await).await
     }
 
     pub(super) async fn put_answers(&self, answers: Vec<Answer>) -> Vec<Result<Put>> {
@@ -276,10 +276,8 @@ impl Map {
         let verb = Verb::Execute(v1::ExecuteOp { update: update.to_string() });
         let ops = self.encode(keys.into_iter().map(|key| (key, verb.clone())))?;
         let rows = Vec::from_iter(self.call_all(ops).await.into_iter().map(new_row));
-        let required = Requirements::of_rows(rows.iter().flatten());
-        let description = self.description_for(required).await;
-        let decode = |row| Ok(map::row(description.as_ref().map_err(Clone::clone)?, row));
-        Ok(rows.into_iter().map(|row| row.and_then(decode)).collect())
+        let decode = self.row_decoder(Requirements::of_rows(rows.iter().flatten())).await;
+        Ok(rows.into_iter().map(|row| row.and_then(&decode)).collect())
     }
 
     /// Sends an operation whose answer has a row that the primary has computed.

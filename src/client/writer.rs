@@ -142,7 +142,7 @@ impl Pace {
             let ops = map.encode(
                 batch.iter().map(|attempt| (&rows[attempt.row].0, verb(&rows[attempt.row].1, attempt))),
             )?;
-            let puts = map.put_batch(ops).await?;
+            let puts = map.put_batch(ops).await;
             let (sent, mut answered, mut retried) = (batch.len(), 0, None);
             for (attempt, put) in batch.into_iter().zip(puts) {
                 match put {

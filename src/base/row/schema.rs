@@ -98,6 +98,11 @@ impl Schema {
         &self.columns
     }
 
+    /// The columns of the ancestor `id`, each with its index in this schema.
+    pub fn columns_at(&self, id: SchemaId) -> impl Iterator<Item = (usize, &Column)> {
+        self.columns().iter().enumerate().filter(move |(_, column)| column.since() <= id)
+    }
+
     /// The index of the column of this name.
     pub fn column(&self, name: &str) -> Option<usize> {
         let found = self

@@ -99,8 +99,7 @@ pub fn present_schema(schemas: &[v1::Schema]) -> Result<Option<Arc<Schema>>> {
 /// A schema after its ancestors: the inverse of [`present_schema`].
 pub(crate) fn schema_chain(schema: &Schema) -> Vec<v1::Schema> {
     let ids: BTreeSet<SchemaId> = schema.columns().iter().map(Column::since).collect();
-    let columns =
-        |id| schema.columns().iter().filter(|column| column.since() <= id).map(Into::into).collect();
+    let columns = |id| schema.columns_at(id).map(|(_, column)| column.into()).collect();
     ids.into_iter().map(|id| v1::Schema { id: id.0, columns: columns(id) }).collect()
 }
 
