@@ -174,10 +174,7 @@ fn scalar(value: Option<&Value>) -> Scalar<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use embergrid_base::{
-        row::{Column, Kind},
-        types::SchemaId,
-    };
+    use embergrid_base::row::{Column, Kind};
 
     #[test]
     fn a_score_under_an_earlier_schema_keeps_its_name() {
