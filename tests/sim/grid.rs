@@ -56,7 +56,7 @@ fn commands() -> Vec<Command> {
         Command::apply_map(&MapFile::plain(PLAIN)),
         Command::apply_map(&feature_map(STRICT)),
         Command::apply_map(&feature_map(LENIENT)),
-        Command::AddModel { version: model(1), alias: alias(), at: Default::default() },
+        Command::AddModel { version: model(1), alias: alias(), at: Default::default(), by: None },
         Command::apply_binding(&binding(STRICT, "reject")),
         Command::apply_binding(&binding(LENIENT, "store_unscored")),
         deploy(2),
@@ -76,8 +76,12 @@ pub(crate) fn birth(founding: Founding) -> Vec<Command> {
         [COUNTERS, LISTS, STRICT, LENIENT, LATER].map(|name| Command::apply_map(&feature_map(name)));
     let bindings = [deciding(STRICT, "reject"), deciding(LENIENT, "store_unscored"), later()];
     let bindings = bindings.map(explaining).each_ref().map(Command::apply_binding);
-    let model =
-        Command::AddModel { version: model(1), alias: Some("champion".to_owned()), at: Default::default() };
+    let model = Command::AddModel {
+        version: model(1),
+        alias: Some("champion".to_owned()),
+        at: Default::default(),
+        by: None,
+    };
     std::iter::once(Command::Found(founding))
         .chain(plain)
         .chain(feature)
@@ -88,7 +92,12 @@ pub(crate) fn birth(founding: Founding) -> Vec<Command> {
 
 /// Another version of the model, which takes over.
 pub(crate) fn upgrade(version: u32) -> Command {
-    Command::AddModel { version: model(version), alias: Some("champion".to_owned()), at: Default::default() }
+    Command::AddModel {
+        version: model(version),
+        alias: Some("champion".to_owned()),
+        at: Default::default(),
+        by: None,
+    }
 }
 
 /// The versions of the model in a run with rollouts.
@@ -96,7 +105,7 @@ pub(crate) const ROLLED_OUT: [u32; 3] = [1, 2, 3];
 
 /// A version of the model that no alias names.
 pub(crate) fn deploy(version: u32) -> Command {
-    Command::AddModel { version: model(version), alias: None, at: Default::default() }
+    Command::AddModel { version: model(version), alias: None, at: Default::default(), by: None }
 }
 
 fn feature_map(name: &str) -> MapFile {

@@ -61,6 +61,10 @@ pub struct VersionStatus {
     pub changes: Vec<String>,
     /// The provenance that its manifest states.
     pub training: Training,
+    /// The time of its deploy, in RFC 3339.
+    pub deployed_at: Option<String>,
+    /// The user who has deployed it; absent if the cluster had no users then.
+    pub deployed_by: Option<String>,
 }
 
 /// The longest text of a [`Training`], in bytes.

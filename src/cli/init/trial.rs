@@ -110,7 +110,12 @@ impl Trial {
         }
         for command in [
             Command::apply_map(&MapFile::parse("the schema", &dir.schema.text)?),
-            Command::AddModel { version: version.clone(), alias: Some(ALIAS.into()), at: Default::default() },
+            Command::AddModel {
+                version: version.clone(),
+                alias: Some(ALIAS.into()),
+                at: Default::default(),
+                by: None,
+            },
             Command::apply_binding(&file),
         ] {
             catalog.apply(&command)?;

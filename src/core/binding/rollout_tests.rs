@@ -29,7 +29,12 @@ fn apply(text: &str) -> Command {
 }
 
 fn deploy(version: u32, alias: &str) -> Command {
-    Command::AddModel { version: sample_version(version), alias: Some(alias.into()), at: Timestamp(0) }
+    Command::AddModel {
+        version: sample_version(version),
+        alias: Some(alias.into()),
+        at: Timestamp(0),
+        by: None,
+    }
 }
 
 fn shadow(model: &str) -> RolloutAction {

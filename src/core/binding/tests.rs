@@ -471,8 +471,9 @@ fn cluster() -> Catalog {
             version: version(3, "amount"),
             alias: Some("champion".into()),
             at: Default::default(),
+            by: None,
         },
-        Command::AddModel { version: version(4, "amuont"), alias: None, at: Default::default() },
+        Command::AddModel { version: version(4, "amuont"), alias: None, at: Default::default(), by: None },
     ] {
         admit(&catalog, &command).unwrap();
         catalog.apply(&command).unwrap();

@@ -115,6 +115,8 @@ pub enum Command {
         alias: Option<String>,
         /// The present time.
         at: Timestamp,
+        /// The user who deploys it; none in a cluster without users.
+        by: Option<String>,
     },
     /// Removes a model version that no alias and no binding refers to.
     RemoveModel {

@@ -12,7 +12,7 @@ use super::{BackendKind, Blob, OutputSignature};
 use embergrid_base::{
     resource::model::Training,
     row::Kind,
-    types::{Categories, CategoryValues, Digest},
+    types::{Categories, CategoryValues, Digest, Timestamp},
 };
 
 /// A model: its versions, and aliases that can be moved between them.
@@ -25,6 +25,17 @@ pub struct Model {
     /// By version and binding: reference data from the binding's stored rows, which replaces the version's own for drift.
     #[serde(default)]
     pub(super) references: BTreeMap<u32, BTreeMap<String, Blob>>,
+    /// By version. Data directories and backups from before this field have none.
+    #[serde(default)]
+    pub(super) origins: BTreeMap<u32, VersionOrigin>,
+}
+
+/// The time and the user of the deploy that has added a version.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct VersionOrigin {
+    pub(super) at: Timestamp,
+    /// None in a cluster without users.
+    pub(super) by: Option<String>,
 }
 
 impl Model {

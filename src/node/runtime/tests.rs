@@ -179,7 +179,7 @@ async fn a_model_is_deployed_only_if_it_reproduces_its_golden_samples() {
     let mut bytes = wrong.files[sample].to_vec();
     *bytes.last_mut().unwrap() ^= 0x10;
     wrong.files.insert(sample.to_owned(), bytes.into());
-    let error = grid.deploy(wrong).await.unwrap_err();
+    let error = grid.deploy(wrong, None).await.unwrap_err();
     assert_eq!(error.class, Class::Invalid);
     // python/embergrid/_export/upload.py matches this form.
     let prefix = "the golden samples disagree: test_data_set_0, output `probabilities`: element ";
@@ -187,7 +187,7 @@ async fn a_model_is_deployed_only_if_it_reproduces_its_golden_samples() {
     assert!(index.parse::<usize>().is_ok() && values.contains(", got "), "{error}");
     assert!(grid.catalog().models().is_empty());
 
-    let deployed = grid.deploy(package).await.unwrap();
+    let deployed = grid.deploy(package, None).await.unwrap();
     assert_eq!((deployed.version, deployed.alias.as_deref()), (1, Some("champion")));
     assert_eq!(grid.catalog().model("breast-cancer").unwrap().aliases()["champion"], 1);
     node.shutdown().await;

@@ -21,7 +21,7 @@ impl Service {
             let package = upload.await?;
             // The token may have been revoked during the upload.
             caller.check("Admin/Deploy", Action::Deploy(&package.name))?;
-            self.grid.deploy(package).await
+            self.grid.deploy(package, caller.user().map(|user| user.name.clone())).await
         };
         self.perform(act, work.boxed()).await
     }

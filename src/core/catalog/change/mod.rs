@@ -26,7 +26,9 @@ mod sessions;
 pub(super) mod tests;
 pub(super) mod users;
 
-use super::{Catalog, Command, Response, kind_named, kinds, name::referenced, rollout::history};
+use super::{
+    Catalog, Command, Response, kind_named, kinds, model::VersionOrigin, name::referenced, rollout::history,
+};
 use embergrid_base::{
     resource::{Outcome, Spec, model::ModelSpec},
     types::{CatalogVersion, Error, PlacementVersion, Result},
@@ -70,8 +72,9 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
             (Response::Applied(outcomes), changed)
         }),
         Command::Delete { kind, name } => delete(catalog, kind, name),
-        Command::AddModel { version, alias, at } => {
-            models::add(catalog, version, alias.as_deref()).inspect(|(_, changed)| {
+        Command::AddModel { version, alias, at, by } => {
+            let origin = VersionOrigin { at: *at, by: by.clone() };
+            models::add(catalog, version, alias.as_deref(), origin).inspect(|(_, changed)| {
                 if *changed {
                     catalog.revisions.record(ModelSpec::KIND, &version.name, catalog.version);
                     history::record_new(catalog, *at);

@@ -8,7 +8,7 @@ use std::{
 use super::{Change, bindings::in_rollout, check_limit, listing};
 use crate::catalog::{
     Binding, Blob, Catalog, MAX_ALIASES, MAX_MODEL_VERSIONS, MAX_MODELS, MAX_PORTS, Model, ModelVersion,
-    OutputSignature, Response, check_name, name::referenced, rollout::history,
+    OutputSignature, Response, check_name, model::VersionOrigin, name::referenced, rollout::history,
 };
 use embergrid_base::{
     resource::{Spec, binding::BindingSpec, model::check_alias},
@@ -20,7 +20,12 @@ const MAX_ELEMENTS: usize = 65_536;
 /// The longest name of an input, output, feature or element, in bytes.
 const MAX_PORT_NAME_BYTES: usize = 256;
 
-pub(super) fn add(catalog: &mut Catalog, version: &ModelVersion, alias: Option<&str>) -> Change {
+pub(super) fn add(
+    catalog: &mut Catalog,
+    version: &ModelVersion,
+    alias: Option<&str>,
+    origin: VersionOrigin,
+) -> Change {
     check_version(version)?;
     let mut model = match catalog.stored.models.get(&version.name) {
         Some(model) => Model::clone(model),
@@ -30,6 +35,9 @@ pub(super) fn add(catalog: &mut Catalog, version: &ModelVersion, alias: Option<&
         }
     };
     let added = add_version(&mut model, version)?;
+    if added {
+        model.origins.insert(version.version, origin);
+    }
     let moved = match alias {
         Some(alias) => point(&mut model, alias, version.version)? != Some(version.version),
         None => false,
@@ -150,6 +158,7 @@ pub(super) fn remove(catalog: &mut Catalog, name: &str, version: u32) -> Change 
     model.versions.remove(&version);
     model.retired.insert(version);
     model.references.remove(&version);
+    model.origins.remove(&version);
     catalog.stored.models.insert(name.to_owned(), Arc::new(model));
     Ok((Response::ModelRemoved, true))
 }

@@ -110,6 +110,7 @@ fn version_status(model: &Model, version: &ModelVersion) -> VersionStatus {
         standard_name: output.standard_name(&version.outputs).map(str::to_owned),
         classes: output.classes(),
     };
+    let origin = model.origins.get(&version.version);
     VersionStatus {
         version: version.version,
         digest: version.digest.to_string(),
@@ -121,5 +122,7 @@ fn version_status(model: &Model, version: &ModelVersion) -> VersionStatus {
         outputs: version.outputs.iter().map(output).collect(),
         changes: model.changes(version),
         training: version.training.clone(),
+        deployed_at: origin.map(|origin| origin.at.to_string()),
+        deployed_by: origin.and_then(|origin| origin.by.clone()),
     }
 }

@@ -135,7 +135,12 @@ impl Bench {
             )],
             training: Default::default(),
         };
-        self.apply(Command::AddModel { version, alias: Some("champion".into()), at: Default::default() });
+        self.apply(Command::AddModel {
+            version,
+            alias: Some("champion".into()),
+            at: Default::default(),
+            by: None,
+        });
     }
 
     /// A binding of this name, which fills the score column of this name.

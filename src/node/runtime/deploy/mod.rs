@@ -92,8 +92,8 @@ struct DeployId {
 }
 
 impl Grid {
-    /// Loads and tests a model on every node, and only then adds it to the catalog.
-    pub async fn deploy(&self, mut package: Package) -> Result<Deployed> {
+    /// Loads and tests a model on every node, and only then adds it to the catalog, as deployed `by` this user.
+    pub async fn deploy(&self, mut package: Package, by: Option<String>) -> Result<Deployed> {
         let deploys = &self.inner.deploys;
         let _one_at_a_time = deploys.turn.lock().await;
         let deploy = DeployId {
@@ -130,7 +130,8 @@ impl Grid {
             let inherited = model.version_before(number).filter(|_| package.manifest.is_none());
             let inherited_from = inherited.map(|before| before.version);
             let before = self.catalog();
-            self.propose(Command::AddModel { version, alias: alias.clone(), at: self.time_of_day() }).await?;
+            self.propose(Command::AddModel { version, alias: alias.clone(), at: self.time_of_day(), by })
+                .await?;
             changes.extend(self.catalog().unfollowed_moves(&before, &name));
             Ok(Deployed {
                 name,

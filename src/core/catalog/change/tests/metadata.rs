@@ -79,7 +79,12 @@ pub(crate) fn version(number: u32) -> ModelVersion {
 }
 
 fn add(number: u32, alias: Option<&str>) -> Command {
-    Command::AddModel { version: version(number), alias: alias.map(str::to_owned), at: Default::default() }
+    Command::AddModel {
+        version: version(number),
+        alias: alias.map(str::to_owned),
+        at: Default::default(),
+        by: None,
+    }
 }
 
 pub(super) fn alias(version: u32) -> Command {
@@ -245,7 +250,10 @@ fn versions_of_a_model_are_immutable() {
     assert_eq!(catalog.apply(&add(1, Some("champion"))), answer(1, false));
     let other = ModelVersion { digest: Digest::of(b"other"), ..version(1) };
     assert_eq!(
-        refused(&mut catalog, &Command::AddModel { version: other, alias: None, at: Default::default() }),
+        refused(
+            &mut catalog,
+            &Command::AddModel { version: other, alias: None, at: Default::default(), by: None }
+        ),
         "conflict: version 1 of the model `cancer` is there and differs (versions are never reused: deploy it as \
          version 2)"
     );
@@ -279,7 +287,7 @@ fn malformed_signatures_are_refused() {
     let mut refusal = |edit: &dyn Fn(&mut ModelVersion)| {
         let mut version = version(1);
         edit(&mut version);
-        refused(&mut catalog, &Command::AddModel { version, alias: None, at: Default::default() })
+        refused(&mut catalog, &Command::AddModel { version, alias: None, at: Default::default(), by: None })
     };
     assert_eq!(
         refusal(&|version| version.inputs.push(version.inputs[0].clone())),
@@ -355,7 +363,7 @@ fn a_binding_is_applied_once_and_replaced_by_another_definition() {
 fn a_binding_remembers_its_last_definitions_and_whether_their_model_was_removed() {
     let mut catalog = toured();
     let version = ModelVersion { name: "challenger".into(), ..version(1) };
-    catalog.apply(&Command::AddModel { version, alias: None, at: Default::default() }).unwrap();
+    catalog.apply(&Command::AddModel { version, alias: None, at: Default::default(), by: None }).unwrap();
     let former = |catalog: &Catalog| catalog.binding("screen").unwrap().former.clone();
     catalog.apply(&Command::apply_binding(&binding("screen", "malignant", "challenger@1"))).unwrap();
     assert_eq!(former(&catalog)[0].model, "cancer");

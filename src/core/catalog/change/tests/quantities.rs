@@ -39,6 +39,7 @@ impl Bound {
             version: ModelVersion { outputs, ..version(number) },
             alias: alias.map(str::to_owned),
             at: Default::default(),
+            by: None,
         }
     }
 
@@ -145,7 +146,9 @@ fn an_expression_for_a_feature_that_no_version_has_read_keeps_the_id() {
         let mut wider = version(2);
         wider.inputs[0].features.push("area".into());
         wider.inputs[0].width = 2;
-        catalog.apply(&Command::AddModel { version: wider, alias: None, at: Default::default() }).unwrap();
+        catalog
+            .apply(&Command::AddModel { version: wider, alias: None, at: Default::default(), by: None })
+            .unwrap();
         let mut file = binding("screen", "malignant", "cancer@2");
         file.spec.features =
             features.iter().map(|&(name, text)| (name.to_owned(), text.to_owned())).collect();

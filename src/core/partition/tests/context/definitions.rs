@@ -69,7 +69,9 @@ fn empty() -> Catalog {
     let node = Node { id: NodeId(1), name: "n1".into(), address: "a:1".into(), ..Node::default() };
     let mut catalog = Catalog::default();
     catalog.apply(&Command::Found(Founding::alone(5, 1, node))).unwrap();
-    catalog.apply(&Command::AddModel { version: version(1), alias: None, at: Default::default() }).unwrap();
+    catalog
+        .apply(&Command::AddModel { version: version(1), alias: None, at: Default::default(), by: None })
+        .unwrap();
     catalog
 }
 
@@ -263,7 +265,7 @@ fn an_alias_does_not_move_to_a_model_that_reads_a_label_by_its_name() {
     leaky.inputs[0].features = vec!["fraud".into()];
     let error = admit(
         &catalog,
-        &Command::AddModel { version: leaky, alias: Some("live".into()), at: Default::default() },
+        &Command::AddModel { version: leaky, alias: Some("live".into()), at: Default::default(), by: None },
     )
     .unwrap_err();
     assert!(error.message.contains("the column `fraud` is a label"), "{error}");
