@@ -15,6 +15,7 @@
 //! | candidates | [`Service::compare`], [`Service::backtest`] |
 //! | sources and sinks | [`Service::list_connectors`], [`Service::control_connector`], [`connectors`] |
 //! | administration | [`Service::status`], [`Service::start_job`], [`Service::rotate_token`], [`Service::backup`] and others |
+//! | recent activity | [`Service::rates`], [`Service::sample`], [`Service::audit_log`] |
 //! | status and jobs as JSON | [`report`] |
 //! | rows in messages and files | [`rows`], [`row_json`], [`row_files`] |
 //!
@@ -47,12 +48,14 @@ pub mod offload;
 mod peers;
 mod pipeline;
 mod query;
+mod rates;
 mod replication;
 pub mod report;
 pub mod reservation;
 pub mod row_files;
 pub mod row_json;
 pub mod rows;
+mod sample;
 mod scan;
 mod service;
 mod session;
@@ -66,9 +69,11 @@ mod turn;
 
 pub use self::{
     access::Caller,
+    admin::Precondition,
     limits::Limits,
     pipeline::{ANSWER_BYTES, Bulk, Done},
     query::{Query, RowForm, SqlResult, complete_key},
+    sample::{Sample, SampleOptions, SampledRow},
     service::{Service, no_row},
     session::{Frames, Session},
     start::{Background, Options},

@@ -1,6 +1,6 @@
 //! The handle of the service, and its operations on single rows.
 
-use std::sync::Arc;
+use std::{path::PathBuf, sync::Arc};
 
 use super::{
     Limits,
@@ -8,6 +8,7 @@ use super::{
     connectors::ConnectorHost,
     pipeline::{read_row, write_row},
     query::{Lookups, Scans},
+    rates::TrafficHistory,
 };
 use embergrid_base::types::{Error, Key, Result, Timestamp};
 use embergrid_client::wire::v1::{self, op::Verb};
@@ -25,6 +26,8 @@ pub struct Service {
     pub(super) access: Access,
     pub(super) scans: Scans,
     pub(super) lookups: Lookups,
+    pub(super) traffic: TrafficHistory,
+    pub(super) audit_file: Option<PathBuf>,
     /// Held by the backtest that this node coordinates, which bounds the memory of samples.
     pub(super) backtest_turn: Arc<tokio::sync::Mutex<()>>,
     /// Whether clients are shown a certificate that the cluster's authority has not signed.

@@ -8,10 +8,11 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     Limits, Service,
     access::Access,
-    audit::Audit,
+    audit::{self, Audit},
     connectors::{self, ConnectorHost},
     guards, peers,
     query::{Lookups, Scans},
+    rates::TrafficHistory,
 };
 use embergrid_base::types::{Error, Result};
 use embergrid_node::runtime::Grid;
@@ -29,7 +30,7 @@ pub struct Options {
     pub connectors: Option<Arc<dyn ConnectorHost>>,
 }
 
-/// The background tasks of a [`Service`], which track users, guard rollouts and write the audit log. Dropping this aborts them.
+/// The background tasks of a [`Service`], which track users and rates, guard rollouts and write the audit log. Dropping this aborts them.
 pub struct Background {
     tasks: JoinSet<()>,
     shutdown: CancellationToken,
@@ -55,7 +56,12 @@ impl Service {
         tasks.spawn(grid.clone().serve_token_requests(note));
         tasks.spawn(guards::run(grid.clone(), audit.clone()));
         let access = Access::start(&grid, audit.clone(), shutdown.clone(), &mut tasks);
-        let scans = Scans::default();
+        let (scans, traffic) = (Scans::default(), TrafficHistory::default());
+        tasks.spawn(traffic.clone().record(grid.clone()));
+        if let Some(net) = grid.net() {
+            traffic.clone().serve(net);
+            audit::serve(audit_file.clone(), net);
+        }
         peers::serve(&grid, limits, &scans);
         connectors::serve(&grid, host.as_ref());
         let service = Service {
@@ -64,6 +70,8 @@ impl Service {
             access,
             scans,
             lookups: Lookups::default(),
+            traffic,
+            audit_file,
             backtest_turn: Arc::default(),
             has_operators_certificate,
             connectors: host,
@@ -76,7 +84,9 @@ impl Background {
     /// Returns only if a task has ended. The service must then stop, as revoked tokens might stay valid.
     pub async fn failed(&mut self) -> Error {
         self.tasks.join_next().await;
-        Error::internal("the task that tracks users, guards rollouts or writes the audit log has ended")
+        Error::internal(
+            "the task that tracks users or rates, guards rollouts or writes the audit log has ended",
+        )
     }
 
     /// Ends all sessions and streams with `unavailable`. Other requests may still finish.

@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod access;
+mod activity;
 mod backends;
 mod backup;
 mod bad_input;

@@ -134,10 +134,10 @@ async fn what_was_asked_for_and_scored_is_counted() {
     let (_, text) = request(&node.address, "GET", "/metrics", "").await;
     let scored = "binding=\"screening-malignant\",model=\"breast-cancer\",version=\"1\"";
     for line in [
-        "embergrid_operations_total{kind=\"put\",outcome=\"ok\"} 1",
-        "embergrid_operations_total{kind=\"execute\",outcome=\"invalid\"} 1",
-        "embergrid_operations_total{kind=\"get\",outcome=\"ok\"} 2",
-        "embergrid_operation_duration_seconds_count{kind=\"put\"} 1",
+        "embergrid_operations_total{map=\"screening\",kind=\"put\",outcome=\"ok\"} 1",
+        "embergrid_operations_total{map=\"screening\",kind=\"execute\",outcome=\"invalid\"} 1",
+        "embergrid_operations_total{map=\"screening\",kind=\"get\",outcome=\"ok\"} 2",
+        "embergrid_operation_duration_seconds_count{map=\"screening\",kind=\"put\"} 1",
         &format!("embergrid_scores_total{{{scored},outcome=\"ok\"}} 1"),
         "embergrid_inference_request_success{model=\"breast-cancer\",version=\"1\"} 1",
         "embergrid_events_total{map=\"screening\"} 1",

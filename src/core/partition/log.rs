@@ -12,7 +12,7 @@ use super::{Change, Entry, Limits};
 use crate::store::{PREFETCH_BATCH, Record};
 use embergrid_base::{
     mutant::Mutant,
-    types::{CatalogVersion, MapId, Position, Seq},
+    types::{CatalogVersion, MapId, Position, Seq, Timestamp},
 };
 
 /// A full log drops at most one in so many of its entries ahead of time.
@@ -121,6 +121,35 @@ impl Log {
             return Err(Gone);
         };
         self.after_seq(seq).ok_or(Gone)
+    }
+
+    /// Visits the rows of a map that were put, or got a score that was owed, from the partition time `since` on, newest first. It
+    /// looks at no more than `max_changes` changes, of any map. Returns the time from which it has seen all: `since`, or a later
+    /// one if that limit or the end of the retained entries came first.
+    pub fn writes_since(
+        &self,
+        map: MapId,
+        since: Timestamp,
+        mut max_changes: usize,
+        mut visit: impl FnMut(Timestamp, &Record),
+    ) -> Timestamp {
+        for entry in self.entries.iter().rev() {
+            if entry.time < since {
+                return since;
+            }
+            for change in entry.changes.iter().rev().take(max_changes) {
+                match change {
+                    Change::Put { map: of, new, .. } if *of == map => visit(entry.time, new),
+                    Change::Scored { map: of, old, new } if *of == map && old.unscored() => {
+                        visit(entry.time, new)
+                    }
+                    _ => {}
+                }
+            }
+            let Some(left) = max_changes.checked_sub(entry.changes.len().max(1)) else { return entry.time };
+            max_changes = left;
+        }
+        self.entries.front().filter(|_| self.floor.seq > Seq(0)).map_or(since, |oldest| oldest.time)
     }
 
     pub(super) fn push(&mut self, entry: Arc<Entry>) {
@@ -263,7 +292,7 @@ pub(super) fn is_unbroken(seq: Seq, entries: &[Arc<Entry>]) -> bool {
 mod tests {
     use super::*;
     use crate::{partition::Cutover, store::Parts};
-    use embergrid_base::types::{Epoch, Generation, Key, Timestamp};
+    use embergrid_base::types::{Epoch, Generation, Key};
 
     fn at(epoch: u64, seq: u64) -> Position {
         Position { generation: Generation(1), epoch: Epoch(epoch), seq: Seq(seq) }
@@ -310,6 +339,25 @@ mod tests {
         assert_eq!(after(&log, at(2, 5)), Ok(vec![]));
         assert_eq!(after(&log, at(2, 6)), Err(Gone), "not of this history");
         assert_eq!(after(&log, at(1, 4)), Err(Gone), "truncated");
+    }
+
+    #[test]
+    fn recent_writes_are_bounded_by_time_by_the_changes_of_all_maps_and_by_retention() {
+        let mut log = log(8, usize::MAX);
+        for seq in 1..=10 {
+            let new = Record::new(&Parts::of(Key::from(1).packed(), b""));
+            let changes = [Change::Put { map: MapId(seq as u32 % 2), old: None, new }].into();
+            let (time, view) = (Timestamp(seq as i64), CatalogVersion(0));
+            log.push(Arc::new(Entry { position: at(1, seq), time, view, answered: None, changes }));
+        }
+        let times = |since, max| {
+            let mut times = Vec::new();
+            let seen_from = log.writes_since(MapId(0), Timestamp(since), max, |time, _| times.push(time.0));
+            (times, seen_from.0)
+        };
+        assert_eq!(times(6, 100), (vec![10, 8, 6], 6));
+        assert_eq!(times(0, 4), (vec![10, 8], 6));
+        assert_eq!(times(0, 100), (vec![10, 8, 6, 4], 3));
     }
 
     #[test]

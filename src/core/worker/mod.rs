@@ -34,6 +34,7 @@ mod per_unit;
 mod placement;
 mod primaries;
 mod proposals;
+mod recent;
 pub mod supervision;
 #[cfg(test)]
 mod tests;
@@ -48,4 +49,5 @@ pub use machine::{Setup, Worker};
 pub use memory::{MemoryGauge, Sample};
 pub use primaries::Primaries;
 pub use proposals::{BatchId, Outcome, Proposals, Proposed, Refused, Settled};
+pub use recent::RecentWrites;
 pub use timekeeper::{ClockStatus, Offset, Reading};

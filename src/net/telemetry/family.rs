@@ -39,6 +39,11 @@ impl<S: Series> Family<S> {
         Arc::clone(self.series.lock().entry(key).or_insert_with(|| Arc::new((self.empty)())))
     }
 
+    /// Drops the series of these label values.
+    pub(super) fn remove(&self, values: &[&str]) {
+        self.series.lock().remove(&self.key(values));
+    }
+
     /// Drops all series.
     pub(super) fn clear(&self) {
         self.series.lock().clear();

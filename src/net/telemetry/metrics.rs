@@ -8,12 +8,13 @@ use super::{
     drift::DriftMetrics,
     enrichment::EnrichmentMetrics,
     family::Family,
+    operations::OperationMetrics,
     peers::{LaneMetrics, Peers},
     process,
     series::{self, Counter, DURATION, FINE_DURATION, Gauge, Histogram, ROWS},
-    tally::{Kind, KindSeries},
+    traffic::{Traffic, TrafficCounters},
 };
-use embergrid_base::types::{Class, Result};
+use embergrid_base::types::{Class, MapId, Result};
 
 /// The outcome of an operation or a score.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,10 +68,8 @@ impl Outcome {
 /// Triton's `nv_inference_*`.
 #[derive(Debug)]
 pub struct Metrics {
-    operations: Family<Counter>,
-    operation_durations: Family<Histogram>,
-    /// The series of the two families above, looked up once.
-    kinds: [KindSeries; Kind::ALL.len()],
+    pub(super) operations: OperationMetrics,
+    pub(super) traffic: Arc<TrafficCounters>,
     scores: Family<Counter>,
     reasons: Family<Counter>,
     pending_reasons: Family<Gauge>,
@@ -114,6 +113,7 @@ pub struct Metrics {
 #[derive(Clone, Debug)]
 pub struct BindingMetrics {
     outcomes: [Arc<Counter>; Outcome::ALL.len()],
+    traffic: Arc<TrafficCounters>,
 }
 
 impl BindingMetrics {
@@ -121,6 +121,9 @@ impl BindingMetrics {
     #[inline]
     pub fn count(&self, outcome: Outcome, rows: u64) {
         self.outcomes[outcome.index()].add(rows);
+        if outcome == Outcome::Ok {
+            self.traffic.scores.add(rows);
+        }
     }
 }
 
@@ -190,18 +193,9 @@ impl Metrics {
         let counter = Counter::default;
         let gauge = Gauge::default;
         let duration = || Histogram::new(DURATION);
-        let operations =
-            Family::new("embergrid_operations_total", "Operations answered.", &["kind", "outcome"], counter);
-        let operation_durations = Family::new(
-            "embergrid_operation_duration_seconds",
-            "From the decoding of an operation to its reply.",
-            &["kind"],
-            duration,
-        );
         Metrics {
-            kinds: Kind::ALL.map(|kind| KindSeries::new(kind, &operations, &operation_durations)),
-            operations,
-            operation_durations,
+            operations: OperationMetrics::new(),
+            traffic: Arc::new(TrafficCounters::new()),
             scores: Family::new(
                 "embergrid_scores_total",
                 "Rows that a binding has tried to score, by outcome.",
@@ -360,15 +354,31 @@ impl Metrics {
         }
     }
 
-    pub(super) fn kinds(&self) -> &[KindSeries] {
-        &self.kinds
+    /// The node's totals since it started.
+    pub fn traffic(&self) -> Traffic {
+        self.traffic.read()
+    }
+
+    /// Counts records that a source has committed in this node's partitions.
+    pub fn ingested(&self, records: u64) {
+        self.traffic.writes.add(records);
+    }
+
+    /// Counts an operation that was forwarded to its primary, and got no reply.
+    pub fn forward_failed(&self) {
+        self.traffic.errors.add(1);
+    }
+
+    /// Drops the series of operations on maps that no longer exist.
+    pub fn retain_maps(&self, exists: impl Fn(MapId) -> bool) {
+        self.operations.retain(exists);
     }
 
     /// The counters of one binding for one model version.
     pub fn binding(&self, binding: &str, model: &str, version: u32) -> BindingMetrics {
         let version = version.to_string();
         let series = |outcome: Outcome| self.scores.with(&[binding, model, &version, outcome.name()]);
-        BindingMetrics { outcomes: Outcome::ALL.map(series) }
+        BindingMetrics { outcomes: Outcome::ALL.map(series), traffic: self.traffic.clone() }
     }
 
     /// The counters of one model version.
@@ -525,7 +535,6 @@ impl Metrics {
 
     fn write(&self, out: &mut String) -> fmt::Result {
         self.operations.write(out)?;
-        self.operation_durations.write(out)?;
         self.scores.write(out)?;
         self.reasons.write(out)?;
         self.pending_reasons.write(out)?;

@@ -165,6 +165,11 @@ impl Histogram {
         self.add(self.scale.bucket(value), 1, value);
     }
 
+    /// The number of values in a bucket.
+    pub(super) fn count(&self, bucket: usize) -> u64 {
+        self.counts.get(bucket).map_or(0, |count| count.load(Relaxed))
+    }
+
     /// Adds `count` values that fall into `bucket` and total `sum`.
     pub(super) fn add(&self, bucket: usize, count: u64, sum: u64) {
         if let Some(cell) = self.counts.get(bucket) {

@@ -3,30 +3,31 @@
 use std::sync::Arc;
 
 use super::{
-    family::Family,
     metrics::{Metrics, Outcome},
-    series::{Counter, DURATION, Histogram},
+    operations::{MapLabel, OperationSeries, SeriesKey},
+    series::DURATION,
+    traffic::TrafficCounters,
 };
 
+/// The most pairs of map and kind that a tally holds. It searches them linearly.
+const MAX_TALLIES: usize = 16;
+
 /// The kind of a client operation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     /// put, set, put_if_absent, replace.
-    Put = 0,
+    Put,
     /// get, contains_key, get_features, predict.
-    Get = 1,
+    Get,
     /// remove.
-    Remove = 2,
+    Remove,
     /// set_ttl.
-    SetTtl = 3,
+    SetTtl,
     /// execute_on_key.
-    Execute = 4,
+    Execute,
 }
 
 impl Kind {
-    /// Every kind, in the order of their numbers.
-    pub const ALL: [Kind; 5] = [Kind::Put, Kind::Get, Kind::Remove, Kind::SetTtl, Kind::Execute];
-
     /// The label's value.
     pub fn name(self) -> &'static str {
         match self {
@@ -39,101 +40,134 @@ impl Kind {
     }
 }
 
-const BUCKETS: usize = DURATION.buckets();
-
-/// The series of one kind of operation.
-#[derive(Debug)]
-pub(super) struct KindSeries {
-    totals: [Arc<Counter>; Outcome::ALL.len()],
-    durations: Arc<Histogram>,
-}
-
-impl KindSeries {
-    pub(super) fn new(kind: Kind, totals: &Family<Counter>, durations: &Family<Histogram>) -> Self {
-        KindSeries {
-            totals: Outcome::ALL.map(|outcome| totals.with(&[kind.name(), outcome.name()])),
-            durations: durations.with(&[kind.name()]),
-        }
-    }
-}
-
 /// Counts operations in plain integers. [`flush`](Self::flush) adds them to the shared metrics.
 #[derive(Debug)]
 pub struct Tally {
     metrics: Arc<Metrics>,
-    kinds: [KindTally; Kind::ALL.len()],
+    tallies: Vec<SeriesTally>,
+}
+
+/// The counts of one kind of operation on one map.
+#[derive(Debug)]
+struct SeriesTally {
+    key: SeriesKey,
+    series: Arc<OperationSeries>,
+    /// None if there was no operation since the last flush.
+    counts: Option<Counts>,
 }
 
 #[derive(Debug, Default)]
-struct KindTally {
-    touched: bool,
+struct Counts {
     outcomes: [u64; Outcome::ALL.len()],
-    buckets: [u64; BUCKETS],
+    buckets: [u64; DURATION.buckets()],
     sum_us: u64,
 }
 
 impl Tally {
     /// An empty tally that flushes into `metrics`.
     pub fn new(metrics: &Arc<Metrics>) -> Self {
-        Tally { metrics: Arc::clone(metrics), kinds: Default::default() }
+        Tally { metrics: Arc::clone(metrics), tallies: Vec::new() }
     }
 
     /// Counts one operation that took `duration_us` from its decoding to its reply.
-    pub fn count(&mut self, kind: Kind, outcome: Outcome, duration_us: u64) {
-        let tally = &mut self.kinds[kind as usize];
-        tally.touched = true;
-        tally.outcomes[outcome.index()] += 1;
-        tally.buckets[DURATION.bucket(duration_us)] += 1;
-        tally.sum_us += duration_us;
+    pub fn count(&mut self, map: MapLabel<'_>, kind: Kind, outcome: Outcome, duration_us: u64) {
+        let key = (map.map(|(id, _)| id), kind);
+        let found = self.tallies.iter().position(|tally| tally.key == key);
+        let index = found.unwrap_or_else(|| self.add(key, self.metrics.operations.series(map, kind)));
+        let counts = self.tallies[index].counts.get_or_insert_default();
+        counts.outcomes[outcome.index()] += 1;
+        counts.buckets[DURATION.bucket(duration_us)] += 1;
+        counts.sum_us += duration_us;
+    }
+
+    /// Returns the index of the new tally.
+    fn add(&mut self, key: SeriesKey, series: Arc<OperationSeries>) -> usize {
+        if self.tallies.len() == MAX_TALLIES {
+            // Evicts the newest, so that a client that cycles through more still finds the others.
+            self.flush();
+            self.tallies.pop();
+        }
+        // Most pipelines execute a single operation.
+        self.tallies.reserve_exact(1);
+        self.tallies.push(SeriesTally { key, series, counts: None });
+        self.tallies.len() - 1
     }
 
     /// Adds the counts to the node's metrics, and resets them.
     pub fn flush(&mut self) {
-        for (tally, series) in self.kinds.iter_mut().zip(self.metrics.kinds()) {
-            if tally.touched {
-                tally.flush(series);
+        for SeriesTally { key: (_, kind), series, counts } in &mut self.tallies {
+            if let Some(counts) = counts.take() {
+                counts.add_to_series(series);
+                counts.add_to_traffic(*kind, &self.metrics.traffic);
             }
         }
     }
 }
 
-impl KindTally {
-    fn flush(&mut self, series: &KindSeries) {
-        for (total, count) in series.totals.iter().zip(&mut self.outcomes) {
-            if *count > 0 {
-                total.add(std::mem::take(count));
-            }
+impl Counts {
+    fn add_to_series(&self, series: &OperationSeries) {
+        nonzero(&self.outcomes).for_each(|(outcome, count)| series.totals[outcome].add(count));
+        let mut sum_us = self.sum_us;
+        for (bucket, count) in nonzero(&self.buckets) {
+            series.durations.add(bucket, count, std::mem::take(&mut sum_us));
         }
-        for (bucket, count) in self.buckets.iter_mut().enumerate().filter(|(_, count)| **count > 0) {
-            series.durations.add(bucket, std::mem::take(count), std::mem::take(&mut self.sum_us));
-        }
-        self.touched = false;
     }
+
+    fn add_to_traffic(&self, kind: Kind, traffic: &TrafficCounters) {
+        let succeeded = if kind == Kind::Get { &traffic.reads } else { &traffic.writes };
+        for (outcome, count) in nonzero(&self.outcomes) {
+            if outcome == Outcome::Ok.index() { succeeded } else { &traffic.errors }.add(count);
+        }
+        if kind != Kind::Get {
+            nonzero(&self.buckets).for_each(|(bucket, count)| traffic.write_durations.add(bucket, count, 0));
+        }
+    }
+}
+
+/// The counts above zero, with their indexes.
+fn nonzero(counts: &[u64]) -> impl Iterator<Item = (usize, u64)> {
+    counts.iter().copied().enumerate().filter(|(_, count)| *count > 0)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use embergrid_base::types::Class;
+    use embergrid_base::types::{Class, MapId};
 
     #[test]
     fn a_flush_hands_over_once() {
         let metrics = Arc::new(Metrics::new());
-        let mut tally = Tally::new(&metrics);
-        tally.count(Kind::Put, Outcome::Ok, 15);
-        tally.count(Kind::Put, Outcome::Ok, 40);
-        tally.count(Kind::Put, Outcome::Refused(Class::Overloaded), 1);
+        let (mut tally, map) = (Tally::new(&metrics), Some((MapId(1), "m")));
+        tally.count(map, Kind::Put, Outcome::Ok, 15);
+        tally.count(map, Kind::Put, Outcome::Ok, 40);
+        tally.count(map, Kind::Put, Outcome::Refused(Class::Overloaded), 1);
         tally.flush();
         tally.flush();
         let text = metrics.render();
         for line in [
-            "embergrid_operations_total{kind=\"put\",outcome=\"ok\"} 2",
-            "embergrid_operations_total{kind=\"put\",outcome=\"overloaded\"} 1",
-            "embergrid_operation_duration_seconds_sum{kind=\"put\"} 0.000056",
-            "embergrid_operation_duration_seconds_count{kind=\"put\"} 3",
-            "embergrid_operation_duration_seconds_bucket{kind=\"put\",le=\"0.00002\"} 2",
+            "embergrid_operations_total{map=\"m\",kind=\"put\",outcome=\"ok\"} 2",
+            "embergrid_operations_total{map=\"m\",kind=\"put\",outcome=\"overloaded\"} 1",
+            "embergrid_operation_duration_seconds_sum{map=\"m\",kind=\"put\"} 0.000056",
+            "embergrid_operation_duration_seconds_count{map=\"m\",kind=\"put\"} 3",
+            "embergrid_operation_duration_seconds_bucket{map=\"m\",kind=\"put\",le=\"0.00002\"} 2",
         ] {
             assert!(text.lines().any(|found| found == line), "{line} is not in\n{text}");
         }
+    }
+
+    #[test]
+    fn operations_on_many_maps_are_all_counted() {
+        let metrics = Arc::new(Metrics::new());
+        let mut tally = Tally::new(&metrics);
+        for id in (0..3 * MAX_TALLIES as u32).cycle().take(480) {
+            let name = format!("m{id}");
+            tally.count(Some((MapId(id), &name)), Kind::Get, Outcome::Ok, 1);
+            tally.count(Some((MapId(id), &name)), Kind::Remove, Outcome::Ok, 1);
+        }
+        tally.count(None, Kind::Put, Outcome::Refused(Class::NotFound), 0);
+        tally.flush();
+        let traffic = metrics.traffic();
+        assert_eq!((traffic.reads, traffic.writes, traffic.errors), (480, 480, 1));
+        assert_eq!(metrics.render().matches("kind=\"get\",outcome=\"ok\"} 10\n").count(), 3 * MAX_TALLIES);
     }
 }

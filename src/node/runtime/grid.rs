@@ -23,14 +23,16 @@ use super::{
 };
 use embergrid_base::{
     topology::partition_of,
-    types::{CatalogVersion, Error, JoinId, Key, MapId, NodeId, PartitionId, PlacementVersion, Result},
+    types::{
+        CatalogVersion, Error, JoinId, Key, MapId, NodeId, PartitionId, PlacementVersion, Result, Timestamp,
+    },
 };
 use embergrid_control::Control;
 use embergrid_core::{
     catalog::{Catalog, ClusterHealth, Command, Observations, Replica, Response, supervisor::MemoryUse},
     partition::{Account, BatchReply, Origin, Outcome, Request, SourceBatch, View},
     store::{Cursor, NotServing, PREFETCH_BATCH, Record, TableReader, prefetch},
-    worker::{Input, Primaries},
+    worker::{Input, Primaries, RecentWrites},
 };
 use embergrid_net::{
     Net,
@@ -266,7 +268,11 @@ impl Grid {
         by_worker.iter_mut().enumerate().for_each(|(worker, messages)| shared.post_all(worker, messages));
         let mut replies = Vec::with_capacity(under_way.len());
         for call in under_way {
-            replies.push(call.answer().await.map(BatchReply::from));
+            let reply = call.answer().await.map(BatchReply::from);
+            if let Ok(BatchReply::Taken { records, repeats, .. }) = reply {
+                shared.metrics.ingested(records.saturating_sub(repeats).into());
+            }
+            replies.push(reply);
         }
         replies
     }
@@ -372,17 +378,27 @@ impl Grid {
 
     /// The replication progress of the partitions that this node leads.
     pub async fn accounts(&self) -> Vec<Account> {
+        self.ask_workers(Message::Accounts).await
+    }
+
+    /// The newest writes to a map from the time `since` on, in the partitions that this node leads. Their number is bounded.
+    pub async fn recent_writes(&self, map: MapId, since: Timestamp) -> Vec<RecentWrites> {
+        self.ask_workers(|answer| Message::RecentWrites(map, since, answer)).await
+    }
+
+    /// Sends a request to every worker, and concatenates the answers.
+    async fn ask_workers<T>(&self, request: impl Fn(oneshot::Sender<Vec<T>>) -> Message) -> Vec<T> {
         let ask = |worker| {
             let (sender, answer) = oneshot::channel();
-            self.inner.shared.post_to(worker, Message::Accounts(sender));
+            self.inner.shared.post_to(worker, request(sender));
             answer
         };
         let asked: Vec<_> = (0..self.workers()).map(ask).collect();
-        let mut accounts = Vec::new();
+        let mut all = Vec::new();
         for answer in asked {
-            accounts.extend(answer.await.unwrap_or_default());
+            all.extend(answer.await.unwrap_or_default());
         }
-        accounts
+        all
     }
 
     /// The other members that are up.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use axum::{
+    Json,
     http::{StatusCode, header::CACHE_CONTROL},
     response::{IntoResponse, Response},
 };
@@ -23,7 +24,10 @@ use embergrid_base::report::{
 };
 use embergrid_base::types::{Error, JobId, Result, shown_name};
 use embergrid_client::wire::v1;
-use embergrid_service::report::{ClusterStatus, Job, JobList};
+use embergrid_service::{
+    Service,
+    report::{AuditLog, ClusterStatus, Job, JobList, Rates},
+};
 
 /// A request to score the stored rows of a map.
 #[derive(Deserialize, JsonSchema)]
@@ -76,6 +80,13 @@ struct Identity {
     grants: Vec<String>,
 }
 
+/// The credentials that the cluster asks for.
+#[derive(Serialize, JsonSchema)]
+struct Authentication {
+    /// Whether the cluster has users, so that requests need an access token.
+    token_required: bool,
+}
+
 /// Registers the schemas of the request bodies.
 pub(super) fn request_schemas(generator: &mut SchemaGenerator) {
     generator.subschema_for::<ScoreJob>();
@@ -97,6 +108,9 @@ pub(super) fn response_schemas(generator: &mut SchemaGenerator) {
     generator.subschema_for::<RotatedToken>();
     generator.subschema_for::<AffectedNode>();
     generator.subschema_for::<Identity>();
+    generator.subschema_for::<Authentication>();
+    generator.subschema_for::<Rates>();
+    generator.subschema_for::<AuditLog>();
     generator.subschema_for::<DriftReport>();
     generator.subschema_for::<DriftReference>();
     generator.subschema_for::<BindingHistory>();
@@ -128,6 +142,9 @@ pub(super) fn cluster_routes() -> Vec<Route> {
         Route::new("GET whoami", "/v1/whoami", Need::Connect, whoami)
             .says("The name and grants of the caller.")
             .gives(200, "Identity"),
+        Route::open("GET authentication", "/v1/authentication", authentication)
+            .says("Whether requests need an access token.")
+            .gives(200, "Authentication"),
     ]
 }
 
@@ -200,6 +217,10 @@ async fn whoami(call: Call) -> Result<Response> {
         },
         None => Identity { user: None, grants: vec!["all".to_owned()] },
     })
+}
+
+fn authentication(service: &Service) -> Response {
+    Json(Authentication { token_required: service.requires_token() }).into_response()
 }
 
 async fn score(call: Call) -> Result<Response> {

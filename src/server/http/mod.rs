@@ -3,6 +3,7 @@
 //! One [table](table::table) lists the routes. The router, the checks of grants and parameters, the [OpenAPI](openapi)
 //! description and the reference are all made from it.
 
+mod activity;
 mod admin;
 mod batch;
 mod bindings;
@@ -131,7 +132,7 @@ mod tests {
             ("/v1/users", "users are at /v1/resources/user "),
             ("/v1/bindings/fraud", "bindings are at /v1/resources/binding "),
             ("/v1/maps/payments/row/1", "rows are at "),
-            ("/", "rows are at "),
+            ("/rows", "rows are at "),
         ] {
             assert!(likely_path(path).starts_with(start), "{path}");
         }

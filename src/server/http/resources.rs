@@ -95,7 +95,7 @@ async fn text(call: &Call) -> Result<String> {
 async fn apply_text(call: &Call, text: String, target: Option<Target>) -> Result<Vec<Applied>> {
     let options = ApplyOptions {
         dry_run: call.parse("dry_run")?.unwrap_or(false),
-        create_only: false,
+        create_only: call.parse("create_only")?.unwrap_or(false),
         force: call.parse("force")?.unwrap_or(false),
         target,
     };

@@ -3,8 +3,8 @@
 use std::sync::LazyLock;
 
 use super::{
-    admin, batch, bindings, comparison, connectors, drift, events, explain, health, inference, models,
-    openapi, predict, processors, query, resources,
+    activity, admin, batch, bindings, comparison, connectors, drift, events, explain, health, inference,
+    models, openapi, predict, processors, query, resources,
     route::{Need::*, Route},
     rows, sql,
 };
@@ -28,6 +28,7 @@ pub(crate) fn table() -> &'static [Route] {
             connectors::routes,
             admin::job_routes,
             admin::cluster_routes,
+            activity::routes,
         ];
         groups.iter().flat_map(|group| group()).collect()
     });
@@ -154,7 +155,7 @@ fn all_resources() -> Vec<Route> {
             .gives(200, "Resource"),
         Route::new("PUT resource", RESOURCE, ByKind, resources::put)
             .says("Creates or changes a resource. It takes the grants of its kind.")
-            .query(&["dry_run", "force"])
+            .query(&["dry_run", "force", "create_only"])
             .takes("Spec")
             .gives(200, "Applied"),
         Route::new("DELETE resource", RESOURCE, ByKind, resources::delete)

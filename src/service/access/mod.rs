@@ -83,6 +83,11 @@ impl Service {
         Ok(Caller::new(login, address, self.access.audit.clone()))
     }
 
+    /// Whether the cluster has users, so that callers need a token.
+    pub fn requires_token(&self) -> bool {
+        self.access.logins.borrow().anyone().is_none()
+    }
+
     /// Writes to the audit log that an adapter has refused a client before identifying it.
     pub fn audit_refusal(&self, call: &'static str, address: Option<IpAddr>, error: &Error) {
         self.access.audit.refuse(None, address, call, None, error);

@@ -3,7 +3,7 @@
 use std::{
     ffi::OsString,
     fs::{self, File},
-    io::{self, Write},
+    io::{self, Read, Seek, SeekFrom, Write},
     path::{Path, PathBuf},
 };
 
@@ -50,10 +50,25 @@ impl RotatingFile {
     }
 
     fn aside(&self, number: u32) -> PathBuf {
-        let mut path = OsString::from(&self.path);
-        path.push(format!(".{number}"));
-        path.into()
+        rotated(&self.path, number)
     }
+}
+
+/// The path of the file after so many rotations.
+pub(super) fn rotated(path: &Path, number: u32) -> PathBuf {
+    let mut path = OsString::from(path);
+    path.push(format!(".{number}"));
+    path.into()
+}
+
+/// The last bytes of a regular file. A pipe is refused, because a read would take the lines from its reader.
+pub(super) fn tail(path: &Path, max_bytes: u64) -> io::Result<Vec<u8>> {
+    if !fs::metadata(path)?.is_file() {
+        return Err(io::Error::other("it is not a regular file"));
+    }
+    let (mut file, mut bytes) = (File::open(path)?, Vec::new());
+    file.seek(SeekFrom::Start(file.metadata()?.len().saturating_sub(max_bytes)))?;
+    file.take(max_bytes).read_to_end(&mut bytes).map(|_| bytes)
 }
 
 /// Renames a file if it exists. Another program may have moved it.

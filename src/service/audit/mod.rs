@@ -4,6 +4,7 @@
 //! conditions or rows.
 
 mod file;
+mod recent;
 mod record;
 mod refusals;
 
@@ -11,7 +12,8 @@ use std::{net::IpAddr, path::Path, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 
-pub(super) use self::record::Record;
+pub use self::recent::AuditLog;
+pub(super) use self::{recent::serve, record::Record};
 
 use self::{file::RotatingFile, refusals::Refusals};
 use embergrid_base::types::{Error, Result, Timestamp};

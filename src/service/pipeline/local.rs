@@ -21,7 +21,7 @@ use embergrid_core::{
     partition::{MapView, Op, Request, View},
     store::PREFETCH_BATCH,
 };
-use embergrid_net::telemetry::{Kind, Outcome, Tally};
+use embergrid_net::telemetry::{Kind, MapLabel, Outcome, Tally};
 use embergrid_node::runtime::{Connection, Grid, Reply};
 
 /// Executes operations on partitions that this node leads.
@@ -108,6 +108,7 @@ impl LocalExecutor {
     ) {
         let (tag, kind, bytes, since_us) =
             (operation.tag, operation.kind(), operation.size(), context.now_us);
+        let id = operation.map;
         let redact = matches!(&operation.verb, Verb::Put(put) if put.redact);
         match context.check(operation, self.under_way.vacant_key(), &mut self.last_update) {
             Ok(Checked::Read { map, key, only_version }) => {
@@ -128,13 +129,21 @@ impl LocalExecutor {
                 self.bytes += bytes;
                 self.requests.push((partition, request));
             }
-            Err(error) => self.refuse(tag, kind, error, answers),
+            Err(error) => self.refuse(tag, (id, kind), error, answers),
         }
     }
 
     /// Answers an operation that is not executed.
-    pub(super) fn refuse(&mut self, tag: u32, kind: Kind, error: Error, answers: &mut impl AnswerSink) {
-        self.tally.count(kind, Outcome::Refused(error.class), 0);
+    pub(super) fn refuse(
+        &mut self,
+        tag: u32,
+        (map, kind): (MapId, Kind),
+        error: Error,
+        answers: &mut impl AnswerSink,
+    ) {
+        let view = self.grid.newest_view();
+        let map = view.maps.get(&map).and_then(|map| label(map));
+        self.tally.count(map, kind, Outcome::Refused(error.class), 0);
         answers.push(tag, Answer::Refused(error));
     }
 
@@ -157,11 +166,16 @@ impl LocalExecutor {
         while answers.bytes() < max_bytes {
             let Some(read) = self.reads.pop_front() else { break };
             let Some(map) = view.maps.get(&read.map) else {
-                self.refuse(read.tag, Kind::Get, no_map(&self.grid, read.map), answers);
+                self.refuse(read.tag, (read.map, Kind::Get), no_map(&self.grid, read.map), answers);
                 continue;
             };
             let found = self.grid.read(read.partition, read.map, &read.key);
-            self.tally.count(Kind::Get, Outcome::of(&found), now_us.saturating_sub(read.since_us));
+            self.tally.count(
+                label(map),
+                Kind::Get,
+                Outcome::of(&found),
+                now_us.saturating_sub(read.since_us),
+            );
             answers.push(read.tag, Answer::Read { found, map, only_version: read.only_version });
         }
     }
@@ -194,7 +208,12 @@ impl LocalExecutor {
         for Reply { tag: slot, answer: outcome } in received.drain(..) {
             let Some(write) = self.under_way.try_remove(slot as usize) else { continue };
             self.bytes -= write.bytes;
-            self.tally.count(write.kind, Outcome::of(&outcome), now_us.saturating_sub(write.since_us));
+            self.tally.count(
+                label(&write.map),
+                write.kind,
+                Outcome::of(&outcome),
+                now_us.saturating_sub(write.since_us),
+            );
             let map = outcome.as_ref().map_or(&write.map, |outcome| write.map.for_reply(&newest, outcome));
             let outcome = if write.redact { map.redact(outcome) } else { outcome };
             let answer = Answer::Written { outcome, map, has_row: write.has_row };
@@ -208,6 +227,10 @@ impl LocalExecutor {
     pub(super) fn flush_metrics(&mut self) {
         self.tally.flush();
     }
+}
+
+fn label(map: &MapView) -> MapLabel<'_> {
+    Some((map.map.id, &map.map.name))
 }
 
 impl Drop for LocalExecutor {

@@ -164,15 +164,15 @@ impl<S: AnswerSink> Batch<'_, S> {
             ..
         } = &mut *self.pipeline;
         if let Err(error) = view.check_not_restoring() {
-            return local.refuse(operation.tag, operation.kind(), error, answers);
+            return local.refuse(operation.tag, (operation.map, operation.kind()), error, answers);
         }
         if permissions.are_limited()
             && let Err(error) = permissions.restrict(grid, view, &mut operation)
         {
-            return local.refuse(operation.tag, operation.kind(), error, answers);
+            return local.refuse(operation.tag, (operation.map, operation.kind()), error, answers);
         }
         if let Err(error) = operation.add_affinity(view) {
-            return local.refuse(operation.tag, operation.kind(), error, answers);
+            return local.refuse(operation.tag, (operation.map, operation.kind()), error, answers);
         }
         let partition = grid.partition_of(&operation.key);
         match primaries.node(partition) {
@@ -190,7 +190,10 @@ impl<S: AnswerSink> Batch<'_, S> {
                 }
             }
             Some(node) => forwarder.push(node, operation, self.now_us),
-            None => answers.push(operation.tag, Answer::Refused(Primaries::elsewhere(partition, None))),
+            None => {
+                let error = Primaries::elsewhere(partition, None);
+                local.refuse(operation.tag, (operation.map, operation.kind()), error, answers);
+            }
         }
     }
 

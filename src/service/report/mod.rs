@@ -1,6 +1,6 @@
-//! The JSON form of the cluster's status and of jobs.
+//! The JSON form of the cluster's status, of jobs, and of recent activity.
 //!
-//! HTTP responses and `embergrid --json` both serialize these types, and their OpenAPI schemas are derived from them.
+//! HTTP responses and `embergrid --json` serialize these types, and their OpenAPI schemas are derived from them.
 //! The doc comments of the fields are the descriptions in those schemas.
 
 mod job;
@@ -10,3 +10,4 @@ pub use self::{
     job::{Job, JobList},
     status::ClusterStatus,
 };
+pub use crate::{audit::AuditLog, rates::Rates};

@@ -12,13 +12,13 @@ use super::{
     combiner::Owner, connection::Deliveries, drift::Drawn, incidents, peer, reasons, shared::Shared,
 };
 use crate::scoring::Batcher;
-use embergrid_base::types::{CatalogVersion, Error, Now, PartitionId, Result};
+use embergrid_base::types::{CatalogVersion, Error, MapId, Now, PartitionId, Result, Timestamp};
 use embergrid_core::{
     binding::Scores,
     feed,
     partition::{Account, Frame, Served, Ticket},
     store::PREFETCH_BATCH,
-    worker::{Effect, Forward, Input, Traffic, Worker},
+    worker::{Effect, Forward, Input, RecentWrites, Traffic, Worker},
 };
 use embergrid_core::{partition::Snapshot, storage::Journal};
 use embergrid_net::Lane;
@@ -34,6 +34,8 @@ pub(super) enum Message {
     Frames(Vec<Frame>),
     /// Requests the replication progress of the partitions that this worker leads.
     Accounts(oneshot::Sender<Vec<Account>>),
+    /// Requests the writes to a map from a time on, in the partitions that this worker leads.
+    RecentWrites(MapId, Timestamp, oneshot::Sender<Vec<RecentWrites>>),
     /// The fsync that this worker requested has finished.
     Synced,
     /// Requests a new snapshot of the partition on disk.
@@ -162,6 +164,9 @@ impl Driver {
             Message::Frames(frames) => self.handle_frames(shared, now, frames),
             // The caller may be gone.
             Message::Accounts(answer) => drop(answer.send(self.worker.accounts())),
+            Message::RecentWrites(map, since, answer) => {
+                drop(answer.send(self.worker.recent_writes(map, since)))
+            }
             Message::Snapshot(partition, answer) => drop(answer.send(self.worker.snapshot(partition))),
             Message::Synced => self.awaits_sync = false,
             Message::Compact(partition) => {

@@ -216,6 +216,7 @@ impl Forwarder {
         };
         for slot in slots {
             if let Some(forwarded) = self.remove(slot, number) {
+                self.grid.metrics().forward_failed();
                 answers.push(forwarded.tag, Answer::Unanswered(error.clone()));
             }
         }

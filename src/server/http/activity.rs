@@ -1,0 +1,110 @@
+//! Recent activity in the whole cluster: rates, samples of written rows, and the audit log.
+
+use std::time::Duration;
+
+use axum::response::Response;
+use serde::Serialize;
+
+use super::{
+    call::Call,
+    encode::{self, respond},
+    route::{Need, Route},
+};
+use embergrid_base::types::{Error, Key, Result};
+use embergrid_core::partition::MapView;
+use embergrid_service::{
+    Sample, SampleOptions,
+    offload::offload,
+    row_json::{Contents, Members, Stored, keyed},
+};
+
+const DEFAULT_SECONDS: usize = 60;
+const DEFAULT_WINDOW_MS: u64 = 1_000;
+const DEFAULT_LIMIT: usize = 100;
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        Route::new("GET sample", "/v1/maps/{map}/sample", Need::Read, sample)
+            .says("A sample of the rows that were written last.")
+            .query(&["where", "window_ms", "size", "columns"])
+            .gives(200, "Sample"),
+        Route::new("GET rates", "/v1/cluster/rates", Need::Monitor, rates)
+            .says("Writes, reads, errors, scores and the p99 of writes in each of the last seconds, over all nodes.")
+            .audited_as("Admin/Rates")
+            .query(&["seconds"])
+            .gives(200, "Rates"),
+        Route::new("GET audit", "/v1/cluster/audit", Need::Operate, audit)
+            .says("The newest lines of the audit logs of all nodes.")
+            .audited_as("Admin/Audit")
+            .query(&["lines"])
+            .gives(200, "AuditLog"),
+    ]
+}
+
+async fn rates(call: Call) -> Result<Response> {
+    respond(&call.service.rates(&call.caller, call.parse("seconds")?.unwrap_or(DEFAULT_SECONDS)).await?)
+}
+
+async fn audit(call: Call) -> Result<Response> {
+    respond(&call.service.audit_log(&call.caller, call.parse("lines")?.unwrap_or(DEFAULT_LIMIT)).await?)
+}
+
+async fn sample(call: Call) -> Result<Response> {
+    let map = call.map()?;
+    let columns = call.text("columns").map(|names| known_columns(&map, names)).transpose()?;
+    let options = SampleOptions {
+        condition: call.condition(),
+        window: Duration::from_millis(call.parse("window_ms")?.unwrap_or(DEFAULT_WINDOW_MS)),
+        limit: call.parse("size")?.unwrap_or(DEFAULT_LIMIT),
+    };
+    let sample = call.service.sample(&call.caller, &map, options).await?;
+    let (map, bytes) = (call.service.latest(&map), sample.rows.iter().map(|row| row.record.size()).sum());
+    let text = offload(bytes, move || encode_sample(&map, &sample, columns.as_deref())).await?;
+    Ok(encode::response(text.into()))
+}
+
+/// Splits a list of names, and refuses those that the map lacks.
+fn known_columns(map: &MapView, names: &str) -> Result<Vec<String>> {
+    let schema = map
+        .map
+        .schema()
+        .ok_or_else(|| Error::invalid("a plain map has no columns").hint("omit `columns`"))?;
+    // A name may contain a comma.
+    if schema.column(names).is_some() {
+        return Ok(vec![names.to_owned()]);
+    }
+    names.split(',').map(|name| schema.require(name).map(|_| name.to_owned())).collect()
+}
+
+fn encode_sample(map: &MapView, sample: &Sample, columns: Option<&[String]>) -> Result<Vec<u8>> {
+    #[derive(Serialize)]
+    struct Answer<'a, T> {
+        rows: Vec<T>,
+        writes: u64,
+        since: String,
+        warnings: &'a [String],
+    }
+    #[derive(Serialize)]
+    struct Row<'a> {
+        written_at: String,
+        #[serde(flatten)]
+        stored: Stored<'a>,
+    }
+    let keys: Vec<Key> =
+        sample.rows.iter().map(|row| Ok(Key::from_packed(row.record.key())?)).collect::<Result<_>>()?;
+    let mut rows = Vec::with_capacity(keys.len());
+    for (key, row) in keys.iter().zip(&sample.rows) {
+        let mut stored = Stored::of_record(map, &row.record)?;
+        if let (Contents::Columns(all), Some(columns)) = (&stored.row, columns) {
+            let selected = all.named_values().filter(|(name, _)| columns.iter().any(|column| column == name));
+            stored.row = Contents::Selected(Members(selected.collect()));
+        }
+        rows.push(keyed(key, Row { written_at: row.written_at.to_string(), stored }));
+    }
+    let mut text = Vec::new();
+    encode::write(
+        &mut text,
+        &Answer { rows, writes: sample.writes, since: sample.since.to_string(), warnings: &sample.warnings },
+    )
+    .map(|()| text)
+}

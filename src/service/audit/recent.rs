@@ -1,0 +1,139 @@
+//! The newest lines of the audit logs of all nodes.
+
+use std::{
+    io::ErrorKind,
+    path::{Path, PathBuf},
+};
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::file;
+use crate::{Caller, Service, offload::always_offload, peers::ask_members};
+use embergrid_base::types::{Error, Result, Timestamp};
+use embergrid_core::catalog::Action;
+use embergrid_net::{Call, Lane, Net};
+
+/// The most lines of one request.
+const MAX_LINES: usize = 1_000;
+/// The bytes that are read for each line. No line is longer.
+const LINE_BYTES: u64 = 1 << 10;
+
+/// The newest lines of the audit logs of all nodes.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct AuditLog {
+    /// Newest first.
+    lines: Vec<NodeAuditLine>,
+    /// The nodes whose lines are left out, one sentence each.
+    warnings: Vec<String>,
+}
+
+#[derive(Debug, Serialize, JsonSchema)]
+struct NodeAuditLine {
+    /// The name of the node that has written it.
+    node: String,
+    #[serde(flatten)]
+    line: AuditLine,
+}
+
+/// An administrative action, or a refusal.
+#[derive(Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+struct AuditLine {
+    /// The time at which it was written, in RFC 3339.
+    at: String,
+    /// Null if the cluster had no users, or the client had no valid token.
+    user: Option<String>,
+    /// The client's address.
+    from: Option<String>,
+    /// A call such as `Admin/Apply`, or an operation such as `put`.
+    call: String,
+    /// Its subject.
+    on: Option<String>,
+    /// `done`, or the class of the error.
+    outcome: String,
+    /// The number of identical events.
+    count: u64,
+}
+
+/// Asks a node for so many of its newest lines.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+struct GetAudit(usize);
+
+impl Call for GetAudit {
+    const NAME: &'static str = "server.audit";
+    const LANE: Lane = Lane::Bulk;
+    type Answer = Vec<AuditLine>;
+}
+
+impl Service {
+    /// The newest `limit` lines of all nodes. A node that does not answer or has no audit log is left out, with a warning.
+    ///
+    /// # Errors
+    /// `invalid` for more than 1,000 lines.
+    pub async fn audit_log(&self, caller: &Caller, limit: usize) -> Result<AuditLog> {
+        caller.check("Admin/Audit", Action::Operate)?;
+        if limit > MAX_LINES {
+            return Err(Error::invalid(format!("a request gets at most {MAX_LINES} lines, not {limit}"))
+                .hint("older lines are in the audit file of each node"));
+        }
+        let own = read(self.audit_file.clone(), limit);
+        let (parts, warnings) = ask_members(&self.grid, &GetAudit(limit), own).await;
+        let mut lines = Vec::new();
+        for (node, part) in parts {
+            lines.extend(part.into_iter().map(|line| NodeAuditLine { node: node.name.clone(), line }));
+        }
+        lines.sort_by_cached_key(|one| std::cmp::Reverse(one.line.at.parse::<Timestamp>().ok()));
+        lines.truncate(limit);
+        Ok(AuditLog { lines, warnings })
+    }
+}
+
+async fn read(path: Option<PathBuf>, limit: usize) -> Result<Vec<AuditLine>> {
+    let path = path
+        .ok_or_else(|| Error::not_found("it has no audit log; give it `--data-dir` or `node.audit_file`"))?;
+    always_offload(move || newest_lines(&path, limit)).await
+}
+
+/// The last lines of the file and its predecessor, newest first. Lines that are cut off are skipped.
+fn newest_lines(path: &Path, limit: usize) -> Result<Vec<AuditLine>> {
+    let mut lines = Vec::new();
+    for path in [path.to_owned(), file::rotated(path, 1)] {
+        let missing = limit - lines.len();
+        let tail = match file::tail(&path, missing as u64 * LINE_BYTES) {
+            Err(error) if error.kind() == ErrorKind::NotFound => continue,
+            tail => {
+                tail.map_err(|error| Error::unavailable(format!("its audit log cannot be read: {error}")))?
+            }
+        };
+        let parsed = tail.rsplit(|byte| *byte == b'\n').filter_map(|line| serde_json::from_slice(line).ok());
+        lines.extend(parsed.take(missing).collect::<Vec<AuditLine>>());
+    }
+    Ok(lines)
+}
+
+/// Answers other nodes from now on.
+pub(crate) fn serve(path: Option<PathBuf>, net: &Net) {
+    net.answer(move |_, GetAudit(limit)| read(path.clone(), limit.min(MAX_LINES)));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{super::Record, *};
+
+    #[test]
+    fn the_newest_lines_continue_in_the_rotated_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("audit.log");
+        let longest = Record::new(Some(&"u".repeat(64)), None, "Admin/Apply", Some("\"".repeat(999)), None);
+        let lines = |counts: std::ops::Range<u64>| {
+            String::from_iter(counts.map(|count| longest.line(Timestamp(0), count)))
+        };
+        std::fs::write(file::rotated(&path, 1), lines(0..50)).unwrap();
+        std::fs::write(&path, lines(50..53) + r#"{"at": "cut o"#).unwrap();
+        let counts =
+            |limit| Vec::from_iter(newest_lines(&path, limit).unwrap().iter().map(|line| line.count));
+        assert_eq!(counts(5), [52, 51, 50, 49, 48]);
+        assert_eq!((counts(0).len(), counts(40).len(), counts(MAX_LINES).len()), (0, 40, 53));
+        assert!(newest_lines(directory.path(), 1).is_err(), "no regular file");
+    }
+}

@@ -1,0 +1,138 @@
+//! Recent rates of the whole cluster. Each node keeps its own traffic by the second, and the node that is asked adds them up.
+
+use std::{collections::VecDeque, sync::Arc, time::Duration};
+
+use parking_lot::Mutex;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use tokio::time::MissedTickBehavior;
+
+use super::{Caller, Service, peers::ask_members};
+use embergrid_base::types::{Error, Result, Timestamp};
+use embergrid_core::catalog::Action;
+use embergrid_net::{Call, Net, telemetry::Traffic};
+use embergrid_node::runtime::Grid;
+
+/// The number of seconds that a node keeps.
+const KEPT_SECONDS: usize = 300;
+
+/// The traffic of the cluster in each of the last seconds.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct Rates {
+    /// Oldest first. There are fewer than were asked for if no node has run that long.
+    seconds: Vec<SecondOfTraffic>,
+    /// The nodes whose traffic is left out, one sentence each.
+    warnings: Vec<String>,
+}
+
+/// The traffic of all nodes in one second.
+#[derive(Debug, Serialize, JsonSchema)]
+struct SecondOfTraffic {
+    /// Its end, in RFC 3339, to within a second.
+    at: String,
+    /// Successful writes of clients, and records that sources have committed.
+    writes: u64,
+    /// Successful reads of single rows.
+    reads: u64,
+    /// Attempts at an operation that a node has refused, or has forwarded without a reply. Calls that reach no node are missing.
+    errors: u64,
+    /// Rows that bindings have scored.
+    scores: u64,
+    /// The 99th percentile of the time that a primary took for a client's write, in microseconds, estimated from the buckets of
+    /// `embergrid_operation_duration_seconds`; null without writes.
+    write_p99_us: Option<f64>,
+    /// Whether a node is not counted: it is left out, or has started since.
+    partial: bool,
+}
+
+/// The traffic of this node by the second, newest first.
+#[derive(Clone, Default)]
+pub(super) struct TrafficHistory(Arc<Mutex<VecDeque<Traffic>>>);
+
+/// Asks a node for so many seconds of its history.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+struct GetTraffic(usize);
+
+impl Call for GetTraffic {
+    const NAME: &'static str = "server.traffic";
+    type Answer = Vec<Traffic>;
+}
+
+impl TrafficHistory {
+    /// Once a second, appends the increase of the node's totals, and drops the series of maps that are gone.
+    pub(super) async fn record(self, grid: Grid) {
+        let mut ticks = tokio::time::interval(Duration::from_secs(1));
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+        ticks.tick().await;
+        let (start_us, mut recorded, mut before) = (grid.mono_us(), 0, grid.metrics().traffic());
+        loop {
+            ticks.tick().await;
+            // After a stall, the increase is spread over the seconds that have passed.
+            let passed = ((grid.mono_us() - start_us + 500_000) / 1_000_000).saturating_sub(recorded);
+            if passed > 0 {
+                let totals = grid.metrics().traffic();
+                let mut seconds = self.0.lock();
+                totals
+                    .since(&before)
+                    .split(passed)
+                    .take(KEPT_SECONDS)
+                    .for_each(|second| seconds.push_front(second));
+                seconds.truncate(KEPT_SECONDS);
+                (recorded, before) = (recorded + passed, totals);
+            }
+            let catalog = grid.catalog();
+            grid.metrics().retain_maps(|map| catalog.map_by_id(map).is_some() || !catalog.has_named(map));
+        }
+    }
+
+    fn newest(&self, seconds: usize) -> Vec<Traffic> {
+        self.0.lock().iter().take(seconds).cloned().collect()
+    }
+
+    /// Answers other nodes from now on.
+    pub(super) fn serve(self, net: &Net) {
+        net.answer(move |_, GetTraffic(seconds)| std::future::ready(Ok(self.newest(seconds))));
+    }
+}
+
+impl Service {
+    /// The traffic of all nodes in each of the last `seconds`. A node that does not answer is left out, with a warning.
+    ///
+    /// # Errors
+    /// `invalid` unless `seconds` is from 1 to 300.
+    pub async fn rates(&self, caller: &Caller, seconds: usize) -> Result<Rates> {
+        caller.check("Admin/Rates", Action::Monitor)?;
+        if !(1..=KEPT_SECONDS).contains(&seconds) {
+            return Err(Error::invalid(format!("`seconds` must be from 1 to {KEPT_SECONDS}, not {seconds}"))
+                .hint("Prometheus keeps a longer history from /metrics"));
+        }
+        let own = async { Ok(self.traffic.newest(seconds)) };
+        let (histories, warnings) = ask_members(&self.grid, &GetTraffic(seconds), own).await;
+        let histories = Vec::from_iter(histories.into_iter().map(|(_, history)| history));
+        Ok(Rates {
+            seconds: add_up(&histories, histories.len() + warnings.len(), self.grid.time_of_day()),
+            warnings,
+        })
+    }
+}
+
+/// Adds the seconds of equal age, in a cluster of so many nodes.
+fn add_up(histories: &[Vec<Traffic>], nodes: usize, now: Timestamp) -> Vec<SecondOfTraffic> {
+    let second = |age: usize| {
+        let parts = histories.iter().filter_map(|history| history.get(age));
+        let partial = parts.clone().count() < nodes;
+        let total = parts.fold(Traffic::default(), |total, part| total.plus(part));
+        let Traffic { writes, reads, errors, scores, .. } = total;
+        let at = Timestamp(now.0 - 1_000 * age as i64).to_string();
+        SecondOfTraffic {
+            at,
+            writes,
+            reads,
+            errors,
+            scores,
+            write_p99_us: total.write_quantile_us(0.99),
+            partial,
+        }
+    };
+    (0..histories.iter().map(Vec::len).max().unwrap_or(0)).rev().map(second).collect()
+}
