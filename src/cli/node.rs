@@ -70,7 +70,7 @@ async fn serve(context: &Context, mut settings: Settings) -> Result {
         }
         None => "rows are in memory, nothing is kept: no --data-dir".to_owned(),
     };
-    let text = format!("cluster {cluster:016x}: clients at {address}; {kept}");
+    let text = format!("cluster {cluster:016x}: clients at {address}, with the console at /ui; {kept}");
     let object =
         json!({ "addr": address.to_string(), "cluster": format!("{cluster:016x}"), "data_dir": data_dir });
     match context.output.answer(&object, text).map_err(Failure::from) {

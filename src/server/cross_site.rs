@@ -11,7 +11,7 @@ use axum::http::{
     uri::{Authority, Scheme},
 };
 
-use super::http::is_grpc;
+use super::{console, http::is_grpc};
 use embergrid_base::types::{Class, Error, Result};
 
 /// The header in which a browser reports the relation of the requesting page to the server. `none` means that
@@ -34,7 +34,8 @@ pub(super) fn check(uri: &Uri, headers: &HeaderMap, is_own: impl Fn(&str) -> boo
         true => !headers.get_all(FETCH_SITE).iter().all(is_own_site),
         false => !headers.get_all(ORIGIN).iter().all(is_own_origin),
     };
-    if is_foreign {
+    // The console's page holds no data, and cannot be framed.
+    if is_foreign && !console::is_page(uri.path()) {
         return Err(denied("a web page of another origin may not call this node".to_owned())
             .hint("call it from the page's own server instead"));
     }
@@ -118,6 +119,11 @@ mod tests {
             (ROW, &[("host", "grid"), ("origin", "https://GRID")], None),
             (ROW, &[("host", "grid:443"), ("origin", "https://grid")], None),
             ("/metrics", &[HERE, ("sec-fetch-site", "none")], None),
+            // A link to the console on another site, which must not lead into the API.
+            ("/ui", &[HERE, ("sec-fetch-site", "cross-site")], None),
+            ("/ui/", &[HERE, ("sec-fetch-site", "cross-site")], None),
+            ("/ui/main.js", &[HERE, ("sec-fetch-site", "cross-site")], denied),
+            ("/ui/", &[("host", "evil.example"), ("sec-fetch-site", "same-origin")], denied),
             // Simple requests, which a browser sends without a preflight.
             (DROP, &[HERE, ("content-type", "text/plain")], invalid),
             (DROP, &[HERE], invalid),

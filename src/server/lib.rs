@@ -1,7 +1,7 @@
 //! The client port: gRPC and HTTP.
 //!
-//! The path decides: `/embergrid.v1.*`, `/inference.*` and reflection are gRPC, everything else is HTTP. Both are adapters that
-//! translate requests into calls of the [`Service`], which checks grants and writes the audit log.
+//! The path decides: `/embergrid.v1.*`, `/inference.*` and reflection are gRPC, `/ui` is the console, and everything else is the HTTP API.
+//! Both protocols are adapters that translate requests into calls of the [`Service`], which checks grants and writes the audit log.
 //!
 //! Every request passes through one entry point, which bounds it before it is decoded, and is then authenticated. Connections
 //! are counted, and idle ones are closed to admit new ones.
@@ -11,6 +11,7 @@
 
 mod authentication;
 mod connections;
+mod console;
 mod cross_site;
 mod entry;
 mod grpc;
@@ -208,5 +209,9 @@ fn transport(limits: Limits) -> Transport {
 /// Both protocols on one port.
 fn routes(grpc: Router, authenticator: Arc<Authenticator>) -> Router {
     let identify = map_request_with_state(authenticator.clone(), authentication::identify);
-    grpc.reset_fallback().layer(identify).merge(http::routes(&authenticator)).fallback(http::unknown)
+    grpc.reset_fallback()
+        .layer(identify)
+        .merge(http::routes(&authenticator))
+        .merge(console::routes())
+        .fallback(http::unknown)
 }

@@ -1,4 +1,4 @@
-//! The client port before the node has joined its cluster: health checks only.
+//! The client port before the node has joined its cluster: health checks and the files of the console only.
 
 use std::future::Future;
 
@@ -10,6 +10,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     SHUTDOWN_GRACE, Server,
     connections::{ACCEPT_BACKLOG, Connections, accept, streams},
+    console,
     entry::Entry,
     hosts::Hosts,
     http,
@@ -26,7 +27,7 @@ const HINT: &str =
     "retry in a moment; if most nodes are gone for good, see `embergrid cluster force-new --help`";
 
 impl Server {
-    /// Answers health checks, and refuses everything else, until the node has started.
+    /// Answers health checks and serves the console, but refuses everything else, until the node has started.
     pub async fn until_started<T>(&self, started: impl Future<Output = T>) -> T {
         let shutdown = CancellationToken::new();
         let started = async {
@@ -61,6 +62,7 @@ fn entry() -> Entry {
         .route("/health/ready", get(async || http::not_ready(REASON)))
         .route("/health/started", get(async || http::not_started(REASON)))
         .route("/v2/health/live", get(async || http::live()))
+        .merge(console::routes())
         .fallback(refuse);
     // No body is read.
     Entry::new(Hosts::any(), ReceiveBudget::new(0), Default::default(), routes)

@@ -1,0 +1,55 @@
+// A binding: its stable revision beside its candidate, drift, and history.
+
+import { get, path } from "../../api.js";
+import { time } from "../../format.js";
+import { useDefinitions, usePoll } from "../../poll.js";
+import { cli } from "../../quote.js";
+import { useSession } from "../../session.js";
+import { html } from "../../ui/html.js";
+import { Badge, Card, Empty, Loaded, Needs, Page } from "../../ui/layout.js";
+import { Table } from "../../ui/table.js";
+import { Comparison } from "./comparison.js";
+import { Drift } from "./drift.js";
+import { Rollout } from "./rollout.js";
+
+const TONES = { stable: "good", candidate: "warn", rolled_back: "bad" };
+
+export function BindingPage({ name }) {
+  const definitions = useDefinitions();
+  const binding = definitions.data?.bindings.find((binding) => binding.name === name);
+  const verbs = binding ? ["history", binding.status.candidate && "compare", binding.spec.model && "drift"].filter(Boolean) : [];
+  const content = ({ models }) =>
+    binding ? html`<${Binding} binding=${binding} models=${models} />` : html`<${Empty}>There is no binding <code>${name}</code>, or you have no grant for its map.<//>`;
+  return html`
+    <${Page} title="Binding ${name}" parents=${[["Models", "#/models"]]} commands=${verbs.map((verb) => cli(`binding ${verb}`, [name]))}>
+      <${Loaded} poll=${definitions}>${content}<//>
+    <//>`;
+}
+
+function Binding({ binding, models }) {
+  const [{ may }, { name, spec, status }] = [useSession(), binding];
+  const grant = may(`admin:${spec.map}`) ? `admin:${spec.map}` : `read:${spec.map}`;
+  const history = usePoll(may(grant) && ((signal) => get(path`bindings/${name}/history`, signal)), [status.revision, status.candidate?.revision], 2000);
+  return html`
+    <${Needs} grant=${grant} to="see the revisions of this binding">
+      <${Loaded} poll=${history}>${({ revisions }) => html`
+        <${Rollout} binding=${binding} revisions=${revisions} models=${models} />
+        <${Needs} grant="read:${spec.map}" to="see comparisons and drift">
+          ${status.candidate && html`<${Comparison} binding=${name} revision=${status.candidate.revision} />`}
+          ${spec.model && html`<${Drift} binding=${binding} />`}
+        <//>
+        <${History} revisions=${revisions} />`}
+      <//>
+    <//>`;
+}
+
+function History({ revisions }) {
+  const columns = [
+    { title: "Revision", cell: ({ revision }) => revision },
+    { title: "State", cell: ({ state }) => html`<${Badge} tone=${TONES[state]}>${state.replace("_", " ")}<//>` },
+    { title: "Model", cell: ({ model }) => model ?? "rules only" },
+    { title: "Time (UTC)", cell: ({ at }) => time(at) },
+    { title: "Last event", kind: "text", cell: ({ event }) => event },
+  ];
+  return html`<${Card} title="History"><${Table} stacks label="Revisions" columns=${columns} rows=${revisions.toReversed()} /><//>`;
+}

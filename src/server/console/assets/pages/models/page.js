@@ -1,0 +1,83 @@
+// The bindings, and the models with their versions and aliases.
+
+import { path, request } from "../../api.js";
+import { bytes, time, UNKNOWN } from "../../format.js";
+import { useDefinitions } from "../../poll.js";
+import { cli } from "../../quote.js";
+import { href } from "../../route.js";
+import { useSession } from "../../session.js";
+import { Action } from "../../ui/action.js";
+import { html } from "../../ui/html.js";
+import { Badge, Card, Empty, Loaded, Page, Warnings } from "../../ui/layout.js";
+import { Table } from "../../ui/table.js";
+import { candidateStage, stableModel } from "./rollout.js";
+
+export function Models() {
+  const definitions = useDefinitions();
+  return html`
+    <${Page} title="Models" commands=${[cli("binding list"), cli("get", ["model"])]}>
+      <${Loaded} poll=${definitions}>${({ models, bindings }) => html`
+        <${Bindings} bindings=${bindings} />
+        ${models.map((model) => html`<${Model} key=${model.name} model=${model} bindings=${bindings} />`)}
+        ${models.length === 0 && html`<${NoModels} />`}`}
+      <//>
+    <//>`;
+}
+
+function NoModels() {
+  const text = useSession().may("monitor")
+    ? html`No model is deployed yet: <code>embergrid model deploy NAME FILE</code> takes an ONNX, XGBoost or LightGBM file.`
+    : html`There is no model that you may see. That needs the grant <code>predict:MODEL</code>, <code>deploy:MODEL</code> or <code>monitor</code>.`;
+  return html`<${Card} title="Versions"><${Empty}>${text}<//><//>`;
+}
+
+function Bindings({ bindings }) {
+  const candidate = ({ status: { candidate } }) =>
+    candidate ? html`${candidate.model ?? "rules"}, revision ${candidate.revision} <${Badge} tone="warn">${candidateStage(candidate)}<//>` : html`<span class="null">none</span>`;
+  const columns = [
+    { title: "Binding", cell: ({ name }) => html`<a href=${href(["bindings", name])}>${name}</a>` },
+    { title: "Map", cell: ({ spec }) => html`<a href=${href(["maps", spec.map])}>${spec.map}</a>` },
+    { title: "Stable", cell: (binding) => `${stableModel(binding) ?? "rules"}, revision ${binding.status.revision}` },
+    { title: "Candidate", cell: candidate },
+  ];
+  return html`
+    <${Card} title="Bindings" note="A binding ties a model to a map. Open one to compare, promote or roll back, and to see drift.">
+      <${Table} stacks label="Bindings" columns=${columns} rows=${bindings} empty="There is no binding that you may see." />
+    <//>`;
+}
+
+function Model({ model: { name, spec, status }, bindings }) {
+  const { may } = useSession();
+  const seesAll = ["read:*", "write:*", "admin:*"].some(may);
+  const aliases = (version) => Object.entries(spec.aliases).filter(([, target]) => target === version);
+  const uses = (version) => bindings.flatMap((binding) => {
+    const roles = [[stableModel(binding), "stable"], [binding.status.candidate?.model, "candidate"]].filter(([model]) => model === `${name}@${version}`);
+    return roles.map(([, role]) => html`<div><a href=${href(["bindings", binding.name])}>${binding.name}</a> (${role})</div>`);
+  });
+  const columns = [
+    { title: "Version", cell: ({ version }) => html`<strong>${version}</strong> ${aliases(version).map(([alias]) => html`<${Badge}>${alias}<//> `)}` },
+    { title: "Used by", cell: ({ version }) => (uses(version).length > 0 ? uses(version) : html`<span class="null">${seesAll ? "none" : "none that you may see"}</span>`) },
+    { title: "Deployed (UTC)", cell: (version) => time(version.deployed_at) },
+    { title: "By", cell: (version) => version.deployed_by ?? html`<span class="null">${version.deployed_at ? "anonymous" : UNKNOWN}</span>` },
+    { title: "Format", cell: ({ kind, execution }) => html`<span title=${execution}>${kind}</span>` },
+    { title: "Size", kind: "number", cell: (version) => bytes(version.bytes) },
+    { title: "Notes", kind: "text", cell: ({ training, changes }) => [training.library, training.source, ...changes].filter(Boolean).join("; ") },
+    { kind: "actions", cell: ({ version }) => html`<${SetAlias} model=${name} version=${version} aliases=${Object.keys(spec.aliases)} />` },
+  ];
+  return html`
+    <${Card} title="Model ${name}">
+      <${Table} stacks label="Versions of ${name}" columns=${columns} rows=${status.versions.toReversed()} rowKey=${({ version }) => version} empty="It has no versions." />
+    <//>`;
+}
+
+function SetAlias({ model, version, aliases }) {
+  async function run({ alias }) {
+    const { changes } = await request("PUT", path`models/${model}/aliases/${alias}`, { body: { version } });
+    const unfollowed = changes.filter((change) => change.includes("no longer follows"));
+    return unfollowed.length > 0 && html`<p>The alias is set.</p><${Warnings} of=${unfollowed} />`;
+  }
+  return html`
+    <${Action} small grant="deploy:${model}" label="Set alias" title="Point an alias at ${model}@${version}?"
+      text="Every binding that follows the alias scores with this version at once, without a comparison."
+      fields=${[{ name: "alias", label: "Alias", value: aliases[0] }]} command=${({ alias }) => cli("model alias", [model, alias, version])} run=${run} />`;
+}

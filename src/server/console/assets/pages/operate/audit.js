@@ -1,0 +1,39 @@
+// The audit logs of all nodes, merged.
+
+import { useEffect, useState } from "preact/hooks";
+import { get } from "../../api.js";
+import { count, time, UNKNOWN } from "../../format.js";
+import { usePoll } from "../../poll.js";
+import { setParams } from "../../route.js";
+import { html } from "../../ui/html.js";
+import { Badge, Card, Loaded, Warnings } from "../../ui/layout.js";
+import { Table } from "../../ui/table.js";
+
+const LINES = 200;
+
+const COLUMNS = [
+  { title: "Time (UTC)", cell: ({ at }) => time(at) },
+  { title: "User", cell: ({ user }) => user ?? html`<span class="null">anonymous</span>` },
+  { title: "Call", cell: ({ call }) => call },
+  { title: "On", kind: "text", cell: ({ on }) => on ?? UNKNOWN },
+  { title: "Outcome", cell: (line) => html`<${Badge} tone=${line.outcome === "done" ? "good" : "bad"}>${line.outcome}<//>${line.count > 1 && ` × ${count(line.count)}`}` },
+  { title: "From", cell: ({ from }) => from ?? UNKNOWN },
+  { title: "Node", cell: ({ node }) => node },
+];
+
+export function Audit({ params }) {
+  const poll = usePoll((signal) => get("cluster/audit", signal, { lines: LINES }), [], 3000);
+  const [filter, setFilter] = useState(params.filter ?? "");
+  useEffect(() => setFilter(params.filter ?? ""), [params.filter]);
+  const matches = (line) => Object.values(line).join(" ").toLowerCase().includes(filter.toLowerCase());
+  const tools = html`
+    <input type="search" aria-label="Filter" placeholder="Filter" value=${filter} onInput=${(event) => setFilter(event.target.value)}
+      onChange=${(event) => setParams({ filter: event.target.value || null }, { replace: true })} />`;
+  return html`
+    <${Card} title="Audit log" note="Administrative actions and refusals: the newest ${LINES} lines of all nodes." tools=${tools}>
+      <${Loaded} poll=${poll}>${({ lines, warnings }) => html`
+        <${Warnings} of=${warnings} />
+        <${Table} stacks label="Audit lines" columns=${COLUMNS} rows=${lines.filter(matches)} empty=${lines.length > 0 ? "None of these lines matches." : "There are no lines."} />`}
+      <//>
+    <//>`;
+}

@@ -1,0 +1,91 @@
+// Sources and sinks, and their dead letters.
+
+import { get, path, post, records, select } from "../../api.js";
+import { bytes, count, plural, rounded, seconds, time, UNKNOWN } from "../../format.js";
+import { usePoll } from "../../poll.js";
+import { cli, fromBase64, identifier } from "../../quote.js";
+import { href } from "../../route.js";
+import { useSession } from "../../session.js";
+import { Action } from "../../ui/action.js";
+import { html } from "../../ui/html.js";
+import { Badge, Card, Command, Loaded, Message, Needs, Notice } from "../../ui/layout.js";
+import { Table, Value } from "../../ui/table.js";
+
+const TONES = { running: "good", retrying: "warn", failed: "bad" };
+const DEAD_LETTERS = 50;
+const SHOWN_RECORD_BYTES = 500;
+
+export const useConnectors = () => usePoll((signal) => get("connectors", signal), [useSession().identity], 2000);
+
+export function Connectors({ params }) {
+  const poll = useConnectors();
+  const chosen = poll.data?.resources.find(({ name, status }) => name === params.dead && status.dead_letter_map);
+  return html`
+    <${Card} title="Sources and sinks">
+      <${Loaded} poll=${poll}>${({ resources }) => html`<${ConnectorTable} connectors=${resources} actions=${actions} />`}<//>
+    <//>
+    ${chosen && html`<${DeadLetters} connector=${chosen} />`}`;
+}
+
+export function ConnectorTable({ connectors, actions }) {
+  const deadLetters = ({ name, status: { dead_letters: number } }) =>
+    number > 0 ? html`<a href=${href(["operate", "connectors"], { dead: name })}>${plural(number, "dead letter")}</a>` : number === 0 ? "none" : UNKNOWN;
+  const columns = [
+    { title: "Connector", cell: ({ name }) => html`<strong>${name}</strong>` },
+    { title: "Flow", cell: ({ kind, spec }) => html`${kind === "source" ? "source into" : "sink from"} <a href=${href(["maps", spec.map])}>${spec.map}</a>` },
+    { title: "State", cell: ({ status }) => html`<${Badge} tone=${TONES[status.state]}>${status.state}<//>` },
+    { title: "Records", kind: "number", cell: ({ status }) => count(status.records) },
+    { title: "A second", kind: "number", cell: ({ status }) => rounded(status.records_per_second) },
+    { title: "Lag", kind: "number", cell: ({ status }) => lag(status.lag ?? {}) },
+    { title: "Dead letters", cell: deadLetters },
+    ...(actions ? [{ kind: "actions", cell: actions }] : []),
+  ];
+  const notice = (name, tone, text) => html`<${Notice} tone=${tone}><strong>${name}:</strong> <${Message} text=${text} /><//>`;
+  const empty = html`There is no source or sink that you may see. <code>embergrid apply</code> creates them from a file.`;
+  return html`
+    <${Table} stacks label="Connectors" columns=${columns} rows=${connectors} rowKey=${({ name }) => name} empty=${empty} />
+    ${connectors.map(({ name, status }) => [status.error && notice(name, TONES[status.state], status.error), status.warnings?.map((text) => notice(name, "warn", text))])}`;
+}
+
+function lag(of) {
+  const parts = [of.records != null && plural(of.records, "record"), of.bytes != null && bytes(of.bytes), of.seconds != null && seconds(of.seconds)];
+  return parts.filter(Boolean).join(", ") || "unknown";
+}
+
+function actions({ kind, name, spec, status: { state } }) {
+  const grants = [`admin:${spec.map}`, `connect:${spec.connection}`, ...(kind === "sink" ? [`read:${spec.map}`] : [])];
+  const action = (verb, options, props) => html`
+    <${Action} small grant=${grants} ...${props} command=${() => cli(`connector ${verb}`, [name], options)}
+      run=${async () => void (await post(path`connectors/${name}/${verb}`, undefined, options))} />`;
+  if (state !== "paused" && state !== "failed") {
+    return action("pause", {}, { label: "Pause", title: `Pause ${name}?`, text: "It keeps its position. Its lag grows, and records are lost if they are not retained until it resumes." });
+  }
+  return [
+    action("resume", {}, { label: "Resume", title: `Resume ${name}?`, text: "It continues from its position." }),
+    state === "failed" && action("resume", { skip: true }, { label: "Skip and resume", tone: "danger", title: `Give up the missing records of ${name}?`, text: "They are never delivered. It continues after them." }),
+  ];
+}
+
+function DeadLetters({ connector: { name, status: { dead_letter_map: map, dead_letters: total } } }) {
+  const statement = `SELECT * FROM ${identifier(map)} ORDER BY time DESC LIMIT ${DEAD_LETTERS}`;
+  const poll = usePoll(useSession().may(`read:${map}`) && (async (signal) => records(await select(statement, signal))), [statement], 5000);
+  const columns = [
+    { title: "Time (UTC)", cell: (letter) => time(letter.time) },
+    { title: "Split", cell: ({ split }) => html`<${Value} value=${split} />` },
+    { title: "Offset", kind: "number", cell: ({ offset }) => html`<${Value} value=${offset} />` },
+    { title: "Error", kind: "text", cell: ({ error }) => error },
+    { title: "Record", kind: "text", cell: ({ record }) => html`<code>${asText(record ?? "")}</code>` },
+  ];
+  return html`
+    <${Card} title="Dead letters of ${name}" note=${total > DEAD_LETTERS && `The newest ${DEAD_LETTERS} of ${count(total)}.`}>
+      <${Needs} grant="read:${map}" to="see the dead letters">
+        <${Loaded} poll=${poll}>${(letters) => html`<${Table} stacks label="Dead letters" columns=${columns} rows=${letters} empty="There are none." />`}<//>
+        <${Command} text=${cli("sql", [statement])} />
+      <//>
+    <//>`;
+}
+
+function asText(base64) {
+  const all = fromBase64(base64);
+  return new TextDecoder().decode(all.subarray(0, SHOWN_RECORD_BYTES)) + (all.length > SHOWN_RECORD_BYTES ? "…" : "");
+}

@@ -1,0 +1,56 @@
+// Jobs that score, backfill or update stored rows.
+
+import { get, path, post } from "../../api.js";
+import { count, seconds } from "../../format.js";
+import { usePoll } from "../../poll.js";
+import { cli } from "../../quote.js";
+import { href } from "../../route.js";
+import { useSession } from "../../session.js";
+import { Action } from "../../ui/action.js";
+import { html } from "../../ui/html.js";
+import { Badge, Card, Loaded, Meter } from "../../ui/layout.js";
+import { Table } from "../../ui/table.js";
+
+const TONES = { done: "good", running: "warn", failed: "bad" };
+
+const COLUMNS = [
+  { title: "Job", cell: ({ job }) => job },
+  { title: "Map", cell: ({ map }) => html`<a href=${href(["maps", map])}>${map}</a>` },
+  { title: "Task", kind: "text", cell: task },
+  { title: "State", cell: ({ state, stage }) => html`<${Badge} tone=${TONES[state]}>${state}<//> ${state === "running" && stage}` },
+  { title: "Rows", cell: progress },
+  { title: "Time", kind: "number", cell: (job) => seconds(job.seconds) },
+  { kind: "actions", cell: actions },
+];
+
+export function Jobs() {
+  const poll = usePoll((signal) => get("jobs", signal), [], 2000);
+  const empty = useSession().may("admin:*")
+    ? html`No job has run lately. <code>embergrid job</code> scores, backfills or updates stored rows.`
+    : html`There is no job that you may see. That needs the grant <code>admin:MAP</code>.`;
+  return html`
+    <${Card} title="Recent jobs">
+      <${Loaded} poll=${poll}>${({ jobs }) => html`<${Table} stacks label="Jobs" columns=${COLUMNS} rows=${jobs.toReversed()} rowKey=${({ job }) => job} empty=${empty} />`}<//>
+    <//>`;
+}
+
+function task({ binding, update, processor, where, reason, refusal }) {
+  const what = binding ? `score by ${binding}` : processor ? `run ${processor}` : update != null ? html`update <code>${update}</code>` : "backfill";
+  return html`${what}${where && html` where <code>${where}</code>`}${[reason, refusal].map((text) => text && html`<div class="muted">${text}</div>`)}`;
+}
+
+function progress({ map, state, done, total, refused }) {
+  if (done == null) return html`<span class="null">needs read:${map}</span>`;
+  return html`<${Meter} share=${state === "done" ? 1 : done / (total || 1)} />${count(done)} of ${count(total)}${refused > 0 && `, ${count(refused)} refused`}`;
+}
+
+function actions({ job, map, state }) {
+  const action = (verb, label, text, tone) => html`
+    <${Action} small grant="admin:${map}" label=${label} tone=${tone} title="${label.split(" ")[0]} job ${job}?" text=${text}
+      command=${() => cli(`job ${verb}`, [job])} run=${async () => void (await post(path`jobs/${job}/${verb}`))} />`;
+  return [
+    state === "running" && action("pause", "Pause", "It keeps its position."),
+    state === "paused" && action("resume", "Resume", "It continues from its position."),
+    ["running", "paused"].includes(state) && action("cancel", "Cancel job", "It cannot be resumed. The rows that it has changed stay changed, and the others stay as they are.", "danger"),
+  ];
+}

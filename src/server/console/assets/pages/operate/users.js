@@ -1,0 +1,71 @@
+// Users, their grants and their tokens.
+
+import { get, path, post, request } from "../../api.js";
+import { time } from "../../format.js";
+import { usePoll } from "../../poll.js";
+import { cli } from "../../quote.js";
+import { useSession } from "../../session.js";
+import { Action } from "../../ui/action.js";
+import { html } from "../../ui/html.js";
+import { Badge, Card, Command, Loaded } from "../../ui/layout.js";
+import { Table } from "../../ui/table.js";
+
+const GRANTS_HINT = "Separated by spaces: read:MAP, write:MAP, admin:MAP, predict:MODEL, deploy:MODEL, connect:CONNECTION, operate, monitor or all.";
+const OVERLAPS = { "1 hour": 3600, "1 day": 86400, "no time": 0 };
+
+const split = (grants) => grants.split(/[\s,]+/).filter(Boolean);
+
+export function Users() {
+  const poll = usePoll((signal) => get("resources/user", signal), [], 5000);
+  const columns = [
+    { title: "User", cell: ({ name }) => html`<strong>${name}</strong>` },
+    { title: "Grants", kind: "text", cell: ({ spec }) => spec.grants.map((grant) => html`<${Badge}>${grant}<//> `) },
+    { title: "Old token valid until (UTC)", cell: ({ status }) => time(status.previous_token_expires_at) },
+    { kind: "actions", cell: ({ name }) => html`<${Rotate} name=${name} /><${Remove} name=${name} />` },
+  ];
+  const empty = "This cluster has no users: every client that reaches it may do everything.";
+  return html`
+    <${Card} title="Users" tools=${poll.data && html`<${Add} isFirst=${poll.data.resources.length === 0} />`}>
+      <${Loaded} poll=${poll}>${({ resources }) => html`<${Table} stacks label="Users" columns=${columns} rows=${resources} rowKey=${({ name }) => name} empty=${empty} />`}<//>
+    <//>`;
+}
+
+/** Returns the markup for a new token. If it is the user's own, the session continues with it. */
+function useNewToken() {
+  const { identity, logIn } = useSession();
+  return async (name, token) => {
+    // If this fails, the login form appears behind the dialog.
+    if ([null, name].includes(identity.user)) await logIn(token).catch(() => {});
+    return html`<p>This is the access token of <strong>${name}</strong>. Copy it now: it is not shown again.</p><${Command} text=${token} />`;
+  };
+}
+
+function Add({ isFirst }) {
+  const showToken = useNewToken();
+  async function run({ name, grants }) {
+    const { token } = await request("PUT", path`resources/user/${name}`, { body: { grants: split(grants) }, query: { create_only: true } });
+    return showToken(name, token);
+  }
+  const text = isFirst ? "The first user must be an administrator. From then on every client needs a token, and clients without one are disconnected." : "It gets an access token.";
+  const fields = [{ name: "name", label: "Name" }, { name: "grants", label: "Grants", hint: GRANTS_HINT, value: isFirst ? "all" : "" }];
+  return html`
+    <${Action} grant="operate" tone="primary" label="Add user" title="Add a user?" text=${text} fields=${fields} run=${run}
+      command=${({ name, grants }) => cli("user add", [name || "NAME"], { can: split(grants) })} />`;
+}
+
+function Rotate({ name }) {
+  const showToken = useNewToken();
+  const run = async ({ overlap }) => showToken(name, (await post(path`users/${name}/rotate`, { overlap_ms: 1000 * OVERLAPS[overlap] })).token);
+  return html`
+    <${Action} small grant="operate" label="Rotate token" title="Give ${name} a new token?" text="Its clients have to switch to it. A token from before the last rotation is revoked at once."
+      fields=${[{ name: "overlap", label: "The present token stays valid for", options: Object.keys(OVERLAPS) }]}
+      command=${({ overlap }) => cli("user rotate", [name], { overlap: OVERLAPS[overlap] })} run=${run} />`;
+}
+
+function Remove({ name }) {
+  const isSelf = useSession().identity.user === name;
+  return html`
+    <${Action} small grant="operate" tone="danger" label="Remove" title="Remove the user ${name}?"
+      text="Its tokens are revoked, and its clients are disconnected.${isSelf ? " You are logged in as this user." : ""}"
+      command=${() => cli("user remove", [name])} run=${async () => void (await request("DELETE", path`resources/user/${name}`))} />`;
+}

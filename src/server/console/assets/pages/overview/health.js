@@ -1,0 +1,55 @@
+// The health of the cluster in one sentence.
+
+import { count, percent, plural } from "../../format.js";
+import { useSession } from "../../session.js";
+import { html } from "../../ui/html.js";
+
+/** The share of failed operations that is worth a mention. */
+const MAX_ERRORS = 0.05;
+
+export function Health({ poll: { data, error }, connectors, errors }) {
+  const isLost = Boolean(useSession().lostAt);
+  let [tone, text] = ["", "Asking the node…"];
+  if (isLost || error) [tone, text] = ["warn", `The health of the cluster is unknown: ${isLost ? "the node does not answer" : error.message}.`];
+  else if (data) [tone, text] = judge(data, connectors, errors);
+  return html`<p class="health ${tone}" role="status">${text}</p>`;
+}
+
+/** Returns the tone and the text. The problems are in the order of their severity. */
+function judge({ nodes: all, partitions, leader, restoring, unavailable_models: models }, { data, error }, errors) {
+  const connectors = data?.resources ?? [];
+  const nodes = all.filter((node) => node.state !== "left");
+  const some = (things, test, state) => {
+    const names = things.filter(test).map((thing) => thing.name);
+    return names.length > 0 && `${list(names)} ${state(names.length === 1)}`;
+  };
+  const are = (state) => (isOne) => `${isOne ? "is" : "are"} ${state}`;
+  const have = (state) => (isOne) => `${isOne ? "has" : "have"} ${state}`;
+  const ofPartitions = (number, state) => number > 0 && `${count(number)} of ${plural(partitions.total, "partition")} ${state(number === 1)}`;
+  const severe = [
+    some(nodes, (node) => node.state === "down", are("down")),
+    restoring && "a backup is being restored",
+    ofPartitions(partitions.lost, are("lost")),
+    ofPartitions(partitions.unavailable, are("unavailable")),
+    !leader && "this node knows no control leader",
+    some(nodes, (node) => node.diverged > 0, have("writes that the partitions lack")),
+    some(nodes, (node) => node.state !== "down" && (node.disk.full || node.state === "disk_fault"), have("a full or failed disk")),
+    some(nodes, (node) => node.state !== "down" && node.memory?.headroom === "nothing", are("out of memory")),
+    models.length > 0 && `this node cannot load ${list(models)}`,
+    some(connectors, ({ status }) => status.state === "failed", have("failed")),
+  ].filter(Boolean);
+  const mild = [
+    errors > MAX_ERRORS && `${percent(errors)} of the operations fail (the metrics have them by map and class)`,
+    ofPartitions(partitions.under_replicated, have("too few copies")),
+    ...["restarting", "draining", "drained"].map((state) => some(nodes, (node) => node.state === state, are(state))),
+    some(nodes, (node) => node.clock?.wrong, have("a wrong clock")),
+    some(connectors, ({ status }) => status.state === "retrying", are("retrying")),
+    error && "the state of the connectors is unknown",
+  ].filter(Boolean);
+  if (severe.length > 0) return ["bad", `The cluster needs attention: ${list([...severe, ...mild])}.`];
+  if (mild.length > 0) return ["warn", `The cluster is serving, but ${list(mild)}.`];
+  const up = nodes.length === 1 ? "the node is up" : `all ${nodes.length} nodes are up`;
+  return ["good", `The cluster is healthy: ${up}, and ${partitions.total === 1 ? "its partition is" : `all ${count(partitions.total)} partitions are`} in sync.`];
+}
+
+const list = (parts) => new Intl.ListFormat("en").format(parts);

@@ -1,0 +1,102 @@
+// A row: what it was given, and why.
+
+import { useEffect, useState } from "preact/hooks";
+import { get, path, request } from "../../api.js";
+import { brief, exact } from "../../format.js";
+import { parseInteger } from "../../json.js";
+import { useDefinitions, usePoll } from "../../poll.js";
+import { cli, literal } from "../../quote.js";
+import { href, rowHref, setParams } from "../../route.js";
+import { findMap } from "../../schema.js";
+import { html } from "../../ui/html.js";
+import { Card, Empty, Facts, Loaded, Needs, Notice, Page } from "../../ui/layout.js";
+import { NoMap } from "../map/list.js";
+import { Reasons } from "./reasons.js";
+import { Timeline } from "./timeline.js";
+import { Verdict } from "./verdict.js";
+import { WhatIf } from "./what_if.js";
+
+const MAX_NAMESAKES = 20;
+
+export function RowPage({ name, params: { key = "", affinity, change } }) {
+  const definitions = useDefinitions();
+  const map = definitions.data && findMap(definitions.data, name);
+  const content = () => !map ? html`<${NoMap} name=${name} />` : html`
+    <${Needs} grant="read:${name}" to="see this row">
+      <${map.key.type && affinity == null ? FindAffinity : Row} map=${map} keyText=${key} affinity=${affinity} change=${change} />
+    <//>`;
+  const commands = ["map get", ...(map?.numericScores.length > 0 ? ["map explain"] : [])].map((command) => cli(command, [name, key], { affinity }));
+  return html`
+    <${Page} title="Row ${key}" parents=${[["Maps", "#/maps"], [name, href(["maps", name])]]} commands=${commands}>
+      <${Loaded} poll=${definitions}>${content}<//>
+    <//>`;
+}
+
+const typedKey = (map, text) => (map.key.type === "i64" ? parseInteger(text) : text);
+
+const NoRow = ({ map, keyText }) => html`
+  <${Empty}>The map has no row with the key <code>${keyText}</code>${map.spec.ttl && `. Rows expire after ${map.spec.ttl}`}.
+    ${!map.key.type && " Its keys may have any type, but the console finds only those that are text."}<//>`;
+
+/** Finds the rows of a key, whatever their affinities. With an affinity column, that takes a scan. */
+function FindAffinity(props) {
+  const { map, keyText } = props;
+  const [hasNone, setHasNone] = useState(false);
+  async function load(signal) {
+    const { rows } = await get(path`maps/${map.name}/rows`, signal, { where: `__key = ${literal(typedKey(map, keyText), map.key.type)}`, limit: MAX_NAMESAKES });
+    return rows.map(({ affinity }) => affinity);
+  }
+  const poll = usePoll(load, []);
+  const isUnique = poll.data?.length === 1;
+  useEffect(() => void (isUnique && poll.data[0] != null && setParams({ affinity: poll.data[0] }, { replace: true })), [poll.data]);
+  if (hasNone || (isUnique && poll.data[0] == null)) return html`<${Row} ...${props} />`;
+  const choice = (affinity) =>
+    affinity == null ? html`<button class="small" onClick=${() => setHasNone(true)}>No affinity</button>` : html`<a href=${rowHref(map.name, keyText, affinity)}>${brief(affinity)}</a>`;
+  return html`
+    <${Loaded} poll=${poll}>${(found) => found.length === 0 ? html`<${NoRow} map=${map} keyText=${keyText} />` : !isUnique && html`
+      <${Card} title="Choose the ${map.entity?.name ?? "affinity"}" note="Several rows have this key. Up to ${MAX_NAMESAKES} are listed.">
+        <ul>${found.map((affinity) => html`<li>${choice(affinity)}</li>`)}</ul>
+      <//>`}
+    <//>`;
+}
+
+function Row({ map, keyText, affinity, change }) {
+  // A batch, because it takes any key, and answers an absent row without an error.
+  async function load(signal) {
+    const body = [{ __key: typedKey(map, keyText), __affinity: affinity }];
+    const { rows: [found] } = await request("POST", path`maps/${map.name}/get`, { body, signal });
+    if (found?.error) throw Object.assign(new Error(found.error), { hint: found.hint, isTransient: true });
+    return found;
+  }
+  // Reasons, late scores and labels follow the write. But a read would keep a row with `max_idle` from expiring.
+  const poll = usePoll(load, [], map.spec.max_idle ? undefined : 3000);
+  return html`
+    <${Loaded} poll=${poll}>${(stored) => !stored ? html`<${NoRow} map=${map} keyText=${keyText} />` : html`
+      <${Context} status=${stored.row.__context} />
+      ${map.bindings.map((binding) => html`
+        <${Verdict} key="verdict ${binding.name}" binding=${binding} stored=${stored} />
+        <${Reasons} key="reasons ${binding.name}" map=${map} binding=${binding} stored=${stored} />`)}
+      ${map.entity && map.time && stored.row[map.time.name] && html`<${Timeline} map=${map} stored=${stored} />`}
+      ${map.bindings.length > 0 && html`<${WhatIf} map=${map} stored=${stored} change=${change} />`}
+      <${Values} map=${map} stored=${stored} />`}
+    <//>`;
+}
+
+function Context({ status }) {
+  if (status == null || status === "served") return null;
+  const meaning = status.startsWith("missed") ? "a section could not be read when it was written, and is null" : "it was not written live";
+  return html`<${Notice} tone="warn">The context of this row is <code>${status}</code>: ${meaning}.<//>`;
+}
+
+function Values({ map, stored: { row } }) {
+  const value = (value) => (value == null ? html`<span class="null">null</span>` : exact(value) || '""');
+  const reasons = map.bindings.map(({ spec }) => spec.reasons?.column);
+  const groups = [["Written", map.written], ["Added by the grid", map.derived], ["Scores", map.scores.filter(({ name }) => !reasons.includes(name))]];
+  return html`
+    <${Card} title="Stored values">
+      ${map.isPlain && html`<${Facts} of=${[["Value in base64", row]]} />`}
+      ${groups.map(([title, columns]) => columns.length > 0 && html`
+        <h3>${title}</h3>
+        <${Facts} isWide of=${columns.map(({ name }) => [name, value(row[name])])} />`)}
+    <//>`;
+}
