@@ -16,6 +16,13 @@ fn a_demo_whose_busiest_node_is_killed_loses_nothing() {
     assert!(report["failover_ms"].as_f64().unwrap() > 0.0);
 }
 
+#[test]
+fn a_demo_whose_port_is_in_use_says_so() {
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let ended = run(&["demo", "--serve", "--port", &taken.local_addr().unwrap().port().to_string()]);
+    assert!(ended.stderr.contains("`--port`") && !ended.stderr.contains("panicked"), "{ended:?}");
+}
+
 fn prove(arguments: &[&str]) -> serde_json::Value {
     let report = run(arguments).json();
     let number = |name: &str| report[name].as_u64().unwrap_or_else(|| panic!("{name} of {report}"));

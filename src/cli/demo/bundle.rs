@@ -1,8 +1,10 @@
 //! The payments model, schema and binding that the demo deploys, embedded in the binary.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 
-use embergrid_base::types::Result;
+use embergrid_base::{resource::rollout::RolloutAction, types::Result};
 use embergrid_client::{Client, Deployment, Map};
 #[cfg(test)]
 use embergrid_core::catalog::Manifest;
@@ -25,6 +27,8 @@ const SAMPLES: [(&str, &[u8]); 2] =
 
 /// The map that stores the payments.
 pub(super) const MAP: &str = "payments";
+/// The binding that scores and decides them.
+pub(super) const BINDING_NAME: &str = "fraud";
 /// The score column that the binding fills.
 pub(super) const SCORE: &str = "fraud";
 /// The column of the outcome.
@@ -49,8 +53,8 @@ pub(super) fn manifest() -> Result<Manifest> {
     Manifest::parse("models/payments/2/manifest.toml", MANIFEST)
 }
 
-/// Deploys the model, creates the map and binds the two.
-pub(super) async fn deploy(client: &Client) -> Result<Map> {
+/// Deploys the model, creates the map and binds the two. Payments expire after `ttl`.
+pub(super) async fn deploy(client: &Client, ttl: Option<Duration>) -> Result<Map> {
     let file = |(path, bytes): (&str, &'static [u8])| (path.to_owned(), Bytes::from_static(bytes));
     let deployment = Deployment {
         name: "payments".to_owned(),
@@ -61,9 +65,17 @@ pub(super) async fn deploy(client: &Client) -> Result<Map> {
         ..Deployment::default()
     };
     client.deploy(deployment).await?;
-    client.create_map(MAP, Some(SCHEMA)).await?;
+    let ttl = ttl.map(|ttl| format!("ttl = \"{}s\"\n", ttl.as_secs())).unwrap_or_default();
+    client.create_map(MAP, Some(&(ttl + SCHEMA))).await?;
     client.apply_binding(BINDING).await?;
     client.map(MAP).await
+}
+
+/// Adds a candidate to the binding that declines at a lower score. Its guarded rollout is short enough to be watched.
+pub(super) async fn shadow_stricter_rules(client: &Client) -> Result<()> {
+    let file = BINDING.replace("fraud > 0.9", "fraud > 0.7") + "[rollout]\nhold = '10s'\nmin_rows = 500\n";
+    let action = RolloutAction::shadow(None, Some(file))?;
+    client.control_rollout(BINDING_NAME, action, None).await.map(drop)
 }
 
 #[cfg(test)]

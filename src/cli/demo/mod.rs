@@ -12,6 +12,7 @@ mod nodes;
 mod phase;
 mod report;
 mod script;
+mod serve;
 mod stream;
 mod wording;
 
@@ -38,12 +39,15 @@ use embergrid_client::Client;
 use live::Live;
 use nodes::Nodes;
 use report::Report;
+use serve::Serve;
 use stream::Stream;
 
 /// The maximum duration, in seconds.
 const MAX_SECONDS: u64 = 24 * 60 * 60;
 /// The maximum number of nodes. They all share this machine.
 const MAX_NODES: i64 = 9;
+/// The maximum rate of `--serve`, in payments per second.
+const MAX_RATE: i64 = 20_000;
 /// The maximum number of simulated cards.
 const MAX_CARDS: i64 = 100_000;
 
@@ -53,8 +57,10 @@ const MAX_CARDS: i64 = 100_000;
 /// The demo first writes payments as fast as possible to measure throughput, then at half that rate to
 /// measure latency. Under that load it kills the busiest node, and the others take over. Finally a new client
 /// reads back every acknowledged payment, and the demo recomputes its rolling features and its score offline.
+///
+/// With `--serve` it keeps the cluster and the payments running instead, for the console in a browser.
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  embergrid demo --seconds 10")]
+#[command(after_help = "Example:\n  embergrid demo --seconds 10\n  embergrid demo --serve")]
 pub(super) struct Demo {
     /// Duration of the payment stream, in seconds.
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=MAX_SECONDS))]
@@ -62,6 +68,15 @@ pub(super) struct Demo {
     /// Number of nodes. With a single node there is no failover, so none is killed.
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=MAX_NODES))]
     nodes: u32,
+    /// Keep the cluster and the payments running until Ctrl-C, and print the address of the console.
+    #[arg(long, conflicts_with_all = ["seconds", "write_payments"])]
+    serve: bool,
+    /// Port of the first node on 127.0.0.1 with `--serve`; 0 chooses a free one.
+    #[arg(long, value_name = "PORT", default_value_t = 7700, requires = "serve")]
+    port: u16,
+    /// Payments per second with `--serve`.
+    #[arg(long, value_name = "N", default_value_t = 200, requires = "serve", value_parser = clap::value_parser!(u32).range(1..=MAX_RATE))]
+    rate: u32,
     /// Write simulated payments to this CSV file instead of running the demo.
     #[arg(long, value_name = "FILE")]
     write_payments: Option<PathBuf>,
@@ -84,8 +99,10 @@ pub(super) struct Demo {
 
 impl Demo {
     pub(super) fn run(self, context: &Context) -> Result {
+        let Demo { nodes, port, rate, seed, .. } = self;
         match &self.write_payments {
             Some(file) => self.write(context, file),
+            None if self.serve => context.block_on(Serve { nodes, port, rate, seed }.run(context)),
             None => context.block_on(self.play(context)),
         }
     }
@@ -118,7 +135,7 @@ impl Demo {
     async fn play(self, context: &Context) -> Result {
         let interrupt = Interrupt::listen()?;
         let live = Live::new(context.output);
-        let mut nodes = Nodes::start(self.nodes).await?;
+        let mut nodes = Nodes::start(self.nodes, 0).await?;
         nodes.replicated().await;
         live.say(
             "cluster",
@@ -127,7 +144,7 @@ impl Demo {
                 many => format!("{many} nodes in this process; each payment is on two of them"),
             },
         );
-        let map = bundle::deploy(&Client::connect(&nodes.addresses()).await?).await?;
+        let map = bundle::deploy(&Client::connect(&nodes.addresses()).await?, None).await?;
         let alerts = Alerts::listen(&map, live.clone()).await?;
         let stream = Stream::new(map, self.seed);
         let length = Duration::from_secs(self.seconds);

@@ -13,7 +13,8 @@ pub(super) fn steps() -> String {
          {path}  embergrid node\n\n\
          Then, in the root directory of the repository:\n\n\
          {path}  embergrid demo --write-payments {file} --rows 10000\n{}\n\n\
-         README.md explains these commands.",
+         README.md explains these commands. To watch the payments in a browser instead:\n\n\
+         {path}  embergrid demo --serve",
         load(Path::new(file), false)
     )
 }

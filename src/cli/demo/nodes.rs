@@ -1,6 +1,6 @@
 //! The demo's in-process nodes. Each has its own runtime, data directory and sockets.
 
-use std::{future::pending, io, net::UdpSocket, sync::Arc};
+use std::{future::pending, io, net::UdpSocket, path::PathBuf, sync::Arc};
 
 use ring::rand::{SecureRandom, SystemRandom};
 use tempfile::TempDir;
@@ -28,12 +28,15 @@ struct DemoNode {
     address: String,
     grid: Grid,
     /// `None` after the node was killed.
-    runtime: Option<Runtime>,
+    runtime: Option<NodeRuntime>,
 }
 
+/// A runtime that shuts down in the background when it is dropped: to wait for that inside another runtime would panic.
+struct NodeRuntime(Option<Runtime>);
+
 impl Nodes {
-    /// Starts `count` nodes and bootstraps a cluster.
-    pub(super) async fn start(count: u32) -> Result<Self> {
+    /// Starts `count` nodes and bootstraps a cluster. The first listens for clients on `first_port`, or on any if that is 0.
+    pub(super) async fn start(count: u32, first_port: u16) -> Result<Self> {
         let directory = tempfile::tempdir().map_err(failed("failed to create a temporary directory"))?;
         let ports = (0..count)
             .map(|_| free_port())
@@ -50,7 +53,9 @@ impl Nodes {
                 peer_listen,
                 ..options.clone()
             };
-            starting.push(tokio::spawn(DemoNode::start(options)));
+            let audit_file = directory.path().join(format!("{}.audit.log", name(number)));
+            let port = if number == 0 { first_port } else { 0 };
+            starting.push(tokio::spawn(DemoNode::start(options, port, audit_file)));
         }
         let mut nodes = Vec::new();
         for node in starting {
@@ -64,6 +69,11 @@ impl Nodes {
     /// The number of nodes, including killed ones.
     pub(super) fn count(&self) -> usize {
         self.nodes.len()
+    }
+
+    /// The client address of the first node.
+    pub(super) fn first_address(&self) -> &str {
+        &self.nodes[0].address
     }
 
     /// The client addresses of the running nodes, separated by commas.
@@ -96,25 +106,29 @@ impl Nodes {
             partitions: busiest.led().collect(),
             partition_count: busiest.grid.partition_count(),
         };
-        busiest.runtime.take()?.shutdown_background();
+        drop(busiest.runtime.take()?);
         Some(outage)
     }
 }
 
-/// Dropping a runtime inside another would block, so it is shut down in the background.
-impl Drop for DemoNode {
+impl Drop for NodeRuntime {
     fn drop(&mut self) {
-        if let Some(runtime) = self.runtime.take() {
+        if let Some(runtime) = self.0.take() {
             runtime.shutdown_background();
         }
     }
 }
 
 impl DemoNode {
-    async fn start(options: runtime::Options) -> Result<Self> {
+    async fn start(options: runtime::Options, port: u16, audit_file: PathBuf) -> Result<Self> {
         let runtime = runtime::runtime()?;
         let started = runtime.spawn(async move {
-            let server = Server::bind("127.0.0.1:0").await?;
+            let server = Server::bind(&format!("127.0.0.1:{port}")).await;
+            let server = server
+                .map_err(
+                    |error| if port == 0 { error } else { error.hint("choose another port with `--port`") },
+                )?
+                .audited_in(audit_file);
             let address = server.address()?.to_string();
             let options = runtime::Options { advertise: address.clone(), ..options };
             let connectors = embergrid_connectors::Options::default();
@@ -128,15 +142,10 @@ impl DemoNode {
             });
             Ok::<_, Error>((address, grid))
         });
-        let started =
-            started.await.map_err(|panic| Error::internal(format!("failed to start a node: {panic}")));
-        match started.flatten() {
-            Ok((address, grid)) => Ok(DemoNode { address, grid, runtime: Some(runtime) }),
-            Err(error) => {
-                runtime.shutdown_background();
-                Err(error)
-            }
-        }
+        let runtime = Some(NodeRuntime(Some(runtime)));
+        let (address, grid) =
+            started.await.map_err(|panic| Error::internal(format!("failed to start a node: {panic}")))??;
+        Ok(DemoNode { address, grid, runtime })
     }
 
     /// The partitions for which this node is primary.
