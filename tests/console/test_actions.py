@@ -1,0 +1,117 @@
+"""Actions by click."""
+
+import re
+
+from browser import route
+from harness import eventually
+from playwright.sync_api import expect
+
+
+def test_a_candidate_is_rolled_out_promoted_and_rolled_back(grid, console):
+    grid.shadow("fraud > 0.75")
+    console.go("bindings/fraud")
+    stable, candidate = console.card("Stable"), console.card("Candidate")
+    expect(candidate).to_contain_text("fraud > 0.75 changed")
+    expect(console.card("Comparison on live writes")).to_contain_text("of the decisions change")
+    schemas = grid.http("../openapi.json")["components"]["schemas"]
+    [spec] = [schema["properties"] for schema in schemas.values() if "max_late" in schema.get("properties", {})]
+    steps, hold, rows, changed = (spec[name]["default"] for name in ("steps", "hold", "min_rows", "max_changed"))
+    expect(candidate.locator(".progress li")).to_have_text(["shadow", *(f"{step:g} %" for step in steps[1:]), "promoted"])
+    candidate.get_by_role("button", name="Start rollout").click()
+    expect(console.dialog).to_contain_text(re.compile(f"at least {hold} and {rows:,} .* more than {100 * changed:g} %"))
+    console.page.keyboard.press("Escape")
+    console.act(candidate, "Set canary", Percent="12.5")
+    expect(candidate.locator("[aria-current=step]")).to_have_text("12.5 %")
+    console.act(candidate, "Start rollout")
+    expect(candidate).to_contain_text("waits for")
+    console.act(candidate, "Promote")
+    expect(stable).to_contain_text("fraud > 0.75")
+
+    promoted = grid.binding()["revision"]
+    stable.get_by_role("button", name="Roll back").click()
+    expect(console.dialog.get_by_role("button", name="Not now")).to_be_focused()
+    console.page.keyboard.press("Enter")
+    expect(console.dialog).to_be_hidden()
+    assert grid.binding()["revision"] == promoted, "the default button does nothing"
+    console.act(stable, "Roll back")
+    expect(stable).to_contain_text("fraud > 0.9")
+    expect(console.row("Revisions", "rolled back").first).to_contain_text(str(promoted))
+    assert grid.http("resources/binding/fraud")["spec"]["decision"]["rules"][0]["when"] == "fraud > 0.9"
+    grid.shadow("fraud > 0.7")
+    console.excuse("/compare")
+
+
+def test_a_rollback_hits_only_the_candidate_that_was_shown(grid, console):
+    console.go("bindings/fraud")
+    for meanwhile in lambda: grid.run("binding", "promote", "fraud"), lambda: grid.shadow("fraud > 0.6"):
+        grid.shadow("fraud > 0.65")
+        expect(console.card("Candidate")).to_contain_text(f"revision {grid.binding()['candidate']['revision']}")
+        console.card("Candidate").get_by_role("button", name="Roll back").click()
+        meanwhile()
+        before = grid.binding()
+        console.dialog.get_by_role("button", name="Roll back").click()
+        expect(console.dialog.get_by_role("alert")).to_contain_text("Nothing was done")
+        assert grid.binding() == before
+        console.page.keyboard.press("Escape")
+        if not before.get("candidate"):
+            grid.run("binding", "rollback", "fraud")
+    expect(console.card("Candidate")).to_contain_text("fraud > 0.6 ")
+    console.act(console.card("Candidate"), "Roll back")
+    expect(console.card("Candidate")).to_contain_text("There is none")
+    grid.shadow("fraud > 0.7")
+    console.excuse("409")
+
+
+def test_models_show_who_deployed_them_and_take_aliases(grid, console):
+    console.go("models")
+    version = console.row("Versions of payments", "champion")
+    expect(version).to_contain_text(re.compile(r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\dops"))
+    console.act(version, "Set alias", Alias="spare")
+    expect(version).to_contain_text("spare")
+    assert grid.http("models/payments")["spec"]["aliases"]["spare"] == 2
+
+
+def test_a_connector_is_paused_and_resumed_and_the_audit_log_has_both_nodes(grid, console, open_console):
+    other = open_console(grid.nodes[2].address, grid.token)
+    for tab, label, state in [(console, "Pause", "paused"), (other, "Resume", "running")]:
+        tab.go("operate/connectors")
+        tab.act(tab.row("Connectors", "events-in"), label)
+        expect(tab.row("Connectors", "events-in")).to_contain_text(state)
+        grid.until_state("events-in", state)
+    console.go(route("operate/audit", filter="ControlConnector"))
+    for action, node in ("pause", "node1"), ("resume", "node3"):
+        expect(console.row("Audit lines", action)).to_contain_text(re.compile(f"ops.*done.*{node}"))
+
+
+def test_a_paused_job_is_cancelled(grid, console):
+    def start_and_pause():
+        job = grid.http("maps/payments/jobs/score", {"binding": "fraud", "where": "id > 0"})["job"]
+        assert grid.http(f"jobs/{job}/pause", {})["state"] == "paused", "it has finished first"
+
+    eventually(start_and_pause, (AssertionError, OSError))
+    console.go("operate/jobs")
+    console.act(console.row("Jobs", "paused"), "Cancel job")
+    expect(console.row("Jobs", "id > 0").first).to_contain_text("cancelled")
+
+
+def test_the_first_user_keeps_its_token_and_its_session(empty, open_console):
+    console = open_console(empty.nodes[0].address)
+    console.go("operate/users")
+    console.act(console.main, "Add user", Name="first")
+    expect(console.dialog).to_contain_text("not shown again")
+    empty.token = console.dialog.locator("code").inner_text()
+    assert empty.http("whoami") == {"user": "first", "grants": ["all"]}
+    console.dialog.get_by_role("button", name="Close").click()
+    expect(console.page.get_by_role("banner")).to_contain_text("first")
+    console.go("operate/users")
+
+    console.act(console.main, "Add user", Name="first", Grants="operate")
+    expect(console.dialog).to_contain_text("There is a user first already")
+    console.excuse("409")
+    console.page.keyboard.press("Escape")
+    assert empty.http("whoami")["grants"] == ["all"]
+    empty.add_user("second", "monitor")
+    console.act(console.row("Users", "second"), "Remove")
+    eventually(lambda: len(empty.http("resources/user")["resources"]) == 1)
+    # A request without a token may have been under way when the first user was added.
+    console.excuse("401")
