@@ -43,7 +43,7 @@
 //! | | `row_files` | readers and writers of CSV, JSONL and Parquet | types, row, client, runtime |
 //! | | `row_json` | the JSON form of rows, scores and lineage | types, row, store, partition, client, service |
 //! | `connectors` | `connectors` | sources and sinks: the I/O with files, Kafka, PostgreSQL, Parquet and MQTT | base, core, wire, client, telemetry, net, node, service, row_files, row_json |
-//! | `server` | `server` | adapters: gRPC and HTTP | base, core, engine, wire, telemetry, net, node, service, row_files, row_json |
+//! | `server` | `server` | adapters: gRPC and HTTP; the files of the web console | base, core, engine, wire, telemetry, net, node, service, row_files, row_json |
 //! | `cli` | `config` | one Options per component, composed | base, control, node, service, connectors, server |
 //! | | `cli` | one file a subcommand | all |
 //! | `guest` | `guest` | the library that entry processors are written with; no node links it | |
@@ -98,6 +98,14 @@ pub mod docs {
     /// [sink]: connectors
     #[doc = include_str!("docs/queries.md")]
     pub mod queries {}
+
+    /// [HTTP]: reference::http
+    /// [metrics]: reference::metrics
+    /// [grants]: operations
+    /// [production]: production
+    /// [queries]: queries
+    #[doc = include_str!("docs/console.md")]
+    pub mod console {}
 
     #[doc = include_str!("docs/history.md")]
     pub mod history {}
