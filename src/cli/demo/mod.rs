@@ -60,7 +60,7 @@ const MAX_CARDS: i64 = 100_000;
 ///
 /// With `--serve` it keeps the cluster and the payments running instead, for the console in a browser.
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  embergrid demo --seconds 10\n  embergrid demo --serve")]
+#[command(after_help = "Example:\n  embergrid demo --seconds 10")]
 pub(super) struct Demo {
     /// Duration of the payment stream, in seconds.
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=MAX_SECONDS))]
