@@ -44,7 +44,7 @@ def open_console(chromium):
         console.context.close()
     assert not any(hacked)
     for console in consoles:
-        assert console.errors == []
+        assert console.unexpected_errors() == []
         assert [url for url in console.urls if not url.startswith(console.origin)] == []
 
 

@@ -39,7 +39,7 @@ def test_a_user_who_may_read_one_map_sees_only_that(grid, open_console):
 
     grid.run("user", "remove", "analyst")
     console.shows("Your token is no longer valid")
-    console.excuse("401")
+    console.excuse("status of 401")
 
 
 def test_a_missing_grant_is_named_instead_of_a_zero(grid, open_console):
@@ -54,7 +54,7 @@ def test_the_token_is_in_no_url_and_a_logout_forgets_it_in_every_tab(grid, open_
     console = open_console(grid.nodes[0].address)
     console.log_in("0" * 64)
     expect(console.page.get_by_role("alert")).to_contain_text("not valid")
-    console.excuse("401")
+    console.excuse("status of 401")
     console.log_in(grid.token)
     console.shows("node3")
     console.page.reload()

@@ -59,7 +59,7 @@ def test_a_rollback_hits_only_the_candidate_that_was_shown(grid, console):
     console.act(console.card("Candidate"), "Roll back")
     expect(console.card("Candidate")).to_contain_text("There is none")
     grid.shadow("fraud > 0.7")
-    console.excuse("409")
+    console.excuse("status of 409")
 
 
 def test_models_show_who_deployed_them_and_take_aliases(grid, console):
@@ -107,11 +107,11 @@ def test_the_first_user_keeps_its_token_and_its_session(empty, open_console):
 
     console.act(console.main, "Add user", Name="first", Grants="operate")
     expect(console.dialog).to_contain_text("There is a user first already")
-    console.excuse("409")
+    console.excuse("status of 409")
     console.page.keyboard.press("Escape")
     assert empty.http("whoami")["grants"] == ["all"]
     empty.add_user("second", "monitor")
     console.act(console.row("Users", "second"), "Remove")
     eventually(lambda: len(empty.http("resources/user")["resources"]) == 1)
     # A request without a token may have been under way when the first user was added.
-    console.excuse("401")
+    console.excuse("status of 401")

@@ -34,7 +34,6 @@ def test_a_killed_node_shows_without_a_reload_and_its_own_console_reconnects(gri
         tab.go("")
         tab.shows("all 3 nodes are up")
         assert tab.page.evaluate("window.isSameDocument")
-        tab.excuse("503")
     own.excuse("net::ERR_")
 
 
@@ -52,7 +51,6 @@ def test_a_cluster_without_a_quorum_is_not_shown_as_healthy_or_as_empty(grid, co
         for node in grid.nodes[1:]:
             node.start()
         grid.until_healthy()
-    console.excuse("503")
 
 
 def test_a_node_is_drained_by_click(grid, console):

@@ -103,7 +103,7 @@ def test_a_query_is_a_table_or_a_chart_and_can_be_shared(grid, console, open_con
 
     console.go("maps/payments", sql="SELECT amuont FROM payments")
     expect(console.page.get_by_role("alert")).to_contain_text("amount")
-    console.excuse("400")
+    console.excuse("status of 400")
 
 
 def test_a_row_says_why_it_was_declined(grid, console):
