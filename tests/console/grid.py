@@ -81,6 +81,8 @@ class Payments(Grid):
     def __init__(self, directory):
         super().__init__(directory, 3)
         self.stopped = threading.Event()
+        # Tests pay while the writer does, and a generator must not run in two threads.
+        self.payments_lock = threading.Lock()
         self.writer = threading.Thread(target=self._write, daemon=True)
 
     def fill(self):
@@ -115,7 +117,9 @@ class Payments(Grid):
         return eventually(lambda: self.sql(statement)[0], (IndexError,))
 
     def pay(self, count):
-        self.http("maps/payments/rows", [row for _ in range(count // BATCH) for row in next(self.payments)])
+        with self.payments_lock:
+            rows = [row for _ in range(count // BATCH) for row in next(self.payments)]
+        self.http("maps/payments/rows", rows)
 
     def _write(self):
         while not self.stopped.wait(0.2):
