@@ -68,9 +68,9 @@ class AsyncBinding:
         """See `Binding.promote`."""
         return Applied(**await self._call(lambda binding: binding.promote(guarded, revision)))
 
-    async def rollback(self, *, revision: int | None = None) -> Applied:
+    async def rollback(self, *, only_candidate: bool = False, revision: int | None = None) -> Applied:
         """See `Binding.rollback`."""
-        return Applied(**await self._call(lambda binding: binding.rollback(revision)))
+        return Applied(**await self._call(lambda binding: binding.rollback(only_candidate, revision)))
 
     async def drift(self, *, where: str | None = None, candidate: bool = False) -> pd.DataFrame:
         """See `Binding.drift`."""
@@ -187,9 +187,13 @@ class Binding:
         """
         return complete(self._binding.promote(guarded=guarded, revision=revision))
 
-    def rollback(self, *, revision: int | None = None) -> Applied:
-        """Drops the candidate; without one, returns to the revision before."""
-        return complete(self._binding.rollback(revision=revision))
+    def rollback(self, *, only_candidate: bool = False, revision: int | None = None) -> Applied:
+        """Drops the candidate; without one, returns to the revision before.
+
+        Args:
+            only_candidate: Fails unless there is a candidate. One that was promoted meanwhile keeps its number.
+        """
+        return complete(self._binding.rollback(only_candidate=only_candidate, revision=revision))
 
     def drift(self, *, where: str | None = None, candidate: bool = False) -> pd.DataFrame:
         """Compares the writes of the last 24 hours with the reference: a row for each feature and score, by name.

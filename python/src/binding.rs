@@ -70,8 +70,8 @@ impl Binding {
         self.control(Ok(RolloutAction::Promote { guarded }), revision)
     }
 
-    fn rollback(&self, revision: Option<u32>) -> Call {
-        self.control(Ok(RolloutAction::Rollback), revision)
+    fn rollback(&self, only_candidate: bool, revision: Option<u32>) -> Call {
+        self.control(Ok(RolloutAction::rollback(only_candidate)), revision)
     }
 }
 

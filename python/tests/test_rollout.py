@@ -70,6 +70,8 @@ def test_a_canary_is_sticky_and_a_rollback_can_be_retried(grid, address, name, w
     assert requests.post(f"{url}/promote").json()["resource"]["status"]["revision"] == 2
     assert set(write()) == {2}
 
+    with pytest.raises(ConflictError, match="has no candidate"):
+        binding.rollback(only_candidate=True, revision=2)
     binding.rollback(revision=2)
     with pytest.raises(ConflictError, match="is at revision 3, not 2"):
         binding.rollback(revision=2)

@@ -69,7 +69,6 @@ mod turn;
 
 pub use self::{
     access::Caller,
-    admin::Precondition,
     limits::Limits,
     pipeline::{ANSWER_BYTES, Bulk, Done},
     query::{Query, RowForm, SqlResult, complete_key},

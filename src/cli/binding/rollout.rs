@@ -59,6 +59,9 @@ pub(super) struct Promote {
 pub(super) struct Rollback {
     #[command(flatten)]
     target: Target,
+    /// Fail unless there is a candidate. One that its guards have promoted meanwhile keeps its number.
+    #[arg(long)]
+    only_candidate: bool,
 }
 
 #[derive(Debug, Args)]
@@ -92,7 +95,7 @@ impl Promote {
 
 impl Rollback {
     pub(super) async fn run(self, context: &Context) -> Result {
-        self.target.run(context, RolloutAction::Rollback).await
+        self.target.run(context, RolloutAction::rollback(self.only_candidate)).await
     }
 }
 

@@ -16,7 +16,8 @@ impl ControlRolloutRequest {
             RolloutAction::Shadow(CandidateSource::File(text)) => Action::ShadowFile(text),
             RolloutAction::Canary { percent, by } => Action::Canary(Canary { percent: percent.into(), by }),
             RolloutAction::Promote { guarded } => Action::Promote(Promote { guarded }),
-            RolloutAction::Rollback => Action::Rollback(Rollback {}),
+            RolloutAction::Rollback => Action::Rollback(Rollback { only_candidate: false }),
+            RolloutAction::DropCandidate => Action::Rollback(Rollback { only_candidate: true }),
         };
         ControlRolloutRequest { binding: binding.to_owned(), revision, action: Some(action) }
     }
@@ -30,7 +31,7 @@ impl ControlRolloutRequest {
                 RolloutAction::Canary { percent: percent.try_into()?, by }
             }
             Action::Promote(Promote { guarded }) => RolloutAction::Promote { guarded },
-            Action::Rollback(Rollback {}) => RolloutAction::Rollback,
+            Action::Rollback(Rollback { only_candidate }) => RolloutAction::rollback(only_candidate),
         })
     }
 }

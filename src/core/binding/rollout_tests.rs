@@ -155,6 +155,20 @@ fn a_rollback_drops_the_candidate_then_returns_once() {
 }
 
 #[test]
+fn dropping_a_candidate_that_was_promoted_meanwhile_changes_nothing() {
+    let mut cluster = Cluster::after([shadow("cancer@2")]);
+    let late = cluster.command(RolloutAction::DropCandidate);
+    cluster.act(PROMOTE);
+    assert!(cluster.0.apply(&late).unwrap_err().to_string().contains("has no candidate"));
+    cluster.act(shadow("cancer@1"));
+    cluster.act(RolloutAction::DropCandidate);
+    assert_eq!(
+        cluster.history()[1..],
+        ["2 stable cancer@2: promoted", "3 rolled_back cancer@1: rolled back"]
+    );
+}
+
+#[test]
 fn a_candidate_freezes_the_stable_revision_and_holds_its_version() {
     let mut cluster = Cluster::after([shadow("cancer@2")]);
     cluster.refuses(&apply(&BINDING.replace("0.9", "0.8")), "its definition cannot change");

@@ -20,7 +20,6 @@ use embergrid_client::wire::{
     },
 };
 use embergrid_core::catalog::Keep;
-use embergrid_service::Precondition;
 
 pub(super) fn methods() -> Methods {
     Methods::new(SERVICE_NAME, &[])
@@ -113,14 +112,7 @@ impl Admin for Adapter {
         let (caller, mut request) = accept(request)?;
         let result = match request.take_action() {
             Ok(action) => {
-                self.service
-                    .control_rollout(
-                        &caller,
-                        &request.binding,
-                        action,
-                        Precondition { revision: request.revision, has_candidate: false },
-                    )
-                    .await
+                self.service.control_rollout(&caller, &request.binding, action, request.revision).await
             }
             Err(error) => Err(error),
         };

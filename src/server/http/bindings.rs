@@ -13,7 +13,6 @@ use embergrid_base::{
     resource::rollout::{Percent, RolloutAction},
     types::Result,
 };
-use embergrid_service::Precondition;
 
 /// A candidate: either a model or a file.
 #[derive(Deserialize, JsonSchema)]
@@ -95,25 +94,24 @@ async fn history(call: Call) -> Result<Response> {
 
 async fn shadow(call: Call) -> Result<Response> {
     let ShadowRequest { model, file } = call.json(r#"{"model": "payments@2"}"#).await?;
-    control(&call, RolloutAction::shadow(model.as_deref(), file)?, Precondition::default()).await
+    control(&call, RolloutAction::shadow(model.as_deref(), file)?, None).await
 }
 
 async fn canary(call: Call) -> Result<Response> {
     let CanaryRequest { percent, by, revision } = call.json(r#"{"percent": 10}"#).await?;
-    control(&call, RolloutAction::Canary { percent, by }, Precondition { revision, has_candidate: false })
-        .await
+    control(&call, RolloutAction::Canary { percent, by }, revision).await
 }
 
 async fn promote(call: Call) -> Result<Response> {
     let PromoteRequest { guarded, revision } = call.json(r#"{"guarded": true}"#).await?;
-    control(&call, RolloutAction::Promote { guarded }, Precondition { revision, has_candidate: false }).await
+    control(&call, RolloutAction::Promote { guarded }, revision).await
 }
 
 async fn rollback(call: Call) -> Result<Response> {
     let RollbackRequest { revision, only_candidate } = call.json(r#"{"revision": 7}"#).await?;
-    control(&call, RolloutAction::Rollback, Precondition { revision, has_candidate: only_candidate }).await
+    control(&call, RolloutAction::rollback(only_candidate), revision).await
 }
 
-async fn control(call: &Call, action: RolloutAction, required: Precondition) -> Result<Response> {
-    respond(&call.service.control_rollout(&call.caller, call.segment("name"), action, required).await?)
+async fn control(call: &Call, action: RolloutAction, revision: Option<u32>) -> Result<Response> {
+    respond(&call.service.control_rollout(&call.caller, call.segment("name"), action, revision).await?)
 }

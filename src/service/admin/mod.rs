@@ -9,8 +9,6 @@ mod resources;
 mod rollouts;
 mod users;
 
-pub use self::rollouts::Precondition;
-
 use futures_util::{FutureExt, future::BoxFuture};
 
 pub(crate) use self::resources::APPLY;

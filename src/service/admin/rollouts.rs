@@ -22,32 +22,9 @@ use embergrid_core::{
 const CONTROL: &str = "Admin/ControlRollout";
 const HISTORY: &str = "Admin/BindingHistory";
 
-/// The state of a binding that an action requires.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Precondition {
-    /// The number of the candidate, or of the stable revision of a binding without one.
-    pub revision: Option<u32>,
-    /// Whether there must be a candidate.
-    pub has_candidate: bool,
-}
-
-impl Precondition {
-    fn check(self, binding: &Binding) -> Result<()> {
-        let newest = binding.newest_revision();
-        match self.revision {
-            Some(other) if other != newest => {
-                Err(outdated(&binding.name, &format!("is at revision {newest}, not {other}")))
-            }
-            _ if self.has_candidate && binding.candidate.is_none() => {
-                Err(outdated(&binding.name, "has no candidate"))
-            }
-            _ => Ok(()),
-        }
-    }
-}
-
 impl Service {
     /// Changes which revision of a binding serves. It takes `admin` on the map, and `predict` for a candidate with another model.
+    /// With `revision`, it acts only if that is the candidate, or the stable revision of a binding without one.
     ///
     /// # Errors
     /// `invalid` for a candidate that does not fit; `conflict` if the binding is in another state than the action needs.
@@ -56,7 +33,7 @@ impl Service {
         caller: &Caller,
         name: &str,
         action: RolloutAction,
-        required: Precondition,
+        revision: Option<u32>,
     ) -> Result<Applied> {
         let catalog = self.grid.catalog();
         let binding = self.find_binding(caller, CONTROL, &catalog, name)?.clone();
@@ -68,7 +45,7 @@ impl Service {
             _ => 0,
         };
         let preview = offload(bytes, move || {
-            required.check(&binding)?;
+            check_revision(&binding, revision)?;
             if let RolloutAction::Shadow(source) = &action {
                 caller.check_candidate(CONTROL, &binding, source)?;
             }
@@ -127,6 +104,16 @@ impl Caller {
         let spec = binding.candidate_spec(source)?;
         let other = spec.model_name().filter(|model| Some(*model) != binding.spec.model_name());
         other.map_or(Ok(()), |model| self.check(call, Action::Predict(model)))
+    }
+}
+
+fn check_revision(binding: &Binding, expected: Option<u32>) -> Result<()> {
+    let newest = binding.newest_revision();
+    match expected {
+        Some(other) if other != newest => {
+            Err(outdated(&binding.name, &format!("is at revision {newest}, not {other}")))
+        }
+        _ => Ok(()),
     }
 }
 

@@ -61,7 +61,9 @@ impl Rollout<'_> {
             RolloutAction::Promote { guarded: true } => self.start_guards(),
             RolloutAction::Promote { guarded: false } => self.promote("promoted".to_owned()),
             RolloutAction::Rollback if self.stable.candidate.is_none() => self.revert(),
-            RolloutAction::Rollback => self.drop_candidate(Actor::User, "rolled back".to_owned()),
+            RolloutAction::Rollback | RolloutAction::DropCandidate => {
+                self.drop_candidate(Actor::User, "rolled back".to_owned())
+            }
         }
     }
 

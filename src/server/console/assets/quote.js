@@ -32,7 +32,8 @@ export function cli(command, operands = [], options = {}) {
   const flags = Object.entries({ ...options, addr }).flatMap(([name, values]) =>
     [values].flat().flatMap((value) => {
       if (value == null || value === false) return [];
-      return value === true ? `--${name}` : `--${name}${String(value).startsWith("-") ? "=" : " "}${word(value)}`;
+      const flag = `--${name.replaceAll("_", "-")}`;
+      return value === true ? flag : `${flag}${String(value).startsWith("-") ? "=" : " "}${word(value)}`;
     }),
   );
   const words = operands.map(word);

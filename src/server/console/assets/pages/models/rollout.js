@@ -54,10 +54,10 @@ function Rules({ decision, other }) {
     </ul>`;
 }
 
-/** The properties of an `Action` that calls a verb of the binding. Its options are those of the command, and `more` are for the API alone. */
-const verb = (name, binding, options, more) => ({
+/** The properties of an `Action` that calls a verb of the binding. Its options are those of the command. */
+const verb = (name, binding, options) => ({
   command: (values) => cli(`binding ${name}`, [binding], options(values)),
-  run: async (values) => void (await post(path`bindings/${binding}/${name}`, { ...numeric(options(values)), ...more })),
+  run: async (values) => void (await post(path`bindings/${binding}/${name}`, numeric(options(values)))),
 });
 
 function numeric({ percent, ...options }) {
@@ -84,7 +84,7 @@ function Candidate({ binding: { name, spec }, candidate, grant }) {
         text="Its scores and decisions are then stored and returned. No guard watches a canary that is set by hand." fields=${[{ name: "percent", label: "Percent", value: String(percent || 5) }]} />
       <${Action} grant=${grant} label="Promote" title="Promote revision ${revision} now?" ...${verb("promote", name, () => ({ revision }))}
         text="It scores and decides all writes at once, without guards. From then on the binding follows no alias." />
-      <${Action} grant=${grant} tone="danger" label="Roll back" title="Drop the candidate, revision ${revision}?" ...${verb("rollback", name, () => ({ revision }), { only_candidate: true })}
+      <${Action} grant=${grant} tone="danger" label="Roll back" title="Drop the candidate, revision ${revision}?" ...${verb("rollback", name, () => ({ revision, only_candidate: true }))}
         text="The stable revision serves all writes, and the comparison so far is lost. Stored rows keep their scores and decisions." />
     </div>`;
 }
