@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::MissedTickBehavior;
 
-use super::{Caller, Service, peers::ask_members};
+use super::{Caller, Service, peers::REPORT_TIMEOUT};
 use embergrid_base::types::{Error, Result, Timestamp};
 use embergrid_core::catalog::Action;
 use embergrid_net::{Call, Net, telemetry::Traffic};
@@ -107,7 +107,7 @@ impl Service {
                 .hint("Prometheus keeps a longer history from /metrics"));
         }
         let own = async { Ok(self.traffic.newest(seconds)) };
-        let (histories, warnings) = ask_members(&self.grid, &GetTraffic(seconds), own).await;
+        let (histories, warnings) = self.grid.gather(&GetTraffic(seconds), REPORT_TIMEOUT, own).await;
         let histories = Vec::from_iter(histories.into_iter().map(|(_, history)| history));
         Ok(Rates {
             seconds: add_up(&histories, histories.len() + warnings.len(), self.grid.time_of_day()),

@@ -8,7 +8,7 @@ use std::{cmp::Reverse, time::Duration};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
-use super::{Caller, Service, offload::always_offload, peers::ask_members, pipeline::no_map};
+use super::{Caller, Service, offload::always_offload, peers::REPORT_TIMEOUT, pipeline::no_map};
 use embergrid_base::types::{CatalogVersion, Error, MapId, PartitionId, Result, Timestamp};
 use embergrid_core::{
     catalog::Action, expr::StepBudget, filter::RowFilter, partition::MapView, store::Record,
@@ -104,7 +104,7 @@ impl Service {
         caller.check("Grid/Sample", Action::Read(&map.map.name))?;
         let request = options.request(&self.grid, map)?;
         let (parts, of_nodes) =
-            ask_members(&self.grid, &request, take(self.grid.clone(), request.clone())).await;
+            self.grid.gather(&request, REPORT_TIMEOUT, take(self.grid.clone(), request.clone())).await;
         let mut sample = Sample { rows: Vec::new(), writes: 0, since: request.since, warnings: Vec::new() };
         let (mut served, mut is_cut_short) = (0, false);
         for (_, part) in parts {

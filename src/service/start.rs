@@ -8,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     Limits, Service,
     access::Access,
-    audit::{self, Audit},
+    audit::Audit,
     connectors::{self, ConnectorHost},
     guards, peers,
     query::{Lookups, Scans},
@@ -56,19 +56,14 @@ impl Service {
         tasks.spawn(grid.clone().serve_token_requests(note));
         tasks.spawn(guards::run(grid.clone(), audit.clone()));
         let access = Access::start(&grid, audit.clone(), shutdown.clone(), &mut tasks);
-        let (scans, traffic) = (Scans::default(), TrafficHistory::default());
+        let traffic = TrafficHistory::default();
         tasks.spawn(traffic.clone().record(grid.clone()));
-        if let Some(net) = grid.net() {
-            traffic.clone().serve(net);
-            audit::serve(audit_file.clone(), net);
-        }
-        peers::serve(&grid, limits, &scans);
         connectors::serve(&grid, host.as_ref());
         let service = Service {
             grid,
             limits,
             access,
-            scans,
+            scans: Scans::default(),
             lookups: Lookups::default(),
             traffic,
             audit_file,
@@ -76,6 +71,7 @@ impl Service {
             has_operators_certificate,
             connectors: host,
         };
+        peers::serve(&service);
         Ok((service, Background { tasks, shutdown, audit }))
     }
 }

@@ -64,7 +64,7 @@ async fn nodes_add_up_and_references_survive_absence_restart_and_restore() {
         .wait_until("the next leader exports", only_leader_exports("embergrid_reference_null_ratio{"))
         .await;
     let report = client.drift(BINDING, &DriftOptions::default()).await.unwrap();
-    assert!(report.warnings[0].contains("are left out"), "{report:?}");
+    assert!(report.warnings[0].contains("is left out"), "{report:?}");
     let refused = client.set_drift_reference(BINDING, &stored("__key < 100")).await.unwrap_err();
     assert_eq!((refused.class, reference_rows(&client).await), (Class::Invalid, ROWS));
     assert_eq!(client.set_drift_reference(BINDING, &stored("__key < 1100")).await.unwrap().rows, 1_100);

@@ -7,7 +7,7 @@ use tokio::sync::watch;
 
 use super::grid::Grid;
 use embergrid_base::types::{Error, NodeId, Result};
-use embergrid_core::catalog::{Catalog, Node};
+use embergrid_core::catalog::{Catalog, Node, NodeState};
 use embergrid_net::Call;
 
 /// The time for which a stopping node waits for operations that were forwarded to it.
@@ -52,6 +52,28 @@ impl Grid {
         let calls: Vec<_> = peers.iter().map(|node| self.call_node(node.id, call, within)).collect();
         let (own, answers) = join(local, join_all(calls)).await;
         me.into_iter().zip([own]).chain(peers.into_iter().zip(answers)).collect()
+    }
+
+    /// Collects the parts of a report with [`Grid::call_members`]. Returns them, and a warning for each node that gives none, unless
+    /// it has left the cluster.
+    pub async fn gather<C: Call>(
+        &self,
+        call: &C,
+        within: Duration,
+        local: impl Future<Output = Result<C::Answer>>,
+    ) -> (Vec<(Node, C::Answer)>, Vec<String>) {
+        let answers = self.call_members(call, within, local).await;
+        let (health, mut parts, mut warnings) = (self.health(), Vec::new(), Vec::new());
+        for (node, answer) in answers {
+            let mut warn = |why: &str| warnings.push(format!("the node `{}` is left out: {why}", node.name));
+            match (answer, health.node(node.id)) {
+                (Ok(part), _) => parts.push((node, part)),
+                (Err(_), NodeState::Left) => {}
+                (Err(_), state) if !state.is_up() => warn(&format!("it is {}", state.name())),
+                (Err(error), _) => warn(&error.message),
+            }
+        }
+        (parts, warnings)
     }
 }
 

@@ -9,7 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::file;
-use crate::{Caller, Service, offload::always_offload, peers::ask_members};
+use crate::{Caller, Service, offload::always_offload, peers::REPORT_TIMEOUT};
 use embergrid_base::types::{Error, Result, Timestamp};
 use embergrid_core::catalog::Action;
 use embergrid_net::{Call, Lane, Net};
@@ -77,7 +77,7 @@ impl Service {
                 .hint("older lines are in the audit file of each node"));
         }
         let own = read(self.audit_file.clone(), limit);
-        let (parts, warnings) = ask_members(&self.grid, &GetAudit(limit), own).await;
+        let (parts, warnings) = self.grid.gather(&GetAudit(limit), REPORT_TIMEOUT, own).await;
         let mut lines = Vec::new();
         for (node, part) in parts {
             lines.extend(part.into_iter().map(|line| NodeAuditLine { node: node.name.clone(), line }));

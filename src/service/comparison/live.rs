@@ -61,17 +61,10 @@ impl Service {
             revision: candidate.revision,
             window_us: window_ms.saturating_mul(1_000),
         };
-        let answers =
-            self.grid.call_members(&request, CALL_TIMEOUT, async { request.answer(&self.grid) }).await;
-        let (mut sum, mut warnings) = (Summary::default(), Vec::new());
-        for (node, answer) in answers {
-            match answer {
-                Ok(summary) => sum.merge(&summary),
-                Err(error) => {
-                    warnings.push(format!("the rows of node {} are missing: {}", node.name, error.message))
-                }
-            }
-        }
+        let (parts, warnings) =
+            self.grid.gather(&request, CALL_TIMEOUT, async { request.answer(&self.grid) }).await;
+        let mut sum = Summary::default();
+        parts.iter().for_each(|(_, part)| sum.merge(part));
         Ok(Comparison { warnings, ..pairing.report(&sum) })
     }
 }

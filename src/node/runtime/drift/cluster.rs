@@ -40,15 +40,9 @@ impl Grid {
     pub async fn live_drift(&self, subject: &DriftSubject) -> Result<DriftReport> {
         let baseline = subject.baseline(&self.inner.shared.models)?;
         let request = GetTraffic { monitor: monitor_id(&subject.binding), reference: subject.reference };
-        let (mut traffic, mut warnings) = (DriftTraffic::default(), Vec::new());
-        for (node, answer) in self.call_members(&request, TIMEOUT, self.traffic(request)).await {
-            match answer {
-                Ok(other) => traffic.merge(&other),
-                Err(error) => {
-                    warnings.push(format!("the writes of node {} are left out: {}", node.name, error.message))
-                }
-            }
-        }
+        let (parts, warnings) = self.gather(&request, TIMEOUT, self.traffic(request)).await;
+        let mut traffic = DriftTraffic::default();
+        parts.iter().for_each(|(_, part)| traffic.merge(part));
         Ok(subject.report(&baseline, &traffic, warnings))
     }
 
