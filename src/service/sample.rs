@@ -26,7 +26,7 @@ const MAX_BYTES: usize = 2 << 20;
 /// The steps of conditions after which a node stops, of about a nanosecond each.
 const MAX_STEPS: u64 = 100_000_000;
 
-/// Admission: a node takes two samples at a time, which bounds their memory and their share of the workers.
+/// Admission: a process takes two samples at a time, which bounds their memory and their share of the workers.
 static TURNS: Semaphore = Semaphore::const_new(2);
 
 /// The parameters of [`Service::sample`].
@@ -148,7 +148,7 @@ impl SampleOptions<'_> {
             );
         }
         let now = grid.time_of_day();
-        // An error in the condition is the caller's, and no warning about a node.
+        // Refuses a condition that does not compile before any node works.
         RowFilter::compile_at(&map.map, condition, now)?;
         let (since, condition) = (Timestamp(now.0 - window.as_millis() as i64), condition.map(str::to_owned));
         Ok(TakeSample { catalog: grid.view().version, map: map.map.id, condition, now, since, limit })

@@ -13,6 +13,7 @@ use super::{
 use crate::{context::Context, failure::Result, figures::count, interrupt::Interrupt};
 use embergrid_base::report::drift::DriftOptions;
 use embergrid_client::{Client, Map};
+use embergrid_core::drift;
 
 /// The number of payments that stay in memory at the steady rate. Older ones expire.
 const KEPT_PAYMENTS: u64 = 200_000;
@@ -20,8 +21,6 @@ const KEPT_PAYMENTS: u64 = 200_000;
 const WARM_UP: Duration = Duration::from_secs(3);
 /// The most payments of that phase, in a second.
 const WARM_UP_RATE: f64 = 20_000.0;
-/// The fewest rows of a reference for drift.
-const REFERENCE_ROWS: u64 = 1_000;
 
 /// The settings of a demo that keeps running.
 pub(super) struct Serve {
@@ -51,7 +50,7 @@ impl Serve {
         let map = bundle::deploy(&client, Some(ttl)).await?;
         live.say("warm-up", "some days of payments, so that the cards have a history");
         let stream = Stream::new(map.clone(), self.seed);
-        while stream.acknowledged.count() < REFERENCE_ROWS {
+        while stream.acknowledged.count() < drift::MIN_ROWS as u64 {
             let phase = stream.run(Arrivals::PerSecond(WARM_UP_RATE), tokio::time::sleep(WARM_UP)).await?;
             phase.refusal.map_or(Ok(()), Err)?;
         }

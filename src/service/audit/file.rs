@@ -42,15 +42,11 @@ impl RotatingFile {
 
     fn rotate(&mut self) -> io::Result<()> {
         for number in (1..KEPT).rev() {
-            rename(&self.aside(number), &self.aside(number + 1))?;
+            rename(&rotated(&self.path, number), &rotated(&self.path, number + 1))?;
         }
-        rename(&self.path, &self.aside(1))?;
+        rename(&self.path, &rotated(&self.path, 1))?;
         self.file = append_to(&self.path)?;
         Ok(())
-    }
-
-    fn aside(&self, number: u32) -> PathBuf {
-        rotated(&self.path, number)
     }
 }
 
@@ -100,18 +96,18 @@ mod tests {
         }
         let read = |path: PathBuf| fs::read_to_string(path).unwrap();
         assert_eq!(read(path.clone()), "028\n029\n");
-        assert_eq!(read(log.aside(1)), "026\n027\n");
-        assert_eq!(read(log.aside(KEPT)), "010\n011\n");
+        assert_eq!(read(rotated(&log.path, 1)), "026\n027\n");
+        assert_eq!(read(rotated(&log.path, KEPT)), "010\n011\n");
         assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 10);
         // Another program moves the file away.
         fs::remove_file(&path).unwrap();
         log.append(b"028\n029\n").unwrap();
         assert_eq!(read(path.clone()), "028\n029\n");
-        assert_eq!(read(log.aside(1)), "026\n027\n");
+        assert_eq!(read(rotated(&log.path, 1)), "026\n027\n");
         // Reopening continues the existing file.
         drop(log);
         let mut log = RotatingFile { max_bytes: 10, ..RotatingFile::open(&path).unwrap() };
         log.append(b"030\n").unwrap();
-        assert_eq!((read(path), read(log.aside(1))), ("030\n".to_owned(), "028\n029\n".to_owned()));
+        assert_eq!((read(path), read(rotated(&log.path, 1))), ("030\n".to_owned(), "028\n029\n".to_owned()));
     }
 }
