@@ -20,9 +20,9 @@ export const reloadAll = () => changes.dispatchEvent(new Event("change"));
 /**
  * Calls `load(signal)` every `everyMs`, or once without it; a null `load` does nothing. `inputs` are the values that it depends on.
  * Returns `data`, `error` and `reload`. After an error, `data` is the last that was loaded for these inputs.
- * Polling pauses while the node is lost. A transient error is retried, unless `retries` is false.
+ * Polling pauses while the node is lost. A transient error is retried, if `retries(error)` is true.
  */
-export function usePoll(load, inputs, everyMs, { retries = true } = {}) {
+export function usePoll(load, inputs, everyMs, { retries = () => true } = {}) {
   const key = JSON.stringify([Boolean(load), ...inputs]);
   const [state, setState] = useState({});
   const [round, setRound] = useState(0);
@@ -42,7 +42,7 @@ export function usePoll(load, inputs, everyMs, { retries = true } = {}) {
       if (signal.aborted) return false;
       setState((before) => ({ data: before.key === key ? before.data : undefined, ...outcome, key, round }));
       if (!outcome.error) return everyMs ? 0 : false;
-      if (outcome.error.isTransient) return retries && RETRY_MS;
+      if (outcome.error.isTransient) return retries(outcome.error) && RETRY_MS;
       return Boolean(everyMs) && ["conflict", "not_found"].includes(outcome.error.kind) && RECHECK_MS;
     }, everyMs ?? 0);
   }, [key, round, isLost]);

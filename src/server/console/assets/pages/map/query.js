@@ -32,7 +32,8 @@ export function examples(map) {
 export function Query({ map, statement, view }) {
   const [text, setText] = useState(statement);
   useEffect(() => setText(statement), [statement]);
-  const poll = usePoll((signal) => select(statement, signal), [statement], undefined, { retries: false });
+  // A statement that has timed out or overloaded a node would do so again.
+  const poll = usePoll((signal) => select(statement, signal), [statement], undefined, { retries: ({ kind }) => kind === "unavailable" });
   const run = (event) => (event.preventDefault(), text === statement ? poll.reload() : setParams({ sql: text }));
   const example = ({ label, sql, view }) => html`<button type="button" class="chip" onClick=${() => (setText(sql), setParams({ sql, view }))}>${label}</button>`;
   const choice = (label, value) => html`<button type="button" class="chip" aria-pressed=${(view === "chart") === Boolean(value)} onClick=${() => setParams({ view: value }, { replace: true })}>${label}</button>`;
