@@ -5,6 +5,8 @@ import json
 import os
 import subprocess
 import threading
+import time
+import urllib.error
 import urllib.request
 from urllib.parse import urljoin
 
@@ -54,12 +56,19 @@ class Grid(Cluster):
         return [node for node in self.nodes if node.process.poll() is None]
 
     def http(self, path, body=None):
-        """The JSON answer to a GET, or with a body to a POST."""
+        """The JSON answer to a GET, or with a body to a POST. It waits for an unavailable partition."""
         headers = {"authorization": f"Bearer {self.token}"} if self.token else {}
         data = None if body is None else json.dumps(body).encode()
         request = urllib.request.Request(urljoin(f"http://{self.running()[0].address}/v1/", path), data, headers)
-        with urllib.request.urlopen(request, timeout=PATIENCE_S) as response:
-            return json.load(response)
+        deadline = time.monotonic() + PATIENCE_S
+        while True:
+            try:
+                with urllib.request.urlopen(request, timeout=PATIENCE_S) as response:
+                    return json.load(response)
+            except urllib.error.HTTPError as error:
+                if error.code != 503 or time.monotonic() > deadline:
+                    raise
+            time.sleep(0.2)
 
     def sql(self, statement):
         return self.http("sql", {"statement": statement})["rows"]

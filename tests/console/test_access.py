@@ -102,6 +102,7 @@ def test_markup_in_rows_and_names_is_text(grid, console):
         expect(console.main.locator("img, script")).to_have_count(0)
     console.shows("1 stored event", "Scored again")
     expect(console.card("Stored values")).to_contain_text(text)
+    assert not console.page.evaluate("window.hacked")
     console.page.goto("about:blank")
     grid.run("delete", "binding", "notes", "--yes")
     grid.run("delete", "map", "notes", "--yes")

@@ -58,7 +58,7 @@ def test_a_rollback_hits_only_the_candidate_that_was_shown(grid, console):
         console.page.keyboard.press("Escape")
         if not before.get("candidate"):
             grid.run("binding", "rollback", "fraud")
-    expect(console.card("Candidate")).to_contain_text("fraud > 0.6 ")
+    expect(console.card("Candidate")).to_contain_text("fraud > 0.6 changed")
     console.act(console.card("Candidate"), "Roll back")
     expect(console.card("Candidate")).to_contain_text("There is none")
     grid.shadow("fraud > 0.7")

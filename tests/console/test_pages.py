@@ -102,7 +102,7 @@ def test_a_query_is_a_table_or_a_chart_and_can_be_shared(grid, console, open_con
     other.shows("n by decision", str(approved))
 
     console.go("maps/payments", sql="SELECT amuont FROM payments")
-    expect(console.page.get_by_role("alert")).to_contain_text("amount")
+    expect(console.card("Query").get_by_role("alert")).to_contain_text("amount")
     console.excuse("status of 400")
 
 
@@ -166,8 +166,13 @@ def test_live_has_the_scores_that_follow_their_writes(empty, open_console):
     console = open_console(empty.nodes[0].address)
     console.go("live")
     console.shows("No score was seen")
-    empty.run("map", "load", "screening", "models/breast-cancer/data.csv", "--key", "id")
-    console.shows("sampled scores")
+
+    def load_and_look():
+        # One burst can fall between two samples.
+        empty.run("map", "load", "screening", "models/breast-cancer/data.csv", "--key", "id")
+        expect(console.main).to_contain_text("sampled scores", timeout=3000)
+
+    eventually(load_and_look)
 
 
 def paste(grid, command):
