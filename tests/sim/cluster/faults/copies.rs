@@ -71,7 +71,9 @@ impl World {
             let is_verified = |(partition, held): (PartitionId, &Configuration)| {
                 let is_here = |replica: &Replica| replica.node == machine.node;
                 let core = machine.process.as_ref().and_then(|process| process.core(partition));
-                !held.in_sync.iter().chain(&held.eligible).any(is_here)
+                // Until the node starts again, the admission of its learner may be under way.
+                let learners = held.learners.iter().filter(|_| machine.process.is_none());
+                !held.in_sync.iter().chain(&held.eligible).chain(learners).any(is_here)
                     || core.is_some_and(|core| core.is_verified())
             };
             machine.is_behind = !(0..).map(PartitionId).zip(catalog.configurations()).all(is_verified);
