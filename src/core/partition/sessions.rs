@@ -172,7 +172,7 @@ impl Sessions {
     }
 
     /// Refuses a new request if its answer would exceed the limits. Answers below the watermark of the
-    /// request do not count.
+    /// request do not count. The request at the watermark is admitted anyway: no answer can be acknowledged before it has its own.
     pub(super) fn check(&self, id: RequestId, acknowledged_below: u64) -> Result<(), Error> {
         let Some(session) = self.get(id.session) else { return self.check_new(id.session) };
         if session.answers.len() + session.in_progress.len() < self.max_answers
@@ -183,7 +183,8 @@ impl Sessions {
         let kept = session.answers.partition_point(|kept| kept.number < acknowledged_below);
         let bytes: usize = session.answers.range(kept..).map(KeptAnswer::size).sum();
         let answers = session.answers.len() - kept + session.in_progress.len();
-        if answers < self.max_answers && bytes < self.max_bytes {
+        let is_lowest = id.number == acknowledged_below;
+        if is_lowest || (answers < self.max_answers && bytes < self.max_bytes) {
             return Ok(());
         }
         let client = if id.session.is_keyed() {
@@ -375,6 +376,11 @@ mod tests {
     use super::*;
     use crate::partition::Outcome;
 
+    /// A plain answer to a request that acknowledges nothing.
+    pub(super) fn answer_to(id: RequestId) -> Answered {
+        Answered { id, acknowledged_below: 0, fingerprint: Fingerprint(0), answer: Ok(Outcome::default()) }
+    }
+
     fn sessions(answers: usize, bytes: usize) -> Sessions {
         Sessions::new(&Limits { session_answers: answers, session_bytes: bytes, ..Limits::default() })
     }
@@ -384,12 +390,7 @@ mod tests {
     }
 
     fn answered(number: u64, acknowledged_below: u64) -> Answered {
-        Answered {
-            id: id(number),
-            acknowledged_below,
-            fingerprint: Fingerprint(0),
-            answer: Ok(Outcome::default()),
-        }
+        Answered { acknowledged_below, ..answer_to(id(number)) }
     }
 
     fn known(sessions: &Sessions, number: u64) -> String {
@@ -468,6 +469,15 @@ mod tests {
         sessions.answer(&answered(3, 0), Seq(1), Timestamp(0));
         assert!(sessions.check(id(4), 0).is_err());
         assert_eq!(sessions.check(id(4), 3), Ok(()));
+    }
+
+    #[test]
+    fn a_full_session_admits_the_request_that_holds_its_watermark_back() {
+        let mut sessions = sessions(2, 1 << 20);
+        sessions.answer(&answered(3, 1), Seq(1), Timestamp(0));
+        sessions.answer(&answered(4, 1), Seq(2), Timestamp(0));
+        assert!(sessions.check(id(2), 1).is_err());
+        assert_eq!(sessions.check(id(1), 1), Ok(()));
     }
 
     #[test]

@@ -121,10 +121,10 @@ impl Sessions {
 #[cfg(test)]
 mod tests {
     use crate::partition::{
-        Answered, EvictedSession, Limits, Outcome,
-        sessions::{RequestStatus, SessionCopy, Sessions},
+        Answered, EvictedSession, Limits,
+        sessions::{RequestStatus, SessionCopy, Sessions, tests::answer_to},
     };
-    use embergrid_base::types::{Fingerprint, RequestId, Seq, SessionId, Timestamp};
+    use embergrid_base::types::{RequestId, Seq, SessionId, Timestamp};
 
     #[test]
     fn a_copy_in_parts_is_the_same() {
@@ -132,12 +132,7 @@ mod tests {
         for (session, count) in [(1, 3), (2, 9), (3, 1), (4, 5)] {
             for number in 1..=count {
                 let id = RequestId { session: SessionId(session), number };
-                let answered = Answered {
-                    id,
-                    acknowledged_below: 2,
-                    fingerprint: Fingerprint(0),
-                    answer: Ok(Outcome::default()),
-                };
+                let answered = Answered { acknowledged_below: 2, ..answer_to(id) };
                 of.answer(&answered, Seq(number), Timestamp(0));
             }
         }
@@ -166,13 +161,7 @@ mod tests {
     fn what_was_evicted_is_refused_though_a_later_request_came_before_the_copy() {
         let mut sessions = Sessions::new(&Limits::default());
         let id = |number| RequestId { session: SessionId(1), number };
-        let answered = Answered {
-            id: id(10),
-            acknowledged_below: 0,
-            fingerprint: Fingerprint(0),
-            answer: Ok(Outcome::default()),
-        };
-        sessions.answer(&answered, Seq(1), Timestamp(0));
+        sessions.answer(&answer_to(id(10)), Seq(1), Timestamp(0));
         sessions.merge(SessionCopy { session: SessionId(1), evicted_below: 6, ..SessionCopy::default() });
         assert!(matches!(sessions.find(id(3)), RequestStatus::Evicted));
         assert!(matches!(sessions.find(id(7)), RequestStatus::New));
@@ -184,12 +173,7 @@ mod tests {
         let mut of = Sessions::new(&Limits::default());
         for session in 1..=100 {
             let id = RequestId { session: SessionId(session), number: 1 };
-            let answered = Answered {
-                id,
-                acknowledged_below: 1,
-                fingerprint: Fingerprint(0),
-                answer: Ok(Outcome::default()),
-            };
+            let answered = Answered { acknowledged_below: 1, ..answer_to(id) };
             of.answer(&answered, Seq(session), Timestamp(0));
         }
         let mut cursor = of.copy();

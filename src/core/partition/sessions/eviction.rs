@@ -121,8 +121,12 @@ impl Session {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::partition::{Answered, Limits, Outcome, key_locks::OpId, sessions::RequestStatus};
-    use embergrid_base::types::{Fingerprint, Seq, Timestamp};
+    use crate::partition::{
+        Limits,
+        key_locks::OpId,
+        sessions::{RequestStatus, tests::answer_to},
+    };
+    use embergrid_base::types::{Seq, Timestamp};
 
     fn sessions(limit: usize) -> Sessions {
         Sessions::new(&Limits { sessions: limit, ..Limits::default() })
@@ -133,13 +137,7 @@ mod tests {
     }
 
     fn answer(sessions: &mut Sessions, id: RequestId, seq: u64) {
-        let answered = Answered {
-            id,
-            acknowledged_below: 0,
-            fingerprint: Fingerprint(0),
-            answer: Ok(Outcome::default()),
-        };
-        sessions.answer(&answered, Seq(seq), Timestamp(0));
+        sessions.answer(&answer_to(id), Seq(seq), Timestamp(0));
     }
 
     fn evict(sessions: &mut Sessions, goal: EvictionGoal) -> Vec<u64> {

@@ -109,7 +109,11 @@ impl Sessions {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::partition::{Limits, Outcome, key_locks::OpId, sessions::RequestStatus};
+    use crate::partition::{
+        Limits,
+        key_locks::OpId,
+        sessions::{RequestStatus, tests::answer_to},
+    };
     use embergrid_base::types::{Fingerprint, Seq};
 
     fn id(key: u64, number: u64) -> RequestId {
@@ -117,8 +121,7 @@ mod tests {
     }
 
     fn answer(sessions: &mut Sessions, id: RequestId, fingerprint: u64, time: i64) {
-        let fingerprint = Fingerprint(fingerprint);
-        let answered = Answered { id, acknowledged_below: 0, fingerprint, answer: Ok(Outcome::default()) };
+        let answered = Answered { fingerprint: Fingerprint(fingerprint), ..answer_to(id) };
         sessions.answer(&answered, Seq(1), Timestamp(time));
     }
 
