@@ -1,16 +1,12 @@
 //! Requests with idempotency keys (rule 85): what the primary checks beyond the deduplication of sessions, and their expiry.
 
-use embergrid_base::types::{Error, Fingerprint, RequestId, Timestamp};
+use embergrid_base::types::{Error, RequestId, Timestamp};
 
 use super::{
     log_writer::{LogWriter, NewEntry},
     operations::Operations,
 };
-use crate::partition::{
-    Change, Effect, Limits, Request,
-    operation::Operation,
-    sessions::{RequestStatus, Sessions},
-};
+use crate::partition::{Change, Effect, Limits, operation::Operation, sessions::Sessions};
 
 /// Keys outlive their window by up to this time, so that one entry expires all keys of such an interval.
 const EXPIRY_INTERVAL_MS: i64 = 1_000;
@@ -48,27 +44,6 @@ impl LogWriter<'_> {
 }
 
 impl Operations<'_> {
-    /// Refuses a request that has the id of a known one, but is not its retry.
-    pub(super) fn check_retry(&self, id: RequestId, request: &Request) -> Result<(), Error> {
-        match self.first_fingerprint(id) {
-            Some(first) if first != request.fingerprint => {
-                Err(Error::invalid("the idempotency key was used for another request on this row")
-                    .hint("repeat a request unchanged, and give each new request its own key"))
-            }
-            _ => Ok(()),
-        }
-    }
-
-    fn first_fingerprint(&self, id: RequestId) -> Option<Fingerprint> {
-        let state = &self.log.state;
-        match state.sessions.find(id) {
-            RequestStatus::InProgress(op) => Some(self.table.waiting.get(&op)?.op.request.fingerprint),
-            RequestStatus::Appended(seq) => Some(state.tail.at(seq)?.answered.as_ref()?.fingerprint),
-            RequestStatus::Answered(kept) => Some(kept.fingerprint),
-            RequestStatus::New | RequestStatus::Forgotten | RequestStatus::Evicted => None,
-        }
-    }
-
     /// Detaches a write that has overtaken its predecessor (rule 58) from its key, so that the refusal is not recorded: the write
     /// is sent again under the same key. Its retries belong to other chains, and are told to try again.
     pub(super) fn detach_key(&mut self, op: &mut Operation, effects: &mut Vec<Effect>) {

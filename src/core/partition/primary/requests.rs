@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     partition::{
-        Change, Effect, MapView, Op, Origin, Outcome, Request, View,
+        Answer, Change, Effect, MapView, Op, Origin, Outcome, Request, View,
         admission::Cost,
         key_locks::{MapKeyHash, OpId},
         operation::{Decision, Issuer, Lifetime, Operation, UnscoredWrite, Write, decide, patched, updated},
@@ -33,6 +33,14 @@ use crate::{
 pub(in crate::partition) struct Requests<'a> {
     pub(super) scoring: Scoring<'a>,
     pub(super) view: &'a View,
+}
+
+/// The progress of a request that has arrived again.
+enum FirstAttempt {
+    Waiting(OpId),
+    /// Its answer is in an uncommitted entry.
+    Appended(Seq),
+    Answered(Answer),
 }
 
 /// The next step of an operation.
@@ -55,9 +63,9 @@ impl<'a> Requests<'a> {
 
     /// Admits a request, or refuses it. Nothing is recorded of such a refusal, so a retry may succeed.
     pub(super) fn handle(&mut self, request: Box<Request>, effects: &mut Vec<Effect>) {
-        match self.is_new(&request) {
-            Ok(true) => {}
-            Ok(false) => return self.handle_duplicate(&request, effects),
+        match self.first_attempt(&request) {
+            Ok(None) => {}
+            Ok(Some(first)) => return self.handle_duplicate(&request, first, effects),
             Err(error) => return refuse(&request, error, effects),
         }
         if let Err(error) = self.check_limits(&request) {
@@ -88,44 +96,53 @@ impl<'a> Requests<'a> {
         }
     }
 
-    /// Whether the request was never seen before. An error if that is not known, or the replica does not serve.
-    fn is_new(&self, request: &Request) -> Result<bool, Error> {
-        let log = self.log();
+    /// Finds the first attempt of a retry; none if the request is new. An error if that is not known, if another request has
+    /// used its id, or if the replica does not serve.
+    fn first_attempt(&self, request: &Request) -> Result<Option<FirstAttempt>, Error> {
+        let Operations { log, table } = &self.scoring.operations;
         log.check_serving().map_err(|error| not_done(request, error))?;
-        let Some(id) = request.id else { return Ok(true) };
+        let Some(id) = request.id else { return Ok(None) };
         if id.number < request.acknowledged_below {
             return Err(forgotten(id.number));
         }
-        match log.state.sessions.find(id) {
-            RequestStatus::New => Ok(true),
-            RequestStatus::InProgress(_) | RequestStatus::Appended(_) | RequestStatus::Answered(_) => {
-                self.scoring.operations.check_retry(id, request).map(|()| false)
+        let (first, fingerprint) = match log.state.sessions.find(id) {
+            RequestStatus::New => return Ok(None),
+            RequestStatus::Forgotten => return Err(forgotten(id.number)),
+            RequestStatus::Evicted => return Err(evicted(id.number)),
+            RequestStatus::InProgress(op) => {
+                (FirstAttempt::Waiting(op), table.waiting.get(&op).map(|first| first.op.request.fingerprint))
             }
-            RequestStatus::Forgotten => Err(forgotten(id.number)),
-            RequestStatus::Evicted => Err(evicted(id.number)),
+            RequestStatus::Appended(seq) => {
+                let answered = log.state.tail.at(seq).and_then(|entry| entry.answered.as_ref());
+                (FirstAttempt::Appended(seq), answered.map(|answered| answered.fingerprint))
+            }
+            RequestStatus::Answered(kept) => {
+                (FirstAttempt::Answered(kept.answer.clone()), Some(kept.fingerprint))
+            }
+        };
+        if fingerprint.is_some_and(|first| first != request.fingerprint) {
+            return Err(Error::invalid("the idempotency key was used for another request on this row")
+                .hint("repeat a request unchanged, and give each new request its own key"));
         }
+        Ok(Some(first))
     }
 
     /// Answers a retry with the result of the first attempt, now or as soon as there is one.
-    fn handle_duplicate(&mut self, request: &Request, effects: &mut Vec<Effect>) {
-        let Some(id) = request.id else { return };
-        let Operations { log, table } = self.operations();
-        match log.state.sessions.find(id) {
-            RequestStatus::InProgress(op) => {
-                let displaced =
-                    table.waiting.get_mut(&op).and_then(|waiting| waiting.op.add_retry(request.origin));
+    fn handle_duplicate(&mut self, request: &Request, first: FirstAttempt, effects: &mut Vec<Effect>) {
+        match first {
+            FirstAttempt::Waiting(op) => {
+                let waiting = self.operations().table.waiting.get_mut(&op);
+                let displaced = waiting.and_then(|waiting| waiting.op.add_retry(request.origin));
                 // A session waits only for its last attempt. With a key, each attempt is a request that somebody waits for.
                 if let Some(origin) = displaced.filter(|_| request.is_keyed()) {
                     let error = Error::overloaded("too many repeats of the write wait for its first attempt");
                     effects.push(Effect::Reply { origin, answer: Err(error.hint("retry after a pause")) });
                 }
             }
-            RequestStatus::Appended(seq) => self.reply_when_committed(seq, request.origin),
-            RequestStatus::Answered(kept) => {
-                let reply = PendingReply { origin: request.origin, answer: kept.answer.clone() };
-                self.reply_when_delivered(request, reply, effects);
+            FirstAttempt::Appended(seq) => self.reply_when_committed(seq, request.origin),
+            FirstAttempt::Answered(answer) => {
+                self.reply_when_delivered(request, PendingReply { origin: request.origin, answer }, effects);
             }
-            RequestStatus::New | RequestStatus::Forgotten | RequestStatus::Evicted => {}
         }
     }
 
