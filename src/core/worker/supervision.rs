@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::timekeeper::{ClockStatus, Offset, Reading, Timekeeper};
 use crate::catalog::{
-    Catalog, Command, Observations,
+    Catalog, Command, Member, Observations,
     supervisor::{self, Beacon, Grant, Input, MemoryUse, ProposalId, Settings, Supervisor},
 };
 use embergrid_base::types::{Incarnation, NodeId, Now, PartitionId, Timestamp};
@@ -238,9 +238,10 @@ impl Supervision {
     }
 
     /// The number of members, also those that are down: the last node of three must not believe its clock when it restarts first.
-    /// Of two, the one that stays has nobody else to wait for.
+    /// Of two, the one that stays has nobody else to wait for. Nor does anybody wait for a node that has left.
     fn clocks_expected(&self) -> usize {
-        match self.catalog.members().len() {
+        let is_expected = |member: &&Member| member.node.id == self.me || !self.catalog.has_left(member);
+        match self.catalog.members().filter(is_expected).count() {
             2 if self.catalog.up().len() < 2 => 1,
             members => members,
         }
