@@ -48,11 +48,19 @@ impl ReceiveShare {
         self.bytes.load(Relaxed)
     }
 
-    /// Takes `bytes` more. Fails with `overloaded` if the budget is exhausted.
+    /// Takes `bytes` more. Fails with `overloaded` if the budget is exhausted, and with `invalid` if this request alone exceeds it.
     pub fn take(&self, bytes: usize) -> Result<()> {
         let allowed = self.allowance.update(Relaxed, Relaxed, |left| left.saturating_sub(bytes));
         let bytes = bytes.saturating_sub(allowed);
         let ReceiveBudget { free, max } = &self.budget;
+        if self.bytes().saturating_add(bytes) > *max {
+            return Err(Error::invalid(format!(
+                "the request needs more than the {max} bytes that all requests may take"
+            ))
+            .hint(
+                "split it; the limit is `server.receive_bytes`, and at most a quarter of `node.memory_limit`",
+            ));
+        }
         let taken = free.fetch_update(Relaxed, Relaxed, |free| free.checked_sub(bytes));
         taken.map_err(|_| {
             Error::overloaded(format!("uploads and request bodies have reached their limit of {max} bytes"))
@@ -88,7 +96,13 @@ mod tests {
         budget.share().take(10).unwrap();
         let small = budget.share().with_allowance(5);
         small.take(3).and_then(|()| small.take(12)).unwrap();
-        assert_eq!(small.take(1).unwrap_err().class, Class::Overloaded);
-        assert_eq!(budget.share().take(usize::MAX).unwrap_err().class, Class::Overloaded);
+        assert_eq!(budget.share().take(1).unwrap_err().class, Class::Overloaded);
+    }
+
+    #[test]
+    fn a_request_that_can_never_fit_is_not_told_to_retry() {
+        let share = ReceiveBudget::new(10).share();
+        share.take(6).unwrap();
+        assert_eq!([5, usize::MAX].map(|bytes| share.take(bytes).unwrap_err().class), [Class::Invalid; 2]);
     }
 }
