@@ -41,7 +41,7 @@ pub(crate) struct Place {
     pub(crate) occurrence: u64,
 }
 
-/// What the primary needs to recognise the retries of one write.
+/// A write with an idempotency key, as the primary needs it to recognise its retries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct KeyedWrite {
     pub(crate) id: RequestId,

@@ -7,7 +7,7 @@
 //! | subject | entry points |
 //! |---|---|
 //! | one row | [`Service::get`], [`Service::put`], [`Service::remove`], [`Service::execute`] |
-//! | many rows | [`Bulk`], [`Service::open_session`] |
+//! | many rows | [`Service::batch`], [`Service::open_session`] |
 //! | scans and changes | [`Service::sql`], [`Service::query`], [`Service::count`], [`Service::subscribe`] |
 //! | models | [`Service::predict`], [`Service::infer`], [`Service::explain`], [`Service::deploy`] |
 //! | resources | [`Service::apply`], [`Service::get_resource`], [`Service::list_resources`], [`Service::delete_resource`] |
@@ -33,6 +33,7 @@ mod admin;
 mod audit;
 mod backfill;
 mod backup;
+mod batch;
 mod busy_poll;
 mod comparison;
 pub mod connectors;
@@ -70,10 +71,11 @@ mod turn;
 
 pub use self::{
     access::Caller,
+    batch::{Batch, BatchBuilder, Element, ElementResult},
     idempotency::IdempotencyKey,
     limits::Limits,
-    pipeline::{ANSWER_BYTES, Bulk, BulkBuilder, BulkOperation, Done, WriteOptions},
-    query::{Query, RowForm, SqlResult, complete_key},
+    pipeline::{ANSWER_BYTES, Done, WriteOptions},
+    query::{Query, RowForm, SqlResult},
     sample::{Sample, SampleOptions, SampledRow},
     service::{Service, no_row},
     session::{Frames, Session},

@@ -1,24 +1,23 @@
-//! Unary batches. A batch is not a transaction: each element succeeds or fails independently, and its result is at its index.
+//! [Batches](Batch) as unary calls.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::sync::Arc;
 
 use prost::Message;
 
 use super::grid::{open_map, put_reply};
 use embergrid_base::{
     resource::processor::check_argument,
-    row::{EmptyKeys, LoadMode, LoadOptions, LoadPlan, PastEvents, RowRef, require_inputs},
-    types::{Error, Key, Result},
+    row::{EmptyKeys, LoadMode, LoadOptions, LoadPlan, RowRef, require_inputs},
+    types::{Error, Result},
 };
 use embergrid_client::wire::v1::{self, PutMode, op::Verb, row::Form};
 use embergrid_core::{
     catalog::Action,
     partition::{MapView, Outcome},
 };
-use embergrid_node::runtime::ReceiveShare;
 use embergrid_service::{
-    Bulk, BulkBuilder, BulkOperation, Caller, Done, IdempotencyKey, Service, offload::offload,
-    reservation::FREE_BYTES, rows,
+    Batch, BatchBuilder, Caller, Done, Element, ElementResult, IdempotencyKey, Service, offload::offload,
+    rows,
 };
 
 /// The most elements of one request.
@@ -34,29 +33,18 @@ pub(super) async fn put(
     let is_conditional = matches!(put.mode(), PutMode::IfAbsent | PutMode::IfPresent);
     let action = if is_conditional { Action::Update } else { Action::Write };
     let map = open_map(service, caller, "Grid/PutAll", action, &request.map)?;
-    let (mode, now) =
-        (if request.live { LoadMode::Live } else { LoadMode::Auto }, service.grid().time_of_day());
-    let plan = LoadPlan::new(map.load_target(), LoadOptions { mode, label_delay: None }, now)?;
-    let (builder, view) = (BulkBuilder::new(map.clone(), idempotency_key, Some(plan)), map.clone());
-    let elements = Elements::new(service);
-    let elements = offload(bytes, move || decode_puts(&view, elements, builder, &put, request.rows)).await?;
-    let mut batch = Batch::new(service, caller, map.clone(), elements);
+    check_length(request.rows.len())?;
+    let mode = if request.live { LoadMode::Live } else { LoadMode::Auto };
+    let plan = LoadPlan::new(
+        map.load_target(),
+        LoadOptions { mode, label_delay: None },
+        service.grid().time_of_day(),
+    )?;
+    let builder = Arc::new(service.clone()).batch(caller.clone(), map.clone(), idempotency_key, Some(plan));
+    let mut batch = offload(bytes, move || builder.collect(decode_puts(&map, &put, request.rows))).await?;
+    batch.execute_events().await?;
     // The puts are all executed, however long their results are: those hold scores, not rows.
-    batch.max_bytes = usize::MAX;
-    if let Some(order) = batch.bulk.event_order() {
-        let (operations, results) = batch.bulk.execute_events(order, batch.elements.operations).await?;
-        (batch.elements.operations, batch.results) = (operations, results.into());
-    }
-    let mut past = PastEvents::new(map.load_target(), mode, now);
-    let reply = batch.write(|map, operation, outcome| {
-        if outcome.applied {
-            past.record(operation.value(), !outcome.overwrote);
-        }
-        written(map, outcome)
-    });
-    let reply = reply.await;
-    let warnings = service.check_past_events(caller, &map, &past).await.into_iter().collect();
-    Ok(v1::WriteAllReply { warnings, ..reply })
+    Ok(write(batch, usize::MAX, written).await)
 }
 
 /// The put of each row, without its value.
@@ -70,15 +58,9 @@ fn put_options(request: &v1::PutAllRequest) -> Result<v1::PutOp> {
     }
 }
 
-fn decode_puts(
-    map: &MapView,
-    elements: Elements,
-    builder: BulkBuilder,
-    put: &v1::PutOp,
-    rows: Vec<v1::PutAllRow>,
-) -> Result<Elements> {
+fn decode_puts(map: &MapView, put: &v1::PutOp, rows: Vec<v1::PutAllRow>) -> impl Iterator<Item = Element> {
     let (inputs, mut empty_keys) = (map.model_inputs(), EmptyKeys::default());
-    elements.decode(builder, rows, |v1::PutAllRow { key, row }| {
+    rows.into_iter().map(move |v1::PutAllRow { key, row }| {
         let form = row.as_ref().and_then(|row| row.form.as_ref());
         if let (Some(schema), Some(Form::Columns(columns))) = (map.map.schema(), form) {
             let named: Vec<_> = columns.values.keys().filter_map(|name| schema.column(name)).collect();
@@ -103,13 +85,14 @@ pub(super) async fn get(
     request: v1::GetAllRequest,
 ) -> Result<v1::GetAllReply> {
     let map = open_map(service, caller, "Grid/GetAll", Action::Read, &request.map)?;
-    let mut batch =
-        Batch::on_keys(service, caller, (map, None), request.keys, Verb::Get(Default::default())).await?;
-    let found = |map: &MapView, _: &BulkOperation, done: Done| {
+    let builder = Arc::new(service.clone()).batch(caller.clone(), map, None, None);
+    let mut batch = on_keys(builder, request.keys, Verb::Get(Default::default())).await?;
+    let found = |map: &MapView, done: Done| {
         let row = done.read()?.map(|record| rows::view(map, &record)).transpose()?;
         Ok(v1::GetResult { row, error: None })
     };
-    let (results, failed) = batch.run(found, |error| v1::GetResult { row: None, error: Some(error) }).await;
+    let refuse = |error| v1::GetResult { row: None, error: Some(error) };
+    let (results, failed) = run(&mut batch, max_reply_bytes(service), found, refuse).await;
     Ok(v1::GetAllReply { results, failed })
 }
 
@@ -120,15 +103,9 @@ pub(super) async fn remove(
     request: v1::RemoveAllRequest,
 ) -> Result<v1::WriteAllReply> {
     let map = open_map(service, caller, "Grid/RemoveAll", Action::Write, &request.map)?;
-    let mut batch = Batch::on_keys(
-        service,
-        caller,
-        (map, idempotency_key),
-        request.keys,
-        Verb::Remove(Default::default()),
-    )
-    .await?;
-    Ok(batch.write(|map, _, outcome| written(map, outcome)).await)
+    let builder = Arc::new(service.clone()).batch(caller.clone(), map, idempotency_key, None);
+    let batch = on_keys(builder, request.keys, Verb::Remove(Default::default())).await?;
+    Ok(write(batch, max_reply_bytes(service), written).await)
 }
 
 pub(super) async fn execute(
@@ -140,19 +117,13 @@ pub(super) async fn execute(
     let v1::ExecuteAllRequest { map, keys, update } = request;
     let map = open_map(service, caller, "Grid/ExecuteAll", Action::Update, &map)?;
     map.map.parse_update(&update, service.grid().cluster_time())?;
-    let mut batch = Batch::on_keys(
-        service,
-        caller,
-        (map, idempotency_key),
-        keys,
-        Verb::Execute(v1::ExecuteOp { update }),
-    )
-    .await?;
-    let updated = |map: &MapView, _: &BulkOperation, outcome: &Outcome| {
+    let builder = Arc::new(service.clone()).batch(caller.clone(), map, idempotency_key, None);
+    let batch = on_keys(builder, keys, Verb::Execute(v1::ExecuteOp { update })).await?;
+    let updated = |map: &MapView, outcome: &Outcome| {
         let row = outcome.record.as_ref().map(|record| rows::view(map, record)).transpose()?;
         Ok(v1::WriteResult { row, ..written(map, outcome)? })
     };
-    Ok(batch.write(updated).await)
+    Ok(write(batch, max_reply_bytes(service), updated).await)
 }
 
 pub(super) async fn invoke(
@@ -169,144 +140,68 @@ pub(super) async fn invoke(
         service.grid().catalog().processors().select(&processor)?;
     }
     let verb = Verb::Invoke(v1::InvokeOp { processor, argument, user: None });
-    let mut batch = Batch::on_keys(service, caller, (map, idempotency_key), keys, verb).await?;
-    let invoked = |map: &MapView, _: &BulkOperation, outcome: &Outcome| {
+    let builder = Arc::new(service.clone()).batch(caller.clone(), map, idempotency_key, None);
+    let batch = on_keys(builder, keys, verb).await?;
+    let invoked = |map: &MapView, outcome: &Outcome| {
         Ok(v1::WriteResult { value: outcome.value_json().to_owned(), ..written(map, outcome)? })
     };
-    Ok(batch.write(invoked).await)
+    Ok(write(batch, max_reply_bytes(service), invoked).await)
 }
 
 fn written(map: &MapView, outcome: &Outcome) -> Result<v1::WriteResult> {
     Ok(v1::WriteResult { write: Some(put_reply(map, outcome)?), ..Default::default() })
 }
 
-/// The elements of a request.
-struct Elements {
-    /// The operations of the well-formed ones.
-    operations: Vec<BulkOperation>,
-    /// For each element, its error if it is malformed.
-    errors: Vec<Option<Error>>,
-    /// Operations may be far longer than their request: null columns take space, and each has a copy of the update.
-    memory: ReceiveShare,
+fn check_length(elements: usize) -> Result<()> {
+    if elements > MAX_BATCH_ELEMENTS {
+        let message = format!("the batch has {elements} elements, more than {MAX_BATCH_ELEMENTS}");
+        return Err(Error::invalid(message).hint("split it"));
+    }
+    Ok(())
 }
 
-impl Elements {
-    fn new(service: &Service) -> Self {
-        let memory = service.grid().receive_budget().share().with_allowance(FREE_BYTES);
-        Elements { operations: Vec::new(), errors: Vec::new(), memory }
-    }
-
-    /// The inner error of `decode` refuses one element, the outer one the whole request.
-    fn decode<T>(
-        mut self,
-        mut builder: BulkBuilder,
-        elements: Vec<T>,
-        mut decode: impl FnMut(T) -> Result<Result<(Key, Verb)>>,
-    ) -> Result<Self> {
-        if elements.len() > MAX_BATCH_ELEMENTS {
-            let message =
-                format!("the batch has {} elements, more than {MAX_BATCH_ELEMENTS}", elements.len());
-            return Err(Error::invalid(message).hint("split it"));
-        }
-        for (index, element) in elements.into_iter().enumerate() {
-            let refuse_all = |error: Error| error.within(format_args!("nothing was done; at index {index}"));
-            match decode(element).map_err(refuse_all)? {
-                Ok((key, verb)) => {
-                    let operation = builder.operation(index, key, verb).map_err(refuse_all)?;
-                    self.memory.take(operation.size())?;
-                    self.operations.push(operation);
-                    self.errors.push(None);
-                }
-                Err(error) => self.errors.push(Some(error)),
-            }
-        }
-        Ok(self)
-    }
+/// The same operation on each key.
+async fn on_keys(builder: BatchBuilder, keys: Vec<v1::Key>, verb: Verb) -> Result<Batch> {
+    check_length(keys.len())?;
+    let bytes = keys.len().saturating_mul(size_of::<v1::Key>() + verb.encoded_len());
+    let decode = move |key| Ok(rows::key(Some(key)).map(|key| (key, verb.clone())));
+    offload(bytes, move || builder.collect(keys.into_iter().map(decode))).await
 }
 
-/// A batch that is being executed.
-struct Batch<'a> {
-    service: &'a Service,
-    map: Arc<MapView>,
-    bulk: Bulk,
-    elements: Elements,
-    /// The results of the next operations.
-    results: VecDeque<Result<Done>>,
-    /// Once the encoded results are this long, the remaining operations are refused.
+/// The last window goes beyond it, and most clients take no more than the default `frame_bytes`.
+fn max_reply_bytes(service: &Service) -> usize {
+    service.limits().frame_bytes / 2
+}
+
+async fn write(
+    mut batch: Batch,
     max_bytes: usize,
+    encode: fn(&MapView, &Outcome) -> Result<v1::WriteResult>,
+) -> v1::WriteAllReply {
+    let refuse = |error| v1::WriteResult { error: Some(error), ..Default::default() };
+    let (results, failed) =
+        run(&mut batch, max_bytes, |map, done| encode(map, &done.written()?), refuse).await;
+    v1::WriteAllReply { results, failed, warnings: batch.warning().await.into_iter().collect() }
 }
 
-impl<'a> Batch<'a> {
-    fn new(service: &'a Service, caller: &Caller, map: Arc<MapView>, elements: Elements) -> Self {
-        let bulk = Bulk::new(Arc::new(service.clone()), caller.clone(), map.clone());
-        // The last window goes beyond it, and most clients take no more than the default `frame_bytes`.
-        let max_bytes = service.limits().frame_bytes / 2;
-        Batch { service, map, bulk, elements, results: VecDeque::new(), max_bytes }
+/// Returns the result of each element, and the number of those that have failed. Once the results have `max_bytes`, the
+/// remaining elements are refused.
+async fn run<R: Message>(
+    batch: &mut Batch,
+    max_bytes: usize,
+    encode: impl Fn(&MapView, Done) -> Result<R>,
+    refuse: fn(v1::Error) -> R,
+) -> (Vec<R>, u32) {
+    let (mut results, mut failed, mut bytes) = (Vec::new(), 0, 0);
+    while let Some(next) = batch.next((bytes >= max_bytes).then_some("half of `server.frame_bytes`")).await {
+        let result = match next {
+            ElementResult::Done(map, _, done) => encode(map, done),
+            ElementResult::Failed(_, error) => Err(error),
+        };
+        failed += u32::from(result.is_err());
+        let result = result.unwrap_or_else(|error| refuse(error.into()));
+        bytes += result.encoded_len();
+        results.push(result);
     }
-
-    /// The same operation on each key.
-    async fn on_keys(
-        service: &'a Service,
-        caller: &Caller,
-        (map, idempotency_key): (Arc<MapView>, Option<IdempotencyKey>),
-        keys: Vec<v1::Key>,
-        verb: Verb,
-    ) -> Result<Self> {
-        let (bytes, elements) =
-            (keys.len().saturating_mul(size_of::<v1::Key>() + verb.encoded_len()), Elements::new(service));
-        let builder = BulkBuilder::new(map.clone(), idempotency_key, None);
-        let decode = move |key| Ok(rows::key(Some(key)).map(|key| (key, verb.clone())));
-        let elements = offload(bytes, move || elements.decode(builder, keys, decode));
-        Ok(Batch::new(service, caller, map, elements.await?))
-    }
-
-    async fn write(
-        &mut self,
-        mut encode: impl FnMut(&MapView, &BulkOperation, &Outcome) -> Result<v1::WriteResult>,
-    ) -> v1::WriteAllReply {
-        let encode =
-            |map: &MapView, operation: &BulkOperation, done: Done| encode(map, operation, &done.written()?);
-        let refuse = |error| v1::WriteResult { error: Some(error), ..Default::default() };
-        let (results, failed) = self.run(encode, refuse).await;
-        v1::WriteAllReply { results, failed, warnings: Vec::new() }
-    }
-
-    /// Returns the result of each element, and the number of those that have failed.
-    async fn run<R: Message>(
-        &mut self,
-        mut encode: impl FnMut(&MapView, &BulkOperation, Done) -> Result<R>,
-        refuse: fn(v1::Error) -> R,
-    ) -> (Vec<R>, u32) {
-        let (mut encoded, mut failed, mut next, mut bytes) = (Vec::new(), 0, 0, 0);
-        self.map = self.service.latest(&self.map);
-        for error in std::mem::take(&mut self.elements.errors) {
-            let result = match error {
-                Some(error) => Err(error),
-                None => {
-                    let done = self.result(next, bytes >= self.max_bytes).await;
-                    next += 1;
-                    done.and_then(|done| encode(&self.map, &self.elements.operations[next - 1], done))
-                }
-            };
-            failed += u32::from(result.is_err());
-            let result = result.unwrap_or_else(|error| refuse(error.into()));
-            bytes += result.encoded_len();
-            encoded.push(result);
-        }
-        (encoded, failed)
-    }
-
-    /// The result of the next operation, which is at `index`. A full reply only takes writes that have been executed.
-    async fn result(&mut self, index: usize, is_full: bool) -> Result<Done> {
-        if self.results.is_empty() && !is_full {
-            self.results = self.bulk.execute_window(&self.elements.operations[index..]).await.into();
-            self.map = self.service.latest(&self.map);
-        }
-        let result =
-            self.results.pop_front().filter(|_| !is_full || !self.elements.operations[index].verb.is_read());
-        result.unwrap_or_else(|| {
-            Err(Error::overloaded("not run: the reply has reached half of `server.frame_bytes`")
-                .hint("send the remaining elements in another request"))
-        })
-    }
+    (results, failed)
 }

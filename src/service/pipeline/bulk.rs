@@ -32,27 +32,27 @@ const WINDOW: usize = 64;
 
 /// One operation of a bulk request.
 #[derive(Clone, Debug)]
-pub struct BulkOperation {
+pub(crate) struct BulkOperation {
     /// The row.
-    pub key: Key,
+    pub(crate) key: Key,
     /// The action.
-    pub verb: Verb,
+    pub(crate) verb: Verb,
     keyed: Option<KeyedWrite>,
 }
 
 impl BulkOperation {
     /// A read of a row.
-    pub fn get(key: Key) -> Self {
+    pub(crate) fn get(key: Key) -> Self {
         BulkOperation { key, verb: Verb::Get(Default::default()), keyed: None }
     }
 
     /// About how many bytes it takes in memory.
-    pub fn size(&self) -> usize {
+    pub(crate) fn size(&self) -> usize {
         size_of::<Self>() + self.key.packed().len() + self.verb.encoded_len()
     }
 
     /// The packed row of a put or a patch; other operations have none.
-    pub fn value(&self) -> &[u8] {
+    pub(crate) fn value(&self) -> &[u8] {
         match &self.verb {
             Verb::Put(put) => &put.value,
             Verb::Patch(patch) => &patch.values,
@@ -62,7 +62,7 @@ impl BulkOperation {
 }
 
 /// Makes the operations of one request, in the order of its elements.
-pub struct BulkBuilder {
+pub(crate) struct BulkBuilder {
     map: Arc<MapView>,
     idempotency_key: Option<IdempotencyKey>,
     plan: Option<LoadPlan>,
@@ -72,7 +72,11 @@ pub struct BulkBuilder {
 
 impl BulkBuilder {
     /// With a plan, the times of puts are checked and their labels are dated.
-    pub fn new(map: Arc<MapView>, idempotency_key: Option<IdempotencyKey>, plan: Option<LoadPlan>) -> Self {
+    pub(crate) fn new(
+        map: Arc<MapView>,
+        idempotency_key: Option<IdempotencyKey>,
+        plan: Option<LoadPlan>,
+    ) -> Self {
         BulkBuilder { map, idempotency_key, plan, occurrences: HashMap::new() }
     }
 
@@ -80,7 +84,7 @@ impl BulkBuilder {
     ///
     /// # Errors
     /// `invalid` if the plan refuses the row, and with it the whole request.
-    pub fn operation(&mut self, index: usize, key: Key, mut verb: Verb) -> Result<BulkOperation> {
+    pub(crate) fn operation(&mut self, index: usize, key: Key, mut verb: Verb) -> Result<BulkOperation> {
         let place = |row: &Key| {
             let occurrence =
                 *self.occurrences.entry(row.clone()).and_modify(|count| *count += 1).or_default();
@@ -99,7 +103,7 @@ impl BulkBuilder {
 }
 
 /// Executes operations on the rows of one map, window by window. Those on equal keys take effect in their order.
-pub struct Bulk {
+pub(crate) struct Bulk {
     service: Arc<Service>,
     caller: Caller,
     map: Arc<MapView>,
@@ -110,18 +114,18 @@ pub struct Bulk {
 
 impl Bulk {
     /// Prepares to execute operations for `caller`, whose grants are checked for each of them.
-    pub fn new(service: Arc<Service>, caller: Caller, map: Arc<MapView>) -> Self {
+    pub(crate) fn new(service: Arc<Service>, caller: Caller, map: Arc<MapView>) -> Self {
         Bulk { service, caller, map, retries: None }
     }
 
     /// The order in which the map takes puts, if it has rolling features.
-    pub fn event_order(&self) -> Option<EventOrder> {
+    pub(crate) fn event_order(&self) -> Option<EventOrder> {
         EventOrder::new(self.map.map.schema()?, &self.map.map.rolling.as_ref()?.time)
     }
 
     /// Executes puts in the order of their events, which retries preserve within each entity. Returns the puts, and the result of
     /// each at its index.
-    pub async fn execute_events(
+    pub(crate) async fn execute_events(
         &mut self,
         order: EventOrder,
         operations: Vec<BulkOperation>,
@@ -152,7 +156,7 @@ impl Bulk {
     }
 
     /// Executes a prefix of the operations, at least one unless there are none, and returns their results.
-    pub async fn execute_window(&mut self, operations: &[BulkOperation]) -> Vec<Result<Done>> {
+    pub(crate) async fn execute_window(&mut self, operations: &[BulkOperation]) -> Vec<Result<Done>> {
         yield_now().await;
         let window = &operations[..window_len(operations)];
         let Service { grid, limits, .. } = &*self.service;

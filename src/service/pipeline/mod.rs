@@ -25,12 +25,12 @@ use std::{
 
 pub(super) use self::{
     answer::{Answer, AnswerSink, EncodedReplies},
+    bulk::{Bulk, BulkBuilder, BulkOperation},
     forward::serve,
     operation::{Operation, no_map},
     single::{read_row, write_row},
 };
 pub use self::{
-    bulk::{Bulk, BulkBuilder, BulkOperation},
     encoding::{decisions, named_scores, record, stored, unscored},
     single::{Done, WriteOptions},
 };

@@ -18,7 +18,12 @@ impl Service {
     ///
     /// # Errors
     /// `overloaded` if it has waited too long for other lookups.
-    pub async fn find_keys(&self, caller: &Caller, map: &Arc<MapView>, lookup: &mut KeyLookup) -> Result<()> {
+    pub(crate) async fn find_keys(
+        &self,
+        caller: &Caller,
+        map: &Arc<MapView>,
+        lookup: &mut KeyLookup,
+    ) -> Result<()> {
         let _permit = self.lookups.admit(MAX_WAIT).await?;
         let query =
             Query { map: map.clone(), condition: String::new(), limit: u64::MAX, form: RowForm::Keys };
@@ -32,7 +37,7 @@ impl Service {
 
 /// Returns the key with its affinity, after [`Service::find_keys`]. Fails with `not_found` if no row has the
 /// id, and with `conflict` if several do.
-pub fn complete_key(lookup: &KeyLookup, map: &MapView, key: &Key) -> Result<Key> {
+pub(crate) fn complete_key(lookup: &KeyLookup, map: &MapView, key: &Key) -> Result<Key> {
     match lookup.find(key) {
         Found::One(key) => Ok(key),
         Found::Absent => Err(no_row(map, key)),

@@ -20,8 +20,9 @@ use std::sync::Arc;
 
 use futures_util::stream::{BoxStream, try_unfold};
 
+pub(crate) use self::keys::complete_key;
 pub(super) use self::lookups::Lookups;
-pub use self::{keys::complete_key, selection::RowForm, sql::SqlResult};
+pub use self::{selection::RowForm, sql::SqlResult};
 
 use self::{
     count::Count,
@@ -86,7 +87,7 @@ impl Service {
 
     /// Returns a warning if rows that are later than one of the events are served or replayed, or a replay is under way. It scans the map if there
     /// are events, and the caller may read it.
-    pub async fn check_past_events(
+    pub(crate) async fn check_past_events(
         &self,
         caller: &Caller,
         map: &Arc<MapView>,

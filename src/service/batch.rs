@@ -1,0 +1,244 @@
+//! Batch requests. A batch is not a transaction: each element succeeds or fails independently, and its result is at its index.
+
+use std::{collections::VecDeque, mem, sync::Arc};
+
+use super::{
+    access::Caller,
+    idempotency::IdempotencyKey,
+    pipeline::{Bulk, BulkBuilder, BulkOperation, Done},
+    query::complete_key,
+    reservation::FREE_BYTES,
+    service::Service,
+};
+use embergrid_base::{
+    row::{KeyLookup, LoadMode, LoadPlan, PastEvents},
+    types::{Error, Key, Result},
+};
+use embergrid_client::wire::v1::op::Verb;
+use embergrid_core::partition::{MapView, Outcome};
+use embergrid_node::runtime::ReceiveShare;
+
+/// A batch with more malformed elements is refused entirely: building an error costs more than storing a row.
+const MAX_MALFORMED: usize = 1_000;
+/// The most keys that are copied at a time to see whether they have rows.
+const PROBED_KEYS: usize = 1_024;
+
+/// A decoded element of a request. The inner error refuses this element, the outer one the whole batch.
+pub type Element = Result<Result<(Key, Verb)>>;
+
+/// A batch whose elements are yet to be added. It can be sent to the thread that decodes them.
+pub struct BatchBuilder {
+    batch: Batch,
+    operations: BulkBuilder,
+}
+
+/// A batch that is being executed.
+pub struct Batch {
+    service: Arc<Service>,
+    caller: Caller,
+    map: Arc<MapView>,
+    bulk: Bulk,
+    /// The operations of the well-formed elements.
+    operations: Vec<BulkOperation>,
+    /// The others, and those whose rows were not found.
+    refused: VecDeque<Refused>,
+    /// Operations may be far longer than their request: null columns take space, and each has a copy of an update.
+    memory: ReceiveShare,
+    /// The number of operations whose results were taken.
+    answered: usize,
+    /// The results of the next ones.
+    results: VecDeque<Result<Done>>,
+    past: PastEvents,
+}
+
+/// An element that is not executed.
+struct Refused {
+    /// The number of operations before it.
+    after: usize,
+    /// None if it is malformed.
+    key: Option<Key>,
+    error: Error,
+}
+
+/// The result of one element of a batch.
+pub enum ElementResult<'a> {
+    /// It was executed on the row with this key, which the map describes.
+    Done(&'a MapView, &'a Key, Done),
+    /// It has failed; a malformed element has no key.
+    Failed(Option<Key>, Error),
+}
+
+impl Service {
+    /// Begins a batch on the rows of one map. The caller's grants are checked for each element. A batch of puts has a plan.
+    pub fn batch(
+        self: Arc<Self>,
+        caller: Caller,
+        map: Arc<MapView>,
+        idempotency_key: Option<IdempotencyKey>,
+        plan: Option<LoadPlan>,
+    ) -> BatchBuilder {
+        let mode = plan.as_ref().map_or(LoadMode::Live, LoadPlan::mode);
+        let operations = BulkBuilder::new(map.clone(), idempotency_key, plan);
+        let batch = Batch {
+            bulk: Bulk::new(self.clone(), caller.clone(), map.clone()),
+            operations: Vec::new(),
+            refused: VecDeque::new(),
+            memory: self.grid().receive_budget().share().with_allowance(FREE_BYTES),
+            answered: 0,
+            results: VecDeque::new(),
+            past: PastEvents::new(map.load_target(), mode, self.grid().time_of_day()),
+            service: self,
+            caller,
+            map,
+        };
+        BatchBuilder { batch, operations }
+    }
+}
+
+impl BatchBuilder {
+    /// Adds all elements, and executes none.
+    ///
+    /// # Errors
+    /// If an element refuses the batch, too many are malformed, or they exceed the node's memory for requests.
+    pub fn collect(self, elements: impl Iterator<Item = Element>) -> Result<Batch> {
+        let BatchBuilder { mut batch, mut operations } = self;
+        for (index, element) in elements.enumerate() {
+            let refuse_all = |error: Error| error.within(format_args!("nothing was done; at index {index}"));
+            match element.map_err(refuse_all)? {
+                Ok((key, verb)) => {
+                    let operation = operations.operation(index, key, verb).map_err(refuse_all)?;
+                    batch.memory.take(operation.size())?;
+                    batch.operations.push(operation);
+                }
+                Err(error) if batch.refused.len() < MAX_MALFORMED => {
+                    batch.refused.push_back(Refused { after: batch.operations.len(), key: None, error })
+                }
+                Err(error) => {
+                    let place = format!(
+                        "nothing was done, as more than {MAX_MALFORMED} rows are malformed; at index {index}"
+                    );
+                    return Err(error.within(place));
+                }
+            }
+        }
+        Ok(batch)
+    }
+}
+
+impl Batch {
+    /// What the well-formed elements ask for.
+    pub fn verbs(&self) -> impl Iterator<Item = &Verb> {
+        self.operations.iter().map(|operation| &operation.verb)
+    }
+
+    /// Completes the keys that lack their affinity, with one scan for all. Elements without a row fail.
+    pub async fn complete_keys(&mut self) -> Result<()> {
+        let keys = self.operations.iter().map(|operation| &operation.key);
+        let Some(mut found) = KeyLookup::new(keys) else { return Ok(()) };
+        if self.map.map.schema_to_update()?.affinity().is_none() && self.are_keys_complete().await? {
+            return Ok(());
+        }
+        self.service.find_keys(&self.caller, &self.map, &mut found).await?;
+        let map = self.map.clone();
+        self.map_keys(|key| complete_key(&found, &map, key).map_err(|error| map.explain_missing_row(error)));
+        Ok(())
+    }
+
+    /// Whether each key without an affinity matches a row exactly. It reads before anything is written, so that the updates of a
+    /// row keep their order.
+    async fn are_keys_complete(&mut self) -> Result<bool> {
+        for operations in self.operations.chunks(PROBED_KEYS) {
+            let incomplete = operations.iter().filter(|operation| operation.key.affinity().is_none());
+            let reads: Vec<_> =
+                incomplete.map(|operation| BulkOperation::get(operation.key.clone())).collect();
+            let mut answered = 0;
+            while answered < reads.len() {
+                let results = self.bulk.execute_window(&reads[answered..]).await;
+                answered += results.len();
+                let rows: Vec<_> = results.into_iter().map(|result| result?.read()).collect::<Result<_>>()?;
+                if rows.iter().any(Option::is_none) {
+                    return Ok(false);
+                }
+            }
+        }
+        Ok(true)
+    }
+
+    /// Replaces the key of each operation, or refuses the operation.
+    fn map_keys(&mut self, replace: impl Fn(&Key) -> Result<Key>) {
+        let mut earlier = mem::take(&mut self.refused);
+        for (index, mut operation) in mem::take(&mut self.operations).into_iter().enumerate() {
+            let after = self.operations.len();
+            while let Some(refused) = earlier.pop_front_if(|refused| refused.after == index) {
+                self.refused.push_back(Refused { after, ..refused });
+            }
+            match replace(&operation.key) {
+                Ok(key) => {
+                    operation.key = key;
+                    self.operations.push(operation);
+                }
+                Err(error) => self.refused.push_back(Refused { after, key: Some(operation.key), error }),
+            }
+        }
+        let after = self.operations.len();
+        self.refused.extend(earlier.into_iter().map(|refused| Refused { after, ..refused }));
+    }
+
+    /// If the map has rolling features, executes all puts now, in the order of their events, and returns their outcomes.
+    /// [`next`](Self::next) still gives the result of each element.
+    pub async fn execute_events(&mut self) -> Result<Option<impl Iterator<Item = &Outcome>>> {
+        let Some(order) = self.bulk.event_order() else { return Ok(None) };
+        let (operations, results) = self.bulk.execute_events(order, mem::take(&mut self.operations)).await?;
+        (self.operations, self.results) = (operations, results.into());
+        self.map = self.service.latest(&self.map);
+        Ok(Some(self.results.iter().filter_map(|result| match result {
+            Ok(Done::Written(outcome)) => Some(outcome),
+            _ => None,
+        })))
+    }
+
+    /// The result of the next element; none after the last. Elements are executed a window at a time.
+    ///
+    /// Once the response is full, `reached_limit` names its limit. Then only writes that have already been executed get their
+    /// results, and the other elements fail as `overloaded`.
+    pub async fn next(&mut self, reached_limit: Option<&str>) -> Option<ElementResult<'_>> {
+        if let Some(refused) = self.refused.pop_front_if(|refused| refused.after == self.answered) {
+            return Some(ElementResult::Failed(refused.key, refused.error));
+        }
+        let rest @ [operation, ..] = &self.operations[self.answered..] else { return None };
+        self.answered += 1;
+        if self.results.is_empty() && reached_limit.is_none() {
+            self.results = self.bulk.execute_window(rest).await.into();
+            self.map = self.service.latest(&self.map);
+        }
+        let result =
+            self.results.pop_front().filter(|_| reached_limit.is_none() || !operation.verb.is_read());
+        Some(match result.unwrap_or_else(|| Err(not_run(reached_limit.unwrap_or_default()))) {
+            Ok(done) => {
+                if let Done::Written(outcome) = &done
+                    && outcome.applied
+                {
+                    let is_created = matches!(operation.verb, Verb::Put(_)) && !outcome.overwrote;
+                    self.past.record(operation.value(), is_created);
+                }
+                ElementResult::Done(&self.map, &operation.key, done)
+            }
+            Err(error) => ElementResult::Failed(Some(operation.key.clone()), error),
+        })
+    }
+
+    /// After the last result: a warning if rows that were served may lack the events or labels of this batch.
+    pub async fn warning(&self) -> Option<String> {
+        self.service.check_past_events(&self.caller, &self.map, &self.past).await
+    }
+
+    /// Ends the batch, and keeps its memory reserved for the response.
+    pub fn into_memory(self) -> ReceiveShare {
+        self.memory
+    }
+}
+
+fn not_run(limit: &str) -> Error {
+    Error::overloaded(format!("not run: the response has reached {limit}"))
+        .hint("send the remaining elements in another request")
+}
