@@ -7,7 +7,7 @@ use bytes::Bytes;
 pub use super::pipeline::{decisions, named_scores as score_values, record, stored, unscored};
 use embergrid_base::{
     row::{Builder, RowRef, Scalar, Schema, VectorRef},
-    types::{BindingId, Error, Key, KeyRef, Result, Timestamp},
+    types::{BindingId, Error, Key, KeyRef, Result, TimeUnit, Timestamp},
 };
 use embergrid_client::wire::v1::{self, key::Payload, row::Form, value::Kind};
 use embergrid_core::{
@@ -81,9 +81,7 @@ fn pack(schema: &Schema, writable: &[usize], values: &HashMap<String, v1::Value>
             Some(Kind::Float(value)) => Scalar::F64(*value),
             Some(Kind::Str(text)) => Scalar::Str(text),
             Some(Kind::Bytes(bytes)) => Scalar::Bytes(bytes),
-            Some(Kind::TimestampMs(ms)) if Timestamp(*ms).is_in_range() => Scalar::Timestamp(Timestamp(*ms)),
-            // As a bare number it is refused with its likely unit.
-            Some(Kind::TimestampMs(ms)) => Scalar::I64(*ms),
+            Some(Kind::TimestampMs(ms)) => Scalar::Timestamp(time(name, *ms)?),
             Some(Kind::Vector(elements)) => {
                 vector =
                     elements.elements.iter().flat_map(|element| element.to_le_bytes()).collect::<Vec<u8>>();
@@ -93,6 +91,18 @@ fn pack(schema: &Schema, writable: &[usize], values: &HashMap<String, v1::Value>
         builder.set(column, scalar)?;
     }
     Ok(builder.finish()?.into())
+}
+
+/// Decodes the epoch milliseconds of the field or column `name`.
+///
+/// # Errors
+/// `invalid` if the number is more plausible in another unit.
+pub fn time(name: &str, millis: i64) -> Result<Timestamp> {
+    TimeUnit::require_millis(millis).map_err(|unit| {
+        Error::invalid(format!("`{name}`: {millis} {unit}")).hint(
+            "give epoch milliseconds; a column also takes RFC 3339 text, which can name a time near 1970",
+        )
+    })
 }
 
 /// Encodes a stored row by column names.

@@ -152,6 +152,42 @@ async fn events_are_written_by_their_time_and_features_are_read() {
         let features = grid.get_features(request).await.unwrap().into_inner().features.unwrap();
         assert_eq!(features.values, [("n".to_owned(), value(Kind::Int(count)))].into());
     }
+
+    let at_ms = Some(now / 1_000);
+    let request =
+        v1::GetFeaturesRequest { map: "payments".into(), entity: "1".into(), entity_name: None, at_ms };
+    let refusal = grid.get_features(request).await.unwrap_err();
+    assert!(refusal.message().contains("looks like seconds"), "{refusal}");
+    let event = row(
+        50,
+        [("card", Kind::Int(1)), ("time", Kind::TimestampMs(now / 1_000)), ("amount", Kind::Float(1.0))],
+    );
+    let refusal = grid.put_all(put_all([event])).await.unwrap().into_inner().results.remove(0).error.unwrap();
+    assert!(refusal.message.contains("looks like seconds"), "{refusal:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_expected_version_is_not_ignored() {
+    let node = node::start().await;
+    node.payments().await;
+    let mut grid = GridClient::new(channel(&node.address).await);
+    let put = |mode: v1::PutMode, expected_version| {
+        let v1::PutAllRow { key, row } = payment(1, 1.0);
+        v1::PutRequest {
+            map: "payments".into(),
+            key,
+            row,
+            mode: mode.into(),
+            expected_version,
+            ..Default::default()
+        }
+    };
+    let version = grid.put(put(v1::PutMode::Always, 0)).await.unwrap().into_inner().version;
+    let refusal = grid.put(put(v1::PutMode::Always, version + 1)).await.unwrap_err();
+    assert!(refusal.message().contains("takes no `expected_version`"), "{refusal}");
+    assert_eq!(grid.put(put(v1::PutMode::IfVersion, version + 1)).await.unwrap_err().code(), Code::Aborted);
+    assert!(!grid.put(put(v1::PutMode::IfVersion, version)).await.unwrap().into_inner().skipped);
+    node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -3,13 +3,13 @@
 use futures_util::FutureExt;
 use tonic::Streaming;
 
-use embergrid_base::types::{Error, Result, Timestamp};
+use embergrid_base::types::{Error, Result};
 use embergrid_client::wire::{
     from_status,
     v1::{self, deploy_request::Part},
 };
 use embergrid_node::runtime::{IncomingFiles, Package};
-use embergrid_service::{Caller, Service, row_files::take_reference};
+use embergrid_service::{Caller, Service, row_files::take_reference, rows};
 
 /// Deploys the model whose head and files arrive in `parts`.
 pub(super) async fn answer(
@@ -59,7 +59,10 @@ async fn receive_files(
     Ok(Package {
         name: head.name,
         version: head.version,
-        trained_until: head.trained_until_ms.map(Timestamp),
+        trained_until: head
+            .trained_until_ms
+            .map(|until| rows::time("trained_until_ms", until))
+            .transpose()?,
         alias: head.alias,
         manifest: head.manifest,
         model_file: head.model_file,

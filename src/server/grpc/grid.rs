@@ -13,7 +13,7 @@ use super::{
     streaming, subscription,
 };
 use crate::connections::Connection;
-use embergrid_base::types::{Error, Result, Timestamp};
+use embergrid_base::types::{Error, Result};
 use embergrid_client::wire::{
     ClientFrame, to_status,
     v1::{
@@ -287,7 +287,8 @@ async fn features(
     request: v1::GetFeaturesRequest,
 ) -> Result<v1::GetFeaturesReply> {
     let map = open_map(service, caller, "Grid/GetFeatures", Action::Read, &request.map)?;
-    let (name, at) = (request.entity_name.as_deref(), request.at_ms.map(Timestamp));
+    let name = request.entity_name.as_deref();
+    let at = request.at_ms.map(|at| rows::time("at_ms", at)).transpose()?;
     let outcome = service.features(caller, &map, name, &request.entity, at).await?;
     let record = outcome.record.ok_or_else(|| Error::internal("the answer lacks the features"))?;
     Ok(v1::GetFeaturesReply { features: Some(rows::features(&service.latest(&map), name, &record)?) })

@@ -279,10 +279,15 @@ fn patch(map: &MapView, patch: Patch) -> Result<Op> {
 /// must not be ignored.
 fn put_mode(mode: i32, expected_version: u64) -> Result<PutMode> {
     match v1::PutMode::try_from(mode) {
+        Ok(v1::PutMode::IfVersion) => Ok(PutMode::IfVersion(RowVersion(expected_version))),
+        Ok(mode) if expected_version != 0 => Err(Error::invalid(format!(
+            "a put of the mode {} takes no `expected_version`",
+            mode.as_str_name()
+        ))
+        .hint("set `mode` to PUT_MODE_IF_VERSION, or leave `expected_version` out")),
         Ok(v1::PutMode::Always) => Ok(PutMode::Always),
         Ok(v1::PutMode::IfAbsent) => Ok(PutMode::IfAbsent),
         Ok(v1::PutMode::IfPresent) => Ok(PutMode::IfPresent),
-        Ok(v1::PutMode::IfVersion) => Ok(PutMode::IfVersion(RowVersion(expected_version))),
         Ok(v1::PutMode::Rescore) => Ok(PutMode::Rescore),
         Ok(v1::PutMode::DryRun) => Ok(PutMode::DryRun),
         Ok(v1::PutMode::History) => Ok(PutMode::History),
