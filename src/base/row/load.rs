@@ -217,7 +217,7 @@ fn check_delay(delay_ms: i64, has_events: bool, has_labels: bool) -> Result<()> 
 
 fn undated(label: &str) -> Error {
     label_without_time(label).hint(
-        "history needs the time at which a label became known: add it, or give `--label-delay 7d`, over HTTP and in the SDKs \
+        "history needs the time at which a label became known: add it, or give `--label-delay 7d`, over HTTP, in Rust and in Python \
          `label_delay`",
     )
 }
