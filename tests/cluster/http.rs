@@ -155,6 +155,29 @@ async fn a_plain_maps_values_are_base64() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_request_for_a_former_layout_of_its_map_does_nothing() {
+    let node = node::start().await;
+    let (address, path) = (&node.address, "/v1/maps/m");
+    let define = async |spec: &str| {
+        assert_eq!(request(address, "PUT", path, spec).await.0, 200);
+        let map = json_of(address, "GET", path, "").await.1;
+        format!("if-map-layout: {}\r\n", map["status"]["layout"].as_str().unwrap())
+    };
+    let put =
+        async |layout: &str| request_with(address, "PUT", "/v1/maps/m/rows/1", layout, r#"{"n": 1}"#).await.0;
+    let spec = r#"{"key": {"name": "id", "type": "i64"}, "columns": [{"name": "n", "type": "i64"}]}"#;
+    let first = define(spec).await;
+    assert_eq!((&define(spec).await, put(&first).await), (&first, 200));
+    let wider = define(&spec.replace(']', r#", {"name": "m", "type": "i64", "nullable": true}]"#)).await;
+    assert_eq!((put(&first).await, put(&wider).await), (412, 200));
+    request(address, "DELETE", path, "").await;
+    define(spec).await;
+    assert_eq!((put(&first).await, request(address, "GET", "/v1/maps/m/rows/1", "").await.0), (412, 404));
+    assert_eq!(request_with(address, "GET", "/v1/whoami", &first, "").await.0, 400);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn refusals_name_the_thing_and_what_to_do() {
     let node = node::start().await;
     node.payments().await;

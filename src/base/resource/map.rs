@@ -152,6 +152,9 @@ pub struct MapStatus {
     pub window_inputs: Vec<String>,
     /// The bindings that score the map.
     pub bindings: Vec<String>,
+    /// A token that changes with the key, the columns and the event time, and when the map is created again. An HTTP request with
+    /// the header `If-Map-Layout` is executed only while the map has that layout.
+    pub layout: String,
 }
 
 impl MapFile {

@@ -15,7 +15,7 @@ use embergrid_base::{
         enrichment::{Enrichment, Lookup, Windows},
         rolling_file::{Feature, Rolling},
     },
-    types::{Error, KeyKind, MapId, Result, SchemaId, Timestamp},
+    types::{Digest, Error, KeyKind, MapId, Result, SchemaId, Timestamp},
 };
 
 /// A map of the cluster.
@@ -145,6 +145,14 @@ impl Map {
             MapKind::Plain => None,
             MapKind::Feature { schemas } => schemas.last(),
         }
+    }
+
+    /// A token for all that a client must know to encode keys and rows, and to order events. It is the same on all nodes.
+    pub fn layout(&self) -> String {
+        let (schema, time) =
+            (self.schema().map(|schema| schema.id().0), self.rolling.as_ref().map(|rolling| &rolling.time));
+        let parts = format!("{:?}", (self.id.0, schema, &self.key_name, self.key_kind, time));
+        Digest::of(parts.as_bytes()).0[..8].iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
     /// The schema for an update of columns, which a plain map refuses.

@@ -22,6 +22,9 @@ use embergrid_base::types::{Error, Result, shown_name, unversioned};
 use embergrid_core::partition::MapView;
 use embergrid_service::{Caller, IdempotencyKey};
 
+/// The header that makes a request conditional on the `layout` in the status of its map.
+const IF_MAP_LAYOUT: &str = "if-map-layout";
+
 pub(super) struct Call {
     pub(super) service: Arc<Service>,
     pub(super) caller: Caller,
@@ -31,6 +34,8 @@ pub(super) struct Call {
     need: Need,
     path: RawPathParams,
     query: Vec<(String, String)>,
+    /// The map in the path, once it has met the request's precondition.
+    checked_map: Option<Arc<MapView>>,
     /// Locked only because a body is not `Sync`.
     body: Mutex<Option<Body>>,
 }
@@ -52,7 +57,18 @@ impl Call {
         if idempotency_key.is_some() && !route.is_keyed && !route.is_read() {
             return Err(IdempotencyKey::unsupported());
         }
-        let call = Call { service, caller, headers, idempotency_key, name, need, path, query, body };
+        let call = Call {
+            service,
+            caller,
+            headers,
+            idempotency_key,
+            name,
+            need,
+            path,
+            query,
+            checked_map: None,
+            body,
+        };
         call.check(need)?;
         Ok(call)
     }
@@ -70,7 +86,17 @@ impl Call {
 
     /// The map in the path.
     pub(super) fn map(&self) -> Result<Arc<MapView>> {
-        self.service.map(self.segment("map"))
+        self.checked_map.clone().map_or_else(|| self.service.map(self.segment("map")), Ok)
+    }
+
+    /// Whether the map in the path has the layout that the request expects, if it names one.
+    pub(super) fn has_expected_layout(&mut self) -> Result<bool> {
+        let Some(expected) = self.headers.get(IF_MAP_LAYOUT) else { return Ok(true) };
+        if self.segment("map").is_empty() {
+            return Err(Error::invalid(format!("`{IF_MAP_LAYOUT}` needs a request with a map in its path")));
+        }
+        let map = self.checked_map.insert(self.map()?);
+        Ok(*expected == map.map.layout())
     }
 
     /// The text of a query parameter.

@@ -36,7 +36,7 @@ use std::sync::Arc;
 use axum::{
     Router,
     extract::Request,
-    http::{HeaderMap, Method, Uri, header::CONTENT_TYPE},
+    http::{HeaderMap, Method, StatusCode, Uri, header::CONTENT_TYPE},
     response::{IntoResponse, Response},
     routing::on,
 };
@@ -82,10 +82,22 @@ async fn dispatch(
         Handler::Guarded(need, answer) => {
             let (head, body) = request.into_parts();
             let caller = authenticator.caller(&head).await?;
-            let call = Call::admit((route, *need), service.clone(), caller.clone(), head, body).await?;
-            answer(call).await.map_err(|error| service.disclose(&caller, error))
+            let mut call = Call::admit((route, *need), service.clone(), caller.clone(), head, body).await?;
+            let response = match call.has_expected_layout() {
+                Ok(true) => answer(call).await,
+                Ok(false) => Ok(layout_changed()),
+                Err(error) => Err(error),
+            };
+            response.map_err(|error| service.disclose(&caller, error))
         }
     }
+}
+
+/// It has a status of its own, which tells it from the conflict of a row.
+fn layout_changed() -> Response {
+    let error = Error::conflict("nothing was done, because the map does not have the expected layout")
+        .hint("read its spec and its `status.layout` again");
+    (StatusCode::PRECONDITION_FAILED, Refusal(error)).into_response()
 }
 
 /// A refusal in the protocol of the request.
