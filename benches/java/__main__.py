@@ -34,14 +34,7 @@ NODE_SETTINGS = {
     "EMBERGRID_NODE__FAILURE_TIMEOUT_MS": "10000",
 }
 HAZELCAST_OPTIONS = [
-    # Hazelcast asks for these, for its best performance.
-    "--add-modules=java.se",
-    "--add-exports=java.base/jdk.internal.ref=ALL-UNNAMED",
-    "--add-opens=java.base/java.lang=ALL-UNNAMED",
-    "--add-opens=java.base/sun.nio.ch=ALL-UNNAMED",
-    "--add-opens=java.management/sun.management=ALL-UNNAMED",
-    "--add-opens=jdk.management/com.sun.management.internal=ALL-UNNAMED",
-    "-Dhazelcast.logging.type=none",
+    f"@{ROOT}/benches/rivals/hazelcast/jvm.options",
     # With the default of two cores, the common pool starts a thread for each task.
     f"-Djava.util.concurrent.ForkJoinPool.common.parallelism={max(2, os.cpu_count())}",
 ]

@@ -12,16 +12,8 @@ use tempfile::TempDir;
 
 use crate::harness::run;
 
-const JVM_OPTIONS: [&str; 7] = [
-    // Hazelcast asks for these, for its best performance.
-    "--add-modules=java.se",
-    "--add-exports=java.base/jdk.internal.ref=ALL-UNNAMED",
-    "--add-opens=java.base/java.lang=ALL-UNNAMED",
-    "--add-opens=java.base/sun.nio.ch=ALL-UNNAMED",
-    "--add-opens=java.management/sun.management=ALL-UNNAMED",
-    "--add-opens=jdk.management/com.sun.management.internal=ALL-UNNAMED",
-    "-Dhazelcast.logging.type=none",
-];
+/// The argument file that `benches/java` uses too.
+const JVM_OPTIONS: &str = concat!("@", env!("CARGO_MANIFEST_DIR"), "/benches/rivals/hazelcast/jvm.options");
 
 /// A running member.
 pub(crate) struct Hazelcast {
@@ -68,7 +60,7 @@ impl Java {
         let threads = std::thread::available_parallelism().map_or(2, usize::from).max(2);
         let mut command = Command::new("java");
         command
-            .args(JVM_OPTIONS)
+            .arg(JVM_OPTIONS)
             .arg(format!("-Djava.util.concurrent.ForkJoinPool.common.parallelism={threads}"));
         command.args(["-cp", ".:lib/*"]).args(arguments).current_dir(build);
         let mut child =
