@@ -14,6 +14,8 @@ image:
   repository: embergrid
   # By default the chart's appVersion.
   tag: ""
+  # `sha256:...` pins the image, whatever its tag says.
+  digest: ""
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
@@ -60,7 +62,8 @@ persistence:
   accessModes: [ReadWriteOnce]
   annotations: {}
 
-# A node refuses new rows at 80 % of its memory limit (`config.node.memory_limit`).
+# A node refuses new rows at 80 % of its memory limit (`config.node.memory_limit`). Without a limit for CPU, it starts a worker
+# for each core of its request, rounded up (`config.node.workers`).
 resources:
   requests: { cpu: "1", memory: 2Gi }
   limits: { memory: 2Gi }

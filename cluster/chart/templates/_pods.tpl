@@ -17,7 +17,7 @@ the release's ConfigMaps exist.
 */}}
 {{- define "embergrid.container" -}}
 {{- $ := first . -}}
-image: {{ printf "%s:%s" $.Values.image.repository ($.Values.image.tag | default $.Chart.AppVersion) | quote }}
+image: "{{ $.Values.image.repository }}:{{ $.Values.image.tag | default $.Chart.AppVersion }}{{ with $.Values.image.digest }}@{{ . }}{{ end }}"
 imagePullPolicy: {{ $.Values.image.pullPolicy }}
 {{- with $.Values.securityContext }}
 securityContext:

@@ -84,6 +84,11 @@ spec:
             - { name: POD_IP, valueFrom: { fieldRef: { fieldPath: status.podIP } } }
             - { name: NODE_NAME, valueFrom: { fieldRef: { fieldPath: spec.nodeName } } }
             - { name: REPLICAS, valueFrom: { configMapKeyRef: { name: {{ $name }}, key: replicas } } }
+            {{- $resources := .Values.resources | default dict }}
+            {{- if and (dig "requests" "cpu" "" $resources) (not (dig "limits" "cpu" "" $resources)) (not (dig "node" "workers" "" .Values.config)) }}
+            # Without a limit, the node would start a worker for each core of the machine.
+            - { name: EMBERGRID_NODE__WORKERS, valueFrom: { resourceFieldRef: { resource: requests.cpu } } }
+            {{- end }}
             {{- if $readsNode }}
             - { name: ZONE_FILE, value: {{ $zoneFile }} }
             {{- else if eq .Values.zone.source "pod" }}
