@@ -40,7 +40,7 @@ public final class GridMap {
      * Makes a write safe to repeat from another process, such as this one after a restart. The client's own retries need no key.
      *
      * <p>For five minutes, a repeat of the write by the same user gets the first answer and changes nothing. Another write with the
-     * same key to the same row fails with {@link ErrorClass#INVALID}. A batch must be repeated whole.
+     * same key to the same row fails with {@link ErrorClass#INVALID}. Each row of a batch is a write of its own.
      *
      * <pre>{@code
      * counters.withIdempotencyKey("order-4711").executeOnKey(Key.of(17), "SET n = n + 1");

@@ -5,7 +5,6 @@ import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Collections;
-import java.util.Comparator;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
@@ -19,9 +18,6 @@ import java.util.function.Function;
  * So its meaning does not depend on the calls of other threads.
  */
 final class MapCommands {
-    private static final Comparator<Operation> BY_KEY = Comparator.comparing(Operation::key,
-            Comparator.comparing(Key::text).thenComparing(key -> key.affinity().orElse(null), Comparator.nullsFirst(String::compareTo)));
-
     private final MapDescription map;
     private final RowEncoder encoder;
     private final String path;
@@ -53,7 +49,7 @@ final class MapCommands {
     Command<Map<Key, Put>> putAll(Map<Key, ?> rows, PutOptions options) {
         Route route = batchRoute(Target.of("/rows", options.parameters()), "");
         List<Operation> given = keyedRows(rows);
-        List<Operation> sent = map.eventOrder() == null ? repeatable(given) : map.eventOrder().sort(repeatable(given));
+        List<Operation> sent = map.eventOrder() == null ? given : map.eventOrder().sort(given);
         return event(ordered(Command.batch(route, given, sent, Put::new)));
     }
 
@@ -142,12 +138,7 @@ final class MapCommands {
     }
 
     private <R> Command<Map<Key, R>> batch(Route route, List<Operation> given, Function<JsonNode, R> decode) {
-        return ordered(Command.batch(route, given, repeatable(given), decode));
-    }
-
-    /** With the caller's own key, another process must form the same requests, whatever the order of its collection. */
-    private List<Operation> repeatable(List<Operation> operations) {
-        return idempotencyKey == null ? operations : operations.stream().sorted(BY_KEY).toList();
+        return ordered(Command.batch(route, given, given, decode));
     }
 
     /** Orders a command after the earlier writes to its rows. */

@@ -82,11 +82,10 @@ final class Sender {
             }
             int from = 0;
             int to = operations.size();
-            // With the caller's own key, only the whole batch is a repeat.
-            while (route.idempotencyKey() == null && from < to && operations.get(from).isSettled()) {
+            while (from < to && operations.get(from).isSettled()) {
                 from++;
             }
-            while (route.idempotencyKey() == null && from < to && operations.get(to - 1).isSettled()) {
+            while (from < to && operations.get(to - 1).isSettled()) {
                 to--;
             }
             attempt(route, operations.subList(from, to), number + from, retry);

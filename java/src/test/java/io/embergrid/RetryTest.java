@@ -8,6 +8,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ArrayNode;
+import java.io.IOException;
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.ArrayList;
@@ -200,5 +201,20 @@ class RetryTest extends ProxiedTest {
         int last = proxy.requests().get(0).connection();
         proxy.inject(request -> request.connection() <= last + 1 ? new Proxy.Answer(503, error("unavailable")) : Proxy.NONE);
         assertEquals(new Counter(2), map.executeOnKey(ONE, INCREMENT).as(Counter.class));
+    }
+
+    @Test
+    void aBatchWithTheCallersKeyCompletesAlthoughItsAnswersNeedSeveralResponses() throws IOException {
+        try (Node small = Node.start(Map.of("EMBERGRID_SERVER__BATCH_BYTES", "65536")); EmbergridClient own = small.connect()) {
+            GridMap map = own.map(small.createMap("""
+                    key = { name = "id", type = "i64" }
+                    columns = [{ name = "n", type = "i64" }, { name = "text", type = "str", nullable = true }]"""));
+            map.putAll(zeros(200));
+            String update = INCREMENT + ", text = '" + "x".repeat(2_000) + "'";
+            for (int attempt = 0; attempt < 2; attempt++) {
+                assertEquals(200, map.withIdempotencyKey("order-1").executeOnKeys(zeros(200).keySet(), update).size());
+            }
+            assertEquals(200, map.count("n = 1"));
+        }
     }
 }
