@@ -220,7 +220,7 @@ public final class GridMap {
     }
 
     /**
-     * Removes a row.
+     * Removes a row, also from a node at its memory limit. If that cannot keep the answer, the removal is not retried.
      *
      * @param key the key
      * @return whether there was one

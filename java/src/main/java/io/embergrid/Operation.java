@@ -6,6 +6,9 @@ import java.util.function.BooleanSupplier;
 
 /** One row of a {@link Call}. It is settled once, by its answer, its timeout or a cancellation, whichever comes first. */
 final class Operation {
+    /** A full node's words for a write that it has not run, because it cannot keep the answer. */
+    private static final String KEY_REFUSED = "takes no new idempotency key";
+
     private final Key key;
     private final byte[] json;
     private Call call;
@@ -13,6 +16,9 @@ final class Operation {
     private boolean isSent;
     /** The last transient error. */
     private EmbergridException setback;
+    /** Whether there was a transient error other than {@link #KEY_REFUSED}. */
+    private boolean isInDoubt;
+    private boolean isKeyDropped;
     private JsonNode answer;
     private EmbergridException error;
     /** Whether a repeat would get the same {@link #error}. */
@@ -60,9 +66,9 @@ final class Operation {
         return answer != null || error != null;
     }
 
-    /** False if it has failed, and another copy could still take effect: after the writes that its caller has made since. */
+    /** False if no answer is recorded and another copy could still take effect: after the writes that its caller has made since. */
     synchronized boolean isRepeatable() {
-        return error == null || isRecorded;
+        return !isKeyDropped && (error == null || isRecorded);
     }
 
     /** Marks the operation as sent. Returns false if it is settled: its caller was told that it had no effect. */
@@ -73,6 +79,23 @@ final class Operation {
 
     synchronized void noteSetback(EmbergridException transientError) {
         setback = transientError;
+        isInDoubt |= !transientError.description().contains(KEY_REFUSED);
+    }
+
+    /** Gives up the idempotency key if a full node has refused it in every attempt, so that none can take effect. */
+    synchronized boolean dropRefusedKey() {
+        boolean isRefused = !isSettled() && setback != null && !isInDoubt;
+        isKeyDropped |= isRefused;
+        return isRefused;
+    }
+
+    /** Settles with the last transient error, unless it is settled. */
+    void giveUp() {
+        EmbergridException last;
+        synchronized (this) {
+            last = setback;
+        }
+        abandon(last);
     }
 
     void succeed(JsonNode answer) {
@@ -87,7 +110,7 @@ final class Operation {
 
     /** Settles with a node's final error. Unless that {@code isRecorded} for repeats, it says nothing about earlier attempts. */
     void fail(EmbergridException error, boolean isRecorded) {
-        settle(error, isRecorded, () -> error.errorClass() == ErrorClass.INTERNAL || setback != null && !isRecorded);
+        settle(error, isRecorded, () -> error.errorClass() == ErrorClass.INTERNAL || isInDoubt && !isRecorded);
     }
 
     /** Settles without an answer. */

@@ -30,6 +30,10 @@ record Route(String method, String target, String opening, boolean isWrite, Stri
         return isWrite && idempotencyKey == null;
     }
 
+    boolean isRemoval() {
+        return method.equals("DELETE") || isBatch() && target.endsWith("/delete");
+    }
+
     /**
      * Whether such an error of one row of a batch is certainly its partition's answer, which a repeat gets again. Other errors may
      * come from a check that precedes the idempotency key, as may all those of an update: it looks its rows up first.

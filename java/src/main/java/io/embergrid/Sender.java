@@ -14,6 +14,8 @@ final class Sender {
     private static final System.Logger LOG = System.getLogger("io.embergrid");
     /** A node's words for the row that makes it refuse a whole batch. The caller knows keys, not indices of a request. */
     private static final Pattern CULPRIT = Pattern.compile("nothing was done; at index (\\d{1,4}): (.*)", Pattern.DOTALL);
+    /** In the place of a number, which is at least 1. */
+    private static final long NO_NUMBER = 0;
 
     private final Transport transport;
     private final Duration attemptTimeout;
@@ -30,7 +32,7 @@ final class Sender {
             if (route.isNumbered()) {
                 sendNumbered(route, operations);
             } else {
-                deliver(route, start(operations), 0);
+                deliver(route, start(operations), NO_NUMBER);
             }
         } catch (InterruptedException e) {
             abandon(operations, EmbergridException.interrupted());
@@ -89,6 +91,18 @@ final class Sender {
                 to--;
             }
             attempt(route, operations.subList(from, to), number + from, retry);
+            if (route.isNumbered() && route.isRemoval()) {
+                removeWithoutKey(route, operations, retry);
+            }
+        }
+    }
+
+    /** A node that is too full to keep an answer still takes removals without a key. These get one attempt: at most once. */
+    private void removeWithoutKey(Route route, List<Operation> operations, Retry retry) {
+        List<Operation> refused = operations.stream().filter(Operation::dropRefusedKey).toList();
+        if (!refused.isEmpty()) {
+            attempt(route, refused, NO_NUMBER, retry);
+            refused.forEach(Operation::giveUp);
         }
     }
 
@@ -122,7 +136,7 @@ final class Sender {
 
     private Map<String, String> headers(Route route, long number) {
         if (route.isNumbered()) {
-            return window.headers(number);
+            return number == NO_NUMBER ? Map.of() : window.headers(number);
         }
         return route.isWrite() ? Map.of("Idempotency-Key", route.idempotencyKey()) : Map.of();
     }
