@@ -9,8 +9,8 @@ import java.util.UUID;
  * A sliding window over the numbers that make this client's writes idempotent.
  *
  * <p>The grid keeps the answer to each number until the client acknowledges it, and acknowledgements are cumulative. The window is
- * no wider than what one partition keeps. Otherwise later writes could fill a partition, and it would refuse the retry of the very
- * write that holds the acknowledgement back.
+ * no wider than what one partition keeps. Beyond that, a partition admits only the lowest unacknowledged number, and the other
+ * writes would be refused and sent again.
  */
 final class WriteWindow {
     private static final int MAX_NUMBERS = 4_096;
