@@ -1,6 +1,7 @@
 package io.embergrid;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import java.util.Map;
 import java.util.Optional;
 
 /**
@@ -20,6 +21,13 @@ import java.util.Optional;
  */
 public sealed class EmbergridException extends RuntimeException permits BatchException {
     private static final long serialVersionUID = 1;
+    /** What to do in Java, by the option of the command line or of HTTP that a node's hint names. */
+    private static final Map<String, String> JAVA_ADVICE = Map.of(
+            "`--affinity", "call `Key.withAffinity`",
+            "`--history", "set `PutOptions.history`",
+            "`--label-delay", "add the label's time to the row",
+            "`--time-unit", "write an `Instant`",
+            "`?if=", "set one of `PutOptions.ifAbsent`, `ifPresent` and `ifVersion`");
 
     // Javadoc lists these under the serialized form, and warns if they lack a comment.
     /** The class of the error. */
@@ -66,7 +74,16 @@ public sealed class EmbergridException extends RuntimeException permits BatchExc
     /** Reads an error of the HTTP API. */
     static EmbergridException of(JsonNode error, int status) {
         var errorClass = ErrorClass.of(error.path("class").asText(), status);
-        return new EmbergridException(errorClass, error.path("error").asText(), error.path("hint").textValue());
+        return new EmbergridException(errorClass, error.path("error").asText(), withJavaAdvice(error.path("hint").textValue()));
+    }
+
+    private static String withJavaAdvice(String hint) {
+        for (Map.Entry<String, String> advice : JAVA_ADVICE.entrySet()) {
+            if (hint != null && hint.contains(advice.getKey())) {
+                return hint + "; in Java, " + advice.getValue();
+            }
+        }
+        return hint;
     }
 
     /** {@return the class of the error} */

@@ -47,6 +47,9 @@ final class MapCommands {
     }
 
     Command<Map<Key, Put>> putAll(Map<Key, ?> rows, PutOptions options) {
+        if (options.parameters().containsKey("if_version")) {
+            throw EmbergridException.invalid("a batch takes no `ifVersion`", "call `put` for each row");
+        }
         Route route = batchRoute(Target.of("/rows", options.parameters()), "");
         List<Operation> given = keyedRows(rows);
         List<Operation> sent = map.eventOrder() == null ? given : map.eventOrder().sort(given);

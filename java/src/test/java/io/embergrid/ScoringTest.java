@@ -45,6 +45,10 @@ class ScoringTest extends ProxiedTest {
         return row;
     }
 
+    private static void assertHint(String expected, EmbergridException error) {
+        assertTrue(error.hint().orElse("").contains(expected), error.getMessage());
+    }
+
     @Test
     void aPutReturnsTheScoreAndTheDecisionThatAreStored() {
         GridMap payments = grid.map("payments");
@@ -58,7 +62,7 @@ class ScoringTest extends ProxiedTest {
         assertTrue(put.score("unknown").isEmpty());
         assertFalse(put.overwrote() || put.tooLate() || put.missed());
         assertTrue(payments.put(ONE, payment("first")).overwrote());
-        Wait.forError(ErrorClass.INVALID, () -> payments.get(ONE));
+        assertHint("Key.withAffinity", Wait.forError(ErrorClass.INVALID, () -> payments.get(ONE)));
     }
 
     @Test
@@ -124,7 +128,18 @@ class ScoringTest extends ProxiedTest {
         var error = assertThrows(BatchException.class, () -> visits.putAll(rows));
         assertEquals(rows.keySet(), error.failures().keySet());
         assertTrue(error.getMessage().contains("because of the row 2: ") && !error.isOutcomeUnknown(), error.getMessage());
+        assertHint("PutOptions.history", error);
         assertEquals(1, visits.count(""));
         assertEquals(Set.of(Key.of(2)), visits.putAll(Map.of(Key.of(2), old), PutOptions.defaults().history(false)).keySet());
+    }
+
+    @Test
+    void adviceIsInTheTermsOfJava() {
+        GridMap visits = grid.map(node.createMap(EVENTS));
+        Map<String, Object> seconds = Map.of("card", "card", "shop", 0, "time", NOW.getEpochSecond());
+        assertHint("Instant", Wait.forError(ErrorClass.INVALID, () -> visits.put(ONE, seconds)));
+        PutOptions versioned = PutOptions.defaults().ifVersion(1);
+        assertHint("PutOptions.ifAbsent", Wait.forError(ErrorClass.INVALID, () -> direct.put(ONE, new Counter(0), versioned.ifAbsent())));
+        assertHint("`put`", Wait.forError(ErrorClass.INVALID, () -> direct.putAll(zeros(2), versioned)));
     }
 }
