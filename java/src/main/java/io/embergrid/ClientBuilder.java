@@ -55,7 +55,7 @@ public final class ClientBuilder {
      * @return this builder
      */
     public ClientBuilder token(String token) {
-        Objects.requireNonNull(token, "token");
+        Objects.requireNonNull(token, "the access token is null: give the one that `embergrid user add` has printed, or do not call `token`");
         return token(() -> token);
     }
 

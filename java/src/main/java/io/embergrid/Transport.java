@@ -14,6 +14,7 @@ import java.nio.charset.StandardCharsets;
 import java.security.cert.CertificateException;
 import java.time.Duration;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 
@@ -140,16 +141,16 @@ final class Transport {
 
     /** Checks the token first, because the JDK's own error would quote it. */
     private String token() {
-        String token = settings.token().get().strip();
+        String token = Objects.requireNonNullElse(settings.token().get(), "").strip();
         if (!isVisibleAscii(token)) {
-            throw new EmbergridException(ErrorClass.UNAUTHENTICATED, "the access token is empty or has invalid characters",
+            throw new EmbergridException(ErrorClass.UNAUTHENTICATED, "the access token is null, is empty or has invalid characters",
                     "give the token that `embergrid user add` has printed");
         }
         return token;
     }
 
     static boolean isVisibleAscii(String text) {
-        return !text.isEmpty() && text.chars().allMatch(c -> c > ' ' && c <= '~');
+        return text != null && !text.isEmpty() && text.chars().allMatch(c -> c > ' ' && c <= '~');
     }
 
     private static EmbergridException refusal(Endpoint endpoint, int status, byte[] body) throws IOException {

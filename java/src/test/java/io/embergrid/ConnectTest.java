@@ -46,6 +46,9 @@ class ConnectTest {
         assertThrows(IllegalArgumentException.class, () -> builder.attemptTimeout(Duration.ZERO));
         Path empty = Files.createFile(directory.resolve("empty.pem"));
         assertThrows(IllegalArgumentException.class, () -> builder.tls(empty));
+        assertTrue(assertThrows(NullPointerException.class, () -> builder.token((String) null)).getMessage().contains("token is null"));
+        Wait.forError(ErrorClass.UNAUTHENTICATED, builder.token(() -> null)::connect);
+        assertThrows(IllegalArgumentException.class, () -> SubscribeOptions.defaults().from(null));
         assertFalse(Wait.forError(ErrorClass.UNAUTHENTICATED, builder.token("se\ncret")::connect).getMessage().contains("cret"));
     }
 
