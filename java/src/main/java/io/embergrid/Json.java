@@ -11,12 +11,14 @@ import com.fasterxml.jackson.databind.JsonDeserializer;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.ObjectMapper;
 import com.fasterxml.jackson.databind.SerializationFeature;
+import com.fasterxml.jackson.databind.exc.MismatchedInputException;
 import com.fasterxml.jackson.databind.json.JsonMapper;
 import com.fasterxml.jackson.databind.module.SimpleModule;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import com.fasterxml.jackson.databind.ser.std.ToStringSerializer;
 import java.io.ByteArrayOutputStream;
 import java.io.IOException;
+import java.lang.invoke.MethodType;
 import java.time.Instant;
 import java.time.format.DateTimeParseException;
 import java.util.ArrayList;
@@ -69,9 +71,28 @@ final class Json {
     static <T> T convert(JsonNode value, Class<T> type, String subject) {
         try {
             return MAPPER.treeToValue(value, type);
+        } catch (MismatchedInputException e) {
+            throw mismatch("failed to read " + subject + " as " + type.getName(), value, e);
         } catch (JsonProcessingException | IllegalArgumentException e) {
             throw invalid("failed to read " + subject + " as " + type.getName(), e);
         }
+    }
+
+    /** For a null or missing value, Jackson's advice is about its own settings, which the application cannot reach. */
+    private static EmbergridException mismatch(String description, JsonNode value, MismatchedInputException cause) {
+        String member = cause.getPath().size() == 1 ? cause.getPath().get(0).getFieldName() : null;
+        JsonNode culprit = member == null ? value : value.path(member);
+        Class<?> target = cause.getTargetType();
+        if (culprit.isNull() && target != null && target.isPrimitive()) {
+            String boxed = MethodType.methodType(target).wrap().returnType().getSimpleName();
+            return EmbergridException.invalid(description + ": " + (member == null ? "it" : "`" + member + "`") + " is null",
+                    "use " + boxed + " instead of " + target);
+        }
+        if (member != null && culprit.isMissingNode()) {
+            return EmbergridException.invalid(description + ": there is no column `" + member + "`",
+                    "name each component as its column, or rename it with @JsonProperty");
+        }
+        return invalid(description, cause);
     }
 
     /** Converts the elements of an array, which may be missing. */

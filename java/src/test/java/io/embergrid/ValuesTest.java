@@ -18,6 +18,7 @@ import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.function.Executable;
 
 /** Values and keys survive the way to a node and back, or are refused. */
 class ValuesTest {
@@ -51,6 +52,11 @@ class ValuesTest {
 
     private static GridMap keyedBy(String type) {
         return map("key = { name = \"id\", type = \"" + type + "\" }\ncolumns = [{ name = \"n\", type = \"i64\" }]");
+    }
+
+    private static void assertRefused(String ending, Executable read) {
+        String message = Wait.forError(ErrorClass.INVALID, read).getMessage();
+        assertTrue(message.endsWith(ending), message);
     }
 
     @Test
@@ -101,9 +107,10 @@ class ValuesTest {
         GridMap map = map(COLUMNS);
         map.put(ONE, Map.of("large", 1L << 40, "wide", 1.5));
         Row row = map.get(ONE).orElseThrow();
-        Wait.forError(ErrorClass.INVALID, () -> row.as(Misspelt.class));
-        Wait.forError(ErrorClass.INVALID, () -> row.as(Primitive.class));
-        Wait.forError(ErrorClass.INVALID, () -> row.get("small", int.class));
+        assertRefused("there is no column `lagre` (name each component as its column, or rename it with @JsonProperty)",
+                () -> row.as(Misspelt.class));
+        assertRefused("`small` is null (use Integer instead of int)", () -> row.as(Primitive.class));
+        assertRefused("it is null (use Integer instead of int)", () -> row.get("small", int.class));
         Wait.forError(ErrorClass.INVALID, () -> row.get("large", int.class));
         Wait.forError(ErrorClass.INVALID, () -> row.get("wide", long.class));
         Wait.forError(ErrorClass.INVALID, () -> row.get("large", Instant.class));
