@@ -25,6 +25,7 @@ final class ResponseBody extends InputStream implements HttpResponse.BodySubscri
     /** Follows the last buffers. Compared by identity. */
     private static final List<ByteBuffer> END = List.of(ByteBuffer.allocate(0));
 
+    private final int status;
     private final Duration readTimeout;
     private final BlockingQueue<List<ByteBuffer>> arrived = new LinkedBlockingQueue<>();
     private final CompletableFuture<Flow.Subscription> subscription = new CompletableFuture<>();
@@ -35,8 +36,13 @@ final class ResponseBody extends InputStream implements HttpResponse.BodySubscri
     private ByteBuffer buffer = END.get(0);
     private boolean isAtEnd;
 
-    ResponseBody(Duration readTimeout) {
+    ResponseBody(int status, Duration readTimeout) {
+        this.status = status;
         this.readTimeout = readTimeout;
+    }
+
+    int status() {
+        return status;
     }
 
     @Override

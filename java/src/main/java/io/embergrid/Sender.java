@@ -123,7 +123,7 @@ final class Sender {
         }
         Duration timeout = retry.begin(nanosLeft);
         var request = new Transport.Request(route.method(), route.target(), headers(route, number), route.body(operations));
-        try (Transport.Response response = transport.send(request, timeout, timeout)) {
+        try (Transport.Response response = transport.send(request, timeout)) {
             if (route.isBatch()) {
                 distribute(route, response, operations);
             } else {

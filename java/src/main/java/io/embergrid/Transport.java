@@ -8,7 +8,6 @@ import java.io.InputStream;
 import java.net.ConnectException;
 import java.net.URI;
 import java.net.http.HttpRequest;
-import java.net.http.HttpResponse;
 import java.net.http.HttpTimeoutException;
 import java.nio.charset.StandardCharsets;
 import java.security.cert.CertificateException;
@@ -16,7 +15,11 @@ import java.time.Duration;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Set;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.TimeoutException;
 
 /** HTTP requests. Each failure becomes an {@link EmbergridException}, and one of the node makes later requests use another. */
 final class Transport {
@@ -26,6 +29,11 @@ final class Transport {
     private static final int MAX_QUOTED = 200;
 
     record Request(String method, String target, Map<String, String> headers, byte[] body) {}
+
+    /** Sends a request, and returns when the headers have arrived. */
+    private interface Exchange {
+        ResponseBody run(Endpoint endpoint) throws IOException, InterruptedException;
+    }
 
     /** An answer with a status of success. */
     final class Response implements AutoCloseable {
@@ -80,18 +88,54 @@ final class Transport {
         this.endpoints = new Endpoints(settings);
     }
 
-    /** One attempt. {@code timeout} limits the wait for the headers, and {@code readTimeout} each wait for more of the body. */
-    Response send(Request request, Duration timeout, Duration readTimeout) {
+    /** One attempt. {@code timeout} limits the wait for the headers and each wait for more of the body; from JDK 26 on, their sum. */
+    Response send(Request request, Duration timeout) {
+        // Not `sendAsync`, which completes in the common pool: the application may have blocked all its threads.
+        return attempt(endpoint -> endpoint.http
+                .send(build(endpoint, request).timeout(timeout).build(), head -> new ResponseBody(head.statusCode(), timeout))
+                .body());
+    }
+
+    /**
+     * Waits for the headers without the request's own timeout, which from JDK 26 on also covers the body. They come straight from the
+     * body handler, so a blocked common pool can only delay the news of a failure, until the timeout.
+     */
+    private ResponseBody awaitHeaders(Endpoint endpoint, Request request, Duration timeout, Duration readTimeout)
+            throws IOException, InterruptedException {
+        var arrived = new CompletableFuture<ResponseBody>();
+        var exchange = endpoint.http.sendAsync(build(endpoint, request).build(), head -> {
+            var body = new ResponseBody(head.statusCode(), readTimeout);
+            arrived.complete(body);
+            return body;
+        });
+        exchange.whenComplete((response, failure) -> {
+            if (failure != null) {
+                arrived.completeExceptionally(failure);
+            }
+        });
+        try {
+            return arrived.get(timeout.toNanos(), TimeUnit.NANOSECONDS);
+        } catch (ExecutionException e) {
+            throw e.getCause() instanceof IOException cause ? cause : new IOException(e.getCause());
+        } catch (TimeoutException | InterruptedException e) {
+            exchange.cancel(true);
+            arrived.thenAccept(ResponseBody::close);
+            if (e instanceof InterruptedException interrupt) {
+                throw interrupt;
+            }
+            throw new HttpTimeoutException("request timed out");
+        }
+    }
+
+    private Response attempt(Exchange exchange) {
         Endpoint endpoint = endpoints.current();
         try {
-            // Not `sendAsync`, which completes in the common pool: the application may have blocked all its threads.
-            HttpResponse<ResponseBody> response =
-                    endpoint.http.send(build(endpoint, request, timeout), head -> new ResponseBody(readTimeout));
-            if (response.statusCode() / 100 == 2) {
-                return new Response(endpoint, response.body());
+            ResponseBody body = exchange.run(endpoint);
+            if (body.status() / 100 == 2) {
+                return new Response(endpoint, body);
             }
-            try (ResponseBody body = response.body()) {
-                throw noted(endpoint, refusal(endpoint, response.statusCode(), body.readNBytes(MAX_ERROR_BYTES)));
+            try (body) {
+                throw noted(endpoint, refusal(endpoint, body.status(), body.readNBytes(MAX_ERROR_BYTES)));
             }
         } catch (IOException e) {
             throw failure(endpoint, e);
@@ -106,7 +150,8 @@ final class Transport {
         var retry = new Retry(settings.attemptTimeout());
         while (true) {
             try {
-                return send(request, retry.begin(deadline - System.nanoTime()), readTimeout);
+                Duration timeout = retry.begin(deadline - System.nanoTime());
+                return attempt(endpoint -> awaitHeaders(endpoint, request, timeout, readTimeout));
             } catch (EmbergridException e) {
                 if (!e.errorClass().isTransient()) {
                     throw e;
@@ -126,17 +171,17 @@ final class Transport {
         openBodies.forEach(ResponseBody::close);
     }
 
-    private HttpRequest build(Endpoint endpoint, Request request, Duration timeout) {
-        var builder = HttpRequest.newBuilder(URI.create(endpoint.address + request.target())).timeout(timeout);
+    private HttpRequest.Builder build(Endpoint endpoint, Request request) {
+        var builder = HttpRequest.newBuilder(URI.create(endpoint.address + request.target()));
         request.headers().forEach(builder::header);
         if (settings.token() != null) {
             builder.header("Authorization", "Bearer " + token());
         }
         if (request.body().length == 0) {
-            return builder.method(request.method(), HttpRequest.BodyPublishers.noBody()).build();
+            return builder.method(request.method(), HttpRequest.BodyPublishers.noBody());
         }
         builder.header("Content-Type", "application/json");
-        return builder.method(request.method(), HttpRequest.BodyPublishers.ofByteArray(request.body())).build();
+        return builder.method(request.method(), HttpRequest.BodyPublishers.ofByteArray(request.body()));
     }
 
     /** Checks the token first, because the JDK's own error would quote it. */

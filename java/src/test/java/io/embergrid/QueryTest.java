@@ -90,4 +90,11 @@ class QueryTest extends ProxiedTest {
         client.close();
         Wait.forError(ErrorClass.CANCELLED, () -> rows.forEachRemaining(row -> {}));
     }
+
+    @Test
+    void aQueryWhoseHeadersDoNotComeIsRetried() {
+        GridMap map = proxied(builder -> builder.attemptTimeout(Duration.ofSeconds(1)));
+        proxy.injectOnce(Proxy.HANG);
+        assertEquals(ROWS, count(map.query("")));
+    }
 }

@@ -155,4 +155,17 @@ class SubscriptionTest extends ProxiedTest {
         client.close();
         waiting.join();
     }
+
+    /** From JDK 26 on, the timeout of an {@code HttpRequest} would end the stream. */
+    @Test
+    void aStreamOutlivesTheTimeoutOfItsRequest() throws InterruptedException {
+        GridMap map = proxied(builder -> builder.attemptTimeout(Duration.ofMillis(500)));
+        try (Subscription events = map.subscribe(ALL.noSnapshot())) {
+            // A connection that is made from now on would end the subscription.
+            proxy.inject(request -> new Proxy.Answer(403, ""));
+            Thread.sleep(1_500);
+            direct.put(ONE, new Counter(1));
+            next(events, Kind.ADDED);
+        }
+    }
 }
