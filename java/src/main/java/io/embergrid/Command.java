@@ -12,14 +12,16 @@ import java.util.function.Supplier;
  *
  * @param isShareable whether its only operation may travel in one request with those of other calls
  * @param subjects the rows and entities on which it keeps its place among other calls: see {@link Ordering}
+ * @param premise null if it assumes nothing about a map
  * @param result decodes the result, or throws the error, once all operations are settled
  */
-record Command<R>(Route route, List<Operation> operations, boolean isShareable, List<Ordering.Subject> subjects, Supplier<R> result) {
+record Command<R>(
+        Route route, List<Operation> operations, boolean isShareable, List<Ordering.Subject> subjects, Premise premise, Supplier<R> result) {
     /** A call with one operation. */
     static <R> Command<R> single(Route route, Operation operation, Function<JsonNode, R> decode) {
         // A node takes a second empty key in a batch for a mistake.
         boolean isShareable = route.isBatch() && route.idempotencyKey() == null && !operation.key().text().isEmpty();
-        return new Command<>(route, List.of(operation), isShareable, List.of(), () -> {
+        return new Command<>(route, List.of(operation), isShareable, List.of(), null, () -> {
             if (operation.error() != null) {
                 throw operation.error().copy();
             }
@@ -34,7 +36,7 @@ record Command<R>(Route route, List<Operation> operations, boolean isShareable, 
 
     /** A batch, sent in the order {@code sent}. Its results are in the order {@code given}, without those that decode to null. */
     static <R> Command<Map<Key, R>> batch(Route route, List<Operation> given, List<Operation> sent, Function<JsonNode, R> decode) {
-        return new Command<>(route, sent, false, List.of(), () -> {
+        return new Command<>(route, sent, false, List.of(), null, () -> {
             Map<Key, R> results = new LinkedHashMap<>();
             Map<Key, EmbergridException> failures = new LinkedHashMap<>();
             for (Operation operation : given) {
@@ -52,6 +54,10 @@ record Command<R>(Route route, List<Operation> operations, boolean isShareable, 
     }
 
     Command<R> withSubjects(List<Ordering.Subject> subjects) {
-        return new Command<>(route, operations, isShareable, subjects, result);
+        return new Command<>(route, operations, isShareable, subjects, premise, result);
+    }
+
+    Command<R> withPremise(Premise premise) {
+        return new Command<>(route, operations, isShareable, subjects, premise, result);
     }
 }

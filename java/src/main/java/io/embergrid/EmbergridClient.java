@@ -66,7 +66,11 @@ public final class EmbergridClient implements AutoCloseable {
     }
 
     /**
-     * Opens a map. This asks a node for its key type and its event time, so keep the result, unless these change.
+     * Opens a map. This takes a request, so keep the result.
+     *
+     * <p>A call asks for the map's definition again if the last answer is a second old, or if a reply contradicts it. If the map was
+     * created again with another key, calls on rows fail with {@link ErrorClass#INVALID}: open it again. If it has gained rolling
+     * features, the batches and asynchronous puts that were begun without knowing them fail like that, and can be repeated.
      *
      * @param name the name of the map
      * @return the map
@@ -74,7 +78,7 @@ public final class EmbergridClient implements AutoCloseable {
      */
     public GridMap map(String name) {
         MapDescription map = dispatcher.call(Command.get(MapDescription.path(name), MapDescription::read));
-        return new GridMap(this, new MapCommands(map, null));
+        return new GridMap(this, new MapCommands(new DescriptionCache(map), null));
     }
 
     /**

@@ -53,7 +53,7 @@ public final class GridMap {
         if (!Transport.isVisibleAscii(key) || key.length() > MAX_IDEMPOTENCY_KEY) {
             throw new IllegalArgumentException("an idempotency key has 1 to 255 visible ASCII characters, unlike `" + key + "`");
         }
-        return new GridMap(client, new MapCommands(commands.map(), key));
+        return new GridMap(client, commands.withIdempotencyKey(key));
     }
 
     /**
@@ -295,6 +295,7 @@ public final class GridMap {
      * @return the rows; close the stream
      */
     public Stream<Row> query(String condition, long limit) {
+        dispatcher.call(commands.checkEncoding());
         return client.stream("GET", commands.queryTarget(condition, limit), new byte[0], head -> commands::row);
     }
 
@@ -305,6 +306,7 @@ public final class GridMap {
      * @return the subscription, which must be closed
      */
     public Subscription subscribe(SubscribeOptions options) {
+        dispatcher.call(commands.checkEncoding());
         return client.subscribe(commands.map(), options);
     }
 }

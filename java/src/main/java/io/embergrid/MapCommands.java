@@ -18,32 +18,47 @@ import java.util.function.Function;
  * So its meaning does not depend on the calls of other threads.
  */
 final class MapCommands {
+    private final DescriptionCache cache;
     private final MapDescription map;
     private final RowEncoder encoder;
     private final String path;
     /** The caller's own key for writes, or null. */
     private final String idempotencyKey;
 
-    MapCommands(MapDescription map, String idempotencyKey) {
-        this.map = map;
+    MapCommands(DescriptionCache cache, String idempotencyKey) {
+        this.cache = cache;
+        this.map = cache.opened();
         this.encoder = new RowEncoder(map);
         this.path = map.path();
         this.idempotencyKey = idempotencyKey;
+    }
+
+    MapCommands withIdempotencyKey(String key) {
+        return new MapCommands(cache, key);
     }
 
     MapDescription map() {
         return map;
     }
 
+    /** Precedes a stream, whose keys no reply can confirm. */
+    Command<Void> checkEncoding() {
+        return Command.get(path, answer -> {
+            map.checkEncoding(MapDescription.read(answer));
+            return null;
+        });
+    }
+
     Command<Put> put(Key key, Object row, PutOptions options) {
         Map<String, String> parameters = options.parameters();
+        EventOrder order = cache.latest().eventOrder();
         if (parameters.containsKey("if_version")) {
             parameters.remove("history", "false");
-            return event(single(rowRoute("PUT", key, "", parameters), encoder.rowAlone(key, row), Put::new));
+            return event(order, single(rowRoute("PUT", key, "", parameters), encoder.rowAlone(key, row), Put::new));
         }
         // One row is never a load of history by mistake.
         parameters.putIfAbsent("history", "false");
-        return event(single(batchRoute(Target.of("/rows", parameters), ""), encoder.keyedRow(key, row), Put::new));
+        return event(order, single(batchRoute(Target.of("/rows", parameters), ""), encoder.keyedRow(key, row), Put::new));
     }
 
     Command<Map<Key, Put>> putAll(Map<Key, ?> rows, PutOptions options) {
@@ -52,8 +67,9 @@ final class MapCommands {
         }
         Route route = batchRoute(Target.of("/rows", options.parameters()), "");
         List<Operation> given = keyedRows(rows);
-        List<Operation> sent = map.eventOrder() == null ? given : map.eventOrder().sort(given);
-        return event(ordered(Command.batch(route, given, sent, Put::new)));
+        EventOrder order = cache.latest().eventOrder();
+        List<Operation> sent = order == null ? given : order.sort(given);
+        return event(order, ordered(Command.batch(route, given, sent, Put::new)));
     }
 
     Command<Optional<Row>> get(Key key) {
@@ -112,7 +128,10 @@ final class MapCommands {
     }
 
     Command<List<Row>> query(String condition, long limit) {
-        return Command.get(queryTarget(condition, limit), answer -> Json.list(answer.path("rows"), this::row));
+        // No reply can confirm the type of its keys.
+        cache.expire();
+        return Command.get(queryTarget(condition, limit), answer -> Json.list(answer.path("rows"), this::row))
+                .withPremise(new Premise(cache, false, null));
     }
 
     String queryTarget(String condition, long limit) {
@@ -148,17 +167,16 @@ final class MapCommands {
     private <R> Command<R> ordered(Command<R> command) {
         List<Ordering.Subject> subjects = new ArrayList<>(command.operations().size());
         command.operations().forEach(operation -> subjects.add(new Ordering.Subject(map.name(), false, operation.key().text())));
-        return command.withSubjects(subjects);
+        return command.withSubjects(subjects).withPremise(new Premise(cache, false, null));
     }
 
     /** Also orders a put after the earlier events of its entities. */
-    private <R> Command<R> event(Command<R> put) {
-        if (map.eventOrder() == null) {
-            return put;
-        }
+    private <R> Command<R> event(EventOrder order, Command<R> put) {
         List<Ordering.Subject> subjects = new ArrayList<>(put.subjects());
-        put.operations().forEach(operation -> subjects.add(new Ordering.Subject(map.name(), true, map.eventOrder().entity(operation))));
-        return put.withSubjects(subjects);
+        if (order != null) {
+            put.operations().forEach(operation -> subjects.add(new Ordering.Subject(map.name(), true, order.entity(operation))));
+        }
+        return put.withSubjects(subjects).withPremise(new Premise(cache, true, order));
     }
 
     private Route getRoute() {

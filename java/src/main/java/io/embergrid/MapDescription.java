@@ -3,6 +3,7 @@ package io.embergrid;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import java.util.Locale;
+import java.util.Objects;
 
 /**
  * The parts of a map's spec that the client needs.
@@ -31,12 +32,20 @@ record MapDescription(String name, boolean isPlain, Key.Type keyType, String key
         return path(name);
     }
 
+    /** Refuses a later description of the map for which keys or rows have another encoding. */
+    void checkEncoding(MapDescription later) {
+        if (isPlain != later.isPlain || keyType != later.keyType || !Objects.equals(keyName, later.keyName)) {
+            throw EmbergridException.invalid(
+                    "the map `" + name + "` was created again with another key or kind", "open it again with `EmbergridClient.map`");
+        }
+    }
+
     /** Refuses a key of another type, which a node would convert: the integer 17 would silently become the text "17". */
     void check(Key key) {
         if (key.type() != keyType) {
             throw EmbergridException.invalid(
-                    "the key " + key + " is " + key.type() + ", but the map `" + name + "` takes " + keyType + " keys",
-                    "call the `Key.of` for that type, or declare the key's type in the schema");
+                    "the key " + key + " is " + key.type() + ", but the map `" + name + "` was opened with " + keyType + " keys",
+                    "call the `Key.of` for that type, or declare the key's type in the schema and open the map again");
         }
     }
 

@@ -122,15 +122,28 @@ final class Sender {
             return;
         }
         Duration timeout = retry.begin(nanosLeft);
-        var request = new Transport.Request(route.method(), route.target(), headers(route, number), route.body(operations));
-        try (Transport.Response response = transport.send(request, timeout)) {
-            if (route.isBatch()) {
-                distribute(route, response, operations);
-            } else {
-                operations.get(0).succeed(response.json());
-            }
+        try {
+            calls(operations).forEach(call -> call.premise().ifPresent(premise -> premise.check(call, transport, timeout)));
+            exchange(route, operations, number, timeout);
         } catch (EmbergridException error) {
             refuse(route, operations, number, error);
+        }
+    }
+
+    private void exchange(Route route, List<Operation> operations, long number, Duration timeout) {
+        var request = new Transport.Request(route.method(), route.target(), headers(route, number), route.body(operations));
+        try (Transport.Response response = transport.send(request, timeout)) {
+            JsonNode reply = response.json();
+            for (int index = 0; index < operations.size(); index++) {
+                Operation operation = operations.get(index);
+                JsonNode answer = route.isBatch() ? reply.path("rows").path(index) : reply;
+                operation.call().premise().ifPresent(premise -> premise.checkReply(operation, reply, answer));
+            }
+            if (route.isBatch()) {
+                distribute(route, response, reply, operations);
+            } else {
+                operations.get(0).succeed(reply);
+            }
         }
     }
 
@@ -141,13 +154,12 @@ final class Sender {
         return route.isWrite() ? Map.of("Idempotency-Key", route.idempotencyKey()) : Map.of();
     }
 
-    private static void distribute(Route route, Transport.Response response, List<Operation> operations) {
-        JsonNode answer = response.json();
-        JsonNode rows = answer.path("rows");
+    private static void distribute(Route route, Transport.Response response, JsonNode reply, List<Operation> operations) {
+        JsonNode rows = reply.path("rows");
         if (rows.size() != operations.size()) {
             throw new EmbergridException(ErrorClass.INTERNAL, "got " + rows.size() + " answers for " + operations.size() + " rows", null);
         }
-        answer.path("warnings").forEach(warning -> LOG.log(System.Logger.Level.WARNING, warning.asText()));
+        reply.path("warnings").forEach(warning -> LOG.log(System.Logger.Level.WARNING, warning.asText()));
         for (int index = 0; index < rows.size(); index++) {
             JsonNode row = rows.get(index);
             Operation operation = operations.get(index);

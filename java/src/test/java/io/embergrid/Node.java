@@ -102,7 +102,11 @@ final class Node implements AutoCloseable {
 
     /** Creates a map from the lines of its spec, and returns its name. */
     String createMap(String spec) {
-        String name = "m" + MAPS.incrementAndGet();
+        return applyMap("m" + MAPS.incrementAndGet(), spec);
+    }
+
+    /** Creates or changes a map, and returns its name. */
+    String applyMap(String name, String spec) {
         apply("[map." + name + "]\n" + spec.replace("MAP", name));
         return name;
     }

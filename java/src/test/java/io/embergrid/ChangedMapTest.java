@@ -1,0 +1,103 @@
+package io.embergrid;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import java.time.Instant;
+import java.util.LinkedHashMap;
+import java.util.Map;
+import org.junit.jupiter.api.Test;
+
+/** A map that changes after it was opened. */
+class ChangedMapTest extends ProxiedTest {
+    private static final Instant NOW = Instant.now();
+    private static final String VISITS = """
+            key = { name = "id", type = "i64", affinity = "card" }
+            columns = [{ name = "card", type = "str" }, { name = "time", type = "timestamp" }]
+            """;
+    private static final String ROLLING = """
+            rolling = { entity = "card", time = "time", keep = 256, features = [{ name = "earlier", agg = "count", over = "1h" }] }""";
+
+    record Visit(String card, Instant time) {}
+
+    private static String keyedBy(String type) {
+        return "key = { name = \"id\", type = \"" + type + "\" }\ncolumns = [{ name = \"n\", type = \"i64\" }]";
+    }
+
+    private void createAgain(GridMap map, String spec) {
+        node.run("delete", "map", map.name(), "--yes");
+        node.applyMap(map.name(), spec);
+    }
+
+    private static void outliveDescription() {
+        long expiry = System.nanoTime() + DescriptionCache.LIFETIME;
+        Wait.until("the description has expired", () -> System.nanoTime() - expiry > 0);
+    }
+
+    private static void assertCreatedAgain(EmbergridException error) {
+        assertTrue(error.getMessage().contains("created again"), error.getMessage());
+    }
+
+    @Test
+    void anotherKeyTypeIsRefusedBeforeAnythingIsWritten() {
+        GridMap map = grid.map(node.createMap(keyedBy("bytes")));
+        createAgain(map, keyedBy("str"));
+        assertCreatedAgain(Wait.forError(ErrorClass.INVALID, () -> map.query("")));
+        GridMap idle = grid.map(map.name());
+        createAgain(map, keyedBy("bytes"));
+        outliveDescription();
+        EmbergridException error = Wait.forError(ErrorClass.INVALID, () -> idle.put(Key.of("AAAA"), new Counter(1)));
+        assertCreatedAgain(error);
+        assertFalse(error.isOutcomeUnknown());
+        assertEquals(0, idle.count(""));
+        // It fits again.
+        map.put(Key.of(new byte[] {1}), new Counter(1));
+    }
+
+    @Test
+    void aReplyRevealsAChangeSinceTheLastCheck() {
+        GridMap map = proxied();
+        var release = proxy.hold();
+        var put = map.async().put(ONE, new Counter(1));
+        proxy.awaitRequests(1);
+        createAgain(map, keyedBy("str"));
+        release.complete(null);
+        EmbergridException error = Wait.forError(ErrorClass.INVALID, put);
+        assertCreatedAgain(error);
+        assertTrue(error.isOutcomeUnknown());
+        assertCreatedAgain(Wait.forError(ErrorClass.INVALID, () -> map.get(ONE)));
+        assertCreatedAgain(Wait.forError(ErrorClass.INVALID, map.async().query("", 1)));
+        assertCreatedAgain(Wait.forError(ErrorClass.INVALID, () -> map.subscribe(SubscribeOptions.defaults())));
+    }
+
+    @Test
+    void newRollingFeaturesFailOnlyThePutsThatWereNotOrderedForThem() {
+        GridMap batches = grid.map(node.createMap(VISITS));
+        GridMap singles = grid.map(batches.name());
+        node.applyMap(batches.name(), VISITS + ROLLING);
+        singles.put(Key.of(-1), new Visit("other", NOW));
+        Map<Key, Visit> rows = new LinkedHashMap<>();
+        for (int id = 1_099; id >= 0; id--) {
+            rows.put(Key.of(id), new Visit("card-" + id % 50, NOW.minusMillis(1_100 - id)));
+        }
+        outliveDescription();
+        EmbergridException error = Wait.forError(ErrorClass.INVALID, () -> batches.putAll(rows));
+        assertTrue(error.getMessage().contains("rolling features") && !error.isOutcomeUnknown(), error.getMessage());
+        batches.putAll(rows);
+        Wait.until("all rows have their features", () -> batches.count("id >= 0 AND earlier * 50 = id - id % 50") == 1_100);
+    }
+
+    @Test
+    void aReplyRevealsNewRollingFeatures() {
+        proxied();
+        GridMap visits = client.map(node.createMap(VISITS));
+        var release = proxy.hold();
+        var put = visits.async().put(ONE, new Visit("card", NOW));
+        proxy.awaitRequests(1);
+        node.applyMap(visits.name(), VISITS + ROLLING);
+        release.complete(null);
+        assertTrue(Wait.forError(ErrorClass.INVALID, put).isOutcomeUnknown());
+        assertFalse(visits.async().put(Key.of(2), new Visit("card", NOW)).join().overwrote());
+    }
+}
