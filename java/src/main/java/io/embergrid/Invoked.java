@@ -5,9 +5,11 @@ import java.util.Optional;
 
 /** The result of an entry processor: see {@link GridMap#invoke}. */
 public final class Invoked {
+    private final MapDescription map;
     private final JsonNode answer;
 
-    Invoked(JsonNode answer) {
+    Invoked(MapDescription map, JsonNode answer) {
+        this.map = map;
         this.answer = answer;
     }
 
@@ -30,7 +32,7 @@ public final class Invoked {
 
     /** {@return the version and the scores of the row, if the processor has written it} */
     public Optional<Put> write() {
-        return changed() && answer.hasNonNull("version") ? Optional.of(new Put(answer)) : Optional.empty();
+        return changed() && answer.hasNonNull("version") ? Optional.of(new Put(map, answer)) : Optional.empty();
     }
 
     @Override

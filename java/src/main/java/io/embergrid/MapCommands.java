@@ -54,11 +54,11 @@ final class MapCommands {
         EventOrder order = cache.latest().eventOrder();
         if (parameters.containsKey("if_version")) {
             parameters.remove("history", "false");
-            return event(order, single(rowRoute("PUT", key, "", parameters), encoder.rowAlone(key, row), Put::new));
+            return event(order, single(rowRoute("PUT", key, "", parameters), encoder.rowAlone(key, row), this::written));
         }
         // One row is never a load of history by mistake.
         parameters.putIfAbsent("history", "false");
-        return event(order, single(batchRoute(Target.of("/rows", parameters), ""), encoder.keyedRow(key, row), Put::new));
+        return event(order, single(batchRoute(Target.of("/rows", parameters), ""), encoder.keyedRow(key, row), this::written));
     }
 
     Command<Map<Key, Put>> putAll(Map<Key, ?> rows, PutOptions options) {
@@ -69,7 +69,7 @@ final class MapCommands {
         List<Operation> given = keyedRows(rows);
         EventOrder order = cache.latest().eventOrder();
         List<Operation> sent = order == null ? given : order.sort(given);
-        return event(order, ordered(Command.batch(route, given, sent, Put::new)));
+        return event(order, ordered(Command.batch(route, given, sent, this::written)));
     }
 
     Command<Optional<Row>> get(Key key) {
@@ -81,11 +81,11 @@ final class MapCommands {
     }
 
     Command<Put> update(Key key, Object columns) {
-        return single(batchRoute("/update", ""), encoder.keyedRow(key, columns), Put::new);
+        return single(batchRoute("/update", ""), encoder.keyedRow(key, columns), this::written);
     }
 
     Command<Map<Key, Put>> updateAll(Map<Key, ?> columns) {
-        return batch(batchRoute("/update", ""), keyedRows(columns), Put::new);
+        return batch(batchRoute("/update", ""), keyedRows(columns), this::written);
     }
 
     Command<Row> executeOnKey(Key key, String update) {
@@ -97,11 +97,11 @@ final class MapCommands {
     }
 
     Command<Invoked> invoke(Key key, String processor, Object argument) {
-        return single(invokeRoute(processor, argument), encoder.key(key), Invoked::new);
+        return single(invokeRoute(processor, argument), encoder.key(key), this::invoked);
     }
 
     Command<Map<Key, Invoked>> invokeAll(Set<Key> keys, String processor, Object argument) {
-        return batch(invokeRoute(processor, argument), keys(keys), Invoked::new);
+        return batch(invokeRoute(processor, argument), keys(keys), this::invoked);
     }
 
     Command<Boolean> delete(Key key) {
@@ -141,6 +141,14 @@ final class MapCommands {
     /** Null for a key without a row. */
     Row row(JsonNode answer) {
         return answer.isNull() ? null : new Row(map, answer);
+    }
+
+    private Put written(JsonNode answer) {
+        return new Put(cache.latest(), answer);
+    }
+
+    private Invoked invoked(JsonNode answer) {
+        return new Invoked(cache.latest(), answer);
     }
 
     private static Boolean removed(JsonNode answer) {

@@ -2,6 +2,7 @@ package io.embergrid;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import java.util.List;
 import java.util.Locale;
 import java.util.Objects;
 
@@ -11,7 +12,7 @@ import java.util.Objects;
  * @param keyName null if the key has no name
  * @param eventOrder null without rolling features
  */
-record MapDescription(String name, boolean isPlain, Key.Type keyType, String keyName, EventOrder eventOrder) {
+record MapDescription(String name, boolean isPlain, Key.Type keyType, String keyName, EventOrder eventOrder, List<String> scoreColumns) {
     static MapDescription read(JsonNode resource) {
         JsonNode spec = resource.path("spec");
         JsonNode key = spec.path("key");
@@ -21,7 +22,8 @@ record MapDescription(String name, boolean isPlain, Key.Type keyType, String key
                 spec.path("kind").asText().equals("plain"),
                 Key.Type.valueOf(key.path("type").asText("str").toUpperCase(Locale.ROOT)),
                 key.path("name").textValue(),
-                rolling.isObject() ? new EventOrder(key.path("affinity").textValue(), rolling.path("time").asText()) : null);
+                rolling.isObject() ? new EventOrder(key.path("affinity").textValue(), rolling.path("time").asText()) : null,
+                Json.list(spec.path("scores"), column -> column.path("name").asText()));
     }
 
     static String path(String name) {

@@ -16,9 +16,11 @@ import java.util.OptionalDouble;
  * }</pre>
  */
 public final class Put {
+    private final MapDescription map;
     private final JsonNode answer;
 
-    Put(JsonNode answer) {
+    Put(MapDescription map, JsonNode answer) {
+        this.map = map;
         this.answer = answer;
     }
 
@@ -32,7 +34,7 @@ public final class Put {
      *
      * @param column the name of a score column
      * @return its value; empty if the write has no such score, for which {@link #unscored} may have the reason
-     * @throws EmbergridException if the score is no number
+     * @throws EmbergridException if the map has no such score column, or the score is no number
      */
     public OptionalDouble score(String column) {
         return score(column, Double.class).map(OptionalDouble::of).orElse(OptionalDouble.empty());
@@ -45,16 +47,10 @@ public final class Put {
      * @param column the name of a score column
      * @param type the type of its value, such as {@code String.class} or {@code float[].class}
      * @return its value; empty if the write has no such score, for which {@link #unscored} may have the reason
-     * @throws EmbergridException if the score does not fit the type
+     * @throws EmbergridException if the map has no such score column, or the score does not fit the type
      */
     public <T> Optional<T> score(String column, Class<T> type) {
-        for (JsonNode score : answer.path("scores")) {
-            JsonNode values = score.path("values");
-            if (values.hasNonNull(column)) {
-                return Optional.of(Json.convert(values.get(column), type, "the score `" + column + "`"));
-            }
-        }
-        return Optional.empty();
+        return value(column).map(value -> Json.convert(value, type, "the score `" + column + "`"));
     }
 
     /**
@@ -62,9 +58,25 @@ public final class Put {
      *
      * @param column the name of the decision's {@code column} or {@code rule_column}
      * @return its value; empty for a row of history, and for the rule without the grant {@code read}
+     * @throws EmbergridException if the map has no such score column
      */
     public Optional<String> decision(String column) {
-        return Optional.ofNullable(answer.path("decisions").path(column).textValue());
+        return score(column, String.class);
+    }
+
+    private Optional<JsonNode> value(String column) {
+        for (JsonNode score : answer.path("scores")) {
+            if (score.path("values").hasNonNull(column)) {
+                return Optional.of(score.path("values").get(column));
+            }
+        }
+        JsonNode decision = answer.path("decisions").get(column);
+        // The reply may name a column that is newer than the description.
+        if (decision == null && !map.scoreColumns().contains(column) && unscored().stream().noneMatch(it -> it.columns().contains(column))) {
+            throw EmbergridException.invalid("the map `" + map.name() + "` has no score column `" + column + "`",
+                    map.scoreColumns().isEmpty() ? "it has none" : "it has `" + String.join("`, `", map.scoreColumns()) + "`");
+        }
+        return Optional.ofNullable(decision);
     }
 
     /** {@return the model versions that computed the scores} */

@@ -59,7 +59,9 @@ class ScoringTest extends ProxiedTest {
         assertEquals(List.of(new Lineage("fraud", "payments", 2)), put.lineage());
         assertEquals(put.lineage(), row.lineage());
         assertEquals(List.of(), put.unscored());
-        assertTrue(put.score("unknown").isEmpty());
+        assertHint("`fraud`", Wait.forError(ErrorClass.INVALID, () -> put.score("fruad")));
+        Wait.forError(ErrorClass.INVALID, () -> put.decision("decison"));
+        Wait.forError(ErrorClass.INVALID, () -> put.score("decision"));
         assertFalse(put.overwrote() || put.tooLate() || put.missed());
         assertTrue(payments.put(ONE, payment("first")).overwrote());
         assertHint("Key.withAffinity", Wait.forError(ErrorClass.INVALID, () -> payments.get(ONE)));
@@ -141,5 +143,11 @@ class ScoringTest extends ProxiedTest {
         PutOptions versioned = PutOptions.defaults().ifVersion(1);
         assertHint("PutOptions.ifAbsent", Wait.forError(ErrorClass.INVALID, () -> direct.put(ONE, new Counter(0), versioned.ifAbsent())));
         assertHint("`put`", Wait.forError(ErrorClass.INVALID, () -> direct.putAll(zeros(2), versioned)));
+    }
+
+    @Test
+    void aScoreColumnWithoutABindingIsEmpty() {
+        GridMap visits = grid.map(node.createMap(EVENTS + "scores = [{ name = \"risk\", type = \"f32\" }]"));
+        assertTrue(visits.put(ONE, new Visit("card", 0, NOW)).score("risk").isEmpty());
     }
 }
