@@ -1,6 +1,7 @@
 package io.embergrid;
 
 import java.time.Duration;
+import java.time.Instant;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
@@ -206,6 +207,33 @@ public final class AsyncGridMap {
      */
     public CompletableFuture<Void> setTtl(Key key, Duration ttl) {
         return dispatcher.callAsync(() -> commands.setTtl(key, ttl));
+    }
+
+    /**
+     * Starts {@link GridMap#getFeatures(String, Instant, Class)}.
+     *
+     * @param <T> the type of the result
+     * @param entity the value of the map's entity; an integer in decimal digits
+     * @param at the end of the windows, which is not in the future; null for now
+     * @param type a record with any subset of the features, or {@code Map.class}
+     * @return the features
+     */
+    public <T> CompletableFuture<T> getFeatures(String entity, Instant at, Class<T> type) {
+        return dispatcher.callAsync(() -> commands.getFeatures(entity, at, type));
+    }
+
+    /**
+     * Starts {@link GridMap#getFeaturesOf(String, String, Instant, Class)}.
+     *
+     * @param <T> the type of the result
+     * @param entityName the {@code entity} of the windows in the schema
+     * @param entity its value; an integer in decimal digits
+     * @param at the end of the windows, which is not in the future; null for now
+     * @param type a record with any subset of the features, or {@code Map.class}
+     * @return the features
+     */
+    public <T> CompletableFuture<T> getFeaturesOf(String entityName, String entity, Instant at, Class<T> type) {
+        return dispatcher.callAsync(() -> commands.getFeaturesOf(entityName, entity, at, type));
     }
 
     /**

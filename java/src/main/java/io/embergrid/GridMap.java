@@ -1,6 +1,7 @@
 package io.embergrid;
 
 import java.time.Duration;
+import java.time.Instant;
 import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
@@ -258,6 +259,40 @@ public final class GridMap {
      */
     public void setTtl(Key key, Duration ttl) {
         dispatcher.call(commands.setTtl(key, ttl));
+    }
+
+    /**
+     * Reads the rolling features that an entity's next event would get, after the client's earlier asynchronous puts of the entity.
+     * All are null if {@code at} is more than the map's lateness before the entity's newest event.
+     *
+     * <pre>{@code
+     * record Pace(long count_1h, Double mean_14d) {}
+     *
+     * Pace pace = payments.getFeatures("card-03459", null, Pace.class);
+     * }</pre>
+     *
+     * @param <T> the type of the result
+     * @param entity the value of the map's entity; an integer in decimal digits
+     * @param at the end of the windows, which is not in the future; null for now
+     * @param type a record with any subset of the features, or {@code Map.class}
+     * @return the features
+     */
+    public <T> T getFeatures(String entity, Instant at, Class<T> type) {
+        return dispatcher.call(commands.getFeatures(entity, at, type));
+    }
+
+    /**
+     * Reads the context windows of another entity, such as a payment's merchant. Features that await their backfill are null.
+     *
+     * @param <T> the type of the result
+     * @param entityName the {@code entity} of the windows in the schema
+     * @param entity its value; an integer in decimal digits
+     * @param at the end of the windows, which is not in the future; null for now
+     * @param type a record with any subset of the features, or {@code Map.class}
+     * @return the features
+     */
+    public <T> T getFeaturesOf(String entityName, String entity, Instant at, Class<T> type) {
+        return dispatcher.call(commands.getFeaturesOf(entityName, entity, at, type));
     }
 
     /**

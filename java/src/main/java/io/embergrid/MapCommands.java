@@ -3,6 +3,7 @@ package io.embergrid;
 import com.fasterxml.jackson.databind.JsonNode;
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
+import java.time.Instant;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.List;
@@ -121,6 +122,27 @@ final class MapCommands {
     Command<Void> setTtl(Key key, Duration ttl) {
         byte[] body = Json.write(Collections.singletonMap("ttl_ms", ttl == null ? null : PutOptions.ttlMillis(ttl)));
         return single(rowRoute("PUT", key, "/ttl", Map.of()), new Operation(key, body), answer -> null);
+    }
+
+    /** {@code at} is null for now. */
+    <T> Command<T> getFeatures(String entity, Instant at, Class<T> type) {
+        return features(Map.of(), entity, at, type).withSubjects(List.of(new Ordering.Subject(map.name(), true, entity)));
+    }
+
+    <T> Command<T> getFeaturesOf(String entityName, String entity, Instant at, Class<T> type) {
+        return features(Map.of("entity", Objects.requireNonNull(entityName, "entityName")), entity, at, type);
+    }
+
+    private <T> Command<T> features(Map<String, String> options, String entity, Instant at, Class<T> type) {
+        if (Objects.requireNonNull(entity, "entity").isEmpty()) {
+            throw EmbergridException.invalid("this call takes no empty entity, because it sends the entity in the path of a URL", null);
+        }
+        Map<String, String> parameters = new TreeMap<>(options);
+        if (at != null) {
+            parameters.put("at", at.toString());
+        }
+        return Command.get(Target.of(path + "/features/" + Target.encode(entity), parameters),
+                answer -> Json.convert(answer.path("features"), type, "the features of `" + entity + "`"));
     }
 
     Command<Long> count(String condition) {

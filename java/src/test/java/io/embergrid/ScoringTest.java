@@ -150,4 +150,23 @@ class ScoringTest extends ProxiedTest {
         GridMap visits = grid.map(node.createMap(EVENTS + "scores = [{ name = \"risk\", type = \"f32\" }]"));
         assertTrue(visits.put(ONE, new Visit("card", 0, NOW)).score("risk").isEmpty());
     }
+
+    @Test
+    void featuresAreThoseThatTheNextEventWouldGet() {
+        record OfCard(long earlier) {}
+        record OfShop(long shop_count) {}
+        GridMap visits = grid.map(node.createMap(EVENTS + CONTEXT));
+        for (int id = 0; id < 20; id++) {
+            visits.async().put(Key.of(id), new Visit("a/b", 7, NOW));
+        }
+        // It waits for the puts.
+        assertEquals(new OfCard(20), visits.async().getFeatures("a/b", NOW, OfCard.class).join());
+        assertEquals(new OfCard(20), visits.getFeatures("a/b", null, OfCard.class));
+        assertEquals(new OfCard(0), visits.getFeatures("a/b", NOW.minusSeconds(1), OfCard.class));
+        assertEquals(Map.of("earlier", 0), visits.getFeatures("unseen", null, Map.class));
+        Wait.until("the shop has all events", () -> visits.getFeaturesOf("shop", "7", null, OfShop.class).shop_count() == 20);
+        assertEquals(new OfShop(0), visits.async().getFeaturesOf("shop", "8", null, OfShop.class).join());
+        Wait.forError(ErrorClass.INVALID, () -> visits.getFeaturesOf("shpo", "7", null, Map.class));
+        Wait.forError(ErrorClass.INVALID, visits.async().getFeatures("", null, Map.class));
+    }
 }
