@@ -2,7 +2,6 @@ package io.embergrid;
 
 import java.time.Duration;
 import java.util.List;
-import java.util.Optional;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Consumer;
 
@@ -37,10 +36,6 @@ final class Call {
 
     List<Operation> operations() {
         return command.operations();
-    }
-
-    Optional<Premise> premise() {
-        return Optional.ofNullable(command.premise());
     }
 
     boolean isAsync() {

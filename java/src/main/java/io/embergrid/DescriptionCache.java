@@ -1,49 +1,33 @@
 package io.embergrid;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import java.time.Duration;
 import java.util.Map;
-import java.util.concurrent.TimeUnit;
 
 /**
- * The description of an open map. A node converts keys and takes events in any order, so it would not refuse what a stale description
- * has encoded. So a sender revalidates the description when it has expired, and when a reply contradicts it.
+ * The latest description of a map that a client has seen. A node converts keys and takes events in any order, so it would not refuse
+ * what a stale description has encoded. So each request names the layout that it expects.
  */
 final class DescriptionCache {
-    static final long LIFETIME = TimeUnit.SECONDS.toNanos(1);
+    private volatile MapDescription latest;
 
-    /** {@code expiry} is in the time of {@link System#nanoTime}. */
-    private record Entry(MapDescription description, long expiry) {}
-
-    private final MapDescription opened;
-    private volatile Entry latest;
-
-    DescriptionCache(MapDescription opened) {
-        this.opened = opened;
-        this.latest = new Entry(opened, System.nanoTime() + LIFETIME);
-    }
-
-    /** The description with which keys and rows are encoded. It never changes. */
-    MapDescription opened() {
-        return opened;
+    DescriptionCache(MapDescription description) {
+        this.latest = description;
     }
 
     MapDescription latest() {
-        return latest.description();
+        return latest;
     }
 
-    void expire() {
-        latest = new Entry(latest(), System.nanoTime());
+    void replace(MapDescription description) {
+        latest = description;
     }
 
-    /** Asks a node if the description has expired, in one attempt. Throws if keys and rows no longer have their encoding. */
-    void revalidate(Transport transport, Duration timeout) {
-        long now = System.nanoTime();
-        if (now - latest.expiry() >= 0) {
-            try (var response = transport.send(new Transport.Request("GET", opened.path(), Map.of(), new byte[0]), timeout)) {
-                latest = new Entry(MapDescription.read(response.json()), now + LIFETIME);
-            }
+    /** Asks a node, in one attempt. */
+    MapDescription refresh(Transport transport, Duration timeout) {
+        try (var response = transport.send(new Transport.Request("GET", latest.path(), Map.of(), new byte[0]), timeout)) {
+            MapDescription description = MapDescription.read(response.json());
+            replace(description);
+            return description;
         }
-        opened.checkEncoding(latest());
     }
 }

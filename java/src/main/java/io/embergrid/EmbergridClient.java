@@ -26,6 +26,8 @@ public final class EmbergridClient implements AutoCloseable {
     private final Settings settings;
     private final Transport transport;
     private final Dispatcher dispatcher;
+    /** By the name of the map. Calls on one map may share a request, which names one layout. */
+    private final Map<String, DescriptionCache> descriptions = new ConcurrentHashMap<>();
     private final Set<Subscription> subscriptions = ConcurrentHashMap.newKeySet();
 
     private EmbergridClient(Settings settings) {
@@ -68,9 +70,8 @@ public final class EmbergridClient implements AutoCloseable {
     /**
      * Opens a map. This takes a request, so keep the result.
      *
-     * <p>A call asks for the map's definition again if the last answer is a second old, or if a reply contradicts it. If the map was
-     * created again with another key, calls on rows fail with {@link ErrorClass#INVALID}: open it again. If it has gained rolling
-     * features, the batches and asynchronous puts that were begun without knowing them fail like that, and can be repeated.
+     * <p>If the map is created again with another key, calls on rows fail with {@link ErrorClass#INVALID}: open it again. If it gains
+     * rolling features, the batches and asynchronous puts that were begun without knowing them fail like that, and can be repeated.
      *
      * @param name the name of the map
      * @return the map
@@ -78,7 +79,9 @@ public final class EmbergridClient implements AutoCloseable {
      */
     public GridMap map(String name) {
         MapDescription map = dispatcher.call(Command.get(MapDescription.path(name), MapDescription::read));
-        return new GridMap(this, new MapCommands(new DescriptionCache(map), null));
+        DescriptionCache cache = descriptions.computeIfAbsent(name, absent -> new DescriptionCache(map));
+        cache.replace(map);
+        return new GridMap(this, new MapCommands(cache, map, null));
     }
 
     /**

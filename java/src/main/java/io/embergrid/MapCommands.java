@@ -26,26 +26,28 @@ final class MapCommands {
     /** The caller's own key for writes, or null. */
     private final String idempotencyKey;
 
-    MapCommands(DescriptionCache cache, String idempotencyKey) {
+    MapCommands(DescriptionCache cache, MapDescription map, String idempotencyKey) {
         this.cache = cache;
-        this.map = cache.opened();
+        this.map = map;
         this.encoder = new RowEncoder(map);
         this.path = map.path();
         this.idempotencyKey = idempotencyKey;
     }
 
     MapCommands withIdempotencyKey(String key) {
-        return new MapCommands(cache, key);
+        return new MapCommands(cache, map, key);
     }
 
     MapDescription map() {
         return map;
     }
 
-    /** Precedes a stream, whose keys no reply can confirm. */
+    /** Precedes a stream, whose keys are decoded by the description. */
     Command<Void> checkEncoding() {
         return Command.get(path, answer -> {
-            map.checkEncoding(MapDescription.read(answer));
+            if (!map.hasEncodingOf(MapDescription.read(answer))) {
+                throw map.createdAgain();
+            }
             return null;
         });
     }
@@ -150,10 +152,8 @@ final class MapCommands {
     }
 
     Command<List<Row>> query(String condition, long limit) {
-        // No reply can confirm the type of its keys.
-        cache.expire();
         return Command.get(queryTarget(condition, limit), answer -> Json.list(answer.path("rows"), this::row))
-                .withPremise(new Premise(cache, false, null));
+                .withPremise(new Premise(cache, map, false, null));
     }
 
     String queryTarget(String condition, long limit) {
@@ -197,7 +197,7 @@ final class MapCommands {
     private <R> Command<R> ordered(Command<R> command) {
         List<Ordering.Subject> subjects = new ArrayList<>(command.operations().size());
         command.operations().forEach(operation -> subjects.add(new Ordering.Subject(map.name(), false, operation.key().text())));
-        return command.withSubjects(subjects).withPremise(new Premise(cache, false, null));
+        return command.withSubjects(subjects).withPremise(new Premise(cache, map, false, null));
     }
 
     /** Also orders a put after the earlier events of its entities. */
@@ -206,7 +206,7 @@ final class MapCommands {
         if (order != null) {
             put.operations().forEach(operation -> subjects.add(new Ordering.Subject(map.name(), true, order.entity(operation))));
         }
-        return put.withSubjects(subjects).withPremise(new Premise(cache, true, order));
+        return put.withSubjects(subjects).withPremise(new Premise(cache, map, true, order));
     }
 
     private Route getRoute() {

@@ -9,16 +9,19 @@ import java.util.Objects;
 /**
  * The parts of a map's spec that the client needs.
  *
+ * @param layout changes with all the other parts
  * @param keyName null if the key has no name
  * @param eventOrder null without rolling features
  */
-record MapDescription(String name, boolean isPlain, Key.Type keyType, String keyName, EventOrder eventOrder, List<String> scoreColumns) {
+record MapDescription(
+        String name, String layout, boolean isPlain, Key.Type keyType, String keyName, EventOrder eventOrder, List<String> scoreColumns) {
     static MapDescription read(JsonNode resource) {
         JsonNode spec = resource.path("spec");
         JsonNode key = spec.path("key");
         JsonNode rolling = spec.path("rolling");
         return new MapDescription(
                 resource.path("name").asText(),
+                resource.path("status").path("layout").asText(),
                 spec.path("kind").asText().equals("plain"),
                 Key.Type.valueOf(key.path("type").asText("str").toUpperCase(Locale.ROOT)),
                 key.path("name").textValue(),
@@ -34,12 +37,14 @@ record MapDescription(String name, boolean isPlain, Key.Type keyType, String key
         return path(name);
     }
 
-    /** Refuses a later description of the map for which keys or rows have another encoding. */
-    void checkEncoding(MapDescription later) {
-        if (isPlain != later.isPlain || keyType != later.keyType || !Objects.equals(keyName, later.keyName)) {
-            throw EmbergridException.invalid(
-                    "the map `" + name + "` was created again with another key or kind", "open it again with `EmbergridClient.map`");
-        }
+    /** Whether keys and rows are encoded in the same way for both. */
+    boolean hasEncodingOf(MapDescription other) {
+        return isPlain == other.isPlain && keyType == other.keyType && Objects.equals(keyName, other.keyName);
+    }
+
+    EmbergridException createdAgain() {
+        return EmbergridException.invalid(
+                "the map `" + name + "` was created again with another key or kind", "open it again with `EmbergridClient.map`");
     }
 
     /** Refuses a key of another type, which a node would convert: the integer 17 would silently become the text "17". */

@@ -3,8 +3,10 @@ package io.embergrid;
 import com.fasterxml.jackson.databind.JsonNode;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import java.util.stream.Stream;
@@ -123,26 +125,47 @@ final class Sender {
         }
         Duration timeout = retry.begin(nanosLeft);
         try {
-            calls(operations).forEach(call -> call.premise().ifPresent(premise -> premise.check(call, transport, timeout)));
-            exchange(route, operations, number, timeout);
+            Premise premise = operations.get(0).call().command().premise();
+            if (premise == null) {
+                exchange(route, operations, headers(route, number), timeout);
+            } else {
+                exchangeIfUnchanged(premise.cache(), route, operations, number, timeout);
+            }
         } catch (EmbergridException error) {
             refuse(route, operations, number, error);
         }
     }
 
-    private void exchange(Route route, List<Operation> operations, long number, Duration timeout) {
-        var request = new Transport.Request(route.method(), route.target(), headers(route, number), route.body(operations));
+    /** Leaves the operations to the next attempt if the map has changed. */
+    private void exchangeIfUnchanged(DescriptionCache cache, Route route, List<Operation> operations, long number, Duration timeout) {
+        MapDescription map = cache.latest();
+        if (violation(operations, map).isPresent()) {
+            // The cache may be older than the premise.
+            map = cache.refresh(transport, timeout);
+            violation(operations, map).ifPresent(error -> {
+                throw error;
+            });
+        }
+        Map<String, String> headers = new HashMap<>(headers(route, number));
+        headers.put("If-Map-Layout", map.layout());
+        try {
+            exchange(route, operations, headers, timeout);
+        } catch (Transport.PreconditionFailed e) {
+            cache.refresh(transport, timeout);
+        }
+    }
+
+    private static Optional<EmbergridException> violation(List<Operation> operations, MapDescription map) {
+        return operations.stream().map(Operation::call).flatMap(call -> call.command().premise().violation(call, map).stream()).findFirst();
+    }
+
+    private void exchange(Route route, List<Operation> operations, Map<String, String> headers, Duration timeout) {
+        var request = new Transport.Request(route.method(), route.target(), headers, route.body(operations));
         try (Transport.Response response = transport.send(request, timeout)) {
-            JsonNode reply = response.json();
-            for (int index = 0; index < operations.size(); index++) {
-                Operation operation = operations.get(index);
-                JsonNode answer = route.isBatch() ? reply.path("rows").path(index) : reply;
-                operation.call().premise().ifPresent(premise -> premise.checkReply(operation, reply, answer));
-            }
             if (route.isBatch()) {
-                distribute(route, response, reply, operations);
+                distribute(route, response, operations);
             } else {
-                operations.get(0).succeed(reply);
+                operations.get(0).succeed(response.json());
             }
         }
     }
@@ -154,12 +177,13 @@ final class Sender {
         return route.isWrite() ? Map.of("Idempotency-Key", route.idempotencyKey()) : Map.of();
     }
 
-    private static void distribute(Route route, Transport.Response response, JsonNode reply, List<Operation> operations) {
-        JsonNode rows = reply.path("rows");
+    private static void distribute(Route route, Transport.Response response, List<Operation> operations) {
+        JsonNode answer = response.json();
+        JsonNode rows = answer.path("rows");
         if (rows.size() != operations.size()) {
             throw new EmbergridException(ErrorClass.INTERNAL, "got " + rows.size() + " answers for " + operations.size() + " rows", null);
         }
-        reply.path("warnings").forEach(warning -> LOG.log(System.Logger.Level.WARNING, warning.asText()));
+        answer.path("warnings").forEach(warning -> LOG.log(System.Logger.Level.WARNING, warning.asText()));
         for (int index = 0; index < rows.size(); index++) {
             JsonNode row = rows.get(index);
             Operation operation = operations.get(index);

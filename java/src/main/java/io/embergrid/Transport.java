@@ -27,8 +27,14 @@ final class Transport {
     private static final int MAX_ERROR_BYTES = 64 << 10;
     /** The most characters that an error quotes of a body that is not the node's. */
     private static final int MAX_QUOTED = 200;
+    private static final int PRECONDITION_FAILED = 412;
 
     record Request(String method, String target, Map<String, String> headers, byte[] body) {}
+
+    /** The node has done nothing, because the map does not have the layout that the request names. */
+    static final class PreconditionFailed extends RuntimeException {
+        private static final long serialVersionUID = 1;
+    }
 
     /** Sends a request, and returns when the headers have arrived. */
     private interface Exchange {
@@ -135,6 +141,9 @@ final class Transport {
                 return new Response(endpoint, body);
             }
             try (body) {
+                if (body.status() == PRECONDITION_FAILED) {
+                    throw new PreconditionFailed();
+                }
                 throw noted(endpoint, refusal(endpoint, body.status(), body.readNBytes(MAX_ERROR_BYTES)));
             }
         } catch (IOException e) {

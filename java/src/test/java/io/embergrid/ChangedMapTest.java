@@ -30,11 +30,6 @@ class ChangedMapTest extends ProxiedTest {
         node.applyMap(map.name(), spec);
     }
 
-    private static void outliveDescription() {
-        long expiry = System.nanoTime() + DescriptionCache.LIFETIME;
-        Wait.until("the description has expired", () -> System.nanoTime() - expiry > 0);
-    }
-
     private static void assertCreatedAgain(EmbergridException error) {
         assertTrue(error.getMessage().contains("created again"), error.getMessage());
     }
@@ -46,7 +41,6 @@ class ChangedMapTest extends ProxiedTest {
         assertCreatedAgain(Wait.forError(ErrorClass.INVALID, () -> map.query("")));
         GridMap idle = grid.map(map.name());
         createAgain(map, keyedBy("bytes"));
-        outliveDescription();
         EmbergridException error = Wait.forError(ErrorClass.INVALID, () -> idle.put(Key.of("AAAA"), new Counter(1)));
         assertCreatedAgain(error);
         assertFalse(error.isOutcomeUnknown());
@@ -56,7 +50,7 @@ class ChangedMapTest extends ProxiedTest {
     }
 
     @Test
-    void aReplyRevealsAChangeSinceTheLastCheck() {
+    void aRequestOnItsWayWritesNothingToAMapThatWasCreatedAgain() {
         GridMap map = proxied();
         var release = proxy.hold();
         var put = map.async().put(ONE, new Counter(1));
@@ -65,7 +59,8 @@ class ChangedMapTest extends ProxiedTest {
         release.complete(null);
         EmbergridException error = Wait.forError(ErrorClass.INVALID, put);
         assertCreatedAgain(error);
-        assertTrue(error.isOutcomeUnknown());
+        assertFalse(error.isOutcomeUnknown());
+        assertEquals(0, grid.map(map.name()).count(""));
         assertCreatedAgain(Wait.forError(ErrorClass.INVALID, () -> map.get(ONE)));
         assertCreatedAgain(Wait.forError(ErrorClass.INVALID, map.async().query("", 1)));
         assertCreatedAgain(Wait.forError(ErrorClass.INVALID, () -> map.subscribe(SubscribeOptions.defaults())));
@@ -74,14 +69,14 @@ class ChangedMapTest extends ProxiedTest {
     @Test
     void newRollingFeaturesFailOnlyThePutsThatWereNotOrderedForThem() {
         GridMap batches = grid.map(node.createMap(VISITS));
-        GridMap singles = grid.map(batches.name());
+        proxied();
+        GridMap singles = client.map(batches.name());
         node.applyMap(batches.name(), VISITS + ROLLING);
         singles.put(Key.of(-1), new Visit("other", NOW));
         Map<Key, Visit> rows = new LinkedHashMap<>();
         for (int id = 1_099; id >= 0; id--) {
             rows.put(Key.of(id), new Visit("card-" + id % 50, NOW.minusMillis(1_100 - id)));
         }
-        outliveDescription();
         EmbergridException error = Wait.forError(ErrorClass.INVALID, () -> batches.putAll(rows));
         assertTrue(error.getMessage().contains("rolling features") && !error.isOutcomeUnknown(), error.getMessage());
         batches.putAll(rows);
@@ -89,15 +84,9 @@ class ChangedMapTest extends ProxiedTest {
     }
 
     @Test
-    void aReplyRevealsNewRollingFeatures() {
-        proxied();
-        GridMap visits = client.map(node.createMap(VISITS));
-        var release = proxy.hold();
-        var put = visits.async().put(ONE, new Visit("card", NOW));
-        proxy.awaitRequests(1);
-        node.applyMap(visits.name(), VISITS + ROLLING);
-        release.complete(null);
-        assertTrue(Wait.forError(ErrorClass.INVALID, put).isOutcomeUnknown());
-        assertFalse(visits.async().put(Key.of(2), new Visit("card", NOW)).join().overwrote());
+    void aNewColumnFailsNothing() {
+        GridMap map = grid.map(node.createMap(keyedBy("i64")));
+        node.applyMap(map.name(), keyedBy("i64").replace("}]", "}, { name = \"m\", type = \"i64\", nullable = true }]"));
+        assertEquals(2, map.async().putAll(Map.of(ONE, new Counter(1), Key.of(2), new Counter(2))).join().size());
     }
 }
