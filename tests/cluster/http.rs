@@ -170,6 +170,9 @@ async fn a_request_for_a_former_layout_of_its_map_does_nothing() {
     assert_eq!((&define(spec).await, put(&first).await), (&first, 200));
     let wider = define(&spec.replace(']', r#", {"name": "m", "type": "i64", "nullable": true}]"#)).await;
     assert_eq!((put(&first).await, put(&wider).await), (412, 200));
+    // A client that sends its whole body before it reads gets the response too.
+    let long = format!("[{}]", " ".repeat(4 << 20));
+    assert_eq!(request_with(address, "POST", "/v1/maps/m/rows", &first, &long).await.0, 412);
     request(address, "DELETE", path, "").await;
     define(spec).await;
     assert_eq!((put(&first).await, request(address, "GET", "/v1/maps/m/rows/1", "").await.0), (412, 404));

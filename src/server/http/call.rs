@@ -23,7 +23,7 @@ use embergrid_core::partition::MapView;
 use embergrid_service::{Caller, IdempotencyKey};
 
 /// The header that makes a request conditional on the `layout` in the status of its map.
-const IF_MAP_LAYOUT: &str = "if-map-layout";
+pub(super) const IF_MAP_LAYOUT: &str = "if-map-layout";
 
 pub(super) struct Call {
     pub(super) service: Arc<Service>,
@@ -93,7 +93,9 @@ impl Call {
     pub(super) fn has_expected_layout(&mut self) -> Result<bool> {
         let Some(expected) = self.headers.get(IF_MAP_LAYOUT) else { return Ok(true) };
         if self.segment("map").is_empty() {
-            return Err(Error::invalid(format!("`{IF_MAP_LAYOUT}` needs a request with a map in its path")));
+            return Err(Error::invalid(format!(
+                "`{IF_MAP_LAYOUT}` is only for paths that begin with /v1/maps/MAP"
+            )));
         }
         let map = self.checked_map.insert(self.map()?);
         Ok(*expected == map.map.layout())

@@ -85,7 +85,8 @@ async fn dispatch(
             let mut call = Call::admit((route, *need), service.clone(), caller.clone(), head, body).await?;
             let response = match call.has_expected_layout() {
                 Ok(true) => answer(call).await,
-                Ok(false) => Ok(layout_changed()),
+                // With its body unread, the connection would be reset, and the client might miss the response.
+                Ok(false) => call.batch_body().await.map(|_| layout_changed()),
                 Err(error) => Err(error),
             };
             response.map_err(|error| service.disclose(&caller, error))

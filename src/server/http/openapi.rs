@@ -8,7 +8,9 @@ use schemars::{SchemaGenerator, generate::SchemaSettings};
 use serde_json::{Value, json};
 
 use super::{
-    admin, encode,
+    admin,
+    call::IF_MAP_LAYOUT,
+    encode,
     route::{Handler, Need, Route},
     table::table,
 };
@@ -61,9 +63,8 @@ fn operation(route: &Route, components: &Value) -> Value {
     let names = segments
         .map(|name| format!("path.{name}"))
         .chain(route.parameters.iter().map(|name| format!("query.{name}")))
-        .chain(
-            IdempotencyKey::HEADERS.iter().filter(|_| route.is_keyed).map(|name| format!("header.{name}")),
-        );
+        .chain(IdempotencyKey::HEADERS.iter().filter(|_| route.is_keyed).map(|name| format!("header.{name}")))
+        .chain(route.path.contains("{map}").then(|| format!("header.{IF_MAP_LAYOUT}")));
     let mut operation = json!({
         "operationId": route.name.to_lowercase().replace('/', "").replace(' ', "_"),
         "summary": route.says.replace(['[', ']'], ""),
