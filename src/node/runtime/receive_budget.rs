@@ -58,7 +58,7 @@ impl ReceiveShare {
                 "the request needs more than the {max} bytes that all requests may take"
             ))
             .hint(
-                "split it; the limit is `server.receive_bytes`, and at most a quarter of `node.memory_limit`",
+                "send less at a time, or raise the limit: `server.receive_bytes`, and at most a quarter of `node.memory_limit`",
             ));
         }
         let taken = free.fetch_update(Relaxed, Relaxed, |free| free.checked_sub(bytes));

@@ -38,8 +38,7 @@ impl Client {
         self.outstanding.keys().next().copied().unwrap_or(self.next)
     }
 
-    /// Asks for something new, if anything is left to ask for. Numbers stay within the window of answers that are kept, else
-    /// the lowest unanswered one might never be admitted.
+    /// Asks for something new, if anything is left to ask for. Numbers stay within the window of answers that are kept.
     pub(crate) fn ask(&mut self, dice: &mut Dice, view: &View, now_us: u64) -> Option<Request> {
         if self.next > self.last || self.next >= self.watermark() + WINDOW {
             return None;
