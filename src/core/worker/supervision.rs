@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::timekeeper::{ClockStatus, Offset, Reading, Timekeeper};
 use crate::catalog::{
-    Catalog, Command, Member, Observations,
+    Catalog, Command, Observations,
     supervisor::{self, Beacon, Grant, Input, MemoryUse, ProposalId, Settings, Supervisor},
 };
 use embergrid_base::types::{Incarnation, NodeId, Now, PartitionId, Timestamp};
@@ -238,10 +238,10 @@ impl Supervision {
     }
 
     /// The number of members, also those that are down: the last node of three must not believe its clock when it restarts first.
-    /// Of two, the one that stays has nobody else to wait for. Nor does anybody wait for a node that has left.
+    /// Of two, the one that stays has nobody else to wait for. Members that have left count too: they may have returned since
+    /// this node stored its catalog.
     fn clocks_expected(&self) -> usize {
-        let is_expected = |member: &&Member| member.node.id == self.me || !self.catalog.has_left(member);
-        match self.catalog.members().filter(is_expected).count() {
+        match self.catalog.members().len() {
             2 if self.catalog.up().len() < 2 => 1,
             members => members,
         }

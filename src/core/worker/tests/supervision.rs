@@ -7,10 +7,7 @@ use crate::{
         Catalog, Command, Founding, Node,
         supervisor::{Beacon, Grant, Headroom, Input, MemoryUse, Settings},
     },
-    worker::{
-        supervision::{BEACON_EVERY_US, Effect, Message, Supervision},
-        timekeeper::Offset,
-    },
+    worker::supervision::{BEACON_EVERY_US, Effect, Message, Supervision},
 };
 use embergrid_base::types::{Incarnation, NodeId, Now, PartitionId, PlacementVersion};
 
@@ -176,26 +173,4 @@ fn a_node_tells_by_itself_which_others_have_failed() {
     assert_eq!(pass(2 * timeout_us, 3 * timeout_us, Some(true)), [].into());
     // It can be heard, and what is sent to it is lost.
     assert_eq!(pass(3 * timeout_us, 12 * timeout_us, Some(false)), [OTHER].into());
-}
-
-#[test]
-fn a_node_does_not_wait_for_the_clocks_of_nodes_that_have_left() {
-    let knows_the_time = |catalog: &Catalog| {
-        let mut supervision = supervision();
-        handle(&mut supervision, Input::Catalog(Arc::new(catalog.clone())));
-        supervision.beacon(Now::default(), MemoryUse::default(), &mut Vec::new());
-        supervision.offset() != Offset::UNKNOWN
-    };
-    let (mut catalog, others, incarnation) = (Catalog::default(), [OTHER, NodeId(3)], Incarnation(1));
-    let founding =
-        Founding { others: others.map(node).into(), backup_count: 0, ..Founding::alone(9, 1, node(ME)) };
-    catalog.apply(&Command::Found(founding)).unwrap();
-    let mut drained = catalog.clone();
-    for node in others {
-        catalog.apply(&Command::FailNode { node, incarnation }).unwrap();
-        drained.apply(&Command::DrainNode { node, incarnation }).unwrap();
-        drained.apply(&Command::FailNode { node, incarnation }).unwrap();
-    }
-    assert!(!knows_the_time(&catalog), "nodes that have failed may return");
-    assert!(knows_the_time(&drained));
 }
