@@ -11,13 +11,11 @@ import java.util.concurrent.ThreadPoolExecutor;
 import java.util.concurrent.TimeUnit;
 
 /**
- * Self-clocking batches: each route has few requests in flight, and the calls that arrive meanwhile share the next one. A call on an
+ * Self-clocking batches: each route has one request in flight, and the calls that arrive meanwhile share the next one. A call on an
  * idle route is sent at once. Requests run on a pool of threads that never run the application's callbacks.
  */
 final class Batcher {
     private static final int THREADS = 64;
-    /** The requests of one route that may be in flight, not counting stalled ones. */
-    private static final int REQUESTS = 2;
     /** The age from which a request is stalled. It may wait for a failover, which the calls behind it need not do. */
     private static final long STALL = TimeUnit.MILLISECONDS.toNanos(250);
     /** The limit with stalled requests, which leaves threads for other routes. */
@@ -26,8 +24,6 @@ final class Batcher {
     /** The permission to have a request in flight. */
     private static final class Slot {
         long since = System.nanoTime();
-        /** The size of its request. Until that is formed, it has space for all that wait. */
-        int operations = Integer.MAX_VALUE;
     }
 
     /** The waiting operations and the slots of one route. */
@@ -40,15 +36,13 @@ final class Batcher {
             this.route = route;
         }
 
-        /** A request beside another must be at least as large. A small one would cost as much, and soon need a successor. */
         boolean needsSlot() {
             if (waiting.isEmpty() || slots.size() >= MAX_REQUESTS) {
                 return false;
             }
             long now = System.nanoTime();
-            int active = 0;
             for (Slot slot : slots) {
-                if (now - slot.since < STALL && (++active == REQUESTS || waiting.size() < slot.operations)) {
+                if (now - slot.since < STALL) {
                     return false;
                 }
             }
@@ -126,9 +120,7 @@ final class Batcher {
         if (lane.needsSlot()) {
             List<Operation> request = takeRequest(lane.route, lane.waiting);
             slot.since = System.nanoTime();
-            slot.operations = request.size();
             lane.slots.add(slot);
-            addSlotIfNeeded(lane);
             return request;
         }
         if (lane.slots.isEmpty()) {
