@@ -18,7 +18,10 @@ import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.function.Function;
 import java.util.function.UnaryOperator;
 
-/** An HTTP/1.1 proxy before a node, which records requests and injects faults. */
+/**
+ * An HTTP/1.1 proxy before a node, which records requests and injects faults. Those for the description of a map just pass, because
+ * they precede streams, and would take the faults that are meant for those.
+ */
 final class Proxy implements AutoCloseable {
     /** {@code connection} counts from 0. */
     record Request(int connection, String target, Map<String, String> headers, String body) {
@@ -101,6 +104,11 @@ final class Proxy implements AutoCloseable {
         }
     }
 
+    private Fault record(Request request) {
+        requests.add(request);
+        return faults.apply(request);
+    }
+
     private void accept() {
         try {
             for (int number = 0; ; number++) {
@@ -157,8 +165,7 @@ final class Proxy implements AutoCloseable {
                 for (var from = new BufferedInputStream(client.getInputStream()); ; ) {
                     Map<String, String> head = readHead(from);
                     var request = new Request(number, head.get("").split(" ")[1], head, readBody(from, head));
-                    requests.add(request);
-                    fault = faults.apply(request);
+                    fault = request.target().matches("/v1/maps/[^/]+") ? NONE : record(request);
                     forwarded = 0;
                     if (fault instanceof Answer answer) {
                         write(client, Map.of("", "HTTP/1.1 " + answer.status() + " Injected"), answer.body());

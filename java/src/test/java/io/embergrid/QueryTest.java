@@ -61,7 +61,7 @@ class QueryTest extends ProxiedTest {
     void soIsOneThatAProxyEndsAsIfItWereWhole() {
         GridMap map = proxied();
         for (String body : List.of("", "{\"rows\":", "{\"rows\":[", "{\"rows\":[{\"key\":1,\"version\":1,\"row\":{\"n\":0}}")) {
-            proxy.inject(request -> request.target().contains("/rows") ? new Proxy.Answer(200, body) : Proxy.NONE);
+            proxy.inject(request -> new Proxy.Answer(200, body));
             Wait.forError(ErrorClass.UNAVAILABLE, () -> count(map.query("")));
         }
     }
