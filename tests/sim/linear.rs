@@ -9,7 +9,7 @@
 #[path = "known.rs"]
 pub(crate) mod known;
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use embergrid_base::types::{Class, Error, MapId, RequestId, RowVersion};
 use embergrid_core::partition::{Op, Outcome, PutMode, Request};
@@ -122,7 +122,7 @@ impl History {
             let mut search = Search::new(&operations);
             match search.run(0, State::Missing) {
                 true => Ok(()),
-                false if search.tried.len() == MAX_STATES => {
+                false if search.states == MAX_STATES => {
                     Err(format!("after {MAX_STATES} states of the search, {}", told(row, &operations)))
                 }
                 false => Err(told(row, &operations)),
@@ -145,7 +145,11 @@ struct Search<'a> {
     operations: &'a [&'a Seen],
     /// Versions of writes whose clients were told so.
     told: BTreeSet<RowVersion>,
-    tried: HashSet<(u128, State)>,
+    /// The operations without an answer, a bit each.
+    unanswered: u128,
+    /// For the answered operations that are done and the row after them, the sets of all operations that have led there.
+    tried: HashMap<(u128, State), Vec<u128>>,
+    states: usize,
 }
 
 impl<'a> Search<'a> {
@@ -156,7 +160,21 @@ impl<'a> Search<'a> {
             }
             _ => None,
         });
-        Search { operations, told: told.collect(), tried: HashSet::new() }
+        let bits = operations.iter().enumerate().filter(|(_, seen)| seen.answer == Answer::None);
+        let unanswered = bits.fold(0, |all, (at, _)| all | 1 << at);
+        Search { operations, told: told.collect(), unanswered, tried: HashMap::new(), states: 0 }
+    }
+
+    /// Notes a state, unless it was reached with a subset of these unanswered operations: that has left more choices.
+    fn visit(&mut self, done: u128, state: State) -> bool {
+        let earlier = self.tried.entry((done & !self.unanswered, state)).or_default();
+        if self.states == MAX_STATES || earlier.iter().any(|earlier| earlier & !done == 0) {
+            return false;
+        }
+        earlier.retain(|earlier| done & !earlier != 0);
+        earlier.push(done);
+        self.states += 1;
+        true
     }
 
     fn run(&mut self, done: u128, state: State) -> bool {
@@ -165,7 +183,7 @@ impl<'a> Search<'a> {
         if left.iter().all(|at| self.operations[*at].answer == Answer::None) {
             return true;
         }
-        if self.tried.len() == MAX_STATES || !self.tried.insert((done, state)) {
+        if !self.visit(done, state) {
             return false;
         }
         let soonest = left.iter().map(|at| self.operations[*at].answered_us).min().unwrap_or(u64::MAX);
