@@ -58,6 +58,7 @@ async fn a_grpc_message_counts_as_it_would_be_decoded() {
     let channel = Channel::from_shared(format!("http://{}", node.address)).unwrap().connect().await.unwrap();
     let request = PredictRequest { schemas: vec![Default::default(); 500_000], ..Default::default() };
     let refusal = GridClient::new(channel.clone()).predict(request).await.unwrap_err();
+    assert_eq!(refusal.code(), Code::InvalidArgument, "{refusal}");
     assert!(refusal.message().contains("server.receive_bytes"), "{refusal}");
 
     let mut client = GrpcInferenceServiceClient::new(channel).send_compressed(CompressionEncoding::Gzip);
