@@ -149,10 +149,14 @@ impl Map {
 
     /// A token for all that a client must know to encode keys and rows, and to order events. It is the same on all nodes.
     pub fn layout(&self) -> String {
-        let (schema, time) =
-            (self.schema().map(|schema| schema.id().0), self.rolling.as_ref().map(|rolling| &rolling.time));
-        let parts = format!("{:?}", (self.id.0, schema, &self.key_name, self.key_kind, time));
-        Digest::of(parts.as_bytes()).0[..8].iter().map(|byte| format!("{byte:02x}")).collect()
+        let (id, schema) = (self.id.0, self.schema().map_or(0, |schema| schema.id().0));
+        let kind = self.key_kind.map_or(u8::MAX, |kind| kind as u8);
+        let key = self.key_name.as_deref().unwrap_or_default();
+        let time = self.rolling.as_ref().map_or("", |rolling| &rolling.time);
+        let parts = format!("{id} {schema} {kind} {} {key}{time}", key.len());
+        let mut token = Digest::of(parts.as_bytes()).to_string();
+        token.truncate(16);
+        token
     }
 
     /// The schema for an update of columns, which a plain map refuses.

@@ -68,6 +68,8 @@ pub struct Cutover {
 pub struct MapView {
     /// The map.
     pub map: Arc<Map>,
+    /// Its [layout](Map::layout).
+    pub layout: String,
     /// The bindings that score its rows, by id.
     pub bindings: Vec<Arc<Compiled>>,
     /// The rules of its bindings, by the binding's name.
@@ -103,6 +105,7 @@ impl MapView {
             .collect();
         let mut view = MapView {
             map: map.clone(),
+            layout: map.layout(),
             bindings,
             deciders,
             rolling,

@@ -98,7 +98,7 @@ impl Call {
             )));
         }
         let map = self.checked_map.insert(self.map()?);
-        Ok(*expected == map.map.layout())
+        Ok(*expected == map.layout)
     }
 
     /// The text of a query parameter.
