@@ -34,10 +34,9 @@ pub struct BatchBuilder {
 
 /// A batch that is being executed.
 pub struct Batch {
-    service: Arc<Service>,
-    caller: Caller,
-    map: Arc<MapView>,
     bulk: Bulk,
+    /// The map as it describes the latest results; it may be newer than when the batch began.
+    map: Arc<MapView>,
     /// The operations of the well-formed elements.
     operations: Vec<BulkOperation>,
     /// The others, and those whose rows were not found.
@@ -71,8 +70,8 @@ pub enum ElementResult<'a> {
 impl Service {
     /// Begins a batch on the rows of one map. The caller's grants are checked for each element. A batch of puts has a plan.
     pub fn batch(
-        self: Arc<Self>,
-        caller: Caller,
+        &self,
+        caller: &Caller,
         map: Arc<MapView>,
         idempotency_key: Option<IdempotencyKey>,
         plan: Option<LoadPlan>,
@@ -87,11 +86,18 @@ impl Service {
             answered: 0,
             results: VecDeque::new(),
             past: PastEvents::new(map.load_target(), mode, self.grid().time_of_day()),
-            service: self,
-            caller,
             map,
         };
         BatchBuilder { batch, operations }
+    }
+
+    /// Refuses a batch of calls to an unknown processor, unless it may be a repeat: that gets its first answers, even if the
+    /// processor is gone.
+    pub fn check_processor(&self, processor: &str, idempotency_key: Option<IdempotencyKey>) -> Result<()> {
+        if idempotency_key.is_none() {
+            self.grid.catalog().processors().select(processor)?;
+        }
+        Ok(())
     }
 }
 
@@ -126,7 +132,7 @@ impl BatchBuilder {
 }
 
 impl Batch {
-    /// What the well-formed elements ask for.
+    /// The verbs of the well-formed elements.
     pub fn verbs(&self) -> impl Iterator<Item = &Verb> {
         self.operations.iter().map(|operation| &operation.verb)
     }
@@ -138,7 +144,7 @@ impl Batch {
         if self.map.map.schema_to_update()?.affinity().is_none() && self.are_keys_complete().await? {
             return Ok(());
         }
-        self.service.find_keys(&self.caller, &self.map, &mut found).await?;
+        self.bulk.service.find_keys(&self.bulk.caller, &self.map, &mut found).await?;
         let map = self.map.clone();
         self.map_keys(|key| complete_key(&found, &map, key).map_err(|error| map.explain_missing_row(error)));
         Ok(())
@@ -190,7 +196,7 @@ impl Batch {
         let Some(order) = self.bulk.event_order() else { return Ok(None) };
         let (operations, results) = self.bulk.execute_events(order, mem::take(&mut self.operations)).await?;
         (self.operations, self.results) = (operations, results.into());
-        self.map = self.service.latest(&self.map);
+        self.map = self.bulk.service.latest(&self.map);
         Ok(Some(self.results.iter().filter_map(|result| match result {
             Ok(Done::Written(outcome)) => Some(outcome),
             _ => None,
@@ -209,7 +215,7 @@ impl Batch {
         self.answered += 1;
         if self.results.is_empty() && reached_limit.is_none() {
             self.results = self.bulk.execute_window(rest).await.into();
-            self.map = self.service.latest(&self.map);
+            self.map = self.bulk.service.latest(&self.map);
         }
         let result =
             self.results.pop_front().filter(|_| reached_limit.is_none() || !operation.verb.is_read());
@@ -229,7 +235,7 @@ impl Batch {
 
     /// After the last result: a warning if rows that were served may lack the events or labels of this batch.
     pub async fn warning(&self) -> Option<String> {
-        self.service.check_past_events(&self.caller, &self.map, &self.past).await
+        self.bulk.service.check_past_events(&self.bulk.caller, &self.map, &self.past).await
     }
 
     /// Ends the batch, and keeps its memory reserved for the response.

@@ -1,7 +1,5 @@
 //! [Batches](Batch) as unary calls.
 
-use std::sync::Arc;
-
 use prost::Message;
 
 use super::grid::{open_map, put_reply};
@@ -40,7 +38,7 @@ pub(super) async fn put(
         LoadOptions { mode, label_delay: None },
         service.grid().time_of_day(),
     )?;
-    let builder = Arc::new(service.clone()).batch(caller.clone(), map.clone(), idempotency_key, Some(plan));
+    let builder = service.batch(caller, map.clone(), idempotency_key, Some(plan));
     let mut batch = offload(bytes, move || builder.collect(decode_puts(&map, &put, request.rows))).await?;
     batch.execute_events().await?;
     // The puts are all executed, however long their results are: those hold scores, not rows.
@@ -85,7 +83,7 @@ pub(super) async fn get(
     request: v1::GetAllRequest,
 ) -> Result<v1::GetAllReply> {
     let map = open_map(service, caller, "Grid/GetAll", Action::Read, &request.map)?;
-    let builder = Arc::new(service.clone()).batch(caller.clone(), map, None, None);
+    let builder = service.batch(caller, map, None, None);
     let mut batch = on_keys(builder, request.keys, Verb::Get(Default::default())).await?;
     let found = |map: &MapView, done: Done| {
         let row = done.read()?.map(|record| rows::view(map, &record)).transpose()?;
@@ -103,7 +101,7 @@ pub(super) async fn remove(
     request: v1::RemoveAllRequest,
 ) -> Result<v1::WriteAllReply> {
     let map = open_map(service, caller, "Grid/RemoveAll", Action::Write, &request.map)?;
-    let builder = Arc::new(service.clone()).batch(caller.clone(), map, idempotency_key, None);
+    let builder = service.batch(caller, map, idempotency_key, None);
     let batch = on_keys(builder, request.keys, Verb::Remove(Default::default())).await?;
     Ok(write(batch, max_reply_bytes(service), written).await)
 }
@@ -117,7 +115,7 @@ pub(super) async fn execute(
     let v1::ExecuteAllRequest { map, keys, update } = request;
     let map = open_map(service, caller, "Grid/ExecuteAll", Action::Update, &map)?;
     map.map.parse_update(&update, service.grid().cluster_time())?;
-    let builder = Arc::new(service.clone()).batch(caller.clone(), map, idempotency_key, None);
+    let builder = service.batch(caller, map, idempotency_key, None);
     let batch = on_keys(builder, keys, Verb::Execute(v1::ExecuteOp { update })).await?;
     let updated = |map: &MapView, outcome: &Outcome| {
         let row = outcome.record.as_ref().map(|record| rows::view(map, record)).transpose()?;
@@ -135,12 +133,9 @@ pub(super) async fn invoke(
     let v1::InvokeAllRequest { map, keys, processor, argument } = request;
     let map = open_map(service, caller, "Grid/InvokeAll", Action::Update, &map)?;
     check_argument(&argument)?;
-    // A repeat gets its first answers, even if the processor is gone.
-    if idempotency_key.is_none() {
-        service.grid().catalog().processors().select(&processor)?;
-    }
+    service.check_processor(&processor, idempotency_key)?;
     let verb = Verb::Invoke(v1::InvokeOp { processor, argument, user: None });
-    let builder = Arc::new(service.clone()).batch(caller.clone(), map, idempotency_key, None);
+    let builder = service.batch(caller, map, idempotency_key, None);
     let batch = on_keys(builder, keys, verb).await?;
     let invoked = |map: &MapView, outcome: &Outcome| {
         Ok(v1::WriteResult { value: outcome.value_json().to_owned(), ..written(map, outcome)? })

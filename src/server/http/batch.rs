@@ -201,8 +201,7 @@ impl JsonBatch {
             (call.service.clone(), call.caller.clone(), call.idempotency_key);
         let decoding = offload(body.len(), move || {
             decode::batch(&body, |texts| {
-                let builder =
-                    service.clone().batch(caller.clone(), map.clone(), idempotency_key, plan.clone());
+                let builder = service.batch(&caller, map.clone(), idempotency_key, plan.clone());
                 builder.collect(texts.iter().map(|text| decode(&map, text)))
             })
         });

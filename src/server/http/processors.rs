@@ -96,10 +96,7 @@ async fn invoke_all(call: Call) -> Result<Response> {
     }
     let Invoke { processor, argument, keys } =
         call.json(r#"{"processor": "counter", "argument": 1, "keys": [17, 18]}"#).await?;
-    // A repeat gets its first answers, even if the processor is gone.
-    if call.idempotency_key.is_none() {
-        call.service.grid().catalog().processors().select(&processor)?;
-    }
+    call.service.check_processor(&processor, call.idempotency_key)?;
     let encode: Encode =
         |page, map, key, done| page.push(&keyed(key, Invoked::of_outcome(map, &done.written()?)?));
     batch::on_keys(

@@ -104,8 +104,8 @@ impl BulkBuilder {
 
 /// Executes operations on the rows of one map, window by window. Those on equal keys take effect in their order.
 pub(crate) struct Bulk {
-    service: Arc<Service>,
-    caller: Caller,
+    pub(crate) service: Service,
+    pub(crate) caller: Caller,
     map: Arc<MapView>,
     /// The retry budget, shared by all windows from a failure until a retry succeeds. So a partition that is
     /// down delays the request only once.
@@ -114,7 +114,7 @@ pub(crate) struct Bulk {
 
 impl Bulk {
     /// Prepares to execute operations for `caller`, whose grants are checked for each of them.
-    pub(crate) fn new(service: Arc<Service>, caller: Caller, map: Arc<MapView>) -> Self {
+    pub(crate) fn new(service: Service, caller: Caller, map: Arc<MapView>) -> Self {
         Bulk { service, caller, map, retries: None }
     }
 
@@ -159,7 +159,7 @@ impl Bulk {
     pub(crate) async fn execute_window(&mut self, operations: &[BulkOperation]) -> Vec<Result<Done>> {
         yield_now().await;
         let window = &operations[..window_len(operations)];
-        let Service { grid, limits, .. } = &*self.service;
+        let Service { grid, limits, .. } = &self.service;
         let answers = window
             .iter()
             .map(|op| SingleAnswer::new(&self.map, &op.key, &op.verb, op.keyed.is_some()))
