@@ -42,14 +42,9 @@ final class MapCommands {
         return map;
     }
 
-    /** Precedes a stream, whose keys are decoded by the description. */
+    /** A request that only has its premise checked. It precedes a stream, whose keys are decoded by the description. */
     Command<Void> checkEncoding() {
-        return Command.get(path, answer -> {
-            if (!map.hasEncodingOf(MapDescription.read(answer))) {
-                throw map.createdAgain();
-            }
-            return null;
-        });
+        return Command.<Void>get(path, answer -> null).withPremise(premise());
     }
 
     Command<Put> put(Key key, Object row, PutOptions options) {
@@ -152,8 +147,7 @@ final class MapCommands {
     }
 
     Command<List<Row>> query(String condition, long limit) {
-        return Command.get(queryTarget(condition, limit), answer -> Json.list(answer.path("rows"), this::row))
-                .withPremise(new Premise(cache, map, false, null));
+        return Command.get(queryTarget(condition, limit), answer -> Json.list(answer.path("rows"), this::row)).withPremise(premise());
     }
 
     String queryTarget(String condition, long limit) {
@@ -197,7 +191,7 @@ final class MapCommands {
     private <R> Command<R> ordered(Command<R> command) {
         List<Ordering.Subject> subjects = new ArrayList<>(command.operations().size());
         command.operations().forEach(operation -> subjects.add(new Ordering.Subject(map.name(), false, operation.key().text())));
-        return command.withSubjects(subjects).withPremise(new Premise(cache, map, false, null));
+        return command.withSubjects(subjects).withPremise(premise());
     }
 
     /** Also orders a put after the earlier events of its entities. */
@@ -207,6 +201,11 @@ final class MapCommands {
             put.operations().forEach(operation -> subjects.add(new Ordering.Subject(map.name(), true, order.entity(operation))));
         }
         return put.withSubjects(subjects).withPremise(new Premise(cache, map, true, order));
+    }
+
+    /** The premise of all commands but puts. */
+    private Premise premise() {
+        return new Premise(cache, map, false, null);
     }
 
     private Route getRoute() {

@@ -42,11 +42,6 @@ record MapDescription(
         return isPlain == other.isPlain && keyType == other.keyType && Objects.equals(keyName, other.keyName);
     }
 
-    EmbergridException createdAgain() {
-        return EmbergridException.invalid(
-                "the map `" + name + "` was created again with another key or kind", "open it again with `EmbergridClient.map`");
-    }
-
     /** Refuses a key of another type, which a node would convert: the integer 17 would silently become the text "17". */
     void check(Key key) {
         if (key.type() != keyType) {

@@ -14,7 +14,8 @@ record Premise(DescriptionCache cache, MapDescription opened, boolean isPut, Eve
     Optional<EmbergridException> violation(Call call, MapDescription map) {
         boolean needsOrder = isPut && (call.isAsync() || call.operations().size() > 1);
         if (!opened.hasEncodingOf(map)) {
-            return Optional.of(opened.createdAgain());
+            return Optional.of(EmbergridException.invalid(
+                    "the map `" + map.name() + "` was created again with another key or kind", "open it again with `EmbergridClient.map`"));
         } else if (needsOrder && !Objects.equals(order, map.eventOrder())) {
             return Optional.of(EmbergridException.invalid(
                     "the rolling features of the map `" + map.name() + "` have changed, and this put was not ordered for them",
