@@ -2,6 +2,7 @@ package io.embergrid;
 
 import java.time.Duration;
 import java.util.Map;
+import java.util.function.Consumer;
 
 /**
  * The latest description of a map that a client has seen. A node converts keys and takes events in any order, so it would not refuse
@@ -20,6 +21,21 @@ final class DescriptionCache {
 
     void replace(MapDescription description) {
         latest = description;
+    }
+
+    /**
+     * Adds the latest layout to one attempt of a request. {@code check} throws if the request does not fit a description, which counts
+     * only if that comes from a node: the cache may be older than the request's premise.
+     */
+    Transport.Request withLayout(Transport.Request request, Consumer<MapDescription> check, Transport transport, Duration timeout) {
+        MapDescription map = latest;
+        try {
+            check.accept(map);
+        } catch (EmbergridException e) {
+            map = refresh(transport, timeout);
+            check.accept(map);
+        }
+        return request.withHeader("If-Map-Layout", map.layout());
     }
 
     /** Asks a node, in one attempt. */

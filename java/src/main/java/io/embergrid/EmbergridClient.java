@@ -101,7 +101,7 @@ public final class EmbergridClient implements AutoCloseable {
      * @return the rows; close the stream
      */
     public <T> Stream<T> sql(String statement, Class<T> type) {
-        return stream("POST", "/v1/sql", sqlBody(statement), head -> sqlDecoder(head, type));
+        return stream("POST", "/v1/sql", sqlBody(statement), null, head -> sqlDecoder(head, type));
     }
 
     /**
@@ -133,12 +133,12 @@ public final class EmbergridClient implements AutoCloseable {
         return dispatcher;
     }
 
-    <T> Stream<T> stream(String method, String target, byte[] body, Function<JsonNode, Function<JsonNode, T>> decoder) {
-        return RowStream.of(transport.openStream(new Transport.Request(method, target, Map.of(), body), settings.timeout()), decoder);
+    <T> Stream<T> stream(String method, String target, byte[] body, Premise premise, Function<JsonNode, Function<JsonNode, T>> decoder) {
+        return RowStream.of(transport.openStream(new Transport.Request(method, target, Map.of(), body), premise, settings.timeout()), decoder);
     }
 
-    Subscription subscribe(MapDescription map, SubscribeOptions options) {
-        var subscription = new Subscription(transport, settings, map, options, subscriptions::remove);
+    Subscription subscribe(Premise premise, SubscribeOptions options) {
+        var subscription = new Subscription(transport, settings, premise, options, subscriptions::remove);
         subscriptions.add(subscription);
         try {
             subscription.start(settings.timeout());

@@ -24,6 +24,7 @@ final class EventReader {
 
     private final Transport transport;
     private final Settings settings;
+    private final Premise premise;
     private final MapDescription map;
     private final String target;
     private final Sink sink;
@@ -36,10 +37,11 @@ final class EventReader {
     /** The backoff of connections that end without an event. */
     private Retry retry;
 
-    EventReader(Transport transport, Settings settings, MapDescription map, SubscribeOptions options, Sink sink) {
+    EventReader(Transport transport, Settings settings, Premise premise, SubscribeOptions options, Sink sink) {
         this.transport = transport;
         this.settings = settings;
-        this.map = map;
+        this.premise = premise;
+        this.map = premise.opened();
         this.target = Target.of(map.path() + "/events", options.parameters());
         this.token = options.token();
         this.sink = sink;
@@ -49,7 +51,7 @@ final class EventReader {
     Transport.Response connect() {
         Map<String, String> headers = token == null ? Map.of() : Map.of("Last-Event-ID", token);
         var request = new Transport.Request("GET", target, headers, new byte[0]);
-        return transport.openStream(request, KEEP_ALIVE.plus(settings.attemptTimeout()));
+        return transport.openStream(request, premise, KEEP_ALIVE.plus(settings.attemptTimeout()));
     }
 
     /** Reads until an error that a reconnect does not cure, and returns it. */

@@ -330,8 +330,7 @@ public final class GridMap {
      * @return the rows; close the stream
      */
     public Stream<Row> query(String condition, long limit) {
-        dispatcher.call(commands.checkEncoding());
-        return client.stream("GET", commands.queryTarget(condition, limit), new byte[0], head -> commands::row);
+        return client.stream("GET", commands.queryTarget(condition, limit), new byte[0], commands.premise(), head -> commands::row);
     }
 
     /**
@@ -341,7 +340,6 @@ public final class GridMap {
      * @return the subscription, which must be closed
      */
     public Subscription subscribe(SubscribeOptions options) {
-        dispatcher.call(commands.checkEncoding());
-        return client.subscribe(commands.map(), options);
+        return client.subscribe(commands.premise(), options);
     }
 }

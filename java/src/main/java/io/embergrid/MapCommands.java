@@ -42,9 +42,9 @@ final class MapCommands {
         return map;
     }
 
-    /** A request that only has its premise checked. It precedes a stream, whose keys are decoded by the description. */
-    Command<Void> checkEncoding() {
-        return Command.<Void>get(path, answer -> null).withPremise(premise());
+    /** The premise of all but puts. */
+    Premise premise() {
+        return new Premise(cache, map, false, null);
     }
 
     Command<Put> put(Key key, Object row, PutOptions options) {
@@ -201,11 +201,6 @@ final class MapCommands {
             put.operations().forEach(operation -> subjects.add(new Ordering.Subject(map.name(), true, order.entity(operation))));
         }
         return put.withSubjects(subjects).withPremise(new Premise(cache, map, true, order));
-    }
-
-    /** The premise of all commands but puts. */
-    private Premise premise() {
-        return new Premise(cache, map, false, null);
     }
 
     private Route getRoute() {

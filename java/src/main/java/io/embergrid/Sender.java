@@ -3,10 +3,9 @@ package io.embergrid;
 import com.fasterxml.jackson.databind.JsonNode;
 import java.time.Duration;
 import java.util.ArrayList;
-import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
-import java.util.Optional;
+import java.util.function.Consumer;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import java.util.stream.Stream;
@@ -125,11 +124,12 @@ final class Sender {
         }
         Duration timeout = retry.begin(nanosLeft);
         try {
+            var request = new Transport.Request(route.method(), route.target(), headers(route, number), route.body(operations));
             Premise premise = operations.get(0).call().command().premise();
             if (premise == null) {
-                exchange(route, operations, headers(route, number), timeout);
+                exchange(route, operations, request, timeout);
             } else {
-                exchangeIfUnchanged(premise.cache(), route, operations, number, timeout);
+                exchangeIfUnchanged(premise.cache(), route, operations, request, timeout);
             }
         } catch (EmbergridException error) {
             refuse(route, operations, number, error);
@@ -137,30 +137,18 @@ final class Sender {
     }
 
     /** Leaves the operations to the next attempt if the map has changed. */
-    private void exchangeIfUnchanged(DescriptionCache cache, Route route, List<Operation> operations, long number, Duration timeout) {
-        MapDescription map = cache.latest();
-        if (violation(operations, map).isPresent()) {
-            // The cache may be older than the premise.
-            map = cache.refresh(transport, timeout);
-            violation(operations, map).ifPresent(error -> {
-                throw error;
-            });
-        }
-        Map<String, String> headers = new HashMap<>(headers(route, number));
-        headers.put("If-Map-Layout", map.layout());
+    private void exchangeIfUnchanged(
+            DescriptionCache cache, Route route, List<Operation> operations, Transport.Request request, Duration timeout) {
+        Consumer<MapDescription> check =
+                map -> operations.forEach(operation -> operation.call().command().premise().check(operation.call(), map));
         try {
-            exchange(route, operations, headers, timeout);
+            exchange(route, operations, cache.withLayout(request, check, transport, timeout), timeout);
         } catch (Transport.PreconditionFailed e) {
             cache.refresh(transport, timeout);
         }
     }
 
-    private static Optional<EmbergridException> violation(List<Operation> operations, MapDescription map) {
-        return operations.stream().map(Operation::call).flatMap(call -> call.command().premise().violation(call, map).stream()).findFirst();
-    }
-
-    private void exchange(Route route, List<Operation> operations, Map<String, String> headers, Duration timeout) {
-        var request = new Transport.Request(route.method(), route.target(), headers, route.body(operations));
+    private void exchange(Route route, List<Operation> operations, Transport.Request request, Duration timeout) {
         try (Transport.Response response = transport.send(request, timeout)) {
             if (route.isBatch()) {
                 distribute(route, response, operations);

@@ -38,8 +38,8 @@ public final class Subscription implements AutoCloseable {
     /** The error that follows the items. */
     private EmbergridException end;
 
-    Subscription(Transport transport, Settings settings, MapDescription map, SubscribeOptions options, Consumer<Subscription> onEnd) {
-        this.reader = new EventReader(transport, settings, map, options, this::add);
+    Subscription(Transport transport, Settings settings, Premise premise, SubscribeOptions options, Consumer<Subscription> onEnd) {
+        this.reader = new EventReader(transport, settings, premise, options, this::add);
         this.onEnd = onEnd;
         this.token = options.token();
         this.hasBegun = token != null;

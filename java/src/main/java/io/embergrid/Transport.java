@@ -12,6 +12,7 @@ import java.net.http.HttpTimeoutException;
 import java.nio.charset.StandardCharsets;
 import java.security.cert.CertificateException;
 import java.time.Duration;
+import java.util.HashMap;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Set;
@@ -29,7 +30,13 @@ final class Transport {
     private static final int MAX_QUOTED = 200;
     private static final int PRECONDITION_FAILED = 412;
 
-    record Request(String method, String target, Map<String, String> headers, byte[] body) {}
+    record Request(String method, String target, Map<String, String> headers, byte[] body) {
+        Request withHeader(String name, String value) {
+            Map<String, String> all = new HashMap<>(headers);
+            all.put(name, value);
+            return new Request(method, target, all, body);
+        }
+    }
 
     /** The node has done nothing, because the map does not have the layout that the request names. */
     static final class PreconditionFailed extends RuntimeException {
@@ -153,14 +160,14 @@ final class Transport {
         }
     }
 
-    /** Sends a read whose answer is streamed, with retries until its headers have arrived. */
-    Response openStream(Request request, Duration readTimeout) {
+    /** Sends a read whose answer is streamed, with retries until its headers have arrived. {@code premise} may be null. */
+    Response openStream(Request request, Premise premise, Duration readTimeout) {
         long deadline = System.nanoTime() + settings.timeout().toNanos();
         var retry = new Retry(settings.attemptTimeout());
         while (true) {
             try {
                 Duration timeout = retry.begin(deadline - System.nanoTime());
-                return attempt(endpoint -> awaitHeaders(endpoint, request, timeout, readTimeout));
+                return attemptStream(request, premise, timeout, readTimeout);
             } catch (EmbergridException e) {
                 if (!e.errorClass().isTransient()) {
                     throw e;
@@ -170,6 +177,16 @@ final class Transport {
                     throw e;
                 }
             }
+        }
+    }
+
+    private Response attemptStream(Request request, Premise premise, Duration timeout, Duration readTimeout) {
+        Request sent = premise == null ? request : premise.cache().withLayout(request, premise::checkEncoding, this, timeout);
+        try {
+            return attempt(endpoint -> awaitHeaders(endpoint, sent, timeout, readTimeout));
+        } catch (PreconditionFailed e) {
+            premise.cache().refresh(this, timeout);
+            throw new EmbergridException(ErrorClass.UNAVAILABLE, "the layout of the map has changed", null);
         }
     }
 

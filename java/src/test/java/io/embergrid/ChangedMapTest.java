@@ -4,6 +4,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import java.io.IOException;
 import java.time.Instant;
 import java.util.LinkedHashMap;
 import java.util.Map;
@@ -64,6 +65,25 @@ class ChangedMapTest extends ProxiedTest {
         assertCreatedAgain(Wait.forError(ErrorClass.INVALID, () -> map.get(ONE)));
         assertCreatedAgain(Wait.forError(ErrorClass.INVALID, map.async().query("", 1)));
         assertCreatedAgain(Wait.forError(ErrorClass.INVALID, () -> map.subscribe(SubscribeOptions.defaults())));
+    }
+
+    @Test
+    void aSnapshotDoesNotBeginAgainOnAMapWithAnotherKey() throws IOException {
+        direct.putAll(zeros(200));
+        GridMap map = proxied();
+        proxy.injectOnce(new Proxy.Cut(3_000, false));
+        try (Subscription events = map.subscribe(SubscribeOptions.defaults())) {
+            var release = proxy.hold();
+            proxy.breakConnections();
+            createAgain(map, keyedBy("str"));
+            grid.map(map.name()).put(Key.of("text"), new Counter(1));
+            release.complete(null);
+            Event event = events.next();
+            while (event.kind() != Event.Kind.RESTART) {
+                event = events.next();
+            }
+            assertCreatedAgain(Wait.forError(ErrorClass.INVALID, events::next));
+        }
     }
 
     @Test

@@ -18,10 +18,7 @@ import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.function.Function;
 import java.util.function.UnaryOperator;
 
-/**
- * An HTTP/1.1 proxy before a node, which records requests and injects faults. Those for the description of a map just pass, because
- * they precede streams, and would take the faults that are meant for those.
- */
+/** An HTTP/1.1 proxy before a node, which records requests and injects faults. */
 final class Proxy implements AutoCloseable {
     /** {@code connection} counts from 0. */
     record Request(int connection, String target, Map<String, String> headers, String body) {
@@ -104,11 +101,6 @@ final class Proxy implements AutoCloseable {
         }
     }
 
-    private Fault record(Request request) {
-        requests.add(request);
-        return faults.apply(request);
-    }
-
     private void accept() {
         try {
             for (int number = 0; ; number++) {
@@ -165,7 +157,8 @@ final class Proxy implements AutoCloseable {
                 for (var from = new BufferedInputStream(client.getInputStream()); ; ) {
                     Map<String, String> head = readHead(from);
                     var request = new Request(number, head.get("").split(" ")[1], head, readBody(from, head));
-                    fault = request.target().matches("/v1/maps/[^/]+") ? NONE : record(request);
+                    requests.add(request);
+                    fault = faults.apply(request);
                     forwarded = 0;
                     if (fault instanceof Answer answer) {
                         write(client, Map.of("", "HTTP/1.1 " + answer.status() + " Injected"), answer.body());
