@@ -160,6 +160,16 @@ fn impossible() -> Vec<Story> {
             ],
         ),
         (
+            "an overwritten version is taken for that of another write that timed out",
+            vec![
+                put_maybe(0),
+                put_maybe(1),
+                read(Span(3, 4), Some(5)),
+                put(Span(6, 7), 6),
+                read(Span(8, 9), Some(5)),
+            ],
+        ),
+        (
             "one write that timed out is taken for two",
             vec![put(Span(0, 1), 1), put_maybe(2), read(Span(3, 4), Some(5)), read(Span(6, 7), Some(6))],
         ),

@@ -143,8 +143,7 @@ fn told(row: &Row, operations: &[&Seen]) -> String {
 
 struct Search<'a> {
     operations: &'a [&'a Seen],
-    /// Versions of writes whose clients were told so.
-    told: BTreeSet<RowVersion>,
+    versions: Versions,
     /// The operations without an answer, a bit each.
     unanswered: u128,
     /// For the answered operations that are done and the row after them, the sets of all operations that have led there.
@@ -154,15 +153,15 @@ struct Search<'a> {
 
 impl<'a> Search<'a> {
     fn new(operations: &'a [&'a Seen]) -> Self {
-        let told = operations.iter().filter_map(|seen| match (&seen.what, &seen.answer) {
-            (What::Write(Op::Put { .. } | Op::Update(_)), Answer::Done { applied: true, version, .. }) => {
-                *version
-            }
-            _ => None,
-        });
         let bits = operations.iter().enumerate().filter(|(_, seen)| seen.answer == Answer::None);
         let unanswered = bits.fold(0, |all, (at, _)| all | 1 << at);
-        Search { operations, told: told.collect(), unanswered, tried: HashMap::new(), states: 0 }
+        Search {
+            operations,
+            versions: Versions::of(operations),
+            unanswered,
+            tried: HashMap::new(),
+            states: 0,
+        }
     }
 
     /// Notes a state, unless it was reached with a subset of these unanswered operations: that has left more choices.
@@ -202,19 +201,52 @@ impl<'a> Search<'a> {
             is_first
         });
         for at in answered.into_iter().chain(unanswered) {
-            let done = done | (1 << at);
+            let model = Model { versions: &self.versions, done };
             let before = match state {
                 State::Stored(Stored { may_expire: true, .. }) => vec![state, State::Missing],
                 _ => vec![state],
             };
-            let after = before.into_iter().filter_map(|state| self.step(self.operations[at], state));
-            if after.collect::<Vec<_>>().into_iter().any(|state| self.run(done, state)) {
+            let after = before.into_iter().filter_map(|state| model.step(self.operations[at], state));
+            if after.collect::<Vec<_>>().into_iter().any(|state| self.run(done | (1 << at), state)) {
                 return true;
             }
         }
         false
     }
+}
 
+/// What the answers of a history say about versions.
+#[derive(Default)]
+struct Versions {
+    /// Those of writes whose clients were told so.
+    told: BTreeSet<RowVersion>,
+    /// The operations that have seen each version, a bit each.
+    seen_by: BTreeMap<RowVersion, u128>,
+}
+
+impl Versions {
+    fn of(operations: &[&Seen]) -> Self {
+        let mut versions = Versions::default();
+        for (at, seen) in operations.iter().enumerate() {
+            let Answer::Done { applied, version, old } = seen.answer else { continue };
+            if applied && matches!(seen.what, What::Write(Op::Put { .. } | Op::Update(_))) {
+                versions.told.extend(version);
+            }
+            for version in [version, old, expected(&seen.what).filter(|_| applied)].into_iter().flatten() {
+                *versions.seen_by.entry(version).or_default() |= 1 << at;
+            }
+        }
+        versions
+    }
+}
+
+/// The sequential specification of a row, after the operations in `done`.
+struct Model<'a> {
+    versions: &'a Versions,
+    done: u128,
+}
+
+impl Model<'_> {
     /// The row after the operation, if the row before explains its answer.
     fn step(&self, seen: &Seen, state: State) -> Option<State> {
         match &seen.answer {
@@ -246,8 +278,13 @@ impl<'a> Search<'a> {
         match state {
             State::Missing => false,
             State::Stored(Stored { version: Some(stored), .. }) => stored == version,
-            State::Stored(Stored { version: None, .. }) => !self.told.contains(&version),
+            State::Stored(Stored { version: None, .. }) => !self.names_another_write(version),
         }
+    }
+
+    fn names_another_write(&self, version: RowVersion) -> bool {
+        let Versions { told, seen_by } = self.versions;
+        told.contains(&version) || seen_by.get(&version).is_some_and(|seen_by| seen_by & self.done != 0)
     }
 
     /// The row, if this is what somebody sees of it.
