@@ -7,7 +7,10 @@ use crate::{
         Catalog, Command, Founding, Node,
         supervisor::{Beacon, Grant, Headroom, Input, MemoryUse, Settings},
     },
-    worker::supervision::{BEACON_EVERY_US, Effect, Message, Supervision},
+    worker::{
+        supervision::{BEACON_EVERY_US, Effect, Message, Supervision},
+        timekeeper::Offset,
+    },
 };
 use embergrid_base::types::{Incarnation, NodeId, Now, PartitionId, PlacementVersion};
 
@@ -173,4 +176,25 @@ fn a_node_tells_by_itself_which_others_have_failed() {
     assert_eq!(pass(2 * timeout_us, 3 * timeout_us, Some(true)), [].into());
     // It can be heard, and what is sent to it is lost.
     assert_eq!(pass(3 * timeout_us, 12 * timeout_us, Some(false)), [OTHER].into());
+}
+
+#[test]
+fn a_restarted_node_waits_for_the_clocks_of_nodes_that_have_left() {
+    let knows_the_time = |others: &[NodeId]| {
+        let (mut catalog, incarnation) = (Catalog::default(), Incarnation(1));
+        let alone = Founding::alone(9, 1, node(ME));
+        let founding =
+            Founding { others: others.iter().copied().map(node).collect(), backup_count: 0, ..alone };
+        catalog.apply(&Command::Found(founding)).unwrap();
+        for &node in others {
+            catalog.apply(&Command::DrainNode { node, incarnation }).unwrap();
+            catalog.apply(&Command::FailNode { node, incarnation }).unwrap();
+        }
+        let mut supervision = supervision();
+        handle(&mut supervision, Input::Catalog(Arc::new(catalog)));
+        supervision.beacon(Now::default(), MemoryUse::default(), &mut Vec::new());
+        supervision.offset() != Offset::UNKNOWN
+    };
+    assert!(!knows_the_time(&[OTHER, NodeId(3)]), "they may have returned since the catalog was stored");
+    assert!(knows_the_time(&[OTHER]), "the survivor of two has nobody to wait for");
 }
