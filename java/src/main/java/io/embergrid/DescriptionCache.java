@@ -35,7 +35,7 @@ final class DescriptionCache {
             map = refresh(transport, timeout);
             check.accept(map);
         }
-        return request.withHeader("If-Map-Layout", map.layout());
+        return request.withHeader(Transport.IF_MAP_LAYOUT, map.layout());
     }
 
     /** Asks a node, in one attempt. */

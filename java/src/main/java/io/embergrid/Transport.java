@@ -29,6 +29,7 @@ final class Transport {
     /** The most characters that an error quotes of a body that is not the node's. */
     private static final int MAX_QUOTED = 200;
     private static final int PRECONDITION_FAILED = 412;
+    static final String IF_MAP_LAYOUT = "If-Map-Layout";
 
     record Request(String method, String target, Map<String, String> headers, byte[] body) {
         Request withHeader(String name, String value) {
@@ -104,7 +105,7 @@ final class Transport {
     /** One attempt. {@code timeout} limits the wait for the headers and each wait for more of the body; from JDK 26 on, their sum. */
     Response send(Request request, Duration timeout) {
         // Not `sendAsync`, which completes in the common pool: the application may have blocked all its threads.
-        return attempt(endpoint -> endpoint.http
+        return attempt(request, endpoint -> endpoint.http
                 .send(build(endpoint, request).timeout(timeout).build(), head -> new ResponseBody(head.statusCode(), timeout))
                 .body());
     }
@@ -140,7 +141,7 @@ final class Transport {
         }
     }
 
-    private Response attempt(Exchange exchange) {
+    private Response attempt(Request request, Exchange exchange) {
         Endpoint endpoint = endpoints.current();
         try {
             ResponseBody body = exchange.run(endpoint);
@@ -148,7 +149,7 @@ final class Transport {
                 return new Response(endpoint, body);
             }
             try (body) {
-                if (body.status() == PRECONDITION_FAILED) {
+                if (body.status() == PRECONDITION_FAILED && request.headers().containsKey(IF_MAP_LAYOUT)) {
                     throw new PreconditionFailed();
                 }
                 throw noted(endpoint, refusal(endpoint, body.status(), body.readNBytes(MAX_ERROR_BYTES)));
@@ -183,7 +184,7 @@ final class Transport {
     private Response attemptStream(Request request, Premise premise, Duration timeout, Duration readTimeout) {
         Request sent = premise == null ? request : premise.cache().withLayout(request, premise::checkEncoding, this, timeout);
         try {
-            return attempt(endpoint -> awaitHeaders(endpoint, sent, timeout, readTimeout));
+            return attempt(sent, endpoint -> awaitHeaders(endpoint, sent, timeout, readTimeout));
         } catch (PreconditionFailed e) {
             premise.cache().refresh(this, timeout);
             throw new EmbergridException(ErrorClass.UNAVAILABLE, "the layout of the map has changed", null);

@@ -155,6 +155,14 @@ class RetryTest extends ProxiedTest {
     }
 
     @Test
+    void aFailedPreconditionOfAGatewayIsQuoted() {
+        proxied();
+        proxy.inject(request -> new Proxy.Answer(412, "no session cookie"));
+        var error = assertThrows(EmbergridException.class, () -> client.sql("SELECT n FROM " + direct.name(), Counter.class));
+        assertTrue(error.getMessage().contains("status 412: no session cookie"), error.getMessage());
+    }
+
+    @Test
     void aWriteThatIsGivenUpHasAnUnknownOutcome() {
         GridMap map = proxied(builder -> builder.timeout(SHORT));
         proxy.inject(request -> Proxy.HANG);
