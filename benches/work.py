@@ -7,6 +7,9 @@ each binary in turn. The result is the median of the rounds, with its ratio to t
 
 It needs Linux and an idle machine, as the kernel counts packets for all processes together. `--syscalls` needs `perf` and the
 right to use tracepoints. It repeats each load, because tracing takes time.
+
+One UDP send may carry several datagrams. "SDK" is the whole process of `embergrid bench set`. Data directories are under TMPDIR,
+which should be on a disk. Variables EMBERGRID_* reach all binaries, and their names are printed.
 """
 
 import argparse
@@ -15,6 +18,8 @@ import json
 import os
 import re
 import resource
+import shutil
+import signal
 import socket
 import statistics
 import subprocess
@@ -64,7 +69,7 @@ class Cluster:
             "EMBERGRID_NODE__BACKUP_COUNT": str(copies - 1),
             "EMBERGRID_NODE__MIN_IN_SYNC": str(copies),
         }
-        self.binary, self.addresses, self.pids = binary, addresses, []
+        self.binary, self.addresses, logs = binary, addresses, {}
         for number, (address, peer) in enumerate(zip(addresses, peers)):
             command = [binary, "node", "--listen", address, "--peer-listen", peer]
             command += ["--durability", load.durability, "--data-dir", directory / str(number)]
@@ -73,16 +78,23 @@ class Cluster:
             log = stack.enter_context((directory / f"{number}.log").open("w"))
             node = stack.enter_context(subprocess.Popen(command, env=environment, stdout=log, stderr=log))
             stack.callback(node.kill)
-            self.pids.append(node.pid)
+            logs[node] = Path(log.name)
+        self.pids = [node.pid for node in logs]
+        self.wait_until_healthy(logs)
+
+    def wait_until_healthy(self, logs):
         deadline = time.monotonic() + START_SECONDS
-        while not all(map(self.sees_all_copies, addresses)):
+        while not all(map(self.sees_all_copies, self.addresses)):
+            for node, log in logs.items():
+                if node.poll() is not None:
+                    sys.exit(f"`{self.binary} node` has ended with the status {node.returncode}:\n{log.read_text()}")
             if time.monotonic() > deadline:
-                sys.exit(f"the cluster is not healthy after {START_SECONDS} s:\n{(directory / '0.log').read_text()}")
+                sys.exit(f"the cluster is not healthy after {START_SECONDS} s:\n" + "\n".join(map(Path.read_text, logs.values())))
             time.sleep(0.1)
 
     def sees_all_copies(self, address):
         status = subprocess.run([self.binary, "--json", "--addr", address, "cluster", "status"], capture_output=True)
-        partitions = json.loads(status.stdout)["partitions"] if status.returncode == 0 else None
+        partitions = json.loads(status.stdout)["partitions"] if status.returncode == 0 and status.stdout else None
         return partitions is not None and partitions["healthy"] == partitions["total"]
 
     def run(self, load, prefix=()):
@@ -135,7 +147,7 @@ def counters(pids):
         "SDK, processor us": (sdk.ru_utime + sdk.ru_stime) * 1e6,
         "SDK, context switches": sdk.ru_nvcsw + sdk.ru_nivcsw,
         "TCP segments": packets("Tcp", "OutSegs"),
-        "UDP datagrams": packets("Udp", "OutDatagrams"),
+        "UDP sends": packets("Udp", "OutDatagrams"),
     }
 
 
@@ -177,9 +189,15 @@ def print_table(load, rounds):
         print(f"  {name:<24}", *cells, *ratios, flush=True)
 
 
+def executable(path):
+    if not (os.path.isfile(path) and os.access(path, os.X_OK)):
+        raise argparse.ArgumentTypeError(f"{path} is not an executable file")
+    return os.path.abspath(path)
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("binaries", nargs="+", type=lambda path: str(Path(path).resolve(strict=True)))
+    parser.add_argument("binaries", nargs="+", type=executable)
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--only", default="", metavar="TEXT", help="only the loads with this in their name")
     parser.add_argument("--syscalls", action="store_true", help="count system calls too")
@@ -187,6 +205,12 @@ def main():
     loads = [load for load in LOADS if arguments.only in load.name]
     if not loads or arguments.rounds < 1:
         parser.error("nothing to measure; the loads are: " + "; ".join(load.name for load in LOADS))
+    if arguments.syscalls and not shutil.which("perf"):
+        parser.error("--syscalls needs `perf` on the PATH")
+    # Unwinding stops the nodes.
+    signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
+    if inherited := sorted(name for name in os.environ if name.startswith("EMBERGRID_")):
+        print("set in the environment:", *inherited)
     for load in loads:
         rounds = [[measure(binary, load, arguments.syscalls) for binary in arguments.binaries] for _ in range(arguments.rounds)]
         print_table(load, rounds)
