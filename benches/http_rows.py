@@ -17,6 +17,7 @@ import time
 from pathlib import Path
 
 import requests
+from processes import processor_seconds
 
 ROOT = Path(__file__).resolve().parent.parent
 ROWS = 10_000
@@ -64,11 +65,6 @@ def read_rows(binary, name, folder):
     header, *lines = csv.reader(file.read_text().splitlines())
     rows = [dict(zip(header[1:], map(cell, line[1:]), strict=True)) for line in lines]
     return list(itertools.islice(itertools.cycle(rows), ROWS))
-
-
-def processor_seconds(pid):
-    user, system = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:13]
-    return (int(user) + int(system)) / os.sysconf("SC_CLK_TCK")
 
 
 def one_by_one(url, pid, folder, seconds):

@@ -16,6 +16,8 @@ import tempfile
 import time
 from pathlib import Path
 
+from processes import processor_seconds
+
 CARDS = 20_000
 KEEPS = [64, 1_000, 10_000]
 START_S = 1_709_251_200  # 2024-03-01
@@ -59,11 +61,6 @@ def payments(rows, hot_every=None):
 def write_files(folder, lines, settings=""):
     (folder / "schema.toml").write_text(SCHEMA + settings)
     (folder / "rows.csv").write_text("id,card,time,amount,shop\n" + "".join(lines))
-
-
-def processor_seconds(pid):
-    user, system = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:13]
-    return (int(user) + int(system)) / os.sysconf("SC_CLK_TCK")
 
 
 @contextlib.contextmanager

@@ -29,6 +29,8 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
+from processes import free_addresses, processor_seconds
+
 IDLE_SECONDS = 5
 START_SECONDS = 60
 
@@ -111,19 +113,6 @@ class Cluster:
         return result["ops_per_s"]
 
 
-def free_addresses(kind, count):
-    with contextlib.ExitStack() as stack:
-        sockets = [stack.enter_context(socket.socket(type=kind)) for _ in range(count)]
-        for bound in sockets:
-            bound.bind(("127.0.0.1", 0))
-        return [f"127.0.0.1:{bound.getsockname()[1]}" for bound in sockets]
-
-
-def processor_us(pid):
-    """Reads the clock that clock_getcpuclockid(3) would return. /proc has only steps of 10 ms."""
-    return time.clock_gettime(~pid << 3 | 2) * 1e6
-
-
 def context_switches(pid):
     """Those of the threads that are alive."""
     total = 0
@@ -142,7 +131,7 @@ def counters(pids):
     """The SDK's are those of all child processes that have ended."""
     sdk = resource.getrusage(resource.RUSAGE_CHILDREN)
     return {
-        "nodes, processor us": sum(map(processor_us, pids)),
+        "nodes, processor us": sum(map(processor_seconds, pids)) * 1e6,
         "nodes, context switches": sum(map(context_switches, pids)),
         "SDK, processor us": (sdk.ru_utime + sdk.ru_stime) * 1e6,
         "SDK, context switches": sdk.ru_nvcsw + sdk.ru_nivcsw,

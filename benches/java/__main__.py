@@ -14,12 +14,16 @@ import os
 import socket
 import statistics
 import subprocess
+import sys
 import tempfile
 import time
 import tomllib
 from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+from processes import free_addresses, processor_seconds
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent.parent
@@ -59,34 +63,24 @@ def read_line(process):
     return line
 
 
-def free_addresses(kind):
-    with ExitStack() as stack:
-        sockets = [stack.enter_context(socket.socket(type=kind)) for _ in range(SERVERS)]
-        for each in sockets:
-            each.bind(("127.0.0.1", 0))
-        return [f"127.0.0.1:{each.getsockname()[1]}" for each in sockets]
-
-
-def processor_seconds(processes):
-    stats = (Path(f"/proc/{process.pid}/stat").read_text().rpartition(")")[2].split() for process in processes)
-    return sum(int(stat[11]) + int(stat[12]) for stat in stats) / os.sysconf("SC_CLK_TCK")
-
-
 @dataclass
 class Side:
     servers: list
     client: subprocess.Popen
 
+    def servers_seconds(self):
+        return sum(processor_seconds(server.pid) for server in self.servers)
+
     def measure(self, threads, writes):
-        servers, client = processor_seconds(self.servers), processor_seconds([self.client])
+        servers, client = self.servers_seconds(), processor_seconds(self.client.pid)
         print(threads, writes, file=self.client.stdin, flush=True)
         rate, p50, p99, score = map(float, read_line(self.client).split())
         return {
             "scored writes/s": rate,
             "p50, us": p50,
             "p99, us": p99,
-            "the client's processor time, us a write": (processor_seconds([self.client]) - client) / writes * 1e6,
-            "the servers' processor time, us a write": (processor_seconds(self.servers) - servers) / writes * 1e6,
+            "the client's processor time, us a write": (processor_seconds(self.client.pid) - client) / writes * 1e6,
+            "the servers' processor time, us a write": (self.servers_seconds() - servers) / writes * 1e6,
             "mean score, per million": score * 1e6,
         }
 
@@ -103,7 +97,7 @@ def build(directory):
 
 
 def start_embergrid(stack, binary, class_path, rows):
-    peers = free_addresses(socket.SOCK_DGRAM)
+    peers = free_addresses(socket.SOCK_DGRAM, SERVERS)
     node = [binary, "--json", "node", "--listen", "127.0.0.1:0", "--seeds", ",".join(peers), "--expect", SERVERS]
     settings = os.environ | NODE_SETTINGS
     nodes = [start(stack, *node, "--peer-listen", peer, env=settings, stderr=subprocess.DEVNULL) for peer in peers]
@@ -122,7 +116,7 @@ def start_embergrid(stack, binary, class_path, rows):
 
 def start_hazelcast(stack, class_path, rows):
     java = ["java", *HAZELCAST_OPTIONS, "-cp", class_path]
-    addresses = free_addresses(socket.SOCK_STREAM)
+    addresses = free_addresses(socket.SOCK_STREAM, SERVERS)
     ports, seeds = [address.partition(":")[2] for address in addresses], ",".join(addresses)
     members = [start(stack, *java, "ScoringMember", port, seeds, MODEL / "model.onnx") for port in ports]
     for member in members:

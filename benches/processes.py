@@ -1,0 +1,19 @@
+"""Addresses for the server processes of a bench, and their processor time. It needs Linux."""
+
+import contextlib
+import socket
+import time
+
+
+def free_addresses(kind, count):
+    """Distinct addresses on loopback at which no socket of this kind is bound."""
+    with contextlib.ExitStack() as stack:
+        sockets = [stack.enter_context(socket.socket(type=kind)) for _ in range(count)]
+        for bound in sockets:
+            bound.bind(("127.0.0.1", 0))
+        return [f"127.0.0.1:{bound.getsockname()[1]}" for bound in sockets]
+
+
+def processor_seconds(pid):
+    """Reads the clock that clock_getcpuclockid(3) would return. /proc has only steps of 10 ms."""
+    return time.clock_gettime(~pid << 3 | 2)
