@@ -25,7 +25,6 @@ final class EventReader {
     private final Transport transport;
     private final Settings settings;
     private final Premise premise;
-    private final MapDescription map;
     private final String target;
     private final Sink sink;
 
@@ -41,8 +40,7 @@ final class EventReader {
         this.transport = transport;
         this.settings = settings;
         this.premise = premise;
-        this.map = premise.opened();
-        this.target = Target.of(map.path() + "/events", options.parameters());
+        this.target = Target.of(premise.opened().path() + "/events", options.parameters());
         this.token = options.token();
         this.sink = sink;
         this.retry = new Retry(settings.attemptTimeout());
@@ -64,7 +62,7 @@ final class EventReader {
             held.clear();
             if (isInSnapshot) {
                 isInSnapshot = false;
-                sink.accept(new Event(Event.Kind.RESTART, map, Json.object()), null);
+                sink.accept(new Event(Event.Kind.RESTART, premise.opened(), Json.object()), null);
             }
             retry.begin(0);
             retry.pause();
@@ -77,7 +75,7 @@ final class EventReader {
             EventParser.Message message;
             while (!(message = parser.next()).name().equals("error")) {
                 retry = new Retry(settings.attemptTimeout());
-                take(message.name().equals("bookmark") ? null : new Event(kind(message.name()), map, message.data()), message.id());
+                take(message.name().equals("bookmark") ? null : new Event(kind(message.name()), premise.opened(), message.data()), message.id());
             }
             return response.error(message.data());
         } catch (IOException e) {
