@@ -215,7 +215,7 @@ impl<'a> Search<'a> {
     }
 }
 
-/// What the answers of a history say about versions.
+/// An index of the row versions in a history's answers.
 #[derive(Default)]
 struct Versions {
     /// Those of writes whose clients were told so.
