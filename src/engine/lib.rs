@@ -13,6 +13,7 @@ mod budget;
 mod burn;
 mod columnar;
 mod contents;
+mod cow;
 mod device;
 mod dictionary;
 mod error;
@@ -43,6 +44,7 @@ pub use backend::{Backend, Execution, Executor};
 use budget::Budget;
 use contents::Decoded;
 pub use contents::{Contents, Summary};
+pub use cow::CowTensor;
 pub use error::Error;
 pub use format::Format;
 pub use graph::Missing;
@@ -142,20 +144,48 @@ impl Model {
         self.run_traced(inputs, &mut |_, _| {})
     }
 
+    /// Like [`Model::run`], but avoids copying strings: the outputs of a columnar program borrow them from
+    /// the model and the inputs.
+    pub fn run_borrowed<'a>(&'a self, inputs: &'a [TensorView<'a>]) -> Result<Vec<CowTensor<'a>>, Error> {
+        let finished = &mut |_: &str, _| {};
+        match self.run_columnar(inputs, finished)? {
+            Some(outputs) => Ok(outputs),
+            None => Ok(self.run_plan(inputs, finished)?.into_iter().map(CowTensor::Owned).collect()),
+        }
+    }
+
     /// Like [`Model::run`], for profilers: calls `finished` after each step, with the operator's name and what ran it.
     pub fn run_traced(
         &self,
         inputs: &[TensorView<'_>],
         finished: &mut dyn FnMut(&str, RanOn),
     ) -> Result<Vec<Tensor>, Error> {
-        if let Some(Ok(program)) = &self.columnar
-            && port::fit_in_any_number(&self.inputs, inputs)
-        {
-            let outputs = catch_unwind(AssertUnwindSafe(|| program.run(inputs, finished)));
-            if let Some(outputs) = outputs.map_err(|panic| Error::panic("the model".to_owned(), &*panic))? {
-                return Ok(outputs);
-            }
+        match self.run_columnar(inputs, finished)? {
+            Some(outputs) => Ok(outputs.into_iter().map(CowTensor::into_owned).collect()),
+            None => self.run_plan(inputs, finished),
         }
+    }
+
+    /// Returns `None` if there is no program for these inputs, or if it bails out.
+    fn run_columnar<'a>(
+        &'a self,
+        inputs: &'a [TensorView<'a>],
+        finished: &mut dyn FnMut(&str, RanOn),
+    ) -> Result<Option<Vec<CowTensor<'a>>>, Error> {
+        match &self.columnar {
+            Some(Ok(program)) if port::fit_in_any_number(&self.inputs, inputs) => {
+                catch_unwind(AssertUnwindSafe(|| program.run(inputs, finished)))
+                    .map_err(|panic| Error::panic("the model".to_owned(), &*panic))
+            }
+            _ => Ok(None),
+        }
+    }
+
+    fn run_plan(
+        &self,
+        inputs: &[TensorView<'_>],
+        finished: &mut dyn FnMut(&str, RanOn),
+    ) -> Result<Vec<Tensor>, Error> {
         match one_row::rows(&self.inputs, inputs) {
             Some(rows) => {
                 let _budget = Budget::new(&self.limits);

@@ -26,7 +26,7 @@ pub(crate) use lower::{Call, Form, Lowered, Rule, compile};
 pub(crate) use symbol::{Precision, Term, constants, repeat_each};
 
 use crate::{
-    Limits, RanOn, Tensor, TensorView,
+    CowTensor, Limits, RanOn, TensorView,
     budget::{self, Budget},
     scratch,
 };
@@ -71,11 +71,11 @@ struct RowCost {
 
 impl Program {
     /// Computes the outputs, or bails out. The inputs fit their ports, apart from the number of rows.
-    pub(crate) fn run(
-        &self,
-        inputs: &[TensorView<'_>],
+    pub(crate) fn run<'a>(
+        &'a self,
+        inputs: &'a [TensorView<'a>],
         finished: &mut dyn FnMut(&str, RanOn),
-    ) -> Option<Vec<Tensor>> {
+    ) -> Option<Vec<CowTensor<'a>>> {
         let rows = *inputs.first()?.shape().first()?;
         let is_batch =
             rows >= self.min_rows && inputs.iter().all(|input| input.shape().first() == Some(&rows));
@@ -87,7 +87,7 @@ impl Program {
         if large.is_some() {
             budget::check_memory(bytes).ok()?;
         }
-        let mut results: Vec<Tensor> = self.outputs.iter().map(|output| output.allocate(rows)).collect();
+        let mut results: Vec<_> = self.outputs.iter().map(|output| output.allocate(rows)).collect();
         scratch::with(self.columns * self.lanes_for(rows), |memory| {
             let mut first = 0;
             while first < rows {
@@ -98,7 +98,7 @@ impl Program {
                     finished(&instruction.operator, RanOn::Native);
                 }
                 for (output, result) in self.outputs.iter().zip(&mut results) {
-                    output.store(&tile, memory, &mut result.data)?;
+                    output.store(&tile, memory, result)?;
                 }
                 finished("Output", RanOn::Native);
                 first += tile.rows;

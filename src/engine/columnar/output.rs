@@ -6,7 +6,7 @@ use super::instruction::{Span, Tile};
 use super::symbol::{INTEGER_BIAS, Symbol};
 use super::{Builder, Precision};
 use crate::{
-    DType, Data, Tensor, scratch,
+    CowTensor, DType, Data, Tensor, scratch,
     tensor::{Element, each_data},
     transpose::to_rows,
 };
@@ -29,7 +29,11 @@ impl Output {
         let Symbol { dtype, ref shape, batch, .. } = *symbol;
         let terms = builder.terms(symbol)?;
         builder.cost.output_bytes += terms.len() * dtype.size();
-        builder.cost.texts += if dtype == DType::Str { terms.len() } else { 0 };
+        if dtype == DType::Str {
+            // The references coexist with the copies that `CowTensor::into_owned` makes.
+            builder.cost.output_bytes += terms.len() * size_of::<&str>();
+            builder.cost.texts += terms.len();
+        }
         let axis = batch.map(|batch| batch.axis).or((shape.first() == Some(&1)).then_some(0));
         Some(Output {
             span: builder.operand(&terms, Precision::computing(dtype))?,
@@ -40,19 +44,45 @@ impl Output {
     }
 
     /// An empty tensor with capacity for `rows` rows, which [`Output::store`] appends.
-    pub(super) fn allocate(&self, rows: usize) -> Tensor {
+    pub(super) fn allocate<'a>(&self, rows: usize) -> CowTensor<'a> {
         let mut shape = self.shape.clone();
         match self.axis {
             Some(axis) => shape[axis] *= rows,
             None if rows > 1 => shape.insert(0, rows),
             None => {}
         }
+        let len = rows * self.span.len as usize;
+        if self.dtype == DType::Str {
+            return CowTensor::Borrowed { shape, strings: Vec::with_capacity(len) };
+        }
         let mut data = Data::empty(self.dtype);
-        each_data!(&mut data, data => *data = Vec::with_capacity(rows * self.span.len as usize));
-        Tensor { shape, data }
+        each_data!(&mut data, data => *data = Vec::with_capacity(len));
+        CowTensor::Owned(Tensor { shape, data })
     }
 
-    pub(super) fn store(&self, tile: &Tile<'_>, memory: &[f64], data: &mut Data) -> Option<()> {
+    pub(super) fn store<'a>(
+        &self,
+        tile: &Tile<'a>,
+        memory: &[f64],
+        result: &mut CowTensor<'a>,
+    ) -> Option<()> {
+        match result {
+            CowTensor::Owned(tensor) => self.store_numbers(tile, memory, &mut tensor.data),
+            CowTensor::Borrowed { strings, .. } => self.store_strings(tile, memory, strings),
+        }
+    }
+
+    fn store_strings<'a>(&self, tile: &Tile<'a>, memory: &[f64], strings: &mut Vec<&'a str>) -> Option<()> {
+        let columns = &cast_slice::<f64, f32>(memory)[self.span.elements(tile.lanes)];
+        for lane in 0..tile.rows {
+            for column in 0..self.span.len as usize {
+                strings.push(tile.text(columns[column * tile.lanes + lane], lane)?);
+            }
+        }
+        Some(())
+    }
+
+    fn store_numbers(&self, tile: &Tile<'_>, memory: &[f64], data: &mut Data) -> Option<()> {
         let singles = || &cast_slice::<f64, f32>(memory)[self.span.elements(tile.lanes)];
         let doubles = || &memory[self.span.elements(tile.lanes)];
         let integer =
@@ -69,14 +99,6 @@ impl Output {
             }),
             Data::Bool(data) => {
                 self.with_rows(tile, singles(), |rows| data.extend(rows.iter().map(|value| *value != 0.0)))
-            }
-            Data::Str(data) => {
-                let numbers = singles();
-                for lane in 0..tile.rows {
-                    for column in 0..width {
-                        data.push(tile.text(numbers[column * tile.lanes + lane], lane)?.clone());
-                    }
-                }
             }
             _ => return None,
         }

@@ -8,7 +8,7 @@ use crate::onnx::proto::{
     attribute, element,
 };
 use crate::onnx::sample::{file, graph, node};
-use crate::{Data, Executor, Format, Limits, Model, Options, Tensor};
+use crate::{CowTensor, Data, Executor, Format, Limits, Model, Options, Tensor};
 
 /// Single rows, parts of a block, and several tiles with each kind of remainder.
 const BATCHES: [usize; 7] = [1, 2, 3, 4, 17, 66, 261];
@@ -65,6 +65,30 @@ fn exports() -> Vec<PathBuf> {
 fn with_rows(tensor: &Tensor, rows: usize) -> Tensor {
     let shape = [&[rows], &tensor.shape[1..]].concat();
     Tensor { data: tensor.data.cycled(shape.iter().product()), shape }
+}
+
+/// A fixture, and the inputs of its sample repeated to `rows` rows.
+fn fixture(name: &str, rows: usize) -> (Pair, Vec<Tensor>) {
+    let case = exports().into_iter().find(|case| case.ends_with(name)).unwrap();
+    let pair = Pair::load(&std::fs::read(case.join("model.onnx")).unwrap(), Limits::default());
+    let sample = Sample::read(&sample_dirs(&case).unwrap()[0], &pair.plan, &Limits::default()).unwrap();
+    (pair, sample.inputs.iter().map(|input| with_rows(input, rows)).collect())
+}
+
+#[test]
+fn a_program_borrows_the_strings_that_the_plan_copies() {
+    // The last has two columns, whose strings come from both the input and the model.
+    for name in ["logistic_strings", "forest_strings", "mlp_strings", "imputed_strings"] {
+        for rows in BATCHES {
+            let (pair, inputs) = fixture(name, rows);
+            let views = Vec::from_iter(inputs.iter().map(Tensor::view));
+            let expected = pair.plan.run(&views).unwrap().remove(0);
+            let borrowed = pair.columnar.run_borrowed(&views).unwrap().remove(0);
+            assert!(matches!(borrowed, CowTensor::Borrowed { .. }), "{name}, {rows} rows");
+            assert_eq!(borrowed.into_owned(), expected, "{name}, {rows} rows");
+            assert_eq!(pair.plan.run_borrowed(&views).unwrap()[0], CowTensor::Owned(expected), "{name}");
+        }
+    }
 }
 
 #[test]
