@@ -116,7 +116,7 @@ fn compare(
 ) -> Result<Cell, String> {
     let views: Vec<Vec<_>> = batches.iter().map(|batch| batch.iter().map(Tensor::view).collect()).collect();
     views.iter().try_for_each(|batch| model.run(batch).map(drop)).map_err(|error| error.to_string())?;
-    let ours: Call<'_> = Box::new(|batch| drop(black_box(model.run(&views[batch]))));
+    let ours: Call<'_> = Box::new(|batch| drop(black_box(model.run_borrowed(&views[batch]))));
     let round = ROUND.div_f64(arguments.divisor as f64);
     let mut timers: Vec<_> = [Some(ours), rival.map(|call| call as Call<'_>)]
         .into_iter()

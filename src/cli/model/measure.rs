@@ -28,7 +28,7 @@ fn time(model: &Model, rows: &[TensorView<'_>], length: Duration) -> Result<f64>
     loop {
         // The clock is read only every few calls, because reading it would distort short ones.
         for _ in 0..4 {
-            std::hint::black_box(model.run(std::hint::black_box(rows)).map_err(Error::from)?);
+            std::hint::black_box(model.run_borrowed(std::hint::black_box(rows)).map_err(Error::from)?);
         }
         calls += 4;
         let elapsed = start.elapsed();

@@ -10,7 +10,7 @@ use embergrid_base::{
     types::{Error, Key, Result},
 };
 use embergrid_core::binding::{Compiled, Features, Matrix, OutputPlan, Score, ScoreValue, Scores};
-use embergrid_engine::{Data, Model, Port, Tensor, TensorView};
+use embergrid_engine::{CowTensor, Data, Model, Port, TensorView};
 
 /// Groups the rows of one tick into batches by binding. `T` is the caller's tag for a row.
 #[derive(Debug)]
@@ -118,7 +118,8 @@ pub(super) fn run(
         if binding.is_bound() { format!("{model} of binding {}", binding.name) } else { model }
     };
     let views = Views::new(&loaded.model, features, rows.clone());
-    let outputs = loaded.model.run(&views.tensors()).map_err(|error| Error::from(error).within(place()))?;
+    let inputs = views.tensors();
+    let outputs = loaded.model.run_borrowed(&inputs).map_err(|error| Error::from(error).within(place()))?;
     let score = |row: usize, plan: &OutputPlan| {
         let value =
             outputs.get(plan.output).and_then(|tensor| element(tensor, row, rows.len(), plan.element));
@@ -170,13 +171,22 @@ impl<'a> Views<'a> {
 }
 
 /// Element `element` of row `row` of a tensor whose first dimension is `rows`.
-fn element(tensor: &Tensor, row: usize, rows: usize, element: usize) -> Option<ScoreValue> {
-    let width = tensor.data.len().checked_div(rows)?;
-    if element >= width {
-        return None;
+fn element(tensor: &CowTensor<'_>, row: usize, rows: usize, element: usize) -> Option<ScoreValue> {
+    let index = |len: usize| {
+        let width = len.checked_div(rows)?;
+        (element < width).then(|| row * width + element)
+    };
+    match tensor {
+        CowTensor::Owned(tensor) => value_at(&tensor.data, index(tensor.data.len())?),
+        CowTensor::Borrowed { strings, .. } => {
+            strings.get(index(strings.len())?).map(|&text| ScoreValue::Str(text.into()))
+        }
     }
-    let at = row * width + element;
-    Some(match &tensor.data {
+}
+
+/// The element at the row-major index `at`.
+fn value_at(data: &Data, at: usize) -> Option<ScoreValue> {
+    Some(match data {
         Data::F32(data) => ScoreValue::F32(*data.get(at)?),
         Data::F64(data) => ScoreValue::F64(*data.get(at)?),
         Data::I64(data) => ScoreValue::I64(*data.get(at)?),
