@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use super::window::Window;
 use crate::types::NodeId;
 
 /// Names a link of a session. The id of a removed link may be used again for another node.
@@ -16,6 +17,7 @@ pub(super) struct Link {
     pub(super) is_open: bool,
     /// The send queue: tags of operations.
     pub(super) queue: VecDeque<u32>,
+    pub(super) window: Window,
     /// When the last reply arrived.
     pub(super) last_reply_us: u64,
     /// When another node took over a partition that this link still owes replies for.
@@ -30,6 +32,7 @@ impl Link {
             node,
             is_open: false,
             queue: VecDeque::new(),
+            window: Window::new(),
             last_reply_us: 0,
             superseded_since_us: None,
             grace_until_us: None,

@@ -48,6 +48,10 @@ pub(super) struct Pending<O> {
     pub(super) order: u64,
     /// The request number of a write that was sent; otherwise 0.
     pub(super) number: u64,
+    /// When it was last sent; otherwise 0.
+    pub(super) sent_us: u64,
+    /// How often it was sent.
+    pub(super) attempts: u32,
     /// `None` after the caller's deadline: the reply is still owed, and settles the request number.
     pub(super) caller: Option<Caller>,
     pub(super) deadline_us: u64,
@@ -101,12 +105,19 @@ impl<O: Operation> Session<O> {
             )));
         }
         let link = self.route(op.key());
+        if !op.is_write()
+            && let Some(link) = link.and_then(|link| self.links.get_mut(link.0))
+        {
+            link.window.open();
+        }
         self.submitted += 1;
         // Fewer than 2^32 operations fit in memory.
         let tag = self.pending.insert(Pending {
             op,
             order: self.submitted,
             number: 0,
+            sent_us: 0,
+            attempts: 0,
             caller: Some(caller),
             deadline_us,
             state: State::Queued,
@@ -119,18 +130,14 @@ impl<O: Operation> Session<O> {
 
     /// Fills the next frame of a link: calls `put` with each operation, its tag and its request number. Returns the frame's
     /// watermark, below which every request number is settled; `None` if there is nothing to send.
-    pub fn frame(&mut self, link: LinkId, mut put: impl FnMut(&O, u32, u64)) -> Option<u64> {
-        let queue = match self.links.get_mut(link.0) {
-            Some(link) if link.is_open => &mut link.queue,
-            _ => return None,
-        };
-        let mut bytes = 0;
-        let mut is_empty = true;
+    pub fn frame(&mut self, link: LinkId, now_us: u64, mut put: impl FnMut(&O, u32, u64)) -> Option<u64> {
+        let Link { queue, window, .. } = self.links.get_mut(link.0).filter(|link| link.is_open)?;
+        let (mut count, mut bytes) = (0, 0);
         while let Some((tag, pending)) =
             queue.front().and_then(|tag| Some((*tag, self.pending.get_mut(*tag as usize)?)))
         {
             let size = pending.op.bytes();
-            if !is_empty && bytes + size > self.limits.frame_bytes {
+            if count > 0 && bytes + size > self.limits.frame_bytes {
                 break;
             }
             let is_renumbered = Mutant::Renumbers.is_on() && pending.retries > 0;
@@ -140,13 +147,26 @@ impl<O: Operation> Session<O> {
                     None => break,
                 }
             }
-            pending.state = State::Sent(link);
+            (pending.state, pending.sent_us) = (State::Sent(link), now_us);
+            pending.attempts += 1;
             bytes += size;
             put(&pending.op, tag, pending.number);
             queue.pop_front();
-            is_empty = false;
+            count += 1;
         }
-        (!is_empty).then(|| self.numbers.acknowledged_below())
+        if count == 0 {
+            return None;
+        }
+        // What did not fit is due already.
+        window.note_frame(if queue.is_empty() { count } else { 0 }, now_us);
+        Some(self.numbers.acknowledged_below())
+    }
+
+    /// Until when the queued writes of a link should wait for more, because its node is busy with the previous frame. A reply or a
+    /// further operation may end the wait earlier, and a new read always does. `None` if they should not wait.
+    pub fn held_until_us(&self, link: LinkId) -> Option<u64> {
+        let link = self.links.get(link.0).filter(|link| !link.queue.is_empty())?;
+        link.window.held_until_us(link.queue.len())
     }
 
     /// Whether a link is open and has operations to send.

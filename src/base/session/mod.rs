@@ -24,6 +24,7 @@ mod stream;
 mod tests;
 mod timers;
 mod topology;
+mod window;
 
 pub use bulk::{Attempt, BulkWrite, Sequencer};
 pub use limits::Limits;

@@ -3,7 +3,7 @@
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{
-    link::LinkId,
+    link::{Link, LinkId},
     machine::{Session, State},
     operation::{Answers, Operation},
 };
@@ -22,12 +22,16 @@ impl<O: Operation> Session<O> {
         now_us: u64,
         answers: &mut Answers<A>,
     ) {
-        if let Some(link) = self.links.get_mut(link.0) {
-            link.last_reply_us = now_us;
-        }
+        let Some(Link { last_reply_us, window, .. }) = self.links.get_mut(link.0) else { return };
+        *last_reply_us = now_us;
         let Some(pending) = self.pending.get(tag as usize) else { return };
         if pending.state != State::Sent(link) {
             return;
+        }
+        window.note_reply(pending.sent_us);
+        // Reads and refusals need no replica and no disk, nor does a retry that finds its answer (Karn's algorithm).
+        if answer.is_ok() && pending.op.is_write() && pending.attempts == 1 {
+            window.note_latency(now_us.saturating_sub(pending.sent_us));
         }
         match answer {
             Err(refusal) if pending.caller.is_some() && !refusal.is_final() => {

@@ -7,6 +7,7 @@ use super::{
     machine::{Session, State},
     numbers::RequestNumbers,
     operation::{Answers, Operation},
+    window::Window,
 };
 use crate::{
     mutant::Mutant,
@@ -177,6 +178,7 @@ impl<O: Operation> Session<O> {
     fn close(&mut self, id: LinkId, grace_until_us: Option<u64>) {
         let Some(link) = self.links.get_mut(id.0) else { return };
         link.is_open = false;
+        link.window = Window::new();
         link.grace_until_us = grace_until_us;
         link.superseded_since_us = None;
         let mut unsent: Vec<u32> = link.queue.drain(..).collect();

@@ -2,7 +2,8 @@
 //!
 //! A caller submits its operations to the session and wakes the writers of the streams that carry them. The transport
 //! polls a writer whenever it has capacity, and the writer then puts all queued operations into one frame. So a frame holds what
-//! arrived while the previous one was written: batches grow with the load, without a timer.
+//! arrived while the previous one was written: batches grow with the load. While a node is busy, its writer also waits
+//! for the replies to the previous frame ([`Session::held_until_us`]).
 //!
 //! One task runs the session's timers ([`timers`]), and one task per node keeps a stream open ([`maintain`]).
 
@@ -80,6 +81,8 @@ struct ActiveStream {
     number: u64,
     /// The waker of its writer, while that has nothing to send.
     writer: Option<Waker>,
+    /// Whether that writer lets the queued writes wait for more, and has a timer to end the wait.
+    is_holding: bool,
     /// Ends the reader when dropped.
     _reader: Option<oneshot::Sender<()>>,
 }
@@ -94,27 +97,7 @@ impl ActiveStream {
 impl Connection {
     /// Connects to one node and opens a session.
     pub(super) async fn open(options: Arc<Options>) -> Result<Self> {
-        let limits = Limits {
-            max_outstanding: options.outstanding.max(1),
-            frame_bytes: options.frame_bytes,
-            max_frame_bytes: MAX_FRAME_BYTES,
-            retry: options.retry.clone(),
-            misrouted_retry: MISROUTED_RETRY,
-            superseded_timeout_us: SUPERSEDED_TIMEOUT.as_micros() as u64,
-            reconnect_grace_us: RECONNECT_GRACE.as_micros() as u64,
-        };
-        let state = State {
-            session: Session::new(limits, fastrand::u64(..)),
-            calls: CallTable::default(),
-            streams: Vec::new(),
-            frame: Packed::default(),
-            last_stream: 0,
-            maintained: BTreeSet::new(),
-            reached_at: BTreeMap::new(),
-            is_discovering: false,
-            is_closed: false,
-        };
-        let shared = Arc::new(Shared { state: Mutex::new(state), started: Instant::now(), options });
+        let shared = Arc::new(Shared::new(options));
         let first = maintain::open_any(&shared).await?;
         maintain::attach(&shared, first);
         tokio::spawn(timers::run_timers(shared.clone()));
@@ -164,7 +147,8 @@ impl State {
     fn take_writers(&mut self, wakers: &mut impl Extend<Waker>) {
         let State { session, streams, .. } = self;
         for (at, stream) in streams.iter_mut().enumerate() {
-            if stream.writer.is_some() && session.wants_to_send(LinkId(at)) {
+            let is_held = stream.is_holding && session.held_until_us(LinkId(at)).is_some();
+            if stream.writer.is_some() && session.wants_to_send(LinkId(at)) && !is_held {
                 wakers.extend(stream.writer.take());
             }
         }
@@ -172,6 +156,30 @@ impl State {
 }
 
 impl Shared {
+    fn new(options: Arc<Options>) -> Self {
+        let limits = Limits {
+            max_outstanding: options.outstanding.max(1),
+            frame_bytes: options.frame_bytes,
+            max_frame_bytes: MAX_FRAME_BYTES,
+            retry: options.retry.clone(),
+            misrouted_retry: MISROUTED_RETRY,
+            superseded_timeout_us: SUPERSEDED_TIMEOUT.as_micros() as u64,
+            reconnect_grace_us: RECONNECT_GRACE.as_micros() as u64,
+        };
+        let state = State {
+            session: Session::new(limits, fastrand::u64(..)),
+            calls: CallTable::default(),
+            streams: Vec::new(),
+            frame: Packed::default(),
+            last_stream: 0,
+            maintained: BTreeSet::new(),
+            reached_at: BTreeMap::new(),
+            is_discovering: false,
+            is_closed: false,
+        };
+        Shared { state: Mutex::new(state), started: Instant::now(), options }
+    }
+
     fn now_us(&self) -> u64 {
         self.started.elapsed().as_micros() as u64
     }

@@ -5,10 +5,14 @@ use std::{
     pin::Pin,
     sync::Arc,
     task::{Context, Poll},
+    time::Duration,
 };
 
 use bytes::Bytes;
-use tokio::sync::oneshot;
+use tokio::{
+    sync::oneshot,
+    time::{Sleep, sleep},
+};
 use tokio_stream::Stream;
 use tonic::Streaming;
 
@@ -47,7 +51,21 @@ struct Writer {
     welcomed: oneshot::Receiver<LinkId>,
     /// There was nothing to send at the last poll.
     is_idle: bool,
+    /// Expires when queued writes have waited long enough for more.
+    hold: Pin<Box<Sleep>>,
     said_goodbye: bool,
+}
+
+impl Writer {
+    fn new(
+        shared: Arc<Shared>,
+        number: u64,
+        hello: Option<ClientFrame>,
+        welcomed: oneshot::Receiver<LinkId>,
+    ) -> Self {
+        let hold = Box::pin(sleep(Duration::ZERO));
+        Writer { shared, number, hello, link: None, welcomed, is_idle: false, hold, said_goodbye: false }
+    }
 }
 
 impl Stream for Writer {
@@ -74,6 +92,15 @@ impl Stream for Writer {
         let Some(stream) = streams.get_mut(link.0).filter(|stream| stream.number == this.number) else {
             return Poll::Ready(None);
         };
+        if let Some(until_us) = session.held_until_us(link).filter(|_| !*is_closed) {
+            this.hold.as_mut().reset(this.shared.started + Duration::from_micros(until_us));
+            if this.hold.as_mut().poll(cx).is_pending() {
+                (stream.writer, stream.is_holding) = (Some(cx.waker().clone()), true);
+                this.is_idle = true;
+                return Poll::Pending;
+            }
+        }
+        stream.is_holding = false;
         if this.is_idle && session.wants_to_send(link) {
             // Callers that were answered together submit together again, and the first of them has caused this poll. Yielding
             // once lets the others submit too, so that all their operations share a frame.
@@ -81,7 +108,8 @@ impl Stream for Writer {
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
-        let acknowledged_below = session.frame(link, |op, tag, number| op.append_to(frame, tag, number));
+        let acknowledged_below =
+            session.frame(link, this.shared.now_us(), |op, tag, number| op.append_to(frame, tag, number));
         if let Some(acknowledged_below) = acknowledged_below {
             let ops = frame.take(usize::MAX);
             return Poll::Ready(Some(ClientFrame { acknowledged_below, ops, ..Default::default() }));
@@ -111,15 +139,7 @@ pub(super) async fn open_stream(
         state.last_stream += 1;
         (state.session.hello(), state.last_stream)
     };
-    let writer = Writer {
-        shared: shared.clone(),
-        number,
-        hello: Some(hello_frame(&hello)),
-        link: None,
-        welcomed,
-        is_idle: false,
-        said_goodbye: false,
-    };
+    let writer = Writer::new(shared.clone(), number, Some(hello_frame(&hello)), welcomed);
     let mut grid = channel::grid(channel.clone());
     let opening = async move {
         let mut replies = grid.session(writer).await?.into_inner();
@@ -188,7 +208,8 @@ fn activate(
         if state.streams.len() <= link.0 {
             state.streams.resize_with(link.0 + 1, ActiveStream::default);
         }
-        state.streams[link.0] = ActiveStream { number, writer: None, _reader: Some(reader) };
+        state.streams[link.0] =
+            ActiveStream { number, writer: None, is_holding: false, _reader: Some(reader) };
     }
     shared.finish(state, &mut answers, &mut wakers);
     let link = link.ok_or_else(|| Error::unavailable("the session continues on another stream"))?;
@@ -240,5 +261,70 @@ fn answer(reply: v1::Reply) -> Answer {
         Some(answer) => Ok(answer),
         None => Err(Error::internal("the node sent a kind of answer that this client does not know")
             .hint("update the client")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::task::Waker;
+
+    use embergrid_base::session::Caller;
+    use tokio_stream::StreamExt;
+
+    use super::*;
+    use crate::{Options, encode::OpEncoder};
+
+    const HOUR_US: u64 = 3_600_000_000;
+
+    fn submit_writes(state: &mut State, count: usize) {
+        for _ in 0..count {
+            let op = OpEncoder::new(1).encode(b"\x02key", &v1::op::Verb::Put(v1::PutOp::default()));
+            state.session.submit(op, Caller { call: 0, index: 0 }, u64::MAX).unwrap();
+        }
+    }
+
+    fn answer_writes(state: &mut State, link: LinkId, count: u32, now_us: u64) {
+        (0..count).for_each(|tag| state.session.handle_reply(link, tag, Ok(()), now_us, &mut Vec::new()));
+    }
+
+    /// A writer to a busy node, with one write queued behind a frame of eight that was sent at `sent_us`.
+    fn holding(sent_us: u64) -> (Writer, LinkId) {
+        let shared = Arc::new(Shared::new(Arc::new(Options::new(["localhost:7700"]))));
+        let hello = shared.state.lock().session.hello();
+        let welcome = v1::Welcome { secret: vec![0; 32].into(), ..Default::default() };
+        let (link, _) = activate(&shared, 1, hello, &welcome).unwrap();
+        let mut state = shared.state.lock();
+        for latency_us in [1, 1_000] {
+            submit_writes(&mut state, 1);
+            state.session.frame(link, 0, |_, _, _| {});
+            answer_writes(&mut state, link, 1, latency_us);
+        }
+        submit_writes(&mut state, 8);
+        state.session.frame(link, sent_us, |_, _, _| {});
+        submit_writes(&mut state, 1);
+        assert!(state.session.held_until_us(link).is_some());
+        drop(state);
+        let (_, welcomed) = oneshot::channel();
+        (Writer { link: Some(link), ..Writer::new(shared, 1, None, welcomed) }, link)
+    }
+
+    #[tokio::test]
+    async fn a_held_write_is_sent_when_the_replies_come() {
+        let (mut writer, link) = holding(HOUR_US);
+        let (shared, mut woken) = (writer.shared.clone(), Vec::new());
+        assert!(Pin::new(&mut writer).poll_next(&mut Context::from_waker(Waker::noop())).is_pending());
+        for (replies, writers) in [(7, 0), (8, 1)] {
+            let mut state = shared.state.lock();
+            answer_writes(&mut state, link, replies, HOUR_US + 1_000);
+            state.take_writers(&mut woken);
+            assert_eq!(woken.len(), writers);
+        }
+        assert!(!writer.next().await.unwrap().ops.is_empty());
+    }
+
+    #[tokio::test]
+    async fn a_held_write_is_sent_even_if_no_reply_comes() {
+        let (mut writer, _) = holding(0);
+        assert!(!writer.next().await.unwrap().ops.is_empty());
     }
 }

@@ -3,6 +3,7 @@
 mod several;
 mod single;
 mod storm;
+mod window;
 
 use std::time::Duration;
 
@@ -128,7 +129,7 @@ impl Rig {
     /// The (tag, number) of each operation in the next frame, and its watermark.
     fn frame(&mut self, link: LinkId) -> (Vec<(u32, u64)>, u64) {
         let mut ops = Vec::new();
-        let below = self.session.frame(link, |_, tag, number| ops.push((tag, number)));
+        let below = self.session.frame(link, self.now_us, |_, tag, number| ops.push((tag, number)));
         assert_eq!(below.is_some(), !ops.is_empty());
         (ops, below.unwrap_or(0))
     }

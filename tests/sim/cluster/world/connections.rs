@@ -271,7 +271,9 @@ impl World {
         let put = |draft: &Draft, tag, number| {
             ops.push(Sent { tag, number, alias: 0, keyed_until_us: None, draft: draft.clone() })
         };
-        let Some(acknowledged_below) = connection.session.frame(link, put) else { return Ok(()) };
+        let Some(acknowledged_below) = connection.session.frame(link, self.now_us, put) else {
+            return Ok(());
+        };
         let wants_more = connection.session.wants_to_send(link);
         ops.iter_mut().try_for_each(|op| self.sent(client, op, acknowledged_below))?;
         self.push_up(id, Up::Frame { acknowledged_below, ops });

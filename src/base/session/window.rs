@@ -1,0 +1,65 @@
+//! Self-clocking batching: on a link to a busy node, writes wait for the replies to the previous frame.
+//!
+//! A node answers the writes of a frame in several parts, as their replicas acknowledge them. Callers that wait for their answers
+//! then submit in as many parts, so frames get smaller with each round, and every one of them costs packets to the backups too.
+//! Nagle's algorithm (RFC 896) prevents that, but adds up to a round trip. So it applies only while the round trip is mostly
+//! queueing, which is detected as in TCP Vegas (Brakmo, O'Malley, Peterson, SIGCOMM 1994): by comparing the average latency with the
+//! lowest. Distance and the syncing of disks raise both, and cause no waiting.
+
+/// A node counts as busy while writes take, on average, so many times as long as the fastest one did.
+const BUSY_FACTOR: u64 = 2;
+/// A frame with fewer operations holds nothing back: few callers would gain little, and wait for each other.
+const SMALL_FRAME: usize = 4;
+/// So many operations are worth a frame of their own.
+const FULL_FRAME: usize = 32;
+/// The longest time for which a frame holds back the next one, in microseconds: a reply may take any time.
+const MAX_HOLD_US: u64 = 2_000;
+
+/// Decides how long the queued operations of a link wait for more.
+#[derive(Debug)]
+pub(super) struct Window {
+    /// When the last frame was sent.
+    sent_us: u64,
+    /// The number of its operations that the next frame waits for.
+    awaited: usize,
+    /// The lowest latency of a write on this stream. If other writes are slower by nature, the node counts as busy.
+    fastest_us: u64,
+    /// The moving average of that latency, with the weight 1/8 (RFC 6298).
+    smoothed_us: u64,
+}
+
+impl Window {
+    /// The window of a new stream.
+    pub(super) fn new() -> Self {
+        Window { sent_us: 0, awaited: 0, fastest_us: u64::MAX, smoothed_us: 0 }
+    }
+
+    /// A frame with so many operations was sent.
+    pub(super) fn note_frame(&mut self, operations: usize, now_us: u64) {
+        (self.sent_us, self.awaited) = (now_us, if operations < SMALL_FRAME { 0 } else { operations });
+    }
+
+    /// An operation that was sent at `sent_us` has its reply.
+    pub(super) fn note_reply(&mut self, sent_us: u64) {
+        if sent_us == self.sent_us {
+            self.awaited = self.awaited.saturating_sub(1);
+        }
+    }
+
+    /// A write has succeeded after so long.
+    pub(super) fn note_latency(&mut self, latency_us: u64) {
+        self.fastest_us = self.fastest_us.min(latency_us);
+        self.smoothed_us = self.smoothed_us - self.smoothed_us / 8 + latency_us / 8;
+    }
+
+    /// Lets the next frame leave at once.
+    pub(super) fn open(&mut self) {
+        self.awaited = 0;
+    }
+
+    /// Until when so many queued operations wait, unless replies come first. None if they need not.
+    pub(super) fn held_until_us(&self, queued: usize) -> Option<u64> {
+        let is_busy = self.smoothed_us > self.fastest_us.saturating_mul(BUSY_FACTOR);
+        (is_busy && self.awaited > 0 && queued < FULL_FRAME).then(|| self.sent_us + MAX_HOLD_US)
+    }
+}
