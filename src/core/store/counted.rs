@@ -50,18 +50,23 @@ unsafe impl Send for CountedBytes {}
 unsafe impl Sync for CountedBytes {}
 
 impl CountedBytes {
-    /// Copies fewer than 4 GiB of bytes.
-    pub(super) fn new(bytes: &[u8]) -> Self {
-        let len = u32::try_from(bytes.len()).expect("rows are bounded far below 4 GiB");
-        let layout = layout_of(bytes.len());
+    /// Concatenates parts, of fewer than 4 GiB in total.
+    pub(super) fn new<const N: usize>(parts: [&[u8]; N]) -> Self {
+        let total = parts.iter().fold(0, |total: usize, part| total.saturating_add(part.len()));
+        let len = u32::try_from(total).expect("rows are bounded far below 4 GiB");
+        let layout = layout_of(total);
         // SAFETY: the size of the layout is not zero, since it includes the head.
         let memory = unsafe { alloc::alloc(layout) };
         let Some(head) = NonNull::new(memory.cast::<Head>()) else { alloc::handle_alloc_error(layout) };
-        // SAFETY: the memory is new, so it is not shared and does not overlap `bytes`. It is aligned for a head, and is
-        // large enough for the head and the bytes after it.
+        // SAFETY: the memory is new, so it is not shared and overlaps no part. It is aligned for a head, and is
+        // large enough for the head and all parts after it.
         unsafe {
             head.write(Head { holders: AtomicU32::new(1), len });
-            head.add(1).cast().copy_from_nonoverlapping(NonNull::from(bytes).cast::<u8>(), bytes.len());
+            let mut end = head.add(1).cast::<u8>();
+            for part in parts {
+                end.copy_from_nonoverlapping(NonNull::from(part).cast(), part.len());
+                end = end.add(part.len());
+            }
         }
         CountedBytes(head)
     }
@@ -133,13 +138,15 @@ mod tests {
     fn bytes_survive_at_every_length() {
         for len in (0..300).chain([65_535, 1 << 20]) {
             let bytes: Vec<u8> = (0..len).map(|at| at as u8).collect();
-            assert_eq!(*CountedBytes::new(&bytes), bytes);
+            let (front, back) = bytes.split_at(len / 3);
+            assert_eq!(*CountedBytes::new([&bytes]), bytes);
+            assert_eq!(*CountedBytes::new([front, &[], back]), bytes);
         }
     }
 
     #[test]
     fn each_handle_counts_once() {
-        let first = CountedBytes::new(b"row");
+        let first = CountedBytes::new([b"row"]);
         let second = first.clone();
         assert_eq!((holders(&first), holders(&second)), (2, 2));
         assert!(std::ptr::eq(&*first, &*second));
@@ -151,7 +158,7 @@ mod tests {
     #[test]
     fn threads_come_and_go() {
         for round in 0..200_u8 {
-            let bytes = CountedBytes::new(&[round; 40]);
+            let bytes = CountedBytes::new([&[round; 40]]);
             thread::scope(|scope| {
                 for _ in 0..4 {
                     let mine = bytes.clone();

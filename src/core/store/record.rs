@@ -77,9 +77,6 @@ impl Record {
     pub fn new(parts: &Parts<'_>) -> Record {
         let kept = &parts.lineage[..parts.lineage.len().min(MAX_LINEAGE)];
         let with_job = lineage::is_by_job(kept);
-        let mut packed = Vec::with_capacity(
-            24 + parts.key.len() + parts.value.len() + lineage::entries_bytes(kept.len(), with_job),
-        );
         let version = parts.row_version.0.to_le_bytes();
         let version_len = version.iter().rposition(|byte| *byte != 0).map_or(1, |last| last + 1);
         let mut flags = (version_len - 1) as u8;
@@ -87,29 +84,22 @@ impl Record {
         flags |= if parts.expires_at.is_some() { EXPIRES } else { 0 };
         flags |= if kept.is_empty() { 0 } else { LINEAGE };
         flags |= if with_job { BY_JOB } else { 0 };
-        match u8::try_from(parts.key.len()) {
-            Ok(len) => packed.extend_from_slice(&[flags, len]),
-            Err(_) => {
-                packed.push(flags | LONG_KEY);
-                packed.extend_from_slice(&(parts.key.len() as u16).to_le_bytes());
-            }
-        }
-        packed.extend_from_slice(&version[..version_len]);
-        packed.extend_from_slice(parts.key);
-        packed.extend_from_slice(parts.value);
-        if let Some(at) = parts.expires_at {
-            packed.extend_from_slice(&at.0.to_le_bytes());
-        }
+        let [low, high] = (parts.key.len() as u16).to_le_bytes();
+        let head: &[u8] = if high == 0 { &[flags, low] } else { &[flags | LONG_KEY, low, high] };
+        let expiry = parts.expires_at.map(|at| at.0.to_le_bytes());
+        let mut lineage = Vec::new();
         if !kept.is_empty() {
-            lineage::pack(kept, &mut packed);
+            lineage.reserve(lineage::entries_bytes(kept.len(), with_job) + 1);
+            lineage::pack(kept, &mut lineage);
         }
-        Record(CountedBytes::new(&packed))
+        let expiry = expiry.as_slice().as_flattened();
+        Record(CountedBytes::new([head, &version[..version_len], parts.key, parts.value, expiry, &lineage]))
     }
 
     /// Copies packed bytes from another node, if they are valid.
     pub fn from_packed(packed: &[u8]) -> Result<Record, Malformed> {
         packed::check(packed)?;
-        Ok(Record(CountedBytes::new(packed)))
+        Ok(Record(CountedBytes::new([packed])))
     }
 
     /// The packed key.
