@@ -8,36 +8,33 @@ each binary in turn. The result is the median of the rounds, with its ratio to t
 It needs Linux and an idle machine, as the kernel counts packets for all processes together. `--syscalls` needs `perf` and the
 right to use tracepoints. It repeats each load, because tracing takes time.
 
-One UDP send may carry several datagrams. "SDK" is the whole process of `embergrid bench set`. Data directories are under TMPDIR,
-which should be on a disk. Variables EMBERGRID_* reach all binaries, and their names are printed.
+One UDP send may carry several datagrams. "SDK" is the whole process of `embergrid bench`, which for payments parses a CSV file.
+Data directories are under TMPDIR, which should be on a disk. Variables EMBERGRID_* reach all binaries, and their names are printed.
 """
 
 import argparse
 import contextlib
-import json
 import os
 import re
 import resource
 import shutil
 import signal
-import socket
 import statistics
 import subprocess
 import sys
 import tempfile
-import time
 from dataclasses import dataclass
 from pathlib import Path
 
-from processes import free_addresses, processor_seconds
+from nodes import ROOT, Cluster, executable
+from processes import processor_seconds
 
 IDLE_SECONDS = 5
-START_SECONDS = 60
 
 
 @dataclass(frozen=True)
 class Load:
-    """Sets of 128 bytes. Without rows, the nodes are idle, and figures are per second."""
+    """Sets of 128 bytes, or scored payments with rolling features. Without rows, the nodes are idle, and figures are per second."""
 
     name: str
     nodes: int
@@ -45,6 +42,7 @@ class Load:
     callers: int = 50
     batch: int = 1
     durability: str = "off"
+    is_payments: bool = False
 
 
 LOADS = [
@@ -55,62 +53,40 @@ LOADS = [
     Load("one node, batches of 16, async", nodes=1, rows=600_000, batch=16, durability="async"),
     Load("one node, one caller", nodes=1, rows=40_000, callers=1),
     Load("three idle nodes, per second", nodes=3, rows=0),
+    Load("payments, two copies, one by one", nodes=3, rows=50_000, is_payments=True),
+    Load("payments, two copies, batches of 16", nodes=3, rows=100_000, batch=16, is_payments=True),
 ]
 
 
-class Cluster:
-    """Nodes on loopback. With more than one, a write is refused unless two have it."""
+class Writer:
+    """Runs a load on a new cluster, up to `runs` times."""
 
-    def __init__(self, binary, load, stack):
-        directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        peers = free_addresses(socket.SOCK_DGRAM, load.nodes)
-        addresses = free_addresses(socket.SOCK_STREAM, load.nodes)
-        copies = min(load.nodes, 2)
-        environment = os.environ | {
-            "EMBERGRID_CLUSTER_SECRET": "a secret of the benches",
-            "EMBERGRID_NODE__BACKUP_COUNT": str(copies - 1),
-            "EMBERGRID_NODE__MIN_IN_SYNC": str(copies),
-        }
-        self.binary, self.addresses, logs = binary, addresses, {}
-        for number, (address, peer) in enumerate(zip(addresses, peers)):
-            command = [binary, "node", "--listen", address, "--peer-listen", peer]
-            command += ["--durability", load.durability, "--data-dir", directory / str(number)]
-            if load.nodes > 1:
-                command += ["--seeds", ",".join(peers), "--expect", str(load.nodes)]
-            log = stack.enter_context((directory / f"{number}.log").open("w"))
-            node = stack.enter_context(subprocess.Popen(command, env=environment, stdout=log, stderr=log))
-            stack.callback(node.kill)
-            logs[node] = Path(log.name)
-        self.pids = [node.pid for node in logs]
-        self.wait_until_healthy(logs)
+    def __init__(self, binary, load, runs, stack):
+        self.cluster, self.load = Cluster(binary, load.nodes, load.durability, stack), load
+        self.files = self.prepare_payments(runs) if load.is_payments else None
 
-    def wait_until_healthy(self, logs):
-        deadline = time.monotonic() + START_SECONDS
-        while not all(map(self.sees_all_copies, self.addresses)):
-            for node, log in logs.items():
-                if node.poll() is not None:
-                    sys.exit(f"`{self.binary} node` has ended with the status {node.returncode}:\n{log.read_text()}")
-            if time.monotonic() > deadline:
-                sys.exit(f"the cluster is not healthy after {START_SECONDS} s:\n" + "\n".join(map(Path.read_text, logs.values())))
-            time.sleep(0.1)
+    def prepare_payments(self, runs):
+        """A file for each run, in the order of time: a payment that is written twice would be no event."""
+        self.cluster.serve_payments(ROOT / "benches/payments/scored")
+        whole, rows = self.cluster.directory / "payments.csv", self.load.rows
+        self.cluster.run("demo", "--write-payments", whole, "--rows", runs * rows)
+        header, *lines = whole.read_text().splitlines(keepends=True)
+        files = [whole.with_stem(f"payments-{run}") for run in range(runs)]
+        for run, file in enumerate(files):
+            file.write_text(header + "".join(lines[run * rows : (run + 1) * rows]))
+        return iter(files)
 
-    def sees_all_copies(self, address):
-        status = subprocess.run([self.binary, "--json", "--addr", address, "cluster", "status"], capture_output=True)
-        partitions = json.loads(status.stdout)["partitions"] if status.returncode == 0 and status.stdout else None
-        return partitions is not None and partitions["healthy"] == partitions["total"]
-
-    def run(self, load, prefix=()):
+    def run(self, prefix=()):
         """Runs the load, and returns its rows per second."""
+        load = self.load
         if not load.rows:
             subprocess.run([*prefix, "sleep", str(IDLE_SECONDS)], check=True)
             return 0
-        command = [*prefix, self.binary, "--json", "--addr", ",".join(self.addresses), "bench", "set"]
-        command += ["--callers", load.callers, "--batch", load.batch, "--requests", load.rows]
-        done = subprocess.run(list(map(str, command)), capture_output=True, text=True)
-        result = json.loads(done.stdout.splitlines()[-1]) if done.returncode == 0 and done.stdout else None
-        if result is None or result["errors"]:
-            sys.exit(f"{load.name}: writes have failed: {done.stdout}{done.stderr}")
-        return result["ops_per_s"]
+        verb = ["score", "--map", "payments", "--key", "id", "--rows", next(self.files)] if load.is_payments else ["set"]
+        report = self.cluster.bench(*verb, "--callers", load.callers, "--batch", load.batch, "--requests", load.rows, prefix=prefix)
+        if report["errors"]:
+            sys.exit(f"{load.name}: {report['errors']} writes have failed")
+        return report["ops_per_s"]
 
 
 def context_switches(pid):
@@ -140,14 +116,14 @@ def counters(pids):
     }
 
 
-def system_calls(cluster, load):
+def system_calls(writer):
     """One perf counts the nodes for as long as it runs another, which runs and counts the SDK."""
 
     def perf(output, *options):
         return ["perf", "stat", "--event", "raw_syscalls:sys_enter", "--field-separator", ",", "--output", output.name, *options, "--"]
 
     with tempfile.NamedTemporaryFile("r") as nodes, tempfile.NamedTemporaryFile("r") as sdk:
-        cluster.run(load, prefix=perf(nodes, "--pid", ",".join(map(str, cluster.pids))) + perf(sdk))
+        writer.run(prefix=perf(nodes, "--pid", ",".join(map(str, writer.cluster.pids))) + perf(sdk))
         counts = [re.search(r"^(\d+),", output.read(), re.MULTILINE) for output in (nodes, sdk)]
     if not all(counts):
         sys.exit("perf counts no system calls: may this user trace?")
@@ -156,13 +132,13 @@ def system_calls(cluster, load):
 
 def measure(binary, load, with_system_calls):
     with contextlib.ExitStack() as stack:
-        cluster = Cluster(binary, load, stack)
-        cluster.run(load)  # Warm-up: the measured writes replace rows.
-        before = counters(cluster.pids)
-        throughput = cluster.run(load)
-        totals = {name: after - before[name] for name, after in counters(cluster.pids).items()}
+        writer = Writer(binary, load, 2 + with_system_calls, stack)
+        writer.run()  # Warm-up: the measured sets replace rows, and the cards have histories.
+        before = counters(writer.cluster.pids)
+        throughput = writer.run()
+        totals = {name: after - before[name] for name, after in counters(writer.cluster.pids).items()}
         if with_system_calls:
-            totals |= system_calls(cluster, load)
+            totals |= system_calls(writer)
     if not load.rows:
         return {name: total / IDLE_SECONDS for name, total in totals.items() if not name.startswith("SDK")}
     return {name: total / load.rows for name, total in totals.items()} | {"rows a second": throughput}
@@ -176,12 +152,6 @@ def print_table(load, rounds):
         cells = [f"{median:>12,.{0 if median >= 100 else 3}f}" for median in medians]
         ratios = [f"{median / medians[-1]:.2f}x" for median in medians[:-1] if medians[-1]]
         print(f"  {name:<24}", *cells, *ratios, flush=True)
-
-
-def executable(path):
-    if not (os.path.isfile(path) and os.access(path, os.X_OK)):
-        raise argparse.ArgumentTypeError(f"{path} is not an executable file")
-    return os.path.abspath(path)
 
 
 def main():

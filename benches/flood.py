@@ -1,0 +1,64 @@
+"""The latency of a steady client beside a flood of scored writes from another one, on one node.
+
+    python3 benches/flood.py target/dist/embergrid [BASELINE_BINARY ..] [--rounds 5]
+
+The flood is 50 callers with batches of 64 payments. The steady client sends 500 writes a second, whatever the replies do: scored
+ones to the same map, then plain sets. Each round starts a new node of each binary in turn, and the result is the median of the
+rounds. A refused write has no latency, so refusals are shown too. It needs Linux.
+"""
+
+import argparse
+import contextlib
+import json
+import signal
+import statistics
+import subprocess
+import sys
+import time
+
+from nodes import ROOT, Cluster, executable
+
+FLOOD = ["--callers", 50, "--batch", 64, "--requests", 10**12]
+STEADY = ["--rate", 500, "--requests", 2_000]
+WARM_UP_SECONDS = 1
+
+
+def measure(binary):
+    with contextlib.ExitStack() as stack:
+        cluster = Cluster(binary, 1, "off", stack)
+        cluster.serve_payments(ROOT / "cluster/payments-precomputed")
+        rows = cluster.directory / "payments.csv"
+        cluster.run("demo", "--precomputed", "--write-payments", rows, "--rows", 10_000)
+        score = ["score", "--map", "payments", "--key", "id", "--rows", rows]
+        flood = subprocess.Popen(cluster.command("bench", *score, *FLOOD), stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
+        stack.callback(flood.kill)
+        time.sleep(WARM_UP_SECONDS)
+        figures = {}
+        for name, verb in [("scored writes", score), ("sets", ["set"])]:
+            report = cluster.bench(*verb, *STEADY)
+            figures |= {f"steady {name}, {rank}, ms": report[f"{rank}_us"] / 1e3 for rank in ("p50", "p99")}
+            figures[f"steady {name}, refused"] = report["errors"]
+        if flood.poll() is not None:
+            sys.exit(f"the flood has ended early, with the status {flood.returncode}")
+        flood.send_signal(signal.SIGINT)
+        report = json.loads(flood.communicate()[0].splitlines()[-1])
+    return figures | {"flood, scored rows a second": report["ops_per_s"], "flood, refused": report["errors"]}
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("binaries", nargs="+", type=executable)
+    parser.add_argument("--rounds", type=int, default=5)
+    arguments = parser.parse_args()
+    if arguments.rounds < 1:
+        parser.error("--rounds must be at least 1")
+    # Unwinding stops the nodes.
+    signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
+    rounds = [[measure(binary) for binary in arguments.binaries] for _ in range(arguments.rounds)]
+    for name in rounds[0][0]:
+        medians = [statistics.median(figures[name] for figures in of_binary) for of_binary in zip(*rounds)]
+        print(f"{name:<32}", *(f"{median:>12,.1f}" for median in medians))
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,85 @@
+"""Nodes of a binary on loopback, for the benches that compare builds."""
+
+import argparse
+import json
+import os
+import socket
+import subprocess
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+from processes import free_addresses
+
+ROOT = Path(__file__).resolve().parent.parent
+START_SECONDS = 60
+
+
+class Cluster:
+    """Nodes on loopback. With more than one, a write is refused unless two have it."""
+
+    def __init__(self, binary, nodes, durability, stack):
+        directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        peers = free_addresses(socket.SOCK_DGRAM, nodes)
+        addresses = free_addresses(socket.SOCK_STREAM, nodes)
+        copies = min(nodes, 2)
+        environment = os.environ | {
+            "EMBERGRID_CLUSTER_SECRET": "a secret of the benches",
+            "EMBERGRID_NODE__BACKUP_COUNT": str(copies - 1),
+            "EMBERGRID_NODE__MIN_IN_SYNC": str(copies),
+        }
+        self.binary, self.addresses, self.directory, logs = binary, addresses, directory, {}
+        for number, (address, peer) in enumerate(zip(addresses, peers)):
+            command = [binary, "node", "--listen", address, "--peer-listen", peer]
+            command += ["--durability", durability, "--data-dir", directory / str(number)]
+            if nodes > 1:
+                command += ["--seeds", ",".join(peers), "--expect", str(nodes)]
+            log = stack.enter_context((directory / f"{number}.log").open("w"))
+            node = stack.enter_context(subprocess.Popen(command, env=environment, stdout=log, stderr=log))
+            stack.callback(node.kill)
+            logs[node] = Path(log.name)
+        self.pids = [node.pid for node in logs]
+        self.wait_until_healthy(logs)
+
+    def wait_until_healthy(self, logs):
+        deadline = time.monotonic() + START_SECONDS
+        while not all(map(self.sees_all_copies, self.addresses)):
+            for node, log in logs.items():
+                if node.poll() is not None:
+                    sys.exit(f"`{self.binary} node` has ended with the status {node.returncode}:\n{log.read_text()}")
+            if time.monotonic() > deadline:
+                sys.exit(f"the cluster is not healthy after {START_SECONDS} s:\n" + "\n".join(map(Path.read_text, logs.values())))
+            time.sleep(0.1)
+
+    def sees_all_copies(self, address):
+        status = subprocess.run([self.binary, "--json", "--addr", address, "cluster", "status"], capture_output=True)
+        partitions = json.loads(status.stdout)["partitions"] if status.returncode == 0 and status.stdout else None
+        return partitions is not None and partitions["healthy"] == partitions["total"]
+
+    def command(self, *arguments):
+        """The command line for this cluster, with output in JSON."""
+        return list(map(str, [self.binary, "--json", "--addr", ",".join(self.addresses), *arguments]))
+
+    def run(self, *arguments, prefix=()):
+        """Runs a command, and returns its output."""
+        done = subprocess.run([*prefix, *self.command(*arguments)], capture_output=True, text=True)
+        if done.returncode != 0:
+            sys.exit(f"`{' '.join(done.args)}` has failed: {done.stdout}{done.stderr}")
+        return done.stdout
+
+    def bench(self, *arguments, prefix=()):
+        """Runs `embergrid bench`, and returns its report."""
+        return json.loads(self.run("bench", *arguments, prefix=prefix).splitlines()[-1])
+
+    def serve_payments(self, definitions):
+        """Creates the map `payments` and its binding, from the two files whose paths begin with `definitions`."""
+        self.run("map", "create", "payments", "--schema", f"{definitions}.schema.toml")
+        self.run("model", "deploy", "payments", ROOT / "models/payments/1", "--alias", "champion")
+        self.run("binding", "apply", f"{definitions}.binding.toml")
+
+
+def executable(path):
+    if not (os.path.isfile(path) and os.access(path, os.X_OK)):
+        raise argparse.ArgumentTypeError(f"{path} is not an executable file")
+    return os.path.abspath(path)
