@@ -4,6 +4,7 @@
 //! worker and, if the worker is idle, handles them on its own thread ([`combiner`]). The worker's [`driver`]
 //! scores rows in batches, and delivers replies, frames and events at the end of each tick.
 
+mod alarm;
 mod authority;
 mod backup;
 mod blobs;

@@ -18,6 +18,7 @@ use tokio::{
 
 use super::storage::StorageHandle;
 use super::{
+    alarm::Alarm,
     clock::Clock,
     combiner::Combiner,
     comparison::Shadows,
@@ -95,6 +96,8 @@ pub(super) struct Shared {
     pub(super) token_key: TokenKey,
     /// By worker.
     pub(super) status: Vec<WorkerStatus>,
+    /// Expires at the earliest deadline of the workers.
+    pub(super) alarm: Alarm,
     /// Signals that a worker has cut over.
     pub(super) adopted: Notify,
     /// The node of each partition's primary.

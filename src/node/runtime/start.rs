@@ -16,10 +16,8 @@ use tokio::{
 };
 
 use super::{
+    alarm::Alarm,
     backup::OpenSnapshots,
-    storage::{self, DiskThreads, Recovered, StorageHandle},
-};
-use super::{
     blobs,
     clock::Clock,
     combiner::Combiner,
@@ -45,6 +43,7 @@ use super::{
     receive_budget::ReceiveBudget,
     sessions::{self, SecretKey, Sessions},
     shared::{Shared, WorkerStatus},
+    storage::{self, DiskThreads, Recovered, StorageHandle},
     subscription::{self, Subscribers},
     supervision::Supervision,
     time::{self, ClusterTime},
@@ -290,6 +289,7 @@ async fn start_workers(
         inline_us: options.inline_us,
         token_key: TokenKey::derive(first.cluster, &first.derive_key(TOKENS)?),
         status: (0..workers).map(|_| WorkerStatus::default()).collect(),
+        alarm: Alarm::new(),
         adopted: Notify::new(),
         primaries: ArcSwap::from_pointee(Primaries::default()),
         memory: ArcSwap::default(),
@@ -341,6 +341,7 @@ async fn start_workers(
     tasks.spawn(forward::run(grid.clone(), waiting));
     tasks.spawn(cutover::follow(grid.clone(), view_sender));
     tasks.spawn(upkeep::wake_workers(grid.clone()));
+    tasks.spawn(upkeep::bound_subscribers(grid.clone()));
     tasks.spawn(upkeep::bookmark(grid.clone()));
     tasks.spawn(time::watch(grid.clone()));
     tasks.spawn(sessions::keep(grid.clone()));

@@ -7,25 +7,33 @@ use tokio::time::{MissedTickBehavior, interval};
 use super::{grid::Grid, subscription::expire_remote_subscribers};
 use embergrid_core::worker::Input;
 
-/// The interval for checking the workers' deadlines and the size of the subscriber queues.
-const WAKE_EVERY: Duration = Duration::from_millis(5);
+/// The shortest time between two wake-ups of the workers, in microseconds. Deadlines that are close together share one.
+const WAKE_GAP_US: u64 = 5_000;
 /// The interval of bookmarks for idle subscribers.
 const BOOKMARK_EVERY: Duration = Duration::from_secs(1);
 
 /// Wakes the workers whose deadline has passed.
 pub(super) async fn wake_workers(grid: Grid) {
     let shared = &grid.inner.shared;
-    let mut ticks = interval(WAKE_EVERY);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        ticks.tick().await;
-        shared.subscribers.bound_bytes();
         let now_us = grid.mono_us();
         for (number, status) in shared.status.iter().enumerate() {
-            if status.deadline_us.load(Ordering::Relaxed) <= now_us {
-                shared.post_to(number, Input::Tick);
+            // Either this sees a worker's new deadline, or the worker sees that the alarm was cleared.
+            match status.deadline_us.load(Ordering::SeqCst) {
+                due_us if due_us <= now_us => shared.post_to(number, Input::Tick),
+                due_us => shared.alarm.set(due_us),
             }
         }
+        shared.alarm.expired(shared.clock, now_us + WAKE_GAP_US).await;
+    }
+}
+
+/// Cuts off the slowest subscribers whenever their queues exceed the limit.
+pub(super) async fn bound_subscribers(grid: Grid) {
+    let subscribers = &grid.inner.shared.subscribers;
+    loop {
+        subscribers.limit_exceeded().await;
+        subscribers.bound_bytes();
     }
 }
 

@@ -290,7 +290,8 @@ impl Driver {
     /// have cut over to.
     fn publish_status(&mut self, shared: &Shared, deadline_us: u64) {
         let Some(status) = shared.status.get(self.number) else { return };
-        status.deadline_us.store(deadline_us, Ordering::Relaxed);
+        status.deadline_us.store(deadline_us, Ordering::SeqCst);
+        shared.alarm.set(deadline_us);
         status.row_bytes.store(self.worker.row_bytes(), Ordering::Relaxed);
         status.key_bytes.store(self.worker.key_bytes(), Ordering::Relaxed);
         let version = self.worker.view().version;

@@ -30,8 +30,32 @@ pub(super) enum Item {
 pub(super) struct Queue {
     waiting: Mutex<Waiting>,
     arrived: Notify,
-    /// The size of all subscriber queues on this node.
-    total: Arc<AtomicUsize>,
+    total: Arc<TotalSize>,
+}
+
+/// The size of all subscriber queues on this node.
+#[derive(Debug)]
+struct TotalSize {
+    bytes: AtomicUsize,
+    /// Above this size, the slowest subscriber is cut off.
+    max_bytes: usize,
+    exceeded: Notify,
+}
+
+impl TotalSize {
+    fn add(&self, bytes: usize) {
+        if self.bytes.fetch_add(bytes, Ordering::Relaxed) + bytes > self.max_bytes {
+            self.exceeded.notify_one();
+        }
+    }
+
+    fn subtract(&self, bytes: usize) {
+        self.bytes.fetch_sub(bytes, Ordering::Relaxed);
+    }
+
+    fn is_exceeded(&self) -> bool {
+        self.bytes.load(Ordering::Relaxed) > self.max_bytes
+    }
 }
 
 #[derive(Debug, Default)]
@@ -42,7 +66,7 @@ struct Waiting {
 }
 
 impl Queue {
-    fn new(total: Arc<AtomicUsize>) -> Self {
+    fn new(total: Arc<TotalSize>) -> Self {
         Queue { waiting: Mutex::default(), arrived: Notify::new(), total }
     }
 
@@ -59,7 +83,7 @@ impl Queue {
         for (partition, item) in items {
             let bytes = item.size();
             waiting.bytes += bytes;
-            self.total.fetch_add(bytes, Ordering::Relaxed);
+            self.total.add(bytes);
             waiting.items.push_back((partition, item));
         }
         drop(waiting);
@@ -93,7 +117,7 @@ impl Queue {
         let next = waiting.items.pop_front()?;
         let bytes = next.1.size();
         waiting.bytes -= bytes;
-        self.total.fetch_sub(bytes, Ordering::Relaxed);
+        self.total.subtract(bytes);
         Some(next)
     }
 
@@ -105,7 +129,7 @@ impl Queue {
     fn cut_off(&self) {
         let cut_off = Waiting { is_cut_off: true, ..Waiting::default() };
         let waiting = std::mem::replace(&mut *self.waiting.lock(), cut_off);
-        self.total.fetch_sub(waiting.bytes, Ordering::Relaxed);
+        self.total.subtract(waiting.bytes);
         self.arrived.notify_one();
     }
 
@@ -117,7 +141,7 @@ impl Queue {
 
 impl Drop for Queue {
     fn drop(&mut self) {
-        self.total.fetch_sub(self.waiting.get_mut().bytes, Ordering::Relaxed);
+        self.total.subtract(self.waiting.get_mut().bytes);
     }
 }
 
@@ -147,10 +171,7 @@ pub(in crate::runtime) struct Subscribers {
     queues: RwLock<HashMap<SubscriberId, Arc<Queue>>>,
     next: AtomicU64,
     pub(super) remote: Mutex<RemoteSubscribers>,
-    /// The size of all queues.
-    waiting: Arc<AtomicUsize>,
-    /// Above this size, the slowest subscriber is cut off.
-    max_bytes: usize,
+    total: Arc<TotalSize>,
 }
 
 impl Subscribers {
@@ -161,14 +182,13 @@ impl Subscribers {
             queues: RwLock::default(),
             next: AtomicU64::new(incarnation.0 << 32),
             remote: Mutex::default(),
-            waiting: Arc::default(),
-            max_bytes,
+            total: Arc::new(TotalSize { bytes: AtomicUsize::new(0), max_bytes, exceeded: Notify::new() }),
         }
     }
 
     pub(super) fn add(&self) -> (SubscriberId, Arc<Queue>) {
         let id = self.number();
-        let queue = Arc::new(Queue::new(self.waiting.clone()));
+        let queue = Arc::new(Queue::new(self.total.clone()));
         self.queues.write().insert(id, queue.clone());
         (id, queue)
     }
@@ -199,9 +219,14 @@ impl Subscribers {
         }
     }
 
+    /// Waits until the queues have grown beyond the limit. Only one task may wait at a time.
+    pub(in crate::runtime) async fn limit_exceeded(&self) {
+        self.total.exceeded.notified().await;
+    }
+
     /// Cuts off the subscribers with the largest queues until the total is within the limit.
     pub(in crate::runtime) fn bound_bytes(&self) {
-        while self.waiting.load(Ordering::Relaxed) > self.max_bytes {
+        while self.total.is_exceeded() {
             let queues = self.queues.read();
             let slowest = queues.values().max_by_key(|queue| queue.bytes());
             let Some(slowest) = slowest.filter(|queue| queue.bytes() > 0) else { return };
@@ -222,6 +247,7 @@ mod tests {
         feed::{Event, EventKind, Message},
         store::{Parts, Record},
     };
+    use futures_util::FutureExt;
 
     use super::*;
 
@@ -247,14 +273,16 @@ mod tests {
         let queues = [(); 3].map(|()| subscribers.add().1);
         let max = 128;
         for (queue, share) in queues.iter().zip([2, 3, 4]) {
+            assert!(subscribers.limit_exceeded().now_or_never().is_none());
             queue.push(PartitionId(0), rows(max / share));
         }
+        assert!(subscribers.limit_exceeded().now_or_never().is_some());
         subscribers.bound_bytes();
         let [slowest, slow, other] = queues;
         assert_eq!(slowest.pop().unwrap_err().class, Class::Unavailable);
         slowest.push(PartitionId(0), rows(max));
         subscribers.bound_bytes();
         assert!(slow.pop().unwrap().is_some() && other.pop().unwrap().is_some(), "the others go on");
-        assert_eq!(subscribers.waiting.load(Ordering::Relaxed), 0);
+        assert_eq!(subscribers.total.bytes.load(Ordering::Relaxed), 0);
     }
 }
