@@ -65,6 +65,7 @@ mod size;
 mod start;
 pub mod stream;
 mod subscription;
+mod throttle;
 mod topology;
 mod trial;
 mod turn;

@@ -21,7 +21,8 @@ use crate::{
     pipeline::{ANSWER_BYTES, EncodedReplies, Operation, Pipeline},
     reservation::{Reservation, Reserver},
     service::Service,
-    turn::Pause,
+    throttle::{RecheckTimer, is_throttled},
+    turn::SessionTurns,
 };
 use embergrid_base::types::{Error, Result, SessionId};
 use embergrid_client::wire::{ClientFrame, Elements, MAX_OUTSTANDING, ServerFrame, v1};
@@ -30,11 +31,8 @@ use embergrid_node::runtime::Grid;
 
 /// Timeout for the client's `hello`.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
-/// The work that a session does before it yields to other tasks, in bytes of parsed update text. This takes a
-/// few milliseconds.
-const TURN: usize = 4 << 10;
-/// The fixed cost of an operation in a turn, in addition to its update text.
-const OPERATION: usize = 4;
+/// The fixed work of an operation, in addition to the bytes of its update text.
+const OPERATION_WORK: u64 = 4;
 /// The approximate memory of an operation in flight, excluding its key and value.
 const OPERATION_BYTES: usize = 256;
 /// Operations in flight do not count against the memory budget while their total is at most this.
@@ -89,11 +87,12 @@ impl Service {
             frames: Some(frames),
             welcome: Some(welcome),
             ops: Elements::default(),
+            frame_us: 0,
             reserver,
             reservations: Vec::new(),
             has_new_frame: false,
-            spent: 0,
-            pause: Pause::default(),
+            turns: SessionTurns::new(),
+            recheck: RecheckTimer::new(),
             busy_poll: BusyPoll::new(limits.busy_poll_us.into()),
             has_said_goodbye: false,
             stop: Some(Box::pin(caller.clone().ended())),
@@ -112,14 +111,15 @@ pub struct Session {
     welcome: Option<v1::Welcome>,
     /// The operations of the last frame that wait for credit.
     ops: Elements,
+    /// When that frame was read.
+    frame_us: u64,
     reserver: Reserver,
     /// The memory reservations for the last frame, and for the operations in flight before it.
     reservations: Vec<Reservation>,
     /// Whether a frame has arrived since memory was last reserved for the operations in flight.
     has_new_frame: bool,
-    /// The work done in the current turn.
-    spent: usize,
-    pause: Pause,
+    turns: SessionTurns,
+    recheck: RecheckTimer,
     busy_poll: BusyPoll,
     has_said_goodbye: bool,
     caller: Caller,
@@ -141,9 +141,8 @@ impl Stream for Session {
             this.frames = None;
         }
         loop {
-            if this.spent >= TURN {
-                ready!(this.pause.poll(cx));
-                this.spent = 0;
+            if this.has_operations() {
+                ready!(this.turns.poll_turn(cx));
             }
             if let Err(error) = this.execute() {
                 this.frames = None;
@@ -167,6 +166,9 @@ impl Stream for Session {
                 return Poll::Pending;
             }
             if this.has_operations() {
+                if !this.pipeline.has_backlog() && this.is_throttled(this.grid.mono_us()) {
+                    ready!(this.recheck.restart(cx));
+                }
                 continue;
             }
             if !this.reserve_under_way() {
@@ -194,6 +196,7 @@ impl Stream for Session {
 
 impl Session {
     fn wait_for_frame(&mut self) {
+        self.turns.end();
         // Busy-poll only when idle: operations in flight may need the CPU on another thread.
         if self.pipeline.under_way() == 0 {
             self.busy_poll.begin_wait();
@@ -219,7 +222,7 @@ impl Session {
         self.busy_poll.end_wait();
         self.reservations.extend(memory);
         self.has_new_frame = true;
-        self.pipeline.refresh();
+        self.frame_us = self.grid.mono_us();
         self.pipeline.acknowledge(frame.acknowledged_below);
         self.ops = frame.ops.elements();
         if frame.goodbye {
@@ -232,25 +235,37 @@ impl Session {
         !self.ops.is_empty() || self.pipeline.has_backlog()
     }
 
+    fn is_throttled(&self, now_us: u64) -> bool {
+        let age_us = now_us.saturating_sub(self.frame_us);
+        !self.ops.is_empty()
+            && is_throttled(self.pipeline.local_writes(), age_us, || self.grid.is_congested())
+    }
+
     /// Executes operations of the last frame while there is credit, and buffer space for replies.
     fn execute(&mut self) -> std::result::Result<(), DecodeError> {
         if !self.has_operations() {
             return Ok(());
         }
-        let mut batch = self.pipeline.begin();
-        while self.spent < TURN
+        let (since_us, mut work) = (self.grid.mono_us(), 0);
+        // An empty batch still answers the reads that are queued.
+        let max_work = if self.is_throttled(since_us) { 0 } else { self.turns.batch_work() };
+        self.pipeline.refresh();
+        let mut batch = self.pipeline.begin_since(self.frame_us);
+        while work < max_work
             && batch.has_capacity()
             && let Some(element) = self.ops.read_next()
         {
+            work += OPERATION_WORK;
             match Operation::decode(element)? {
                 (_, Ok(operation)) => {
-                    self.spent += OPERATION + operation.text_bytes();
+                    work += operation.text_bytes() as u64;
                     batch.push(operation);
                 }
                 (tag, Err(error)) => batch.refuse(tag, error),
             }
         }
         batch.submit();
+        self.turns.record(work, self.grid.mono_us().saturating_sub(since_us));
         Ok(())
     }
 }

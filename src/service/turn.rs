@@ -1,4 +1,4 @@
-//! Cooperative scheduling: a session or the trial of a schema works for about a millisecond (one turn), then yields to the
+//! Cooperative scheduling: a session or the trial of a schema works for a millisecond or two (one turn), then yields to the
 //! other tasks of its thread.
 
 use std::{
@@ -22,13 +22,64 @@ thread_local! {
 /// A stream's pause between two turns. It lasts until the thread has polled its sockets and run its other
 /// tasks. A single `Pending` is not enough: tonic then flushes its buffer and polls again immediately.
 #[derive(Debug, Default)]
-pub(super) struct Pause(Option<JoinHandle<()>>);
+struct Pause(Option<JoinHandle<()>>);
 
 impl Pause {
     /// Starts a pause, or polls the current one.
-    pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let pause = self.0.get_or_insert_with(|| tokio::spawn(yield_now()));
         Pin::new(pause).poll(cx).map(|_| self.0 = None)
+    }
+}
+
+/// The turns of a session. It executes its operations in batches, whose time is known only afterwards, so each batch is sized
+/// by the speed of the one before. Work is counted in bytes of parsed update text, or their equivalent.
+#[derive(Debug)]
+pub(super) struct SessionTurns {
+    batch_work: u64,
+    /// The time of the batches of this turn.
+    spent_us: u64,
+    pause: Pause,
+}
+
+impl SessionTurns {
+    /// The time after which a session pauses.
+    const TURN_US: u64 = 1_000;
+    /// The time that a batch should take. With shorter ones, replication sends more and smaller frames.
+    const BATCH_US: u64 = 2_000;
+    /// The least work of a full batch. The time of a smaller one is mostly overhead, and tells no speed.
+    const MIN_WORK: u64 = 256;
+    /// The most work of a batch, since the next operations may be much slower than the last.
+    const MAX_WORK: u64 = 4 << 10;
+
+    pub(super) fn new() -> Self {
+        SessionTurns { batch_work: Self::MAX_WORK, spent_us: 0, pause: Pause::default() }
+    }
+
+    /// The work at which the next batch is full.
+    pub(super) fn batch_work(&self) -> u64 {
+        self.batch_work
+    }
+
+    /// Records a batch that was executed.
+    pub(super) fn record(&mut self, work: u64, took_us: u64) {
+        self.spent_us += took_us;
+        if work >= Self::MIN_WORK {
+            self.batch_work = (work * Self::BATCH_US / took_us.max(1)).clamp(Self::MIN_WORK, Self::MAX_WORK);
+        }
+    }
+
+    /// Ends the turn without a pause, because the session waits for its socket anyway.
+    pub(super) fn end(&mut self) {
+        self.spent_us = 0;
+    }
+
+    /// Waits for the next turn, if this one is used up.
+    pub(super) fn poll_turn(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        if self.spent_us < Self::TURN_US {
+            return Poll::Ready(());
+        }
+        self.pause.poll(cx).map(|()| self.spent_us = 0)
     }
 }
 
@@ -80,6 +131,31 @@ mod tests {
         assert!((0..3).all(|_| pause.poll(&mut cx).is_pending()));
         std::future::poll_fn(|cx| pause.poll(cx)).await;
         assert!(other.is_finished());
+    }
+
+    #[test]
+    fn a_batch_is_sized_by_the_speed_of_the_last_full_one() {
+        let mut turns = SessionTurns::new();
+        let batches = [(4_096, 8_000), (4, 5_000), (1_024, 1_000), (2_048, 0), (4_096, 1_000_000)];
+        let sizes = batches.map(|(work, took_us)| {
+            turns.record(work, took_us);
+            turns.batch_work()
+        });
+        assert_eq!(sizes, [1_024, 1_024, 2_048, SessionTurns::MAX_WORK, SessionTurns::MIN_WORK]);
+    }
+
+    #[tokio::test]
+    async fn a_session_pauses_when_its_batches_add_up_to_a_turn() {
+        let (mut turns, mut cx) = (SessionTurns::new(), Context::from_waker(std::task::Waker::noop()));
+        turns.record(4, SessionTurns::TURN_US);
+        turns.end();
+        for _ in 0..2 {
+            assert!(turns.poll_turn(&mut cx).is_ready());
+            turns.record(4, SessionTurns::TURN_US / 2);
+        }
+        assert!(turns.poll_turn(&mut cx).is_pending());
+        std::future::poll_fn(|cx| turns.poll_turn(cx)).await;
+        assert!(turns.poll_turn(&mut cx).is_ready());
     }
 
     #[tokio::test]

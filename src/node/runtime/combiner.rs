@@ -73,6 +73,17 @@ impl<O: Owner> Combiner<O> {
         self.deferred.notify_one();
     }
 
+    /// Posts all of `messages` without draining, and leaves the vector empty. The caller has some thread call
+    /// [`Combiner::drain`].
+    pub(super) fn enqueue(&self, messages: &mut Vec<O::Message>) {
+        self.mailbox.lock().append(messages);
+    }
+
+    /// The number of messages that wait.
+    pub(super) fn waiting(&self) -> usize {
+        self.mailbox.lock().len()
+    }
+
     /// Handles deferred messages forever. It first yields to all ready tasks, so that messages that arrive
     /// together form one batch.
     pub(super) async fn run_deferred(&self) {
@@ -90,7 +101,7 @@ impl<O: Owner> Combiner<O> {
         if messages.is_empty() {
             return;
         }
-        self.mailbox.lock().append(messages);
+        self.enqueue(messages);
         self.drain();
     }
 
@@ -100,14 +111,14 @@ impl<O: Owner> Combiner<O> {
         if messages.is_empty() {
             return;
         }
-        self.mailbox.lock().append(messages);
+        self.enqueue(messages);
         let _drain = DrainOnDrop(self);
         yield_now().await;
     }
 
     /// Drains the mailbox unless another thread is doing so. Defers the messages that remain after
     /// [`TURN_US`].
-    fn drain(&self) {
+    pub(super) fn drain(&self) {
         let mut until_us = None;
         // Checked again after unlocking: a sender may have posted a message and found the owner locked.
         while !self.mailbox.lock().is_empty() {

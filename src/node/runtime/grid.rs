@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Weak},
+    sync::{Arc, Weak, atomic::Ordering},
     task::{Context, Poll},
 };
 
@@ -38,6 +38,13 @@ use embergrid_net::{
     Net,
     telemetry::{MapUsage, Metrics},
 };
+
+/// So many writes for one worker are worth the wake-up of another thread.
+const PARALLEL_SHARE: usize = 64;
+/// The node is congested if a worker's mailbox has more messages than this, or if each thread of the score pool has more than so
+/// many microseconds of work queued. Less would let them run dry before a session has submitted more.
+const CONGESTED_MAILBOX: usize = 256;
+const CONGESTED_SCORING_US: u64 = 1_000;
 
 /// The servers' handle to a node. Cheap to clone.
 #[derive(Clone)]
@@ -211,6 +218,13 @@ impl Grid {
     /// The partition of a key.
     pub fn partition_of(&self, key: &Key) -> PartitionId {
         partition_of(key, self.partition_count())
+    }
+
+    /// Whether further writes would wait for long, in the mailbox of a worker or for a thread of the score pool.
+    pub fn is_congested(&self) -> bool {
+        let Shared { queued_scoring_us, pool, workers, .. } = &*self.inner.shared;
+        queued_scoring_us.load(Ordering::Relaxed) > CONGESTED_SCORING_US * pool.threads() as u64
+            || workers.get().into_iter().flatten().any(|worker| worker.waiting() > CONGESTED_MAILBOX)
     }
 
     /// Opens a connection for operations in batches.
@@ -486,8 +500,15 @@ impl Connection {
     /// with the answer; `origin.connection` is filled in here.
     pub fn submit(&mut self, requests: &mut Vec<(PartitionId, Box<Request>)>) {
         self.sort(requests);
+        let shared = &self.grid.inner.shared;
+        // This thread runs one of the large shares, and idle threads run the others meanwhile.
+        let large =
+            self.sorted.iter_mut().enumerate().filter(|(_, messages)| messages.len() >= PARALLEL_SHARE);
+        for (number, messages) in large.skip(1).take_while(|_| shared.pool.has_idle_thread()) {
+            shared.post_on_pool(number, messages);
+        }
         for (number, messages) in self.sorted.iter_mut().enumerate() {
-            self.grid.inner.shared.post_all(number, messages);
+            shared.post_all(number, messages);
         }
     }
 

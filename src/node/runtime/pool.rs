@@ -32,6 +32,8 @@ struct Queues {
 struct Tasks {
     now: VecDeque<Task>,
     later: VecDeque<Task>,
+    /// The number of threads that wait for a task.
+    idle: usize,
     stopped: bool,
 }
 
@@ -50,6 +52,12 @@ impl Pool {
     /// The number of threads.
     pub(super) fn threads(&self) -> usize {
         self.count
+    }
+
+    /// Whether a task that is queued now would start at once.
+    pub(super) fn has_idle_thread(&self) -> bool {
+        let tasks = self.queues.tasks.lock();
+        tasks.idle > tasks.now.len() + tasks.later.len()
     }
 
     /// Queues a task. After [`Pool::stop`] the task is dropped, because the node is shutting down.
@@ -111,7 +119,9 @@ impl Queues {
             if task.is_some() || tasks.stopped {
                 return task;
             }
+            tasks.idle += 1;
             self.arrived.wait(&mut tasks);
+            tasks.idle -= 1;
         }
     }
 }
@@ -141,6 +151,19 @@ mod tests {
         pool.stop();
         assert_eq!(*done.lock(), 100);
         pool.run(|| panic!("the pool is stopped"));
+    }
+
+    #[test]
+    fn a_thread_is_idle_only_without_a_task() {
+        let pool = Pool::start("test", 1).expect("threads");
+        for _ in 0..2 {
+            while !pool.has_idle_thread() {
+                thread::yield_now();
+            }
+            let (_release, released) = mpsc::channel::<()>();
+            pool.run(move || assert!(released.recv().is_err()));
+            assert!(!pool.has_idle_thread());
+        }
     }
 
     #[test]

@@ -88,6 +88,8 @@ pub(super) struct Shared {
     pub(super) metrics: Arc<Metrics>,
     pub(super) meters: Meters,
     pub(super) pool: Pool,
+    /// The expected time for the batches of writes that wait for a thread of the pool.
+    pub(super) queued_scoring_us: AtomicU64,
     pub(super) processors: Processors,
     /// None if rows are in memory only.
     pub(super) storage: Option<StorageHandle>,
@@ -154,6 +156,14 @@ impl Shared {
         if let Some(worker) = self.worker(number) {
             worker.post_all(messages);
         }
+    }
+
+    /// Like [`post_all`](Self::post_all), but a thread of the score pool runs the worker.
+    pub(super) fn post_on_pool(self: &Arc<Self>, number: usize, messages: &mut Vec<Message>) {
+        let Some(worker) = self.worker(number) else { return };
+        worker.enqueue(messages);
+        let shared = self.clone();
+        self.pool.run(move || shared.worker(number).into_iter().for_each(Combiner::drain));
     }
 
     /// Hands an input to every worker.

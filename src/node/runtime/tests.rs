@@ -102,6 +102,35 @@ async fn a_connection_is_answered_once_an_operation_and_a_retry_finds_its_answer
     node.shutdown().await;
 }
 
+/// The runtime has one thread, so no task of the node drains a mailbox before the test yields.
+#[tokio::test]
+async fn a_full_mailbox_congests_the_node_until_it_is_drained() {
+    let (node, grid, _) = plain_map().await;
+    let worker = grid.inner.shared.worker(0).unwrap();
+    assert!(!grid.is_congested());
+    worker.enqueue(&mut (0..1_000).map(|_| Message::Frames(Vec::new())).collect());
+    assert!(grid.is_congested());
+    worker.drain();
+    assert!(!grid.is_congested());
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn large_batches_keep_their_order_whichever_threads_run_them() {
+    let options = Options { workers: Some(3), score_threads: Some(1), ..Options::default() };
+    let (node, grid, map) = with_plain_map(Node::start(options).await.unwrap()).await;
+    let (mut connection, mut answers) = (grid.connect(), Vec::new());
+    for value in ["first", "second", "last"] {
+        let requests = (0..400).map(|key| Box::new(put(map, key, value)));
+        connection.submit(&mut requests.map(|request| (grid.partition_of(&request.key), request)).collect());
+    }
+    while answers.len() < 3 * 400 {
+        std::future::poll_fn(|cx| connection.poll_replies(cx, &mut answers)).await;
+    }
+    assert!((0..400).all(|key| stored(&grid, map, key).unwrap() == b"last"));
+    node.shutdown().await;
+}
+
 /// Takes events until there are `count`.
 async fn events(subscription: &mut Subscription, count: usize) -> Vec<(EventKind, i64)> {
     let mut seen = Vec::new();

@@ -98,8 +98,12 @@ impl<S: AnswerSink> Pipeline<S> {
 
     /// Begins a batch of operations.
     pub(super) fn begin(&mut self) -> Batch<'_, S> {
-        let now_us = self.grid.mono_us();
-        Batch { pipeline: self, now_us }
+        self.begin_since(self.grid.mono_us())
+    }
+
+    /// Begins a batch of operations that arrived at `arrived_us`. Their deadlines and durations count from then.
+    pub(super) fn begin_since(&mut self, arrived_us: u64) -> Batch<'_, S> {
+        Batch { pipeline: self, now_us: arrived_us }
     }
 
     /// Drives all operations in flight. If there is no new answer, the next one wakes the task.
@@ -135,6 +139,11 @@ impl<S: AnswerSink> Pipeline<S> {
     /// The number of operations without an answer.
     pub(super) fn under_way(&self) -> usize {
         self.local.under_way() + self.forwarder.under_way()
+    }
+
+    /// The number of writes without an answer that this node executes itself.
+    pub(super) fn local_writes(&self) -> usize {
+        self.local.under_way()
     }
 
     /// Whether reads are queued until the answer buffer drains.

@@ -1,6 +1,6 @@
 //! Scoring within a worker: the rows of one tick form the batches.
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering};
 
 use super::{Driver, Message, Tag};
 use crate::{
@@ -40,8 +40,9 @@ impl Driver {
                 return;
             }
             for batch in batches {
-                if batch.model().cost_us(batch.rows()) > shared.inline_us {
-                    self.run_on_pool(shared, batch);
+                let cost_us = batch.model().cost_us(batch.rows());
+                if cost_us > shared.inline_us {
+                    self.run_on_pool(shared, batch, cost_us);
                 } else {
                     self.hand_back(shared, now, shared.run_batch(batch, now.mono_us));
                 }
@@ -56,9 +57,11 @@ impl Driver {
         }
     }
 
-    fn run_on_pool(&self, shared: &Arc<Shared>, batch: Batch<Tag>) {
+    fn run_on_pool(&self, shared: &Arc<Shared>, batch: Batch<Tag>, cost_us: u64) {
         let (number, node, since_us) = (self.number, shared.clone(), shared.clock.mono_us());
+        shared.queued_scoring_us.fetch_add(cost_us, Ordering::Relaxed);
         shared.pool.run(move || {
+            node.queued_scoring_us.fetch_sub(cost_us, Ordering::Relaxed);
             if let Some(scores) = node.guard(|| node.run_batch(batch, since_us)) {
                 node.post_to(number, Message::Scored(scores));
             }
