@@ -24,7 +24,7 @@ pub(super) struct Window {
     awaited: usize,
     /// The lowest latency of a write on this stream. If other writes are slower by nature, the node counts as busy.
     fastest_us: u64,
-    /// The moving average of that latency, with the weight 1/8 (RFC 6298).
+    /// The moving average of the latency of writes, with the weight 1/8 (RFC 6298).
     smoothed_us: u64,
 }
 
