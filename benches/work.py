@@ -3,7 +3,8 @@
     python3 benches/work.py target/dist/embergrid [BASELINE_BINARY ..] [--rounds 5] [--only TEXT] [--syscalls]
 
 The counts vary by a few percent between runs; processor time varies nearly as much as throughput. Each round starts new nodes of
-each binary in turn. The result is the median of the rounds, with its ratio to the last binary.
+each binary in turn. The result is the median of the rounds, and that of their ratios to the last binary: the speed of a shared
+machine drifts less within a round than between rounds.
 
 It needs Linux and an idle machine, as the kernel counts packets for all processes together. `--syscalls` needs `perf` and the
 right to use tracepoints. It repeats each load, because tracing takes time.
@@ -14,6 +15,7 @@ Data directories are under TMPDIR, which should be on a disk. Variables EMBERGRI
 
 import argparse
 import contextlib
+import operator
 import os
 import re
 import resource
@@ -148,9 +150,9 @@ def print_table(load, rounds):
     """`rounds` has the figures of each round and binary."""
     print(f"\n{load.name}")
     for name in sorted(rounds[0][0], key=str.lower):
-        medians = [statistics.median(figures[name] for figures in of_binary) for of_binary in zip(*rounds)]
-        cells = [f"{median:>12,.{0 if median >= 100 else 3}f}" for median in medians]
-        ratios = [f"{median / medians[-1]:.2f}x" for median in medians[:-1] if medians[-1]]
+        *others, last = series = [[figures[name] for figures in of_binary] for of_binary in zip(*rounds)]
+        cells = [f"{median:>12,.{0 if median >= 100 else 3}f}" for median in map(statistics.median, series)]
+        ratios = [f"{statistics.median(map(operator.truediv, other, last)):.2f}x" for other in others if all(last)]
         print(f"  {name:<24}", *cells, *ratios, flush=True)
 
 
