@@ -29,10 +29,15 @@ pub(super) fn listen(shared: &Arc<Shared>, net: &Net) {
 }
 
 /// Routes frames to workers. The partitions check the sending replica themselves, by its unique join id.
-pub(super) fn deliver(shared: &Shared, mut frames: Vec<Frame>) {
-    // Nodes with as many workers divide the partitions alike, so most messages are for one worker.
-    while let Some(worker) = frames.first().map(|frame| shared.worker_of(frame.partition)) {
-        let others = frames.extract_if(.., |frame| shared.worker_of(frame.partition) != worker).collect();
-        shared.defer_to(worker, Message::Frames(std::mem::replace(&mut frames, others)));
+pub(super) fn deliver(shared: &Shared, frames: impl IntoIterator<Item = Frame>) {
+    let partitions = shared.readers.len();
+    let mut by_worker: Vec<Vec<Frame>> = (0..shared.status.len()).map(|_| Vec::new()).collect();
+    for frame in frames.into_iter().filter(|frame| usize::from(frame.partition.0) < partitions) {
+        by_worker[shared.worker_of(frame.partition)].push(frame);
+    }
+    for (worker, frames) in by_worker.into_iter().enumerate() {
+        if !frames.is_empty() {
+            shared.defer_to(worker, Message::Frames(frames));
+        }
     }
 }

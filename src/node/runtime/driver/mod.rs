@@ -279,7 +279,7 @@ impl Driver {
                 Traffic::Fill => Lane::Bulk,
             };
             if to == shared.me {
-                peer::deliver(shared, frames.collect());
+                peer::deliver(shared, frames);
             } else if let Some(net) = &shared.net {
                 net.send(to, lane, stream, &peer::Frames(frames.as_slice()));
             }
