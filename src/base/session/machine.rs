@@ -48,9 +48,9 @@ pub(super) struct Pending<O> {
     pub(super) order: u64,
     /// The request number of a write that was sent; otherwise 0.
     pub(super) number: u64,
-    /// When it was last sent; otherwise 0.
+    /// The send time of its last attempt; 0 before the first.
     pub(super) sent_us: u64,
-    /// How often it was sent.
+    /// The number of times that it was sent, also after a broken stream.
     pub(super) attempts: u32,
     /// `None` after the caller's deadline: the reply is still owed, and settles the request number.
     pub(super) caller: Option<Caller>,
@@ -157,7 +157,7 @@ impl<O: Operation> Session<O> {
         if count == 0 {
             return None;
         }
-        // What did not fit is due already.
+        // The remainder of a full frame is not held back.
         window.note_frame(if queue.is_empty() { count } else { 0 }, now_us);
         Some(self.numbers.acknowledged_below())
     }

@@ -20,7 +20,7 @@ use super::connectors::CONNECTORS;
 use super::{PARTITIONS, World};
 use embergrid_core::partition::{Body, Part};
 
-/// How often the node looks for what is due. A real node wakes its workers this often at most.
+/// The polling interval for the workers' deadlines. It is the shortest gap between two wake-ups in a real node.
 const WAKE_EVERY_US: u64 = 5_000;
 const BOOKMARK_EVERY_US: u64 = 250_000;
 
