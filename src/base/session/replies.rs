@@ -31,7 +31,7 @@ impl<O: Operation> Session<O> {
         window.note_reply(pending.sent_us);
         // Reads and refusals need no replica and no disk, nor does a retry that finds its answer (Karn's algorithm).
         if answer.is_ok() && pending.op.is_write() && pending.attempts == 1 {
-            window.note_latency(now_us.saturating_sub(pending.sent_us));
+            window.note_latency(now_us.saturating_sub(pending.sent_us), now_us);
         }
         match answer {
             Err(refusal) if pending.caller.is_some() && !refusal.is_final() => {

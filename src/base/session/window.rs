@@ -4,10 +4,14 @@
 //! then submit in as many parts, so frames get smaller with each round, and every one of them costs packets to the backups too.
 //! Nagle's algorithm (RFC 896) prevents that, but adds up to a round trip. So it applies only while the round trip is mostly
 //! queueing, which is detected as in TCP Vegas (Brakmo, O'Malley, Peterson, SIGCOMM 1994): by comparing the average latency with the
-//! lowest. Distance and the syncing of disks raise both, and cause no waiting.
+//! lowest of the last seconds. Distance and the syncing of disks raise both.
 
-/// A node counts as busy while writes take, on average, so many times as long as the fastest one did.
-const BUSY_FACTOR: u64 = 2;
+/// A node counts as busy while writes take, on average, so many times as long as the fastest one did. With group commit, a write
+/// on an idle node waits for up to two syncs.
+const BUSY_FACTOR: u64 = 3;
+/// The lowest latency is that of the last one or two periods of this length, in microseconds. It rises for good when a route
+/// changes, or a partition gets a backup.
+const PERIOD_US: u64 = 1_000_000;
 /// A frame with fewer operations holds nothing back: few callers would gain little, and wait for each other.
 const SMALL_FRAME: usize = 4;
 /// So many operations are worth a frame of their own.
@@ -22,8 +26,11 @@ pub(super) struct Window {
     sent_us: u64,
     /// The number of its operations that the next frame waits for.
     awaited: usize,
-    /// The lowest latency of a write on this stream. If other writes are slower by nature, the node counts as busy.
-    fastest_us: u64,
+    /// The lowest latency of a write in the previous period, and in this one. If other writes are slower by nature, the node
+    /// counts as busy.
+    fastest_us: [u64; 2],
+    /// When this period ends.
+    period_end_us: u64,
     /// The moving average of the latency of writes, with the weight 1/8 (RFC 6298).
     smoothed_us: u64,
 }
@@ -31,7 +38,7 @@ pub(super) struct Window {
 impl Window {
     /// The window of a new stream.
     pub(super) fn new() -> Self {
-        Window { sent_us: 0, awaited: 0, fastest_us: u64::MAX, smoothed_us: 0 }
+        Window { sent_us: 0, awaited: 0, fastest_us: [u64::MAX; 2], period_end_us: 0, smoothed_us: 0 }
     }
 
     /// A frame with so many operations was sent.
@@ -47,8 +54,13 @@ impl Window {
     }
 
     /// A write has succeeded after so long.
-    pub(super) fn note_latency(&mut self, latency_us: u64) {
-        self.fastest_us = self.fastest_us.min(latency_us);
+    pub(super) fn note_latency(&mut self, latency_us: u64, now_us: u64) {
+        let [previous_us, current_us] = &mut self.fastest_us;
+        if now_us >= self.period_end_us {
+            *previous_us = std::mem::replace(current_us, u64::MAX);
+            self.period_end_us = now_us + PERIOD_US;
+        }
+        *current_us = latency_us.min(*current_us);
         self.smoothed_us = self.smoothed_us - self.smoothed_us / 8 + latency_us / 8;
     }
 
@@ -59,7 +71,8 @@ impl Window {
 
     /// Until when so many queued operations wait, unless replies come first. None if they need not.
     pub(super) fn held_until_us(&self, queued: usize) -> Option<u64> {
-        let is_busy = self.smoothed_us > self.fastest_us.saturating_mul(BUSY_FACTOR);
+        let [previous_us, current_us] = self.fastest_us;
+        let is_busy = self.smoothed_us > previous_us.min(current_us).saturating_mul(BUSY_FACTOR);
         (is_busy && self.awaited > 0 && queued < FULL_FRAME).then(|| self.sent_us + MAX_HOLD_US)
     }
 }

@@ -53,6 +53,28 @@ fn a_node_that_is_idle_or_only_far_away_holds_nothing_back() {
 }
 
 #[test]
+fn group_commit_does_not_make_a_node_look_busy() {
+    let sync_us = 50 * IDLE_US;
+    let (mut rig, link) = with_latencies(sync_us, 2 * sync_us + sync_us / 2);
+    rig.put(8);
+    assert_eq!(rig.session.held_until_us(link), None);
+}
+
+#[test]
+fn a_latency_that_has_risen_for_good_ceases_to_count_as_queueing() {
+    let (mut rig, link) = holding();
+    for _ in 0..2_500 {
+        rig.sent(link);
+        rig.now_us += QUEUED_US;
+        (0..9).for_each(|tag| drop(rig.reply(link, tag, Ok("done"))));
+        (0..8).for_each(|call| rig.put(call));
+    }
+    assert_eq!(rig.sent(link).len(), 8);
+    rig.put(8);
+    assert_eq!(rig.session.held_until_us(link), None);
+}
+
+#[test]
 fn a_quick_read_or_refusal_does_not_make_a_slow_disk_look_busy() {
     let (mut rig, link) = with_latencies(QUEUED_US, QUEUED_US);
     rig.get(8);
