@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::task::JoinSet;
 
 use super::peers::CALL_TIMEOUT;
-use embergrid_base::types::{CatalogVersion, Error, NodeId, PartitionId, Result};
+use embergrid_base::types::{CatalogVersion, NodeId, PartitionId, Result};
 use embergrid_net::{Call, Lane, Net};
-use embergrid_node::runtime::{FanOut, Grid};
+use embergrid_node::runtime::{FanOut, Grid, task_error};
 
 /// Time limit for the retries of one partition; then the request fails.
 pub(super) const RETRY_FOR: Duration = Duration::from_secs(5);
@@ -94,7 +94,7 @@ async fn gather_any(
         let due_us = fan_out.next_due_us();
         tokio::select! {
             Some(parts) = asked.join_next() => {
-                let parts = parts.map_err(|error| Error::internal(format!("`{name}` failed: {error}")))?;
+                let parts = parts.map_err(|error| task_error(&format!("`{name}` failed"), &error))?;
                 for (partition, part) in parts {
                     match part {
                         Ok(part) => take(partition, part),

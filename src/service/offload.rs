@@ -4,8 +4,8 @@ use std::{any::Any, sync::LazyLock, thread::available_parallelism};
 
 use tokio::{sync::Semaphore, task::spawn_blocking};
 
-use crate::stream::fault;
 use embergrid_base::types::Result;
+use embergrid_node::runtime::task_error;
 
 /// A message up to this length is not worth a thread switch.
 pub(crate) const INLINE_BYTES: usize = 32 << 10;
@@ -56,7 +56,7 @@ async fn run_blocking(
         let _permit = permit;
         work()
     });
-    working.await.map_err(|_| fault())
+    working.await.map_err(|error| task_error("a task of the request has failed", &error))
 }
 
 #[cfg(test)]
@@ -64,7 +64,7 @@ mod tests {
     use std::thread;
 
     use super::*;
-    use embergrid_base::types::Error;
+    use embergrid_base::types::{Class, Error};
 
     #[tokio::test]
     async fn only_long_messages_leave_the_thread() {
@@ -77,6 +77,16 @@ mod tests {
     async fn errors_and_panics_reach_the_caller() {
         let failed = offload::<()>(INLINE_BYTES + 1, || Err(Error::invalid("no"))).await;
         assert_eq!(failed, Err(Error::invalid("no")));
-        assert_eq!(offload::<()>(INLINE_BYTES + 1, || panic!("a fault")).await, Err(fault()));
+        let panicked = offload::<()>(INLINE_BYTES + 1, || panic!("a fault")).await;
+        assert_eq!(panicked.unwrap_err().class, Class::Internal);
+    }
+
+    #[tokio::test]
+    async fn a_node_that_shuts_down_is_unavailable() {
+        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        let handle = runtime.handle().clone();
+        runtime.shutdown_background();
+        let _entered = handle.enter();
+        assert_eq!(always_offload(|| Ok(())).await.unwrap_err().class, Class::Unavailable);
     }
 }

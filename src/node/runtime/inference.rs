@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::{runtime::Handle, sync::Semaphore};
 
-use super::grid::Grid;
+use super::{grid::Grid, task_error};
 use crate::{
     sandbox::ScoreRequest,
     scoring::{Batch, Batcher, Loaded},
@@ -79,7 +79,7 @@ impl InferenceQueue {
             let _permits = (capacity, turn);
             work()
         });
-        running.await.map_err(|error| Error::internal(format!("failed to run the model: {error}")))?
+        running.await.map_err(|error| task_error("failed to run the model", &error))?
     }
 }
 

@@ -74,7 +74,7 @@ pub use reference::{ReferenceFile, RowFile};
 pub use retry_budget::RetryBudget;
 pub use start::Node;
 pub use subscription::{Notice, Subscription};
-pub use threads::runtime;
+pub use threads::{runtime, task_error};
 pub use token_request::TokenRequest;
 
 pub use embergrid_core::{catalog::Durability, worker::Primaries};

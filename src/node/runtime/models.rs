@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::{
     grid::{Grid, Inner},
-    processors, reference,
+    processors, reference, task_error,
 };
 use crate::scoring::{Loaded, Models, format_of, options_for};
 use embergrid_base::types::{Backoff, Class, Error, Result};
@@ -125,6 +125,6 @@ async fn compile(bytes: Bytes, engine: &embergrid_engine::Options, version: &Mod
     let load = move || -> Result<Model> { Ok(Model::load(&bytes, format, &options_for(backend, &engine)?)?) };
     let model = tokio::task::spawn_blocking(load)
         .await
-        .map_err(|error| Error::internal(format!("loading failed: {error}")))??;
+        .map_err(|error| task_error("failed to load the model", &error))??;
     Ok(Loaded::new(model, UNKNOWN_ROW_COST_NS))
 }

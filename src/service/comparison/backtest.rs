@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::round::{Page, Round};
-use crate::{Caller, Service, gather::gather, stream::fault};
+use crate::{Caller, Service, gather::gather};
 use embergrid_base::{
     report::comparison::{BacktestOptions, Comparison},
     resource::rollout::CandidateSource,
@@ -13,7 +13,7 @@ use embergrid_core::{
     catalog::Action,
     comparison::{Backtest, MAX_SAMPLE_ROWS, Point, Sample, Summary},
 };
-use embergrid_node::runtime::Grid;
+use embergrid_node::runtime::{Grid, task_error};
 
 const CALL: &str = "Admin/Backtest";
 /// The fraction of the node's memory limit (1/n) that the sample may take.
@@ -96,7 +96,7 @@ impl Service {
             let _turn = turn;
             backtest.report(&progress.summary, progress.sample)
         });
-        report.await.map_err(|_| fault())?
+        report.await.map_err(|error| task_error("failed to compute the report", &error))?
     }
 }
 

@@ -13,10 +13,10 @@ use super::{
     page::{self, PageRequest, Progress, Resume, Split, Stop},
     scanner::{CompiledScan, PageSize, Scanner},
 };
-use crate::{gather::RETRY_FOR, peers::CALL_TIMEOUT, stream::fault};
+use crate::{gather::RETRY_FOR, peers::CALL_TIMEOUT};
 use embergrid_base::types::{Error, NodeId, PartitionId, Result};
 use embergrid_core::query::Access;
-use embergrid_node::runtime::{FanOut, Grid};
+use embergrid_node::runtime::{FanOut, Grid, task_error};
 
 /// A running scan. Dropping it cancels the reads.
 pub(super) struct DistributedScan<S: Scanner> {
@@ -73,7 +73,7 @@ impl<S: Scanner> DistributedScan<S> {
             self.start_reads(rows_wanted)?;
             let due_us = self.fan_out.next_due_us();
             let read = tokio::select! {
-                Some(read) = self.reads.join_next() => read.map_err(|_| fault())?,
+                Some(read) = self.reads.join_next() => read.map_err(|error| task_error("failed to read a page", &error))?,
                 () = self.grid.sleep_until(due_us.unwrap_or_default()), if due_us.is_some() => continue,
                 else => return Ok(None),
             };

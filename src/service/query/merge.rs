@@ -13,6 +13,7 @@ use crate::{
 };
 use embergrid_base::types::{Error, Result};
 use embergrid_core::query::{Batch, Merger, Plan};
+use embergrid_node::runtime::task_error;
 
 /// The longest time for which groups and sorted rows wait for a client that does not read. Other queries need the memory.
 const MAX_STALL: Duration = Duration::from_secs(60);
@@ -32,14 +33,18 @@ pub(super) fn start(
         };
         if merge.merger.as_ref().is_some_and(|merger| merger.bytes() > INLINE_BYTES) {
             // Freeing millions of groups takes long too. The error waits for it, so that the client's next query finds the memory.
-            spawn_blocking(move || drop(merge)).await.map_err(|_| fault())?;
+            spawn_blocking(move || drop(merge))
+                .await
+                .map_err(|error| task_error("failed to merge the pages", &error))?;
         }
         outcome
     });
     try_unfold((batches, task), |(mut batches, task)| async move {
         match batches.recv().await {
             Some(batch) => Ok(Some((batch, (batches, task)))),
-            None => task.await.map_err(|_| fault())?.map(|()| None),
+            None => {
+                task.await.map_err(|error| task_error("failed to merge the pages", &error))?.map(|()| None)
+            }
         }
     })
 }

@@ -22,7 +22,7 @@ use tokio::task::JoinSet;
 
 pub use self::files::IncomingFiles;
 use self::{upload::Settle, uploads::Uploads};
-use super::{ReferenceFile, grid::Grid, memory::check_memory_for_model};
+use super::{ReferenceFile, grid::Grid, memory::check_memory_for_model, task_error};
 use crate::scoring::options_for;
 use embergrid_base::types::{Digest, Error, Incarnation, NodeId, Result, Timestamp};
 use embergrid_core::catalog::{Command, LoadKey, ModelVersion};
@@ -162,7 +162,7 @@ impl Grid {
         };
         let backend = tokio::task::spawn_blocking(check_here)
             .await
-            .map_err(|error| Error::internal(format!("failed to check the backend: {error}")))??;
+            .map_err(|error| task_error("failed to check the backend", &error))??;
         let is_tried = |node: NodeId| node == me || others.iter().any(|(other, _)| *other == node);
         let down = catalog.members().filter(|member| !is_tried(member.node.id));
         let down: Vec<&str> = down.map(|member| member.node.name.as_str()).collect();
@@ -179,7 +179,7 @@ impl Grid {
         let (engine, clock) = (self.inner.options.engine, self.inner.shared.clock);
         let prepared = tokio::task::spawn_blocking(move || trial::prepare(&package, &known, &engine, clock))
             .await
-            .map_err(|error| Error::internal(format!("failed to load the model: {error}")))??;
+            .map_err(|error| task_error("failed to load the model", &error))??;
         let trial::Prepared { version, loaded, bytes } = prepared;
         self.inner.control.blobs().put(bytes).await?;
         deploys.uploads.hold(deploy, version.load_key())?;

@@ -8,10 +8,10 @@ use super::{
     DriftSubject,
     monitor::{MonitorId, monitor_id},
 };
-use crate::runtime::grid::Grid;
+use crate::runtime::{grid::Grid, task_error};
 use embergrid_base::{
     report::drift::DriftReport,
-    types::{Digest, Error, Result},
+    types::{Digest, Result},
 };
 use embergrid_core::drift::DriftTraffic;
 use embergrid_net::{Call, Lane, Net};
@@ -50,7 +50,7 @@ impl Grid {
         let shared = self.inner.shared.clone();
         tokio::task::spawn_blocking(move || shared.drift.traffic(&shared, monitor, reference))
             .await
-            .map_err(|error| Error::internal(format!("failed to summarize writes: {error}")))?
+            .map_err(|error| task_error("failed to summarize writes", &error))?
     }
 }
 

@@ -11,6 +11,7 @@ use super::DriftSubject;
 use crate::runtime::{
     grid::Grid,
     reference::{RowSample, Scored},
+    task_error,
 };
 use embergrid_base::{
     report::drift::{DriftReference, DriftReport},
@@ -90,7 +91,7 @@ impl Grid {
         };
         tokio::task::spawn_blocking(work)
             .await
-            .map_err(|error| Error::internal(format!("failed to score the rows: {error}")))?
+            .map_err(|error| task_error("failed to score the rows", &error))?
     }
 
     /// Samples the rows of all pages. A node holds one such sample at a time, which bounds its memory and processor time.

@@ -3,7 +3,7 @@
 use std::{fmt::Debug, sync::Arc};
 
 use super::sample::{RowSample, Scored, check_time};
-use crate::runtime::{grid::Grid, shared::Shared};
+use crate::runtime::{grid::Grid, shared::Shared, task_error};
 use embergrid_base::{
     row::{Column, Kind, Schema},
     types::{CategoryValues, Error, Key, Result, SchemaId},
@@ -40,7 +40,7 @@ impl Grid {
         let (shared, model, is_optional) = (self.inner.shared.clone(), version.clone(), file.is_optional);
         let fitted = tokio::task::spawn_blocking(move || fit(&shared, &model, &file))
             .await
-            .map_err(|error| Error::internal(format!("failed to read the reference: {error}")))?;
+            .map_err(|error| task_error("failed to read the reference", &error))?;
         let (reference, refused) = match fitted {
             Ok(fitted) => fitted,
             Err(error) if is_optional => return Ok(format!("no drift report: {}", error.message)),
