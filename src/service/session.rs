@@ -21,7 +21,7 @@ use crate::{
     pipeline::{ANSWER_BYTES, EncodedReplies, Operation, Pipeline},
     reservation::{Reservation, Reserver},
     service::Service,
-    throttle::{RecheckTimer, is_throttled},
+    throttle::RecheckTimer,
     turn::SessionTurns,
 };
 use embergrid_base::types::{Error, Result, SessionId};
@@ -235,10 +235,8 @@ impl Session {
         !self.ops.is_empty() || self.pipeline.has_backlog()
     }
 
-    fn is_throttled(&self, now_us: u64) -> bool {
-        let age_us = now_us.saturating_sub(self.frame_us);
-        !self.ops.is_empty()
-            && is_throttled(self.pipeline.local_writes(), age_us, || self.grid.is_congested())
+    fn is_throttled(&mut self, now_us: u64) -> bool {
+        !self.ops.is_empty() && self.pipeline.is_throttled(self.frame_us, now_us)
     }
 
     /// Executes operations of the last frame while there is credit, and buffer space for replies.

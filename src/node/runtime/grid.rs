@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Weak, atomic::Ordering},
+    sync::{Arc, Weak},
     task::{Context, Poll},
 };
 
@@ -45,6 +45,15 @@ const PARALLEL_SHARE: usize = 64;
 /// many microseconds of work queued. Less would let them run dry before a session has submitted more.
 const CONGESTED_MAILBOX: usize = 256;
 const CONGESTED_SCORING_US: u64 = 1_000;
+
+/// A queue in which writes wait.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Queue {
+    /// The mailbox of any worker.
+    Workers,
+    /// That of the score pool.
+    ScorePool,
+}
 
 /// The servers' handle to a node. Cheap to clone.
 #[derive(Clone)]
@@ -220,11 +229,15 @@ impl Grid {
         partition_of(key, self.partition_count())
     }
 
-    /// Whether further writes would wait for long, in the mailbox of a worker or for a thread of the score pool.
-    pub fn is_congested(&self) -> bool {
-        let Shared { queued_scoring_us, pool, workers, .. } = &*self.inner.shared;
-        queued_scoring_us.load(Ordering::Relaxed) > CONGESTED_SCORING_US * pool.threads() as u64
-            || workers.get().into_iter().flatten().any(|worker| worker.waiting() > CONGESTED_MAILBOX)
+    /// Whether further writes would wait for long in a queue.
+    pub fn is_congested(&self, queue: Queue) -> bool {
+        let Shared { pool, workers, .. } = &*self.inner.shared;
+        match queue {
+            Queue::Workers => {
+                workers.get().into_iter().flatten().any(|worker| worker.waiting() > CONGESTED_MAILBOX)
+            }
+            Queue::ScorePool => pool.backlog_us() > CONGESTED_SCORING_US,
+        }
     }
 
     /// Opens a connection for operations in batches.

@@ -64,7 +64,7 @@ pub use drain::ReplicaCounts;
 pub use drift::DriftSubject;
 pub use explain::RowsToExplain;
 pub use fan_out::FanOut;
-pub use grid::{Connection, Grid, Shard, WeakGrid};
+pub use grid::{Connection, Grid, Queue, Shard, WeakGrid};
 pub use lanes::Lanes;
 pub use memory::MemoryLimit;
 pub use open_files::raise_open_files;

@@ -30,7 +30,10 @@ struct Queues {
 
 #[derive(Default)]
 struct Tasks {
-    now: VecDeque<Task>,
+    /// Each with its expected duration in microseconds; 0 if that is not counted.
+    now: VecDeque<(Task, u64)>,
+    /// The sum of those durations.
+    backlog_us: u64,
     later: VecDeque<Task>,
     /// The number of threads that wait for a task.
     idle: usize,
@@ -62,7 +65,20 @@ impl Pool {
 
     /// Queues a task. After [`Pool::stop`] the task is dropped, because the node is shutting down.
     pub(super) fn run(&self, task: impl FnOnce() + Send + 'static) {
-        self.queues.push(|tasks| tasks.now.push_back(Box::new(task)));
+        self.run_counted(0, task);
+    }
+
+    /// The same for a task that adds its expected duration to the [backlog](Self::backlog_us).
+    pub(super) fn run_counted(&self, cost_us: u64, task: impl FnOnce() + Send + 'static) {
+        self.queues.push(|tasks| {
+            tasks.now.push_back((Box::new(task), cost_us));
+            tasks.backlog_us += cost_us;
+        });
+    }
+
+    /// The expected duration of the counted tasks that have not begun, for each thread.
+    pub(super) fn backlog_us(&self) -> u64 {
+        self.queues.tasks.lock().backlog_us / self.count as u64
     }
 
     /// Queues a background task, which runs only when the other queue is empty.
@@ -115,7 +131,11 @@ impl Queues {
     fn next(&self) -> Option<Task> {
         let mut tasks = self.tasks.lock();
         loop {
-            let task = tasks.now.pop_front().or_else(|| tasks.later.pop_front());
+            if let Some((task, cost_us)) = tasks.now.pop_front() {
+                tasks.backlog_us -= cost_us;
+                return Some(task);
+            }
+            let task = tasks.later.pop_front();
             if task.is_some() || tasks.stopped {
                 return task;
             }
@@ -164,6 +184,19 @@ mod tests {
             pool.run(move || assert!(released.recv().is_err()));
             assert!(!pool.has_idle_thread());
         }
+    }
+
+    #[test]
+    fn the_backlog_has_the_counted_tasks_until_they_begin() {
+        let pool = Pool::start("test", 1).expect("threads");
+        let (release, released) = mpsc::channel::<()>();
+        pool.run(move || assert!(released.recv().is_err()));
+        pool.run_counted(300, || ());
+        pool.run_counted(400, || ());
+        assert_eq!(pool.backlog_us(), 700);
+        drop(release);
+        pool.stop();
+        assert_eq!(pool.backlog_us(), 0);
     }
 
     #[test]

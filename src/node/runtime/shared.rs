@@ -88,8 +88,6 @@ pub(super) struct Shared {
     pub(super) metrics: Arc<Metrics>,
     pub(super) meters: Meters,
     pub(super) pool: Pool,
-    /// The expected time for the batches of writes that wait for a thread of the pool.
-    pub(super) queued_scoring_us: AtomicU64,
     pub(super) processors: Processors,
     /// None if rows are in memory only.
     pub(super) storage: Option<StorageHandle>,

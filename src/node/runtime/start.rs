@@ -2,7 +2,7 @@
 
 use std::{
     future::pending,
-    sync::{Arc, OnceLock, atomic::AtomicU64},
+    sync::{Arc, OnceLock},
     thread::available_parallelism,
     time::Duration,
 };
@@ -283,7 +283,6 @@ async fn start_workers(
         metrics,
         pool: Pool::start("score", score_threads)
             .map_err(|error| Error::internal(format!("failed to start the score pool: {error}")))?,
-        queued_scoring_us: AtomicU64::new(0),
         storage,
         reasons: Reasons::start()?,
         processors,

@@ -9,7 +9,7 @@ use std::{
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
-use super::{Grid, Node, Notice, Options, Package, Subscription, driver::Message};
+use super::{Grid, Node, Notice, Options, Package, Queue, Subscription, driver::Message};
 use embergrid_base::types::{Class, Key, KeyKind, KeyRef, MapId, NodeId, RequestId};
 use embergrid_control::opened_on_small_disk;
 use embergrid_core::{
@@ -107,11 +107,11 @@ async fn a_connection_is_answered_once_an_operation_and_a_retry_finds_its_answer
 async fn a_full_mailbox_congests_the_node_until_it_is_drained() {
     let (node, grid, _) = plain_map().await;
     let worker = grid.inner.shared.worker(0).unwrap();
-    assert!(!grid.is_congested());
+    assert!(!grid.is_congested(Queue::Workers));
     worker.enqueue(&mut (0..1_000).map(|_| Message::Frames(Vec::new())).collect());
-    assert!(grid.is_congested());
+    assert!(grid.is_congested(Queue::Workers));
     worker.drain();
-    assert!(!grid.is_congested());
+    assert!(!grid.is_congested(Queue::Workers));
     node.shutdown().await;
 }
 

@@ -15,9 +15,11 @@ use super::{
     answer::{Answer, AnswerSink},
     operation::{BatchContext, Checked, LastUpdate, Operation, no_map},
 };
+use crate::throttle::Throttle;
 use embergrid_base::types::{Error, Key, MapId, PartitionId};
 use embergrid_client::wire::v1::op::Verb;
 use embergrid_core::{
+    binding::Mode,
     partition::{MapView, Op, Request, View},
     store::PREFETCH_BATCH,
 };
@@ -37,6 +39,7 @@ pub(super) struct LocalExecutor {
     under_way: Slab<Write>,
     /// The total size of the writes in flight.
     bytes: usize,
+    throttle: Throttle,
     /// Empty between calls; kept for its capacity.
     received: Vec<Reply>,
     last_update: LastUpdate,
@@ -75,6 +78,7 @@ impl LocalExecutor {
             requests: Vec::new(),
             under_way: Slab::new(),
             bytes: 0,
+            throttle: Throttle::default(),
             received: Vec::new(),
             last_update: LastUpdate::default(),
         }
@@ -83,6 +87,11 @@ impl LocalExecutor {
     /// The number of writes in flight.
     pub(super) fn under_way(&self) -> usize {
         self.under_way.len()
+    }
+
+    /// See [`Throttle::holds`].
+    pub(super) fn is_throttled(&mut self, frame_us: u64, now_us: u64) -> bool {
+        self.throttle.holds(frame_us, now_us, |queue| self.grid.is_congested(queue))
     }
 
     /// The total size of the writes in flight, in bytes.
@@ -130,6 +139,7 @@ impl LocalExecutor {
                     since_us,
                 });
                 self.bytes += bytes;
+                self.throttle.note_write(since_us, awaits_scores(map));
                 self.requests.push((partition, request));
             }
             Err(error) => self.refuse(tag, (id, kind), error, answers),
@@ -211,6 +221,7 @@ impl LocalExecutor {
         for Reply { tag: slot, answer: mut outcome } in received.drain(..) {
             let Some(write) = self.under_way.try_remove(slot as usize) else { continue };
             self.bytes -= write.bytes;
+            self.throttle.note_answer(write.since_us, awaits_scores(&write.map));
             if let (Ok(outcome), false) = (&mut outcome, write.wants_old) {
                 outcome.old = None;
             }
@@ -237,6 +248,10 @@ impl LocalExecutor {
 
 fn wants_old(op: &Op) -> bool {
     matches!(op, Op::Put { want_old: true, .. } | Op::Remove { want_old: true, .. })
+}
+
+fn awaits_scores(map: &MapView) -> bool {
+    map.bindings.iter().any(|binding| binding.mode == Mode::Sync)
 }
 
 fn label(map: &MapView) -> MapLabel<'_> {

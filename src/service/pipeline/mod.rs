@@ -141,9 +141,9 @@ impl<S: AnswerSink> Pipeline<S> {
         self.local.under_way() + self.forwarder.under_way()
     }
 
-    /// The number of writes without an answer that this node executes itself.
-    pub(super) fn local_writes(&self) -> usize {
-        self.local.under_way()
+    /// Whether further operations that arrived at `arrived_us` should wait, because this client floods a congested node.
+    pub(super) fn is_throttled(&mut self, arrived_us: u64, now_us: u64) -> bool {
+        self.local.is_throttled(arrived_us, now_us)
     }
 
     /// Whether reads are queued until the answer buffer drains.

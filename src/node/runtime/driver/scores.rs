@@ -1,6 +1,6 @@
 //! Scoring within a worker: the rows of one tick form the batches.
 
-use std::sync::{Arc, atomic::Ordering};
+use std::sync::Arc;
 
 use super::{Driver, Message, Tag};
 use crate::{
@@ -8,7 +8,11 @@ use crate::{
     scoring::Batch,
 };
 use embergrid_base::types::{Error, Now, PartitionId, Result};
-use embergrid_core::{binding::Scores, partition::ScoreTask, worker::Input};
+use embergrid_core::{
+    binding::{Mode, Scores},
+    partition::ScoreTask,
+    worker::Input,
+};
 
 impl Driver {
     /// Adds a row to the tick's batches.
@@ -59,9 +63,9 @@ impl Driver {
 
     fn run_on_pool(&self, shared: &Arc<Shared>, batch: Batch<Tag>, cost_us: u64) {
         let (number, node, since_us) = (self.number, shared.clone(), shared.clock.mono_us());
-        shared.queued_scoring_us.fetch_add(cost_us, Ordering::Relaxed);
-        shared.pool.run(move || {
-            node.queued_scoring_us.fetch_sub(cost_us, Ordering::Relaxed);
+        // Writes are answered before their asynchronous scores, so throttling would not shorten that backlog.
+        let awaited_us = if batch.binding().mode == Mode::Sync { cost_us } else { 0 };
+        shared.pool.run_counted(awaited_us, move || {
             if let Some(scores) = node.guard(|| node.run_batch(batch, since_us)) {
                 node.post_to(number, Message::Scored(scores));
             }
