@@ -51,7 +51,7 @@ async fn measure<W: Work>(context: &Context, load: &Load, work: W) -> Result {
     progress.finish_and_clear();
     if let Some(refusal) = &measured.refusal {
         context.output.note(format_args!(
-            "{} rows were refused; first error: {}",
+            "{} rows were refused or not answered; first error: {}",
             count(measured.refused),
             refusal.message
         ));
