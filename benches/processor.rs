@@ -72,7 +72,7 @@ fn main() {
 
 fn counter(node: &Server, arguments: &Arguments, report: &mut Report) {
     let load = Load { callers: CALLERS, batch: 1, requests: 300_000 / arguments.divisor };
-    let (redis, hazelcast) = (Server::redis(), Hazelcast::start());
+    let (redis, hazelcast) = (Server::redis(), Hazelcast::start(1));
     let mut java = hazelcast.client("Counter", &[&CALLERS.to_string(), &KEYS.to_string()]);
     let mut on_hazelcast = || java.ask(&load.requests.to_string());
     let [mut processor, mut sql] = [false, true].map(|is_sql| move || vec![throughput(node, load, is_sql)]);

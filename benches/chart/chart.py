@@ -25,7 +25,7 @@ TITLES = {
     "scored_write": "Scored writes, one node: against Redis + ONNX Runtime",
     "rolling": "Scored writes with 12 rolling features: against Redis + ONNX Runtime",
     "replicated": "Scored writes on two copies: against Redis with a replica + ONNX Runtime",
-    "vs_redis": "Plain sets and gets, 50 callers: against Redis",
+    "sets": "Plain sets and gets, 50 callers: against Redis",
 }
 #: Shorter names, by the benches' names for loads and rivals.
 SHORTER = {

@@ -174,6 +174,11 @@ impl Server {
         self.child = spawn(&mut self.command);
     }
 
+    /// The id of its process.
+    pub(crate) fn id(&self) -> u32 {
+        self.child.id()
+    }
+
     /// Where it listens.
     pub(crate) fn address(&self) -> String {
         format!("127.0.0.1:{}", self.port)
@@ -224,14 +229,18 @@ impl Drop for Server {
 
 /// The processor time so far of these servers, this process and its finished commands, in steps of 10 ms.
 pub(crate) fn processor_seconds(servers: &[Server]) -> f64 {
+    seconds_of(servers.iter().map(Server::id).chain([std::process::id()]))
+}
+
+/// The processor time so far of these processes and their finished children, in steps of 10 ms.
+pub(crate) fn seconds_of(processes: impl IntoIterator<Item = u32>) -> f64 {
     let ticks = |process: u32| -> u64 {
         let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).expect("Linux");
         // utime, stime, cutime and cstime: see proc_pid_stat(5).
         let fields = stat.rsplit_once(") ").expect("a name").1.split(' ').skip(11).take(4);
         fields.map(|field| field.parse::<u64>().expect("a number")).sum()
     };
-    let processes = servers.iter().map(|server| server.child.id()).chain([std::process::id()]);
-    processes.map(ticks).sum::<u64>() as f64 / 100.0
+    processes.into_iter().map(ticks).sum::<u64>() as f64 / 100.0
 }
 
 /// The binary that `BENCH_BINARY` names, or else the one that this build made.

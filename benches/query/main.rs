@@ -38,7 +38,7 @@ fn main() {
 }
 
 fn group_by(payments: &Payments, arguments: &Arguments, report: &mut Report) {
-    let hazelcast = Hazelcast::start();
+    let hazelcast = Hazelcast::start(1);
     let mut client = hazelcast.client("GroupBy", &[&payments.rows.to_string()]);
     let mut ours = || vec![milliseconds(|| payments.group_by())];
     let mut rival = || {

@@ -4,7 +4,7 @@ import com.hazelcast.config.Config;
 import com.hazelcast.core.Hazelcast;
 import com.hazelcast.core.HazelcastInstance;
 
-/** One member on loopback. It prints its port, and runs until stdin ends. */
+/** `Member [PORT]` is a member on loopback, which joins the one at that port. It prints its own port, and runs until stdin ends. */
 public class Member {
     public static void main(String[] arguments) throws Exception {
         var config = new Config();
@@ -16,6 +16,10 @@ public class Member {
         network.getInterfaces().setEnabled(true).addInterface("127.0.0.1");
         network.getJoin().getMulticastConfig().setEnabled(false);
         network.getJoin().getAutoDetectionConfig().setEnabled(false);
+        var seeds = network.getJoin().getTcpIpConfig().setEnabled(true);
+        for (String port : arguments) {
+            seeds.addMember("127.0.0.1:" + port);
+        }
         var member = Hazelcast.newHazelcastInstance(config);
         System.out.println(member.getCluster().getLocalMember().getAddress().getPort());
         System.in.readAllBytes();

@@ -1,6 +1,6 @@
-//! Hazelcast from its Maven jars: one member, and clients in Java. It needs `mvn` and a JDK 17.
+//! Hazelcast from its Maven jars: members on loopback, and clients in Java. It needs `mvn` and a JDK 17.
 //!
-//! Every `.java` file of this directory is compiled, and is on the class path of the member and of the clients.
+//! Every `.java` file of this directory is compiled, and is on the class path of the members and of the clients.
 
 use std::{
     io::{BufRead, BufReader, Write},
@@ -15,17 +15,18 @@ use crate::harness::run;
 /// The argument file that `benches/java` uses too.
 const JVM_OPTIONS: &str = concat!("@", env!("CARGO_MANIFEST_DIR"), "/benches/rivals/hazelcast/jvm.options");
 
-/// A running member.
+/// A running cluster. With several members, a map has one synchronous backup.
 pub(crate) struct Hazelcast {
-    _member: Java,
+    members: Vec<Java>,
+    /// That of the first member.
     port: String,
     /// The jars and the classes.
     build: TempDir,
 }
 
 impl Hazelcast {
-    /// Fetches the jars, compiles the classes, and starts the member.
-    pub(crate) fn start() -> Self {
+    /// Fetches the jars, compiles the classes, and starts so many members.
+    pub(crate) fn start(count: usize) -> Self {
         let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("benches/rivals/hazelcast");
         let build = tempfile::tempdir().expect("a temporary directory");
         std::fs::copy(sources.join("pom.xml"), build.path().join("pom.xml")).expect("the list of jars");
@@ -38,11 +39,22 @@ impl Hazelcast {
             .args(["-proc:none", "-cp", "lib/*", "-d", "."])
             .args(files)
             .current_dir(&build));
-        let mut member = Java::start(build.path(), &["Member"]);
-        Hazelcast { port: member.line(), _member: member, build }
+        let mut members = vec![Java::start(build.path(), &["Member"])];
+        let port = members[0].line();
+        while members.len() < count {
+            // It prints its port when it has joined.
+            members.push_mut(Java::start(build.path(), &["Member", &port])).line();
+        }
+        Hazelcast { members, port, build }
     }
 
-    /// Starts the `main` of a class, with the member's port before the other arguments.
+    /// The ids of the members' processes.
+    #[allow(dead_code, reason = "each bench uses its part")]
+    pub(crate) fn ids(&self) -> Vec<u32> {
+        self.members.iter().map(|member| member.child.id()).collect()
+    }
+
+    /// Starts the `main` of a class, with a member's port before the other arguments.
     pub(crate) fn client(&self, class: &str, arguments: &[&str]) -> Java {
         Java::start(self.build.path(), &[&[class, &self.port], arguments].concat())
     }

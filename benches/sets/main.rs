@@ -1,0 +1,152 @@
+//! Sets and gets of 128 bytes beside Redis and Hazelcast: on one server, with a log on disk, and with two copies on three servers.
+//!
+//! Every server is a process of its own. Our callers are those of `embergrid bench`, and share one socket to each node. It needs
+//! `redis-server` 7, `mvn` and a JDK 17.
+
+#[path = "../harness/mod.rs"]
+mod harness;
+#[path = "../rivals/hazelcast/mod.rs"]
+mod hazelcast;
+mod redis;
+
+use harness::{
+    Arguments, Cell, Load, NO_DURABILITY, Report, Server, Side, medians,
+    plain::{self, MAX_KEYS},
+    seconds_of,
+};
+use hazelcast::{Hazelcast, Java};
+
+const CALLERS: usize = 50;
+const VALUE: [u8; 128] = [b'x'; 128];
+/// Rounds that are not counted: the maps fill, and the JIT compilers finish.
+const WARM_UP_ROUNDS: usize = 2;
+/// With fewer than two copies a write is refused, and a refused write ends the bench.
+const TWO_COPIES: [(&str, &str); 3] =
+    [("EMBERGRID_NODE__BACKUP_COUNT", "1"), ("EMBERGRID_NODE__MIN_IN_SYNC", "2"), NO_DURABILITY];
+
+struct Bench {
+    arguments: Arguments,
+    report: Report,
+}
+
+fn main() {
+    let mut bench = Bench { arguments: Arguments::read(), report: Report::new("sets") };
+    bench.one_server();
+    bench.one_caller();
+    bench.on_disk();
+    bench.two_copies();
+    bench.report.print(bench.arguments.format);
+}
+
+impl Bench {
+    fn one_server(&mut self) {
+        let (node, redis, hazelcast) = (Server::node(), Server::redis(), Hazelcast::start(1));
+        let mut java = client(&hazelcast);
+        for (batch, requests) in [(1, 300_000), (16, MAX_KEYS)] {
+            let load = self.load(CALLERS, batch, requests);
+            // The gets read what the sets have written.
+            for operation in ["set", "get"] {
+                self.compare(
+                    &format!("{operation}, batch {batch}"),
+                    &mut || vec![plain::ours(&node, operation, VALUE.len(), load, None)],
+                    [
+                        ("redis-benchmark", &mut || {
+                            vec![plain::redis_benchmark(&redis, operation, VALUE.len(), load)]
+                        }),
+                        ("Redis, one socket", &mut || vec![redis::pipelined(&redis, operation, load)]),
+                        ("Hazelcast", &mut || vec![on_hazelcast(&mut java, operation, load)]),
+                    ],
+                );
+            }
+        }
+    }
+
+    fn one_caller(&mut self) {
+        let (redis, hazelcast, load) = (Server::redis(), Hazelcast::start(1), self.load(1, 1, 20_000));
+        let mut java = client(&hazelcast);
+        let sleeping = [("EMBERGRID_SERVER__BUSY_POLL_US", "0")];
+        for (name, settings) in [("set, 1 caller", &[][..]), ("set, 1 caller, no polling", &sleeping)] {
+            let node = Server::node_with(settings);
+            self.compare(
+                name,
+                &mut || vec![plain::ours(&node, "set", VALUE.len(), load, None)],
+                [
+                    ("redis-benchmark", &mut || {
+                        vec![plain::redis_benchmark(&redis, "set", VALUE.len(), load)]
+                    }),
+                    ("Redis, one socket", &mut || vec![redis::pipelined(&redis, "set", load)]),
+                    ("Hazelcast", &mut || vec![on_hazelcast(&mut java, "set", load)]),
+                ],
+            );
+        }
+    }
+
+    /// Hazelcast's free edition keeps nothing on disk.
+    fn on_disk(&mut self) {
+        let (node, redis) = (Server::durable_node("async"), Server::durable_redis("everysec"));
+        let load = self.load(CALLERS, 16, 600_000);
+        self.compare(
+            "set, batch 16, async",
+            &mut || vec![plain::ours(&node, "set", VALUE.len(), load, None)],
+            [("Redis, everysec", &mut || vec![plain::redis_benchmark(&redis, "set", VALUE.len(), load)])],
+        );
+    }
+
+    fn two_copies(&mut self) {
+        let (nodes, hazelcast) = (Server::nodes(3, &TWO_COPIES), Hazelcast::start(3));
+        let mut java = client(&hazelcast);
+        let primaries = [(); 3].map(|()| Server::redis());
+        let replicas = primaries.each_ref().map(Server::redis_replica);
+        let node_ids: Vec<u32> = nodes.iter().map(Server::id).collect();
+        let redis_ids: Vec<u32> = primaries.iter().chain(&replicas).map(Server::id).collect();
+        for (batch, requests) in [(1, 100_000), (16, 300_000)] {
+            let load = self.load(CALLERS, batch, requests);
+            self.compare(
+                &format!("set, batch {batch}, two copies"),
+                &mut || timed(&node_ids, load, || plain::ours(&nodes[0], "set", VALUE.len(), load, None)),
+                [
+                    ("Redis with WAIT", &mut || {
+                        timed(&redis_ids, load, || redis::replicated(&primaries, load))
+                    }),
+                    ("Hazelcast", &mut || {
+                        timed(&hazelcast.ids(), load, || on_hazelcast(&mut java, "set", load))
+                    }),
+                ],
+            );
+        }
+    }
+
+    fn load(&self, callers: usize, batch: usize, requests: u64) -> Load {
+        Load { callers, batch, requests: requests / self.arguments.divisor }
+    }
+
+    /// A side returns operations a second, and may add the servers' microseconds of processor time for one.
+    fn compare<'a, const N: usize>(&mut self, name: &str, ours: Side<'a>, rivals: [(&str, Side<'a>); N]) {
+        let (rivals, mut sides): (Vec<&str>, Vec<Side<'_>>) = rivals.into_iter().unzip();
+        sides.insert(0, ours);
+        medians(WARM_UP_ROUNDS, &mut sides);
+        let medians = medians(self.arguments.rounds, &mut sides);
+        for (rival, theirs) in rivals.iter().zip(&medians[1..]) {
+            let name = format!("{name} / {rival}");
+            self.report.add(Cell::more_is_better(name.clone(), "ops/s", medians[0][0], theirs[0]));
+            if let (Some(ours), Some(theirs)) = (medians[0].get(1), theirs.get(1)) {
+                self.report.add(Cell::less_is_better(format!("{name}: servers' time"), "us", *ours, *theirs));
+            }
+        }
+    }
+}
+
+/// The rate that `run` returns, and the microseconds of processor time that these processes have used for an operation.
+fn timed(processes: &[u32], load: Load, run: impl FnOnce() -> f64) -> Vec<f64> {
+    let before = seconds_of(processes.iter().copied());
+    let rate = run();
+    vec![rate, (seconds_of(processes.iter().copied()) - before) * 1e6 / load.requests as f64]
+}
+
+fn client(hazelcast: &Hazelcast) -> Java {
+    hazelcast.client("Sets", &[&VALUE.len().to_string()])
+}
+
+fn on_hazelcast(client: &mut Java, operation: &str, Load { callers, batch, requests }: Load) -> f64 {
+    client.ask(&format!("{operation} {callers} {batch} {requests}"))[0]
+}
