@@ -7,7 +7,6 @@ ones to the same map, then plain sets. Each round starts a new node of each bina
 rounds. A refused write has no latency, so refusals are shown too. It needs Linux.
 """
 
-import argparse
 import contextlib
 import json
 import signal
@@ -16,7 +15,7 @@ import subprocess
 import sys
 import time
 
-from nodes import ROOT, Cluster, executable
+from nodes import Cluster, comparison_parser
 
 FLOOD = ["--callers", 50, "--batch", 64, "--requests", 10**12]
 STEADY = ["--rate", 500, "--requests", 2_000]
@@ -26,7 +25,7 @@ WARM_UP_SECONDS = 1
 def measure(binary):
     with contextlib.ExitStack() as stack:
         cluster = Cluster(binary, 1, "off", stack)
-        cluster.serve_payments(ROOT / "cluster/payments-precomputed")
+        cluster.serve("payments", "payments", "cluster/payments-precomputed")
         rows = cluster.directory / "payments.csv"
         cluster.run("demo", "--precomputed", "--write-payments", rows, "--rows", 10_000)
         score = ["score", "--map", "payments", "--key", "id", "--rows", rows]
@@ -46,14 +45,7 @@ def measure(binary):
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("binaries", nargs="+", type=executable)
-    parser.add_argument("--rounds", type=int, default=5)
-    arguments = parser.parse_args()
-    if arguments.rounds < 1:
-        parser.error("--rounds must be at least 1")
-    # Unwinding stops the nodes.
-    signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
+    arguments = comparison_parser(__doc__, rounds=5).parse_args()
     rounds = [[measure(binary) for binary in arguments.binaries] for _ in range(arguments.rounds)]
     for name in rounds[0][0]:
         medians = [statistics.median(figures[name] for figures in of_binary) for of_binary in zip(*rounds)]

@@ -3,6 +3,7 @@
 import argparse
 import json
 import os
+import signal
 import socket
 import subprocess
 import sys
@@ -14,6 +15,7 @@ from processes import free_addresses
 
 ROOT = Path(__file__).resolve().parent.parent
 START_SECONDS = 60
+STOP_SECONDS = 120
 
 
 class Cluster:
@@ -39,7 +41,7 @@ class Cluster:
             node = stack.enter_context(subprocess.Popen(command, env=environment, stdout=log, stderr=log))
             stack.callback(node.kill)
             logs[node] = Path(log.name)
-        self.pids = [node.pid for node in logs]
+        self.nodes, self.pids = list(logs), [node.pid for node in logs]
         self.wait_until_healthy(logs)
 
     def wait_until_healthy(self, logs):
@@ -57,6 +59,14 @@ class Cluster:
         partitions = json.loads(status.stdout)["partitions"] if status.returncode == 0 and status.stdout else None
         return partitions is not None and partitions["healthy"] == partitions["total"]
 
+    def stop(self):
+        """Ends the nodes with SIGTERM, and waits for them."""
+        for node in self.nodes:
+            node.terminate()
+        for node in self.nodes:
+            if status := node.wait(STOP_SECONDS):
+                sys.exit(f"`{self.binary} node` has ended with the status {status}")
+
     def command(self, *arguments):
         """The command line for this cluster, with output in JSON."""
         return list(map(str, [self.binary, "--json", "--addr", ",".join(self.addresses), *arguments]))
@@ -72,14 +82,29 @@ class Cluster:
         """Runs `embergrid bench`, and returns its report."""
         return json.loads(self.run("bench", *arguments, prefix=prefix).splitlines()[-1])
 
-    def serve_payments(self, definitions):
-        """Creates the map `payments` and its binding, from the two files whose paths begin with `definitions`."""
-        self.run("map", "create", "payments", "--schema", f"{definitions}.schema.toml")
-        self.run("model", "deploy", "payments", ROOT / "models/payments/1", "--alias", "champion")
-        self.run("binding", "apply", f"{definitions}.binding.toml")
+    def serve(self, name, model, definitions, version=1):
+        """Creates a map, and binds one of `models/` to it. The paths of the two definitions begin with `definitions`."""
+        self.run("map", "create", name, "--schema", ROOT / f"{definitions}.schema.toml")
+        self.run("model", "deploy", model, ROOT / f"models/{model}/{version}", "--alias", "champion")
+        self.run("binding", "apply", ROOT / f"{definitions}.binding.toml")
 
 
 def executable(path):
     if not (os.path.isfile(path) and os.access(path, os.X_OK)):
         raise argparse.ArgumentTypeError(f"{path} is not an executable file")
     return os.path.abspath(path)
+
+
+def positive(text):
+    if int(text) < 1:
+        raise argparse.ArgumentTypeError("must be at least 1")
+    return int(text)
+
+
+def comparison_parser(description, rounds):
+    """A parser for binaries and `--rounds`. From now on SIGTERM unwinds the stack, which stops the nodes."""
+    signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
+    parser = argparse.ArgumentParser(description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("binaries", nargs="+", type=executable)
+    parser.add_argument("--rounds", type=positive, default=rounds)
+    return parser
