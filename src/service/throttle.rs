@@ -26,7 +26,7 @@ pub(super) struct Throttle {
     /// else, such as a replica that has failed, and would delay each further frame as long.
     counted_from_us: u64,
     writes: usize,
-    /// Those of them that wait for scores.
+    /// Those of them whose map has a synchronous binding.
     scored: usize,
 }
 
