@@ -105,7 +105,7 @@ impl Blobs {
     ) -> Result<T> {
         let store = Arc::clone(&self.0);
         let done = tokio::task::spawn_blocking(move || work(&store)).await;
-        done.unwrap_or_else(|_| Err(Error::unavailable("the node is shutting down")))
+        done.unwrap_or_else(|_| Err(Error::shutting_down()))
     }
 }
 

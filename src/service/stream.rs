@@ -77,7 +77,7 @@ mod tests {
     #[tokio::test]
     async fn a_stream_that_has_to_end_says_why() {
         let silent = futures_util::stream::pending::<Result<()>>();
-        let mut response = until(silent, ready(Error::unavailable("the node is shutting down")));
+        let mut response = until(silent, ready(Error::shutting_down()));
         assert_eq!(response.next().await.unwrap().unwrap_err().class, Class::Unavailable);
         assert!(response.next().await.is_none());
     }

@@ -105,6 +105,11 @@ impl Error {
         Error::new(Class::Unavailable, message)
     }
 
+    /// Cannot serve, because this node is stopping. Another node may.
+    pub fn shutting_down() -> Self {
+        Error::unavailable("the node is shutting down")
+    }
+
     /// Not finished in time.
     pub fn deadline(message: impl Into<Cow<'static, str>>) -> Self {
         Error::new(Class::Deadline, message)

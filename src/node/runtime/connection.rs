@@ -128,7 +128,7 @@ impl Connections {
 
 /// Awaits the result of a single call.
 pub(super) async fn answered(answer: oneshot::Receiver<Result<Outcome>>) -> Result<Outcome> {
-    answer.await.unwrap_or_else(|_| Err(Error::unavailable("the node is shutting down")))
+    answer.await.unwrap_or_else(|_| Err(Error::shutting_down()))
 }
 
 /// Buffers the replies of one tick, so that consecutive replies to a connection lock and wake its outbox only

@@ -91,7 +91,7 @@ pub(super) fn answer(grid: &Grid, net: &Net) {
 /// Waits until this node's partitions have cut over to `version`.
 pub(super) async fn reached(mut view: watch::Receiver<Arc<View>>, version: CatalogVersion) -> Result<()> {
     let there = view.wait_for(|view| view.version >= version).await;
-    there.map(drop).map_err(|_| Error::unavailable("the node is shutting down"))
+    there.map(drop).map_err(|_| Error::shutting_down())
 }
 
 /// Waits briefly until the other nodes have cut over too, so that a metadata change made through one node is

@@ -68,7 +68,7 @@ pub struct WeakGrid(Weak<Inner>);
 impl WeakGrid {
     /// Returns the grid. Fails with `unavailable` once the node has shut down.
     pub fn upgrade(&self) -> Result<Grid> {
-        let inner = self.0.upgrade().ok_or_else(|| Error::unavailable("the node is shutting down"))?;
+        let inner = self.0.upgrade().ok_or_else(Error::shutting_down)?;
         Ok(Grid { inner })
     }
 }

@@ -37,7 +37,7 @@ pub(super) fn outcome<T>(ended: std::result::Result<T, JoinError>) -> Option<T> 
 /// serve the request. Otherwise the task has panicked, and `failure` says what it has failed to do.
 pub fn task_error(failure: &str, error: &JoinError) -> Error {
     match error.is_cancelled() {
-        true => Error::unavailable("the node is shutting down"),
+        true => Error::shutting_down(),
         false => {
             Error::internal(format!("{failure}: {error}")).hint("the node's log has more; please report it")
         }

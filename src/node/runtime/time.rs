@@ -97,7 +97,7 @@ impl Grid {
         let is_vouched = &self.inner.shared.time.is_vouched;
         is_vouched.send_replace(true);
         let taken = is_vouched.subscribe().wait_for(|is_vouched| !is_vouched).await.map(drop);
-        taken.map_err(|_| Error::unavailable("the node is shutting down"))?;
+        taken.map_err(|_| Error::shutting_down())?;
         self.propose(Command::ResetTime).await?;
         self.cluster_time().known()
     }

@@ -46,7 +46,7 @@ impl Login {
     pub(super) async fn ended(&self) -> Error {
         self.ended.cancelled().await;
         match self.shutdown.is_cancelled() {
-            true => Error::unavailable("the node is shutting down"),
+            true => Error::shutting_down(),
             false => self.revoked.get().cloned().unwrap_or_else(invalid_token),
         }
     }

@@ -61,7 +61,7 @@ impl Access {
         let version = self.grid.catalog().version;
         let mut following = self.logins.clone();
         let latest = following.wait_for(|logins| logins.version() >= version).await;
-        let latest = latest.map_err(|_| Error::unavailable("the node is shutting down"))?;
+        let latest = latest.map_err(|_| Error::shutting_down())?;
         latest.of(token).cloned().ok_or_else(logins::invalid_token)
     }
 }

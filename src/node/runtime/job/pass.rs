@@ -115,8 +115,7 @@ impl Pass {
         while self.under_way.len() > max
             && let Some(scored) = self.under_way.pop_front()
         {
-            let stopped = || Error::unavailable("the node is shutting down");
-            self.finish(scored.await.map_err(|_| stopped())??).await?;
+            self.finish(scored.await.map_err(|_| Error::shutting_down())??).await?;
         }
         Ok(())
     }

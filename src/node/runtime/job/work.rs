@@ -84,7 +84,7 @@ impl Shared {
     ) -> Result<T> {
         let (sender, done) = oneshot::channel();
         self.pool.run_later(move || drop(sender.send(work())));
-        done.await.map_err(|_| Error::unavailable("the node is shutting down"))
+        done.await.map_err(|_| Error::shutting_down())
     }
 }
 
