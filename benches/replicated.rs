@@ -15,20 +15,16 @@ mod rust;
 #[path = "rivals/scorer.rs"]
 mod scorer;
 
-use harness::{Arguments, Cell, Load, NO_DURABILITY, Payments, Report, Server, figures, medians};
+use harness::{Arguments, Cell, Load, Payments, Report, Server, TWO_COPIES, figures, medians};
 use scorer::{Layout, Scorer};
 
 /// Rows in the file that all sides write over and over.
 const ROWS: u64 = 20_000;
 
-/// With fewer than two copies a write is refused, and a refused write ends the bench.
-const SETTINGS: [(&str, &str); 3] =
-    [("EMBERGRID_NODE__BACKUP_COUNT", "1"), ("EMBERGRID_NODE__MIN_IN_SYNC", "2"), NO_DURABILITY];
-
 fn main() {
     let arguments = Arguments::read();
     let payments = Payments::prepare(ROWS);
-    let nodes = Server::nodes(3, &SETTINGS);
+    let nodes = Server::nodes(3, &TWO_COPIES);
     let redis = Server::redis();
     let _replica = Server::redis_replica(&redis);
     Payments::deploy(&nodes[0]);

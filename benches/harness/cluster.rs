@@ -9,6 +9,10 @@ use super::server::{DATA, embergrid, folder_on_disk, free_port, is_ready};
 /// The setting for nodes that are compared with a Redis without persistence.
 pub(crate) const NO_DURABILITY: (&str, &str) = ("EMBERGRID_STORAGE__DURABILITY", "off");
 
+/// Two copies in memory. With fewer a write is refused, and a refused write ends the bench.
+pub(crate) const TWO_COPIES: [(&str, &str); 3] =
+    [("EMBERGRID_NODE__BACKUP_COUNT", "1"), ("EMBERGRID_NODE__MIN_IN_SYNC", "2"), NO_DURABILITY];
+
 impl Server {
     /// Starts `embergrid node`s that found a cluster, with settings from the environment, and waits until every partition
     /// has all its copies: two, where the settings do not say otherwise.

@@ -17,7 +17,7 @@ mod rounds;
 mod server;
 
 pub(crate) use arguments::Arguments;
-pub(crate) use cluster::NO_DURABILITY;
+pub(crate) use cluster::{NO_DURABILITY, TWO_COPIES};
 pub(crate) use load::Load;
 pub(crate) use payments::{Payments, assert_scores_agree, figures};
 pub(crate) use redis::{key, push_set};

@@ -10,7 +10,7 @@ mod hazelcast;
 mod redis;
 
 use harness::{
-    Arguments, Cell, Load, NO_DURABILITY, Report, Server, Side, medians,
+    Arguments, Cell, Load, Report, Server, Side, TWO_COPIES, medians,
     plain::{self, MAX_KEYS},
     seconds_of,
 };
@@ -20,9 +20,6 @@ const CALLERS: usize = 50;
 const VALUE: [u8; 128] = [b'x'; 128];
 /// Rounds that are not counted: the maps fill, and the JIT compilers finish.
 const WARM_UP_ROUNDS: usize = 2;
-/// With fewer than two copies a write is refused, and a refused write ends the bench.
-const TWO_COPIES: [(&str, &str); 3] =
-    [("EMBERGRID_NODE__BACKUP_COUNT", "1"), ("EMBERGRID_NODE__MIN_IN_SYNC", "2"), NO_DURABILITY];
 
 struct Bench {
     arguments: Arguments,
@@ -32,7 +29,6 @@ struct Bench {
 fn main() {
     let mut bench = Bench { arguments: Arguments::read(), report: Report::new("sets") };
     bench.one_server();
-    bench.one_caller();
     bench.on_disk();
     bench.two_copies();
     bench.report.print(bench.arguments.format);
@@ -40,45 +36,33 @@ fn main() {
 
 impl Bench {
     fn one_server(&mut self) {
-        let (node, redis, hazelcast) = (Server::node(), Server::redis(), Hazelcast::start(1));
+        let (redis, hazelcast) = (Server::redis(), Hazelcast::start(1));
         let mut java = client(&hazelcast);
-        for (batch, requests) in [(1, 300_000), (16, MAX_KEYS)] {
-            let load = self.load(CALLERS, batch, requests);
-            // The gets read what the sets have written.
-            for operation in ["set", "get"] {
-                self.compare(
-                    &format!("{operation}, batch {batch}"),
-                    &mut || vec![plain::ours(&node, operation, VALUE.len(), load, None)],
-                    [
-                        ("redis-benchmark", &mut || {
-                            vec![plain::redis_benchmark(&redis, operation, VALUE.len(), load)]
-                        }),
-                        ("Redis, one socket", &mut || vec![redis::pipelined(&redis, operation, load)]),
-                        ("Hazelcast", &mut || vec![on_hazelcast(&mut java, operation, load)]),
-                    ],
-                );
-            }
-        }
-    }
-
-    fn one_caller(&mut self) {
-        let (redis, hazelcast, load) = (Server::redis(), Hazelcast::start(1), self.load(1, 1, 20_000));
-        let mut java = client(&hazelcast);
-        let sleeping = [("EMBERGRID_SERVER__BUSY_POLL_US", "0")];
-        for (name, settings) in [("set, 1 caller", &[][..]), ("set, 1 caller, no polling", &sleeping)] {
-            let node = Server::node_with(settings);
+        let divisor = self.arguments.divisor;
+        let mut compare = |name: &str, node: &Server, operation: &str, callers, batch, requests: u64| {
+            let load = Load { callers, batch, requests: requests / divisor };
             self.compare(
                 name,
-                &mut || vec![plain::ours(&node, "set", VALUE.len(), load, None)],
+                &mut || vec![plain::ours(node, operation, VALUE.len(), load, None)],
                 [
                     ("redis-benchmark", &mut || {
-                        vec![plain::redis_benchmark(&redis, "set", VALUE.len(), load)]
+                        vec![plain::redis_benchmark(&redis, operation, VALUE.len(), load)]
                     }),
-                    ("Redis, one socket", &mut || vec![redis::pipelined(&redis, "set", load)]),
-                    ("Hazelcast", &mut || vec![on_hazelcast(&mut java, "set", load)]),
+                    ("Redis, one socket", &mut || vec![redis::pipelined(&redis, operation, load)]),
+                    ("Hazelcast", &mut || vec![on_hazelcast(&mut java, operation, load)]),
                 ],
             );
+        };
+        let node = Server::node();
+        for (batch, requests) in [(1, 300_000), (16, MAX_KEYS)] {
+            // The gets read what the sets have written.
+            for operation in ["set", "get"] {
+                compare(&format!("{operation}, batch {batch}"), &node, operation, CALLERS, batch, requests);
+            }
         }
+        compare("set, 1 caller", &node, "set", 1, 1, 20_000);
+        let node = Server::node_with(&[("EMBERGRID_SERVER__BUSY_POLL_US", "0")]);
+        compare("set, 1 caller, no polling", &node, "set", 1, 1, 20_000);
     }
 
     /// Hazelcast's free edition keeps nothing on disk.
