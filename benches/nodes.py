@@ -15,7 +15,6 @@ from processes import free_addresses
 
 ROOT = Path(__file__).resolve().parent.parent
 START_SECONDS = 60
-STOP_SECONDS = 120
 
 
 class Cluster:
@@ -41,7 +40,7 @@ class Cluster:
             node = stack.enter_context(subprocess.Popen(command, env=environment, stdout=log, stderr=log))
             stack.callback(node.kill)
             logs[node] = Path(log.name)
-        self.nodes, self.pids = list(logs), [node.pid for node in logs]
+        self.pids = [node.pid for node in logs]
         self.wait_until_healthy(logs)
 
     def wait_until_healthy(self, logs):
@@ -59,14 +58,6 @@ class Cluster:
         partitions = json.loads(status.stdout)["partitions"] if status.returncode == 0 and status.stdout else None
         return partitions is not None and partitions["healthy"] == partitions["total"]
 
-    def stop(self):
-        """Ends the nodes with SIGTERM, and waits for them."""
-        for node in self.nodes:
-            node.terminate()
-        for node in self.nodes:
-            if status := node.wait(STOP_SECONDS):
-                sys.exit(f"`{self.binary} node` has ended with the status {status}")
-
     def command(self, *arguments):
         """The command line for this cluster, with output in JSON."""
         return list(map(str, [self.binary, "--json", "--addr", ",".join(self.addresses), *arguments]))
@@ -82,10 +73,10 @@ class Cluster:
         """Runs `embergrid bench`, and returns its report."""
         return json.loads(self.run("bench", *arguments, prefix=prefix).splitlines()[-1])
 
-    def serve(self, name, model, definitions, version=1):
+    def serve(self, name, model, definitions):
         """Creates a map, and binds one of `models/` to it. The paths of the two definitions begin with `definitions`."""
         self.run("map", "create", name, "--schema", ROOT / f"{definitions}.schema.toml")
-        self.run("model", "deploy", model, ROOT / f"models/{model}/{version}", "--alias", "champion")
+        self.run("model", "deploy", model, ROOT / f"models/{model}/1", "--alias", "champion")
         self.run("binding", "apply", ROOT / f"{definitions}.binding.toml")
 
 
