@@ -21,15 +21,17 @@ ROWS = 10_000
 #: The model and the definitions of each map.
 MAPS = {"payments": ("payments", "cluster/payments-precomputed"), "screening": ("breast-cancer", "cluster/screening")}
 
-# Requests are formatted beforehand: wrk shares the processors with the node. The same rows are written over and
-# over, and would keep their scores without `rescore`.
+# Requests are formatted beforehand: wrk shares the processors with the node. A row that is written again keeps its scores,
+# so each pass over the rows shifts their keys, and so does each run.
 WRK_SCRIPT = """
 local requests, at = {}, 0
 function init(args)
-  for line in io.lines(args[1]) do
-    local key, row = line:match("^(%S+) (.*)$")
-    local path = wrk.path .. "/" .. key .. "?rescore=true"
-    requests[#requests + 1] = wrk.format("POST", path, {["content-type"] = "application/json"}, row)
+  local file, keys, run = args[1], args[2], args[3]
+  for pass = 0, 1 do
+    for row in io.lines(file) do
+      local key = (#requests + 2 * run + pass) % keys
+      requests[#requests + 1] = wrk.format("POST", wrk.path .. "/" .. key, {["content-type"] = "application/json"}, row)
+    end
   end
 end
 function request()
@@ -69,10 +71,12 @@ class Wrk:
         self.rows, self.url = read_rows(cluster, name), f"http://{cluster.addresses[0]}/v1/maps/{name}/rows"
         self.script, self.file = cluster.directory / "put.lua", cluster.directory / "rows"
         self.script.write_text(WRK_SCRIPT)
-        self.file.write_text("".join(f"{key} {json.dumps(row)}\n" for key, row in enumerate(self.rows)))
+        self.file.write_text("".join(f"{json.dumps(row)}\n" for row in self.rows))
+        self.runs = itertools.count()
 
     def run(self, seconds, prefix=()):
-        command = [*prefix, "wrk", "-t1", "-c50", f"-d{seconds}s", "-s", self.script, self.url, "--", self.file]
+        command = [*prefix, "wrk", "-t1", "-c50", f"-d{seconds}s", "-s", self.script, self.url]
+        command += ["--", self.file, str(ROWS), str(next(self.runs))]
         report = subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout
         rows, errors, duration_us, p99_us = map(float, report.splitlines()[-1].split())
         return {"rows": rows, "errors": errors, "ops_per_s": (rows - errors) / duration_us * 1e6, "p99_us": p99_us}
