@@ -38,20 +38,17 @@ impl Grid {
         self
     }
 
-    /// Writes payments and removes their rows, which leaves the histories; returns their bytes.
+    /// Writes payments, and returns the bytes of their histories.
     pub(crate) fn history_bytes(&self, payments: &[Payment]) -> f64 {
         on_one_thread(async {
             let (map, rows) = self.open(payments).await;
             for rows in rows.chunks(256) {
                 put(&map, rows).await;
-                let removals = rows.iter().map(|(key, _)| map.remove(key));
-                futures_util::future::try_join_all(removals).await.expect("removed");
             }
         });
-        let metrics = self.node.metrics();
-        let bytes =
-            metrics.lines().find_map(|line| line.strip_prefix("embergrid_map_bytes{map=\"payments\"} "));
-        bytes.and_then(|bytes| bytes.parse().ok()).expect("a gauge")
+        let bytes = self.node.metric("embergrid_map_history_bytes");
+        assert!(bytes > 0.0, "the gauge counts no history");
+        bytes
     }
 
     async fn client(&self) -> Client {

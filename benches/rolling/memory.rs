@@ -1,4 +1,4 @@
-//! Bytes of a card's history, its key included, as `embergrid_map_bytes` counts them.
+//! Bytes of a card's history, its key included, as `embergrid_map_history_bytes` counts them.
 
 use std::collections::HashSet;
 
