@@ -2,20 +2,16 @@
 """Draws the README's chart, `chart.svg`, from the bench output in `results.json`.
 
     python3 benches/chart/chart.py                # only draws
-    python3 benches/chart/chart.py BENCH...       # first runs these benches and replaces their results
+    python3 benches/chart/chart.py DIRECTORY      # first replaces the results by those of `benches/run DIRECTORY`
 
-The chart has every throughput that the benches compared with another system, won or lost. For each load, the bar is the ratio
-against the fastest rival, and the ring the ratio against the slowest. Running benches needs the rivals: see `benches/README.md`.
+The chart has every throughput that four benches compare with another system, won or lost. For each load, the bar is the ratio
+against the fastest rival, and the ring the ratio against the slowest.
 """
 
+import argparse
 import json
 import math
-import os
-import platform
-import re
-import subprocess
 import sys
-from datetime import date
 from html import escape
 from pathlib import Path
 
@@ -25,23 +21,20 @@ TITLES = {
     "scored_write": "Scored writes, one node: against Redis + ONNX Runtime",
     "rolling": "Scored writes with 12 rolling features: against Redis + ONNX Runtime",
     "replicated": "Scored writes on two copies: against Redis with a replica + ONNX Runtime",
-    "sets": "Plain sets and gets, 50 callers: against Redis",
+    "sets": "Plain sets and gets, from 50 callers unless it says one: against Redis and Hazelcast",
 }
 #: Shorter names, by the benches' names for loads and rivals.
 SHORTER = {
     "1 callers": "1 caller",
     ", 2 copies": "",
-    ", 50 callers on 1 socket": "",
     "features packed into one field": "packed row",
     "a field a feature": "field per feature",
     "Redis: read, score, write back": "read, score, write",
     "Redis, a Lua script": "Lua script",
-    " on 50 sockets": "",
-    " on 1 socket": "",
 }
 WIDTH, ROW_HEIGHT = 776, 19
 #: The logarithmic axis: its ratios, and the pixels of its ends.
-TICKS, LEFT, RIGHT = [0.25, 0.5, 1, 2, 4, 8, 16, 32], 170, 570
+TICKS, LEFT, RIGHT = [0.125, 0.25, 0.5, 1, 2, 4, 8, 16, 32], 190, 570
 STYLE = """<style>
 svg{--paper:#fff;--ink:#1f2328;--muted:#59636e;--grid:#d1d9e0;--win:#0969da;--loss:#bc4c00}
 @media(prefers-color-scheme:dark){svg{--paper:#0d1117;--ink:#e6edf3;--muted:#9198a1;--grid:#3d444d;--win:#4493f8;--loss:#f0883e}}
@@ -52,26 +45,13 @@ circle{fill:var(--paper);stroke:var(--muted);stroke-width:1.5}
 </style>"""
 
 
-def output(*command):
-    return subprocess.check_output(command, cwd=HERE.parent.parent, text=True).strip()
-
-
-def machine():
-    cpuinfo = Path("/proc/cpuinfo")
-    model = re.search(r"model name\s*: (.*)", cpuinfo.read_text()) if cpuinfo.exists() else None
-    return f"{os.cpu_count()} cores of {model[1] if model else platform.machine()}"
-
-
-def measure(bench):
-    """Runs a bench, and returns its cells with their provenance."""
-    command = f"cargo bench --profile dist --features rivals,jemalloc --bench {bench} -- --json"
-    return {
-        "commit": output("git", "describe", "--always", "--dirty"),
-        "date": date.today().isoformat(),
-        "machine": machine(),
-        "command": command,
-        "cells": json.loads(output(*command.split()))["cells"],
-    }
+def read_run(directory):
+    """The commit, date and machine of a run, and the cells of the chart's benches."""
+    try:
+        cells = {bench: json.loads((directory / f"{bench}.txt").read_text())["cells"] for bench in TITLES}
+        return json.loads((directory / "run.json").read_text()) | {"cells": cells}
+    except (OSError, ValueError) as error:
+        sys.exit(f"a result is missing or incomplete ({error}); run `benches/run {directory} {' '.join(TITLES)}`")
 
 
 def comparisons(cells):
@@ -120,12 +100,11 @@ def draw(results):
     for bench, title in TITLES.items():
         y += ROW_HEIGHT + 7
         shapes.append(text(16, y - 2, title, "bold"))
-        for load, pairs in comparisons(results[bench]["cells"]).items():
+        for load, pairs in comparisons(results["cells"][bench]).items():
             y += ROW_HEIGHT
             shapes.extend(row(y, load, pairs))
     shapes.extend(text(x_of(tick), y + 20, f"{tick}x", "muted", "middle") for tick in TICKS)
-    dates = " and ".join(sorted({result["date"] for result in results.values()}))
-    shapes.append(text(16, y + 42, f"Measured on {dates}. Commits, machines and commands: benches/chart/results.json", "muted"))
+    shapes.append(text(16, y + 42, "One run on {date}, commit {commit}, {machine}".format(**results), "muted"))
     height = y + 56
     return "\n".join(
         [
@@ -138,15 +117,14 @@ def draw(results):
     )
 
 
-def main(benches):
-    if not set(benches) <= TITLES.keys():
-        sys.exit(f"{__doc__}\nBENCH is one of: {', '.join(TITLES)}")
-    results = json.loads(RESULTS.read_text())
-    for bench in benches:
-        results[bench] = measure(bench)
-        RESULTS.write_text(json.dumps(results, indent=1) + "\n")
+def main():
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("directory", nargs="?", type=Path)
+    directory = parser.parse_args().directory
+    results = read_run(directory) if directory else json.loads(RESULTS.read_text())
     (HERE / "chart.svg").write_text(draw(results))
+    RESULTS.write_text(json.dumps(results, indent=1) + "\n")
 
 
 if __name__ == "__main__":
-    main(sys.argv[1:])
+    main()
