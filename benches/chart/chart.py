@@ -104,7 +104,7 @@ def draw(results):
             y += ROW_HEIGHT
             shapes.extend(row(y, load, pairs))
     shapes.extend(text(x_of(tick), y + 20, f"{tick}x", "muted", "middle") for tick in TICKS)
-    shapes.append(text(16, y + 42, "One run on {date}, commit {commit}, {machine}".format(**results), "muted"))
+    shapes.append(text(16, y + 42, "Measured on {date}, commit {commit}, {machine}".format(**results), "muted"))
     height = y + 56
     return "\n".join(
         [

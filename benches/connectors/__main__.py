@@ -2,7 +2,7 @@
 
     EMBERGRID_BINARY=target/release/embergrid python3 benches/connectors [PART ...] [--quick] [--rounds 3]
 
-It prints a Markdown table, and fails if a result is wrong or the memory exceeds its limit. It needs Linux; see benches/README.md.
+It prints a Markdown table, and fails if a result is wrong or the memory exceeds its limit. It needs Linux; see "Further benches" in benches/README.md.
 """
 
 import argparse
