@@ -38,9 +38,8 @@ impl Bench {
     fn one_server(&mut self) {
         let (redis, hazelcast) = (Server::redis(), Hazelcast::start(1));
         let mut java = client(&hazelcast);
-        let divisor = self.arguments.divisor;
-        let mut compare = |name: &str, node: &Server, operation: &str, callers, batch, requests: u64| {
-            let load = Load { callers, batch, requests: requests / divisor };
+        let mut compare = |name: &str, node: &Server, operation: &str, callers, batch, requests| {
+            let load = self.load(callers, batch, requests);
             self.compare(
                 name,
                 &mut || vec![plain::ours(node, operation, VALUE.len(), load, None)],
