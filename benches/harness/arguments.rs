@@ -7,7 +7,7 @@ pub(crate) enum Format {
     Text,
     /// One object.
     Json,
-    /// A table for `benches/README.md`.
+    /// A table in Markdown.
     Markdown,
 }
 

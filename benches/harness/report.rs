@@ -1,4 +1,4 @@
-//! One way to print: a table, with `--markdown` as it is pasted into `benches/README.md`, or with `--json` one object.
+//! One way to print: a table, as text or with `--markdown`, or with `--json` one object.
 
 use std::process::Command;
 
