@@ -63,9 +63,9 @@ impl<'a> Operation<'a> {
         Ok((tag, Ok(Operation { tag, number, keyed: None, map, key, deadline_ms, verb, encoded })))
     }
 
-    /// Completes the key of a put with the affinity in its row. The SDK does so itself, to find the partition.
+    /// Completes the key of a put with the affinity in its row.
     pub(super) fn add_affinity(&mut self, view: &View) -> Result<()> {
-        if let (Verb::Put(put), None) = (&self.verb, &self.encoded)
+        if let Verb::Put(put) = &self.verb
             && let Some(schema) = view.maps.get(&self.map).and_then(|map| map.map.schema())
             && schema.affinity().is_some()
         {
