@@ -47,6 +47,7 @@ mod job_tally;
 mod limits;
 mod memory;
 pub mod offload;
+mod operation_queue;
 mod peers;
 mod pipeline;
 mod query;

@@ -18,6 +18,7 @@ use prost::DecodeError;
 use crate::{
     access::Caller,
     busy_poll::BusyPoll,
+    operation_queue::{OperationQueue, PartitionOrder},
     pipeline::{ANSWER_BYTES, EncodedReplies, Operation, Pipeline},
     reservation::{Reservation, Reserver},
     service::Service,
@@ -25,7 +26,7 @@ use crate::{
     turn::SessionTurns,
 };
 use embergrid_base::types::{Error, Result, SessionId};
-use embergrid_client::wire::{ClientFrame, Elements, MAX_OUTSTANDING, ServerFrame, v1};
+use embergrid_client::wire::{ClientFrame, MAX_OUTSTANDING, ServerFrame, v1};
 use embergrid_core::catalog::Action;
 use embergrid_node::runtime::Grid;
 
@@ -86,7 +87,7 @@ impl Service {
             grid,
             frames: Some(frames),
             welcome: Some(welcome),
-            ops: Elements::default(),
+            ops: OperationQueue::default(),
             frame_us: 0,
             reserver,
             reservations: Vec::new(),
@@ -110,7 +111,7 @@ pub struct Session {
     frames: Option<Frames>,
     welcome: Option<v1::Welcome>,
     /// The operations of the last frame that wait for credit.
-    ops: Elements,
+    ops: OperationQueue,
     /// When that frame was read.
     frame_us: u64,
     reserver: Reserver,
@@ -137,7 +138,7 @@ impl Stream for Session {
         }
         if !this.caller.is_valid() {
             // Discard the client's remaining operations. `stop` reports the reason below.
-            this.ops = Elements::default();
+            this.ops = OperationQueue::default();
             this.frames = None;
         }
         loop {
@@ -206,7 +207,7 @@ impl Session {
     /// Moves the reservation from a consumed frame to the operations in flight. Returns false if there is no
     /// memory for them: the next frame must then wait for their answers.
     fn reserve_under_way(&mut self) -> bool {
-        self.ops = Elements::default();
+        self.ops = OperationQueue::default();
         let bytes = self.pipeline.bytes() + self.pipeline.under_way() * OPERATION_BYTES;
         if bytes <= FREE_BYTES {
             self.reservations.clear();
@@ -224,7 +225,9 @@ impl Session {
         self.has_new_frame = true;
         self.frame_us = self.grid.mono_us();
         self.pipeline.acknowledge(frame.acknowledged_below);
-        self.ops = frame.ops.elements();
+        let batch_len = (self.turns.batch_work() / OPERATION_WORK) as usize;
+        let order = || PartitionOrder::new(&self.grid.view(), self.grid.partition_count());
+        self.ops = OperationQueue::new(frame.ops.elements(), batch_len, order);
         if frame.goodbye {
             self.has_said_goodbye = true;
             self.frames = None;
@@ -251,7 +254,7 @@ impl Session {
         let mut batch = self.pipeline.begin_since(self.frame_us);
         while work < max_work
             && batch.has_capacity()
-            && let Some(element) = self.ops.read_next()
+            && let Some(element) = self.ops.pop()
         {
             work += OPERATION_WORK;
             match Operation::decode(element)? {

@@ -185,3 +185,28 @@ async fn a_frame_of_long_updates_is_carried_out_in_many_turns() {
     assert_eq!(map.query("attempts = 40", None).await.unwrap().all().await.unwrap().len(), 1);
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_writes_to_a_key_keep_their_order_in_a_frame_of_many_turns() {
+    const WRITES: u64 = 3_000;
+    let node = node::start().await;
+    let map = node.blobs().await;
+    let (sender, mut replies) = session(&node.address).await;
+    let value_of = |number: u64| Bytes::from(number.to_string());
+    // The first frame tells the session how many operations fit into a turn.
+    for numbers in [1..=500, 501..=WRITES] {
+        let ops = packed(numbers.map(|number| put(map.description().id.0, number, value_of(number))));
+        sender.send(ClientFrame { ops, ..Default::default() }).await.unwrap();
+    }
+    let mut answers = Vec::new();
+    while answers.len() < WRITES as usize {
+        answers.extend(unpacked(replies.next().await.unwrap().unwrap()));
+    }
+    answers.sort_by_key(|reply| reply.tag);
+    for (number, reply) in (1..).zip(answers) {
+        let Some(v1::reply::Answer::Written(written)) = reply.answer else { panic!("{reply:?}") };
+        // There are a hundred keys.
+        assert_eq!(written.old.map(|old| old.value), (number > 100).then(|| value_of(number - 100)));
+    }
+    node.stop().await;
+}

@@ -230,10 +230,19 @@ impl Elements {
 
     /// The next element.
     pub fn read_next(&mut self) -> Option<Element<'_>> {
-        let (start, end) = element(self.frame.get(self.at..)?)?;
-        let message = self.frame.get(self.at + start..self.at + end)?;
-        self.at += end;
-        Some(Element { frame: &self.frame, message })
+        let (element, end) = Element::at(&self.frame, self.at)?;
+        self.at = end;
+        Some(element)
+    }
+
+    /// The position of the next element.
+    pub fn position(&self) -> usize {
+        self.at
+    }
+
+    /// The element at a [`position`](Self::position), whether it has been read or not.
+    pub fn read_at(&self, position: usize) -> Option<Element<'_>> {
+        Element::at(&self.frame, position).map(|(element, _)| element)
     }
 }
 
@@ -245,6 +254,13 @@ pub struct Element<'a> {
 }
 
 impl<'a> Element<'a> {
+    /// The element that begins at `position`, and where it ends.
+    fn at(frame: &'a Bytes, position: usize) -> Option<(Self, usize)> {
+        let packed = frame.get(position..)?;
+        let (start, end) = element(packed)?;
+        Some((Element { frame, message: packed.get(start..end)? }, position + end))
+    }
+
     /// The encoded message.
     pub fn bytes(self) -> &'a [u8] {
         self.message

@@ -68,6 +68,19 @@ impl<'a> OpRef<'a> {
         }
         Ok(op)
     }
+
+    /// Reads only the map and the key of an operation.
+    pub fn read_target(element: Element<'a>) -> Result<(u32, &'a [u8]), DecodeError> {
+        let (mut map, mut key, mut rest) = (0, &[][..], element.bytes());
+        while !rest.is_empty() {
+            match encoding::decode_key(&mut rest)? {
+                (3, wire_type) => encoding::uint32::merge(wire_type, &mut map, &mut rest, context())?,
+                (4, wire_type) => key = delimited(wire_type, 4, &mut rest)?,
+                (tag, wire_type) => encoding::skip_field(wire_type, tag, &mut rest, context())?,
+            }
+        }
+        Ok((map, key))
+    }
 }
 
 impl Verb {
@@ -179,7 +192,10 @@ mod tests {
         let mut ops = Packed::<3>::default();
         ops.push_packed(message, &[]);
         let mut elements = ops.elements();
-        let read = OpRef::read(elements.read_next().expect("one")).ok().map(|op| v1::Op {
+        let element = elements.read_next().expect("one");
+        let read = OpRef::read(element).ok();
+        assert!(read.as_ref().is_none_or(|op| OpRef::read_target(element) == Ok((op.map, op.key))));
+        let read = read.map(|op| v1::Op {
             tag: op.tag,
             number: op.number,
             map: op.map,

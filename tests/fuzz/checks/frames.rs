@@ -30,6 +30,9 @@ fn operations(mut elements: Elements) {
         if let (Ok(tag), Ok(read)) = (element.tag(), &read) {
             assert_eq!(tag, read.tag);
         }
+        if let Ok(read) = &read {
+            assert_eq!(OpRef::read_target(element), Ok((read.map, read.key)));
+        }
         // What is whole for protobuf is whole for us.
         if element.decode::<v1::Op>().is_ok() {
             assert!(read.is_ok(), "{read:?}");

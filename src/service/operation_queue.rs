@@ -1,0 +1,158 @@
+//! The order in which a session executes the operations of a frame.
+//!
+//! A frame of many operations takes several [turns](crate::turn). Cut in the client's order, each would bring an operation or two
+//! to most partitions, which would then be loaded into the cache, and send a frame to their backups, again in every turn. So such
+//! a frame is sorted by partition. The operations of one partition, and so of one key or entity, keep their order.
+
+use std::cmp::Reverse;
+
+use embergrid_base::{topology::partition_of_packed, types::MapId};
+use embergrid_client::wire::{Element, Elements, OpRef};
+use embergrid_core::partition::{MapView, View};
+
+/// So many operations are sorted at a time. It bounds that work, and how many others can overtake an operation.
+const SORT_WINDOW: usize = 1_024;
+
+/// The operations of a frame that have yet to be executed.
+#[derive(Debug, Default)]
+pub(super) struct OperationQueue {
+    elements: Elements,
+    /// `None` if the frame is executed in its own order.
+    order: Option<PartitionOrder>,
+    /// The rank and the position of each operation that has been taken from `elements`. The next one is last.
+    window: Vec<Reverse<(u16, usize)>>,
+}
+
+/// What is needed to sort operations by partition.
+#[derive(Debug)]
+pub(super) struct PartitionOrder {
+    partition_count: u16,
+    /// The maps with context. Their writes read what earlier ones have left in other partitions, and are too late for that if newer
+    /// events overtake them, so a window with one of these is not sorted.
+    unsorted_maps: Vec<MapId>,
+}
+
+impl PartitionOrder {
+    pub(super) fn new(view: &View, partition_count: u16) -> Self {
+        let has_context =
+            |map: &MapView| map.enricher.iter().any(|enricher| enricher.active().next().is_some());
+        let unsorted_maps = view.maps.values().filter(|map| has_context(map)).map(|map| map.map.id).collect();
+        PartitionOrder { partition_count, unsorted_maps }
+    }
+
+    /// The partition of an operation; `None` if it must keep its place among all others, as a malformed one must.
+    fn partition_of(&self, element: Element<'_>) -> Option<u16> {
+        let (map, key) = OpRef::read_target(element).ok()?;
+        (!self.unsorted_maps.contains(&MapId(map))).then(|| partition_of_packed(key, self.partition_count).0)
+    }
+}
+
+impl OperationQueue {
+    /// Queues the operations of a frame, of which `batch_len` are executed together.
+    pub(super) fn new(elements: Elements, batch_len: usize, order: impl FnOnce() -> PartitionOrder) -> Self {
+        let mut ahead = elements.clone();
+        // Sorting takes time too, and gains nothing within one batch.
+        let is_sorted = batch_len < SORT_WINDOW && (0..=batch_len).all(|_| ahead.read_next().is_some());
+        OperationQueue { elements, order: is_sorted.then(order), window: Vec::new() }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.window.is_empty() && self.elements.is_empty()
+    }
+
+    /// Takes the next operation.
+    pub(super) fn pop(&mut self) -> Option<Element<'_>> {
+        let Some(order) = &self.order else { return self.elements.read_next() };
+        if self.window.is_empty() {
+            self.window = next_window(&mut self.elements, order);
+        }
+        let Reverse((_, position)) = self.window.pop()?;
+        self.elements.read_at(position)
+    }
+}
+
+/// Takes a window of operations, and sorts it. The partitions take their turns from that of the first operation on, so that the
+/// same keys are not always the last to be executed, and the first to miss their deadlines.
+fn next_window(elements: &mut Elements, order: &PartitionOrder) -> Vec<Reverse<(u16, usize)>> {
+    let read = || Some((elements.position(), order.partition_of(elements.read_next()?)));
+    let operations: Vec<_> = std::iter::from_fn(read).take(SORT_WINDOW).collect();
+    let is_sortable = operations.iter().all(|(_, partition)| partition.is_some());
+    let first = operations.first().and_then(|(_, partition)| *partition).filter(|_| is_sortable);
+    let rank =
+        |partition: Option<u16>| partition.zip(first).map_or(0, |(own, first)| own.wrapping_sub(first));
+    let mut window: Vec<_> =
+        operations.into_iter().map(|(position, partition)| Reverse((rank(partition), position))).collect();
+    window.sort_unstable();
+    window
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+    use embergrid_base::{topology::partition_of, types::Key};
+    use embergrid_client::wire::{Packed, v1};
+
+    const PARTITIONS: u16 = 31;
+    const WITH_CONTEXT: u32 = 7;
+
+    fn key_of(tag: u32) -> Key {
+        Key::from(i64::from(tag % 100))
+    }
+
+    /// A frame whose operations have the tags from 0 to `len`.
+    fn frame(len: usize) -> Packed<3> {
+        let mut frame = Packed::default();
+        for tag in 0..len as u32 {
+            let key = Bytes::copy_from_slice(key_of(tag).packed());
+            frame.push(&v1::Op { tag, key, ..Default::default() });
+        }
+        frame
+    }
+
+    /// The tags in the order of execution; `u32::MAX` for a malformed operation.
+    fn executed(frame: Packed<3>, batch_len: usize) -> Vec<u32> {
+        let order =
+            || PartitionOrder { partition_count: PARTITIONS, unsorted_maps: vec![MapId(WITH_CONTEXT)] };
+        let (mut queue, mut tags) = (OperationQueue::new(frame.elements(), batch_len, order), Vec::new());
+        while !queue.is_empty() {
+            tags.push(queue.pop().unwrap().tag().unwrap_or(u32::MAX));
+        }
+        assert!(queue.pop().is_none());
+        tags
+    }
+
+    #[test]
+    fn a_frame_keeps_its_order_if_a_batch_holds_it_or_a_whole_window() {
+        assert!(executed(frame(64), 64).into_iter().eq(0..64));
+        assert!(executed(frame(3_000), SORT_WINDOW).into_iter().eq(0..3_000));
+    }
+
+    #[test]
+    fn each_window_of_a_larger_frame_is_sorted_by_partition_from_that_of_its_first_operation_on() {
+        let partition = |tag: u32| partition_of(&key_of(tag), PARTITIONS).0;
+        for len in [65, SORT_WINDOW, 2 * SORT_WINDOW + 7] {
+            let mut expected = Vec::from_iter(0..len as u32);
+            for window in expected.chunks_mut(SORT_WINDOW) {
+                let first = partition(window[0]);
+                window.sort_by_key(|tag| (partition(*tag) < first, partition(*tag)));
+            }
+            assert_eq!(executed(frame(len), 64), expected);
+        }
+    }
+
+    #[test]
+    fn a_window_with_an_operation_on_a_map_with_context_keeps_its_order() {
+        let mut frame = frame(100);
+        frame.push(&v1::Op { tag: 100, map: WITH_CONTEXT, ..Default::default() });
+        assert!(executed(frame, 64).into_iter().eq(0..=100));
+    }
+
+    #[test]
+    fn a_window_with_a_malformed_operation_keeps_its_order() {
+        let mut frame = frame(100);
+        frame.push_packed(&[0xff], &[]);
+        assert!(executed(frame, 64).into_iter().eq((0..100).chain([u32::MAX])));
+    }
+}
