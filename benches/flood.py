@@ -25,9 +25,7 @@ WARM_UP_SECONDS = 1
 def measure(binary):
     with contextlib.ExitStack() as stack:
         cluster = Cluster(binary, 1, "off", stack)
-        cluster.serve("payments", "payments", "cluster/payments-precomputed")
-        rows = cluster.directory / "payments.csv"
-        cluster.run("demo", "--precomputed", "--write-payments", rows, "--rows", 10_000)
+        rows = cluster.serve_precomputed(rows=10_000)
         score = ["score", "--map", "payments", "--key", "id", "--rows", rows]
         flood = subprocess.Popen(cluster.command("bench", *score, *FLOOD), stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
         stack.callback(flood.kill)

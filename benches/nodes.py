@@ -79,6 +79,13 @@ class Cluster:
         self.run("model", "deploy", model, ROOT / f"models/{model}/1", "--alias", "champion")
         self.run("binding", "apply", ROOT / f"{definitions}.binding.toml")
 
+    def serve_precomputed(self, rows):
+        """Serves the map `payments`, whose rows carry all inputs of the model. Returns a CSV file with so many of them."""
+        self.serve("payments", "payments", "cluster/payments-precomputed")
+        file = self.directory / "payments.csv"
+        self.run("demo", "--precomputed", "--write-payments", file, "--rows", rows)
+        return file
+
 
 def executable(path):
     if not (os.path.isfile(path) and os.access(path, os.X_OK)):

@@ -15,6 +15,7 @@ Variables EMBERGRID_* reach all binaries, and their names are printed.
 """
 
 import contextlib
+import itertools
 import operator
 import os
 import re
@@ -36,7 +37,7 @@ WARM_UP_RUNS = 2
 
 @dataclass(frozen=True)
 class Load:
-    """Of the `kind` "sets" (128 bytes), "payments" (scored, with rolling features), "http" (scored) or "idle"."""
+    """Of the `kind` "sets" (128 bytes), "payments" (scored, with rolling features), "scored" (without them), "http" (scored) or "idle"."""
 
     name: str
     kind: str
@@ -58,6 +59,8 @@ LOADS = [
     Load("three idle nodes, per second", "idle", nodes=3, size=1),
     Load("payments, two copies, one by one", "payments", nodes=3, size=10_000),
     Load("payments, two copies, batches of 16", "payments", nodes=3, size=20_000, batch=16),
+    Load("scored, one node, batches of 64", "scored", nodes=1, size=60_000, batch=64),
+    Load("scored, two copies, batches of 64", "scored", nodes=3, size=30_000, batch=64),
     Load("HTTP, one scored row a request", "http", nodes=1, size=1),
 ]
 
@@ -67,7 +70,11 @@ class Writer:
 
     def __init__(self, binary, load, runs, stack):
         self.cluster, self.load = Cluster(binary, load.nodes, load.durability, stack), load
-        self.files = self.prepare_payments(WARM_UP_RUNS + runs) if load.kind == "payments" else None
+        self.files = None
+        if load.kind == "payments":
+            self.files = self.prepare_payments(WARM_UP_RUNS + runs)
+        elif load.kind == "scored":
+            self.files = itertools.repeat(self.cluster.serve_precomputed(rows=10_000))
         self.wrk = Wrk(self.cluster, "payments") if load.kind == "http" else None
         # Afterwards sets replace rows, and cards have histories.
         for _ in range(WARM_UP_RUNS):
