@@ -2,7 +2,7 @@
 //!
 //! A frame of many operations takes several [turns](crate::turn). Cut in the client's order, each would bring an operation or two
 //! to most partitions, which would then be loaded into the cache, and send a frame to their backups, again in every turn. So such
-//! a frame is sorted by partition. The operations of one partition, and so of one key or entity, keep their order.
+//! a frame is sorted by partition. The writes to one partition, and so to one key or entity, keep their order.
 
 use std::cmp::Reverse;
 
@@ -23,7 +23,7 @@ pub(super) struct OperationQueue {
     window: Vec<Reverse<(u16, usize)>>,
 }
 
-/// What is needed to sort operations by partition.
+/// The rule by which operations are sorted.
 #[derive(Debug)]
 pub(super) struct PartitionOrder {
     partition_count: u16,
@@ -40,7 +40,7 @@ impl PartitionOrder {
         PartitionOrder { partition_count, unsorted_maps }
     }
 
-    /// The partition of an operation; `None` if it must keep its place among all others, as a malformed one must.
+    /// The partition of an operation; `None` if it must keep its place among all others, or its key cannot be read.
     fn partition_of(&self, element: Element<'_>) -> Option<u16> {
         let (map, key) = OpRef::read_target(element).ok()?;
         (!self.unsorted_maps.contains(&MapId(map))).then(|| partition_of_packed(key, self.partition_count).0)
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_window_with_a_malformed_operation_keeps_its_order() {
+    fn a_window_with_an_unreadable_key_keeps_its_order() {
         let mut frame = frame(100);
         frame.push_packed(&[0xff], &[]);
         assert!(executed(frame, 64).into_iter().eq((0..100).chain([u32::MAX])));
