@@ -1,7 +1,7 @@
 # Checks after the load has ended: the rows are read back from the cluster, and compared with what was sent.
 #
 # In `$work`: `header`, the columns of a payment; `stream/` and `visits/`, the batches that were to be sent; `stream.fed`,
-# `stream.errors` and `visits.done`, their outcomes; NAME.condition and NAME.events of each subscriber.
+# `stream.loaded` and `visits.done`, their outcomes; NAME.condition and NAME.events of each subscriber.
 # `addresses` are those of the nodes, and `everywhere` is their list.
 # shellcheck shell=bash disable=SC2154
 
@@ -11,17 +11,11 @@ sent() { # every payment that was acknowledged, as CSV; and how many, as `acknow
   local batches=()
   mapfile -t batches <"$work/stream.fed"
   rows_of "${batches[@]}" >"$work/stream.csv"
-  # The long-lived client reports which lines were finally refused; its line numbers refer to this file.
-  sed -n 's/^skipped .*line \([0-9]*\)\b.*/\1/p' "$work/stream.errors" >"$work/stream.refused"
+  # The long-lived client has had every line acknowledged.
+  expect ".[0].acknowledged == $(($(wc -l <"$work/stream.csv") - 1))" cat "$work/stream.loaded"
   mapfile -t batches < <(cut -d' ' -f1 "$work/visits.done")
-  { awk 'FILENAME == ARGV[1] { refused[$1]; next } !(FNR in refused)' "$work/stream.refused" "$work/stream.csv"; cat "${batches[@]}"; } \
-    >"$work/sent.csv"
-  local read acknowledged skipped
-  read -r read acknowledged skipped < <(jq --raw-output '"\(.read) \(.acknowledged) \(.skipped)"' "$work/stream.loaded")
-  # No line is unaccounted for.
-  ((read == $(wc -l <"$work/stream.csv") - 1 && acknowledged + skipped == read && skipped == $(wc -l <"$work/stream.refused")))
+  cat "$work/stream.csv" "${batches[@]}" >"$work/sent.csv"
   note acknowledged $(($(wc -l <"$work/sent.csv") - 1))
-  note refused "$skipped"
 }
 
 # Rows in a canonical form, one per line: the key, a tab, the columns in order. Adding zero normalises the formatting of numbers.

@@ -1,11 +1,11 @@
 //! Files as other programs write them: units of time, missing columns, and samples with rows that the model cannot take.
 
-use std::fs;
+use std::{fs, io::Write, process::Stdio};
 
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::process::{Ended, Node};
+use crate::process::{Ended, Node, embergrid, eventually};
 
 /// One split: 0.25 while `spent_1h` is at most 15 or missing, else 0.75. It does not depend on `age`.
 const MODEL: &str = "tree\nversion=v4\nnum_class=1\nnum_tree_per_iteration=1\nmax_feature_idx=1\n\
@@ -90,6 +90,34 @@ fn a_rolling_map_is_loaded_from_seconds_and_checked_by_its_export() {
     assert!(desk.refusal("map load pay DIR/lacks.jsonl --skip-errors").contains("`amount` is missing"));
     assert!(desk.refusal("map load pay DIR/lacks.csv --skip-errors").contains("`age` is missing"));
     assert_eq!(desk.run("map size pay").json(), json!({ "size": 4 }));
+}
+
+#[test]
+fn no_line_is_skipped_for_a_change_of_its_map() {
+    let desk = Desk::new();
+    desk.write("schema.toml", SCHEMA);
+    let note = r#"120.0 }, { name = "note", type = "str", nullable = true },"#;
+    desk.write("wider.toml", &SCHEMA.replace("120.0 },", note));
+    desk.write("rows.csv", ROWS);
+    for (verb, change, message) in [
+        ("update", "map drop pay --yes", "line 3: "),
+        ("load", "map drop pay --yes", "line 3: "),
+        ("load", "map create pay --schema DIR/wider.toml", "the column `note` was added"),
+    ] {
+        desk.run("map create pay --schema DIR/schema.toml").json();
+        desk.run("map load pay DIR/rows.csv --time-unit s").json();
+        let mut command = embergrid(&["--json", "--addr", &desk.0.address, "map", verb, "pay", "-"]);
+        command.arg("--skip-errors").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut child = command.spawn().unwrap();
+        let mut stdin = child.stdin.take().unwrap();
+        writeln!(stdin, "id,card,time,amount,age\n1,a,2024-03-01T00:00:00Z,10,99").unwrap();
+        eventually(|| desk.run("map export pay --where id=1").json()["age"] == 99.0);
+        desk.run(change).json();
+        writeln!(stdin, "2,a,2024-03-01T00:01:00Z,10,99").unwrap();
+        drop(stdin);
+        let error = Ended::from(child.wait_with_output().unwrap()).refusal(1);
+        assert!(error["message"].as_str().unwrap().starts_with(message), "{verb}: {error}");
+    }
 }
 
 #[test]

@@ -22,9 +22,9 @@ use crate::{
     output::Output,
     rows::{self, Fault, Line, OrderCheck, Parsed, Shape},
 };
-use embergrid_base::types::{self, Class, Error, Key};
+use embergrid_base::types::{self, Class, Error, Key, SchemaId};
 use embergrid_client::{
-    Description, LoadMode, LoadPlan, PastEvents, RetryingWriter, wire::v1::JobDescription,
+    Description, LoadMode, LoadPlan, Map, PastEvents, RetryingWriter, wire::v1::JobDescription,
 };
 use embergrid_service::report;
 
@@ -63,7 +63,7 @@ pub(super) struct Load {
     #[command(flatten)]
     input: Input,
     /// Skip and count invalid lines and refused rows instead of stopping. A stray quote, a missing column
-    /// that a model reads, or a full node still stops the load.
+    /// that a model reads, a full or unreachable node, a dropped map, or a column that is added meanwhile still stops the load.
     #[arg(long)]
     skip_errors: bool,
     /// Succeed even if rows were too late to get rolling features.
@@ -163,7 +163,9 @@ impl Load {
         let (lines, total) = self.open(&description, &plan, &interrupt).await?;
         let needs_replay = plan.mode() == LoadMode::History && description.has_context;
         let mut sending = Sending {
-            map: RetryingWriter::new(map.clone(), BATCH).with_mode(plan.mode()),
+            map: map.clone(),
+            schema: description.require_schema()?.id(),
+            writer: RetryingWriter::new(map.clone(), BATCH).with_mode(plan.mode()),
             skip_errors: self.skip_errors,
             is_rolling: description.event_order.is_some(),
             has_scores: description.require_schema()?.columns().iter().any(|column| column.is_score),
@@ -246,6 +248,12 @@ fn print(context: &Context, loaded: &Loaded, replay: Option<&JobDescription>) ->
     Ok(())
 }
 
+/// Whether `--skip-errors` applies to an error. It does not if the line is not the cause: all further lines might fail as well.
+/// A model that fails on one row gives `Internal`.
+pub(super) fn is_skippable(error: &Error) -> bool {
+    matches!(error.class, Class::Invalid | Class::Conflict | Class::Internal)
+}
+
 /// Adds the file name and a hint to the error of an invalid line.
 fn broken(error: Error, file: &Path) -> Error {
     let error = error.within(file.display());
@@ -315,7 +323,10 @@ impl<T: Send + 'static> Batches<T> {
 
 /// A load in progress.
 struct Sending {
-    map: RetryingWriter,
+    map: Map,
+    /// The schema by which the rows are packed.
+    schema: SchemaId,
+    writer: RetryingWriter,
     skip_errors: bool,
     is_rolling: bool,
     has_scores: bool,
@@ -361,7 +372,7 @@ impl Sending {
         }
         let numbers: Vec<u64> = rows.iter().map(|line| line.number).collect();
         let entries: Vec<(Key, Bytes)> = rows.into_iter().map(|line| (line.key, line.row.into())).collect();
-        let answers = self.map.put_in_order(&entries).await?;
+        let answers = self.writer.put_in_order(&entries).await?;
         let mut refusals = Vec::new();
         for ((number, answer), (_, row)) in numbers.into_iter().zip(answers).zip(&entries) {
             match answer {
@@ -396,13 +407,29 @@ impl Sending {
             }
         }
         self.progress.set_position(self.loaded.acknowledged);
+        if refusals.iter().any(is_skippable) {
+            self.check_schema().await?;
+        }
         // Count every reply before the first refusal stops the load.
         refusals.into_iter().try_for_each(|refusal| self.skip(refusal))
     }
 
+    /// Fails if the map has gained a column that clients write. It then refuses all further rows, which would erase that column.
+    async fn check_schema(&self) -> Result {
+        let description = self.map.refresh().await?;
+        let mut columns = description.require_schema()?.columns().iter();
+        let Some(added) = columns.find(|column| column.since() > self.schema && !column.is_generated())
+        else {
+            return Ok(());
+        };
+        Err(Error::conflict(format!("the column `{}` was added to the map during the load", added.name))
+            .hint("acknowledged rows are stored; run the command again to write the rest")
+            .into())
+    }
+
     /// Counts a skipped row, or returns its error to stop the load.
     fn skip(&mut self, error: Error) -> Result {
-        if !self.skip_errors || error.class == Class::Overloaded {
+        if !self.skip_errors || !is_skippable(&error) {
             return Err(error.into());
         }
         self.loaded.skipped += 1;

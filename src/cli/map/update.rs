@@ -7,7 +7,10 @@ use indicatif::ProgressBar;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::{input::Input, load::Batches};
+use super::{
+    input::Input,
+    load::{Batches, is_skippable},
+};
 use crate::{
     context::Context,
     failure::Result,
@@ -45,7 +48,8 @@ pub(super) struct Update {
     map: String,
     #[command(flatten)]
     input: Input,
-    /// Skip and count invalid lines and refused updates instead of stopping.
+    /// Skip and count invalid lines and refused updates instead of stopping. A full or unreachable node, or a dropped map,
+    /// still stops the command.
     #[arg(long)]
     skip_errors: bool,
 }
@@ -240,10 +244,9 @@ impl Sending {
         self.progress.suspend(|| self.output.note(format_args!("line {number}: {what} the key {key}")));
     }
 
-    /// Counts a skipped line, or returns its error to stop the command. A transient error is never skipped,
-    /// because the line did not cause it.
+    /// Counts a skipped line, or returns its error to stop the command.
     fn skip(&mut self, error: Error) -> Option<Error> {
-        if !self.skip_errors || error.is_transient() {
+        if !self.skip_errors || !is_skippable(&error) {
             self.report.failed += 1;
             return Some(error);
         }
