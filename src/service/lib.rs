@@ -38,6 +38,8 @@ mod busy_poll;
 mod comparison;
 pub mod connectors;
 mod drift;
+#[cfg(test)]
+mod fixtures;
 mod forget;
 pub mod gather;
 mod guards;

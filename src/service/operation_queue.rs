@@ -91,8 +91,10 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
+    use crate::fixtures::view_of;
     use embergrid_base::{topology::partition_of, types::Key};
     use embergrid_client::wire::{Packed, v1};
+    use embergrid_core::catalog::MapFile;
 
     const PARTITIONS: u16 = 31;
     const WITH_CONTEXT: u32 = 7;
@@ -147,6 +149,39 @@ mod tests {
         let mut frame = frame(100);
         frame.push(&v1::Op { tag: 100, map: WITH_CONTEXT, ..Default::default() });
         assert!(executed(frame, 64).into_iter().eq(0..=100));
+    }
+
+    #[test]
+    fn maps_with_windows_of_other_entities_or_with_lookups_are_not_sorted() {
+        let map = |name: &str, context: &str| {
+            let text = format!(
+                r#"format = 1
+map = "{name}"
+key = {{ name = "id", type = "i64", affinity = "card" }}
+columns = [{{ name = "card", type = "i64" }}, {{ name = "shop", type = "i64" }}, {{ name = "time", type = "timestamp" }}]
+rolling = {{ entity = "card", time = "time", features = [{{ name = "n", agg = "count", over = "1d" }}] }}
+{context}"#
+            );
+            MapFile::parse(name, &text).unwrap()
+        };
+        let shops = r#"format = 1
+map = "shops"
+key = { name = "id", type = "i64" }
+columns = [{ name = "size", type = "i64" }]"#;
+        let view = view_of(&[
+            MapFile::parse("shops", shops).unwrap(),
+            map("rolling", ""),
+            map(
+                "windows",
+                r#"context.windows = [{ entity = "shop", features = [{ name = "m", agg = "count", over = "1d" }] }]"#,
+            ),
+            map(
+                "lookups",
+                r#"context.lookups = [{ name = "of", map = "shops", key = "shop", columns = ["size"] }]"#,
+            ),
+        ]);
+        let unsorted = PartitionOrder::new(&view, PARTITIONS).unsorted_maps;
+        assert_eq!(Vec::from_iter(unsorted.iter().map(|id| &view.maps[id].map.name)), ["windows", "lookups"]);
     }
 
     #[test]

@@ -2,13 +2,16 @@
 
 use bytes::Bytes;
 use embergrid_base::types::Key;
-use embergrid_client::wire::{
-    ClientFrame, Packed, ServerFrame,
-    v1::{self, grid_client::GridClient, op::Verb},
+use embergrid_client::{
+    AccessToken,
+    wire::{
+        ClientFrame, Packed, ServerFrame,
+        v1::{self, grid_client::GridClient, op::Verb},
+    },
 };
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Status, Streaming, transport::Channel};
+use tonic::{Request, Status, Streaming, transport::Channel};
 
 /// A connection for gRPC.
 pub(crate) async fn channel(address: &str) -> Channel {
@@ -24,10 +27,23 @@ pub(crate) struct Stream {
 
 /// Says hello, and waits for the answer.
 pub(crate) async fn greet(address: &str, hello: v1::Hello) -> Result<Stream, Status> {
+    greet_as(address, None, hello).await
+}
+
+/// The same, as the user that a token belongs to.
+pub(crate) async fn greet_as(
+    address: &str,
+    token: Option<&AccessToken>,
+    hello: v1::Hello,
+) -> Result<Stream, Status> {
     let (sender, frames) = mpsc::channel(1);
     sender.send(ClientFrame { hello: Some(hello), ..Default::default() }).await.unwrap();
     let mut grid = GridClient::new(channel(address).await).max_encoding_message_size(usize::MAX);
-    let mut replies = grid.session(ReceiverStream::new(frames)).await?.into_inner();
+    let mut request = Request::new(ReceiverStream::new(frames));
+    if let Some(token) = token {
+        request.metadata_mut().insert("authorization", format!("Bearer {}", token.reveal()).parse().unwrap());
+    }
+    let mut replies = grid.session(request).await?.into_inner();
     let welcome = replies.message().await?.unwrap().welcome.unwrap();
     Ok(Stream { sender, replies, welcome })
 }

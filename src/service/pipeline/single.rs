@@ -262,29 +262,12 @@ pub(super) fn unexpected() -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use embergrid_base::types::NodeId;
-    use embergrid_core::catalog::{Catalog, Command, Founding, MapFile, Node};
-
-    fn view() -> View {
-        let address = String::from("127.0.0.1:1");
-        let node = Node {
-            id: NodeId(1),
-            name: "a".into(),
-            address: address.clone(),
-            peer_address: address,
-            ..Node::default()
-        };
-        let mut catalog = Catalog::default();
-        for command in [Command::Found(Founding::alone(9, 3, node)), Command::apply_map(&MapFile::plain("m"))]
-        {
-            catalog.apply(&command).unwrap();
-        }
-        View::compile(&catalog).unwrap()
-    }
+    use crate::fixtures::view_of;
+    use embergrid_core::catalog::MapFile;
 
     #[test]
     fn only_reads_keyed_writes_and_operations_that_changed_nothing_are_retried() {
-        let view = view();
+        let view = view_of(&[MapFile::plain("m")]);
         let (map, key) = (view.maps.values().next().unwrap(), Key::from(1));
         let failure = |safety: Safety, answer: Answer<'_>| {
             let mut sink = SingleAnswer { map, key: &key, safety, result: None };

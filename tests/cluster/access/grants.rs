@@ -20,6 +20,7 @@ use crate::{
     jobs_failover::over,
     node::PAYMENTS,
     nodes::{self, Cluster, soon},
+    raw,
     scoring::{model, patients, screening, text},
 };
 
@@ -482,6 +483,32 @@ async fn who_may_only_write_learns_nothing_of_the_rows() {
     assert!(map.remove(1).await.unwrap().is_none());
     let map = client.map("payments").await.unwrap();
     assert_eq!((map.size().await.unwrap(), map.contains_key(1).await.unwrap()), (29, false));
+}
+
+/// A frame may be sorted by its keys, so they must not change afterwards.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_session_completes_no_key_whatever_its_user_may_read() {
+    const SCHEMA: &str = r#"format = 1
+map = "payments"
+key = { name = "id", type = "i64", affinity = "card" }
+columns = [{ name = "card", type = "i64" }]"#;
+    let guarded = Guarded::start().await;
+    let client = guarded.client(&admin()).await;
+    client.create_map("payments", Some(SCHEMA)).await.unwrap();
+    let map = client.map("payments").await.unwrap();
+    map.put(1, &json!({ "card": 7 })).await.unwrap();
+    let row = map.get_raw((7, 1)).await.unwrap().unwrap();
+    for token in [admin(), client.add_user("checkout", ["write:payments"]).await.unwrap()] {
+        let mut stream =
+            raw::greet_as(&guarded.node.address, Some(&token), v1::Hello::default()).await.unwrap();
+        let ops = raw::packed([raw::put(map.description().id.0, 2, row.bytes().clone())]);
+        stream.sender.send(ClientFrame { ops, ..Default::default() }).await.unwrap();
+        let reply = raw::unpacked(stream.replies.message().await.unwrap().unwrap()).remove(0);
+        let Some(v1::reply::Answer::Error(error)) = reply.answer else { panic!("{reply:?}") };
+        assert!(error.message.contains("affinity"), "{error:?}");
+    }
+    assert_eq!(map.size().await.unwrap(), 1);
+    guarded.stop().await;
 }
 
 /// Writes a row over HTTP; the answer.
