@@ -4,7 +4,7 @@
 
 The flood is 50 callers with batches of 64 payments. The steady client sends 500 writes a second, whatever the replies do: scored
 ones to the same map, then plain sets. Each round starts a new node of each binary in turn, and the result is the median of the
-rounds. A refused write has no latency, so refusals are shown too. It needs Linux.
+rounds. A refused write has no latency, so refusals are shown too, summed over the rounds. It needs Linux.
 """
 
 import contextlib
@@ -46,8 +46,9 @@ def main():
     arguments = comparison_parser(__doc__, rounds=5).parse_args()
     rounds = [[measure(binary) for binary in arguments.binaries] for _ in range(arguments.rounds)]
     for name in rounds[0][0]:
-        medians = [statistics.median(figures[name] for figures in of_binary) for of_binary in zip(*rounds)]
-        print(f"{name:<32}", *(f"{median:>12,.1f}" for median in medians))
+        combine = sum if name.endswith("refused") else statistics.median
+        results = [combine(figures[name] for figures in of_binary) for of_binary in zip(*rounds)]
+        print(f"{name:<32}", *(f"{result:>12,.1f}" for result in results))
 
 
 if __name__ == "__main__":
