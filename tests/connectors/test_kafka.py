@@ -453,4 +453,5 @@ def test_a_sink_goes_on_in_a_topic_that_was_created_again(grid, kafka):
     grid.until_state("out", "retrying")
     create_topic(kafka, "renewed-out")
     produce(kafka, "renewed-in", [reading(2)])
-    eventually(lambda: [row["id"] for row in values(kafka, "renewed-out")] == [1, 2])
+    # If both wait for the sink, they come in any order: their keys are in different partitions.
+    eventually(lambda: sorted(row["id"] for row in values(kafka, "renewed-out")) == [1, 2])
