@@ -12,7 +12,7 @@ sent() { # every payment that was acknowledged, as CSV; and how many, as `acknow
   mapfile -t batches <"$work/stream.fed"
   rows_of "${batches[@]}" >"$work/stream.csv"
   # The long-lived client has had every line acknowledged.
-  expect ".[0].acknowledged == $(($(wc -l <"$work/stream.csv") - 1))" cat "$work/stream.loaded"
+  expect ".[0] | .read == $(($(wc -l <"$work/stream.csv") - 1)) and .acknowledged == .read and .skipped == 0" cat "$work/stream.loaded"
   mapfile -t batches < <(cut -d' ' -f1 "$work/visits.done")
   cat "$work/stream.csv" "${batches[@]}" >"$work/sent.csv"
   note acknowledged $(($(wc -l <"$work/sent.csv") - 1))
