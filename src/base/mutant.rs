@@ -1,8 +1,8 @@
 //! Mutation testing: protocol faults that can be switched on one at a time, to check that the simulator detects them.
 //!
 //! A mutant is one condition in the code of the rule that it breaks. Without the feature `mutants` that condition is a
-//! constant and is compiled out; a node that is built with the feature refuses to start. With it, `cargo test --release
-//! -p embergrid-core --features mutants --test sim -- --mutants` runs the simulator until each mutant is caught.
+//! constant and is compiled out; a node that is built with the feature refuses to start. With it, `cargo sim --mutants`
+//! runs the simulator until each mutant is caught.
 
 #[cfg(feature = "mutants")]
 mod switch;

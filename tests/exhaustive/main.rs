@@ -1,6 +1,6 @@
 //! The protocol of configuration change, lease and migration as a small model, of which every state is looked at:
 //!
-//! `cargo test --release -p embergrid-core --features exhaustive --test exhaustive [-- NAME] [--json] [--tell]`
+//! `cargo exhaustive [NAME] [--json] [--tell]`
 //!
 //! Three nodes hold one partition. The simulator runs the product itself, along as many paths as there is time for; this
 //! model is of the rules alone (`protocol` 1 to 5, 8, 13 to 15, 17, 18, 22), and takes every path there is within its bounds.

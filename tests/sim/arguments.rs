@@ -1,4 +1,4 @@
-//! What the simulation is told on the command line.
+//! The command line of the simulator.
 
 use super::cluster::Plan;
 
@@ -39,6 +39,12 @@ pub(crate) struct Arguments {
     pub(crate) shrink: bool,
     /// What happens is told on stderr.
     pub(crate) tell: bool,
+    /// The seeds are divided among all modes.
+    pub(crate) all_modes: bool,
+    /// The traces of a fixed set of seeds are printed.
+    pub(crate) traces: bool,
+    /// The seeds that catch the known faults are written to their file.
+    pub(crate) record: bool,
     /// One object on stdout.
     pub(crate) json: bool,
     pub(crate) list: bool,
@@ -54,10 +60,9 @@ pub(crate) struct Arguments {
 }
 
 impl Arguments {
-    /// Reads the arguments of this process. Those of Rust's own test harness are taken for what they mean, or passed over.
-    pub(crate) fn read() -> Self {
+    /// Parses a command line. Flags of Rust's own test harness are honoured or ignored; any other unknown flag is a panic.
+    pub(crate) fn parse(mut words: impl Iterator<Item = String>) -> Self {
         let mut read = Self::default();
-        let mut words = std::env::args().skip(1);
         while let Some(word) = words.next() {
             let (flag, value) =
                 word.split_once('=').map_or((word.as_str(), None), |(a, b)| (a, Some(b.to_owned())));
@@ -90,6 +95,9 @@ impl Arguments {
                 "--connectors" => read.connectors = true,
                 "--keyed" => read.keyed = true,
                 "--durable" => read.durable = true,
+                "--all-modes" => read.all_modes = true,
+                "--traces" => read.traces = true,
+                "--record" => read.record = true,
                 "--json" => read.json = true,
                 "--list" => read.list = true,
                 "--mutants" => read.mutants = true,
@@ -98,7 +106,9 @@ impl Arguments {
                 "--exact" => read.exact = true,
                 "--skip" => read.skipped.push(value()),
                 "--test-threads" | "--format" | "--color" | "--logfile" | "-Z" => drop(value()),
-                flag if flag.starts_with('-') => {}
+                "-q" | "--quiet" | "--nocapture" | "--no-capture" | "--show-output" | "--ignored"
+                | "--include-ignored" | "--test" | "--bench" | "--report-time" => {}
+                flag if flag.starts_with('-') => panic!("there is no flag {flag}: see tests/sim/main.rs"),
                 name => read.wanted.push(name.to_owned()),
             }
         }

@@ -1,9 +1,11 @@
 //! The promises, kept or broken under a seeded scheduler. `alone` has one partition's core by itself; `cluster` has three
 //! nodes, and up to seven. A seed that fails fails again, in the same way.
 //!
-//! `cargo test --test sim` runs a few dozen seeds of each. `cargo test --release --test sim -- --seeds 5000 --from 1000
-//! --json` runs others of the cluster, longer ones.
+//! `cargo test --test sim` runs a few dozen seeds of each. `cargo sim --seeds 5000 --from 1000 [--json]` runs longer ones of the
+//! cluster, optimised and with debug assertions.
 //!
+//! - `--all-modes` divides the seeds among the combinations of the workloads below;
+//! - `--traces` prints the traces of a fixed set of seeds over all modes, for `.ci/same-traces`;
 //! - `--twice` runs each seed twice, which must come to the same trace;
 //! - `--shrink --from SEED` cuts a seed that fails down to few troubles, and says how to run it;
 //! - `--only 3,8`, `--storm-ms 2500` and `--chance 2` run it so: with these troubles alone, in a storm as short, and with
@@ -17,8 +19,8 @@
 //! - `--durable` gives the nodes disks that lose, tear, flip, fill up and fail, and has all of them down at once;
 //! - `--short` is for seeds as the cases run them, `--tell` tells on stderr what happens.
 //!
-//! `cargo test --release -p embergrid-core --features mutants --test sim -- --mutants [NAME..] [--rotate DAY] [--most SEEDS] [--json]` switches known
-//! faults on, one at a time, and runs seeds of the cluster until one of them fails.
+//! `cargo sim --mutants [NAME..] [--rotate DAY] [--most SEEDS] [--record] [--json]` switches known faults on, one at a time, and
+//! runs seeds of the cluster until one of them fails. `--record` keeps that seed, to be tried first from then on.
 
 #![allow(
     clippy::unwrap_used,
@@ -26,6 +28,7 @@
     clippy::print_stdout,
     reason = "a test may panic, and reports"
 )]
+#![cfg_attr(not(feature = "mutants"), allow(dead_code, reason = "some fields serve only the known faults"))]
 
 mod alone;
 mod arguments;
@@ -38,6 +41,7 @@ mod dice;
 mod floors;
 mod grid;
 mod linear;
+mod modes;
 #[cfg(feature = "mutants")]
 mod mutants;
 mod payments;
@@ -52,7 +56,7 @@ use std::process::ExitCode;
 use arguments::Arguments;
 
 fn main() -> ExitCode {
-    let arguments = Arguments::read();
+    let arguments = Arguments::parse(std::env::args().skip(1));
     if arguments.list {
         cases::ALL.iter().for_each(|(name, _)| println!("{name}: test"));
         return ExitCode::SUCCESS;
@@ -61,8 +65,10 @@ fn main() -> ExitCode {
         return mutants(&arguments);
     }
     let is_well = match arguments.seeds {
+        _ if arguments.traces => modes::print_traces(),
+        Some(seeds) if arguments.all_modes => modes::run(&arguments, seeds),
         Some(_) if arguments.shrink => shrink::run(&arguments),
-        Some(seeds) => seeds::run(&arguments, seeds),
+        Some(seeds) => seeds::run(&arguments, &arguments.plan(), arguments.from, seeds),
         None => cases::run(&arguments) == 0,
     };
     if is_well { ExitCode::SUCCESS } else { ExitCode::FAILURE }
@@ -74,10 +80,7 @@ fn mutants(arguments: &Arguments) -> ExitCode {
 }
 
 #[cfg(not(feature = "mutants"))]
-fn mutants(arguments: &Arguments) -> ExitCode {
-    eprintln!(
-        "the mutants are not built in: --features mutants (--rotate {:?} --most {:?})",
-        arguments.rotate, arguments.most
-    );
+fn mutants(_: &Arguments) -> ExitCode {
+    eprintln!("this build has no known faults: run `cargo sim --mutants`");
     ExitCode::FAILURE
 }

@@ -1,5 +1,6 @@
-//! The simulator is tried itself: with each known fault, some seed must fail (`embergrid_base::mutant`).
+//! Mutation testing of the simulator: with each known fault (`embergrid_base::mutant`), some seed must fail that passes without it.
 
+use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -8,20 +9,22 @@ use serde_json::json;
 
 use super::arguments::Arguments;
 use super::cluster::Plan;
-use super::seeds::{self, storm};
+use super::seeds::{self, Failure, attempt};
 
-/// How many seeds a mutant may survive, unless told otherwise.
+/// The default number of seeds that a mutant may survive.
 const SEEDS: u64 = 2_000;
-/// Without a mutant, so many of the same seeds are clean.
-const CLEAN: u64 = 48;
-/// How many mutants a day has.
+/// The number of mutants that `--rotate` selects.
 const A_DAY: usize = 5;
+/// The seed that has last caught each mutant, by name. An outdated one costs time, and nothing else.
+const RECORD: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/sim/mutant_seeds.json");
 
-/// A seed that failed.
+/// A seed that fails only with the mutant.
 struct Caught {
-    /// From 0.
     seed: u64,
-    words: String,
+    message: String,
+    /// Whether the trace had changed by the time of the failure. An assertion or an oracle that reads the state of a replica may
+    /// come before the first wrong effect.
+    changes_trace: bool,
 }
 
 /// Runs the mutants that are asked for: whether each was caught.
@@ -37,37 +40,38 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     if let Some(seeds) = arguments.seeds {
         // To look into a run.
         switch(chosen.first().copied());
-        return exit(seeds::run(arguments, seeds));
+        return exit(seeds::run(arguments, &arguments.plan(), arguments.from, seeds));
     }
     // A mutant may well make the product panic: that is a way to be caught.
     std::panic::set_hook(Box::new(|_| {}));
-    if let Some(Caught { seed, words }) = hunt(CLEAN, plan).or_else(|| {
-        [rolling, context, connectors, rollouts, processors, keyed, durable]
-            .into_iter()
-            .find_map(|plan| hunt(CLEAN / 4, plan))
-    }) {
-        eprintln!("without a mutant, seed {seed} fails: {words}");
-        return ExitCode::FAILURE;
-    }
+    let mut recorded: BTreeMap<String, u64> =
+        serde_json::from_slice(&std::fs::read(RECORD).unwrap()).unwrap();
     let most = arguments.most.unwrap_or(SEEDS);
-    let judged = chosen.into_iter().map(|mutant| (mutant, judge(mutant, most, arguments.json)));
-    let verdicts: Vec<(Mutant, Option<Caught>)> = judged.collect();
-    let survivors = verdicts.iter().filter(|(_, caught)| caught.is_none()).count();
-    if arguments.json {
-        let mutants: Vec<_> =
-            verdicts.iter().map(|(mutant, caught)| told(*mutant, most, caught.as_ref())).collect();
-        println!("{}", json!({ "mutants": mutants }));
-    } else {
-        println!("{} passed, {survivors} failed", verdicts.len() - survivors);
+    let (mut passed, mut failed, mut traced) = (0, 0, 0);
+    for mutant in chosen {
+        let verdict = judge(mutant, recorded.get(&mutant.name()).copied(), most);
+        println!("{}", describe(mutant, &verdict, arguments.json));
+        match verdict {
+            Ok(Caught { seed, changes_trace, .. }) => {
+                (passed, traced) = (passed + 1, traced + usize::from(changes_trace));
+                recorded.insert(mutant.name(), seed);
+            }
+            Err(_) => failed += 1,
+        }
     }
-    exit(survivors == 0)
+    if arguments.record {
+        recorded.retain(|name, _| Mutant::ALL.iter().any(|mutant| mutant.name() == *name));
+        std::fs::write(RECORD, serde_json::to_string_pretty(&recorded).unwrap() + "\n").unwrap();
+    }
+    eprintln!("{passed} passed, {failed} failed; {traced} had changed the trace before they were caught");
+    exit(failed == 0)
 }
 
 fn exit(is_well: bool) -> ExitCode {
     if is_well { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Those that are named, or the next few of that day, or all.
+/// The mutants that are named, or the next few of that day, or all.
 fn chosen(arguments: &Arguments) -> Result<Vec<Mutant>, String> {
     if let Some(day) = arguments.rotate {
         let first = (day as usize).wrapping_mul(A_DAY);
@@ -80,32 +84,33 @@ fn chosen(arguments: &Arguments) -> Result<Vec<Mutant>, String> {
     arguments.names().iter().map(|name| named(name).ok_or_else(|| name.clone())).collect()
 }
 
-/// Runs seeds with a mutant until one fails, and says so.
-fn judge(mutant: Mutant, most: u64, is_quiet: bool) -> Option<Caught> {
+/// Runs seeds with a mutant until one fails, and then that seed without the mutant.
+fn judge(mutant: Mutant, recorded: Option<u64>, most: u64) -> Result<Caught, String> {
+    let plan = plans_for(mutant);
     switch(Some(mutant));
-    let caught = hunt(most, plans_for(mutant));
+    let again = recorded.and_then(|seed| Some((seed, attempt(seed, &plan(seed)).err()?)));
+    let found = again.or_else(|| hunt(most, plan));
     switch(None);
-    let (name, rule) = (mutant.name(), mutant.rule());
-    let line = match &caught {
-        Some(Caught { seed, words }) => format!("{name} ({rule}) caught after {} seeds: {words}", seed + 1),
-        None => format!("{name} ({rule}) NOT CAUGHT in {most} seeds"),
-    };
-    if is_quiet {
-        eprintln!("{line}")
-    } else {
-        println!("{line}")
-    }
-    caught
+    let (seed, Failure { broken, trace, .. }) = found.ok_or_else(|| format!("NOT CAUGHT in {most} seeds"))?;
+    let clean = attempt(seed, &Plan { trace_limit: Some(trace.length()), ..plan(seed) })
+        .map_err(|failure| format!("seed {seed} FAILS WITHOUT THE MUTANT: {}", failure.broken))?;
+    Ok(Caught { seed, message: shortened(&broken), changes_trace: clean.trace != trace.value() })
 }
 
-fn told(mutant: Mutant, most: u64, caught: Option<&Caught>) -> serde_json::Value {
-    json!({
-        "name": mutant.name(),
-        "caught": caught.is_some(),
-        "seeds": caught.map_or(most, |caught| caught.seed + 1),
-        "rule": mutant.rule(),
-        "words": caught.map(|caught| &caught.words),
-    })
+/// The line of the report for one mutant.
+fn describe(mutant: Mutant, verdict: &Result<Caught, String>, as_json: bool) -> String {
+    let (name, rule) = (mutant.name(), mutant.rule());
+    match verdict {
+        Ok(Caught { seed, message, changes_trace }) if as_json => {
+            json!({ "name": name, "caught": true, "seed": seed, "changes_trace": changes_trace, "message": message }).to_string()
+        }
+        Err(message) if as_json => json!({ "name": name, "caught": false, "message": message }).to_string(),
+        Ok(Caught { seed, message, changes_trace }) => {
+            let early = if *changes_trace { "" } else { ", before its first effect" };
+            format!("{name} ({rule}) caught by seed {seed}{early}: {message}")
+        }
+        Err(message) => format!("{name} ({rule}) {message}"),
+    }
 }
 
 /// A fault of rolling features, context, connectors, rollouts, processors or keys shows only in its workload, one of durability only where nodes have disks.
@@ -164,8 +169,8 @@ fn plan(seed: u64) -> Plan {
     }
 }
 
-/// The first of the seeds that fails, whichever processor is quicker.
-fn hunt(seeds: u64, plan: fn(u64) -> Plan) -> Option<Caught> {
+/// The first of the seeds that fails, whichever thread is quicker.
+fn hunt(seeds: u64, plan: fn(u64) -> Plan) -> Option<(u64, Failure)> {
     let (next, failed) = (AtomicU64::new(0), AtomicU64::new(seeds));
     let work = || {
         loop {
@@ -173,9 +178,9 @@ fn hunt(seeds: u64, plan: fn(u64) -> Plan) -> Option<Caught> {
             if seed >= failed.load(Ordering::Relaxed) {
                 return None;
             }
-            if let Err(words) = storm(seed, &plan(seed)) {
+            if let Err(failure) = attempt(seed, &plan(seed)) {
                 failed.fetch_min(seed, Ordering::Relaxed);
-                return Some(Caught { seed, words: shortened(&words) });
+                return Some((seed, failure));
             }
         }
     };
@@ -183,11 +188,11 @@ fn hunt(seeds: u64, plan: fn(u64) -> Plan) -> Option<Caught> {
     std::thread::scope(|scope| {
         let workers: Vec<_> = (0..threads).map(|_| scope.spawn(work)).collect();
         let caught = workers.into_iter().filter_map(|worker| worker.join().expect("panics are caught"));
-        caught.min_by_key(|caught| caught.seed)
+        caught.min_by_key(|(seed, _)| *seed)
     })
 }
 
-/// The beginning of what is said.
+/// The beginning of a message.
 fn shortened(words: &str) -> String {
     const MAX_CHARS: usize = 140;
     let line = words.lines().next().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Many seeds of the cluster, on all processors, and what is said about them.
+//! Many seeds of the cluster, on all cores, and what is said about them.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::arguments::Arguments;
 use super::caught::caught;
-use super::cluster::{Plan, Seen, Trouble, World};
+use super::cluster::{Plan, Seen, Trace, Trouble, World};
 use super::{clock, floors};
 
 /// Operations of definite outcome, without which a seed does not count.
@@ -23,7 +23,6 @@ struct Report {
     counted: u64,
     seen: Seen,
     failures: Vec<serde_json::Value>,
-    traces: Vec<serde_json::Value>,
 }
 
 impl Report {
@@ -31,7 +30,6 @@ impl Report {
         match result {
             Ok(seen) => {
                 self.passed += 1;
-                self.traces.push(json!({ "seed": seed, "trace": format!("{:016x}", seen.trace) }));
                 if seen.operations >= FEWEST_OPERATIONS {
                     self.counted += 1;
                     self.seen.add(&seen);
@@ -45,27 +43,28 @@ impl Report {
 }
 
 /// Runs these seeds; true if all passed, and reached what they should.
-pub(crate) fn run(arguments: &Arguments, seeds: u64) -> bool {
-    let (plan, from) = (arguments.plan(), arguments.from);
+pub(crate) fn run(arguments: &Arguments, plan: &Plan, from: u64, seeds: u64) -> bool {
     let run_one = if arguments.twice { twice } else { storm };
     let (mut report, begun) = (Report::default(), clock::now());
-    for (seed, result) in (from..).zip(each(from, seeds, &plan, run_one)) {
+    for (seed, result) in (from..).zip(each(from, seeds, plan, run_one)) {
         report.add(seed, result);
     }
     let seconds = begun.elapsed().as_secs_f64();
     let a_minute = (report.counted as f64 * 60.0 / seconds) as u64;
-    let floors = floors::reached(&plan, &report.seen, report.counted);
-    let Report { passed, counted, seen, failures, traces } = report;
+    let floors = floors::reached(plan, &report.seen, report.counted);
+    let Report { passed, counted, seen, failures } = report;
     let failed = failures.len();
     if arguments.json {
         let found = json!({
             "from": from, "seeds": seeds, "twice": arguments.twice, "passed": passed, "failed": failures, "counted": counted,
-            "seconds": seconds, "counted_a_minute": a_minute, "seen": seen, "floors": floors, "traces": traces
+            "seconds": seconds, "counted_a_minute": a_minute, "seen": seen, "floors": floors
         });
         println!("{found}");
     } else {
         println!("of the {counted} seeds that count, with {FEWEST_OPERATIONS} operations or more:");
-        seen.clone().each().iter().for_each(|(name, count)| println!("{count:>12} {name}"));
+        for (name, count) in seen.clone().each().into_iter().filter(|(_, count)| **count > 0) {
+            println!("{count:>12} {name}");
+        }
         floors.iter().filter(|floor| floor.is_missed()).for_each(|floor| println!("{}", floor.say()));
         println!("{counted} of {seeds} seeds count, {a_minute} a minute");
         println!("{passed} passed, {failed} failed");
@@ -73,12 +72,12 @@ pub(crate) fn run(arguments: &Arguments, seeds: u64) -> bool {
     failed == 0 && !floors.iter().any(floors::Floor::is_missed)
 }
 
-/// Runs seeds on all processors; what came of each, in order.
+/// Runs seeds on all cores; what came of each, in order.
 pub(crate) fn storms(from: u64, seeds: u64, plan: &Plan) -> Vec<Result<Seen, String>> {
     each(from, seeds, plan, storm)
 }
 
-/// Runs seeds in that way, on all processors.
+/// Runs seeds in that way, on all cores.
 fn each(from: u64, seeds: u64, plan: &Plan, run: Run) -> Vec<Result<Seen, String>> {
     let threads = if plan.is_told { 1 } else { std::thread::available_parallelism().map_or(1, usize::from) };
     let next = AtomicU64::new(0);
@@ -112,13 +111,15 @@ pub(crate) struct Failure {
     pub(crate) broken: String,
     /// What had gone wrong by then.
     pub(crate) troubles: Vec<Trouble>,
+    /// The trace up to the failure.
+    pub(crate) trace: Trace,
 }
 
 /// One seed.
 pub(crate) fn attempt(seed: u64, plan: &Plan) -> Result<Seen, Failure> {
     let mut world = World::new(seed, plan);
     let said = caught(|| world.run());
-    said.map_err(|broken| Failure { broken, troubles: world.troubles().to_vec() })
+    said.map_err(|broken| Failure { broken, troubles: world.troubles().to_vec(), trace: world.trace })
 }
 
 /// One seed; a failure says how to see it again.
@@ -141,5 +142,5 @@ fn twice(seed: u64, plan: &Plan) -> Result<Seen, String> {
 /// The command that runs a seed again.
 pub(crate) fn again(seed: u64, plan: &Plan) -> String {
     let arguments = plan.arguments();
-    format!("cargo test --release -p embergrid-core --test sim -- --seeds 1 --from {seed}{arguments}")
+    format!("cargo sim --seeds 1 --from {seed}{arguments}")
 }

@@ -5,7 +5,7 @@ use std::{fmt, io};
 use embergrid_base::types::{Error, PartitionId};
 
 /// A file of the storage.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum File {
     /// Names the others.
     Manifest,

@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, io};
 use embergrid_core::storage::{Disk, File, Space};
 use parking_lot::Mutex;
 
+use super::trace::Trace;
 use crate::dice::Dice;
 
 const SECTOR_BYTES: usize = 512;
@@ -34,6 +35,8 @@ pub(crate) struct State {
     pub(crate) was_damaged: bool,
     /// The files at some earlier moment since the machine has started.
     copy: Option<Files>,
+    /// The hash of all calls that change it.
+    pub(crate) trace: Trace,
 }
 
 type Files = BTreeMap<File, Vec<u8>>;
@@ -178,6 +181,7 @@ impl Disk for FaultyDisk {
 
     fn create(&self, file: File) -> io::Result<()> {
         let state = &mut *self.0.lock();
+        state.trace.add(("create", file));
         state.burn()?;
         state.names.insert(file, state.inodes.len());
         state.inodes.push(Inode::default());
@@ -186,6 +190,7 @@ impl Disk for FaultyDisk {
 
     fn write(&self, file: File, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let mut state = self.0.lock();
+        state.trace.add(("write", file, offset, bytes));
         let outcome = if state.is_full { Err(io::ErrorKind::StorageFull.into()) } else { state.burn() };
         let written = if outcome.is_ok() { bytes } else { &bytes[..bytes.len() / 2] };
         let content = &mut state.inode(file)?.bytes;
@@ -202,6 +207,7 @@ impl Disk for FaultyDisk {
 
     fn sync(&self, file: File) -> io::Result<()> {
         let mut state = self.0.lock();
+        state.trace.add(("sync", file));
         state.burn()?;
         let fails = std::mem::take(&mut state.fails_sync);
         state.was_damaged |= fails;
@@ -216,6 +222,7 @@ impl Disk for FaultyDisk {
 
     fn rename(&self, from: File, to: File) -> io::Result<()> {
         let mut state = self.0.lock();
+        state.trace.add(("rename", from, to));
         state.burn()?;
         let inode = state.names.remove(&from).ok_or(io::ErrorKind::NotFound)?;
         state.names.insert(to, inode);
@@ -224,6 +231,7 @@ impl Disk for FaultyDisk {
 
     fn remove(&self, file: File) -> io::Result<()> {
         let mut state = self.0.lock();
+        state.trace.add(("remove", file));
         state.burn()?;
         state.names.remove(&file);
         Ok(())
@@ -231,6 +239,7 @@ impl Disk for FaultyDisk {
 
     fn sync_directory(&self) -> io::Result<()> {
         let mut state = self.0.lock();
+        state.trace.add("sync directory");
         state.burn()?;
         state.synced_names = state.names.clone();
         Ok(())

@@ -38,4 +38,5 @@ mod world;
 
 pub(crate) use faults::Trouble;
 pub(crate) use seen::Seen;
+pub(crate) use trace::Trace;
 pub(crate) use world::{Plan, World};

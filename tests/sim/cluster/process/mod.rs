@@ -28,6 +28,7 @@ use super::control::{Answer, Asker};
 use super::models::{self, Scored};
 use super::oracle::recoveries::OfferedLog;
 use super::oracle::silence::Vigil;
+use super::trace::Trace;
 use embergrid_core::storage::{Replayed, Storage};
 use overruns::Overruns;
 
@@ -145,6 +146,8 @@ pub(crate) struct Process {
     /// Its worker has been told that the rows are at their limit.
     is_full: bool,
     effects: Vec<Effect>,
+    /// The hash of all effects of its worker.
+    pub(crate) trace: Trace,
 }
 
 impl Process {
@@ -183,6 +186,7 @@ impl Process {
             is_full: false,
             shadows: Default::default(),
             effects: Vec::new(),
+            trace: Trace::default(),
             setup,
         }
     }
@@ -341,6 +345,7 @@ impl Process {
         let has_stepped_down = self.effects.iter().any(|effect| matches!(effect, Effect::Read(..)));
         let mut is_late = false;
         for effect in self.effects.drain(..) {
+            self.trace.worker_effect(&effect);
             // The replies that a deadline releases follow its incident.
             is_late = match effect {
                 Effect::Reply { .. } => is_late,

@@ -1,56 +1,106 @@
-//! What of an effect of a node goes into the hash.
+//! Hashes of the effects of a node.
 
 use embergrid_base::types::NodeId;
 use embergrid_core::feed;
-use embergrid_core::worker::Forward;
+use embergrid_core::partition::{Decided, MapView, ProcessorTask, ReasonsTask, ScoreTask, Served};
+use embergrid_core::worker::{Effect, Forward};
 
 use super::Trace;
 use crate::cluster::process::Out;
 
 impl Trace {
-    /// A node does something to the world.
-    pub(crate) fn effect(&mut self, node: NodeId, out: &Out) {
-        self.add(node);
-        self.add_kind(out);
-        match out {
-            // What is sent is in the event of its arrival, with all that it says.
-            Out::Frames { to, frames } => self.add((to, frames.len())),
-            Out::Reply { origin, answer, at_once, is_early } => {
-                self.add((origin, at_once, is_early));
-                self.add_answer(answer);
+    /// Hashes an effect of a worker, also one that the simulated node ignores.
+    pub(crate) fn worker_effect(&mut self, effect: &Effect) {
+        self.add_kind(effect);
+        match effect {
+            Effect::Reply { origin, answer } => {
+                self.add(origin);
+                self.add_encoded(answer);
             }
-            Out::Forward(Forward { partition, to, request, placement }) => {
+            Effect::Explain(partition, ReasonsTask { ticket, map, binding, revision, record }) => {
+                self.add((partition, ticket, map, binding, revision, record.digest(0)));
+            }
+            Effect::Score(partition, ScoreTask { ticket, binding, map, key, row, is_live }) => {
+                self.add((
+                    partition,
+                    ticket,
+                    binding.id,
+                    binding.revision,
+                    &binding.model,
+                    key.packed(),
+                    row,
+                    is_live,
+                ));
+                self.add_view(map);
+            }
+            Effect::Invoke(partition, task) => {
+                // Its private fields show in its features.
+                let ProcessorTask { ticket, processor, invocation, map, key, row, now, deadline_us, .. } =
+                    &**task;
+                self.add((partition, ticket, processor.version, key.packed(), now, deadline_us));
+                self.add_encoded((invocation, row));
+                self.add_text(task.features().ok());
+                self.add_view(map);
+            }
+            Effect::Forward(Forward { partition, to, request, placement }) => {
                 self.add((partition, to, placement));
                 self.add_request(request);
             }
-            Out::Published { partition, entry } => {
-                self.add(partition);
-                self.add_entry(entry);
+            Effect::Propose(proposed) => self.add_text(proposed),
+            Effect::Read(partition, reader) => {
+                self.add((partition, reader.as_ref().map(|reader| reader.epoch())))
             }
-            Out::Explain(partition, ticket, reasons) => {
-                self.add((partition, reasons.as_bytes()));
-                self.add_text(ticket);
-            }
-            Out::Score(tasks) => {
-                for (partition, task) in tasks {
-                    self.add((partition, &task.row[..]));
-                    self.add_text(task.ticket);
-                }
-            }
-            Out::Feed { partition, effect: feed::Effect::Deliver { to, message } } => {
+            Effect::Feed(partition, feed::Effect::Deliver { to, message }) => {
                 self.add((partition, to));
                 self.add_news(message);
             }
-            Out::Feed { .. }
-            | Out::Invoked(..)
-            | Out::Send { .. }
-            | Out::Needless { .. }
-            | Out::Propose { .. }
-            | Out::Differ(_) => {
-                self.add_text(out);
+            Effect::Feed(partition, effect) => self.add_text((partition, effect)),
+            Effect::Committed(partition, entry) => self.add_encoded((partition, entry)),
+            Effect::Free(replica) => self.add(replica.committed()),
+            Effect::ReadLog(read) => self.add_text(read),
+            Effect::Differ(difference) => self.add_text(difference),
+            Effect::Untimely(map, how) => self.add_text((map.id, how)),
+            Effect::Incident(map, incident) => self.add_text((map.id, incident)),
+            Effect::Decided(Decided { decider, index }) => {
+                self.add((decider.binding, decider.revision, index))
             }
-            Out::Offered(partition, log) => self.add((partition, log.committed)),
+            Effect::Served(Served { map, record, known_series, by }) => {
+                self.add((record.digest(0), known_series));
+                self.add_kind(by);
+                self.add_view(map);
+            }
+            Effect::Fill(kind) => self.add_kind(kind),
+        }
+    }
+
+    fn add_view(&mut self, view: &MapView) {
+        self.add((view.map.id, view.map.schema().map(|schema| schema.id())));
+        view.bindings.iter().for_each(|binding| self.add((binding.id, binding.revision)));
+    }
+
+    /// Hashes an output of a node.
+    pub(crate) fn output(&mut self, node: NodeId, out: &Out) {
+        self.add(node);
+        self.add_kind(out);
+        match out {
+            Out::Frames { to, frames } => self.add_encoded((to, frames)),
+            Out::Send { to, message } => self.add_encoded((to, message)),
+            Out::Propose { by, command } => {
+                self.add_text(by);
+                self.add_encoded(command);
+            }
             Out::Confirm { round } => self.add(round),
+            Out::Offered(partition, log) => self.add((partition, log.committed)),
+            // These are made from effects of the worker.
+            Out::Reply { .. }
+            | Out::Forward(_)
+            | Out::Published { .. }
+            | Out::Explain(..)
+            | Out::Invoked(..)
+            | Out::Score(_)
+            | Out::Feed { .. }
+            | Out::Needless { .. }
+            | Out::Differ(_) => {}
         }
     }
 }

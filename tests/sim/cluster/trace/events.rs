@@ -1,11 +1,10 @@
-//! What of an event goes into the hash.
+//! Hashes of the events of the scheduler.
 
 use super::Trace;
 use crate::cluster::events::{Arrival, Batch, ClientEvent, ControlEvent, Event, Inner, SubscriberEvent};
 use crate::cluster::stream::{Down, StreamEvent, Up};
 
 impl Trace {
-    /// Something happens.
     pub(crate) fn event(&mut self, now_us: u64, event: &Event) {
         self.add(now_us);
         self.add_kind(event);
@@ -102,7 +101,7 @@ impl Trace {
             Inner::Answer { by, answer, index, until_us } => {
                 self.add_text(by);
                 self.add((index, until_us));
-                self.add_text(answer);
+                self.add_kind(answer);
             }
             Inner::Confirmed { round, confirmed, index } => self.add((round, confirmed, index)),
             Inner::TakeLead { term } => self.add(term),
@@ -119,7 +118,7 @@ impl Trace {
             }
             Inner::Called { tag, answer } => {
                 self.add(tag);
-                self.add_answer(answer);
+                self.add_encoded(answer);
             }
         }
     }
@@ -127,7 +126,10 @@ impl Trace {
     fn control(&mut self, event: &ControlEvent) {
         self.add_kind(event);
         match event {
-            ControlEvent::Propose(asked) => self.add_text(asked),
+            ControlEvent::Propose(asked) => {
+                self.add_text(asked.by);
+                self.add_encoded(&asked.command);
+            }
             ControlEvent::Commit { number, term } => self.add((number, term)),
             ControlEvent::Look => {}
             ControlEvent::Learn(node) => self.add(node),
@@ -157,7 +159,7 @@ impl Trace {
         }
     }
 
-    /// Something has come over a client's stream.
+    /// Hashes a message from a client.
     pub(crate) fn up(&mut self, up: &Up) {
         self.add_kind(up);
         if let Up::Frame { acknowledged_below, ops } = up {
@@ -166,7 +168,7 @@ impl Trace {
         }
     }
 
-    /// Something has come back.
+    /// Hashes a message to a client.
     pub(crate) fn down(&mut self, down: &Down) {
         match down {
             Down::Reply(reply) => self.add_reply(reply),

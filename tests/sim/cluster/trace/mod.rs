@@ -1,59 +1,90 @@
-//! A hash of all that happens: every event with its time, every message with what it says, every effect of a node, every
-//! decision of the control group, every answer. Two runs of one seed come to the same, or chance has come in from
-//! somewhere else.
+//! The trace of a run: a hash of every event with its time, every effect of a worker, every frame, disk write, decision of the
+//! control group and reply.
+//!
+//! Two runs of one seed have the same trace, and so do two builds that behave alike: `.ci/same-traces` relies on that. Values are
+//! hashed by their serialization, or by an exhaustive pattern, so that a new field or variant cannot be left out.
 
 mod content;
 mod effects;
 mod events;
 
-use std::fmt::{Debug, Write};
+use std::fmt::{self, Debug, Write as _};
 use std::hash::{Hash, Hasher};
 
-/// What has happened so far.
-#[derive(Default)]
-pub(crate) struct Trace(u64);
+use bincode::{enc::write::Writer, error::EncodeError};
+use serde::Serialize;
+use xxhash_rust::xxh3::xxh3_64;
+
+/// A running hash.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Trace {
+    hash: u64,
+    /// The number of words that were hashed.
+    length: u64,
+    /// The length from which further words are ignored.
+    limit: Option<u64>,
+}
 
 impl Trace {
+    /// A trace of the first `limit` words only, to compare with that of a run which has failed there.
+    pub(crate) fn with_limit(limit: Option<u64>) -> Self {
+        Trace { limit, ..Trace::default() }
+    }
+
     pub(crate) fn value(&self) -> u64 {
-        self.0
+        self.hash
     }
 
-    pub(crate) fn add(&mut self, what: impl Hash) {
-        what.hash(self);
+    pub(crate) fn length(&self) -> u64 {
+        self.length
     }
 
-    /// For what is rare, and says itself best.
-    pub(crate) fn add_text(&mut self, what: impl Debug) {
-        let said = write!(self, "{what:?}");
-        debug_assert!(said.is_ok(), "a hash takes every text");
+    pub(crate) fn add(&mut self, value: impl Hash) {
+        value.hash(self);
     }
 
-    /// Which of its kinds it is.
-    fn add_kind<T>(&mut self, what: &T) {
-        std::mem::discriminant(what).hash(self);
+    /// Hashes a value by its serialization, which has no names of types or fields.
+    pub(crate) fn add_encoded(&mut self, value: impl Serialize) {
+        bincode::serde::encode_into_writer(value, self, bincode::config::legacy()).unwrap();
+    }
+
+    /// Hashes a rare value by its `Debug` form. Renaming one of its fields changes the trace.
+    pub(crate) fn add_text(&mut self, value: impl Debug) {
+        write!(self, "{value:?}").unwrap();
+    }
+
+    /// Hashes the variant of an enum.
+    fn add_kind<T>(&mut self, value: &T) {
+        std::mem::discriminant(value).hash(self);
     }
 }
 
 impl Hasher for Trace {
     fn finish(&self) -> u64 {
-        self.0
+        self.hash
     }
 
     fn write(&mut self, bytes: &[u8]) {
-        for chunk in bytes.chunks(8) {
-            let mut word = [0; 8];
-            word[..chunk.len()].copy_from_slice(chunk);
-            self.write_u64(u64::from_le_bytes(word));
-        }
+        self.write_u64(xxh3_64(bytes));
     }
 
     fn write_u64(&mut self, word: u64) {
-        self.0 = (self.0.rotate_left(5) ^ word).wrapping_mul(0x9E37_79B9_7F4A_7C15);
+        if self.limit != Some(self.length) {
+            self.length += 1;
+            self.hash = (self.hash.rotate_left(5) ^ word).wrapping_mul(0x9E37_79B9_7F4A_7C15);
+        }
     }
 }
 
-impl Write for Trace {
-    fn write_str(&mut self, text: &str) -> std::fmt::Result {
+impl Writer for Trace {
+    fn write(&mut self, bytes: &[u8]) -> Result<(), EncodeError> {
+        Hasher::write(self, bytes);
+        Ok(())
+    }
+}
+
+impl fmt::Write for Trace {
+    fn write_str(&mut self, text: &str) -> fmt::Result {
         Hasher::write(self, text.as_bytes());
         Ok(())
     }

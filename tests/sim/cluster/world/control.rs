@@ -127,7 +127,7 @@ impl World {
     fn applied(&mut self, applied: Applied, is_known: bool) -> Verdict {
         let Applied { asked, answer, index } = applied;
         self.trace.add(index);
-        self.trace.add_text((&asked.command, &answer));
+        self.trace.add_encoded((&asked.command, &answer));
         let (before, after) = (self.control.state(index - 1).clone(), self.control.state(index).clone());
         self.account(&asked.command, &answer, &before, &after)?;
         self.check_generations(&asked.command, &before, &after)?;

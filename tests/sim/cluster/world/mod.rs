@@ -88,6 +88,8 @@ pub(crate) struct Plan {
     pub(crate) chance: u64,
     /// What matters most is told on stderr.
     pub(crate) is_told: bool,
+    /// The length at which the trace ends, though the run goes on.
+    pub(crate) trace_limit: Option<u64>,
 }
 
 impl Plan {
@@ -110,6 +112,7 @@ impl Plan {
             only: None,
             chance: 0,
             is_told: false,
+            trace_limit: None,
         }
     }
 
@@ -217,7 +220,7 @@ pub(crate) struct World {
     timing: Timing,
     settings: Settings,
     pub(super) seen: Seen,
-    pub(super) trace: Trace,
+    pub(crate) trace: Trace,
     /// The versions of the model so far.
     pub(super) version: u32,
     pub(super) is_calm: bool,
@@ -333,7 +336,7 @@ impl World {
             },
             settings,
             seen: Seen::default(),
-            trace: Trace::default(),
+            trace: Trace::with_limit(plan.trace_limit),
             version: 1,
             is_calm: false,
             ambush: None,

@@ -126,6 +126,11 @@ impl World {
 
     /// Does what the node wants done, and sees to it that it is woken.
     pub(super) fn perform(&mut self, node: NodeId, out: Vec<Out>) -> Verdict {
+        let machine = self.machine(node);
+        let effects = machine.process.as_ref().map(|process| process.trace.value());
+        let disk_writes = machine.disk.0.lock().trace.value();
+        self.trace.add((effects, disk_writes));
+        out.iter().for_each(|out| self.trace.output(node, out));
         for out in out {
             self.perform_one(node, out)?;
         }
@@ -135,7 +140,6 @@ impl World {
     }
 
     fn perform_one(&mut self, node: NodeId, out: Out) -> Verdict {
-        self.trace.effect(node, &out);
         match out {
             Out::Frames { to, frames } => {
                 self.check_exchanges(&frames)?;
