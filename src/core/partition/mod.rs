@@ -19,75 +19,58 @@
 //! - When the role is handed over, the requests on which nothing was decided are forwarded, not refused.
 //! - State that only a primary needs is created at its promotion and dropped when it steps down.
 
-mod account;
-mod admission;
-mod backfill;
-mod canary;
-mod context;
-mod core;
-mod decisions;
-mod dormant;
+mod delivery;
 mod effect;
-mod entry;
-mod exchange;
-mod expiry;
-mod histories;
 mod input;
 mod int_map;
-mod invocation;
-mod job;
-mod kept;
-mod key_locks;
+mod jobs;
 mod limits;
-mod loads;
-mod log;
-mod operation;
-mod pending;
-mod persistence;
 mod primary;
-mod reasons;
-mod reasons_queue;
-mod redaction;
+mod producers;
+mod replica;
 mod replication;
-mod rescore_queue;
-mod revise;
-mod score_requests;
-mod sessions;
-mod source_batch;
-mod state;
-mod tail;
+mod scores;
 #[cfg(test)]
 pub(crate) mod tests;
-mod unscored;
-mod update_job;
+mod upkeep;
 mod view;
-mod written;
+mod write;
 
-pub use account::{Account, Progress};
-pub use backfill::{BackfillStep, Replay};
-pub use canary::{CandidateView, Served, ServedBy};
-pub use core::{Core, Setup};
-pub use decisions::Decided;
-pub use dormant::Dormant;
-pub use effect::{Difference, Effect, Outcome, ReasonsTask, ScoreTask, Ticket};
-pub use entry::{Answer, Answered, Change, Entry, EvictedSession};
-pub use exchange::{Delivery, Exchange, OutboxEvent, Read, ReadId};
-pub use histories::{Definition, Definitions, HistoryChange};
-pub use input::{Input, Op, Origin, PutMode, Request, Ttl};
-pub use invocation::{ProcessorOutput, ProcessorTask, RowEdit};
-pub use job::{JobBatch, JobWork, ScoredRow};
-pub use limits::Limits;
-pub use log::{Gone, Log, LogRange};
-pub use persistence::{DiskWrite, Receipt};
-pub use primary::{Backlog, Evicted, Eviction};
-pub use redaction::redact_error;
-pub use replication::{Body, FillKind, Frame, Part, Proposal, RoleKind, Snapshot, Standing, Timing, Verdict};
-pub use revise::{
-    EventPage, EventQuery, ReplayMode, ReplayResults, ReplayStatus, ReviseStep, Revision, RowCounts, Seed,
-    WindowReplay,
+pub use delivery::{
+    exchange::{Delivery, Exchange, OutboxEvent, Read, ReadId},
+    outbox::Backlog,
 };
-pub use sessions::SessionCopy;
-pub use source_batch::{BatchReply, RecordOp, SourceBatch, SourceRecord, SplitRange, SplitView, Watermark};
-pub use unscored::{Cause, Unscored};
-pub use update_job::{JobPosition, UpdateBatch, UpdateJob, UpdatePlan};
-pub use view::{Cutover, MapView, View};
+pub use effect::{Difference, Effect, Outcome, ReasonsTask, ScoreTask, Ticket};
+pub use input::{Input, Op, Origin, PutMode, Request, Ttl};
+pub use jobs::{
+    amend::{
+        EventPage, EventQuery, ReplayMode, ReplayResults, ReplayStatus, ReviseStep, Revision, RowCounts,
+        Seed, WindowReplay,
+    },
+    backfill::{BackfillStep, Replay},
+    batch::{JobBatch, JobWork, ScoredRow},
+};
+pub use limits::Limits;
+pub use producers::{
+    source_batch::{BatchReply, RecordOp, SourceBatch, SourceRecord, SplitRange, SplitView, Watermark},
+    update_job::{JobPosition, UpdateBatch, UpdateJob, UpdatePlan},
+};
+pub use replica::{
+    account::{Account, Progress},
+    core::{Core, Setup},
+    dormant::Dormant,
+    entry::{Answer, Answered, Change, Entry, EvictedSession},
+    histories::{Definition, Definitions, HistoryChange},
+    log::{Gone, Log, LogRange},
+    persistence::{DiskWrite, Receipt},
+    sessions::SessionCopy,
+};
+pub use replication::{Body, FillKind, Frame, Part, Proposal, RoleKind, Snapshot, Standing, Timing, Verdict};
+pub use scores::{
+    canary::{CandidateView, Served, ServedBy},
+    decisions::Decided,
+    unscored::{Cause, Unscored},
+};
+pub use upkeep::eviction::{Evicted, Eviction};
+pub use view::{Cutover, MapView, View, redaction::redact_error};
+pub use write::invocation::{ProcessorOutput, ProcessorTask, RowEdit};

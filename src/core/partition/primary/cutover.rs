@@ -7,15 +7,21 @@ use embergrid_base::{
     types::{CatalogVersion, Error, MapId},
 };
 
-use super::{Primary, log_writer::NewEntry, maintenance::Maintenance, operations::WaitingOperation};
-use crate::partition::{Change, Cutover, Definition, Effect, View, key_locks::OpId, operation::Issuer};
-use crate::rolling::Layout;
+use super::{Primary, log_writer::NewEntry};
+use crate::{
+    partition::{
+        Change, Cutover, Definition, Effect, View,
+        upkeep::queues::Maintenance,
+        write::{key_locks::OpId, operation::Issuer, operations::WaitingOperation},
+    },
+    rolling::Layout,
+};
 
 impl Primary<'_> {
     /// Cuts over to the latest catalog version that the node has. Writes that wait for scores of a binding
     /// or model that changes are scored again: an entry after the cut-over never holds a score from before
     /// it. A new primary cuts over when it begins to serve.
-    pub(in crate::partition) fn cut_over(&mut self, effects: &mut Vec<Effect>) {
+    pub(crate) fn cut_over(&mut self, effects: &mut Vec<Effect>) {
         let view = self.context.latest.clone();
         let is_behind = view.version < self.primary.head.catalog && !Mutant::CutsBack.is_on();
         if !self.is_serving() || is_behind {
@@ -125,7 +131,7 @@ impl Primary<'_> {
     }
 
     /// Ends the sessions that were reported as over while this replica could not append an entry.
-    pub(in crate::partition) fn end_sessions(&mut self, effects: &mut Vec<Effect>) {
+    pub(crate) fn end_sessions(&mut self, effects: &mut Vec<Effect>) {
         for session in self.state.sessions.leaving() {
             self.log().end_session(session, effects);
         }

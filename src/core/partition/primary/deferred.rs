@@ -5,29 +5,29 @@ use std::collections::VecDeque;
 
 use embergrid_base::types::Error;
 
-use super::Primary;
-use crate::partition::{Effect, Exchange, Input, Request, admission::Cost};
+use super::{Primary, admission::Cost};
+use crate::partition::{Effect, Exchange, Input, Request};
 
 /// The inputs that wait, oldest first.
 #[derive(Debug, Default)]
-pub(in crate::partition) struct DeferredInputs {
+pub(crate) struct DeferredInputs {
     inputs: VecDeque<Input>,
 }
 
 impl DeferredInputs {
     /// The earliest deadline of a deferred request.
-    pub(super) fn next_deadline_us(&self) -> Option<u64> {
+    pub(crate) fn next_deadline_us(&self) -> Option<u64> {
         self.inputs.iter().filter_map(deadline_us).min()
     }
 
-    pub(in crate::partition) fn into_inputs(self) -> impl Iterator<Item = Input> {
+    pub(crate) fn into_inputs(self) -> impl Iterator<Item = Input> {
         self.inputs.into_iter()
     }
 }
 
 impl Primary<'_> {
     /// Defers an input that needs a decision. Requests count against the admission limits meanwhile.
-    pub(super) fn defer(&mut self, input: Input, effects: &mut Vec<Effect>) {
+    pub(crate) fn defer(&mut self, input: Input, effects: &mut Vec<Effect>) {
         match input {
             Input::Request(request) => self.defer_request(request, effects),
             Input::Scored { .. }
@@ -57,7 +57,7 @@ impl Primary<'_> {
     }
 
     /// Handles all deferred inputs, in order of arrival.
-    pub(in crate::partition) fn resume_deferred(&mut self, effects: &mut Vec<Effect>) {
+    pub(crate) fn resume_deferred(&mut self, effects: &mut Vec<Effect>) {
         for input in std::mem::take(&mut self.primary.deferred).into_inputs() {
             if let Input::Request(request) = &input {
                 self.primary.admission.leave(Cost::of(request));

@@ -10,26 +10,26 @@ use embergrid_base::{
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
-    partition::{Definition, HistoryChange, histories::history_in, key_locks::OpId},
+    partition::{Definition, HistoryChange, replica::histories::history_in, write::key_locks::OpId},
     store::{Parts, Record, Writer},
 };
 
 /// An event whose features are fixed, and which later events count.
 #[derive(Debug)]
-pub(in crate::partition) struct AdmittedEvent {
-    pub(super) entity: Key,
-    pub(super) event: Record,
+pub(crate) struct AdmittedEvent {
+    pub(crate) entity: Key,
+    pub(crate) event: Record,
     /// The definition that its features were read under.
-    pub(super) definition: Arc<Definition>,
+    pub(crate) definition: Arc<Definition>,
     /// Whether its write is in the entity's queue. One that need not wait never is.
-    pub(super) is_queued: bool,
+    pub(crate) is_queued: bool,
     /// Whether it is too late to get features.
-    pub(super) is_too_late: bool,
+    pub(crate) is_too_late: bool,
 }
 
 /// The entities with uncommitted changes.
 #[derive(Default)]
-pub(in crate::partition) struct PendingEntities {
+pub(crate) struct PendingEntities {
     entities: hashbrown::HashTable<PendingEntity>,
 }
 
@@ -60,7 +60,7 @@ impl PendingEntity {
 }
 
 /// The committed history of an entity.
-pub(super) fn committed(store: &Writer, map: MapId, entity: &[u8]) -> Option<Record> {
+pub(crate) fn committed(store: &Writer, map: MapId, entity: &[u8]) -> Option<Record> {
     store.find(map.histories(), store.hash(entity), entity)
 }
 
@@ -70,7 +70,7 @@ impl PendingEntities {
     }
 
     /// The history of an entity with all that was admitted.
-    pub(super) fn latest(&mut self, store: &Writer, map: MapId, entity: &[u8]) -> Option<Record> {
+    pub(crate) fn latest(&mut self, store: &Writer, map: MapId, entity: &[u8]) -> Option<Record> {
         match self.find(map, entity) {
             Some(pending) if !Mutant::CountsCommittedEvents.is_on() => pending.latest(),
             _ => committed(store, map, entity),
@@ -78,7 +78,7 @@ impl PendingEntities {
     }
 
     /// Admits a change of the [latest](Self::latest) history.
-    pub(super) fn admit(
+    pub(crate) fn admit(
         &mut self,
         map: MapId,
         history: Option<Record>,
@@ -97,12 +97,12 @@ impl PendingEntities {
     }
 
     /// The writes of an entity that wait for their scores or their turn; none if all of its changes are committed.
-    pub(super) fn queue(&mut self, map: MapId, entity: &[u8]) -> Option<&mut VecDeque<OpId>> {
+    pub(crate) fn queue(&mut self, map: MapId, entity: &[u8]) -> Option<&mut VecDeque<OpId>> {
         self.find(map, entity).map(|pending| &mut pending.queue)
     }
 
     /// A change was committed. One that an earlier primary has admitted is not known here.
-    pub(super) fn commit(&mut self, map: MapId, entity: &[u8]) {
+    pub(crate) fn commit(&mut self, map: MapId, entity: &[u8]) {
         if let Ok(mut pending) = self.entities.find_entry(xxh3_64(entity), |pending| pending.is(map, entity))
         {
             pending.get_mut().uncommitted -= 1;
@@ -113,7 +113,7 @@ impl PendingEntities {
     }
 
     /// Forgets the entities of dropped maps.
-    pub(super) fn keep_maps(&mut self, is_kept: impl Fn(MapId) -> bool) {
+    pub(crate) fn keep_maps(&mut self, is_kept: impl Fn(MapId) -> bool) {
         self.entities.retain(|pending| is_kept(pending.map));
     }
 }

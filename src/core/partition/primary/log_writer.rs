@@ -8,85 +8,88 @@ use embergrid_base::{
 };
 use smallvec::{SmallVec, smallvec};
 
-use super::{entities::PendingEntities, maintenance::Maintenance};
+use super::{
+    admission::{Admission, Cost},
+    entities::PendingEntities,
+    pending::{OnCommit, PendingCommits, PendingReply},
+};
 use crate::{
     catalog::{Configuration, WhenFull},
     partition::{
         Answered, Change, Definitions, Effect, Entry, HistoryChange, Request, Ttl, View,
-        admission::{Admission, Cost},
-        context::Context,
-        key_locks::MapKeyHash,
-        operation::{Issuer, Operation},
-        pending::{OnCommit, PendingCommits, PendingReply},
+        replica::{env::Context, sessions::EvictionGoal, state::ReplicaState},
         replication::{Lease, Peers, Phase},
-        score_requests::ScoreRequests,
-        sessions::EvictionGoal,
-        state::ReplicaState,
+        scores::requests::ScoreRequests,
+        upkeep::queues::Maintenance,
+        write::{
+            key_locks::MapKeyHash,
+            operation::{Issuer, Operation},
+        },
     },
     store::{KeyHash, Record},
 };
 
 /// Appends entries to the partition's log and commits them once every replica that counts has acknowledged.
-pub(in crate::partition) struct LogWriter<'a> {
-    pub(in crate::partition) context: &'a Context,
-    pub(in crate::partition) state: &'a mut ReplicaState,
-    pub(in crate::partition) phase: &'a Phase,
-    pub(in crate::partition) peers: &'a mut Peers,
-    pub(in crate::partition) head: &'a mut LogHead,
-    pub(in crate::partition) admission: &'a mut Admission,
-    pub(in crate::partition) score_requests: &'a mut ScoreRequests,
-    pub(in crate::partition) maintenance: &'a mut Maintenance,
+pub(crate) struct LogWriter<'a> {
+    pub(crate) context: &'a Context,
+    pub(crate) state: &'a mut ReplicaState,
+    pub(crate) phase: &'a Phase,
+    pub(crate) peers: &'a mut Peers,
+    pub(crate) head: &'a mut LogHead,
+    pub(crate) admission: &'a mut Admission,
+    pub(crate) score_requests: &'a mut ScoreRequests,
+    pub(crate) maintenance: &'a mut Maintenance,
 }
 
 /// The primary's end of the log, as of the last entry that it has appended.
-pub(in crate::partition) struct LogHead {
-    pub(in crate::partition) seq: Seq,
+pub(crate) struct LogHead {
+    pub(crate) seq: Seq,
     /// Partition time, which only a reset sets back.
-    pub(in crate::partition) time: Timestamp,
+    pub(crate) time: Timestamp,
     /// The catalog version in effect.
-    pub(in crate::partition) catalog: CatalogVersion,
+    pub(crate) catalog: CatalogVersion,
     /// The replies that wait for uncommitted entries, and an index of their rows.
-    pub(in crate::partition) pending: PendingCommits,
+    pub(crate) pending: PendingCommits,
     /// The definitions of histories in effect.
-    pub(in crate::partition) definitions: Definitions,
+    pub(crate) definitions: Definitions,
     /// The histories with all that was admitted.
-    pub(in crate::partition) entities: PendingEntities,
+    pub(crate) entities: PendingEntities,
 }
 
 /// An entry that has no position yet.
 #[derive(Debug, Default)]
-pub(in crate::partition) struct NewEntry {
-    pub(in crate::partition) answered: Option<Answered>,
-    pub(in crate::partition) changes: SmallVec<[Change; 1]>,
+pub(crate) struct NewEntry {
+    pub(crate) answered: Option<Answered>,
+    pub(crate) changes: SmallVec<[Change; 1]>,
     /// Sent when the entry commits.
-    pub(in crate::partition) replies: SmallVec<[PendingReply; 1]>,
+    pub(crate) replies: SmallVec<[PendingReply; 1]>,
     /// The share of the admission limits that its operation takes until then.
-    pub(in crate::partition) cost: Option<Cost>,
+    pub(crate) cost: Option<Cost>,
     /// The longest wait of the replies for the delivery of its events, in microseconds.
-    pub(in crate::partition) delivery_wait_us: u64,
+    pub(crate) delivery_wait_us: u64,
 }
 
 impl NewEntry {
     /// An entry that answers no request.
-    pub(in crate::partition) fn of(change: Change) -> Self {
+    pub(crate) fn of(change: Change) -> Self {
         NewEntry { changes: smallvec![change], ..NewEntry::default() }
     }
 }
 
 impl LogWriter<'_> {
     /// The seq of the next entry.
-    pub(in crate::partition) fn next_seq(&self) -> Seq {
+    pub(crate) fn next_seq(&self) -> Seq {
         Seq(self.head.seq.0 + 1)
     }
 
     /// The position of the next entry.
-    pub(super) fn next_position(&self) -> Position {
+    pub(crate) fn next_position(&self) -> Position {
         let Configuration { generation, epoch, .. } = *self.context.configuration;
         Position { generation, epoch, seq: self.next_seq() }
     }
 
     /// Partition time if an entry were appended now.
-    pub(in crate::partition) fn partition_time(&self) -> Timestamp {
+    pub(crate) fn partition_time(&self) -> Timestamp {
         if Mutant::TimeGoesBack.is_on() {
             return self.context.now.wall;
         }
@@ -94,14 +97,14 @@ impl LogWriter<'_> {
     }
 
     /// When a row expires that is written now.
-    pub(in crate::partition) fn expires_at(&self, ttl: Option<Ttl>) -> Option<Timestamp> {
+    pub(crate) fn expires_at(&self, ttl: Option<Ttl>) -> Option<Timestamp> {
         let ms = i64::try_from(ttl?.ms).unwrap_or(i64::MAX);
         Some(Timestamp(self.partition_time().0.saturating_add(ms)))
     }
 
     /// The latest version of a row, which decisions are made over: appended to the log, or else committed
     /// (rule 7).
-    pub(in crate::partition) fn latest(&self, map: MapId, hash: KeyHash, key: &[u8]) -> Option<Record> {
+    pub(crate) fn latest(&self, map: MapId, hash: KeyHash, key: &[u8]) -> Option<Record> {
         if !self.state.tail.is_empty()
             && !Mutant::DecidesOverCommitted.is_on()
             && let Some(appended) =
@@ -115,7 +118,7 @@ impl LogWriter<'_> {
     }
 
     /// Refuses work while this replica does not serve, or holds no lease.
-    pub(in crate::partition) fn check_serving(&self) -> Result<(), Error> {
+    pub(crate) fn check_serving(&self) -> Result<(), Error> {
         let partition = self.context.partition;
         if *self.phase != Phase::Serving && !self.state.is_verified {
             let message =
@@ -138,7 +141,7 @@ impl LogWriter<'_> {
 
     /// A node that would have to store the bytes that a write adds, and has reached its memory limit (rule 12). An
     /// expiry or a missing score, which add only a few bytes, are always accepted.
-    pub(in crate::partition) fn full_node(&self, before: Option<&Record>, value: &[u8]) -> Option<NodeId> {
+    pub(crate) fn full_node(&self, before: Option<&Record>, value: &[u8]) -> Option<NodeId> {
         if self.context.full.is_empty() || before.is_some_and(|before| value.len() <= before.value().len()) {
             return None;
         }
@@ -146,7 +149,7 @@ impl LogWriter<'_> {
     }
 
     /// A node that a commit needs, and that refuses further bytes.
-    pub(super) fn refusing_node(&self) -> Option<NodeId> {
+    pub(crate) fn refusing_node(&self) -> Option<NodeId> {
         self.needed_among(|node| self.context.full.get(node) == Some(&WhenFull::Refuse))
     }
 
@@ -157,7 +160,7 @@ impl LogWriter<'_> {
     }
 
     /// Refuses to write rows while a disk that has to log them is full.
-    pub(in crate::partition) fn check_disks(&self) -> Result<(), Error> {
+    pub(crate) fn check_disks(&self) -> Result<(), Error> {
         let Context { full_disks, partition, .. } = self.context;
         if !full_disks.is_empty()
             && let Some(node) = self.needed_among(|node| full_disks.contains(node))
@@ -171,7 +174,7 @@ impl LogWriter<'_> {
     }
 
     /// Refuses the rows of a source or an update job while none can be written.
-    pub(super) fn check_writable(&self, view: &View) -> Result<(), Error> {
+    pub(crate) fn check_writable(&self, view: &View) -> Result<(), Error> {
         self.check_serving()?;
         self.check_disks()?;
         view.check_not_restoring()?;
@@ -180,13 +183,13 @@ impl LogWriter<'_> {
 
     /// The operation of a request that is admitted now.
     #[inline]
-    pub(super) fn new_operation(&self, request: Box<Request>, issuer: Issuer) -> Operation {
+    pub(crate) fn new_operation(&self, request: Box<Request>, issuer: Issuer) -> Operation {
         let (hash, admitted_us) = (self.state.store.hash(request.key.packed()), self.context.now.mono_us);
         Operation { request, hash, retries: SmallVec::new(), admitted_us, issuer, output: None }
     }
 
     /// The changes that remove the obsolete ones among the committed rows of a small table.
-    pub(super) fn removals(&self, table: MapId, is_obsolete: impl Fn(&Record) -> bool) -> Vec<Change> {
+    pub(crate) fn removals(&self, table: MapId, is_obsolete: impl Fn(&Record) -> bool) -> Vec<Change> {
         let store = &self.state.store;
         let rows = (0..).map_while(|shard| store.shard(table, shard)).flatten().filter(is_obsolete);
         rows.filter_map(|row| self.latest(table, store.hash(row.key()), row.key()))
@@ -195,7 +198,7 @@ impl LogWriter<'_> {
     }
 
     /// Sends a reply once the last entry is committed and its events are delivered, for which it waits `wait_us` at most.
-    pub(super) fn reply_after_delivery(
+    pub(crate) fn reply_after_delivery(
         &mut self,
         reply: PendingReply,
         wait_us: u64,
@@ -211,7 +214,7 @@ impl LogWriter<'_> {
     }
 
     /// Appends an entry under the next seq. It commits at once if neither a disk nor another replica has to have it.
-    pub(in crate::partition) fn append(&mut self, entry: NewEntry, effects: &mut Vec<Effect>) {
+    pub(crate) fn append(&mut self, entry: NewEntry, effects: &mut Vec<Effect>) {
         let position = self.next_position();
         self.head.seq = position.seq;
         self.head.time = self.partition_time();
@@ -247,7 +250,7 @@ impl LogWriter<'_> {
     }
 
     /// Ends a session on every replica, if it has left anything here. Most sessions write to few partitions.
-    pub(in crate::partition) fn end_session(&mut self, session: SessionId, effects: &mut Vec<Effect>) {
+    pub(crate) fn end_session(&mut self, session: SessionId, effects: &mut Vec<Effect>) {
         match self.state.sessions.knows(session) {
             true => self.append(NewEntry::of(Change::EndSession(session)), effects),
             false => self.state.sessions.ignore(session),
@@ -255,14 +258,14 @@ impl LogWriter<'_> {
     }
 
     /// Evicts the sessions that were idle for the longest time, on every replica (rule 11).
-    pub(in crate::partition) fn evict_idle(&mut self, goal: EvictionGoal, effects: &mut Vec<Effect>) {
+    pub(crate) fn evict_idle(&mut self, goal: EvictionGoal, effects: &mut Vec<Effect>) {
         if let Some(evicted) = self.state.sessions.choose_idle(goal) {
             self.append(NewEntry::of(Change::EvictSessions(evicted)), effects);
         }
     }
 
     /// Commits every entry that all needed replicas have acknowledged.
-    pub(in crate::partition) fn advance(&mut self, effects: &mut Vec<Effect>) {
+    pub(crate) fn advance(&mut self, effects: &mut Vec<Effect>) {
         let Some(commit_point) = self.commit_point() else { return };
         while let Some(entry) = self.state.tail.pop(commit_point) {
             let store = &self.state.store;
@@ -319,7 +322,7 @@ impl LogWriter<'_> {
 
     /// Takes over the entries that a previous primary left uncommitted, as if they were appended here. Their requests
     /// do not count as operations in progress: the entries are committed before any request is admitted.
-    pub(super) fn adopt_tail(&mut self) {
+    pub(crate) fn adopt_tail(&mut self) {
         let entries: Vec<_> = self.state.tail.iter().cloned().collect();
         for entry in entries {
             for change in &entry.changes {
@@ -334,7 +337,7 @@ impl LogWriter<'_> {
     }
 
     /// Brings the primary's own state up to a change that was appended.
-    pub(super) fn note_appended(&mut self, change: &Change) {
+    pub(crate) fn note_appended(&mut self, change: &Change) {
         match change {
             Change::History { map, change: HistoryChange::Event(event) } => {
                 self.maintenance.journals.note(*map, event)
@@ -367,14 +370,14 @@ impl LogWriter<'_> {
     }
 
     /// The lease that allows this primary to serve.
-    pub(in crate::partition) fn lease(&mut self) -> Lease<'_> {
+    pub(crate) fn lease(&mut self) -> Lease<'_> {
         Lease { context: self.context, phase: self.phase, peers: self.peers, store: &mut self.state.store }
     }
 }
 
 /// The error for a write that is refused because a node has reached its memory limit.
 #[cold]
-pub(super) fn memory_limit_error(node: NodeId, partition: PartitionId) -> Error {
+pub(crate) fn memory_limit_error(node: NodeId, partition: PartitionId) -> Error {
     Error::overloaded(format!("node {node}, which keeps partition {partition}, has reached its memory limit"))
         .hint(
             "remove rows, drop the histories of idle entities (`embergrid map forget`), add a node or raise \

@@ -12,35 +12,12 @@
 //! of replication are in [`replication`](super::replication). What touches all of them is a method of
 //! [`Primary`] itself: dispatch, catalog cut-over, take-over and hand-over of the role.
 
-mod backfills;
+pub(super) mod admission;
 mod cutover;
-mod deferred;
-mod enrichment;
-mod entities;
-mod events;
-mod eviction;
-mod expiration;
-mod explaining;
-mod features;
-mod forget;
-mod idempotency;
-mod idle_entities;
-mod idle_rows;
-mod inbox;
-mod ingestion;
-mod invocations;
-mod jobs;
-mod log_writer;
-mod maintenance;
-mod operations;
-mod outbox;
-mod predecessors;
-mod reads;
-mod requests;
-mod rescoring;
-mod revisions;
-mod scoring;
-mod updates;
+pub(super) mod deferred;
+pub(super) mod entities;
+pub(super) mod log_writer;
+pub(super) mod pending;
 
 use std::sync::Arc;
 
@@ -50,56 +27,50 @@ use embergrid_base::{
 };
 
 use self::{
-    deferred::DeferredInputs, entities::PendingEntities, expiration::Expiration, explaining::Explaining,
-    jobs::JobResults, log_writer::LogHead, maintenance::Maintenance, operations::Operations,
-    requests::Requests, rescoring::Rescoring, scoring::Scoring,
-};
-pub(super) use self::{
-    enrichment::WriteContext,
-    entities::AdmittedEvent,
-    events::no_features,
-    log_writer::LogWriter,
-    operations::{OperationTable, WaitingOperation},
-};
-pub use self::{
-    eviction::{Evicted, Eviction},
-    outbox::Backlog,
+    admission::Admission,
+    deferred::DeferredInputs,
+    entities::PendingEntities,
+    log_writer::{LogHead, LogWriter},
+    pending::PendingCommits,
 };
 use super::{
-    Effect, Exchange, Input, View,
-    admission::Admission,
-    context::Context,
-    pending::PendingCommits,
+    Backlog, Effect, Evicted, Eviction, Exchange, Input, View,
+    jobs::results::JobResults,
+    replica::{env::Context, sessions::EvictionGoal, state::ReplicaState},
     replication::{AntiEntropy, Body, Comparison, Lease, Membership, Peers, Phase, Replication, Survey},
-    score_requests::{Requester, ScoreRequests},
-    sessions::EvictionGoal,
-    state::ReplicaState,
+    scores::requests::{Requester, ScoreRequests},
+    upkeep::{expiration::Expiration, explaining::Explaining, queues::Maintenance, rescoring::Rescoring},
+    write::{
+        operations::{OperationTable, Operations},
+        requests::Requests,
+        scoring::Scoring,
+    },
 };
 
 /// Rows expire by the time of day, which may jump, so the expiry queue is checked at least this often.
 const MAX_EXPIRY_SLEEP_US: u64 = 500_000;
 
 /// The state that only a primary has, from its promotion until it steps down.
-pub(super) struct PrimaryState {
-    pub(super) phase: Phase,
-    pub(super) peers: Peers,
-    pub(super) comparison: Comparison,
-    pub(super) survey: Survey,
+pub(crate) struct PrimaryState {
+    pub(crate) phase: Phase,
+    pub(crate) peers: Peers,
+    pub(crate) comparison: Comparison,
+    pub(crate) survey: Survey,
     /// No hand-over is tried before.
-    pub(super) no_hand_over_until_us: u64,
+    pub(crate) no_hand_over_until_us: u64,
     /// The catalog in effect once this replica serves; before, an empty one.
-    pub(super) view: Arc<View>,
-    pub(super) head: LogHead,
-    pub(super) admission: Admission,
-    pub(super) operations: OperationTable,
-    pub(super) deferred: DeferredInputs,
+    pub(crate) view: Arc<View>,
+    pub(crate) head: LogHead,
+    pub(crate) admission: Admission,
+    pub(crate) operations: OperationTable,
+    pub(crate) deferred: DeferredInputs,
     score_requests: ScoreRequests,
-    pub(super) maintenance: Maintenance,
+    pub(crate) maintenance: Maintenance,
 }
 
 impl PrimaryState {
     /// The state of a replica that is promoted now.
-    pub(super) fn begin(context: &Context, state: &mut ReplicaState) -> Self {
+    pub(crate) fn begin(context: &Context, state: &mut ReplicaState) -> Self {
         let (epoch, committed) = (context.configuration.epoch, state.committed().seq);
         if Mutant::DropsTail.is_on() {
             state.tail.truncate(committed);
@@ -135,32 +106,32 @@ impl PrimaryState {
     }
 
     /// Operations between admission and reply.
-    pub(super) fn in_progress(&self) -> usize {
+    pub(crate) fn in_progress(&self) -> usize {
         self.admission.ops()
     }
 
     /// Stored rows that lack a score they should have.
-    pub(super) fn unscored(&self) -> usize {
+    pub(crate) fn unscored(&self) -> usize {
         self.maintenance.rescoring.len()
     }
 
     /// Stored scores that wait for their reasons.
-    pub(super) fn pending_reasons(&self) -> usize {
+    pub(crate) fn pending_reasons(&self) -> usize {
         self.maintenance.reasons.len()
     }
 
     /// Whether deliveries from other partitions wait for the end of the tick.
-    pub(super) fn has_deliveries(&self) -> bool {
+    pub(crate) fn has_deliveries(&self) -> bool {
         self.maintenance.inbox.has_arrivals()
     }
 
     /// The committed events that wait for their delivery.
-    pub(super) fn backlog(&self, now_us: u64) -> Backlog {
+    pub(crate) fn backlog(&self, now_us: u64) -> Backlog {
         self.maintenance.outbox.backlog(now_us)
     }
 
     /// When the primary needs a tick at the latest.
-    pub(super) fn next_deadline(&self, context: &Context, state: &ReplicaState) -> Option<u64> {
+    pub(crate) fn next_deadline(&self, context: &Context, state: &ReplicaState) -> Option<u64> {
         let now_us = context.now.mono_us;
         let own = match self.phase {
             Phase::Serving => self.next_due_us(context, state),
@@ -202,14 +173,14 @@ fn earliest<const N: usize>(times_us: [Option<u64>; N]) -> Option<u64> {
 }
 
 /// A primary at work: dispatches inputs to its concerns.
-pub(super) struct Primary<'a> {
-    pub(super) context: &'a Context,
-    pub(super) state: &'a mut ReplicaState,
-    pub(super) primary: &'a mut PrimaryState,
+pub(crate) struct Primary<'a> {
+    pub(crate) context: &'a Context,
+    pub(crate) state: &'a mut ReplicaState,
+    pub(crate) primary: &'a mut PrimaryState,
 }
 
 impl Primary<'_> {
-    pub(super) fn handle(&mut self, input: Input, effects: &mut Vec<Effect>) {
+    pub(crate) fn handle(&mut self, input: Input, effects: &mut Vec<Effect>) {
         // Every write is followed by one of these, and a commit leaves nothing else to do.
         if matches!(input, Input::Written(_)) && self.is_serving() {
             return self.log().advance(effects);
@@ -315,7 +286,7 @@ impl Primary<'_> {
     }
 
     /// Takes a frame of another replica.
-    pub(super) fn handle_frame(&mut self, from: JoinId, body: Body, effects: &mut Vec<Effect>) {
+    pub(crate) fn handle_frame(&mut self, from: JoinId, body: Body, effects: &mut Vec<Effect>) {
         match body {
             Body::Checksum { at, checksum } => {
                 self.anti_entropy().handle_checksum(from, at, checksum, effects);
@@ -341,7 +312,7 @@ impl Primary<'_> {
     }
 
     /// Removes rows of a cache, if this primary serves.
-    pub(super) fn evict(&mut self, eviction: Eviction, effects: &mut Vec<Effect>) -> Evicted {
+    pub(crate) fn evict(&mut self, eviction: Eviction, effects: &mut Vec<Effect>) -> Evicted {
         if !self.is_serving() {
             return Evicted::default();
         }
@@ -350,7 +321,7 @@ impl Primary<'_> {
     }
 
     /// Ends a tick: sends what the other replicas need, and proposes what is due.
-    pub(super) fn flush(&mut self, effects: &mut Vec<Effect>) {
+    pub(crate) fn flush(&mut self, effects: &mut Vec<Effect>) {
         if self.primary.has_deliveries() {
             let Requests { mut scoring, view } = self.requests();
             scoring.operations.log.fold_deliveries(view, effects);
@@ -365,7 +336,7 @@ impl Primary<'_> {
         self.state.log.hold(self.primary.peers.learners_need_after());
     }
 
-    pub(super) fn is_serving(&self) -> bool {
+    pub(crate) fn is_serving(&self) -> bool {
         self.primary.phase == Phase::Serving
     }
 
@@ -381,7 +352,7 @@ impl Primary<'_> {
 
 /// The concerns, each with what it borrows.
 impl Primary<'_> {
-    pub(super) fn log(&mut self) -> LogWriter<'_> {
+    pub(crate) fn log(&mut self) -> LogWriter<'_> {
         self.operations().log
     }
 
@@ -414,7 +385,7 @@ impl Primary<'_> {
         JobResults { operations: scoring.operations, view }
     }
 
-    pub(super) fn lease(&mut self) -> Lease<'_> {
+    pub(crate) fn lease(&mut self) -> Lease<'_> {
         let PrimaryState { phase, peers, .. } = &*self.primary;
         Lease { context: self.context, phase, peers, store: &mut self.state.store }
     }

@@ -10,16 +10,19 @@ use embergrid_base::types::{JoinId, Position};
 use smallvec::SmallVec;
 
 use super::{Body, Peers, Phase, Proposal, lease::next_multiple_us};
-use crate::partition::{Difference, Effect, context::Context, state::ReplicaState};
+use crate::partition::{
+    Difference, Effect,
+    replica::{env::Context, state::ReplicaState},
+};
 
 /// The state of the comparison.
 #[derive(Debug)]
-pub(in crate::partition) struct Comparison {
+pub(crate) struct Comparison {
     /// When the next round begins.
     next_us: u64,
     round: Option<Round>,
     /// The replicas differ, and nobody can say which of them is right.
-    pub(in crate::partition) is_undecided: bool,
+    pub(crate) is_undecided: bool,
 }
 
 /// One round, until all have answered.
@@ -32,24 +35,24 @@ struct Round {
 }
 
 impl Comparison {
-    pub(in crate::partition) fn new(context: &Context) -> Self {
+    pub(crate) fn new(context: &Context) -> Self {
         let next_us = next_multiple_us(context.now.mono_us, context.timing.compare_us);
         Comparison { next_us, round: None, is_undecided: false }
     }
 }
 
 /// Compares the replicas.
-pub(in crate::partition) struct AntiEntropy<'a> {
-    pub(in crate::partition) context: &'a Context,
-    pub(in crate::partition) state: &'a ReplicaState,
-    pub(in crate::partition) phase: &'a Phase,
-    pub(in crate::partition) peers: &'a Peers,
-    pub(in crate::partition) comparison: &'a mut Comparison,
+pub(crate) struct AntiEntropy<'a> {
+    pub(crate) context: &'a Context,
+    pub(crate) state: &'a ReplicaState,
+    pub(crate) phase: &'a Phase,
+    pub(crate) peers: &'a Peers,
+    pub(crate) comparison: &'a mut Comparison,
 }
 
 impl AntiEntropy<'_> {
     /// Begins a round if one is due.
-    pub(in crate::partition) fn compare(&mut self, effects: &mut Vec<Effect>) {
+    pub(crate) fn compare(&mut self, effects: &mut Vec<Effect>) {
         let (now_us, at) = (self.context.now.mono_us, self.state.committed());
         if self.comparison.next_us > now_us || *self.phase != Phase::Serving {
             return;
@@ -63,7 +66,7 @@ impl AntiEntropy<'_> {
     }
 
     /// Takes the checksum of a replica.
-    pub(in crate::partition) fn handle_checksum(
+    pub(crate) fn handle_checksum(
         &mut self,
         from: JoinId,
         at: Position,

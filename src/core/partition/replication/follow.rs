@@ -9,11 +9,14 @@ use embergrid_base::{
 };
 
 use super::{Body, FillKind, Part, Receiver, Verdict, anti_entropy, fill::Shipment};
-use crate::partition::{Effect, Entry, context::Context, log::is_unbroken, state::ReplicaState};
+use crate::partition::{
+    Effect, Entry,
+    replica::{env::Context, log::is_unbroken, state::ReplicaState},
+};
 
 /// Follows the primary's log.
 #[derive(Debug)]
-pub(in crate::partition) struct Follower {
+pub(crate) struct Follower {
     /// The log equals the primary's up to this entry.
     matched: Seq,
     /// The primary's commit point, which may lie beyond the entries that are here.
@@ -28,20 +31,20 @@ pub(in crate::partition) struct Follower {
 
 impl Follower {
     /// For an epoch from which nothing was received. Committed entries equal the primary's in any epoch.
-    pub(in crate::partition) fn new(committed: Seq) -> Self {
+    pub(crate) fn new(committed: Seq) -> Self {
         Follower { matched: committed, acked: committed, committed, is_ack_due: false, has_gap: true }
     }
 
     /// For the next epoch. The follower reports at once how far it is, since frames of this epoch may have
     /// arrived too early.
-    pub(in crate::partition) fn reconfigured(self, is_same_primary: bool, committed: Seq) -> Self {
+    pub(crate) fn reconfigured(self, is_same_primary: bool, committed: Seq) -> Self {
         let is_valid = is_same_primary || Mutant::RemembersMatch.is_on();
         let matched = if is_valid { self.matched } else { committed };
         Follower { matched, acked: committed, committed: self.committed, is_ack_due: false, has_gap: true }
     }
 
     /// Handles a frame of the primary, as a backup does.
-    pub(in crate::partition) fn handle(
+    pub(crate) fn handle(
         &mut self,
         body: Body,
         context: &Context,
@@ -153,12 +156,7 @@ impl Follower {
     }
 
     /// Sends what is due to the primary, once a tick.
-    pub(in crate::partition) fn flush(
-        &mut self,
-        context: &Context,
-        state: &ReplicaState,
-        effects: &mut Vec<Effect>,
-    ) {
+    pub(crate) fn flush(&mut self, context: &Context, state: &ReplicaState, effects: &mut Vec<Effect>) {
         let upto = if Mutant::AcknowledgesUnlogged.is_on() {
             self.matched
         } else {
@@ -173,7 +171,7 @@ impl Follower {
         }
     }
 
-    pub(in crate::partition) fn has_to_flush(&self) -> bool {
+    pub(crate) fn has_to_flush(&self) -> bool {
         self.is_ack_due || self.has_gap
     }
 }
@@ -185,8 +183,8 @@ fn has(state: &ReplicaState, position: Position) -> bool {
 
 /// A replica that is being filled: it receives a copy, and follows the log at the same time.
 #[derive(Debug)]
-pub(in crate::partition) struct Learner {
-    pub(in crate::partition) follower: Follower,
+pub(crate) struct Learner {
+    pub(crate) follower: Follower,
     /// None until the primary begins the copy.
     receiver: Option<Receiver>,
     shipment: Shipment,
@@ -195,7 +193,7 @@ pub(in crate::partition) struct Learner {
 }
 
 impl Learner {
-    pub(in crate::partition) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Learner {
             follower: Follower::new(Seq(0)),
             receiver: None,
@@ -205,7 +203,7 @@ impl Learner {
     }
 
     /// Whether it has everything that a backup has.
-    pub(in crate::partition) fn is_complete(&self) -> bool {
+    pub(crate) fn is_complete(&self) -> bool {
         let is_complete = |receiver: &Receiver| receiver.is_complete() || Mutant::AdmitsUnfilled.is_on();
         self.receiver.as_ref().is_some_and(is_complete)
     }
@@ -247,24 +245,19 @@ impl Learner {
     }
 
     /// Sends what is due to the primary, once a tick.
-    pub(in crate::partition) fn flush(
-        &mut self,
-        context: &Context,
-        state: &ReplicaState,
-        effects: &mut Vec<Effect>,
-    ) {
+    pub(crate) fn flush(&mut self, context: &Context, state: &ReplicaState, effects: &mut Vec<Effect>) {
         self.follower.flush(context, state, effects);
         if let Some(answer) = self.withheld.take_if(|_| !state.persistence.is_saving()) {
             context.tell_primary(answer, effects);
         }
     }
 
-    pub(in crate::partition) fn has_to_flush(&self) -> bool {
+    pub(crate) fn has_to_flush(&self) -> bool {
         self.follower.has_to_flush() || self.withheld.is_some()
     }
 
     /// Handles a frame of the primary.
-    pub(in crate::partition) fn handle(
+    pub(crate) fn handle(
         &mut self,
         body: Body,
         context: &Context,

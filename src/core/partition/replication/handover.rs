@@ -18,7 +18,7 @@ use crate::partition::{Effect, primary::Primary};
 
 /// The phases of a hand-over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::partition) enum HandOver {
+pub(crate) enum HandOver {
     /// Nothing more is appended. Nothing is proposed either, so the primary may still serve reads.
     Committing {
         /// When the attempt is given up.
@@ -35,7 +35,7 @@ pub(in crate::partition) enum HandOver {
 
 impl HandOver {
     /// When the next step is due.
-    pub(in crate::partition) fn next_us(self) -> u64 {
+    pub(crate) fn next_us(self) -> u64 {
         match self {
             HandOver::Committing { until_us } => until_us,
             HandOver::Proposed { again_us, .. } => again_us,
@@ -45,7 +45,7 @@ impl HandOver {
 
 impl Primary<'_> {
     /// Takes a hand-over as far as it can go now, if a successor is appointed.
-    pub(in crate::partition) fn hand_over(&mut self, effects: &mut Vec<Effect>) {
+    pub(crate) fn hand_over(&mut self, effects: &mut Vec<Effect>) {
         let Some(to) = self.context.configuration.successor else { return };
         if self.may_hand_over(to) {
             let until_us = self.context.now.mono_us.saturating_add(self.context.timing.failure_us);
@@ -98,7 +98,7 @@ impl Primary<'_> {
     }
 
     /// One copy of the proposal will never take effect.
-    pub(in crate::partition) fn handle_refused_hand_over(&mut self, effects: &mut Vec<Effect>) {
+    pub(crate) fn handle_refused_hand_over(&mut self, effects: &mut Vec<Effect>) {
         let Phase::HandingOver(HandOver::Proposed { open, .. }) = &mut self.primary.phase else { return };
         *open -= 1;
         if *open == 0 {
@@ -107,7 +107,7 @@ impl Primary<'_> {
     }
 
     /// Gives up the hand-over and goes on as the primary.
-    pub(in crate::partition) fn abort_hand_over(&mut self, effects: &mut Vec<Effect>) {
+    pub(crate) fn abort_hand_over(&mut self, effects: &mut Vec<Effect>) {
         let (now_us, pause_us) = (self.context.now.mono_us, self.context.timing.failure_us);
         self.primary.no_hand_over_until_us = now_us.saturating_add(pause_us);
         self.serve(effects);

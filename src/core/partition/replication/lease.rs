@@ -5,7 +5,7 @@ use embergrid_base::mutant::Mutant;
 
 use super::{Body, Peers, Phase, handover::HandOver};
 use crate::{
-    partition::{Effect, context::Context},
+    partition::{Effect, replica::env::Context},
     store::Writer,
 };
 
@@ -18,7 +18,7 @@ pub(super) fn next_multiple_us(now_us: u64, period_us: u64) -> u64 {
 
 impl Context {
     /// Grants the sender of a heartbeat a lease: this replica will not be promoted before it has run out.
-    pub(in crate::partition) fn grant(&mut self, sent_us: u64, effects: &mut Vec<Effect>) {
+    pub(crate) fn grant(&mut self, sent_us: u64, effects: &mut Vec<Effect>) {
         let until_us = self.now.mono_us.saturating_add(self.timing.grant_us());
         self.granted_until_us = self.granted_until_us.max(until_us);
         self.tell_primary(Body::Lease { sent_us }, effects);
@@ -26,17 +26,17 @@ impl Context {
 }
 
 /// The primary's lease: the earliest end of those that the other replicas, or the control leader, have granted.
-pub(in crate::partition) struct Lease<'a> {
-    pub(in crate::partition) context: &'a Context,
-    pub(in crate::partition) phase: &'a Phase,
-    pub(in crate::partition) peers: &'a Peers,
-    pub(in crate::partition) store: &'a mut Writer,
+pub(crate) struct Lease<'a> {
+    pub(crate) context: &'a Context,
+    pub(crate) phase: &'a Phase,
+    pub(crate) peers: &'a Peers,
+    pub(crate) store: &'a mut Writer,
 }
 
 impl Lease<'_> {
     /// Lets readers read, and requests be admitted, until the lease runs out; ends it if the role does not
     /// allow serving.
-    pub(in crate::partition) fn renew(&mut self) {
+    pub(crate) fn renew(&mut self) {
         let until_us = match self.phase {
             Phase::Serving | Phase::HandingOver(HandOver::Committing { .. }) => {
                 self.peers.lease_until_us(self.context.control_lease_us)

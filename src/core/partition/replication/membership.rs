@@ -17,7 +17,7 @@ use embergrid_base::{
 use super::{PeerState, Phase, peers::Peer};
 use crate::{
     catalog::{Offer, Step},
-    partition::{Effect, context::Context, primary::LogWriter},
+    partition::{Effect, primary::log_writer::LogWriter, replica::env::Context},
 };
 
 /// Entries that a learner may lack when it begins to join: commits wait until it has them.
@@ -97,13 +97,13 @@ impl Proposal {
 }
 
 /// Proposes membership changes.
-pub(in crate::partition) struct Membership<'a> {
-    pub(in crate::partition) log: LogWriter<'a>,
+pub(crate) struct Membership<'a> {
+    pub(crate) log: LogWriter<'a>,
 }
 
 impl Membership<'_> {
     /// Proposes the changes that are due.
-    pub(in crate::partition) fn propose_changes(&mut self, effects: &mut Vec<Effect>) {
+    pub(crate) fn propose_changes(&mut self, effects: &mut Vec<Effect>) {
         for index in 0..self.log.peers.all.len() {
             self.join(index, effects);
             self.report(index, effects);
@@ -182,7 +182,7 @@ impl Membership<'_> {
     }
 
     /// One copy of the proposal to admit a replica will never take effect.
-    pub(in crate::partition) fn handle_refusal(&mut self, join: JoinId, effects: &mut Vec<Effect>) {
+    pub(crate) fn handle_refusal(&mut self, join: JoinId, effects: &mut Vec<Effect>) {
         let mut peers = self.log.peers.all.iter_mut();
         let Some(index) = peers.position(|peer| peer.replica.join == join) else { return };
         if let PeerState::Proposed { open, .. } = &mut self.log.peers.all[index].state {

@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 use super::{Sender, Timing};
 use crate::{
     catalog::{AdaptiveTimeout, Replica},
-    partition::context::Context,
+    partition::replica::env::Context,
 };
 
 /// The retransmission timeout grows linearly, up to this many times the first one.
@@ -20,21 +20,21 @@ const SPARE_TIMEOUT_FACTOR: u64 = 25;
 
 /// One other replica.
 #[derive(Debug)]
-pub(in crate::partition) struct Peer {
-    pub(in crate::partition) replica: Replica,
-    pub(in crate::partition) state: PeerState,
+pub(crate) struct Peer {
+    pub(crate) replica: Replica,
+    pub(crate) state: PeerState,
     /// It was removed from the in-sync set and lacks nothing (rule 4).
     is_eligible: bool,
     /// It has acknowledged something in this epoch.
-    pub(in crate::partition) is_confirmed: bool,
+    pub(crate) is_confirmed: bool,
     /// The last entry that it has acknowledged.
-    pub(in crate::partition) acked: Seq,
+    pub(crate) acked: Seq,
     /// The last entry that was sent.
-    pub(in crate::partition) sent: Seq,
+    pub(crate) sent: Seq,
     /// A frame is due even if it holds no entry: the answer tells how far the replica is.
-    pub(in crate::partition) is_probe_due: bool,
+    pub(crate) is_probe_due: bool,
     /// The end of the lease that it has granted.
-    pub(in crate::partition) lease_until_us: u64,
+    pub(crate) lease_until_us: u64,
     /// Since when an acknowledgement is outstanding.
     waiting_since_us: Option<u64>,
     retransmit_at_us: u64,
@@ -49,7 +49,7 @@ pub(in crate::partition) struct Peer {
 
 /// The state of a replica, which decides whether commits and leases need it.
 #[derive(Debug)]
-pub(in crate::partition) enum PeerState {
+pub(crate) enum PeerState {
     /// Every commit and every lease needs it.
     InSync,
     /// A learner that is being filled.
@@ -110,12 +110,12 @@ impl Peer {
     }
 
     /// Whether it had the entry at `seq` when this epoch began. Later reports of a gap may be overtaken by acknowledgements.
-    pub(in crate::partition) fn should_have(&self, seq: Seq) -> bool {
+    pub(crate) fn should_have(&self, seq: Seq) -> bool {
         (self.is_in_sync() || self.is_eligible) && !self.is_confirmed && seq <= self.acked
     }
 
     /// Whether it gets new entries.
-    pub(in crate::partition) fn follows(&self) -> bool {
+    pub(crate) fn follows(&self) -> bool {
         match &self.state {
             PeerState::Filling(sender) => sender.pinned.is_some(),
             _ => true,
@@ -139,14 +139,14 @@ impl Peer {
     }
 
     /// A learner follows the log from here on.
-    pub(in crate::partition) fn follow_from(&mut self, pinned: Seq) {
+    pub(crate) fn follow_from(&mut self, pinned: Seq) {
         self.acked = pinned;
         self.sent = pinned;
         self.is_probe_due = true;
     }
 
     /// A frame was sent, with entries up to `upto`.
-    pub(in crate::partition) fn note_sent(&mut self, upto: Seq, now_us: u64, timing: &Timing) {
+    pub(crate) fn note_sent(&mut self, upto: Seq, now_us: u64, timing: &Timing) {
         self.sent = self.sent.max(upto);
         self.is_probe_due = false;
         self.waiting_since_us.get_or_insert(now_us);
@@ -155,7 +155,7 @@ impl Peer {
     }
 
     /// It has every entry up to `upto`.
-    pub(in crate::partition) fn acknowledge(&mut self, upto: Seq, now_us: u64) {
+    pub(crate) fn acknowledge(&mut self, upto: Seq, now_us: u64) {
         self.is_confirmed = true;
         if upto >= self.sent {
             self.waiting_since_us = None;
@@ -170,7 +170,7 @@ impl Peer {
     }
 
     /// Whether it answers, and its lease has not run out.
-    pub(in crate::partition) fn is_responsive(&self, now_us: u64) -> bool {
+    pub(crate) fn is_responsive(&self, now_us: u64) -> bool {
         self.is_confirmed && !self.is_probing() && now_us < self.lease_until_us
     }
 
@@ -181,13 +181,13 @@ impl Peer {
     }
 
     /// It reports a gap. A single frame will show whether a retransmission closes it.
-    pub(in crate::partition) fn note_gap(&mut self) {
+    pub(crate) fn note_gap(&mut self) {
         self.retransmissions = self.retransmissions.max(1);
         self.rewind();
     }
 
     /// Prepares a retransmission if the timeout has passed.
-    pub(in crate::partition) fn retransmit(&mut self, now_us: u64) {
+    pub(crate) fn retransmit(&mut self, now_us: u64) {
         if self.waiting_since_us.is_some() && self.retransmit_at_us <= now_us {
             self.retransmissions = (self.retransmissions + 1).min(MAX_BACKOFF);
             self.rewind();
@@ -196,17 +196,17 @@ impl Peer {
 
     /// Whether entries were sent to it in vain. As in Raft's probe state, it gets one frame at a time until
     /// it answers.
-    pub(in crate::partition) fn is_probing(&self) -> bool {
+    pub(crate) fn is_probing(&self) -> bool {
         self.retransmissions > 0
     }
 
     /// A heartbeat was sent.
-    pub(in crate::partition) fn note_heartbeat(&mut self, now_us: u64) {
+    pub(crate) fn note_heartbeat(&mut self, now_us: u64) {
         self.heartbeat_us.get_or_insert(now_us);
     }
 
     /// It has answered the heartbeat that was sent at `sent_us`, and so granted a lease.
-    pub(in crate::partition) fn grant(&mut self, sent_us: u64, now_us: u64, timing: &Timing) {
+    pub(crate) fn grant(&mut self, sent_us: u64, now_us: u64, timing: &Timing) {
         // Heartbeats queue behind entries, so the round trip shows the load as well.
         self.timeout.record(now_us.saturating_sub(sent_us), timing.failure_us);
         self.lease_until_us = self.lease_until_us.max(sent_us.saturating_add(timing.lease_us));
@@ -236,14 +236,14 @@ impl Peer {
     }
 
     /// Whether its failure is to be reported now: it has exceeded its timeout, and was not reported lately.
-    pub(in crate::partition) fn has_failed(&mut self, now_us: u64, timing: &Timing) -> bool {
+    pub(crate) fn has_failed(&mut self, now_us: u64, timing: &Timing) -> bool {
         let (since_us, timeout_us) = (self.silent_since_us(), self.timeout_us(timing));
         let is_late = since_us.is_some_and(|since_us| since_us.saturating_add(timeout_us) <= now_us);
         is_late && self.may_report(now_us, timing)
     }
 
     /// Whether it may be reported now. If so, it may not be again for a while.
-    pub(in crate::partition) fn may_report(&mut self, now_us: u64, timing: &Timing) -> bool {
+    pub(crate) fn may_report(&mut self, now_us: u64, timing: &Timing) -> bool {
         let may = self.reported_until_us <= now_us;
         if may {
             self.reported_until_us = now_us.saturating_add(timing.proposal_us);
@@ -252,7 +252,7 @@ impl Peer {
     }
 
     /// When something is due for this replica.
-    pub(in crate::partition) fn next_us(&self, now_us: u64, timing: &Timing) -> Option<u64> {
+    pub(crate) fn next_us(&self, now_us: u64, timing: &Timing) -> Option<u64> {
         let retransmission = self.waiting_since_us.map(|_| self.retransmit_at_us);
         let timeout_us = self.timeout_us(timing);
         let failure = self.silent_since_us();
@@ -271,10 +271,10 @@ impl Peer {
 
 /// All other replicas.
 #[derive(Debug)]
-pub(in crate::partition) struct Peers {
-    pub(in crate::partition) all: SmallVec<[Peer; 2]>,
+pub(crate) struct Peers {
+    pub(crate) all: SmallVec<[Peer; 2]>,
     /// When the next heartbeats are due.
-    pub(in crate::partition) heartbeat_at_us: u64,
+    pub(crate) heartbeat_at_us: u64,
     /// The size of the in-sync set, with the primary.
     in_sync_count: usize,
     min_in_sync: usize,
@@ -282,7 +282,7 @@ pub(in crate::partition) struct Peers {
 
 impl Peers {
     /// The replicas of the present configuration. In-sync and eligible replicas have all that is committed.
-    pub(in crate::partition) fn new(context: &Context, committed: Seq) -> Self {
+    pub(crate) fn new(context: &Context, committed: Seq) -> Self {
         let configuration = &context.configuration;
         let others = configuration.in_sync.iter().filter(|replica| replica.join != context.me);
         let in_sync = others.map(|replica| Peer::in_sync(*replica, committed));
@@ -299,7 +299,7 @@ impl Peers {
     }
 
     /// Adopts the next configuration of the same primary. What is known of replicas that stay remains valid.
-    pub(in crate::partition) fn reconfigure(&mut self, context: &Context, committed: Seq) {
+    pub(crate) fn reconfigure(&mut self, context: &Context, committed: Seq) {
         let before = std::mem::replace(self, Peers::new(context, committed));
         for mut peer in before.all {
             let Some(next) = self.find(peer.replica.join) else { continue };
@@ -325,23 +325,23 @@ impl Peers {
         }
     }
 
-    pub(in crate::partition) fn find(&mut self, join: JoinId) -> Option<&mut Peer> {
+    pub(crate) fn find(&mut self, join: JoinId) -> Option<&mut Peer> {
         self.all.iter_mut().find(|peer| peer.replica.join == join)
     }
 
     /// The other members of the in-sync set.
-    pub(in crate::partition) fn in_sync(&self) -> impl Iterator<Item = &Peer> {
+    pub(crate) fn in_sync(&self) -> impl Iterator<Item = &Peer> {
         self.all.iter().filter(|peer| peer.is_in_sync())
     }
 
     /// The replicas whose acknowledgement every commit needs.
-    pub(in crate::partition) fn needed_to_commit(&self) -> impl Iterator<Item = &Peer> {
+    pub(crate) fn needed_to_commit(&self) -> impl Iterator<Item = &Peer> {
         self.all.iter().filter(|peer| peer.is_needed_to_commit())
     }
 
     /// The last entry that every replica has that a commit needs; `own` is the primary's last one. None while
     /// the in-sync set is too small to commit.
-    pub(in crate::partition) fn commit_point(&self, own: Seq) -> Option<Seq> {
+    pub(crate) fn commit_point(&self, own: Seq) -> Option<Seq> {
         if self.in_sync_count < self.min_in_sync && !Mutant::IgnoresMinInSync.is_on() {
             return None;
         }
@@ -358,7 +358,7 @@ impl Peers {
     /// The end of the primary's lease: the earliest end of those granted by the replicas that serving needs.
     /// A sole replica needs the control leader's lease instead, and one that may or may not be sole needs
     /// both.
-    pub(in crate::partition) fn lease_until_us(&self, control_lease_us: u64) -> u64 {
+    pub(crate) fn lease_until_us(&self, control_lease_us: u64) -> u64 {
         let is_sole = self.in_sync_count == 1 && !Mutant::ServesUngranted.is_on();
         let of_control_us = if is_sole { control_lease_us } else { u64::MAX };
         let needed = self.all.iter().filter(|peer| peer.is_needed_to_serve());
@@ -370,14 +370,14 @@ impl Peers {
     }
 
     /// Whether a replica is on its way into the in-sync set.
-    pub(in crate::partition) fn is_one_joining(&self) -> bool {
+    pub(crate) fn is_one_joining(&self) -> bool {
         let is_joining =
             |peer: &Peer| matches!(peer.state, PeerState::Joining { .. } | PeerState::Proposed { .. });
         self.all.iter().any(is_joining)
     }
 
     /// The log must be kept after this entry, for replicas that are not in sync.
-    pub(in crate::partition) fn learners_need_after(&self) -> Option<Seq> {
+    pub(crate) fn learners_need_after(&self) -> Option<Seq> {
         let needs = |peer: &Peer| match &peer.state {
             PeerState::InSync => None,
             PeerState::Filling(sender) if sender.pinned.is_none() => sender.needs_after(),

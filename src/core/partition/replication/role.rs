@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// The role of a replica, with the state that only this role has.
-pub(in crate::partition) enum Role {
+pub(crate) enum Role {
     /// Orders and commits operations.
     Primary(Box<PrimaryState>),
     /// Follows the primary's log, and may be promoted.
@@ -55,11 +55,7 @@ impl Core {
     /// Adopts a later configuration. What the replica has learned from the primary's frames stays valid only
     /// if the same primary went on all the time. The configuration's tenure tells that, even if this replica
     /// has missed configurations in between.
-    pub(in crate::partition) fn configure(
-        &mut self,
-        configuration: Arc<Configuration>,
-        effects: &mut Vec<Effect>,
-    ) {
+    pub(crate) fn configure(&mut self, configuration: Arc<Configuration>, effects: &mut Vec<Effect>) {
         let before = &self.context.configuration;
         if (configuration.generation, configuration.epoch) <= (before.generation, before.epoch) {
             return;
@@ -137,7 +133,7 @@ impl Core {
 }
 
 /// Tells a client to turn to the primary.
-pub(in crate::partition) fn not_primary(partition: PartitionId, configuration: &Configuration) -> Error {
+pub(crate) fn not_primary(partition: PartitionId, configuration: &Configuration) -> Error {
     let error = Error::new(Class::NotPrimary, format!("partition {partition} is led elsewhere"));
     match configuration.primary_node() {
         Some(node) => error.hint(format!("its primary is on node {node}")),

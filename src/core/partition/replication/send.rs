@@ -8,7 +8,7 @@ use embergrid_base::{
 };
 
 use super::{Body, PeerState, Proposal, Verdict, lease::next_multiple_us, membership::give_up};
-use crate::partition::{Effect, Entry, primary::LogWriter, state::ReplicaState};
+use crate::partition::{Effect, Entry, primary::log_writer::LogWriter, replica::state::ReplicaState};
 
 /// Entries in one frame at most.
 const MAX_FRAME_ENTRIES: usize = 1_024;
@@ -18,13 +18,13 @@ const MAX_FRAME_BYTES: usize = 1 << 20;
 const MAX_IN_FLIGHT: u64 = 16_384;
 
 /// Replicates the log to the other replicas.
-pub(in crate::partition) struct Replication<'a> {
-    pub(in crate::partition) log: LogWriter<'a>,
+pub(crate) struct Replication<'a> {
+    pub(crate) log: LogWriter<'a>,
 }
 
 impl Replication<'_> {
     /// Sends new entries, entries that were not acknowledged in time, chunks of copies, and heartbeats.
-    pub(in crate::partition) fn send_due(&mut self, effects: &mut Vec<Effect>) {
+    pub(crate) fn send_due(&mut self, effects: &mut Vec<Effect>) {
         let followers = if self.log.state.is_verified { self.log.peers.all.len() } else { 0 };
         for index in 0..followers {
             self.log.peers.all[index].retransmit(self.log.context.now.mono_us);
@@ -83,12 +83,7 @@ impl Replication<'_> {
     }
 
     /// Takes a replica's answer.
-    pub(in crate::partition) fn handle_answer(
-        &mut self,
-        from: JoinId,
-        body: Body,
-        effects: &mut Vec<Effect>,
-    ) {
+    pub(crate) fn handle_answer(&mut self, from: JoinId, body: Body, effects: &mut Vec<Effect>) {
         let context = self.log.context;
         let now_us = context.now.mono_us;
         let end = self.log.state.end().seq;
@@ -160,7 +155,7 @@ impl Replication<'_> {
     }
 
     /// Takes the entries that were read from disk for a learner.
-    pub(in crate::partition) fn handle_read(&mut self, learner: JoinId, entries: &[Arc<Entry>]) {
+    pub(crate) fn handle_read(&mut self, learner: JoinId, entries: &[Arc<Entry>]) {
         if let Some(PeerState::Filling(sender)) = self.log.peers.find(learner).map(|peer| &mut peer.state) {
             sender.take_read(entries, self.log.state);
         }

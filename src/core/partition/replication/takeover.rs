@@ -11,8 +11,8 @@ use crate::{
     catalog::Configuration,
     partition::{
         Effect, Input, JobBatch, Request, UpdateBatch,
-        operation::Issuer,
-        primary::{Primary, PrimaryState, WaitingOperation},
+        primary::{Primary, PrimaryState},
+        write::{operation::Issuer, operations::WaitingOperation},
     },
 };
 
@@ -21,7 +21,7 @@ const UNKNOWN: &str =
 
 /// The phases of a primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::partition) enum Phase {
+pub(crate) enum Phase {
     /// It commits the uncommitted entries that it has inherited, but not before the previous primary's lease
     /// has run out.
     TakingOver {
@@ -39,7 +39,7 @@ pub(in crate::partition) enum Phase {
 impl Primary<'_> {
     /// Takes the take-over as far as it can go now. The inherited entries are replicated like any others
     /// meanwhile.
-    pub(in crate::partition) fn take_over(&mut self, effects: &mut Vec<Effect>) {
+    pub(crate) fn take_over(&mut self, effects: &mut Vec<Effect>) {
         let Phase::TakingOver { from_us, upto } = self.primary.phase else { return };
         if !self.state.is_verified {
             self.primary.survey.advance(self.context, self.state, effects);
@@ -76,7 +76,7 @@ impl Primary<'_> {
     }
 
     /// Adopts the next configuration, in which this replica is still the primary.
-    pub(in crate::partition) fn reconfigure(&mut self, effects: &mut Vec<Effect>) {
+    pub(crate) fn reconfigure(&mut self, effects: &mut Vec<Effect>) {
         self.primary.peers.reconfigure(self.context, self.state.committed().seq);
         self.primary.survey.reconfigure();
         if let Phase::HandingOver(_) = self.primary.phase {
@@ -92,12 +92,7 @@ impl PrimaryState {
     /// Steps down. Requests on which nothing was decided are forwarded if the role was handed over, or else
     /// refused. For requests whose entries are uncommitted the outcome is unknown: a session repeats them,
     /// and the next primary knows.
-    pub(in crate::partition) fn step_down(
-        self,
-        next: &Configuration,
-        not_primary: Error,
-        effects: &mut Vec<Effect>,
-    ) {
+    pub(crate) fn step_down(self, next: &Configuration, not_primary: Error, effects: &mut Vec<Effect>) {
         let is_forwarded = next.handed_over && !Mutant::RefusesAtHandOver.is_on();
         let successor = next.primary_node().filter(|_| is_forwarded);
         let refuse = |origin| Effect::Reply { origin, answer: Err(not_primary.clone()) };

@@ -15,7 +15,10 @@ use serde::{Deserialize, Serialize};
 use super::{Body, Proposal};
 use crate::{
     catalog::Replica,
-    partition::{Effect, context::Context, state::ReplicaState},
+    partition::{
+        Effect,
+        replica::{env::Context, state::ReplicaState},
+    },
 };
 
 /// The result of comparing a copy with the log of an unverified primary.
@@ -32,7 +35,7 @@ pub enum Standing {
 impl Standing {
     /// Compares a copy with a log that ends at `end`. Entries that conflict with that log count only if they are
     /// committed: the primary may have committed others instead.
-    pub(in crate::partition) fn of(copy: &ReplicaState, end: Position) -> Self {
+    pub(crate) fn of(copy: &ReplicaState, end: Position) -> Self {
         let extends = copy.end() > end && copy.position_at(end.seq) == Some(end);
         if extends || copy.committed() > end { Standing::Ahead } else { Standing::NotAhead }
     }
@@ -40,7 +43,7 @@ impl Standing {
 
 /// The survey of the other copies by an unverified primary.
 #[derive(Debug)]
-pub(in crate::partition) struct Survey {
+pub(crate) struct Survey {
     /// The nodes that are not ahead. Their logs do not change while this primary sends nothing.
     answered: BTreeSet<NodeId>,
     /// The nodes that are ahead. The primary yields to one of them, and must not serve in this epoch.
@@ -51,22 +54,22 @@ pub(in crate::partition) struct Survey {
     /// The end of the wait for silent nodes.
     until_us: u64,
     /// When questions and proposals are repeated.
-    pub(in crate::partition) due_us: u64,
+    pub(crate) due_us: u64,
 }
 
 impl Survey {
-    pub(in crate::partition) fn new(context: &Context) -> Self {
+    pub(crate) fn new(context: &Context) -> Self {
         let until_us = context.now.mono_us.saturating_add(context.timing.survey_us);
         Survey { answered: BTreeSet::new(), ahead: BTreeSet::new(), is_waiving: false, until_us, due_us: 0 }
     }
 
     /// The epoch has moved on, so no earlier proposal can take effect.
-    pub(in crate::partition) fn reconfigure(&mut self) {
+    pub(crate) fn reconfigure(&mut self) {
         (self.ahead, self.is_waiving, self.due_us) = (BTreeSet::new(), false, 0);
     }
 
     /// Takes an answer.
-    pub(in crate::partition) fn record(
+    pub(crate) fn record(
         &mut self,
         node: NodeId,
         committed: Option<Position>,
@@ -92,12 +95,7 @@ impl Survey {
 
     /// Verifies the state once all have answered; until then sends what is due. The successor does not know of the leases that
     /// this replica has granted, so it is proposed only after they end.
-    pub(in crate::partition) fn advance(
-        &mut self,
-        context: &Context,
-        state: &mut ReplicaState,
-        effects: &mut Vec<Effect>,
-    ) {
+    pub(crate) fn advance(&mut self, context: &Context, state: &mut ReplicaState, effects: &mut Vec<Effect>) {
         let (now_us, end) = (context.now.mono_us, state.end());
         let silent = self.silent(context);
         state.is_verified = !self.has_decided() && silent.is_empty();

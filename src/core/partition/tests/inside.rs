@@ -1,7 +1,8 @@
 //! Lets the tests of other modules inspect or corrupt the state of a replica.
 
-use crate::partition::{Core, Limits, admission::Admission, sessions::RequestStatus};
 use embergrid_base::types::{Key, MapId, RequestId, SessionId};
+
+use crate::partition::{Core, Limits, primary::admission::Admission, replica::sessions::RequestStatus};
 
 /// Whether a primary has heard every other replica lately.
 pub(crate) fn hears_everybody(core: &mut Core, now_us: u64) -> bool {

@@ -2,16 +2,17 @@
 
 use std::sync::Arc;
 
+use embergrid_base::types::{
+    CatalogVersion, Epoch, Generation, JoinId, NodeId, Now, PartitionId, Position, Seq, Timestamp,
+};
+
 use crate::{
     catalog::{Configuration, FormerHolder, Replica},
     partition::{
         Body, Core, Dormant, Effect, Entry, Frame, Input, Limits, Proposal, Setup, Standing, Timing,
-        state::ReplicaState,
+        replica::state::ReplicaState,
     },
     store::Writer,
-};
-use embergrid_base::types::{
-    CatalogVersion, Epoch, Generation, JoinId, NodeId, Now, PartitionId, Position, Seq, Timestamp,
 };
 
 const EPOCH: Epoch = Epoch(5);

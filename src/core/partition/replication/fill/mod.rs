@@ -26,19 +26,19 @@ mod snapshot;
 
 use std::sync::Arc;
 
-pub(in crate::partition) use receive::Receiver;
-pub(in crate::partition) use rewind::share_rows;
-pub(super) use send::Sender;
-pub(super) use shipping::Shipment;
-pub use snapshot::Snapshot;
-
+use embergrid_base::types::{MapId, Position, Seq, SessionId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    partition::{Cutover, Definitions, Entry, SessionCopy, state::ReplicaState},
+    partition::{Cutover, Definitions, Entry, SessionCopy, replica::state::ReplicaState},
     store::Record,
 };
-use embergrid_base::types::{MapId, Position, Seq, SessionId, Timestamp};
+
+pub(crate) use receive::Receiver;
+pub(crate) use rewind::share_rows;
+pub(super) use send::Sender;
+pub(super) use shipping::Shipment;
+pub use snapshot::Snapshot;
 
 /// About how many bytes of rows, answers or entries one part holds. While a node handles a part, its other
 /// work waits.

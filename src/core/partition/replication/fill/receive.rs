@@ -2,19 +2,20 @@
 
 use std::collections::BTreeSet;
 
-use super::Part;
-use crate::{
-    partition::{Change, Entry, Limits, Verdict, state::ReplicaState},
-    store::Record,
-};
 use embergrid_base::{
     mutant::Mutant,
     types::{Epoch, Key, MapId, Seq},
 };
 
+use super::Part;
+use crate::{
+    partition::{Change, Entry, Limits, Verdict, replica::state::ReplicaState},
+    store::Record,
+};
+
 /// Receives a fill.
 #[derive(Debug)]
-pub(in crate::partition) struct Receiver {
+pub(crate) struct Receiver {
     fill: Epoch,
     /// The number of the next part.
     next: u32,
@@ -27,7 +28,7 @@ pub(in crate::partition) struct Receiver {
 
 impl Receiver {
     /// Begins a fill with its first part, and drops the previous state unless the part resumes it.
-    pub(in crate::partition) fn begin(
+    pub(crate) fn begin(
         fill: Epoch,
         number: u32,
         part: Part,
@@ -46,22 +47,17 @@ impl Receiver {
     }
 
     /// The epoch in which the fill began, which names it.
-    pub(in crate::partition) fn fill(&self) -> Epoch {
+    pub(crate) fn fill(&self) -> Epoch {
         self.fill
     }
 
     /// Whether all parts have arrived and the checksums are equal.
-    pub(in crate::partition) fn is_complete(&self) -> bool {
+    pub(crate) fn is_complete(&self) -> bool {
         self.is_complete
     }
 
     /// Applies a part, if it is the next one. None if it comes too early.
-    pub(in crate::partition) fn take(
-        &mut self,
-        number: u32,
-        part: Part,
-        state: &mut ReplicaState,
-    ) -> Option<Verdict> {
+    pub(crate) fn take(&mut self, number: u32, part: Part, state: &mut ReplicaState) -> Option<Verdict> {
         if number != self.next {
             return (number < self.next).then_some(Verdict::Taken);
         }
@@ -95,7 +91,7 @@ impl Receiver {
     }
 
     /// An entry was applied: records the rows that it removed.
-    pub(in crate::partition) fn note(&mut self, entry: &Entry) {
+    pub(crate) fn note(&mut self, entry: &Entry) {
         if self.is_complete {
             return;
         }
@@ -110,7 +106,7 @@ impl Receiver {
     }
 
     /// The seq as of which checksums are compared, if this part is a checksum.
-    pub(in crate::partition) fn compared_at(part: &Part) -> Option<Seq> {
+    pub(crate) fn compared_at(part: &Part) -> Option<Seq> {
         match part {
             Part::Check { at, .. } => Some(at.seq),
             _ => None,

@@ -8,12 +8,12 @@ use std::sync::Arc;
 use embergrid_base::{mutant::Mutant, types::MapId};
 
 use crate::{
-    partition::{Change, Entry, state::ReplicaState},
+    partition::{Change, Entry, replica::state::ReplicaState},
     store::{Record, Writer},
 };
 
 /// Has the store share its rows with the retained log.
-pub(in crate::partition) fn share_rows(ReplicaState { store, log, .. }: &mut ReplicaState) {
+pub(crate) fn share_rows(ReplicaState { store, log, .. }: &mut ReplicaState) {
     // Reapplying the entries would repair the damage of these mutants, and so hide them.
     if Mutant::spoils_copies() {
         return;

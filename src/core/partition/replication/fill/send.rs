@@ -2,12 +2,16 @@
 
 use std::{sync::Arc, vec};
 
+use embergrid_base::types::{Epoch, MapId, Position, Seq};
+
 use super::{PART_BYTES, Part, shipping::Shipper};
 use crate::{
-    partition::{Entry, LogRange, sessions, state::ReplicaState},
+    partition::{
+        Entry, LogRange,
+        replica::{sessions, state::ReplicaState},
+    },
     store::Record,
 };
-use embergrid_base::types::{Epoch, MapId, Position, Seq};
 
 /// Rate control: after each part a fill pauses for this many round trips of the part, so that copies give way
 /// to writes. A round trip takes a millisecond or two on an idle node, and tens of milliseconds beside many
@@ -20,7 +24,7 @@ const MAX_BACKOFF_SHIFT: u32 = 4;
 
 /// Sends a fill.
 #[derive(Debug)]
-pub(in crate::partition) struct Sender {
+pub(crate) struct Sender {
     fill: Epoch,
     stage: Stage,
     /// The number of the part in flight, or of the next one.
@@ -37,7 +41,7 @@ pub(in crate::partition) struct Sender {
     /// The learner has the retained log on its disk, and needs none in memory.
     has_shipped: bool,
     /// The pinned entry, once the learner follows the log from there.
-    pub(in crate::partition) pinned: Option<Position>,
+    pub(crate) pinned: Option<Position>,
 }
 
 /// The stage of a fill. The stages follow each other in this order.
@@ -68,7 +72,7 @@ struct Rows {
 }
 
 impl Sender {
-    pub(in crate::partition) fn new(fill: Epoch) -> Self {
+    pub(crate) fn new(fill: Epoch) -> Self {
         Sender {
             fill,
             stage: Stage::Begin,
@@ -85,23 +89,23 @@ impl Sender {
     }
 
     /// The epoch in which the fill began, which names it.
-    pub(in crate::partition) fn fill(&self) -> Epoch {
+    pub(crate) fn fill(&self) -> Epoch {
         self.fill
     }
 
     /// The number of the part in flight.
-    pub(in crate::partition) fn number(&self) -> u32 {
+    pub(crate) fn number(&self) -> u32 {
         self.number
     }
 
     /// The number of rows that the learner has taken.
-    pub(in crate::partition) fn copied(&self) -> u64 {
+    pub(crate) fn copied(&self) -> u64 {
         self.copied
     }
 
     /// When the next step is due: a retransmission, or the end of a pause. None if the next step depends on
     /// frames alone.
-    pub(in crate::partition) fn next_us(&self, now_us: u64) -> Option<u64> {
+    pub(crate) fn next_us(&self, now_us: u64) -> Option<u64> {
         match self.in_flight {
             Some(_) => Some(self.retransmit_at_us),
             None => Some(self.paused_until_us).filter(|until_us| *until_us > now_us),
@@ -109,12 +113,12 @@ impl Sender {
     }
 
     /// Since when the part in flight is unanswered.
-    pub(in crate::partition) fn waiting_since_us(&self) -> Option<u64> {
+    pub(crate) fn waiting_since_us(&self) -> Option<u64> {
         self.in_flight.as_ref().map(|_| self.sent_us)
     }
 
     /// The epoch has changed, so the part in flight will be dropped: sends it again.
-    pub(in crate::partition) fn retransmit(&mut self, now_us: u64) {
+    pub(crate) fn retransmit(&mut self, now_us: u64) {
         self.sent_us = now_us;
         self.retransmit_at_us = now_us;
         self.retransmissions = 0;
@@ -122,7 +126,7 @@ impl Sender {
 
     /// The part to send now, if one is due. `sent` is the last entry that was sent to the learner: a checksum
     /// waits until all committed entries were sent.
-    pub(in crate::partition) fn poll(
+    pub(crate) fn poll(
         &mut self,
         state: &ReplicaState,
         sent: Seq,
@@ -184,7 +188,7 @@ impl Sender {
     }
 
     /// The learner has taken the part in flight. True if it was the last one.
-    pub(in crate::partition) fn taken(&mut self, state: &ReplicaState, now_us: u64) -> bool {
+    pub(crate) fn taken(&mut self, state: &ReplicaState, now_us: u64) -> bool {
         let round_trip_us = now_us.saturating_sub(self.sent_us);
         if !matches!(&self.stage, Stage::Shipping(shipper) if shipper.is_catching_up()) {
             self.paused_until_us =
@@ -212,7 +216,7 @@ impl Sender {
     }
 
     /// The learner has kept the state up to `has`. Returns what has to be read from disk for it.
-    pub(in crate::partition) fn resume(
+    pub(crate) fn resume(
         &mut self,
         has: Position,
         state: &ReplicaState,
@@ -233,7 +237,7 @@ impl Sender {
     }
 
     /// The learner has a disk and no state, and has not taken the first part.
-    pub(in crate::partition) fn ship_log(&mut self, state: &ReplicaState) {
+    pub(crate) fn ship_log(&mut self, state: &ReplicaState) {
         self.number += 1;
         self.in_flight = None;
         self.begin_shipping(state);
@@ -244,13 +248,13 @@ impl Sender {
     }
 
     /// The page of the log that has to be read from disk now.
-    pub(in crate::partition) fn take_wanted(&mut self) -> Option<LogRange> {
+    pub(crate) fn take_wanted(&mut self) -> Option<LogRange> {
         let Stage::Shipping(shipper) = &mut self.stage else { return None };
         shipper.take_wanted()
     }
 
     /// Takes the entries that were read for the learner. If they do not close the gap, it gets a full copy.
-    pub(in crate::partition) fn take_read(&mut self, entries: &[Arc<Entry>], state: &mut ReplicaState) {
+    pub(crate) fn take_read(&mut self, entries: &[Arc<Entry>], state: &mut ReplicaState) {
         let has = match &mut self.stage {
             Stage::Reading(has) => *has,
             Stage::Shipping(shipper) => return shipper.take_read(entries),
@@ -265,7 +269,7 @@ impl Sender {
     }
 
     /// The learner is alive, and waits for its disk.
-    pub(in crate::partition) fn keep_waiting(&mut self, now_us: u64) {
+    pub(crate) fn keep_waiting(&mut self, now_us: u64) {
         self.sent_us = now_us;
     }
 
@@ -281,12 +285,12 @@ impl Sender {
     }
 
     /// The checksum was outdated: another one is sent under the same number.
-    pub(in crate::partition) fn missed(&mut self) {
+    pub(crate) fn missed(&mut self) {
         self.in_flight = None;
     }
 
     /// The log must be retained after this entry for a learner that does not follow it yet.
-    pub(in crate::partition) fn needs_after(&self) -> Option<Seq> {
+    pub(crate) fn needs_after(&self) -> Option<Seq> {
         match (&self.stage, &self.in_flight) {
             (Stage::Reading(at) | Stage::Resume(at), _) | (_, Some(Part::Begin { at, .. })) => Some(at.seq),
             (Stage::Shipping(shipper), _) => shipper.needs_after(),

@@ -13,7 +13,10 @@ use embergrid_base::{
 use super::{PART_BYTES, Part};
 use crate::{
     catalog::Configuration,
-    partition::{Entry, LogRange, log::is_unbroken, state::ReplicaState},
+    partition::{
+        Entry, LogRange,
+        replica::{log::is_unbroken, state::ReplicaState},
+    },
 };
 
 /// The size of a page while the shipping catches up with entries that were written since it began.
@@ -124,12 +127,12 @@ impl Shipper {
 
 /// The learner's side: the last page that it has logged.
 #[derive(Clone, Copy, Debug, Default)]
-pub(in crate::partition) struct Shipment(Option<(Epoch, u32)>);
+pub(crate) struct Shipment(Option<(Epoch, u32)>);
 
 impl Shipment {
     /// Logs a page, unless it is a duplicate. The first page of a fill, and one after a gap, starts a new log. False if
     /// the page is malformed.
-    pub(in crate::partition) fn take(
+    pub(crate) fn take(
         &mut self,
         (fill, number): (Epoch, u32),
         (after, entries): (Seq, Vec<Arc<Entry>>),
@@ -160,7 +163,7 @@ mod tests {
     use super::*;
     use crate::partition::{
         Limits,
-        persistence::{Mode, Persistence},
+        replica::persistence::{Mode, Persistence},
         tests::bench::{Bench, put},
     };
 

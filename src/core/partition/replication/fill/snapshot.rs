@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{Part, Sender};
-use crate::partition::{Entry, state::ReplicaState};
+use crate::partition::{Entry, replica::state::ReplicaState};
 
 /// The state of a replica at one log position.
 #[derive(Debug)]
@@ -15,7 +15,7 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
-    pub(in crate::partition) fn of(state: &ReplicaState) -> Self {
+    pub(crate) fn of(state: &ReplicaState) -> Self {
         Snapshot { parts: Sender::all_parts(state), tail: state.tail.iter().cloned().collect() }
     }
 }

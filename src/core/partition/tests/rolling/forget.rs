@@ -1,7 +1,7 @@
 //! Rule 33: histories are dropped on request, and not for a lack of the time.
 
 use super::*;
-use crate::partition::{JobBatch, JobWork, Origin, histories::entity_of};
+use crate::partition::{JobBatch, JobWork, Origin, replica::histories::entity_of};
 
 impl Payments {
     fn forget(&mut self, rows: &[&str], idle_since_ms: Option<i64>) -> Vec<String> {

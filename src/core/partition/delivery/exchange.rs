@@ -1,0 +1,153 @@
+//! The messages between the primaries of different partitions: reads of context, and deliveries of events (protocol rules 59
+//! to 65).
+
+use embergrid_base::types::{
+    CatalogVersion, Epoch, Generation, Key, KeyRef, MapId, Position, RowVersion, SchemaId, Seq, Timestamp,
+};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    enrich::SectionEvent,
+    store::{Parts, Record},
+};
+
+/// A message from one partition to another, or to itself. It may be lost, duplicated or reordered. A primary that cannot
+/// answer a request now ignores it, and the sender repeats it.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Exchange {
+    /// Asks for the values of one section.
+    Read(Box<Read>),
+    /// The answer to a read.
+    Values {
+        /// The read.
+        id: ReadId,
+        /// A packed row that has only the values; none if there will be none.
+        row: Option<Vec<u8>>,
+    },
+    /// Hands over the oldest events of an outbox that the receiver has not acknowledged.
+    Deliver(Delivery),
+    /// Acknowledges a delivery: its events are committed.
+    Delivered {
+        /// The map.
+        map: MapId,
+        /// The number of the last event.
+        upto: Position,
+    },
+}
+
+/// Names the read of one section for one write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReadId {
+    /// The generation and the epoch in which the write began to read. They fence off the answers to an earlier primary.
+    pub began: (Generation, Epoch),
+    /// The catalog version then. A write that starts over at a cut-over ignores the answers to its first attempt.
+    pub catalog: CatalogVersion,
+    /// The primary's number for the write.
+    pub operation: u64,
+    /// The number of the section.
+    pub section: u8,
+}
+
+/// A request for the values of one section.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Read {
+    /// It comes back with the answer.
+    pub id: ReadId,
+    /// The map that is written.
+    pub map: MapId,
+    /// The schema that the receiver must know.
+    pub schema: SchemaId,
+    /// The key of the history, or of the row of the other map.
+    pub key: Key,
+    /// The event time of the row.
+    pub at: Timestamp,
+    /// Window features that were added after this schema are not read.
+    pub ready: SchemaId,
+    /// The row that is written, if the section compares its values.
+    pub row: Option<Record>,
+}
+
+/// Events of one map, from one partition for another.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Delivery {
+    /// The map.
+    pub map: MapId,
+    /// The catalog version that the receiver must have cut over to.
+    pub catalog: CatalogVersion,
+    /// The events, oldest first. Those of one entry are never split.
+    pub events: Vec<OutboxEvent>,
+}
+
+/// An event as a record of the [outbox](MapId::outbox).
+///
+/// ```text
+/// key     the position of the entry that wrote it: generation (4), epoch (8), seq (8); its index in that entry (4)
+/// value   section (1); the length of the entity's packed key (2), and that key; the packed event
+/// ```
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct OutboxEvent(pub Record);
+
+/// The bytes of a packed position.
+const POSITION_BYTES: usize = 20;
+
+impl OutboxEvent {
+    /// The `index`-th event of the entry at `position`.
+    pub(crate) fn new(position: Position, index: u32, event: &SectionEvent) -> Self {
+        let mut key = [0; POSITION_BYTES + size_of::<u32>()];
+        key[..POSITION_BYTES].copy_from_slice(&pack_position(position));
+        key[POSITION_BYTES..].copy_from_slice(&index.to_be_bytes());
+        let key = Key::new(KeyRef::Bytes(&key), None).expect("24 bytes are a valid key");
+        let entity = event.entity.packed();
+        let value =
+            [&[event.section], &(entity.len() as u16).to_le_bytes()[..], entity, &event.event].concat();
+        let row_version = RowVersion(position.seq.0);
+        OutboxEvent(Record::new(&Parts { row_version, ..Parts::of(key.packed(), &value) }))
+    }
+
+    /// Its number: the position of the entry that wrote it.
+    pub fn number(&self) -> Position {
+        match KeyRef::from_packed(self.0.key()) {
+            Ok(KeyRef::Bytes(key)) => unpack_position(key).unwrap_or_default(),
+            _ => Position::default(),
+        }
+    }
+
+    /// The number of the section, the packed key of the entity, and the packed event. None if the record is malformed.
+    pub fn parts(&self) -> Option<(u8, &[u8], &[u8])> {
+        let (&[section, low, high], rest) = self.0.value().split_first_chunk()?;
+        let (entity, event) = rest.split_at_checked(u16::from_le_bytes([low, high]).into())?;
+        Some((section, entity, event))
+    }
+}
+
+/// Packs a position so that the order of the bytes is that of the positions.
+pub(crate) fn pack_position(Position { generation, epoch, seq }: Position) -> [u8; POSITION_BYTES] {
+    let mut packed = [0; POSITION_BYTES];
+    packed[..4].copy_from_slice(&generation.0.to_be_bytes());
+    packed[4..12].copy_from_slice(&epoch.0.to_be_bytes());
+    packed[12..].copy_from_slice(&seq.0.to_be_bytes());
+    packed
+}
+
+pub(crate) fn unpack_position(packed: &[u8]) -> Option<Position> {
+    let (generation, rest) = packed.split_first_chunk()?;
+    let (epoch, rest) = rest.split_first_chunk()?;
+    Some(Position {
+        generation: Generation(u32::from_be_bytes(*generation)),
+        epoch: Epoch(u64::from_be_bytes(*epoch)),
+        seq: Seq(u64::from_be_bytes(*rest.first_chunk()?)),
+    })
+}
+
+impl Exchange {
+    /// About how many bytes it takes on the wire, beside its own.
+    pub(crate) fn payload(&self) -> usize {
+        match self {
+            Exchange::Read(read) => read.key.packed().len() + read.row.as_ref().map_or(0, Record::size),
+            Exchange::Values { row, .. } => row.as_ref().map_or(0, Vec::len),
+            Exchange::Deliver(delivery) => delivery.events.iter().map(|event| event.0.size()).sum(),
+            Exchange::Delivered { .. } => 0,
+        }
+    }
+}

@@ -1,0 +1,145 @@
+//! The receiving end of deliveries: each event is folded exactly once (protocol rules 64 and 65).
+//!
+//! For each map and source partition, a record of a hidden table holds the *mark*: the number of the last event that was folded.
+//! The deliveries of one tick go into one entry, together with their marks.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use embergrid_base::{
+    mutant::Mutant,
+    types::{Key, KeyRef, MapId, PartitionId, Position, RowVersion, Seq, Timestamp},
+};
+use smallvec::SmallVec;
+
+use super::exchange::{pack_position, unpack_position};
+use crate::{
+    partition::{
+        Change, Delivery, Effect, Exchange, HistoryChange, OutboxEvent, View,
+        primary::{
+            entities::committed,
+            log_writer::{LogWriter, NewEntry},
+        },
+    },
+    rolling::Events,
+    store::{Parts, Record},
+};
+
+/// The bytes of events after which a tick takes no more deliveries. When a target returns after an outage, all partitions send
+/// full deliveries at once, and folding them in one tick would outlast its lease.
+const BYTES_PER_TICK: usize = 512 << 10;
+
+/// The deliveries that a primary has not yet acknowledged.
+#[derive(Debug, Default)]
+pub(crate) struct Inbox {
+    /// Those of this tick, by map and source.
+    arrived: BTreeMap<(MapId, PartitionId), Vec<OutboxEvent>>,
+    /// The bytes of their events.
+    bytes: usize,
+    /// The acknowledgements that wait for the commit of an entry, oldest first.
+    acknowledgements: VecDeque<(Seq, PartitionId, Exchange)>,
+}
+
+impl Inbox {
+    /// Whether deliveries wait for the end of the tick.
+    pub(crate) fn has_arrivals(&self) -> bool {
+        !self.arrived.is_empty()
+    }
+
+    /// Sends the acknowledgements that rest on entries up to `committed`.
+    pub(crate) fn acknowledge(&mut self, committed: Seq, effects: &mut Vec<Effect>) {
+        let is_due = |seq: Seq| seq <= committed || Mutant::AcknowledgesBeforeCommit.is_on();
+        while let Some((_, to, message)) = self.acknowledgements.pop_front_if(|(seq, ..)| is_due(*seq)) {
+            effects.push(Effect::Exchange { to, message });
+        }
+    }
+}
+
+/// The packed events of one entry, by the id of their section and the key of their entity.
+type Folds<'a> = BTreeMap<(MapId, &'a [u8]), Vec<u8>>;
+
+impl LogWriter<'_> {
+    /// Takes a delivery, unless this partition may not know its series yet, cannot log it, or cannot date it: a history
+    /// with a stale time would soon be dropped as idle. The memory limit is no reason to refuse it: outboxes that fill the nodes
+    /// could never drain.
+    pub(crate) fn handle_delivery(&mut self, from: PartitionId, delivery: Delivery) {
+        let is_refused = Mutant::RefusesDeliveriesWhenFull.is_on() && self.full_node(None, &[]).is_some();
+        let is_informed =
+            delivery.catalog <= self.head.catalog && self.context.now.wall != Timestamp::UNKNOWN;
+        if !is_informed || self.check_disks().is_err() || is_refused {
+            return;
+        }
+        let inbox = &mut self.maintenance.inbox;
+        if inbox.bytes >= BYTES_PER_TICK {
+            return;
+        }
+        inbox.bytes += delivery.events.iter().map(|event| event.0.size()).sum::<usize>();
+        // Every delivery begins with the oldest unacknowledged event, so the one that ends last has all that are new.
+        let events = inbox.arrived.entry((delivery.map, from)).or_default();
+        if delivery.events.last().map(OutboxEvent::number) > events.last().map(OutboxEvent::number) {
+            *events = delivery.events;
+        }
+    }
+
+    /// Appends the entry that folds the deliveries of this tick; a primary that does not serve drops them. Events of a dropped
+    /// map are acknowledged and discarded.
+    pub(crate) fn fold_deliveries(&mut self, view: &View, effects: &mut Vec<Effect>) {
+        let arrived = std::mem::take(&mut self.maintenance.inbox.arrived);
+        self.maintenance.inbox.bytes = 0;
+        if self.check_serving().is_err() {
+            return;
+        }
+        let (mut folds, mut changes) = (Folds::new(), SmallVec::new());
+        for (&(map, from), events) in arrived.iter().filter(|((map, _), _)| view.maps.contains_key(map)) {
+            changes.extend(self.take_new(map, from, events, &mut folds));
+        }
+        changes.extend(folds.into_iter().filter_map(|((id, entity), events)| self.fold(id, entity, &events)));
+        if !changes.is_empty() {
+            self.append(NewEntry { changes, ..NewEntry::default() }, effects);
+        }
+        // A repeat waits too: the entry that has its events may not be committed yet.
+        let inbox = &mut self.maintenance.inbox;
+        for ((map, from), events) in arrived {
+            let delivered = events.last().map(|last| Exchange::Delivered { map, upto: last.number() });
+            inbox.acknowledgements.extend(delivered.map(|message| (self.head.seq, from, message)));
+        }
+        inbox.acknowledge(self.state.committed().seq, effects);
+    }
+
+    /// Adds the events above the mark of their source to `folds`. Returns the change that raises the mark, if there are any.
+    fn take_new<'e>(
+        &self,
+        map: MapId,
+        from: PartitionId,
+        events: &'e [OutboxEvent],
+        folds: &mut Folds<'e>,
+    ) -> Option<Change> {
+        let key = Key::new(KeyRef::I64(from.0.into()), None).ok()?;
+        let old = self.latest(map.marks(), self.state.store.hash(key.packed()), key.packed());
+        let mark = old.as_ref().and_then(|old| unpack_position(old.value()));
+        let is_new = |number: Position| match mark {
+            Some(mark) if Mutant::MarksWithoutGeneration.is_on() => number.seq > mark.seq,
+            mark => Some(number) > mark,
+        };
+        let upto = events.last().map(OutboxEvent::number).filter(|last| is_new(*last))?;
+        let new = events.iter().filter(|event| is_new(event.number()));
+        for (section, entity, event) in new.filter_map(OutboxEvent::parts) {
+            let packed = folds.entry((map.section(section), entity)).or_default();
+            if packed.is_empty() || !Mutant::FoldsOneEventPerEntry.is_on() {
+                Events::push(packed, event);
+            }
+        }
+        let (value, row_version) = (pack_position(upto), RowVersion(self.next_seq().0));
+        let new = Record::new(&Parts { row_version, ..Parts::of(key.packed(), &value) });
+        Some(Change::Put { map: map.marks(), old, new })
+    }
+
+    /// The change that folds events into the history of an entity.
+    fn fold(&mut self, id: MapId, entity: &[u8], events: &[u8]) -> Option<Change> {
+        let definition = self.head.definitions.get(&id)?.clone();
+        let change = HistoryChange::Events(Record::new(&Parts::of(entity, events)));
+        // No write reads this history before it commits. It is pending only so that the entity does not count as idle.
+        let history = committed(&self.state.store, id, entity);
+        self.head.entities.admit(id, history, change.clone(), definition);
+        Some(Change::History { map: id, change })
+    }
+}

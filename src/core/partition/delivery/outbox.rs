@@ -1,0 +1,348 @@
+//! The transactional outbox: events for other entities commit with their row, and are delivered from there (protocol rules 62,
+//! 63 and 65).
+//!
+//! The events are records of a hidden table, so they are replicated, copied and saved as rows are. This module is the primary's
+//! index of that table, which a new primary rebuilds.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque, btree_map};
+
+use embergrid_base::{
+    mutant::Mutant,
+    topology::partition_of_packed,
+    types::{CatalogVersion, MapId, PartitionId, Position, RowVersion, Seq, cold_sort_by_key},
+};
+use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
+
+use crate::{
+    enrich::{Incident, SectionEvent},
+    partition::{
+        Change, Delivery, Effect, Entry, Exchange, OutboxEvent, View,
+        primary::{
+            log_writer::{LogWriter, NewEntry},
+            pending::PendingReply,
+        },
+        replica::env::Context,
+        replication::Phase,
+    },
+    store::Writer,
+};
+
+/// The bytes at which a delivery is full.
+const DELIVERY_BYTES: usize = 64 << 10;
+/// The same for a repeat. It only probes its target: else the whole backlog would be sent again and again while that is down, on
+/// the connections that replication uses.
+const REPEAT_BYTES: usize = 4 << 10;
+/// The first and the longest wait for an acknowledgement, in microseconds. It doubles in between.
+const FIRST_RETRY_US: u64 = 25_000;
+const LAST_RETRY_US: u64 = 800_000;
+/// Delivered events are removed after this many microseconds, so that one entry takes many.
+const TRIM_AFTER_US: u64 = 250_000;
+/// The most events that one entry removes.
+const TRIMMED_PER_ENTRY: usize = 1_024;
+
+/// The events that an entry is to put into the outbox of a map.
+#[derive(Debug, Default)]
+pub(crate) struct Outgoing {
+    pub(crate) events: Vec<SectionEvent>,
+    /// The longest wait of the reply for their delivery, in microseconds.
+    pub(crate) wait_us: u64,
+}
+
+/// The events of a partition that are committed and not yet delivered.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Backlog {
+    /// Their number.
+    pub events: u64,
+    /// For how many microseconds the oldest has waited at this primary.
+    pub age_us: u64,
+}
+
+/// The primary's index of the outboxes of all maps.
+#[derive(Debug, Default)]
+pub(crate) struct Outbox {
+    /// The undelivered events by map and target. No queue is empty.
+    queues: BTreeMap<(MapId, PartitionId), Queue>,
+    /// When each queue is sent again.
+    retries: BTreeSet<(u64, MapId, PartitionId)>,
+    /// The entries that have undelivered events.
+    entries: BTreeMap<Seq, Undelivered>,
+    /// When their replies stop waiting.
+    deadlines: BTreeSet<(u64, Seq)>,
+    /// The events that are delivered and still in their table.
+    delivered: Vec<(MapId, OutboxEvent)>,
+    trim_us: Option<u64>,
+}
+
+#[derive(Debug, Default)]
+struct Queue {
+    events: VecDeque<OutboxEvent>,
+    /// When it is sent again; none while no delivery is in flight.
+    retry_us: Option<u64>,
+    /// The last wait for an acknowledgement.
+    pause_us: u64,
+}
+
+#[derive(Debug)]
+struct Undelivered {
+    map: MapId,
+    events: usize,
+    since_us: u64,
+    replies: SmallVec<[PendingReply; 1]>,
+    /// When the replies stop waiting.
+    until_us: u64,
+}
+
+impl Outbox {
+    /// Indexes the committed events. Some may have been delivered: their targets skip them.
+    pub(crate) fn rebuild(store: &Writer, context: &Context) -> Self {
+        let (mut outbox, now_us) = (Outbox::default(), context.now.mono_us);
+        for table in store.tables().filter(|table| table.is_outbox()) {
+            let mut records: Vec<_> = (0..).map_while(|shard| store.shard(table, shard)).flatten().collect();
+            cold_sort_by_key(&mut records, |record| record.key().to_vec());
+            for record in records {
+                outbox.push(table.owner(), OutboxEvent(record), context);
+            }
+        }
+        for (&(map, to), queue) in &mut outbox.queues {
+            queue.retry_us = Some(now_us);
+            outbox.retries.insert((now_us, map, to));
+        }
+        outbox
+    }
+
+    /// Queues a committed event. Returns its target.
+    fn push(&mut self, map: MapId, event: OutboxEvent, context: &Context) -> Option<PartitionId> {
+        let to = partition_of_packed(event.parts()?.1, context.partitions);
+        let since_us = context.now.mono_us;
+        let entry = || Undelivered { map, events: 0, since_us, replies: SmallVec::new(), until_us: 0 };
+        self.entries.entry(event.number().seq).or_insert_with(entry).events += 1;
+        if Mutant::TrimsEarly.is_on() {
+            self.delivered.push((map, event.clone()));
+            self.trim_us.get_or_insert(since_us + TRIM_AFTER_US);
+        }
+        self.queues.entry((map, to)).or_default().events.push_back(event);
+        Some(to)
+    }
+
+    /// Sends the oldest events of a queue, and sets the time to send them again.
+    fn send(
+        &mut self,
+        (map, to): (MapId, PartitionId),
+        catalog: CatalogVersion,
+        now_us: u64,
+        effects: &mut Vec<Effect>,
+    ) {
+        let Some(queue) = self.queues.get_mut(&(map, to)) else { return };
+        let max_bytes = if queue.pause_us == 0 { DELIVERY_BYTES } else { REPEAT_BYTES };
+        let (mut bytes, mut last) = (0, None);
+        let fitting = queue.events.iter().take_while(|event| {
+            let is_same_entry = last.replace(event.0.row_version()) == last;
+            let fits = bytes < max_bytes || is_same_entry;
+            bytes += event.0.size();
+            fits
+        });
+        let delivery = Delivery { map, catalog, events: fitting.cloned().collect() };
+        effects.push(Effect::Exchange { to, message: Exchange::Deliver(delivery) });
+        queue.pause_us = (2 * queue.pause_us).clamp(FIRST_RETRY_US, LAST_RETRY_US);
+        let retry_us = now_us + queue.pause_us;
+        if let Some(before_us) = queue.retry_us.replace(retry_us) {
+            self.retries.remove(&(before_us, map, to));
+        }
+        self.retries.insert((retry_us, map, to));
+    }
+
+    /// Sends a reply once the events of the entry `seq` are delivered, and at `until_us` at the latest.
+    pub(crate) fn reply_after(
+        &mut self,
+        seq: Seq,
+        reply: PendingReply,
+        until_us: u64,
+        effects: &mut Vec<Effect>,
+    ) {
+        match self.entries.get_mut(&seq).filter(|_| !Mutant::RepliesBeforeDelivery.is_on()) {
+            Some(entry) => {
+                if entry.replies.is_empty() {
+                    entry.until_us = until_us;
+                    self.deadlines.insert((until_us, seq));
+                }
+                entry.replies.push(reply);
+            }
+            None => reply.send(effects),
+        }
+    }
+
+    /// One event of the entry `seq` needs no delivery any more.
+    fn settle(&mut self, seq: Seq, effects: &mut Vec<Effect>) {
+        let btree_map::Entry::Occupied(mut entry) = self.entries.entry(seq) else { return };
+        entry.get_mut().events -= 1;
+        if entry.get().events == 0 {
+            let Undelivered { replies, until_us, .. } = entry.remove();
+            self.deadlines.remove(&(until_us, seq));
+            replies.into_iter().for_each(|reply| reply.send(effects));
+        }
+    }
+
+    /// Discards the events of dropped maps.
+    fn keep_maps(&mut self, is_kept: impl Fn(MapId) -> bool, effects: &mut Vec<Effect>) {
+        self.retries.retain(|(_, map, _)| is_kept(*map));
+        self.delivered.retain(|(map, _)| is_kept(*map));
+        let dropped: Vec<_> = self.queues.extract_if(.., |(map, _), _| !is_kept(*map)).collect();
+        for event in dropped.iter().flat_map(|(_, queue)| &queue.events) {
+            self.settle(event.number().seq, effects);
+        }
+    }
+
+    /// Whether the committed events of a map are delivered, up to those of the entry `upto`.
+    pub(crate) fn has_delivered(&self, map: MapId, upto: RowVersion) -> bool {
+        let queues = self.queues.range((map, PartitionId(0))..=(map, PartitionId(u16::MAX)));
+        queues.filter_map(|(_, queue)| queue.events.front()).all(|oldest| oldest.0.row_version() > upto)
+    }
+
+    pub(crate) fn backlog(&self, now_us: u64) -> Backlog {
+        let age_us = self.entries.values().next().map_or(0, |oldest| now_us.saturating_sub(oldest.since_us));
+        Backlog { events: self.queues.values().map(|queue| queue.events.len() as u64).sum(), age_us }
+    }
+
+    /// When the next repeat or reply is due, or the next trim if the primary may append one.
+    pub(crate) fn next_due_us(&self, phase: &Phase) -> Option<u64> {
+        let trim_us = self.trim_us.filter(|_| *phase == Phase::Serving);
+        if self.entries.is_empty() {
+            return trim_us;
+        }
+        let retry_us = self.retries.first().map(|(retry_us, ..)| *retry_us);
+        let deadline_us = self.deadlines.first().map(|(deadline_us, _)| *deadline_us);
+        [retry_us, deadline_us, trim_us].into_iter().flatten().min()
+    }
+
+    /// The replies that wait. Their writes are committed.
+    pub(crate) fn into_replies(self) -> impl Iterator<Item = PendingReply> {
+        self.entries.into_values().flat_map(|entry| entry.replies)
+    }
+}
+
+impl LogWriter<'_> {
+    /// The changes by which the next entry puts events into the outbox of a map.
+    pub(crate) fn enqueue(&self, map: MapId, events: &[SectionEvent]) -> impl Iterator<Item = Change> {
+        let position = self.next_position();
+        (0..).zip(events).map(move |(index, event)| {
+            let OutboxEvent(new) = OutboxEvent::new(position, index, event);
+            Change::Put { map: map.outbox(), old: None, new }
+        })
+    }
+
+    /// Starts to deliver the events of an entry that was committed, and discards those of the maps that it drops.
+    pub(crate) fn deliver_committed(&mut self, entry: &Entry, effects: &mut Vec<Effect>) {
+        let outbox = &mut self.maintenance.outbox;
+        let mut targets: SmallVec<[(MapId, PartitionId); 4]> = SmallVec::new();
+        for change in &entry.changes {
+            match change {
+                Change::Put { map, new, .. } if map.is_outbox() => {
+                    let to = outbox.push(map.owner(), OutboxEvent(new.clone()), self.context);
+                    targets.extend(to.map(|to| (map.owner(), to)));
+                }
+                Change::Catalog(cutover) if !cutover.dropped.is_empty() => {
+                    outbox.keep_maps(|map| !cutover.drops(map), effects);
+                }
+                _ => {}
+            }
+        }
+        for target in targets {
+            if outbox.queues.get(&target).is_some_and(|queue| queue.retry_us.is_none()) {
+                outbox.send(target, self.head.catalog, self.context.now.mono_us, effects);
+            } else if Mutant::DeliveriesOvertake.is_on() {
+                let events = outbox.queues[&target].events.back().cloned().into_iter().collect();
+                let delivery = Delivery { map: target.0, catalog: self.head.catalog, events };
+                effects.push(Effect::Exchange { to: target.1, message: Exchange::Deliver(delivery) });
+            }
+        }
+    }
+
+    /// The known fault that delivers the events of an entry that is only appended. They overtake no others.
+    pub(crate) fn deliver_uncommitted(&self, entry: &Entry, effects: &mut Vec<Effect>) {
+        let mut deliveries: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for (table, _, new) in entry.changes.iter().filter_map(Change::row) {
+            if let Some(event) = new.filter(|_| table.is_outbox()).cloned().map(OutboxEvent)
+                && let Some((_, entity, _)) = event.parts()
+            {
+                let to = partition_of_packed(entity, self.context.partitions);
+                deliveries.entry((table.owner(), to)).or_default().push(event);
+            }
+        }
+        for ((map, to), events) in deliveries {
+            if self.state.tail.is_empty() && !self.maintenance.outbox.queues.contains_key(&(map, to)) {
+                let delivery = Delivery { map, catalog: self.head.catalog, events };
+                effects.push(Effect::Exchange { to, message: Exchange::Deliver(delivery) });
+            }
+        }
+    }
+
+    /// Takes the acknowledgement of the events of a map up to `upto`.
+    pub(crate) fn handle_delivered(
+        &mut self,
+        from: PartitionId,
+        map: MapId,
+        upto: Position,
+        effects: &mut Vec<Effect>,
+    ) {
+        let (outbox, now_us) = (&mut self.maintenance.outbox, self.context.now.mono_us);
+        let btree_map::Entry::Occupied(mut queue) = outbox.queues.entry((map, from)) else { return };
+        let count = queue.get().events.iter().take_while(|event| event.number() <= upto).count();
+        if count == 0 {
+            return;
+        }
+        let delivered: SmallVec<[OutboxEvent; 4]> = queue.get_mut().events.drain(..count).collect();
+        queue.get_mut().pause_us = 0;
+        if !queue.get().events.is_empty() {
+            outbox.send((map, from), self.head.catalog, now_us, effects);
+        } else if let Some(retry_us) = queue.remove().retry_us {
+            outbox.retries.remove(&(retry_us, map, from));
+        }
+        for event in delivered {
+            outbox.settle(event.number().seq, effects);
+            outbox.delivered.extend((!Mutant::TrimsEarly.is_on()).then_some((map, event)));
+        }
+        outbox.trim_us.get_or_insert(now_us + TRIM_AFTER_US);
+    }
+
+    /// Repeats the deliveries and sends the replies that are due. A primary that serves also removes delivered events.
+    pub(crate) fn tend_outbox(&mut self, view: &View, effects: &mut Vec<Effect>) {
+        let (outbox, now_us) = (&mut self.maintenance.outbox, self.context.now.mono_us);
+        while let Some(&(retry_us, map, to)) = outbox.retries.first()
+            && retry_us <= now_us
+        {
+            outbox.retries.pop_first();
+            outbox.send((map, to), self.head.catalog, now_us, effects);
+        }
+        while let Some(&(deadline_us, seq)) = outbox.deadlines.first()
+            && deadline_us <= now_us
+        {
+            outbox.deadlines.pop_first();
+            let Some(entry) = outbox.entries.get_mut(&seq) else { continue };
+            let map = view.maps.get(&entry.map);
+            effects.extend(map.map(|map| Effect::Incident(map.map.clone(), Incident::LateDelivery)));
+            entry.replies.drain(..).for_each(|reply| reply.send(effects));
+        }
+        if *self.phase == Phase::Serving && outbox.trim_us.take_if(|trim_us| *trim_us <= now_us).is_some() {
+            self.trim(effects);
+        }
+    }
+
+    fn trim(&mut self, effects: &mut Vec<Effect>) {
+        let mut delivered = std::mem::take(&mut self.maintenance.outbox.delivered);
+        // A new primary also indexes the events that an uncommitted entry of its predecessor removes.
+        delivered.retain(|(map, OutboxEvent(event))| {
+            self.latest(map.outbox(), self.state.store.hash(event.key()), event.key()).is_some()
+        });
+        for some in delivered.chunks(TRIMMED_PER_ENTRY) {
+            let remove = |(map, event): &(MapId, OutboxEvent)| Change::Remove {
+                map: map.outbox(),
+                old: event.0.clone(),
+            };
+            self.append(
+                NewEntry { changes: some.iter().map(remove).collect(), ..NewEntry::default() },
+                effects,
+            );
+        }
+    }
+}

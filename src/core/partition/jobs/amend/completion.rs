@@ -1,0 +1,167 @@
+//! Decides which values of a replay a row takes.
+
+use std::ops::Range;
+
+use embergrid_base::{
+    row::{
+        RowRef, Scalar,
+        enrichment::{self, ContextStatus},
+        with_scores,
+    },
+    types::{Error, Key, KeyRef, Result, SchemaId},
+};
+
+use super::{Origin, ReplayMode, Revision};
+use crate::{
+    enrich::{Enricher, Lookup, Progress, Section, SectionKind, Windows},
+    expr::{Source, StepBudget},
+    partition::{MapView, jobs::backfill::created, scores::kept::with_features},
+    rolling::Features,
+    store::{Parts, Record},
+};
+
+/// The parts of its context that one row gets from a replay.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Gaps<'a> {
+    view: &'a MapView,
+    mode: ReplayMode,
+    pub(super) row: RowRef<'a>,
+    status: Option<ContextStatus<'a>>,
+    /// It has the features that were added up to here.
+    filled: SchemaId,
+}
+
+impl<'a> Gaps<'a> {
+    /// None if the replay leaves the row as it is.
+    pub(super) fn of(view: &'a MapView, mode: ReplayMode, record: &'a Record) -> Result<Option<Self>> {
+        let gaps = Gaps::new(view, mode, record)?;
+        let is_behind = gaps.filled < view.map.enrichment.ready && gaps.sections().next().is_some();
+        Ok((mode == ReplayMode::Recompute || gaps.is_pending() || is_behind).then_some(gaps))
+    }
+
+    fn new(view: &'a MapView, mode: ReplayMode, record: &'a Record) -> Result<Self> {
+        let (row, enricher) = (read(view, record.value())?, view.enricher.as_deref());
+        let status = enricher.and_then(|enricher| enricher.status(row));
+        let filled = enricher.map(|enricher| enricher.progress_of(row).filled).unwrap_or_default();
+        Ok(Gaps { view, mode, row, status, filled })
+    }
+
+    fn is_pending(self) -> bool {
+        self.status == Some(ContextStatus::Pending)
+    }
+
+    fn sections(self) -> impl Iterator<Item = &'a Section> {
+        self.view.enricher.iter().flat_map(|enricher| enricher.active())
+    }
+
+    /// The sections of windows that it reads, each with the series that it takes.
+    pub(super) fn windows(self) -> impl Iterator<Item = (&'a Section, &'a Windows, Range<usize>)> {
+        let filled = if self.mode == ReplayMode::Recompute { SchemaId(0) } else { self.filled };
+        self.sections().filter_map(move |section| {
+            let windows = section.windows()?;
+            let series =
+                windows.plan.series_upto(filled)..windows.plan.series_upto(self.view.map.enrichment.ready);
+            (!series.is_empty()).then_some((section, windows, series))
+        })
+    }
+
+    /// The static lookups that it reads. One that has found nothing, had no key or was missed stays so.
+    pub(super) fn lookups(self) -> impl Iterator<Item = (&'a Section, &'a Lookup)> {
+        self.sections().filter_map(move |section| {
+            let SectionKind::Lookup(lookup) = &section.kind else { return None };
+            let is_open = match self.row.value(lookup.found) {
+                Scalar::Bool(is_found) => is_found && section.columns().any(|column| self.lacks(column)),
+                _ => lookup.level > self.filled && !self.has_missed(&section.name),
+            };
+            (lookup.is_static && is_open).then_some((section, lookup))
+        })
+    }
+
+    /// Whether a column is null and was added after the row was filled.
+    fn lacks(self, column: usize) -> bool {
+        self.row.is_null(column) && self.row.schema().columns()[column].since() > self.filled
+    }
+
+    fn has_missed(self, section: &str) -> bool {
+        self.status.is_some_and(|status| status.has_missed(section))
+    }
+
+    /// The columns that it takes from the replay.
+    fn columns(self) -> impl Iterator<Item = usize> + 'a {
+        let is_recompute = self.mode == ReplayMode::Recompute;
+        let own = self.view.rolling.iter().filter(move |_| is_recompute);
+        let own = own.flat_map(|plan| plan.columns_of(0..plan.layout.series()));
+        let windows = self.windows().flat_map(|(_, windows, series)| windows.plan.columns_of(series));
+        let lookups = self.lookups().flat_map(move |(section, lookup)| {
+            let is_unread = self.row.is_null(lookup.found);
+            section.columns().filter(move |at| self.lacks(*at) || (is_unread && self.row.is_null(*at)))
+        });
+        own.chain(windows.filter(move |column| is_recompute || self.row.is_null(*column))).chain(lookups)
+    }
+
+    /// Its status afterwards. A recompute repairs missed windows, but no missed lookup.
+    fn next_status(self) -> Option<String> {
+        let is_replayed = self.mode == ReplayMode::Recompute || self.status.is_none();
+        if !(self.is_pending() || (is_replayed && self.sections().next().is_some())) {
+            return None;
+        }
+        let lookups = self.view.map.enrichment.sections.iter().filter_map(|section| match section {
+            enrichment::Section::Lookup(lookup) => Some(lookup.name.as_str()),
+            enrichment::Section::Windows(_) => None,
+        });
+        let missed = lookups.filter(|name| self.has_missed(name)).collect::<Vec<_>>().join(",");
+        let status = if missed.is_empty() { ContextStatus::Replayed } else { ContextStatus::Missed(&missed) };
+        Some(status.text().into_owned())
+    }
+}
+
+fn read<'a>(view: &'a MapView, row: &'a [u8]) -> Result<RowRef<'a>> {
+    RowRef::trusted(view.map.schema().ok_or_else(|| Error::internal("cannot replay a plain map"))?, row)
+}
+
+/// A row with what it takes from the packed row `values`. Computed columns follow. A pending row is owed its scores from now on.
+pub(super) fn revise(
+    view: &MapView,
+    mode: ReplayMode,
+    record: &Record,
+    values: &[u8],
+) -> Result<Option<Revision>> {
+    let Some(gaps) = Gaps::of(view, mode, record)? else { return Ok(None) };
+    let (values, status) = (read(view, values)?, gaps.next_status());
+    let mut taken: Features<'_> = gaps.columns().map(|column| (column, values.value(column))).collect();
+    if let Some(enricher) = &view.enricher
+        && let Some(context) = enricher.context
+    {
+        let progress = Progress { filled: view.map.enrichment.ready, ..enricher.progress_of(gaps.row) };
+        taken.push((context.progress, progress.scalar()));
+        taken.extend(status.as_deref().map(|status| (context.status, Scalar::Str(status))));
+    }
+    let (filled, mut incidents) = (with_scores(gaps.row.schema(), record.value(), &taken)?, Vec::new());
+    let after = if gaps.is_pending() || mode == ReplayMode::Recompute {
+        let key = Key::from_packed(record.key())?;
+        let value = view.with_computed(&key, &filled, |incident| incidents.push(incident)).unwrap_or(filled);
+        let unscored = record.unscored() || (gaps.is_pending() && !view.bindings.is_empty());
+        Record::new(&Parts { value: &value, unscored, ..record.parts() })
+    } else {
+        with_features(view, record, &filled, &mut incidents)?
+    };
+    let (origin, before) = (Origin::Replay(mode), record.clone());
+    Ok(Revision { origin, before, after, events: Vec::new(), incidents }.if_effective())
+}
+
+/// Whether values that were computed for `before` hold for `latest`. An overwrite keeps the context of its event. A map without
+/// events has only lookups, which hold while their keys do.
+pub(super) fn is_same_event(view: &MapView, before: &Record, latest: &Record) -> Result<bool> {
+    if let Some(plan) = &view.rolling {
+        return Ok(created(plan, before) == created(plan, latest));
+    }
+    let keys = |record: &Record| -> Result<Vec<Option<Key>>> {
+        let steps = StepBudget::for_row();
+        let source = Source::row(read(view, record.value())?, KeyRef::from_packed(record.key())?, &steps);
+        let sections = view.enricher.as_deref().into_iter().flat_map(Enricher::active);
+        let is_static =
+            |section: &&Section| matches!(&section.kind, SectionKind::Lookup(lookup) if lookup.is_static);
+        sections.filter(is_static).map(|section| section.key(&source)).collect()
+    };
+    Ok(keys(before)? == keys(latest)?)
+}

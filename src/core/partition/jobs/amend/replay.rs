@@ -1,0 +1,279 @@
+//! The replay of windows: gives rows the values that one live writer would have read, had it written all rows in time order.
+
+use std::sync::Arc;
+
+use embergrid_base::{
+    row::{Builder, RowRef, Schema, Writer, with_scores},
+    types::{Error, Key, KeyRef, Result, RowVersion, SchemaId, Timestamp},
+};
+
+use super::{
+    EventPage, EventQuery, ReplayMode, ReplayResults,
+    completion::Gaps,
+    events::{StreamEvent, event_time, section_events, stream_name},
+    streams::{Action, Stream, Streams},
+};
+use crate::{
+    expr::{Source, StepBudget, TURN_STEPS},
+    partition::{MapView, jobs::backfill::created, replica::histories::entity_of},
+    rolling::{History, Plan},
+    store::Record,
+};
+
+/// The work of one step, in the unit of a [`StepBudget`]: some milliseconds.
+const STEP_WORK: u64 = 4 * TURN_STEPS;
+/// The work of one row or event, beside its expressions and the bytes of its history.
+const ITEM_WORK: u64 = 1_000;
+
+/// The replay of the rows of some partitions. It reads the events of all others too, in one pass for each range of entities that
+/// fits its memory budget.
+#[derive(Debug)]
+pub struct WindowReplay {
+    view: Arc<MapView>,
+    schema: Arc<Schema>,
+    mode: ReplayMode,
+    /// Cluster time when the last partition was read.
+    now: Timestamp,
+    budget: usize,
+    /// A packed row of nulls.
+    blank: Vec<u8>,
+    rows: Vec<ReplayedRow>,
+    /// The index of the first row of each partition.
+    starts: Vec<usize>,
+    streams: Streams,
+    phase: Phase,
+}
+
+/// A row of a partition that is replayed.
+#[derive(Debug)]
+pub(super) struct ReplayedRow {
+    pub(super) record: Record,
+    /// A packed row with the values so far, or the reason for its refusal. None if the row is only an event for others.
+    pub(super) values: Option<std::result::Result<Vec<u8>, Box<Error>>>,
+}
+
+#[derive(Debug)]
+enum Phase {
+    /// Collects the reads of the rows from this index on.
+    Reads(usize),
+    /// Collects their events.
+    Events(usize),
+    /// The caller adds the events of the other partitions.
+    Pull,
+    /// Folds the last stream, which is sorted and has this history so far.
+    Fold(Vec<Stream>, Vec<u8>),
+    Done,
+}
+
+/// What a replay needs next.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReplayStatus {
+    /// Another call of [`WindowReplay::advance`].
+    Working,
+    /// All pages of its [query](WindowReplay::query) from every partition that it does not replay, and then the next call.
+    NeedsEvents,
+    /// Nothing: its [results](WindowReplay::into_results) are complete.
+    Done,
+}
+
+impl WindowReplay {
+    /// A replay that holds about `budget` bytes of events at a time, or those of one entity.
+    ///
+    /// # Errors
+    /// `internal` for a plain map.
+    pub fn new(view: Arc<MapView>, mode: ReplayMode, budget: usize) -> Result<Self> {
+        let schema = view.map.schema().ok_or_else(|| Error::internal("cannot replay a plain map"))?.clone();
+        let blank = Builder::of(&schema, Writer::Grid).finish_partial()?;
+        let (rows, starts, streams) = (Vec::new(), Vec::new(), Streams::new(0, budget));
+        let (now, phase) = (Timestamp(0), Phase::Reads(0));
+        Ok(WindowReplay { view, schema, mode, now, budget, blank, rows, starts, streams, phase })
+    }
+
+    /// Adds all rows of the map in a partition, read by cluster time `now`, before the first step. Returns about how many bytes
+    /// their values will take.
+    ///
+    /// `barrier` is the version of a barrier that was taken before any partition was read. Rows that were created after it are
+    /// only events: they may have counted others that were written to a partition after it was read.
+    pub fn add_partition(&mut self, rows: Vec<Record>, barrier: RowVersion, now: Timestamp) -> usize {
+        self.now = self.now.max(now);
+        self.starts.push(self.rows.len());
+        let mut bytes = rows.len() * size_of::<ReplayedRow>();
+        self.rows.extend(rows.into_iter().map(|record| {
+            let gaps = Gaps::of(&self.view, self.mode, &record).map_err(Box::new).transpose();
+            let is_later = |plan: &Plan| created(plan, &record) > barrier.0 as i64;
+            let gaps = gaps.filter(|_| !self.view.rolling.as_deref().is_some_and(is_later));
+            let values = gaps.map(|gaps| gaps.map(|_| self.blank.clone()));
+            bytes += if values.is_some() { self.blank.len() } else { 0 };
+            ReplayedRow { record, values }
+        }));
+        bytes
+    }
+
+    /// Does a bounded amount of work.
+    pub fn advance(&mut self) -> ReplayStatus {
+        self.phase = match std::mem::replace(&mut self.phase, Phase::Done) {
+            Phase::Reads(from) => match self.sweep(from, Self::add_reads) {
+                Some(next) => Phase::Reads(next),
+                None if self.streams.is_empty() => self.next_pass(),
+                None => Phase::Events(0),
+            },
+            Phase::Events(from) => match self.sweep(from, Self::add_events) {
+                Some(next) => Phase::Events(next),
+                None if self.streams.has_sections() => Phase::Pull,
+                None => self.begin_fold(),
+            },
+            Phase::Pull => self.begin_fold(),
+            Phase::Fold(streams, history) => self.fold(streams, history),
+            Phase::Done => Phase::Done,
+        };
+        match self.phase {
+            Phase::Pull => ReplayStatus::NeedsEvents,
+            Phase::Done => ReplayStatus::Done,
+            _ => ReplayStatus::Working,
+        }
+    }
+
+    /// The events that the current pass needs. It may narrow with each page.
+    pub fn query(&self) -> EventQuery {
+        let (map, ready) = (self.view.map.id, self.view.map.enrichment.ready);
+        EventQuery { map, ready, hashes: self.streams.hashes(), now: self.now }
+    }
+
+    /// Adds events of another partition.
+    pub fn add_page(&mut self, page: &EventPage) {
+        page.events().for_each(|event| self.streams.add_event(event));
+    }
+
+    /// The results of the partitions, in the order in which they were added.
+    pub fn into_results(self) -> Vec<ReplayResults> {
+        let WindowReplay { view, mode, mut rows, starts, .. } = self;
+        let results = |start| ReplayResults::new(view.clone(), mode, rows.split_off(start));
+        let mut results: Vec<_> = starts.into_iter().rev().map(results).collect();
+        results.reverse();
+        results
+    }
+
+    /// Visits rows from an index on, for one step. Returns the index of the next row; none after the last.
+    fn sweep(
+        &mut self,
+        from: usize,
+        visit: fn(&mut Self, usize, &StepBudget) -> Result<()>,
+    ) -> Option<usize> {
+        let mut work = 0;
+        for index in from..self.rows.len() {
+            if work >= STEP_WORK {
+                return Some(index);
+            }
+            let steps = StepBudget::for_row();
+            if let Err(error) = visit(self, index, &steps) {
+                self.rows[index].refuse(error);
+            }
+            work += ITEM_WORK + steps.spent();
+        }
+        None
+    }
+
+    fn add_reads(&mut self, index: usize, steps: &StepBudget) -> Result<()> {
+        let ReplayedRow { record, values: Some(Ok(_)) } = &self.rows[index] else { return Ok(()) };
+        let Some((plan, gaps)) = self.view.rolling.as_ref().zip(Gaps::of(&self.view, self.mode, record)?)
+        else {
+            return Ok(());
+        };
+        let (key, time) = (Key::from_packed(record.key())?, event_time(plan, gaps.row, self.now)?);
+        let source = Source::row(gaps.row, key.payload(), steps);
+        let index = u32::try_from(index).map_err(|_| Error::internal("too many rows in one replay"))?;
+        for (section, ..) in gaps.windows() {
+            if let Some(entity) = section.key(&source)? {
+                self.streams.add_read(&stream_name(Some(section.number), &entity), time, record.key(), index);
+            }
+        }
+        if own_plan(&self.view, self.mode).is_some() {
+            self.streams.add_read(&stream_name(None, &entity_of(&key)?), time, record.key(), index);
+        }
+        Ok(())
+    }
+
+    /// Events come from the same copy of a row as its reads, so a row never counts itself, even if its time is being corrected.
+    fn add_events(&mut self, index: usize, steps: &StepBudget) -> Result<()> {
+        let (view, record) = (&*self.view, &self.rows[index].record);
+        let (key, row) = (Key::from_packed(record.key())?, RowRef::trusted(&self.schema, record.value())?);
+        let source = Source::row(row, key.payload(), steps);
+        let events = section_events(view, row, &source, SchemaId(0)..view.map.enrichment.ready, self.now)?;
+        StreamEvent::each(view, record.key(), &events, |event| self.streams.add_event(event));
+        if let Some(plan) = own_plan(view, self.mode) {
+            let packed = &plan.event(&source, plan.stated_time(row), false)?;
+            let stream = &stream_name(None, &entity_of(&key)?);
+            self.streams.add_event(StreamEvent { stream, is_label: false, key: record.key(), packed });
+        }
+        Ok(())
+    }
+
+    fn begin_fold(&mut self) -> Phase {
+        let mut streams = self.streams.drain();
+        streams.last_mut().into_iter().for_each(Stream::sort);
+        Phase::Fold(streams, Vec::new())
+    }
+
+    fn fold(&mut self, mut streams: Vec<Stream>, mut history: Vec<u8>) -> Phase {
+        let (view, mut work) = (self.view.clone(), 0);
+        while work < STEP_WORK {
+            let Some(stream) = streams.last_mut() else { return self.next_pass() };
+            match plan_of(&view, stream.section).zip(stream.pop()) {
+                Some(((plan, _), Action::Fold(event))) => {
+                    history = History(&history).fold(&plan.layout, event)
+                }
+                Some(((plan, series), Action::Read(index, at))) => {
+                    let row = &mut self.rows[index];
+                    if let Err(error) = row.read(plan, series, History(&history), at) {
+                        row.refuse(error);
+                    }
+                }
+                None => {
+                    streams.pop();
+                    streams.last_mut().into_iter().for_each(Stream::sort);
+                    history.clear();
+                }
+            }
+            work += ITEM_WORK + history.len() as u64;
+        }
+        Phase::Fold(streams, history)
+    }
+
+    fn next_pass(&mut self) -> Phase {
+        let Some(first) = self.streams.hashes().end().checked_add(1) else { return Phase::Done };
+        self.streams = Streams::new(first, self.budget);
+        Phase::Reads(0)
+    }
+}
+
+/// The plan of the map's own entity, if the replay computes its windows.
+fn own_plan(view: &MapView, mode: ReplayMode) -> Option<&Plan> {
+    view.rolling.as_deref().filter(|plan| mode == ReplayMode::Recompute && !plan.is_retired())
+}
+
+/// The plan of a section or of the map's own entity, and the number of its series that are read.
+fn plan_of(view: &MapView, section: Option<u8>) -> Option<(&Plan, usize)> {
+    let Some(number) = section else { return Some((view.rolling.as_deref()?, usize::MAX)) };
+    let plan = &*view.enricher.as_ref()?.section(number)?.windows()?.plan;
+    Some((plan, plan.series_upto(view.map.enrichment.ready)))
+}
+
+impl ReplayedRow {
+    /// Takes the features of a history. In time order no read is late.
+    fn read(&mut self, plan: &Plan, series: usize, history: History<'_>, at: Timestamp) -> Result<()> {
+        let Some(Ok(values)) = &mut self.values else { return Ok(()) };
+        let (steps, mut source) = (StepBudget::for_row(), None);
+        if plan.needs_row() {
+            let row = RowRef::trusted(&plan.schema, self.record.value())?;
+            source = Some(Source::row(row, KeyRef::from_packed(self.record.key())?, &steps));
+        }
+        *values = with_scores(&plan.schema, values, &plan.features(history, series, at, source.as_ref()))?;
+        Ok(())
+    }
+
+    pub(super) fn refuse(&mut self, error: Error) {
+        if matches!(self.values, Some(Ok(_))) {
+            self.values = Some(Err(Box::new(error)));
+        }
+    }
+}

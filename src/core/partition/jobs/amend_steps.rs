@@ -1,0 +1,87 @@
+//! The primary's side of the [seed and the replay](crate::partition::jobs::amend) (protocol rule 67).
+
+use embergrid_base::{
+    row::{RowRef, enrichment::ContextStatus},
+    types::RowVersion,
+};
+use smallvec::smallvec;
+
+use super::results::Stored;
+use crate::{
+    enrich::Enricher,
+    partition::{
+        Change, MapView, Outcome, ReviseStep, Revision,
+        write::{key_locks::MapKeyHash, operations::Operations},
+    },
+};
+
+/// Takes the steps of a job for one map.
+pub(crate) struct Revisions<'a, 'b> {
+    pub(crate) operations: &'a Operations<'b>,
+    /// The map as the partition has it.
+    pub(crate) view: &'a MapView,
+    /// Whether the job knows its bindings, which decide the scores that a revision voids.
+    pub(crate) has_same_bindings: bool,
+}
+
+impl Revisions<'_, '_> {
+    pub(crate) fn take(&self, step: ReviseStep) -> Stored {
+        let log = &self.operations.log;
+        match step {
+            ReviseStep::Barrier => {
+                let applied =
+                    !self.view.enricher.as_ref().is_some_and(|enricher| self.has_older_writes(enricher));
+                let outcome =
+                    Outcome { applied, version: Some(RowVersion(log.head.seq.0)), ..Outcome::default() };
+                Stored { outcome, ..Stored::new(smallvec![], applied) }
+            }
+            ReviseStep::Rows(revisions) => self.rows(revisions),
+            ReviseStep::Delivered(upto) => {
+                Stored::new(smallvec![], log.maintenance.outbox.has_delivered(self.view.map.id, upto))
+            }
+        }
+    }
+
+    /// Whether an event waits that was admitted before the last cut-over. Other writes are prepared again at a cut-over.
+    fn has_older_writes(&self, enricher: &Enricher) -> bool {
+        let is_older = |row: RowRef<'_>| {
+            let (progress, is_pending) =
+                (enricher.progress_of(row), enricher.status(row) == Some(ContextStatus::Pending));
+            progress.sent < enricher.progress.sent
+                || (progress.filled < enricher.progress.filled && !is_pending)
+        };
+        let waiting =
+            self.operations.table.waiting.values().filter(|waiting| waiting.op.request.map == enricher.map);
+        let writes = waiting.filter_map(|waiting| Some(&waiting.scoring.as_ref()?.write));
+        let mut events = writes.filter(|write| write.event.is_some());
+        enricher.active().next().is_some()
+            && events.any(|write| RowRef::trusted(&enricher.schema, &write.value).is_ok_and(is_older))
+    }
+
+    fn rows(&self, revisions: Vec<Revision>) -> Stored {
+        let (Operations { log, table }, map) = (self.operations, self.view.map.id);
+        let (mut stored, mut events) = (Stored::new(smallvec![], true), Vec::new());
+        for revision in revisions {
+            let hash = log.state.store.hash(revision.before.key());
+            let Some(latest) = log.latest(map, hash, revision.before.key()) else { continue };
+            let revision = match self.has_same_bindings && latest == revision.before {
+                true => Some(revision),
+                // A row that fails now keeps its marks, so the next job reports it.
+                false => revision.rebase(self.view, &latest, log.partition_time()).ok().flatten(),
+            };
+            let Some(revision) = revision else { continue };
+            // A write that holds the key has copied the row's context already, and would store it again.
+            if !table.locks.is_free(MapKeyHash::of(map, hash)) {
+                stored.outcome.applied = false;
+                continue;
+            }
+            events.extend(revision.events);
+            stored.incidents.extend(revision.incidents);
+            if revision.after != latest {
+                stored.changes.push(Change::Scored { map, old: latest, new: revision.after });
+            }
+        }
+        stored.changes.extend(log.enqueue(map, &events));
+        stored
+    }
+}

@@ -1,0 +1,161 @@
+//! The primary's side of a [backfill](crate::partition::jobs::backfill) (protocol rule 36).
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use embergrid_base::{
+    mutant::Mutant,
+    row::RowRef,
+    types::{Error, MapId, Result, RowVersion},
+};
+use smallvec::smallvec;
+
+use super::{
+    backfill::{created, with_missing},
+    results::Stored,
+};
+use crate::{
+    partition::{
+        BackfillStep, Change, Definition, HistoryChange, MapView, Outcome,
+        primary::entities::AdmittedEvent,
+        scores::kept::with_features,
+        write::{
+            key_locks::MapKeyHash,
+            operations::{Operations, WaitingOperation},
+        },
+    },
+    rolling::{Event, History, Plan},
+    store::{Parts, Record},
+};
+
+/// The size in bytes at which a journal is dropped: its job was cancelled, or has to start over.
+const MAX_JOURNAL_BYTES: usize = 8 << 20;
+
+/// For each map that is being backfilled, the events that were appended since the barrier.
+#[derive(Debug, Default)]
+pub(crate) struct Journals(BTreeMap<MapId, Journal>);
+
+#[derive(Debug)]
+struct Journal {
+    as_of: RowVersion,
+    by_entity: BTreeMap<Vec<u8>, Vec<Record>>,
+    bytes: usize,
+}
+
+impl Journals {
+    /// An event was appended to the log.
+    pub(crate) fn note(&mut self, map: MapId, event: &Record) {
+        let Some(journal) = self.0.get_mut(&map) else { return };
+        journal.by_entity.entry(event.key().to_vec()).or_default().push(event.clone());
+        journal.bytes += event.size();
+        if journal.bytes > MAX_JOURNAL_BYTES {
+            self.end(map);
+        }
+    }
+
+    pub(crate) fn end(&mut self, map: MapId) {
+        self.0.remove(&map);
+    }
+}
+
+/// Takes the steps of one map's backfill.
+pub(crate) struct Backfill<'a, 'b> {
+    pub(crate) operations: &'a mut Operations<'b>,
+    pub(crate) map: MapId,
+    pub(crate) view: &'a MapView,
+    pub(crate) plan: &'a Plan,
+}
+
+impl Backfill<'_, '_> {
+    pub(crate) fn take(&mut self, step: BackfillStep) -> Result<Stored> {
+        let definition = self.operations.log.definition(self.map)?;
+        match step {
+            BackfillStep::Barrier => self.barrier(&definition),
+            BackfillStep::Histories { as_of, histories } => self.histories(&definition, as_of, &histories),
+            BackfillStep::Activate => {
+                let layout = definition.layout.clone();
+                let definition = Arc::new(Definition { ready: layout.series(), layout });
+                Ok(Stored::new(smallvec![Change::Define { map: self.map, definition }], true))
+            }
+            BackfillStep::Rows(rows) => Ok(self.rows(&rows)),
+        }
+    }
+
+    fn barrier(&mut self, definition: &Arc<Definition>) -> Result<Stored> {
+        let Operations { log, table } = &mut *self.operations;
+        let waiting = table.waiting.values().filter(|waiting| waiting.op.request.map == self.map);
+        if waiting.filter_map(admitted).any(|event| event.definition != *definition) {
+            return Err(Error::unavailable("events that lack the new features are still being scored"));
+        }
+        let (as_of, is_ready) = (RowVersion(log.head.seq.0), definition.ready == definition.layout.series());
+        if !is_ready {
+            log.maintenance
+                .journals
+                .0
+                .insert(self.map, Journal { as_of, by_entity: BTreeMap::new(), bytes: 0 });
+        }
+        let outcome = Outcome { applied: is_ready, version: Some(as_of), ..Outcome::default() };
+        Ok(Stored { outcome, ..Stored::new(smallvec![], is_ready) })
+    }
+
+    fn histories(
+        &mut self,
+        definition: &Arc<Definition>,
+        as_of: RowVersion,
+        rebuilt: &[Record],
+    ) -> Result<Stored> {
+        let (Operations { log, table }, map) = (&mut *self.operations, self.map);
+        let Some(journal) = log.maintenance.journals.0.get(&map).filter(|journal| journal.as_of == as_of)
+        else {
+            return Err(Error::unavailable("the events since the rows were read are no longer known"));
+        };
+        let changes = rebuilt.iter().map(|rebuilt| {
+            let (entity, entities) = (rebuilt.key(), &mut log.head.entities);
+            let appended = journal.by_entity.get(entity).filter(|_| !Mutant::BackfillMissesEvents.is_on());
+            let logged = with_events(definition, rebuilt, appended.into_iter().flatten());
+            // Events that are admitted and not appended follow this change in the log, but later events count them already.
+            let queue = entities.queue(map, entity).into_iter().flatten();
+            let queued = queue.filter_map(|id| Some(&admitted(table.waiting.get(id)?)?.event));
+            let ahead = HistoryChange::Backfill(with_events(definition, &logged, queued));
+            let latest = entities.latest(&log.state.store, map, entity);
+            entities.admit(map, latest, ahead, definition.clone());
+            Change::History { map, change: HistoryChange::Backfill(logged) }
+        });
+        Ok(Stored::new(changes.collect(), true))
+    }
+
+    fn rows(&self, rows: &[Record]) -> Stored {
+        let (Operations { log, table }, map, plan) = (&*self.operations, self.map, self.plan);
+        let (mut is_complete, mut incidents) = (true, Vec::new());
+        let changes = rows.iter().filter_map(|filled| {
+            let hash = log.state.store.hash(filled.key());
+            let old = log
+                .latest(map, hash, filled.key())
+                .filter(|old| created(plan, old) == created(plan, filled))?;
+            let row = RowRef::trusted(&plan.schema, filled.value()).ok()?;
+            let features = plan.columns().map(|column| (column, row.value(column))).collect();
+            let filled = with_missing(plan, &old, features).ok()??;
+            let new = with_features(self.view, &old, &filled, &mut incidents).ok()?;
+            // A write that holds the key has taken the row's features already, and would store them again.
+            let is_free = table.locks.is_free(MapKeyHash::of(map, hash));
+            is_complete &= is_free;
+            is_free.then_some(Change::Scored { map, old, new })
+        });
+        let changes = changes.collect();
+        Stored { incidents, ..Stored::new(changes, is_complete) }
+    }
+}
+
+pub(crate) fn admitted(waiting: &WaitingOperation) -> Option<&AdmittedEvent> {
+    waiting.scoring.as_ref()?.write.event.as_deref()
+}
+
+pub(crate) fn with_events<'a>(
+    definition: &Definition,
+    history: &Record,
+    events: impl Iterator<Item = &'a Record>,
+) -> Record {
+    events.fold(history.clone(), |history, event| {
+        let after = History(history.value()).fold(&definition.layout, Event(event.value()));
+        Record::new(&Parts::of(history.key(), &after))
+    })
+}

@@ -1,0 +1,70 @@
+//! Drops the histories of entities on request (protocol rule 33).
+
+use std::sync::Arc;
+
+use embergrid_base::types::{Key, MapId, Result, Timestamp};
+use smallvec::SmallVec;
+
+use super::{
+    backfill_steps::{admitted, with_events},
+    results::Stored,
+};
+use crate::{
+    partition::{
+        Change, Definition, HistoryChange, primary::log_writer::LogWriter, replica::histories::history_in,
+        write::operations::Operations,
+    },
+    store::{Parts, Record},
+};
+
+/// The changes that drop the histories of these entities under all `ids`, unless an entity has an event after `idle_since`.
+pub(crate) fn forget(
+    operations: &mut Operations<'_>,
+    ids: &[MapId],
+    entities: &[Key],
+    idle_since: Option<Timestamp>,
+) -> Result<Stored> {
+    let definitions: Vec<_> = ids.iter().map(|id| operations.log.definition(*id)).collect::<Result<_>>()?;
+    let mut changes = SmallVec::new();
+    for entity in entities.iter().map(Key::packed) {
+        let log = &mut operations.log;
+        if idle_since.is_some_and(|since| ids.iter().any(|id| is_active(log, *id, entity, since))) {
+            continue;
+        }
+        for (id, definition) in ids.iter().zip(&definitions) {
+            changes.extend(admit_drop(operations, *id, definition, entity));
+        }
+    }
+    let is_applied = !changes.is_empty();
+    Ok(Stored::new(changes, is_applied))
+}
+
+/// Whether a history has an event after `since`, or may get one when a delivery commits.
+fn is_active(log: &mut LogWriter<'_>, id: MapId, entity: &[u8], since: Timestamp) -> bool {
+    let pending = &mut log.head.entities;
+    // The pending history of a section has only the last of its uncommitted deliveries.
+    let awaits_commit = id != id.owner() && pending.queue(id, entity).is_some();
+    awaits_commit
+        || history_in(pending.latest(&log.state.store, id, entity).as_ref()).newest() > Some(since.0)
+}
+
+/// The change that drops one history; none if there is none.
+fn admit_drop(
+    Operations { log, table }: &mut Operations<'_>,
+    map: MapId,
+    definition: &Arc<Definition>,
+    entity: &[u8],
+) -> Option<Change> {
+    let pending = &mut log.head.entities;
+    let latest = pending.latest(&log.state.store, map, entity);
+    history_in(latest.as_ref()).newest()?;
+    // Events that wait for their scores follow the drop in the log, so they begin the next history.
+    let empty = Record::new(&Parts::of(entity, &[]));
+    let queue = pending.queue(map, entity).into_iter().flatten();
+    let queued = queue.filter_map(|id| Some(&admitted(table.waiting.get(id)?)?.event));
+    let next = HistoryChange::Restore(with_events(definition, &empty, queued));
+    pending.admit(map, latest, next, definition.clone());
+    // A running backfill starts over: it may hold events of rows that were removed since.
+    log.maintenance.journals.end(map);
+    Some(Change::History { map, change: HistoryChange::Drop(empty) })
+}

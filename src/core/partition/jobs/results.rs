@@ -1,0 +1,149 @@
+//! The results of jobs: scores and backfilled features (protocol rules 10, 25, 36 and 67).
+
+use embergrid_base::types::{BindingId, Error, JobId, MapId, Result};
+use smallvec::{SmallVec, smallvec};
+
+use super::{amend_steps::Revisions, backfill_steps::Backfill, forget::forget};
+use crate::{
+    enrich::Incident,
+    partition::{
+        Change, Effect, HistoryChange, JobBatch, JobWork, MapView, Outcome, ReviseStep, ScoredRow, View,
+        primary::{
+            log_writer::{NewEntry, memory_limit_error},
+            pending::PendingReply,
+        },
+        write::{events::no_features, key_locks::MapKeyHash, operations::Operations},
+    },
+    store::Record,
+};
+
+/// The longest wait of the reply to a batch for the delivery of its events, in microseconds.
+const DELIVERY_WAIT_US: u64 = 10_000_000;
+
+/// Stores what jobs have computed.
+pub(crate) struct JobResults<'a> {
+    pub(crate) operations: Operations<'a>,
+    pub(crate) view: &'a View,
+}
+
+/// The changes of one batch, and its reply.
+pub(crate) struct Stored {
+    pub(crate) changes: SmallVec<[Change; 1]>,
+    pub(crate) outcome: Outcome,
+    /// The computed columns that have failed on its rows.
+    pub(crate) incidents: Vec<Incident>,
+}
+
+impl Stored {
+    pub(crate) fn new(changes: SmallVec<[Change; 1]>, applied: bool) -> Self {
+        Stored { changes, outcome: Outcome { applied, ..Outcome::default() }, incidents: Vec::new() }
+    }
+}
+
+impl JobResults<'_> {
+    /// Stores a batch in one entry. The reply waits until that entry commits; if nothing changes, until everything appended
+    /// before has committed.
+    pub(crate) fn store(&mut self, JobBatch { origin, map, work }: JobBatch, effects: &mut Vec<Effect>) {
+        let Stored { changes, outcome, incidents } =
+            match self.check(&map, &work).and_then(|()| self.decide(&map, work)) {
+                Ok(stored) => stored,
+                Err(error) => return effects.push(Effect::Reply { origin, answer: Err(error) }),
+            };
+        effects.extend(incidents.into_iter().map(|incident| Effect::Incident(map.map.clone(), incident)));
+        let reply = PendingReply { origin, answer: Ok(outcome) };
+        let log = &mut self.operations.log;
+        if !changes.is_empty() {
+            let (replies, delivery_wait_us) = (smallvec![reply], DELIVERY_WAIT_US);
+            log.append(NewEntry { changes, replies, delivery_wait_us, ..NewEntry::default() }, effects);
+        } else {
+            log.head.pending.reply_after_all(reply, effects);
+        }
+    }
+
+    fn check(&self, map: &MapView, work: &JobWork) -> Result<()> {
+        let log = &self.operations.log;
+        log.check_serving()?;
+        log.check_disks()?;
+        if let JobWork::RestoreHistories(..) = work {
+            // A history with a stale time would soon be dropped as idle.
+            log.context.now.wall.known()?;
+        }
+        let is_current = self.view.maps.get(&map.map.id).is_some_and(|view| match work {
+            JobWork::Scores { binding, .. } => view.scores_like(map) && view.binding(*binding).is_some(),
+            JobWork::Backfill(_) | JobWork::Revise(_) => view.map == map.map,
+            JobWork::RestoreRows(_) | JobWork::RestoreHistories(..) | JobWork::RestoreWatermarks(_) => {
+                self.view.is_restoring
+            }
+            JobWork::Forget { .. } => true,
+        });
+        if !is_current {
+            return Err(Error::conflict("the map or its bindings have changed since the rows were scored"));
+        }
+        if let JobWork::Forget { .. } = work {
+            return Ok(());
+        }
+        if let JobWork::Revise(ReviseStep::Rows(revisions)) = work {
+            revisions.iter().try_for_each(|revision| log.check_targets(&revision.events))?;
+        }
+        // Each row grows, and moves to other memory.
+        log.full_node(None, &[]).map_or(Ok(()), |node| Err(memory_limit_error(node, log.context.partition)))
+    }
+
+    fn decide(&mut self, view: &MapView, work: JobWork) -> Result<Stored> {
+        let map = view.map.id;
+        match work {
+            JobWork::Scores { job, binding, rows } => {
+                let row_count = rows.len();
+                let changes: SmallVec<_> =
+                    rows.into_iter().filter_map(|row| self.scored(job, binding, view, row)).collect();
+                let is_complete = changes.len() == row_count;
+                Ok(Stored::new(changes, is_complete))
+            }
+            JobWork::RestoreRows(rows) => self.restored(map, rows),
+            JobWork::RestoreWatermarks(rows) => self.restored(MapId::WATERMARKS, rows),
+            JobWork::RestoreHistories(id, histories) => {
+                let restore = |history| Change::History { map: id, change: HistoryChange::Restore(history) };
+                Ok(Stored::new(histories.into_iter().map(restore).collect(), true))
+            }
+            JobWork::Forget { ids, entities, idle_since } => {
+                self.view.check_not_restoring()?;
+                forget(&mut self.operations, &ids, &entities, idle_since)
+            }
+            JobWork::Backfill(step) => {
+                let plan = view.rolling.as_ref().ok_or_else(|| no_features(view))?;
+                Backfill { operations: &mut self.operations, map, view, plan }.take(step)
+            }
+            JobWork::Revise(step) => {
+                let current = self.view.maps.get(&map).map_or(view, |current| &**current);
+                let has_same_bindings = current.scores_like(view);
+                Ok(Revisions { operations: &self.operations, view: current, has_same_bindings }.take(step))
+            }
+        }
+    }
+
+    fn restored(&self, map: MapId, rows: Vec<Record>) -> Result<Stored> {
+        let log = &self.operations.log;
+        if rows.iter().any(|row| row.row_version().0 >= log.next_seq().0) {
+            return Err(Error::invalid("a row has a later version than its backup"));
+        }
+        let missing = rows
+            .into_iter()
+            .filter(|row| log.latest(map, log.state.store.hash(row.key()), row.key()).is_none());
+        Ok(Stored::new(missing.map(|new| Change::Put { map, old: None, new }).collect(), true))
+    }
+
+    /// The change that stores a row's scores; none if they no longer fit the row, or an operation holds its key.
+    /// That operation has decided over the row already, and may write the score itself.
+    fn scored(&self, job: JobId, binding: BindingId, view: &MapView, row: ScoredRow) -> Option<Change> {
+        let (Operations { log, table }, map, key) = (&self.operations, view.map.id, row.before().key());
+        let hash = log.state.store.hash(key);
+        if !table.locks.is_free(MapKeyHash::of(map, hash)) {
+            return None;
+        }
+        let old = log
+            .latest(map, hash, key)
+            .filter(|old| !old.is_scored_by(job, binding) && !view.is_pending(old))?;
+        let new = row.apply_to(&old, view, view.binding(binding)?, job)?;
+        Some(Change::Scored { map, old, new })
+    }
+}

@@ -1,0 +1,228 @@
+//! The batches of update jobs (protocol rule 83).
+//!
+//! Each row takes the path of a client's write. A job has one row under way at a time, so its rows are appended in the order of
+//! their keys, and it holds one lock at most. It does not wait for their commit.
+
+use std::collections::BTreeMap;
+
+use embergrid_base::{
+    mutant::Mutant,
+    types::{Class, Error, JobId, Key, MapId, Precedence, Result, RowVersion},
+};
+use smallvec::SmallVec;
+
+use crate::{
+    expr::StepBudget,
+    partition::{
+        Answer, Change, Effect, JobPosition, Origin, Outcome, Request, UpdateBatch, UpdateJob, View,
+        primary::{
+            log_writer::{LogWriter, NewEntry},
+            pending::PendingReply,
+        },
+        write::{
+            key_locks::OpId,
+            operation::{Issuer, Operation},
+            operations::Operations,
+            requests::Requests,
+        },
+    },
+    store::Record,
+};
+
+/// The reply waits so many microseconds for the delivery of context events, which slows a job to the pace of their targets.
+const DELIVERY_WAIT_US: u64 = 1_000_000;
+
+/// The batches in progress: at most one for each job.
+#[derive(Debug, Default)]
+pub(crate) struct Updates(BTreeMap<JobId, Run>);
+
+#[derive(Debug)]
+struct Run {
+    origin: Origin,
+    keys: std::vec::IntoIter<Key>,
+    /// Ahead of the log by the rows that have not changed, which may safely be visited again.
+    position: JobPosition,
+    state: RunState,
+}
+
+#[derive(Debug)]
+enum RunState {
+    Ready,
+    /// A row waits for its lock, its processor, its context or its scores.
+    Waiting,
+    /// The batch ends before its next key.
+    Stopped(Error),
+}
+
+impl Updates {
+    pub(crate) fn is_idle(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The origins of all batches that have no reply yet.
+    pub(crate) fn origins(&self) -> impl Iterator<Item = Origin> {
+        self.0.values().map(|run| run.origin)
+    }
+
+    fn next_runnable(&mut self) -> Option<(JobId, &mut Run)> {
+        self.0
+            .iter_mut()
+            .find(|(_, run)| !matches!(run.state, RunState::Waiting))
+            .map(|(job, run)| (*job, run))
+    }
+}
+
+impl Run {
+    /// The request for its next key; none at its end.
+    fn next_request(&mut self, job: JobId, log: &LogWriter<'_>, view: &View) -> Result<Option<Box<Request>>> {
+        if let RunState::Stopped(error) = &self.state {
+            return Err(error.clone());
+        }
+        if self.keys.len() == 0 && matches!(view.updates.get(&job), Some(UpdateJob::Paused)) {
+            return Ok(None);
+        }
+        log.check_writable(view)?;
+        let plan = view.update_plan(job)?;
+        let next =
+            self.keys.find(|key| self.position.is_before(key.packed()) || Mutant::IgnoresJobPosition.is_on());
+        Ok(next.map(|key| {
+            Box::new(Request {
+                origin: self.origin,
+                id: None,
+                acknowledged_below: 0,
+                fingerprint: Default::default(),
+                map: plan.filter.map(),
+                key,
+                op: plan.op.clone(),
+                deadline_us: None,
+                precedence: Precedence::default(),
+            })
+        }))
+    }
+}
+
+impl Requests<'_> {
+    /// Takes a batch in. [`run_updates`](Self::run_updates) runs it.
+    pub(crate) fn handle_update(
+        &mut self,
+        UpdateBatch { origin, job, keys }: UpdateBatch,
+        effects: &mut Vec<Effect>,
+    ) {
+        let Operations { log, table } = &mut self.scoring.operations;
+        let position = log.check_serving().and_then(|()| match table.updates.0.contains_key(&job) {
+            true => Err(Error::unavailable(format!("job {job} has another batch under way"))),
+            false => JobPosition::of(log.position_row(job).as_ref()),
+        });
+        match position {
+            Ok(position) => {
+                table
+                    .updates
+                    .0
+                    .insert(job, Run { origin, keys: keys.into_iter(), position, state: RunState::Ready });
+            }
+            Err(error) => effects.push(Effect::Reply { origin, answer: Err(error) }),
+        }
+    }
+
+    /// Takes the batches as far as they can go now.
+    pub(crate) fn run_updates(&mut self, effects: &mut Vec<Effect>) {
+        while let Some((job, run)) = self.scoring.operations.table.updates.next_runnable() {
+            let log = &self.scoring.operations.log;
+            match run.next_request(job, log, self.view) {
+                Ok(Some(request)) => {
+                    run.state = RunState::Waiting;
+                    let op = log.new_operation(request, Issuer::Job(job));
+                    self.lock_and_start(op, effects);
+                }
+                end => self.scoring.operations.end_update(job, end.map(drop), self.view, effects),
+            }
+        }
+    }
+
+    /// Whether a job updates the row that it has locked: it may have changed since the job has read it.
+    pub(crate) fn is_selected(&self, job: JobId, row: Option<&Record>) -> Result<bool> {
+        // The error is not the row's fault. The next batch reports it.
+        let plan =
+            self.view.update_plan(job).map_err(|error| Error { class: Class::Unavailable, ..error })?;
+        row.map_or(Ok(false), |row| plan.filter.matches_strictly(row, &StepBudget::for_row()))
+    }
+}
+
+impl Operations<'_> {
+    /// Completes the row of a job: appends its changes together with the position, or stops the batch before it.
+    pub(crate) fn complete_update(
+        &mut self,
+        (job, op): (JobId, &Operation),
+        held: Option<OpId>,
+        answer: Answer,
+        mut changes: SmallVec<[Change; 1]>,
+        effects: &mut Vec<Effect>,
+    ) {
+        let Some(run) = self.table.updates.0.get_mut(&job) else { return };
+        run.state = RunState::Ready;
+        match answer {
+            Ok(outcome) if outcome.applied || op.output.is_some() => {
+                run.position.advance(&op.request.key, None)
+            }
+            Ok(_) => {}
+            Err(error) if concerns_row(&error) => run.position.advance(&op.request.key, Some(&error)),
+            Err(error) => run.state = RunState::Stopped(error.within(format_args!("row {}", op.request.key))),
+        }
+        if !changes.is_empty() {
+            changes.extend(
+                self.log
+                    .move_position(job, &run.position)
+                    .filter(|_| !Mutant::StoresJobPositionLater.is_on()),
+            );
+            self.log.append(
+                NewEntry { changes, delivery_wait_us: DELIVERY_WAIT_US, ..NewEntry::default() },
+                effects,
+            );
+        }
+        if let Some(id) = held {
+            self.table.locks.release(id, &mut self.table.runnable);
+        }
+    }
+
+    /// Replies to a batch. It stores the position first, if the job still has one and the log takes entries.
+    fn end_update(&mut self, job: JobId, result: Result<()>, view: &View, effects: &mut Vec<Effect>) {
+        let Some(Run { origin, position, .. }) = self.table.updates.0.remove(&job) else { return };
+        let may_store = view.updates.contains_key(&job) && self.log.check_writable(view).is_ok();
+        if let Some(change) = self.log.move_position(job, &position).filter(|_| may_store) {
+            self.log.append(NewEntry::of(change), effects);
+        }
+        let outcome = Outcome { applied: true, record: self.log.position_row(job), ..Outcome::default() };
+        let answer = result.map(|()| outcome).map_err(Box::new);
+        self.log.reply_after_delivery(PendingReply { origin, answer }, DELIVERY_WAIT_US, effects);
+    }
+}
+
+/// Whether a job goes on after this error. A missing model or grant would fail all later rows too, and no job could repeat
+/// just those.
+fn concerns_row(error: &Error) -> bool {
+    matches!(error.class, Class::Invalid | Class::Conflict | Class::Internal)
+}
+
+impl LogWriter<'_> {
+    /// The position of a job at the end of the log.
+    fn position_row(&self, job: JobId) -> Option<Record> {
+        let key = JobPosition::key(job);
+        self.latest(MapId::JOB_POSITIONS, self.state.store.hash(key.packed()), key.packed())
+    }
+
+    /// The change by which the next entry stores a position; none if the log has it already.
+    fn move_position(&self, job: JobId, position: &JobPosition) -> Option<Change> {
+        let (old, new) = (self.position_row(job), position.row(job, RowVersion(self.next_seq().0)));
+        let has_moved = old
+            .as_ref()
+            .map_or_else(|| *position != JobPosition::default(), |old| old.value() != new.value());
+        has_moved.then_some(Change::Put { map: MapId::JOB_POSITIONS, old, new })
+    }
+
+    /// The changes that drop the committed positions of the jobs that are over in a catalog version.
+    pub(crate) fn closed_positions(&self, view: &View) -> Vec<Change> {
+        self.removals(MapId::JOB_POSITIONS, |row| {
+            JobPosition::job(row).is_none_or(|job| !view.updates.contains_key(&job))
+        })
+    }
+}

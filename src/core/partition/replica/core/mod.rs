@@ -1,0 +1,333 @@
+//! The state machine of one replica: inputs and the time in, effects out.
+
+mod durable;
+mod prefetch;
+
+use std::sync::Arc;
+
+use embergrid_base::types::{JoinId, Now, PartitionId, Position};
+
+use super::{env::Context, state::ReplicaState};
+use crate::{
+    catalog::Configuration,
+    partition::{
+        Backlog, Effect, Evicted, Eviction, Input, Limits, Log, View,
+        primary::{Primary, PrimaryState},
+        replication::{Body, Follower, Frame, Learner, Phase, Role, RoleKind, Timing, not_primary},
+    },
+    store::{Reader, Writer},
+};
+
+/// The parameters of a new [`Core`].
+#[derive(Clone, Debug)]
+pub struct Setup {
+    /// The partition.
+    pub partition: PartitionId,
+    /// The number of partitions of the cluster.
+    pub partitions: u16,
+    /// Its present configuration.
+    pub configuration: Arc<Configuration>,
+    /// The join id of this replica.
+    pub me: JoinId,
+    /// Limits of its memory.
+    pub limits: Limits,
+    /// Timeouts and intervals.
+    pub timing: Timing,
+    /// Seed of the store's hash function. It decides the order of scans and nothing else.
+    pub seed: u64,
+}
+
+impl Setup {
+    /// All replicas of a generation begin at the same position, whenever they begin.
+    fn empty_state(&self) -> ReplicaState {
+        let store = Writer::new(self.me, self.configuration.epoch, self.seed);
+        ReplicaState::new(self.configuration.first_position(), store, &self.limits)
+    }
+}
+
+/// One replica of one partition.
+///
+/// It starts empty, at catalog version 0 and without a lease. Hand it an [`Input::View`] at first and after
+/// every change of the catalog, and each [`Input::Lease`] of the control leader, which counts while the
+/// replica is the only one in sync. After the inputs of a tick, call [`Core::flush`]. At
+/// [`Core::next_deadline`], hand in [`Input::Tick`].
+pub struct Core {
+    pub(crate) context: Context,
+    pub(crate) state: ReplicaState,
+    pub(crate) role: Role,
+}
+
+impl Core {
+    /// An empty replica that keeps nothing on disk.
+    pub fn new(setup: Setup) -> Self {
+        let state = setup.empty_state();
+        let mut core = Core::with_state(setup, state, 0);
+        if let Some(mut primary) = core.primary() {
+            // There is nothing to commit and no previous primary, so this has no effects.
+            primary.take_over(&mut Vec::new());
+        }
+        core
+    }
+
+    fn with_state(setup: Setup, mut state: ReplicaState, granted_until_us: u64) -> Self {
+        let Setup { partition, partitions, configuration, me, limits, timing, .. } = setup;
+        let role_kind = RoleKind::of(&configuration, me);
+        let context = Context {
+            partition,
+            partitions,
+            me,
+            configuration,
+            limits,
+            timing,
+            latest: Arc::default(),
+            granted_until_us,
+            control_lease_us: 0,
+            full: Arc::default(),
+            full_partitions: Arc::default(),
+            full_disks: Arc::default(),
+            fenced: 0,
+            now: Now::default(),
+        };
+        let role = match role_kind {
+            RoleKind::Primary => Role::Primary(Box::new(PrimaryState::begin(&context, &mut state))),
+            RoleKind::Backup => Role::Backup(Follower::new(state.committed().seq)),
+            RoleKind::Learner => Role::Learner(Learner::new()),
+            RoleKind::Outside => Role::Outside,
+        };
+        Core { context, state, role }
+    }
+
+    /// Handles one input. Appends the effects, in order.
+    pub fn handle(&mut self, now: Now, input: Input, effects: &mut Vec<Effect>) {
+        self.context.now = now;
+        let input = match input {
+            Input::Frame(frame) => return self.handle_frame(frame, effects),
+            Input::Configuration(configuration) => return self.configure(configuration, effects),
+            Input::Full(nodes) => {
+                self.context.full = nodes;
+                return;
+            }
+            Input::FullPartitions(partitions) => {
+                self.context.full_partitions = partitions;
+                return;
+            }
+            Input::FullDisks(nodes) => {
+                self.context.full_disks = nodes;
+                return;
+            }
+            Input::Written(receipt) => {
+                self.state.persistence.confirm(receipt);
+                Input::Written(receipt)
+            }
+            Input::View(view) => {
+                if view.version <= self.context.latest.version {
+                    return;
+                }
+                self.context.latest = view.clone();
+                Input::View(view)
+            }
+            Input::Lease { until_us } => {
+                self.context.control_lease_us = until_us;
+                Input::Lease { until_us }
+            }
+            input => input,
+        };
+        match self.primary() {
+            Some(mut primary) => primary.handle(input, effects),
+            None => self.decline(&input, effects),
+        }
+    }
+
+    /// Has a primary that serves remove rows of a cache, in one entry. Other replicas remove none.
+    pub fn evict(&mut self, now: Now, eviction: Eviction, effects: &mut Vec<Effect>) -> Evicted {
+        self.context.now = now;
+        self.primary().map(|mut primary| primary.evict(eviction, effects)).unwrap_or_default()
+    }
+
+    /// Ends a tick: appends the frames and proposals that are due. Call it once after many [`Core::handle`].
+    pub fn flush(&mut self, now: Now, effects: &mut Vec<Effect>) {
+        self.context.now = now;
+        let Core { context, state, role } = self;
+        match role {
+            Role::Primary(primary) => Primary { context, state, primary }.flush(effects),
+            Role::Backup(follower) => follower.flush(context, state, effects),
+            Role::Learner(learner) => learner.flush(context, state, effects),
+            Role::Outside => {}
+        }
+    }
+
+    /// Whether [`Core::flush`] could have an effect.
+    pub fn is_to_flush(&self) -> bool {
+        match &self.role {
+            Role::Primary(primary) => !primary.peers.all.is_empty() || primary.has_deliveries(),
+            Role::Backup(follower) => follower.has_to_flush(),
+            Role::Learner(learner) => learner.has_to_flush(),
+            Role::Outside => false,
+        }
+    }
+
+    /// When to hand in [`Input::Tick`] and to flush at the latest, on the clock of `mono_us`.
+    pub fn next_deadline(&self) -> Option<u64> {
+        match &self.role {
+            _ if self.state.persistence.has_writes() => Some(0),
+            Role::Primary(primary) => primary.next_deadline(&self.context, &self.state),
+            _ => None,
+        }
+    }
+
+    fn handle_frame(&mut self, frame: Frame, effects: &mut Vec<Effect>) {
+        if !self.context.admits(&frame) {
+            self.context.fenced += 1;
+            return;
+        }
+        match frame.body {
+            Body::Beacon { sent_us, .. } => self.context.grant(sent_us, effects),
+            Body::Survey { end } => return self.answer_survey(end, effects),
+            _ => {}
+        }
+        let Core { context, state, role } = self;
+        match role {
+            Role::Primary(primary) => {
+                Primary { context, state, primary }.handle_frame(frame.from, frame.body, effects);
+            }
+            Role::Backup(follower) => follower.handle(frame.body, context, state, effects),
+            Role::Learner(learner) => learner.handle(frame.body, context, state, effects),
+            Role::Outside => {}
+        }
+    }
+
+    /// Refuses an input that only a primary can handle. The end of a session is remembered for a later primary.
+    fn decline(&mut self, input: &Input, effects: &mut Vec<Effect>) {
+        let origin = match input {
+            Input::Request(request) => request.origin,
+            Input::Job(batch) => batch.origin,
+            Input::Update(batch) => batch.origin,
+            Input::Source(origin, _) => *origin,
+            Input::EndSession(session) => return self.state.leave_session(*session),
+            _ => return,
+        };
+        let error = not_primary(self.context.partition, &self.context.configuration);
+        effects.push(Effect::Reply { origin, answer: Err(error) });
+    }
+
+    pub(crate) fn primary(&mut self) -> Option<Primary<'_>> {
+        let Core { context, state, role } = self;
+        match role {
+            Role::Primary(primary) => Some(Primary { context, state, primary }),
+            _ => None,
+        }
+    }
+
+    /// The partition.
+    pub fn partition(&self) -> PartitionId {
+        self.context.partition
+    }
+
+    /// The configuration that the replica has adopted.
+    pub fn configuration(&self) -> &Arc<Configuration> {
+        &self.context.configuration
+    }
+
+    /// The replica's role.
+    pub fn role_kind(&self) -> RoleKind {
+        match self.role {
+            Role::Primary(_) => RoleKind::Primary,
+            Role::Backup(_) => RoleKind::Backup,
+            Role::Learner(_) => RoleKind::Learner,
+            Role::Outside => RoleKind::Outside,
+        }
+    }
+
+    /// Whether it is a primary that has completed its take-over.
+    pub fn is_serving(&self) -> bool {
+        matches!(&self.role, Role::Primary(primary) if primary.phase == Phase::Serving)
+    }
+
+    /// A reader of the committed rows. It is valid for this tenure of the primary, while there is a lease:
+    /// ask for another one after every [`Input::Configuration`].
+    pub fn reader(&self) -> Reader {
+        self.state.store.reader()
+    }
+
+    /// The position of the last committed entry.
+    pub fn position(&self) -> Position {
+        self.state.committed()
+    }
+
+    /// The position of the last entry, committed or not.
+    pub fn end(&self) -> Position {
+        self.state.end()
+    }
+
+    /// The retained log of committed entries.
+    pub fn log(&self) -> &Log {
+        &self.state.log
+    }
+
+    /// The catalog that a primary decides by; at other replicas, the latest that the node has.
+    pub fn view(&self) -> &Arc<View> {
+        match &self.role {
+            Role::Primary(primary) => &primary.view,
+            _ => &self.context.latest,
+        }
+    }
+
+    /// Operations between admission and reply.
+    pub fn under_way(&self) -> usize {
+        match &self.role {
+            Role::Primary(primary) => primary.in_progress(),
+            _ => 0,
+        }
+    }
+
+    /// The bytes of all committed rows, and of the answers of idempotency keys: what counts against the memory limit.
+    pub fn row_bytes(&self) -> u64 {
+        self.state.store.bytes() + self.key_bytes()
+    }
+
+    /// About how many bytes idempotency keys and their answers take.
+    pub fn key_bytes(&self) -> u64 {
+        self.state.sessions.keyed_bytes() as u64
+    }
+
+    /// About how many bytes the answers take that are kept for the retries of SDK sessions.
+    pub fn answer_bytes(&self) -> usize {
+        self.state.sessions.bytes()
+    }
+
+    /// Stored rows that lack a score they should have. Zero unless this replica is the primary.
+    pub fn unscored(&self) -> usize {
+        match &self.role {
+            Role::Primary(primary) => primary.unscored(),
+            _ => 0,
+        }
+    }
+
+    /// The committed events that wait for their delivery to other partitions. None unless this replica is the primary.
+    pub fn backlog(&self) -> Backlog {
+        match &self.role {
+            Role::Primary(primary) => primary.backlog(self.context.now.mono_us),
+            _ => Backlog::default(),
+        }
+    }
+
+    /// Whether it is known to lack no committed entry. After a start from disk it is not, until others have shown it.
+    pub fn is_verified(&self) -> bool {
+        self.state.is_verified
+    }
+
+    /// A checksum over all committed rows: equal on replicas that have applied the same entries.
+    pub fn checksum(&self) -> u64 {
+        self.state.store.checksum()
+    }
+
+    /// Whether it is a primary whose backups hold different rows, and nobody can say which are right.
+    pub fn differs(&self) -> bool {
+        matches!(&self.role, Role::Primary(primary) if primary.comparison.is_undecided)
+    }
+
+    /// Frames that were dropped because they were of another epoch, or of an unknown replica.
+    pub fn fenced(&self) -> u64 {
+        self.context.fenced
+    }
+}

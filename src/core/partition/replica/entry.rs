@@ -1,0 +1,214 @@
+//! Log entries.
+
+use std::sync::Arc;
+
+use embergrid_base::types::{
+    CatalogVersion, Error, Fingerprint, MapId, Position, RequestId, SessionId, Timestamp,
+};
+use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
+
+use super::sessions;
+use crate::{
+    partition::{Cutover, Definition, HistoryChange, Outcome},
+    store::Record,
+};
+
+/// One entry of the partition's log. It holds results and no operations to compute (rule 8), so every replica
+/// applies it alike.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Entry {
+    /// Its position in the log.
+    pub position: Position,
+    /// Partition time: never below that of the entry before, except at a reset (rule 56).
+    pub time: Timestamp,
+    /// The catalog version in effect after it.
+    pub view: CatalogVersion,
+    /// The request that it answers, with the answer.
+    pub answered: Option<Answered>,
+    /// The changes; none if it only records an answer.
+    pub changes: SmallVec<[Change; 1]>,
+}
+
+/// A request and its answer. Every replica keeps them for retries.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Answered {
+    /// The request.
+    pub id: RequestId,
+    /// The session's watermark when it sent the request: answers below are dropped.
+    pub acknowledged_below: u64,
+    /// The fingerprint of the request.
+    pub fingerprint: Fingerprint,
+    /// The answer.
+    pub answer: Answer,
+}
+
+/// A session whose kept answers are evicted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EvictedSession {
+    /// The session.
+    pub id: SessionId,
+    /// Its answers below this number are dropped, and requests below it are refused: they may have been executed.
+    pub below: u64,
+}
+
+/// The result of a request. Refusals are rare, and boxed to keep the type small.
+pub type Answer = Result<Outcome, Box<Error>>;
+
+/// One change.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Change {
+    /// A row is written.
+    Put {
+        /// The map.
+        map: MapId,
+        /// The row before.
+        old: Option<Record>,
+        /// The row after.
+        new: Record,
+    },
+    /// Scores or backfilled features are added to a row. Its version stays (rule 10).
+    Scored {
+        /// The map.
+        map: MapId,
+        /// The row before.
+        old: Record,
+        /// The row after.
+        new: Record,
+    },
+    /// The expiry of a row changes. Its version stays.
+    Ttl {
+        /// The map.
+        map: MapId,
+        /// The row before.
+        old: Record,
+        /// The row after.
+        new: Record,
+    },
+    /// A row is removed.
+    Remove {
+        /// The map.
+        map: MapId,
+        /// The row before.
+        old: Record,
+    },
+    /// A row has expired.
+    Expire {
+        /// The map.
+        map: MapId,
+        /// The row before.
+        old: Record,
+    },
+    /// The cut-over to a version of the catalog (rule 9).
+    Catalog(Arc<Cutover>),
+    /// The answers that are kept for these sessions are evicted (rule 11).
+    EvictSessions(Box<[EvictedSession]>),
+    /// A session has ended.
+    EndSession(SessionId),
+    /// The histories of a map get series, or their series become ready (rule 34).
+    Define {
+        /// The map.
+        map: MapId,
+        /// The definition from here on.
+        definition: Arc<Definition>,
+    },
+    /// The history of an entity changes. An event follows the put of its row, in the same entry.
+    History {
+        /// The map.
+        map: MapId,
+        /// The change.
+        change: HistoryChange,
+    },
+    /// The answers of the idempotency keys that were last used before this time are dropped (rule 85).
+    ExpireKeys(Timestamp),
+}
+
+impl Change {
+    /// The row that changes: its map, the row before and the row after.
+    pub fn row(&self) -> Option<(MapId, Option<&Record>, Option<&Record>)> {
+        match self {
+            Change::Put { map, old, new } => Some((*map, old.as_ref(), Some(new))),
+            Change::Scored { map, old, new } | Change::Ttl { map, old, new } => {
+                Some((*map, Some(old), Some(new)))
+            }
+            Change::Remove { map, old } | Change::Expire { map, old } => Some((*map, Some(old), None)),
+            Change::Catalog(_)
+            | Change::EvictSessions(_)
+            | Change::EndSession(_)
+            | Change::ExpireKeys(_)
+            | Change::Define { .. }
+            | Change::History { .. } => None,
+        }
+    }
+
+    /// The row before.
+    pub(crate) fn old_mut(&mut self) -> Option<&mut Record> {
+        match self {
+            Change::Put { old, .. } => old.as_mut(),
+            Change::Scored { old, .. }
+            | Change::Ttl { old, .. }
+            | Change::Remove { old, .. }
+            | Change::Expire { old, .. } => Some(old),
+            _ => None,
+        }
+    }
+
+    /// The bytes that it takes beside its own, without rows.
+    fn extra_size(&self) -> usize {
+        match self {
+            Change::Catalog(catalog) => catalog.size(),
+            Change::EvictSessions(evicted) => size_of_val(&**evicted),
+            Change::History { change, .. } => 2 * size_of::<Change>() + change.record().size(),
+            _ => 0,
+        }
+    }
+}
+
+impl Entry {
+    /// About how many bytes it keeps in memory: its own, those of its answer, and the rows that it replaced. The rows that it
+    /// wrote belong to the store, or to the later entry that replaced them.
+    pub fn size(&self) -> usize {
+        let size = |change: &Change| match change.row() {
+            Some((_, replaced, _)) => replaced.map_or(0, Record::size),
+            None => change.extra_size(),
+        };
+        let answer = self.answered.as_ref().map_or(0, |answered| match &answered.answer {
+            Ok(outcome) => outcome.value_size(),
+            Err(error) => error.message.len(),
+        });
+        size_of::<Entry>() + answer + self.changes.iter().map(size).sum::<usize>()
+    }
+
+    /// About how many bytes it adds to rows, histories and the answers of idempotency keys. What it frees is not subtracted.
+    pub fn added_bytes(&self) -> usize {
+        let size = |row: Option<&Record>| row.map_or(0, Record::size);
+        let added = |change: &Change| match change {
+            Change::History { change: HistoryChange::Drop(_), .. } => 0,
+            Change::History { change, .. } => change.record().size(),
+            _ => change.row().map_or(0, |(_, old, new)| size(new).saturating_sub(size(old))),
+        };
+        let keyed = self.answered.as_ref().filter(|answered| answered.id.session.is_keyed());
+        self.changes.iter().map(added).sum::<usize>() + keyed.map_or(0, sessions::keyed_bytes_of)
+    }
+
+    /// The bytes of the delivered events that it removes from outboxes.
+    pub fn trimmed_bytes(&self) -> usize {
+        let trimmed = |change: &Change| match change {
+            Change::Remove { map, old } if map.is_outbox() => old.size(),
+            _ => 0,
+        };
+        self.changes.iter().map(trimmed).sum()
+    }
+
+    /// About how many bytes it takes on the wire.
+    pub fn payload(&self) -> usize {
+        let rows = self.changes.iter().filter_map(Change::row);
+        let rows = rows.flat_map(|(_, old, new)| [old, new]).flatten().map(Record::size).sum::<usize>();
+        let answer = self.answered.as_ref().map_or(0, |answered| match &answered.answer {
+            Ok(outcome) => outcome.size(),
+            Err(error) => error.message.len() + error.hint.as_ref().map_or(0, |hint| hint.len()),
+        });
+        let extra = self.changes.iter().map(Change::extra_size).sum::<usize>();
+        size_of::<Entry>() + rows + answer + extra
+    }
+}

@@ -1,0 +1,183 @@
+//! Copies of sessions for a learner.
+
+use embergrid_base::{
+    mutant::Mutant,
+    types::{Seq, SessionId, Timestamp},
+};
+use serde::{Deserialize, Serialize};
+
+use super::{KeptAnswer, Session, Sessions};
+use crate::partition::EvictedSession;
+
+/// The record of one session, or a part of it. Parts are merged, in any order.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct SessionCopy {
+    /// The session.
+    pub session: SessionId,
+    /// The watermark: requests below are not executed again.
+    pub floor: u64,
+    /// Requests below may have been executed, and their answers were evicted.
+    pub evicted_below: u64,
+    /// The entry with its last answer.
+    pub last: Seq,
+    /// The time of that entry, if this is the session of an idempotency key.
+    pub used_at: Timestamp,
+    /// By request number.
+    answers: Vec<KeptAnswer>,
+}
+
+/// The position of a copy: the sessions that are left, the next one last, and the next request number of that
+/// one.
+#[derive(Clone, Debug)]
+pub(crate) struct Cursor {
+    left: Vec<SessionId>,
+    number: u64,
+}
+
+impl Sessions {
+    /// The ended sessions.
+    pub(crate) fn ended(&self) -> Vec<SessionId> {
+        self.ended.iter().copied().collect()
+    }
+
+    /// Begins a copy of all open sessions.
+    pub(crate) fn copy(&self) -> Cursor {
+        let keys = self.keys.records.by_id.keys().filter(|_| !Mutant::CopyLacksKeys.is_on());
+        let mut left: Vec<_> =
+            self.open.by_id.keys().chain(self.evicted.keys()).chain(keys).copied().collect();
+        left.sort_unstable_by(|a, b| b.cmp(a));
+        left.dedup();
+        Cursor { left, number: 0 }
+    }
+
+    /// The next part of a copy, of about `bytes`; empty at the end.
+    pub(crate) fn copy_next(&self, cursor: &mut Cursor, bytes: usize) -> Vec<SessionCopy> {
+        let (mut copies, mut taken) = (Vec::new(), 0);
+        while taken < bytes
+            && let Some(id) = cursor.left.last().copied()
+        {
+            let evicted_below = self.evicted.get(&id).copied().unwrap_or_default();
+            let Some(session) = self.get(id) else {
+                cursor.left.pop();
+                cursor.number = 0;
+                // A session that has ended meanwhile adds no bytes: a part without any session would be mistaken for the end.
+                if evicted_below > 0 {
+                    taken += size_of::<SessionCopy>();
+                    copies.push(SessionCopy { session: id, evicted_below, ..SessionCopy::default() });
+                }
+                continue;
+            };
+            taken += size_of::<SessionCopy>();
+            let Session { floor, last, used_at, .. } = *session;
+            let mut copy =
+                SessionCopy { session: id, floor, evicted_below, last, used_at, answers: Vec::new() };
+            let first = session.answers.partition_point(|kept| kept.number < cursor.number);
+            for kept in session.answers.range(first..) {
+                if taken >= bytes && !copy.answers.is_empty() {
+                    break;
+                }
+                taken += kept.size();
+                cursor.number = kept.number.saturating_add(1);
+                copy.answers.push(kept.clone());
+            }
+            if first + copy.answers.len() == session.answers.len() {
+                cursor.left.pop();
+                cursor.number = 0;
+            }
+            copies.push(copy);
+        }
+        copies
+    }
+
+    /// Adds the record of another replica.
+    pub(crate) fn merge(&mut self, copy: SessionCopy) {
+        if self.ended.contains(&copy.session) {
+            return;
+        }
+        if copy.evicted_below > 0 {
+            // A later request may have come before the copy, and have begun a record without a watermark.
+            self.evict(&[EvictedSession { id: copy.session, below: copy.evicted_below }]);
+        }
+        if copy.floor == 0 && copy.answers.is_empty() {
+            return;
+        }
+        self.change(copy.session, |session| {
+            session.last = copy.last.max(session.last);
+            if !Mutant::CopyLacksWatermarks.is_on() {
+                session.acknowledge_below(copy.floor);
+            }
+            for kept in copy.answers {
+                // An answer from the log is at least as new.
+                if session.position(kept.number).is_err() {
+                    session.keep(kept);
+                }
+            }
+        });
+        self.keys.renew(copy.session, copy.used_at);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::partition::{
+        Answered, EvictedSession, Limits,
+        replica::sessions::{RequestStatus, SessionCopy, Sessions, tests::answer_to},
+    };
+    use embergrid_base::types::{RequestId, Seq, SessionId, Timestamp};
+
+    #[test]
+    fn a_copy_in_parts_is_the_same() {
+        let mut of = Sessions::new(&Limits::default());
+        for (session, count) in [(1, 3), (2, 9), (3, 1), (4, 5)] {
+            for number in 1..=count {
+                let id = RequestId { session: SessionId(session), number };
+                let answered = Answered { acknowledged_below: 2, ..answer_to(id) };
+                of.answer(&answered, Seq(number), Timestamp(0));
+            }
+        }
+        of.end(SessionId(3));
+        of.evict(&[EvictedSession { id: SessionId(4), below: 6 }]);
+        let mut copy = Sessions::new(&Limits::default());
+        of.ended().into_iter().for_each(|session| copy.end(session));
+        let (mut cursor, mut parts) = (of.copy(), 0);
+        loop {
+            let next = of.copy_next(&mut cursor, 200);
+            if next.is_empty() {
+                break;
+            }
+            parts += 1;
+            next.iter().chain(&next).cloned().for_each(|part| copy.merge(part));
+        }
+        assert!(parts > 2, "{parts}");
+        assert_eq!(copy.bytes(), of.bytes());
+        assert_eq!(copy.ended(), of.ended());
+        assert_eq!([1, 2, 4].map(|id| copy.kept(SessionId(id))), [2, 8, 0]);
+        let evicted = RequestId { session: SessionId(4), number: 5 };
+        assert!(matches!(copy.find(evicted), RequestStatus::Evicted));
+    }
+
+    #[test]
+    fn what_was_evicted_is_refused_though_a_later_request_came_before_the_copy() {
+        let mut sessions = Sessions::new(&Limits::default());
+        let id = |number| RequestId { session: SessionId(1), number };
+        sessions.answer(&answer_to(id(10)), Seq(1), Timestamp(0));
+        sessions.merge(SessionCopy { session: SessionId(1), evicted_below: 6, ..SessionCopy::default() });
+        assert!(matches!(sessions.find(id(3)), RequestStatus::Evicted));
+        assert!(matches!(sessions.find(id(7)), RequestStatus::New));
+        assert!(matches!(sessions.find(id(10)), RequestStatus::Answered(_)));
+    }
+
+    #[test]
+    fn sessions_that_end_during_a_copy_do_not_cut_it_short() {
+        let mut of = Sessions::new(&Limits::default());
+        for session in 1..=100 {
+            let id = RequestId { session: SessionId(session), number: 1 };
+            let answered = Answered { acknowledged_below: 1, ..answer_to(id) };
+            of.answer(&answered, Seq(session), Timestamp(0));
+        }
+        let mut cursor = of.copy();
+        (1..100).for_each(|session| of.end(SessionId(session)));
+        let next = of.copy_next(&mut cursor, 200);
+        assert_eq!(next.iter().map(|copy| copy.session).collect::<Vec<_>>(), [SessionId(100)]);
+    }
+}

@@ -1,0 +1,189 @@
+//! The sessions of idempotency keys (rule 85).
+//!
+//! A key has no connection whose end could end its session, and the window of its answers is a promise. So these sessions are
+//! never evicted: they count against the memory limit as rows do, and expire by an entry of the log.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use embergrid_base::{
+    mutant::Mutant,
+    types::{RequestId, SessionId, Timestamp},
+};
+
+use super::{Records, Session, Sessions, kept_bytes};
+use crate::partition::Answered;
+
+/// About what a key takes beside its answers: its record and its item in the queue, in tables that are two thirds full.
+const KEY_BYTES: usize = (size_of::<(SessionId, Session)>() + size_of::<(Timestamp, SessionId)>()) * 3 / 2;
+/// A partition of a full node keeps this much for numbered requests, so that their clients can still remove rows.
+const RESERVE_BYTES: usize = 64 << 10;
+
+/// The sessions of keys, and the order in which they expire.
+#[derive(Debug, Default)]
+pub(super) struct Keys {
+    pub(super) records: Records,
+    /// The sessions with a committed answer, by the time of the last one.
+    queue: BTreeSet<(Timestamp, SessionId)>,
+    /// The primary has appended an expiry that is not committed yet.
+    pub(super) is_expiring: bool,
+}
+
+/// About how many bytes the first answer of a key takes.
+pub(crate) fn keyed_bytes_of(answered: &Answered) -> usize {
+    KEY_BYTES + kept_bytes(&answered.answer)
+}
+
+impl Keys {
+    /// Restarts the window of a session that has got an answer at `time`, if it is that of a key.
+    #[inline]
+    pub(super) fn renew(&mut self, id: SessionId, time: Timestamp) {
+        if id.is_keyed()
+            && let Some(session) = self.records.by_id.get_mut(&id)
+        {
+            self.queue.remove(&(session.used_at, id));
+            session.used_at = time.max(session.used_at);
+            self.queue.insert((session.used_at, id));
+            if session.in_progress.is_empty() {
+                // An emptied tree keeps its root, which is larger than all the rest.
+                session.in_progress = BTreeMap::new();
+            }
+        }
+    }
+}
+
+impl Sessions {
+    /// About how many bytes the keys and their answers take.
+    pub(crate) fn keyed_bytes(&self) -> usize {
+        self.keys.records.bytes + self.keys.queue.len() * KEY_BYTES
+    }
+
+    /// Whether a full node can keep the answer to a new request with a key. Only a client that acknowledges answers qualifies:
+    /// its answer takes the place of an earlier one, or fits into the reserve.
+    pub(crate) fn fits_when_full(&self, id: RequestId, acknowledged_below: u64) -> bool {
+        let oldest = self.get(id.session).and_then(|session| session.answers.front());
+        oldest.is_some_and(|oldest| oldest.number < acknowledged_below)
+            || (acknowledged_below > 0 && self.keyed_bytes() < RESERVE_BYTES)
+    }
+
+    /// The last use of the key that expires next; none while an expiry is about to be committed.
+    pub(crate) fn oldest_key(&self) -> Option<Timestamp> {
+        self.keys.queue.first().filter(|_| !self.keys.is_expiring).map(|(used_at, _)| *used_at)
+    }
+
+    /// Partition time was set back (rule 56). The keys from its future would otherwise fill the memory until it gets there.
+    #[cold]
+    pub(crate) fn reset_time(&mut self, now: Timestamp) {
+        let Keys { records, queue, .. } = &mut self.keys;
+        for (_, id) in queue.split_off(&(now, SessionId(0))) {
+            if let Some(session) = records.by_id.get_mut(&id) {
+                session.used_at = now;
+                queue.insert((now, id));
+            }
+        }
+    }
+
+    /// The primary appends an expiry.
+    pub(crate) fn begin_expiry(&mut self) {
+        self.keys.is_expiring = true;
+    }
+
+    /// An entry has dropped the answers of the keys that were last used before this time.
+    pub(crate) fn expire_keys(&mut self, before: Timestamp) {
+        let Keys { records, queue, is_expiring } = &mut self.keys;
+        *is_expiring = false;
+        while let Some(&(used_at, id)) = queue.first()
+            && (used_at < before || Mutant::ExpiresKeysEarly.is_on())
+        {
+            queue.pop_first();
+            let Some(Session { bytes, in_progress, .. }) = records.by_id.remove(&id) else { continue };
+            records.bytes -= bytes;
+            if !in_progress.is_empty() {
+                records.by_id.insert(id, Session { in_progress, ..Session::default() });
+            }
+        }
+        if records.by_id.len() <= records.by_id.capacity() / 4 {
+            records.by_id.shrink_to(2 * records.by_id.len());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::partition::{
+        Limits,
+        replica::sessions::{RequestStatus, tests::answer_to},
+        write::key_locks::OpId,
+    };
+    use embergrid_base::types::{Fingerprint, Seq};
+
+    fn id(key: u64, number: u64) -> RequestId {
+        RequestId { session: SessionId::of_key(key), number }
+    }
+
+    fn answer(sessions: &mut Sessions, id: RequestId, fingerprint: u64, time: i64) {
+        let answered = Answered { fingerprint: Fingerprint(fingerprint), ..answer_to(id) };
+        sessions.answer(&answered, Seq(1), Timestamp(time));
+    }
+
+    fn kept(sessions: &Sessions, id: RequestId) -> Option<u64> {
+        match sessions.find(id) {
+            RequestStatus::Answered(kept) => Some(kept.fingerprint.0),
+            _ => None,
+        }
+    }
+
+    #[test]
+    fn a_key_expires_by_its_last_answer() {
+        let mut sessions = Sessions::new(&Limits::default());
+        answer(&mut sessions, id(1, 1), 1, 10);
+        answer(&mut sessions, id(2, 1), 2, 20);
+        answer(&mut sessions, id(1, 2), 3, 30);
+        sessions.expire_keys(Timestamp(30));
+        assert_eq!([id(1, 1), id(2, 1), id(1, 2)].map(|id| kept(&sessions, id)), [Some(1), None, Some(3)]);
+        assert_eq!(sessions.oldest_key(), Some(Timestamp(30)));
+        sessions.expire_keys(Timestamp(31));
+        assert_eq!((sessions.keyed_bytes(), sessions.keys.records.by_id.capacity()), (0, 0));
+    }
+
+    #[test]
+    fn a_reset_of_the_time_restarts_the_windows_that_lie_ahead() {
+        let mut sessions = Sessions::new(&Limits::default());
+        answer(&mut sessions, id(1, 1), 1, 10);
+        answer(&mut sessions, id(2, 1), 2, 1_000);
+        sessions.reset_time(Timestamp(20));
+        sessions.expire_keys(Timestamp(20));
+        assert_eq!([id(1, 1), id(2, 1)].map(|id| kept(&sessions, id)), [None, Some(2)]);
+        sessions.expire_keys(Timestamp(21));
+        assert_eq!(sessions.keyed_bytes(), 0);
+    }
+
+    #[test]
+    fn a_request_in_progress_outlives_the_expiry_of_its_key() {
+        let mut sessions = Sessions::new(&Limits::default());
+        answer(&mut sessions, id(1, 1), 1, 10);
+        sessions.start(id(1, 2), OpId(7));
+        sessions.expire_keys(Timestamp(11));
+        assert!(matches!(sessions.find(id(1, 2)), RequestStatus::InProgress(OpId(7))));
+        answer(&mut sessions, id(1, 2), 2, 12);
+        assert_eq!(sessions.oldest_key(), Some(Timestamp(12)));
+    }
+
+    #[test]
+    fn a_copy_from_before_an_expiry_does_not_hide_the_next_use_of_its_key() {
+        let mut primary = Sessions::new(&Limits::default());
+        answer(&mut primary, id(1, 1), 1, 10);
+        let copy = primary.copy_next(&mut primary.copy(), usize::MAX).remove(0);
+        for copy_comes_first in [true, false] {
+            let mut learner = Sessions::new(&Limits::default());
+            learner.expire_keys(Timestamp(11));
+            if copy_comes_first {
+                learner.merge(copy.clone());
+            }
+            answer(&mut learner, id(1, 1), 2, 20);
+            learner.merge(copy.clone());
+            assert_eq!((kept(&learner, id(1, 1)), learner.oldest_key()), (Some(2), Some(Timestamp(20))));
+            assert_eq!(learner.keyed_bytes(), primary.keyed_bytes());
+        }
+    }
+}

@@ -1,0 +1,495 @@
+//! Deduplication of requests (rule 11): each request of a session is executed at most once, and a retry gets
+//! the first answer.
+//!
+//! A session numbers its requests over all partitions, and each partition keeps the answers of those that it
+//! has executed. With every request the session sends a watermark: it has the answers to all requests below.
+//! The watermark is replicated in the entries. Answers below it are dropped, and requests below it are
+//! refused, because they may have been executed.
+//!
+//! Only committed answers are kept here. Requests in progress are noted beside them, and forgotten when the
+//! primary steps down, so that a truncated entry leaves no answer behind.
+//!
+//! When the limits are reached, the sessions that were idle for the longest time lose their answers ([`eviction`]).
+//! An idempotency key is a session too. It is never evicted, and expires instead ([`keys`]).
+
+mod copy;
+mod eviction;
+mod keys;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use embergrid_base::{
+    mutant::Mutant,
+    types::{Error, Fingerprint, RequestId, Seq, SessionId, Timestamp},
+};
+use serde::{Deserialize, Serialize};
+
+use self::keys::Keys;
+use crate::partition::{Answer, Answered, Limits, int_map::IntMap, write::key_locks::OpId};
+
+pub(crate) use copy::Cursor;
+pub use copy::SessionCopy;
+pub(crate) use eviction::EvictionGoal;
+pub(crate) use keys::keyed_bytes_of;
+
+/// Ended sessions that are remembered, so that a late request of theirs is not executed.
+const MAX_ENDED: usize = 4_096;
+
+/// The progress of a request.
+#[derive(Debug)]
+pub(crate) enum RequestStatus<'a> {
+    /// It has not been executed.
+    New,
+    /// It waits as this operation.
+    InProgress(OpId),
+    /// Its answer is in an uncommitted entry.
+    Appended(Seq),
+    /// Its answer is committed.
+    Answered(&'a KeptAnswer),
+    /// The session has acknowledged the answer, or has ended.
+    Forgotten,
+    /// It may have been executed, and its answer was evicted.
+    Evicted,
+}
+
+/// The sessions that have sent requests to this partition.
+#[derive(Debug)]
+pub(crate) struct Sessions {
+    /// Those of SDKs.
+    open: Records,
+    keys: Keys,
+    /// For each evicted session, the number below which requests may have been executed.
+    evicted: IntMap<SessionId, u64>,
+    /// The primary has appended an eviction that is not committed yet.
+    is_evicting: bool,
+    ended: BTreeSet<SessionId>,
+    /// Sessions that are over as far as the node knows, while no entry has ended them yet.
+    leaving: BTreeSet<SessionId>,
+    max_sessions: usize,
+    max_answers: usize,
+    max_bytes: usize,
+}
+
+/// The sessions of one kind.
+#[derive(Debug, Default)]
+struct Records {
+    by_id: IntMap<SessionId, Session>,
+    /// The size of their answers.
+    bytes: usize,
+}
+
+#[derive(Debug, Default)]
+struct Session {
+    /// The watermark: requests below are not executed again.
+    floor: u64,
+    /// By request number, ascending.
+    answers: VecDeque<KeptAnswer>,
+    bytes: usize,
+    /// The entry with its last answer.
+    last: Seq,
+    /// The time of that entry, if this is the session of a key.
+    used_at: Timestamp,
+    in_progress: BTreeMap<u64, InProgress>,
+}
+
+/// A request without a committed answer.
+#[derive(Clone, Copy, Debug)]
+enum InProgress {
+    Operation(OpId),
+    Appended(Seq),
+}
+
+/// A committed answer.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct KeptAnswer {
+    number: u64,
+    pub(crate) fingerprint: Fingerprint,
+    pub(crate) answer: Answer,
+}
+
+impl KeptAnswer {
+    fn size(&self) -> usize {
+        kept_bytes(&self.answer)
+    }
+}
+
+/// About how many bytes it takes to keep an answer.
+fn kept_bytes(answer: &Answer) -> usize {
+    let contents = match answer {
+        Ok(outcome) => outcome.size(),
+        Err(error) => error.message.len() + error.hint.as_ref().map_or(0, |hint| hint.len()),
+    };
+    size_of::<KeptAnswer>() + contents
+}
+
+impl Sessions {
+    pub(crate) fn new(limits: &Limits) -> Self {
+        Sessions {
+            open: Records::default(),
+            keys: Keys::default(),
+            evicted: IntMap::default(),
+            is_evicting: false,
+            ended: BTreeSet::new(),
+            leaving: BTreeSet::new(),
+            max_sessions: limits.sessions,
+            max_answers: limits.session_answers,
+            max_bytes: limits.session_bytes,
+        }
+    }
+
+    fn get(&self, id: SessionId) -> Option<&Session> {
+        let records = if id.is_keyed() { &self.keys.records } else { &self.open };
+        records.by_id.get(&id)
+    }
+
+    fn records_of(&mut self, id: SessionId) -> &mut Records {
+        if id.is_keyed() { &mut self.keys.records } else { &mut self.open }
+    }
+
+    /// The progress of a request.
+    pub(crate) fn find(&self, id: RequestId) -> RequestStatus<'_> {
+        let Some(session) = self.get(id.session) else {
+            return if self.is_evicted(id) {
+                RequestStatus::Evicted
+            } else if self.ended.contains(&id.session) {
+                RequestStatus::Forgotten
+            } else {
+                RequestStatus::New
+            };
+        };
+        if id.number < session.floor {
+            return if self.is_evicted(id) { RequestStatus::Evicted } else { RequestStatus::Forgotten };
+        }
+        match session.in_progress.get(&id.number).filter(|_| !Mutant::ForgetsUnderWay.is_on()) {
+            Some(InProgress::Operation(op)) => return RequestStatus::InProgress(*op),
+            Some(InProgress::Appended(seq)) => return RequestStatus::Appended(*seq),
+            None => {}
+        }
+        match session.position(id.number) {
+            Ok(at) => RequestStatus::Answered(&session.answers[at]),
+            Err(_) => RequestStatus::New,
+        }
+    }
+
+    /// Refuses a new request if its answer would exceed the limits. Answers below the watermark of the
+    /// request do not count. The request at the watermark is admitted anyway: no answer can be acknowledged before it has its own.
+    pub(crate) fn check(&self, id: RequestId, acknowledged_below: u64) -> Result<(), Error> {
+        let Some(session) = self.get(id.session) else { return self.check_new(id.session) };
+        if session.answers.len() + session.in_progress.len() < self.max_answers
+            && session.bytes < self.max_bytes
+        {
+            return Ok(());
+        }
+        let kept = session.answers.partition_point(|kept| kept.number < acknowledged_below);
+        let bytes: usize = session.answers.range(kept..).map(KeptAnswer::size).sum();
+        let answers = session.answers.len() - kept + session.in_progress.len();
+        let is_lowest = id.number == acknowledged_below;
+        if is_lowest || (answers < self.max_answers && bytes < self.max_bytes) {
+            return Ok(());
+        }
+        let client = if id.session.is_keyed() {
+            "the idempotency key".into()
+        } else {
+            format!("session {}", id.session)
+        };
+        Err(Error::overloaded(format!("{client} has {answers} requests without acknowledged answers"))
+            .hint("acknowledge answers before sending more"))
+    }
+
+    /// A request waits as an operation.
+    pub(crate) fn start(&mut self, id: RequestId, op: OpId) {
+        self.note(id, InProgress::Operation(op));
+    }
+
+    /// The answer to a request is in the uncommitted entry at `seq`.
+    pub(crate) fn append(&mut self, id: RequestId, seq: Seq) {
+        self.note(id, InProgress::Appended(seq));
+    }
+
+    fn note(&mut self, id: RequestId, in_progress: InProgress) {
+        if !self.ended.contains(&id.session) {
+            self.change(id.session, |session| _ = session.in_progress.insert(id.number, in_progress));
+        }
+    }
+
+    /// Changes the record of a session, which begins with what an eviction has left of it.
+    fn change(&mut self, id: SessionId, change: impl FnOnce(&mut Session)) {
+        let Sessions { open, keys, evicted, .. } = self;
+        let records = if id.is_keyed() { &mut keys.records } else { open };
+        let session = records.by_id.entry(id).or_insert_with(|| {
+            let floor = evicted.get(&id).copied().unwrap_or_default();
+            Session { floor, ..Session::default() }
+        });
+        let before = session.bytes;
+        change(session);
+        records.bytes = records.bytes - before + session.bytes;
+    }
+
+    /// A request was refused, and a retry is to be executed as if it were the first.
+    pub(crate) fn release(&mut self, id: RequestId) {
+        let records = &mut self.records_of(id.session).by_id;
+        let Some(session) = records.get_mut(&id.session) else { return };
+        session.in_progress.remove(&id.number);
+        if session.in_progress.is_empty() && !session.is_remembered() {
+            records.remove(&id.session);
+        }
+    }
+
+    /// The primary has stepped down: none of its requests is in progress here any more.
+    pub(crate) fn forget_in_progress(&mut self) {
+        (self.is_evicting, self.keys.is_expiring) = (false, false);
+        for records in [&mut self.open, &mut self.keys.records] {
+            records.by_id.retain(|_, session| {
+                session.in_progress.clear();
+                session.is_remembered()
+            });
+        }
+    }
+
+    /// The entry at `seq` and `time`, with the answer to a request, was committed.
+    pub(crate) fn answer(&mut self, answered: &Answered, seq: Seq, time: Timestamp) {
+        let Answered { id, acknowledged_below, fingerprint, ref answer } = *answered;
+        if self.ended.contains(&id.session) {
+            return;
+        }
+        self.change(id.session, |session| {
+            session.last = seq;
+            if !session.in_progress.is_empty() {
+                session.in_progress.remove(&id.number);
+            }
+            session.acknowledge_below(acknowledged_below);
+            session.keep(KeptAnswer { number: id.number, fingerprint, answer: answer.clone() });
+        });
+        self.keys.renew(id.session, time);
+    }
+
+    /// A session is over. Its end is replicated as soon as an entry can be appended.
+    pub(crate) fn leave(&mut self, session: SessionId) {
+        if !self.ended.contains(&session) {
+            remember(&mut self.leaving, session);
+        }
+    }
+
+    /// The sessions whose end is yet to be replicated.
+    pub(crate) fn leaving(&self) -> Vec<SessionId> {
+        self.leaving.iter().copied().collect()
+    }
+
+    /// Whether a session has left anything here.
+    pub(crate) fn knows(&self, session: SessionId) -> bool {
+        self.get(session).is_some() || self.evicted.contains_key(&session)
+    }
+
+    /// A session that is over has left nothing here: there is nothing to replicate.
+    pub(crate) fn ignore(&mut self, session: SessionId) {
+        self.leaving.remove(&session);
+    }
+
+    /// Clears the sessions before a copy is received. Those that this node knows to have ended are not in the copy, and
+    /// are kept.
+    pub(crate) fn reset(&mut self, limits: &Limits) {
+        let leaving = std::mem::take(&mut self.leaving);
+        *self = Sessions { leaving, ..Sessions::new(limits) };
+    }
+
+    /// An entry has ended a session.
+    pub(crate) fn end(&mut self, session: SessionId) {
+        self.leaving.remove(&session);
+        self.evicted.remove(&session);
+        self.open.bytes -= self.open.by_id.remove(&session).map_or(0, |session| session.bytes);
+        remember(&mut self.ended, session);
+    }
+
+    /// About how many bytes the answers of SDK sessions take.
+    pub(crate) fn bytes(&self) -> usize {
+        self.open.bytes
+    }
+
+    /// The number of kept answers.
+    #[cfg(test)]
+    pub(crate) fn kept(&self, session: SessionId) -> usize {
+        self.get(session).map_or(0, |session| session.answers.len())
+    }
+}
+
+impl Session {
+    fn position(&self, number: u64) -> Result<usize, usize> {
+        // Requests arrive almost in order, so try the end first.
+        match self.answers.back() {
+            Some(last) if last.number >= number => {
+                self.answers.binary_search_by_key(&number, |kept| kept.number)
+            }
+            _ => Err(self.answers.len()),
+        }
+    }
+
+    /// Whether there is anything to remember apart from requests in progress.
+    fn is_remembered(&self) -> bool {
+        self.floor > 0 || !self.answers.is_empty()
+    }
+
+    fn acknowledge_below(&mut self, floor: u64) {
+        let floor = if Mutant::DropsAnswersEarly.is_on() { floor + 1 } else { floor };
+        if floor <= self.floor {
+            return;
+        }
+        if !Mutant::ForgetsWatermark.is_on() {
+            self.floor = floor;
+        }
+        self.drop_answers(floor);
+    }
+
+    fn drop_answers(&mut self, below: u64) {
+        while self.answers.front().is_some_and(|kept| kept.number < below) {
+            self.bytes -= self.answers.pop_front().map_or(0, |kept| kept.size());
+        }
+    }
+
+    /// Replaces an answer of the same number: a learner may have copied that one just before it expired.
+    fn keep(&mut self, kept: KeptAnswer) {
+        if kept.number < self.floor {
+            return;
+        }
+        self.bytes += kept.size();
+        // Most keys have one answer.
+        if self.answers.capacity() == 0 {
+            self.answers.reserve_exact(1);
+        }
+        match self.position(kept.number) {
+            Err(at) if at == self.answers.len() => self.answers.push_back(kept),
+            Err(at) => self.answers.insert(at, kept),
+            Ok(at) => self.bytes -= std::mem::replace(&mut self.answers[at], kept).size(),
+        }
+    }
+}
+
+/// Adds a session to a bounded set, from which the oldest is dropped.
+fn remember(sessions: &mut BTreeSet<SessionId>, session: SessionId) {
+    sessions.insert(session);
+    if sessions.len() > MAX_ENDED {
+        sessions.pop_first();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::partition::Outcome;
+
+    /// A plain answer to a request that acknowledges nothing.
+    pub(crate) fn answer_to(id: RequestId) -> Answered {
+        Answered { id, acknowledged_below: 0, fingerprint: Fingerprint(0), answer: Ok(Outcome::default()) }
+    }
+
+    fn sessions(answers: usize, bytes: usize) -> Sessions {
+        Sessions::new(&Limits { session_answers: answers, session_bytes: bytes, ..Limits::default() })
+    }
+
+    fn id(number: u64) -> RequestId {
+        RequestId { session: SessionId(1), number }
+    }
+
+    fn answered(number: u64, acknowledged_below: u64) -> Answered {
+        Answered { acknowledged_below, ..answer_to(id(number)) }
+    }
+
+    fn known(sessions: &Sessions, number: u64) -> String {
+        match sessions.find(id(number)) {
+            RequestStatus::New => "new".into(),
+            RequestStatus::InProgress(op) => format!("in progress {}", op.0),
+            RequestStatus::Appended(seq) => format!("appended {seq}"),
+            RequestStatus::Answered(_) => "answered".into(),
+            RequestStatus::Forgotten => "forgotten".into(),
+            RequestStatus::Evicted => "evicted".into(),
+        }
+    }
+
+    #[test]
+    fn answers_come_in_any_order() {
+        let mut sessions = sessions(9, 1 << 20);
+        for number in [5, 9, 7, 4] {
+            sessions.answer(&answered(number, 0), Seq(1), Timestamp(0));
+        }
+        let all: Vec<_> = (3..=10).map(|number| known(&sessions, number)).collect();
+        assert_eq!(all, ["new", "answered", "answered", "new", "answered", "new", "answered", "new"]);
+    }
+
+    #[test]
+    fn no_request_below_the_watermark_is_executed() {
+        let mut sessions = sessions(9, 1 << 20);
+        for number in 1..=4 {
+            sessions.answer(&answered(number, 0), Seq(1), Timestamp(0));
+        }
+        sessions.answer(&answered(9, 4), Seq(1), Timestamp(0));
+        assert_eq!(
+            [1, 3, 4, 5].map(|number| known(&sessions, number)),
+            ["forgotten", "forgotten", "answered", "new"]
+        );
+        assert_eq!(sessions.kept(SessionId(1)), 2);
+        sessions.answer(&answered(10, 1), Seq(1), Timestamp(0));
+        assert_eq!(known(&sessions, 3), "forgotten", "a watermark never goes back");
+    }
+
+    #[test]
+    fn requests_in_progress_are_known_until_they_are_answered() {
+        let mut sessions = sessions(9, 1 << 20);
+        sessions.start(id(1), OpId(77));
+        assert_eq!(known(&sessions, 1), "in progress 77");
+        sessions.append(id(1), Seq(3));
+        assert_eq!(known(&sessions, 1), "appended 3");
+        sessions.answer(&answered(1, 0), Seq(1), Timestamp(0));
+        assert_eq!(known(&sessions, 1), "answered");
+    }
+
+    #[test]
+    fn forgotten_requests_count_as_new() {
+        let mut sessions = sessions(9, 1 << 20);
+        sessions.answer(&answered(1, 0), Seq(1), Timestamp(0));
+        sessions.start(id(2), OpId(77));
+        sessions.append(id(3), Seq(3));
+        sessions.start(RequestId { session: SessionId(2), number: 1 }, OpId(78));
+        sessions.forget_in_progress();
+        assert_eq!([1, 2, 3].map(|number| known(&sessions, number)), ["answered", "new", "new"]);
+        assert_eq!(sessions.open.by_id.len(), 1);
+    }
+
+    #[test]
+    fn a_full_session_is_overloaded_until_it_acknowledges() {
+        let mut sessions = sessions(3, 1 << 20);
+        sessions.answer(&answered(1, 0), Seq(1), Timestamp(0));
+        sessions.answer(&answered(2, 0), Seq(1), Timestamp(0));
+        assert_eq!(sessions.check(id(3), 0), Ok(()));
+        sessions.start(id(3), OpId(1));
+        let refusal = sessions.check(id(4), 0).unwrap_err();
+        assert_eq!(refusal.class, embergrid_base::types::Class::Overloaded);
+        assert_eq!(sessions.check(id(4), 2), Ok(()));
+        let mut sessions = self::sessions(99, 100);
+        sessions.answer(&answered(1, 0), Seq(1), Timestamp(0));
+        sessions.answer(&answered(2, 0), Seq(1), Timestamp(0));
+        sessions.answer(&answered(3, 0), Seq(1), Timestamp(0));
+        assert!(sessions.check(id(4), 0).is_err());
+        assert_eq!(sessions.check(id(4), 3), Ok(()));
+    }
+
+    #[test]
+    fn a_full_session_admits_the_request_that_holds_its_watermark_back() {
+        let mut sessions = sessions(2, 1 << 20);
+        sessions.answer(&answered(3, 1), Seq(1), Timestamp(0));
+        sessions.answer(&answered(4, 1), Seq(2), Timestamp(0));
+        assert!(sessions.check(id(2), 1).is_err());
+        assert_eq!(sessions.check(id(1), 1), Ok(()));
+    }
+
+    #[test]
+    fn an_ended_session_stays_ended() {
+        let mut sessions = sessions(9, 1 << 20);
+        sessions.answer(&answered(1, 0), Seq(1), Timestamp(0));
+        let of = |session| RequestId { session: SessionId(session), number: 1 };
+        sessions.answer(&Answered { id: of(2), ..answered(1, 0) }, Seq(1), Timestamp(0));
+        sessions.end(SessionId(1));
+        assert_eq!(known(&sessions, 1), "forgotten");
+        assert_eq!(known(&sessions, 2), "forgotten");
+        sessions.end(SessionId(2));
+        assert_eq!(sessions.bytes(), 0);
+    }
+}

@@ -1,0 +1,188 @@
+//! The replicated state: rows, log and session records. Every replica has it, whatever its role.
+
+use std::sync::Arc;
+
+use embergrid_base::types::{CatalogVersion, JoinId, Position, Seq, SessionId, Timestamp};
+
+use super::{
+    histories::Histories,
+    persistence::{Mode, Persistence},
+    sessions::Sessions,
+    tail::Tail,
+};
+use crate::{
+    partition::{Change, Cutover, Definitions, Entry, Limits, Log, Snapshot, replication::share_rows},
+    store::Writer,
+};
+
+/// One replica's copy of the partition. Store, log and sessions are as of the last committed entry.
+pub(crate) struct ReplicaState {
+    pub(crate) store: Writer,
+    /// The committed entries that are still kept.
+    pub(crate) log: Log,
+    /// The uncommitted entries after them.
+    pub(crate) tail: Tail,
+    pub(crate) sessions: Sessions,
+    pub(crate) histories: Histories,
+    /// Partition time as of the last committed entry.
+    pub(crate) time: Timestamp,
+    pub(crate) persistence: Persistence,
+    /// False from a start from disk until other copies have shown that it lacks no committed entry (rule 46).
+    pub(crate) is_verified: bool,
+}
+
+impl ReplicaState {
+    /// An empty copy, whose first entry follows `start`.
+    pub(crate) fn new(start: Position, store: Writer, limits: &Limits) -> Self {
+        ReplicaState {
+            store,
+            log: Log::new(start, CatalogVersion::default(), limits),
+            tail: Tail::default(),
+            sessions: Sessions::new(limits),
+            histories: Histories::default(),
+            time: Timestamp::UNKNOWN,
+            persistence: Persistence::new(Mode::Volatile, JoinId::NOBODY, start.seq),
+            is_verified: true,
+        }
+    }
+
+    /// Clears the state before a copy is received: entries after `at` will follow, and the state up to there will be copied.
+    pub(crate) fn reset(
+        &mut self,
+        at: Position,
+        time: Timestamp,
+        catalog: &Cutover,
+        definitions: Definitions,
+        limits: &Limits,
+    ) {
+        self.persistence.begin_copy(at.seq);
+        self.store.clear();
+        self.store.create_indexed(&catalog.indexed);
+        self.store.change_maps(&catalog.created, &catalog.dropped);
+        self.histories = Histories::awaiting_copy(definitions, &mut self.store);
+        self.log = Log::new(at, catalog.version, limits);
+        self.tail = Tail::default();
+        self.sessions.reset(limits);
+        self.time = time;
+    }
+
+    /// The cut-over that takes an empty replica to the catalog as of the last committed entry.
+    pub(crate) fn catalog(&self) -> Cutover {
+        let created = self.store.maps().collect();
+        let indexed = self.store.maps().filter(|map| self.store.is_indexed(*map)).collect();
+        Cutover { version: self.log.catalog(), created, indexed, dropped: Vec::new() }
+    }
+
+    /// The last committed entry's position.
+    pub(crate) fn committed(&self) -> Position {
+        self.log.last()
+    }
+
+    /// The last entry's position, committed or not.
+    pub(crate) fn end(&self) -> Position {
+        self.tail.last().map_or(self.log.last(), |entry| entry.position)
+    }
+
+    /// The position of an entry, if the log still has it.
+    pub(crate) fn position_at(&self, seq: Seq) -> Option<Position> {
+        if seq > self.log.last().seq { self.tail.position_at(seq) } else { self.log.position_at(seq) }
+    }
+
+    /// The entries after `seq`, committed or not; none if the log no longer has all of them.
+    pub(crate) fn after(&self, seq: Seq) -> Option<impl Iterator<Item = &Arc<Entry>>> {
+        let committed = self.log.after_seq(seq.min(self.log.last().seq))?;
+        Some(committed.chain(self.tail.after(seq)))
+    }
+
+    /// A session is over, and this replica cannot append an entry that says so. A later primary does, if the
+    /// session has left anything: a record, or maybe an uncommitted entry.
+    pub(crate) fn leave_session(&mut self, session: SessionId) {
+        if self.sessions.knows(session) || !self.tail.is_empty() {
+            self.sessions.leave(session);
+        }
+    }
+
+    /// Saves the state of a complete learner to disk.
+    pub(crate) fn save(&mut self) {
+        match self.persistence.mode {
+            Mode::Volatile => share_rows(self),
+            Mode::Partial | Mode::Shipping { .. } | Mode::Detached => {
+                share_rows(self);
+                self.replace_on_disk(Mode::Logging);
+            }
+            Mode::Copying { is_whole } => {
+                self.persistence.mode = Mode::Logging;
+                // A whole log gives the state by itself, as on the primary. A snapshot would take the same space again.
+                if is_whole { self.persistence.sync() } else { self.persistence.save(Snapshot::of(self)) }
+            }
+            Mode::Logging | Mode::Inheriting => self.persistence.sync(),
+        }
+    }
+
+    pub(crate) fn replace_on_disk(&mut self, mode: Mode) {
+        let (snapshot, committed) = (Snapshot::of(self), self.committed().seq);
+        let entries = self.log.upto(committed).chain(self.tail.iter());
+        self.persistence.replace(entries, snapshot, committed, mode);
+    }
+
+    /// Applies the entries up to the commit point without publishing them.
+    pub(crate) fn apply_tail(&mut self, commit_point: Seq) {
+        while let Some(entry) = self.tail.pop(commit_point) {
+            self.apply(&entry);
+        }
+    }
+
+    /// Applies a committed entry, which follows the last one.
+    pub(crate) fn apply(&mut self, entry: &Arc<Entry>) {
+        debug_assert_eq!(entry.position.seq.0, self.log.last().seq.0 + 1, "entries are applied in order");
+        self.apply_rows(entry);
+        if entry.time < self.time {
+            self.sessions.reset_time(entry.time);
+        }
+        if let Some(answered) = &entry.answered {
+            self.sessions.answer(answered, entry.position.seq, entry.time);
+        }
+        self.time = entry.time;
+        self.log.push(entry.clone());
+    }
+
+    fn apply_rows(&mut self, entry: &Entry) {
+        for change in &entry.changes {
+            match change {
+                Change::Put { map, new, .. }
+                | Change::Scored { map, new, .. }
+                | Change::Ttl { map, new, .. } => {
+                    let hash = self.store.hash(new.key());
+                    self.store.put(*map, hash, new.clone());
+                }
+                Change::Remove { map, old } | Change::Expire { map, old } => {
+                    let hash = self.store.hash(old.key());
+                    self.store.remove(*map, hash, old.key());
+                }
+                Change::Catalog(_)
+                | Change::EvictSessions(_)
+                | Change::EndSession(_)
+                | Change::ExpireKeys(_)
+                | Change::Define { .. }
+                | Change::History { .. } => {}
+            }
+        }
+        for change in &entry.changes {
+            match change {
+                Change::Catalog(catalog) => {
+                    self.store.create_indexed(&catalog.indexed);
+                    self.store.change_maps(&catalog.created, &catalog.dropped);
+                    self.histories.drop_maps(&catalog.dropped, &mut self.store);
+                }
+                Change::Define { map, definition } => {
+                    self.histories.define(*map, definition, &mut self.store)
+                }
+                Change::History { map, change } => self.histories.apply(entry, *map, change, &mut self.store),
+                Change::EvictSessions(evicted) => self.sessions.evict(evicted),
+                Change::ExpireKeys(before) => self.sessions.expire_keys(*before),
+                Change::EndSession(session) => self.sessions.end(*session),
+                _ => {}
+            }
+        }
+    }
+}

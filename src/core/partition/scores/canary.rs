@@ -1,0 +1,141 @@
+//! Canaries: a write is scored and decided wholly under the stable view of its map, or under the candidate's (protocol rule 80).
+
+use std::sync::Arc;
+
+use embergrid_base::{
+    mutant::Mutant,
+    row::RowRef,
+    types::{JoinId, Key, Result},
+};
+
+use super::{kept::KeptScores, requests::ScoreSet};
+use crate::{
+    binding::{Compiled, Scores, TrafficSplit},
+    catalog::{Catalog, Map},
+    partition::MapView,
+    store::{Lineage, Record},
+};
+
+/// The candidate among the bindings of a map.
+#[derive(Debug)]
+pub struct CandidateView {
+    /// The binding's name.
+    pub name: Arc<str>,
+    /// The candidate's revision.
+    pub revision: u32,
+    /// Its present [step](crate::catalog::Candidate::step).
+    pub step: u32,
+    /// The map as it would be after the promotion.
+    pub view: Arc<MapView>,
+    /// The rows that it serves; none in shadow.
+    pub split: Option<TrafficSplit>,
+}
+
+impl CandidateView {
+    pub(crate) fn compile(catalog: &Catalog, map: &Arc<Map>) -> Result<Option<CandidateView>> {
+        let found = catalog.bindings_of(map.id).find_map(|stable| Some((stable, stable.candidate.as_ref()?)));
+        let Some((stable, candidate)) = found else { return Ok(None) };
+        Ok(Some(CandidateView {
+            name: stable.name.as_str().into(),
+            revision: candidate.binding.revision,
+            step: candidate.step,
+            view: Arc::new(MapView::compile(&catalog.with_promoted(stable, &candidate.binding), map)?),
+            split: TrafficSplit::compile(candidate, map)?,
+        }))
+    }
+}
+
+/// A live write that a binding with a candidate has scored or decided.
+#[derive(Clone, Debug)]
+pub struct Served {
+    /// The stable view of the map, which has the candidate.
+    pub map: Arc<MapView>,
+    /// The row. It has no scores if the write was refused because they were late.
+    pub record: Record,
+    /// The number of series of rolling features whose values the row has.
+    pub known_series: usize,
+    /// The revision that has served it.
+    pub by: ServedBy,
+}
+
+/// The revision that serves a write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ServedBy {
+    /// The stable one.
+    Stable,
+    /// The candidate.
+    Candidate,
+    /// The candidate, whose score was late.
+    CandidateLate,
+    /// The stable one, because only the candidate fails on the row.
+    CandidateFailed,
+}
+
+/// The revision that a write in a map with a candidate is assigned to.
+#[derive(Debug)]
+pub(crate) struct Assignment {
+    pub(crate) stable: Arc<MapView>,
+    pub(crate) by: ServedBy,
+}
+
+impl Assignment {
+    /// The revision that has served a write under the view `serving`; none if the write keeps what the binding has stored.
+    pub(crate) fn outcome(
+        &self,
+        serving: &MapView,
+        kept: &KeptScores<'_>,
+        scores: &ScoreSet,
+    ) -> Option<ServedBy> {
+        let name = &self.stable.candidate.as_ref()?.name;
+        let Some(binding) = serving.binding_named(name) else {
+            let decider = serving.deciders.iter().find(|decider| decider.name == *name)?;
+            return (!kept.decided.contains(&decider.binding)).then_some(self.by);
+        };
+        let is_late = scores.missing().any(|late| late.id == binding.id);
+        let is_scored = scores.computed().any(|(of, scores)| of.id == binding.id && are_finite(scores));
+        (!kept.contains(binding.id)).then_some(match self.by {
+            ServedBy::Candidate if is_late => ServedBy::CandidateLate,
+            // A row that neither revision can take is no difference between them.
+            ServedBy::CandidateFailed if !is_scored => ServedBy::Stable,
+            by => by,
+        })
+    }
+}
+
+impl MapView {
+    /// The candidate's view, if the canary assigns this packed row to it. The answer is the same on every replica.
+    pub(crate) fn canary_for(&self, key: &Key, row: &[u8], replica: JoinId) -> Option<&Arc<MapView>> {
+        let candidate = self.candidate.as_ref()?;
+        let mut split = candidate.split?;
+        if Mutant::CanaryDependsOnNode.is_on() {
+            split.seed ^= replica.0;
+        }
+        split.includes(key, RowRef::trusted(self.map.schema()?, row).ok()?).then_some(&candidate.view)
+    }
+
+    /// Whether this lineage has the refusal of the stable revision. Such a row is exempt from the canary: the candidate's view would
+    /// take the refusal for that of a former definition, and drop it.
+    pub(crate) fn has_stable_refusal<'a>(&self, lineage: impl IntoIterator<Item = Lineage<'a>>) -> bool {
+        let stable = self.candidate.as_ref().and_then(|candidate| self.binding_named(&candidate.name));
+        stable.is_some_and(|stable| {
+            lineage.into_iter().any(|from| from.binding == stable.id && from.is_refused())
+        })
+    }
+
+    /// The stable revision of `binding`, if that is the candidate and has failed with this result.
+    pub(crate) fn stand_in(&self, binding: &Compiled, result: &Result<Scores>) -> Option<&Arc<Compiled>> {
+        let candidate = self.candidate.as_ref()?;
+        let is_candidate = candidate.name == binding.name && candidate.revision == binding.revision;
+        self.binding_named(&binding.name).filter(|_| is_candidate && !result.as_ref().is_ok_and(are_finite))
+    }
+
+    /// Whether both assign the same rows to the same candidate.
+    pub(crate) fn splits_like(&self, other: &MapView) -> bool {
+        let split = |view: &MapView| view.candidate.as_ref()?.split;
+        split(self) == split(other)
+    }
+}
+
+fn are_finite(scores: &Scores) -> bool {
+    scores.iter().all(|score| score.value.scalar().as_f64().is_none_or(f64::is_finite))
+}

@@ -1,0 +1,8 @@
+//! The rules for the scores, decisions, reasons and lineage of a row. Writes, late scores and jobs share them.
+
+pub(super) mod canary;
+pub(super) mod decisions;
+pub(super) mod kept;
+pub(super) mod reasons;
+pub(super) mod requests;
+pub(super) mod unscored;

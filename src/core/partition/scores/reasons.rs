@@ -1,0 +1,50 @@
+//! Reasons that a row is owed: a mark in its lineage, set with the score and cleared with the reasons (protocol rule 79).
+
+use embergrid_base::{
+    row::{RowRef, Scalar, with_scores},
+    types::{BindingId, KeyRef},
+};
+
+use crate::{
+    expr::{Source, StepBudget},
+    partition::MapView,
+    store::{Lineage, Parts, Record},
+};
+
+impl MapView {
+    /// The lineage of a new score, marked if its binding explains the row. `key` and `row` are packed, and the row has its scores
+    /// and decisions. Reasons that it has already are never replaced.
+    pub(crate) fn mark_reasons<'a>(&self, from: Lineage<'a>, key: &[u8], row: &[u8]) -> Lineage<'a> {
+        let views = std::iter::once(self).chain(self.candidate.as_ref().map(|candidate| &*candidate.view));
+        let scorer =
+            views.filter_map(|view| view.binding(from.binding)).find(|of| of.revision == from.revision);
+        let owed_reasons = scorer.filter(|_| !from.is_refused()).and_then(|binding| {
+            let plan = binding.reasons.as_ref()?;
+            let row = RowRef::trusted(self.map.schema()?, row).ok()?;
+            let (key, steps) = (KeyRef::from_packed(key).ok()?, StepBudget::for_row());
+            (row.is_null(plan.column) && plan.selects(&Source::row(row, key, &steps)))
+                .then_some(binding.revision)
+        });
+        Lineage { owed_reasons, ..from }
+    }
+
+    /// The column for the reasons of the scores under this id; none if the binding is gone, or stores no reasons any more.
+    pub(crate) fn reasons_column(&self, binding: BindingId) -> Option<usize> {
+        Some(self.owner(binding)?.reasons.as_ref()?.column)
+    }
+
+    /// The record without the mark of a binding, and with its reasons unless they make the row too long.
+    pub(crate) fn with_reasons(&self, record: &Record, binding: BindingId, reasons: Option<&str>) -> Record {
+        let value = reasons.and_then(|json| {
+            let stored = [(self.reasons_column(binding)?, Scalar::Str(json))];
+            with_scores(self.map.schema()?, record.value(), &stored).ok()
+        });
+        let mut parts = Parts { value: value.as_deref().unwrap_or(record.value()), ..record.parts() };
+        parts
+            .lineage
+            .iter_mut()
+            .filter(|from| from.binding == binding)
+            .for_each(|from| from.owed_reasons = None);
+        Record::new(&parts)
+    }
+}

@@ -1,0 +1,96 @@
+//! The reasons why the scores of a row are null.
+
+use embergrid_base::row::{RowRef, enrichment::ContextStatus};
+
+use super::kept::is_settled;
+use crate::{binding::Compiled, partition::MapView, store::Record};
+
+/// A binding whose scores a row lacks.
+#[derive(Clone, Copy, Debug)]
+pub struct Unscored<'a> {
+    /// The binding.
+    pub binding: &'a Compiled,
+    /// The reason.
+    pub cause: Cause<'a>,
+}
+
+/// The reason why a row lacks the scores of a binding.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cause<'a> {
+    /// They are owed, and will come (protocol rule 23).
+    Pending,
+    /// The model cannot take the row, for this reason.
+    Refused(&'a str),
+    /// The row was written before the binding was applied.
+    BeforeBinding,
+    /// The row was loaded as history, and is scored after its replay (protocol rule 67).
+    AwaitingBackfill,
+}
+
+impl<'a> Cause<'a> {
+    /// The name used in JSON.
+    pub fn name(self) -> &'static str {
+        match self {
+            Cause::Pending => "pending",
+            Cause::Refused(_) => "refused",
+            Cause::BeforeBinding => "before_binding",
+            Cause::AwaitingBackfill => "awaiting_backfill",
+        }
+    }
+
+    /// The cause as a message to the user.
+    pub fn reason(self) -> &'a str {
+        match self {
+            Cause::Pending => "the score is not ready yet: it will be stored when the model has computed it",
+            Cause::Refused(reason) => reason,
+            Cause::BeforeBinding => "the row is older than the binding: `embergrid job score` scores it",
+            Cause::AwaitingBackfill => {
+                "the row was loaded as history: `embergrid job backfill` computes its context and scores it"
+            }
+        }
+    }
+}
+
+impl MapView {
+    /// The bindings whose scores are null in a row of this map.
+    pub fn unscored<'a>(&'a self, record: &'a Record) -> impl Iterator<Item = Unscored<'a>> {
+        self.bindings
+            .iter()
+            .filter_map(|binding| Some(Unscored { binding, cause: self.cause(binding, record)? }))
+    }
+
+    /// Whether a row was loaded as history and awaits its replay. Nothing scores it before.
+    pub fn is_pending(&self, record: &Record) -> bool {
+        self.enricher.as_ref().is_some_and(|enricher| {
+            let row = RowRef::trusted(&enricher.schema, record.value());
+            row.is_ok_and(|row| enricher.status(row) == Some(ContextStatus::Pending))
+        })
+    }
+
+    /// The names of a binding's columns that are null in a row. The others hold scores of a former definition.
+    pub fn null_columns<'a>(
+        &'a self,
+        binding: &'a Compiled,
+        record: &'a Record,
+    ) -> impl Iterator<Item = &'a str> {
+        let row = self.map.schema().and_then(|schema| RowRef::trusted(schema, record.value()).ok());
+        binding.outputs.iter().filter_map(move |output| {
+            let row = row.filter(|row| row.is_null(output.column))?;
+            Some(row.schema().columns().get(output.column)?.name.as_str())
+        })
+    }
+
+    fn cause<'a>(&self, binding: &Compiled, record: &'a Record) -> Option<Cause<'a>> {
+        if let Some(from) = record.lineage_of(binding.id) {
+            return from.refusal.map(Cause::Refused);
+        }
+        if self.is_pending(record) {
+            return Some(Cause::AwaitingBackfill);
+        }
+        // The columns may hold the scores of a binding that this one has replaced.
+        let row = RowRef::trusted(self.map.schema()?, record.value()).ok()?;
+        let is_null = binding.outputs.iter().any(|output| row.is_null(output.column));
+        let is_owed = record.unscored() && !is_settled(binding, record);
+        is_null.then_some(if is_owed { Cause::Pending } else { Cause::BeforeBinding })
+    }
+}

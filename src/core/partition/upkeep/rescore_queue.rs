@@ -1,0 +1,244 @@
+//! Rows that were stored without a score, to be scored later.
+//!
+//! The mark in the row is what counts. This queue follows from the marks, and a new primary rebuilds it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use embergrid_base::types::{Key, MapId, RowVersion};
+
+use crate::partition::scores::requests::ScoreSet;
+
+/// Names a row of the partition.
+pub(crate) type RowKey = (MapId, Key);
+
+/// The timeout after which the scores of a row are requested again.
+const REQUEST_TIMEOUT_US: u64 = 10_000_000;
+/// After a failure, the pause before the next attempt doubles from the first to the longest.
+const FIRST_BACKOFF_US: u64 = 1_000_000;
+const MAX_BACKOFF_US: u64 = 64_000_000;
+
+/// One row that lacks scores.
+#[derive(Debug)]
+struct Item {
+    row_version: RowVersion,
+    /// The scores that are requested, while they are.
+    scores: Option<ScoreSet>,
+    failures: u32,
+    due_us: u64,
+    /// Whether a live write has stored it, and no score has been requested since.
+    is_live: bool,
+}
+
+/// A queue by due time, with a limit on the rows that are being scored at one time.
+#[derive(Debug)]
+pub(crate) struct RescoreQueue {
+    items: BTreeMap<RowKey, Item>,
+    /// When to request the scores of each row, for the first time or again.
+    due: BTreeSet<(u64, RowKey)>,
+    in_progress: usize,
+    max_in_progress: usize,
+}
+
+impl RescoreQueue {
+    pub(crate) fn new(max_in_progress: usize) -> Self {
+        RescoreQueue { items: BTreeMap::new(), due: BTreeSet::new(), in_progress: 0, max_in_progress }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.items.is_empty()
+    }
+
+    /// The number of rows that lack scores.
+    pub(crate) fn len(&self) -> usize {
+        self.items.len()
+    }
+
+    /// Adds a row that lacks scores, or replaces an earlier version of it. Returns the requests for the
+    /// earlier version, which are obsolete.
+    pub(crate) fn enqueue(&mut self, row: RowKey, row_version: RowVersion, now_us: u64) -> Option<ScoreSet> {
+        let before = self.remove(&row);
+        self.due.insert((now_us, row.clone()));
+        self.items
+            .insert(row, Item { row_version, scores: None, failures: 0, due_us: now_us, is_live: false });
+        before
+    }
+
+    /// Notes that a live write has stored a queued row.
+    pub(crate) fn mark_live(&mut self, row: &RowKey) {
+        if let Some(item) = self.items.get_mut(row) {
+            item.is_live = true;
+        }
+    }
+
+    /// Whether a live write has stored the row, and no score has been requested since.
+    pub(crate) fn is_live(&self, row: &RowKey) -> bool {
+        self.items.get(row).is_some_and(|item| item.is_live)
+    }
+
+    /// Removes a row that lacks nothing, or is gone. Returns its requests, which are obsolete.
+    pub(crate) fn remove(&mut self, row: &RowKey) -> Option<ScoreSet> {
+        let item = self.items.remove(row)?;
+        self.due.remove(&(item.due_us, row.clone()));
+        self.in_progress -= usize::from(item.scores.is_some());
+        item.scores
+    }
+
+    /// The next row whose scores are due to be requested, unless too many are in progress.
+    pub(crate) fn next(&self, now_us: u64) -> Option<(RowKey, RowVersion)> {
+        let (due_us, row) = self.due.first()?;
+        let item = self.items.get(row)?;
+        let may = item.scores.is_some() || self.in_progress < self.max_in_progress;
+        (*due_us <= now_us && may).then(|| (row.clone(), item.row_version))
+    }
+
+    /// When [`RescoreQueue::next`] has a row at the latest.
+    pub(crate) fn next_due_us(&self) -> Option<u64> {
+        let (due_us, row) = self.due.first()?;
+        let is_in_progress = self.items.get(row).is_some_and(|item| item.scores.is_some());
+        (is_in_progress || self.in_progress < self.max_in_progress).then_some(*due_us)
+    }
+
+    /// The scores of a row were requested. Returns earlier requests, which are obsolete.
+    pub(crate) fn requested(&mut self, row: &RowKey, scores: ScoreSet, now_us: u64) -> Option<ScoreSet> {
+        let before = self.replace(row, Some(scores));
+        self.postpone(row, now_us.saturating_add(REQUEST_TIMEOUT_US));
+        before
+    }
+
+    /// The scores that are requested for a row.
+    pub(crate) fn scores_mut(&mut self, row: &RowKey) -> Option<&mut ScoreSet> {
+        self.items.get_mut(row)?.scores.as_mut()
+    }
+
+    /// Takes the scores of a row, all of which have been answered. The row stays until
+    /// [`RescoreQueue::remove`]; if some scores failed, they are requested again after a backoff.
+    pub(crate) fn take_scores(
+        &mut self,
+        row: &RowKey,
+        failed: bool,
+        now_us: u64,
+    ) -> Option<(RowVersion, ScoreSet)> {
+        let scores = self.replace(row, None)?;
+        let row_version = self.items.get(row)?.row_version;
+        if failed {
+            self.back_off(row, now_us);
+        }
+        Some((row_version, scores))
+    }
+
+    fn back_off(&mut self, row: &RowKey, now_us: u64) {
+        let Some(item) = self.items.get_mut(row) else { return };
+        let pause_us = FIRST_BACKOFF_US.checked_shl(item.failures.min(32)).unwrap_or(MAX_BACKOFF_US);
+        item.failures += 1;
+        self.postpone(row, now_us.saturating_add(pause_us.min(MAX_BACKOFF_US)));
+    }
+
+    /// Adapts the queue to another catalog: rows of dropped maps are removed, and scores of maps whose
+    /// bindings or models have changed are requested again. Returns the requests that are obsolete.
+    pub(crate) fn invalidate(
+        &mut self,
+        now_us: u64,
+        is_kept: impl Fn(MapId) -> bool,
+        is_changed: impl Fn(MapId) -> bool,
+    ) -> Vec<ScoreSet> {
+        let affected = self.items.keys().filter(|(map, _)| !is_kept(*map) || is_changed(*map));
+        let affected: Vec<RowKey> = affected.cloned().collect();
+        let mut obsolete = Vec::new();
+        for row in affected {
+            if is_kept(row.0) {
+                obsolete.extend(self.replace(&row, None));
+                self.postpone(&row, now_us);
+            } else {
+                obsolete.extend(self.remove(&row));
+            }
+        }
+        obsolete
+    }
+
+    fn replace(&mut self, row: &RowKey, scores: Option<ScoreSet>) -> Option<ScoreSet> {
+        let item = self.items.get_mut(row)?;
+        self.in_progress += usize::from(scores.is_some());
+        item.is_live &= scores.is_none();
+        let before = std::mem::replace(&mut item.scores, scores);
+        self.in_progress -= usize::from(before.is_some());
+        before
+    }
+
+    fn postpone(&mut self, row: &RowKey, due_us: u64) {
+        if let Some(item) = self.items.get_mut(row) {
+            self.due.remove(&(item.due_us, row.clone()));
+            item.due_us = due_us;
+            self.due.insert((due_us, row.clone()));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn row(key: i64) -> RowKey {
+        (MapId(1), Key::from(key))
+    }
+
+    #[test]
+    fn few_rows_are_scored_at_one_time() {
+        let mut queue = RescoreQueue::new(1);
+        queue.enqueue(row(1), RowVersion(4), 10);
+        queue.enqueue(row(2), RowVersion(5), 11);
+        assert_eq!(queue.next(9), None);
+        assert_eq!(queue.next(10), Some((row(1), RowVersion(4))));
+        queue.requested(&row(1), ScoreSet::default(), 10);
+        assert_eq!(queue.next(11), None, "one is in progress, and that is the limit");
+        assert_eq!(queue.next_due_us(), None);
+        queue.remove(&row(1));
+        assert_eq!(queue.next(11), Some((row(2), RowVersion(5))));
+        assert_eq!(queue.next_due_us(), Some(11));
+    }
+
+    #[test]
+    fn the_backoff_doubles_up_to_a_limit() {
+        let mut queue = RescoreQueue::new(9);
+        queue.enqueue(row(1), RowVersion(4), 0);
+        let mut pauses = Vec::new();
+        for _ in 0..9 {
+            queue.requested(&row(1), ScoreSet::default(), 0);
+            queue.take_scores(&row(1), true, 0);
+            pauses.push(queue.next_due_us().unwrap() / 1_000_000);
+        }
+        assert_eq!(pauses, [1, 2, 4, 8, 16, 32, 64, 64, 64]);
+    }
+
+    #[test]
+    fn scores_that_do_not_come_are_requested_again() {
+        let mut queue = RescoreQueue::new(1);
+        queue.enqueue(row(1), RowVersion(4), 0);
+        queue.requested(&row(1), ScoreSet::default(), 0);
+        assert_eq!(queue.next(REQUEST_TIMEOUT_US - 1), None);
+        assert_eq!(queue.next(REQUEST_TIMEOUT_US), Some((row(1), RowVersion(4))));
+    }
+
+    #[test]
+    fn a_later_version_replaces_the_earlier_one() {
+        let mut queue = RescoreQueue::new(9);
+        queue.enqueue(row(1), RowVersion(4), 0);
+        queue.requested(&row(1), ScoreSet::default(), 0);
+        assert!(queue.enqueue(row(1), RowVersion(6), 3).is_some());
+        assert_eq!(queue.next(3), Some((row(1), RowVersion(6))));
+        assert_eq!(queue.len(), 1);
+    }
+
+    #[test]
+    fn rows_of_a_changed_map_are_scored_again_and_those_of_a_dropped_one_removed() {
+        let mut queue = RescoreQueue::new(9);
+        for (map, key) in [(1, 1), (2, 1), (3, 1)] {
+            let row = (MapId(map), Key::from(key));
+            queue.enqueue(row.clone(), RowVersion(1), 0);
+            queue.requested(&row, ScoreSet::default(), 0);
+        }
+        let obsolete = queue.invalidate(5, |map| map != MapId(2), |map| map == MapId(1));
+        assert_eq!(obsolete.len(), 2);
+        assert_eq!(queue.len(), 2);
+        assert_eq!(queue.next(5), Some(((MapId(1), Key::from(1)), RowVersion(1))));
+    }
+}

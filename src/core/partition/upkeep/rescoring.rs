@@ -1,0 +1,165 @@
+//! Asynchronous scoring: computes the missing scores of stored rows, and adds them in score-only entries.
+
+use std::sync::Arc;
+
+use embergrid_base::{
+    mutant::Mutant,
+    types::{Error, RowVersion},
+};
+
+use super::rescore_queue::RowKey;
+use crate::{
+    binding::{Compiled, Mode, Scores},
+    partition::{
+        Change, Effect, MapView, ScoreTask, Ticket, View,
+        primary::log_writer::{LogWriter, NewEntry},
+        scores::{
+            decisions::Undecided,
+            kept::is_settled,
+            requests::{Requester, ScoreSet},
+        },
+        write::scoring::scored_or_refused,
+    },
+    store::{Lineage, Parts, Record},
+};
+
+/// Works on the rescore queue.
+pub(crate) struct Rescoring<'a> {
+    pub(crate) log: LogWriter<'a>,
+    pub(crate) view: &'a View,
+}
+
+impl Rescoring<'_> {
+    /// Requests the scores that are due, for a limited number of rows at a time.
+    pub(crate) fn request_due(&mut self, effects: &mut Vec<Effect>) {
+        let now_us = self.log.context.now.mono_us;
+        while let Some((row, row_version)) = self.log.maintenance.rescoring.next(now_us) {
+            let obsolete = match self.unscored(&row, row_version) {
+                Some(record) => self.request(&row, &record, effects),
+                None => self.log.maintenance.rescoring.remove(&row),
+            };
+            if let Some(scores) = obsolete {
+                self.log.score_requests.cancel(&scores);
+            }
+        }
+    }
+
+    /// The row, if this version of it is current and still lacks scores.
+    fn unscored(&self, (map, key): &RowKey, row_version: RowVersion) -> Option<Record> {
+        let record = self.log.latest(*map, self.log.state.store.hash(key.packed()), key.packed())?;
+        let is_same = record.row_version() == row_version && record.unscored();
+        (is_same || Mutant::ScoresAnotherRow.is_on()).then_some(record)
+    }
+
+    /// Requests the scores that a row lacks. Returns the requests that these replace.
+    fn request(&mut self, row: &RowKey, record: &Record, effects: &mut Vec<Effect>) -> Option<ScoreSet> {
+        let Some(map) = self.view.maps.get(&row.0).cloned() else {
+            return self.log.maintenance.rescoring.remove(row);
+        };
+        let canary = map.canary_for(&row.1, record.value(), self.log.context.me);
+        let serving = canary.filter(|_| !map.has_stable_refusal(record.lineage())).unwrap_or(&map);
+        let mut scores = ScoreSet::default();
+        for binding in serving.bindings.iter().filter(|binding| !is_settled(binding, record)) {
+            scores.add_requested(binding.clone(), self.issue(row, record, serving, binding, effects));
+        }
+        if scores.is_complete() {
+            // The binding whose score was missing has been deleted: only the row's mark has to go.
+            self.add_scores(row, record, scores, effects);
+            return self.log.maintenance.rescoring.remove(row);
+        }
+        self.log.maintenance.rescoring.requested(row, scores, self.log.context.now.mono_us)
+    }
+
+    /// Requests the scores of one binding.
+    fn issue(
+        &mut self,
+        row: &RowKey,
+        record: &Record,
+        map: &Arc<MapView>,
+        binding: &Arc<Compiled>,
+        effects: &mut Vec<Effect>,
+    ) -> Ticket {
+        let ticket = self.log.score_requests.issue(Requester::StoredRow(row.clone()));
+        effects.push(Effect::Score(ScoreTask {
+            ticket,
+            binding: binding.clone(),
+            map: map.clone(),
+            key: row.1.clone(),
+            row: record.value().to_vec().into(),
+            // The write itself has requested the scores of `sync` bindings.
+            is_live: binding.mode == Mode::Async && self.log.maintenance.rescoring.is_live(row),
+        }));
+        ticket
+    }
+
+    /// Asks the stable revision instead, if this result is a failure of the candidate (rule 80). None if it is not.
+    fn fall_back(
+        &mut self,
+        row: &RowKey,
+        ticket: Ticket,
+        result: &Result<Scores, Error>,
+        effects: &mut Vec<Effect>,
+    ) -> Option<()> {
+        let map = self.view.maps.get(&row.0)?;
+        let stable =
+            map.stand_in(self.log.maintenance.rescoring.scores_mut(row)?.binding(ticket)?, result)?;
+        let record = self.log.latest(row.0, self.log.state.store.hash(row.1.packed()), row.1.packed())?;
+        let next = self.issue(row, &record, map, stable, effects);
+        let scores = self.log.maintenance.rescoring.scores_mut(row)?;
+        scores.discard(ticket);
+        scores.add_requested(stable.clone(), next);
+        Some(())
+    }
+
+    /// Takes the result of one score request of a stored row.
+    pub(crate) fn handle_result(
+        &mut self,
+        row: &RowKey,
+        ticket: Ticket,
+        result: Result<Scores, Error>,
+        effects: &mut Vec<Effect>,
+    ) {
+        if self.fall_back(row, ticket, &result, effects).is_some() {
+            return;
+        }
+        let now_us = self.log.context.now.mono_us;
+        let queue = &mut self.log.maintenance.rescoring;
+        let Some(scores) = queue.scores_mut(row) else { return };
+        match result {
+            Err(error) if !error.is_transient() => scores.refuse(ticket, &error),
+            result => scores.resolve(ticket, result.ok()),
+        }
+        if !scores.is_complete() {
+            return;
+        }
+        let failed = scores.missing().next().is_some();
+        let Some((row_version, scores)) = queue.take_scores(row, failed, now_us) else { return };
+        if let Some(record) = self.unscored(row, row_version)
+            && scores.lineage().next().is_some()
+        {
+            self.add_scores(row, &record, scores, effects);
+        }
+    }
+
+    /// Appends a score-only entry: the row version stays, and no binding runs (rule 10).
+    fn add_scores(&mut self, row: &RowKey, record: &Record, mut scores: ScoreSet, effects: &mut Vec<Effect>) {
+        let Some(map) = self.view.maps.get(&row.0) else { return };
+        let mut value = scored_or_refused(map, record.value(), &mut scores, &[]);
+        if Mutant::LateScoreDecides.is_on() {
+            let undecided = Undecided { key: row.1.payload(), row: &value, known_series: usize::MAX };
+            value = map.decide(map.deciders.iter(), undecided).map_or(value, |(decided, _)| decided);
+        }
+        let owner = |from: Lineage<'_>| map.owner(from.binding).map_or(from.binding, |owner| owner.id);
+        let kept = record.lineage().filter(|kept| scores.lineage().all(|added| owner(added) != owner(*kept)));
+        let added = scores.lineage().map(|from| map.mark_reasons(from, record.key(), &value));
+        let lineage = kept.chain(added).collect();
+        let unscored = scores.missing().next().is_some();
+        let row_version = if Mutant::ScoreChangesVersion.is_on() {
+            RowVersion(self.log.next_seq().0)
+        } else {
+            record.row_version()
+        };
+        let new = Record::new(&Parts { value: &value, row_version, lineage, unscored, ..record.parts() });
+        self.log.append(NewEntry::of(Change::Scored { map: row.0, old: record.clone(), new }), effects);
+    }
+}

@@ -1,0 +1,93 @@
+//! The properties of a map that loads and the replies to writes depend on.
+
+use std::{sync::Arc, time::Duration};
+
+use embergrid_base::{
+    row::{
+        LoadTarget, RowRef,
+        enrichment::{ContextStatus, LABEL_WITHOUT_ROW, Windows, label_time},
+    },
+    types::{Class, Error},
+};
+
+use crate::{
+    enrich::{Section, SectionKind},
+    partition::{MapView, Outcome, View},
+    store::Record,
+};
+
+impl MapView {
+    /// Whether writes read windows of other entities, or other maps.
+    pub fn has_context(&self) -> bool {
+        self.map.enrichment.active().next().is_some()
+    }
+
+    /// The columns of lookups that are not static. A replay cannot fill them, so a row of history may bring them.
+    pub fn history_columns(&self) -> Vec<usize> {
+        let is_changing =
+            |section: &&Section| matches!(&section.kind, SectionKind::Lookup(lookup) if !lookup.is_static);
+        let sections = self.enricher.iter().flat_map(|enricher| &enricher.sections);
+        sections.filter(is_changing).flat_map(Section::columns).collect()
+    }
+
+    /// The columns of the times at which context windows count a row, one for each section.
+    pub fn window_times(&self) -> Vec<usize> {
+        let time = |windows: &Windows| match &windows.on {
+            Some(label) => self.map.schema()?.column(&label_time(label)),
+            None => self.rolling.as_ref().map(|plan| plan.time),
+        };
+        self.map.enrichment.windows().filter_map(time).collect()
+    }
+
+    /// The map as the target of a load.
+    pub fn load_target(&self) -> LoadTarget<'_> {
+        let lateness = self
+            .map
+            .rolling
+            .as_ref()
+            .map(|rolling| Duration::from_millis(rolling.lateness_ms.unsigned_abs()));
+        LoadTarget {
+            schema: self.map.schema(),
+            events: self.rolling.as_ref().map(|plan| plan.time).zip(lateness),
+            labels: &self.map.enrichment.labels,
+            has_context: self.has_context(),
+            history_columns: self.history_columns(),
+            window_times: self.window_times(),
+        }
+    }
+
+    /// The view that describes the reply to a write that was validated against this one. That is the map in `newest` if the write
+    /// has overlapped a cut-over, and its reply has a schema, a score or a decision that this view lacks.
+    pub fn for_reply<'a>(self: &'a Arc<Self>, newest: &'a View, outcome: &Outcome) -> &'a Arc<Self> {
+        if outcome.record.is_none() && outcome.old.is_none() {
+            return self;
+        }
+        let Some(newer) = newest.maps.get(&self.map.id).filter(|newer| !Arc::ptr_eq(self, newer)) else {
+            return self;
+        };
+        let reads = |row: &Record| {
+            self.map.schema().is_none_or(|schema| RowRef::trusted(schema, row.value()).is_ok())
+        };
+        let describes = |record: &Record| {
+            reads(record)
+                && record.lineage().all(|from| self.owner(from.binding).is_some())
+                && newer.decisions(record).all(|value| self.decisions(record).any(|known| known == value))
+        };
+        if outcome.record.iter().all(describes) && outcome.old.iter().all(reads) { self } else { newer }
+    }
+
+    /// Whether the row of a write lacks a section of its context, because a read was missed.
+    pub fn missed_read(&self, outcome: &Outcome) -> bool {
+        let (Some(enricher), Some(record)) = (&self.enricher, &outcome.record) else { return false };
+        let row = RowRef::trusted(&enricher.schema, record.value());
+        row.is_ok_and(|row| matches!(enricher.status(row), Some(ContextStatus::Missed(_))))
+    }
+
+    /// Adds a hint to the error of an update that has found no row, if the update may have been a label.
+    pub fn explain_missing_row(&self, error: Error) -> Error {
+        if error.class != Class::NotFound || self.map.enrichment.labels.is_empty() {
+            return error;
+        }
+        error.hint(LABEL_WITHOUT_ROW)
+    }
+}

@@ -1,0 +1,283 @@
+//! The part of the catalog that partitions work with.
+
+mod loads;
+pub(super) mod redaction;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound::{Excluded, Unbounded},
+    sync::Arc,
+};
+
+use serde::{Deserialize, Serialize};
+
+use super::{CandidateView, SplitView, UpdateJob, UpdatePlan};
+use crate::{
+    binding::{Compiled, Decider, compile_all},
+    catalog::{Catalog, Connector, Map, Processors, RESTORING, RunState, Source, WHILE_RESTORING, WhenFull},
+    enrich::{Enricher, Section},
+    rolling::{Layout, Plan},
+};
+use embergrid_base::{
+    row::Kind,
+    types::{BindingId, CatalogVersion, Error, JobId, MapId, Result, SplitId, cold_sort_by_key},
+};
+
+/// The maps and compiled bindings of one catalog version, shared by all partitions of a node.
+#[derive(Clone, Debug, Default)]
+pub struct View {
+    /// The catalog's version.
+    pub version: CatalogVersion,
+    /// The maps.
+    pub maps: BTreeMap<MapId, Arc<MapView>>,
+    /// The layouts of the maps with rolling features, and of their sections, so that a cut-over need not look at the others.
+    pub layouts: BTreeMap<MapId, Arc<Layout>>,
+    /// The `max_idle` of the maps that have one, for the same reason.
+    pub max_idle_ms: BTreeMap<MapId, u64>,
+    /// The maps whose rows may be evicted.
+    pub caches: Vec<MapId>,
+    /// The open splits of all sources.
+    pub splits: BTreeMap<SplitId, SplitView>,
+    /// The entry processors.
+    pub processors: Processors,
+    /// The update jobs that are not over.
+    pub updates: BTreeMap<JobId, UpdateJob>,
+    /// A backup is being restored: decisions and features would rest on a part of its rows.
+    pub is_restoring: bool,
+    /// For each map of that backup whose features await a backfill, the number of series that do not.
+    pub restored_series: BTreeMap<MapId, usize>,
+    /// The cut-over to this version, or past it, resets partition time (rule 56).
+    pub time_reset: CatalogVersion,
+}
+
+/// The part of a catalog version that is replicated in the log: as much as replicas need to apply the
+/// entries after it. The rest comes to every node from the control group, and matters only to primaries and
+/// readers. It holds differences: every partition has such entries, so a list of all maps in each would take
+/// memory by the square of their number.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Cutover {
+    /// The catalog's version.
+    pub version: CatalogVersion,
+    /// The maps that the partition gets, by id.
+    pub created: Vec<MapId>,
+    /// Those of them that have an index on their affinity.
+    pub indexed: Vec<MapId>,
+    /// The maps that it loses with their rows, by id.
+    pub dropped: Vec<MapId>,
+}
+
+/// One map and its bindings.
+#[derive(Debug)]
+pub struct MapView {
+    /// The map.
+    pub map: Arc<Map>,
+    /// Its [layout](Map::layout).
+    pub layout: String,
+    /// The bindings that score its rows, by id.
+    pub bindings: Vec<Arc<Compiled>>,
+    /// The rules of its bindings, by the binding's name.
+    pub deciders: Vec<Arc<Decider>>,
+    /// Its rolling features.
+    pub rolling: Option<Arc<Plan>>,
+    /// Its labels, context and computed columns.
+    pub enricher: Option<Arc<Enricher>>,
+    /// The nullable columns that windows aggregate or select by, of its own entity or of others, in ascending order.
+    pub window_inputs: Vec<usize>,
+    /// The candidate of one of its bindings.
+    pub candidate: Option<CandidateView>,
+    /// The score columns of the type `str`, which may hold rules.
+    pub(crate) text_scores: Vec<usize>,
+}
+
+impl MapView {
+    /// Compiles the bindings, the rolling features and the enrichment of one map of a catalog.
+    pub fn compile(catalog: &Catalog, map: &Arc<Map>) -> Result<MapView> {
+        let deciders =
+            catalog.bindings_of(map.id).filter_map(|binding| Decider::compile(catalog, binding).transpose());
+        let deciders = deciders.map(|decider| decider.map(Arc::new)).collect::<Result<_>>()?;
+        let mut bindings = compile_all(catalog, map)?;
+        cold_sort_by_key(&mut bindings, |binding| binding.id);
+        let plan = |(schema, rolling)| Plan::compile(schema, map.key_kind, rolling).map(Arc::new);
+        let rolling = map.schema().zip(map.rolling.as_ref()).map(plan).transpose()?;
+        let other = |name: &str| Ok(catalog.map(name)?.shape());
+        let enricher = Enricher::compile(map.shape(), catalog.partition_count, &other)?.map(Arc::new);
+        let columns = map.schema().into_iter().flat_map(|schema| schema.columns()).enumerate();
+        let text_scores = columns
+            .filter(|(_, column)| column.is_score && column.kind == Kind::Str)
+            .map(|(at, _)| at)
+            .collect();
+        let mut view = MapView {
+            map: map.clone(),
+            layout: map.layout(),
+            bindings,
+            deciders,
+            rolling,
+            enricher,
+            window_inputs: Vec::new(),
+            candidate: CandidateView::compile(catalog, map)?,
+            text_scores,
+        };
+        let inputs: BTreeSet<_> = view.plans().flat_map(|(_, plan)| plan.nullable_inputs()).collect();
+        view.window_inputs = inputs.into_iter().collect();
+        Ok(view)
+    }
+
+    /// The plans of its own entity and of its sections of windows, each with the id of its histories.
+    pub fn plans(&self) -> impl Iterator<Item = (MapId, &Arc<Plan>)> {
+        let sections = self.enricher.iter().flat_map(|enricher| &enricher.sections);
+        let others = sections.filter_map(Section::windows).map(|windows| (windows.id, &windows.plan));
+        self.rolling.iter().map(|plan| (self.map.id, plan)).chain(others)
+    }
+
+    /// The columns that clients write and models or rules read, directly or through derived columns, in ascending order. None is a label.
+    pub fn model_inputs(&self) -> Vec<usize> {
+        let Some(schema) = self.map.schema() else { return Vec::new() };
+        let mut open: Vec<usize> = self.bindings.iter().flat_map(|binding| binding.input_columns()).collect();
+        open.extend(self.deciders.iter().flat_map(|decider| &decider.inputs));
+        let mut read = BTreeSet::new();
+        while let Some(column) = open.pop() {
+            if read.insert(column) {
+                open.extend(self.rolling.iter().flat_map(|plan| plan.sources(column)));
+                open.extend(self.enricher.iter().flat_map(|enricher| enricher.sources(column)));
+            }
+        }
+        read.into_iter().filter(|at| *at < schema.data_columns()).collect()
+    }
+}
+
+impl View {
+    /// Compiles the bindings of a catalog. An error is a bug: bindings that do not compile are refused
+    /// before they are proposed.
+    pub fn compile(catalog: &Catalog) -> Result<View> {
+        let view = |map: &Arc<Map>| Ok((map.id, Arc::new(MapView::compile(catalog, map)?)));
+        let maps: BTreeMap<_, _> = catalog.maps().map(view).collect::<Result<_>>()?;
+        let layouts =
+            maps.values().flat_map(|map| map.plans()).map(|(id, plan)| (id, plan.layout.clone())).collect();
+        let max_idle_ms = catalog.maps().filter_map(|map| Some((map.id, map.expiry.max_idle_ms?))).collect();
+
+        Ok(View {
+            version: catalog.version,
+            maps,
+            layouts,
+            max_idle_ms,
+            caches: catalog.maps().filter(|map| map.when_full == WhenFull::Evict).map(|map| map.id).collect(),
+            splits: catalog.sources().values().flat_map(|source| split_views(source)).collect(),
+            processors: catalog.processors().clone(),
+            updates: catalog
+                .jobs()
+                .filter_map(|job| Some((job.id, UpdateJob::compile(catalog, job)?)))
+                .collect(),
+            is_restoring: catalog.restoring.is_some(),
+            restored_series: catalog.restored_series.clone(),
+            time_reset: catalog.time_reset,
+        })
+    }
+
+    /// The plan of an update job.
+    ///
+    /// # Errors
+    /// `unavailable` unless it runs at this version; `invalid` if it no longer fits its map.
+    pub fn update_plan(&self, job: JobId) -> Result<&UpdatePlan> {
+        match self.updates.get(&job) {
+            Some(UpdateJob::Running(plan)) => plan.as_ref().map_err(Error::clone),
+            Some(UpdateJob::Paused) | None => Err(Error::unavailable(format!("job {job} is not running"))),
+        }
+    }
+
+    /// Whether any map has, or has had, windows of other entities.
+    pub fn has_outboxes(&self) -> bool {
+        self.layouts.keys().any(|id| *id != id.owner())
+    }
+
+    /// Refuses access to rows while a restore is open: those that are yet to come would seem absent (protocol rule 53).
+    #[inline]
+    pub fn check_not_restoring(&self) -> Result<()> {
+        if self.is_restoring { Err(Error::unavailable(RESTORING).hint(WHILE_RESTORING)) } else { Ok(()) }
+    }
+
+    /// The cut-over of a partition that has these maps, by id.
+    ///
+    /// Ids rise and are never reused, so a map is new if its id is above all that the partition knows. That makes
+    /// a new map cost the same however many there are. Only a dropped map is searched for among all.
+    pub fn cutover(
+        &self,
+        known: impl DoubleEndedIterator<Item = MapId> + ExactSizeIterator + Clone,
+    ) -> Cutover {
+        let last = known.clone().next_back().map_or(Unbounded, Excluded);
+        let created: Vec<MapId> = self.maps.range((last, Unbounded)).map(|(map, _)| *map).collect();
+        let dropped = match known.len() + created.len() > self.maps.len() {
+            true => known.filter(|map| !self.maps.contains_key(map)).collect(),
+            false => Vec::new(),
+        };
+        self.cutover_with(created, dropped)
+    }
+
+    /// The same for maps that need not be those of an earlier version: the catalog of a forced cluster may be older than the rows.
+    pub fn first_cutover(&self, stored: impl Iterator<Item = MapId>) -> Cutover {
+        let stored: BTreeSet<MapId> = stored.collect();
+        let created = self.maps.keys().copied().filter(|map| !stored.contains(map)).collect();
+        let dropped = stored.into_iter().filter(|map| !self.maps.contains_key(map)).collect();
+        self.cutover_with(created, dropped)
+    }
+
+    fn cutover_with(&self, created: Vec<MapId>, dropped: Vec<MapId>) -> Cutover {
+        let is_indexed = |id: &MapId| self.maps.get(id).is_some_and(|view| view.map.has_affinity_index);
+        let indexed = created.iter().copied().filter(is_indexed).collect();
+        Cutover { version: self.version, created, indexed, dropped }
+    }
+}
+
+fn split_views(source: &Source) -> impl Iterator<Item = (SplitId, SplitView)> {
+    let Connector { map, revision, ref state, .. } = source.connector;
+    let revision = (*state == RunState::Running && source.seek.is_none()).then_some(revision);
+    source.splits.iter().map(move |(id, split)| (*id, SplitView { map, start: split.start, revision }))
+}
+
+impl Cutover {
+    /// Whether the partition loses a map, or the map of this section.
+    pub fn drops(&self, map: MapId) -> bool {
+        self.dropped.binary_search(&map.owner()).is_ok()
+    }
+
+    /// About how many bytes it takes.
+    pub(crate) fn size(&self) -> usize {
+        size_of::<Cutover>()
+            + size_of::<MapId>() * (self.created.len() + self.indexed.len() + self.dropped.len())
+    }
+}
+
+impl MapView {
+    /// The binding with this id; none if it was deleted.
+    pub fn binding(&self, id: BindingId) -> Option<&Arc<Compiled>> {
+        self.bindings.iter().find(|binding| binding.id == id)
+    }
+
+    /// The binding of this name, if it has a model.
+    pub fn binding_named(&self, name: &str) -> Option<&Arc<Compiled>> {
+        self.bindings.iter().find(|binding| *binding.name == *name)
+    }
+
+    /// The binding that has this id, or had it in a former definition.
+    pub fn owner(&self, id: BindingId) -> Option<&Arc<Compiled>> {
+        self.bindings.iter().find(|binding| binding.has_had(id))
+    }
+
+    /// Whether both read the same context, and compute the same columns.
+    pub(crate) fn enriches_like(&self, other: &MapView) -> bool {
+        other.enricher.is_none() || self.map == other.map
+    }
+
+    /// Whether both decide by the same revisions of their bindings.
+    pub(crate) fn decides_like(&self, other: &MapView) -> bool {
+        let identity = |decider: &Arc<Decider>| (decider.binding, decider.revision);
+        self.deciders.iter().map(identity).eq(other.deciders.iter().map(identity))
+    }
+
+    /// Whether both score rows with the same bindings and models.
+    pub fn scores_like(&self, other: &MapView) -> bool {
+        let alike = |(a, b): (&Arc<Compiled>, &Arc<Compiled>)| {
+            a.id == b.id && a.revision == b.revision && a.schema == b.schema
+        };
+        self.bindings.len() == other.bindings.len() && self.bindings.iter().zip(&other.bindings).all(alike)
+    }
+}

@@ -1,0 +1,90 @@
+//! Calls of entry processors: their input and their output (protocol rule 82).
+//!
+//! The partition does not run modules. It holds the key's lock, hands out a [`ProcessorTask`], and treats the [`ProcessorOutput`]
+//! like a client's write.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use bytes::Bytes;
+use embergrid_base::{
+    row::Scalar,
+    types::{Key, Result, Timestamp},
+};
+
+use super::events::no_features;
+use crate::{
+    catalog::{Invocation, ProcessorVersion},
+    partition::{MapView, Ticket, replica::histories::history_in},
+    rolling::Plan,
+    store::Record,
+};
+
+/// A request to run a processor on one key, with everything that the processor can read.
+#[derive(Clone, Debug)]
+pub struct ProcessorTask {
+    /// Names the request; it comes back with the output.
+    pub ticket: Ticket,
+    /// The version to run.
+    pub processor: Arc<ProcessorVersion>,
+    /// The argument and the caller.
+    pub invocation: Arc<Invocation>,
+    /// The row's map.
+    pub map: Arc<MapView>,
+    /// The row's key.
+    pub key: Key,
+    /// The latest version of the row, if there is one.
+    pub row: Option<Record>,
+    /// Partition time.
+    pub now: Timestamp,
+    /// When the client stops waiting, on the clock of [`embergrid_base::types::Now::mono_us`].
+    pub deadline_us: Option<u64>,
+    /// The committed history of the key's entity.
+    pub(crate) history: Option<Record>,
+    /// The number of series of that history which need no backfill.
+    pub(crate) ready_series: usize,
+}
+
+impl ProcessorTask {
+    /// The size of the history that [`features`](Self::features) reads.
+    pub fn history_bytes(&self) -> usize {
+        self.history.as_ref().map_or(0, Record::size)
+    }
+
+    /// The rolling features of the key's entity by column, as a read of them at [`now`](Self::now) gives them.
+    ///
+    /// # Errors
+    /// `invalid` if the map has none.
+    pub fn features(&self) -> Result<BTreeMap<usize, Scalar<'_>>> {
+        let plan = self
+            .map
+            .rolling
+            .as_ref()
+            .filter(|plan| !plan.is_retired())
+            .ok_or_else(|| no_features(&self.map))?;
+        let history = history_in(self.history.as_ref());
+        let mut values: BTreeMap<_, _> = plan.columns().map(|column| (column, Scalar::Null)).collect();
+        values.extend(plan.features(history, self.ready_series, Plan::present(history, self.now), None));
+        Ok(values)
+    }
+}
+
+/// The result of a processor that has run to its end.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ProcessorOutput {
+    /// Its effect on the row.
+    pub edit: RowEdit,
+    /// The value for the caller, as JSON; none for null.
+    pub value: Option<Arc<String>>,
+}
+
+/// The effect of a processor on its row.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum RowEdit {
+    /// The row stays as it is, or stays absent.
+    #[default]
+    Keep,
+    /// The row is created or changed: a packed row that was checked like a client's, or a plain map's bytes.
+    Write(Bytes),
+    /// The row is removed, if there is one.
+    Remove,
+}
