@@ -6,6 +6,13 @@ use std::{
 };
 
 use bytes::Bytes;
+use embergrid_base::{
+    row::Patch,
+    types::{
+        Epoch, Error, Fingerprint, JoinId, Key, MapId, NodeId, PartitionId, Precedence, RequestId,
+        RowVersion, SessionId, Timestamp,
+    },
+};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -15,13 +22,6 @@ use crate::{
     binding::Scores,
     catalog::{Configuration, Invocation, WhenFull},
     expr::Update,
-};
-use embergrid_base::{
-    row::Patch,
-    types::{
-        Epoch, Error, Fingerprint, JoinId, Key, MapId, NodeId, PartitionId, Precedence, RequestId,
-        RowVersion, SessionId, Timestamp,
-    },
 };
 
 /// An event that a core handles.
@@ -124,11 +124,26 @@ pub struct Request {
     pub op: Op,
     /// When the client stops waiting, on the clock of [`embergrid_base::types::Now::mono_us`].
     pub deadline_us: Option<u64>,
-    /// Its order relative to other writes of its client.
+    /// The order relative to other writes of its client.
     pub precedence: Precedence,
 }
 
 impl Request {
+    /// The request for one row of a source or a job. It has no id and no deadline.
+    pub(super) fn internal(origin: Origin, map: MapId, key: Key, op: Op) -> Box<Self> {
+        Box::new(Request {
+            origin,
+            id: None,
+            acknowledged_below: 0,
+            fingerprint: Fingerprint::default(),
+            map,
+            key,
+            op,
+            deadline_us: None,
+            precedence: Precedence::default(),
+        })
+    }
+
     /// Whether it has an idempotency key.
     pub(super) fn is_keyed(&self) -> bool {
         self.id.is_some_and(|id| id.session.is_keyed())

@@ -1,16 +1,19 @@
 //! PURE: the state machine of a partition's replica.
 //!
 //! A [`Core`] handles inputs ([`Input`]) and returns effects ([`Effect`]). It has no clock, thread or socket.
-//! A write passes these steps:
 //!
-//! 1. admission: the lease is valid, the limits are kept, and the request is no duplicate;
-//! 2. key locks: one operation at a time on each key, in order of arrival;
-//! 3. decision over the latest version of the row, committed or not, which may take a processor: [`Effect::Invoke`];
-//!    rolling features, if the map has any; reads of its context from other partitions: [`Exchange`];
-//! 4. scores, if the map has bindings: [`Effect::Score`] out, [`Input::Scored`] in;
-//! 5. a log entry: appended, replicated to every in-sync replica, committed, applied, published;
-//! 6. the reply. The entry carries it too, so that every replica can answer a retry. It waits for the delivery of
-//!    the events that the entry has put into the outbox.
+//! | directory | contents |
+//! |---|---|
+//! | `producers` | clients, sources and update jobs: they admit operations, and get their results |
+//! | `write` | the stages of an operation, from the lock of its key to its log entry. **Start here.** |
+//! | `primary` | the dispatch of inputs; append, commit and reply; catalog cut-overs |
+//! | `replication` | roles, leases, and the log on its way to backups and learners |
+//! | `replica` | the state that every role has: rows, log, sessions |
+//! | `delivery` | context reads and events between partitions |
+//! | `upkeep` | background work: late scores, reasons, expiry, eviction |
+//! | `jobs` | changes that jobs compute for stored rows |
+//! | `scores` | the rules for scores, decisions and lineage that writes, upkeep and jobs share |
+//! | `view` | the catalog, compiled for partitions |
 //!
 //! Architecture invariants:
 //! - The store holds committed rows only. Uncommitted ones are visible to decisions, and to nobody else.

@@ -11,14 +11,14 @@ use embergrid_base::{
 };
 use smallvec::SmallVec;
 
-use super::exchange::{pack_position, unpack_position};
+use super::{
+    Exchanges,
+    exchange::{pack_position, unpack_position},
+};
 use crate::{
     partition::{
-        Change, Delivery, Effect, Exchange, HistoryChange, OutboxEvent, View,
-        primary::{
-            entities::committed,
-            log_writer::{LogWriter, NewEntry},
-        },
+        Change, Delivery, Effect, Exchange, HistoryChange, OutboxEvent,
+        primary::{entities::committed, log_writer::NewEntry},
     },
     rolling::Events,
     store::{Parts, Record},
@@ -31,7 +31,7 @@ const BYTES_PER_TICK: usize = 512 << 10;
 /// The deliveries that a primary has not yet acknowledged.
 #[derive(Debug, Default)]
 pub(crate) struct Inbox {
-    /// Those of this tick, by map and source.
+    /// The deliveries of this tick, by map and source.
     arrived: BTreeMap<(MapId, PartitionId), Vec<OutboxEvent>>,
     /// The bytes of their events.
     bytes: usize,
@@ -57,18 +57,18 @@ impl Inbox {
 /// The packed events of one entry, by the id of their section and the key of their entity.
 type Folds<'a> = BTreeMap<(MapId, &'a [u8]), Vec<u8>>;
 
-impl LogWriter<'_> {
+impl Exchanges<'_> {
     /// Takes a delivery, unless this partition may not know its series yet, cannot log it, or cannot date it: a history
     /// with a stale time would soon be dropped as idle. The memory limit is no reason to refuse it: outboxes that fill the nodes
     /// could never drain.
     pub(crate) fn handle_delivery(&mut self, from: PartitionId, delivery: Delivery) {
-        let is_refused = Mutant::RefusesDeliveriesWhenFull.is_on() && self.full_node(None, &[]).is_some();
+        let is_refused = Mutant::RefusesDeliveriesWhenFull.is_on() && self.log.full_node(None, &[]).is_some();
         let is_informed =
-            delivery.catalog <= self.head.catalog && self.context.now.wall != Timestamp::UNKNOWN;
-        if !is_informed || self.check_disks().is_err() || is_refused {
+            delivery.catalog <= self.log.head.catalog && self.log.context.now.wall != Timestamp::UNKNOWN;
+        if !is_informed || self.log.check_disks().is_err() || is_refused {
             return;
         }
-        let inbox = &mut self.maintenance.inbox;
+        let inbox = &mut self.log.maintenance.inbox;
         if inbox.bytes >= BYTES_PER_TICK {
             return;
         }
@@ -82,27 +82,28 @@ impl LogWriter<'_> {
 
     /// Appends the entry that folds the deliveries of this tick; a primary that does not serve drops them. Events of a dropped
     /// map are acknowledged and discarded.
-    pub(crate) fn fold_deliveries(&mut self, view: &View, effects: &mut Vec<Effect>) {
-        let arrived = std::mem::take(&mut self.maintenance.inbox.arrived);
-        self.maintenance.inbox.bytes = 0;
-        if self.check_serving().is_err() {
+    pub(crate) fn fold_deliveries(&mut self, effects: &mut Vec<Effect>) {
+        let arrived = std::mem::take(&mut self.log.maintenance.inbox.arrived);
+        self.log.maintenance.inbox.bytes = 0;
+        if self.log.check_serving().is_err() {
             return;
         }
+        let maps = &self.view.maps;
         let (mut folds, mut changes) = (Folds::new(), SmallVec::new());
-        for (&(map, from), events) in arrived.iter().filter(|((map, _), _)| view.maps.contains_key(map)) {
+        for (&(map, from), events) in arrived.iter().filter(|((map, _), _)| maps.contains_key(map)) {
             changes.extend(self.take_new(map, from, events, &mut folds));
         }
         changes.extend(folds.into_iter().filter_map(|((id, entity), events)| self.fold(id, entity, &events)));
         if !changes.is_empty() {
-            self.append(NewEntry { changes, ..NewEntry::default() }, effects);
+            self.log.append(NewEntry { changes, ..NewEntry::default() }, effects);
         }
         // A repeat waits too: the entry that has its events may not be committed yet.
-        let inbox = &mut self.maintenance.inbox;
+        let inbox = &mut self.log.maintenance.inbox;
         for ((map, from), events) in arrived {
             let delivered = events.last().map(|last| Exchange::Delivered { map, upto: last.number() });
-            inbox.acknowledgements.extend(delivered.map(|message| (self.head.seq, from, message)));
+            inbox.acknowledgements.extend(delivered.map(|message| (self.log.head.seq, from, message)));
         }
-        inbox.acknowledge(self.state.committed().seq, effects);
+        inbox.acknowledge(self.log.state.committed().seq, effects);
     }
 
     /// Adds the events above the mark of their source to `folds`. Returns the change that raises the mark, if there are any.
@@ -114,7 +115,7 @@ impl LogWriter<'_> {
         folds: &mut Folds<'e>,
     ) -> Option<Change> {
         let key = Key::new(KeyRef::I64(from.0.into()), None).ok()?;
-        let old = self.latest(map.marks(), self.state.store.hash(key.packed()), key.packed());
+        let old = self.log.latest_by_key(map.marks(), key.packed());
         let mark = old.as_ref().and_then(|old| unpack_position(old.value()));
         let is_new = |number: Position| match mark {
             Some(mark) if Mutant::MarksWithoutGeneration.is_on() => number.seq > mark.seq,
@@ -128,18 +129,18 @@ impl LogWriter<'_> {
                 Events::push(packed, event);
             }
         }
-        let (value, row_version) = (pack_position(upto), RowVersion(self.next_seq().0));
+        let (value, row_version) = (pack_position(upto), RowVersion(self.log.next_seq().0));
         let new = Record::new(&Parts { row_version, ..Parts::of(key.packed(), &value) });
         Some(Change::Put { map: map.marks(), old, new })
     }
 
     /// The change that folds events into the history of an entity.
     fn fold(&mut self, id: MapId, entity: &[u8], events: &[u8]) -> Option<Change> {
-        let definition = self.head.definitions.get(&id)?.clone();
+        let definition = self.log.head.definitions.get(&id)?.clone();
         let change = HistoryChange::Events(Record::new(&Parts::of(entity, events)));
         // No write reads this history before it commits. It is pending only so that the entity does not count as idle.
-        let history = committed(&self.state.store, id, entity);
-        self.head.entities.admit(id, history, change.clone(), definition);
+        let history = committed(&self.log.state.store, id, entity);
+        self.log.head.entities.admit(id, history, change.clone(), definition);
         Some(Change::History { map: id, change })
     }
 }

@@ -3,3 +3,12 @@
 pub(super) mod exchange;
 pub(super) mod inbox;
 pub(super) mod outbox;
+mod reads;
+
+use super::{View, primary::log_writer::LogWriter};
+
+/// Handles the messages of other partitions, and the outbox.
+pub(crate) struct Exchanges<'a> {
+    pub(crate) log: LogWriter<'a>,
+    pub(crate) view: &'a View,
+}

@@ -8,18 +8,19 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque, btree_map};
 
 use embergrid_base::{
     mutant::Mutant,
-    topology::partition_of_packed,
-    types::{CatalogVersion, MapId, PartitionId, Position, RowVersion, Seq, cold_sort_by_key},
+    topology::{partition_of, partition_of_packed},
+    types::{CatalogVersion, MapId, PartitionId, Position, Result, RowVersion, Seq, cold_sort_by_key},
 };
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
+use super::Exchanges;
 use crate::{
     enrich::{Incident, SectionEvent},
     partition::{
-        Change, Delivery, Effect, Entry, Exchange, OutboxEvent, View,
+        Change, Delivery, Effect, Entry, Exchange, OutboxEvent,
         primary::{
-            log_writer::{LogWriter, NewEntry},
+            log_writer::{NewEntry, memory_limit_error},
             pending::PendingReply,
         },
         replica::env::Context,
@@ -30,7 +31,7 @@ use crate::{
 
 /// The bytes at which a delivery is full.
 const DELIVERY_BYTES: usize = 64 << 10;
-/// The same for a repeat. It only probes its target: else the whole backlog would be sent again and again while that is down, on
+/// The bytes at which a repeat is full. It only probes its target: else the whole backlog would be sent again and again while that is down, on
 /// the connections that replication uses.
 const REPEAT_BYTES: usize = 4 << 10;
 /// The first and the longest wait for an acknowledgement, in microseconds. It doubles in between.
@@ -52,7 +53,7 @@ pub(crate) struct Outgoing {
 /// The events of a partition that are committed and not yet delivered.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backlog {
-    /// Their number.
+    /// The number of events.
     pub events: u64,
     /// For how many microseconds the oldest has waited at this primary.
     pub age_us: u64,
@@ -219,64 +220,60 @@ impl Outbox {
     pub(crate) fn into_replies(self) -> impl Iterator<Item = PendingReply> {
         self.entries.into_values().flat_map(|entry| entry.replies)
     }
-}
-
-impl LogWriter<'_> {
-    /// The changes by which the next entry puts events into the outbox of a map.
-    pub(crate) fn enqueue(&self, map: MapId, events: &[SectionEvent]) -> impl Iterator<Item = Change> {
-        let position = self.next_position();
-        (0..).zip(events).map(move |(index, event)| {
-            let OutboxEvent(new) = OutboxEvent::new(position, index, event);
-            Change::Put { map: map.outbox(), old: None, new }
-        })
-    }
 
     /// Starts to deliver the events of an entry that was committed, and discards those of the maps that it drops.
-    pub(crate) fn deliver_committed(&mut self, entry: &Entry, effects: &mut Vec<Effect>) {
-        let outbox = &mut self.maintenance.outbox;
+    pub(crate) fn deliver_committed(
+        &mut self,
+        entry: &Entry,
+        catalog: CatalogVersion,
+        context: &Context,
+        effects: &mut Vec<Effect>,
+    ) {
         let mut targets: SmallVec<[(MapId, PartitionId); 4]> = SmallVec::new();
         for change in &entry.changes {
             match change {
                 Change::Put { map, new, .. } if map.is_outbox() => {
-                    let to = outbox.push(map.owner(), OutboxEvent(new.clone()), self.context);
+                    let to = self.push(map.owner(), OutboxEvent(new.clone()), context);
                     targets.extend(to.map(|to| (map.owner(), to)));
                 }
                 Change::Catalog(cutover) if !cutover.dropped.is_empty() => {
-                    outbox.keep_maps(|map| !cutover.drops(map), effects);
+                    self.keep_maps(|map| !cutover.drops(map), effects);
                 }
                 _ => {}
             }
         }
         for target in targets {
-            if outbox.queues.get(&target).is_some_and(|queue| queue.retry_us.is_none()) {
-                outbox.send(target, self.head.catalog, self.context.now.mono_us, effects);
+            if self.queues.get(&target).is_some_and(|queue| queue.retry_us.is_none()) {
+                self.send(target, catalog, context.now.mono_us, effects);
             } else if Mutant::DeliveriesOvertake.is_on() {
-                let events = outbox.queues[&target].events.back().cloned().into_iter().collect();
-                let delivery = Delivery { map: target.0, catalog: self.head.catalog, events };
+                let events = self.queues[&target].events.back().cloned().into_iter().collect();
+                let delivery = Delivery { map: target.0, catalog, events };
                 effects.push(Effect::Exchange { to: target.1, message: Exchange::Deliver(delivery) });
             }
         }
     }
 
     /// The known fault that delivers the events of an entry that is only appended. They overtake no others.
-    pub(crate) fn deliver_uncommitted(&self, entry: &Entry, effects: &mut Vec<Effect>) {
+    pub(crate) fn deliver_uncommitted(&self, entry: &Entry, context: &Context, effects: &mut Vec<Effect>) {
         let mut deliveries: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (table, _, new) in entry.changes.iter().filter_map(Change::row) {
             if let Some(event) = new.filter(|_| table.is_outbox()).cloned().map(OutboxEvent)
                 && let Some((_, entity, _)) = event.parts()
             {
-                let to = partition_of_packed(entity, self.context.partitions);
+                let to = partition_of_packed(entity, context.partitions);
                 deliveries.entry((table.owner(), to)).or_default().push(event);
             }
         }
         for ((map, to), events) in deliveries {
-            if self.state.tail.is_empty() && !self.maintenance.outbox.queues.contains_key(&(map, to)) {
-                let delivery = Delivery { map, catalog: self.head.catalog, events };
+            if !self.queues.contains_key(&(map, to)) {
+                let delivery = Delivery { map, catalog: entry.view, events };
                 effects.push(Effect::Exchange { to, message: Exchange::Deliver(delivery) });
             }
         }
     }
+}
 
+impl Exchanges<'_> {
     /// Takes the acknowledgement of the events of a map up to `upto`.
     pub(crate) fn handle_delivered(
         &mut self,
@@ -285,7 +282,7 @@ impl LogWriter<'_> {
         upto: Position,
         effects: &mut Vec<Effect>,
     ) {
-        let (outbox, now_us) = (&mut self.maintenance.outbox, self.context.now.mono_us);
+        let (outbox, now_us) = (&mut self.log.maintenance.outbox, self.log.context.now.mono_us);
         let btree_map::Entry::Occupied(mut queue) = outbox.queues.entry((map, from)) else { return };
         let count = queue.get().events.iter().take_while(|event| event.number() <= upto).count();
         if count == 0 {
@@ -294,7 +291,7 @@ impl LogWriter<'_> {
         let delivered: SmallVec<[OutboxEvent; 4]> = queue.get_mut().events.drain(..count).collect();
         queue.get_mut().pause_us = 0;
         if !queue.get().events.is_empty() {
-            outbox.send((map, from), self.head.catalog, now_us, effects);
+            outbox.send((map, from), self.log.head.catalog, now_us, effects);
         } else if let Some(retry_us) = queue.remove().retry_us {
             outbox.retries.remove(&(retry_us, map, from));
         }
@@ -306,43 +303,68 @@ impl LogWriter<'_> {
     }
 
     /// Repeats the deliveries and sends the replies that are due. A primary that serves also removes delivered events.
-    pub(crate) fn tend_outbox(&mut self, view: &View, effects: &mut Vec<Effect>) {
-        let (outbox, now_us) = (&mut self.maintenance.outbox, self.context.now.mono_us);
+    pub(crate) fn tend_outbox(&mut self, effects: &mut Vec<Effect>) {
+        let (outbox, now_us) = (&mut self.log.maintenance.outbox, self.log.context.now.mono_us);
         while let Some(&(retry_us, map, to)) = outbox.retries.first()
             && retry_us <= now_us
         {
             outbox.retries.pop_first();
-            outbox.send((map, to), self.head.catalog, now_us, effects);
+            outbox.send((map, to), self.log.head.catalog, now_us, effects);
         }
         while let Some(&(deadline_us, seq)) = outbox.deadlines.first()
             && deadline_us <= now_us
         {
             outbox.deadlines.pop_first();
             let Some(entry) = outbox.entries.get_mut(&seq) else { continue };
-            let map = view.maps.get(&entry.map);
+            let map = self.view.maps.get(&entry.map);
             effects.extend(map.map(|map| Effect::Incident(map.map.clone(), Incident::LateDelivery)));
             entry.replies.drain(..).for_each(|reply| reply.send(effects));
         }
-        if *self.phase == Phase::Serving && outbox.trim_us.take_if(|trim_us| *trim_us <= now_us).is_some() {
+        if *self.log.phase == Phase::Serving && outbox.trim_us.take_if(|trim_us| *trim_us <= now_us).is_some()
+        {
             self.trim(effects);
         }
     }
 
     fn trim(&mut self, effects: &mut Vec<Effect>) {
-        let mut delivered = std::mem::take(&mut self.maintenance.outbox.delivered);
+        let mut delivered = std::mem::take(&mut self.log.maintenance.outbox.delivered);
         // A new primary also indexes the events that an uncommitted entry of its predecessor removes.
-        delivered.retain(|(map, OutboxEvent(event))| {
-            self.latest(map.outbox(), self.state.store.hash(event.key()), event.key()).is_some()
-        });
+        delivered
+            .retain(|(map, OutboxEvent(event))| self.log.latest_by_key(map.outbox(), event.key()).is_some());
         for some in delivered.chunks(TRIMMED_PER_ENTRY) {
             let remove = |(map, event): &(MapId, OutboxEvent)| Change::Remove {
                 map: map.outbox(),
                 old: event.0.clone(),
             };
-            self.append(
+            self.log.append(
                 NewEntry { changes: some.iter().map(remove).collect(), ..NewEntry::default() },
                 effects,
             );
         }
+    }
+}
+
+/// The changes by which the entry at `position` puts events into the outbox of a map.
+pub(crate) fn outbox_puts(
+    position: Position,
+    map: MapId,
+    events: &[SectionEvent],
+) -> impl Iterator<Item = Change> {
+    (0..).zip(events).map(move |(index, event)| {
+        let OutboxEvent(new) = OutboxEvent::new(position, index, event);
+        Change::Put { map: map.outbox(), old: None, new }
+    })
+}
+
+/// Refuses events for a partition on a node that is full. Once admitted, they are folded there in any case (rule 65).
+pub(crate) fn check_targets(context: &Context, events: &[SectionEvent]) -> Result<()> {
+    let full = &context.full_partitions;
+    if full.is_empty() {
+        return Ok(());
+    }
+    let targets = events.iter().map(|event| partition_of(&event.entity, context.partitions));
+    match targets.filter_map(|target| full.get_key_value(&target)).next() {
+        Some((partition, node)) => Err(memory_limit_error(*node, *partition)),
+        None => Ok(()),
     }
 }

@@ -11,13 +11,14 @@ use crate::{
     enrich::Enricher,
     partition::{
         Change, MapView, Outcome, ReviseStep, Revision,
-        write::{key_locks::MapKeyHash, operations::Operations},
+        delivery::outbox::outbox_puts,
+        write::{WritePath, key_locks::MapKeyHash},
     },
 };
 
 /// Takes the steps of a job for one map.
 pub(crate) struct Revisions<'a, 'b> {
-    pub(crate) operations: &'a Operations<'b>,
+    pub(crate) path: &'a WritePath<'b>,
     /// The map as the partition has it.
     pub(crate) view: &'a MapView,
     /// Whether the job knows its bindings, which decide the scores that a revision voids.
@@ -26,7 +27,7 @@ pub(crate) struct Revisions<'a, 'b> {
 
 impl Revisions<'_, '_> {
     pub(crate) fn take(&self, step: ReviseStep) -> Stored {
-        let log = &self.operations.log;
+        let log = &self.path.log;
         match step {
             ReviseStep::Barrier => {
                 let applied =
@@ -50,16 +51,14 @@ impl Revisions<'_, '_> {
             progress.sent < enricher.progress.sent
                 || (progress.filled < enricher.progress.filled && !is_pending)
         };
-        let waiting =
-            self.operations.table.waiting.values().filter(|waiting| waiting.op.request.map == enricher.map);
-        let writes = waiting.filter_map(|waiting| Some(&waiting.scoring.as_ref()?.write));
-        let mut events = writes.filter(|write| write.event.is_some());
+        let parked = self.path.table.writes().filter(|(_, map, _)| *map == enricher.map);
+        let mut events = parked.map(|(.., write)| write).filter(|write| write.event.is_some());
         enricher.active().next().is_some()
             && events.any(|write| RowRef::trusted(&enricher.schema, &write.value).is_ok_and(is_older))
     }
 
     fn rows(&self, revisions: Vec<Revision>) -> Stored {
-        let (Operations { log, table }, map) = (self.operations, self.view.map.id);
+        let (WritePath { log, table, .. }, map) = (self.path, self.view.map.id);
         let (mut stored, mut events) = (Stored::new(smallvec![], true), Vec::new());
         for revision in revisions {
             let hash = log.state.store.hash(revision.before.key());
@@ -81,7 +80,7 @@ impl Revisions<'_, '_> {
                 stored.changes.push(Change::Scored { map, old: latest, new: revision.after });
             }
         }
-        stored.changes.extend(log.enqueue(map, &events));
+        stored.changes.extend(outbox_puts(log.next_position(), map, &events));
         stored
     }
 }

@@ -16,12 +16,8 @@ use super::{
 use crate::{
     partition::{
         BackfillStep, Change, Definition, HistoryChange, MapView, Outcome,
-        primary::entities::AdmittedEvent,
         scores::kept::with_features,
-        write::{
-            key_locks::MapKeyHash,
-            operations::{Operations, WaitingOperation},
-        },
+        write::{WritePath, key_locks::MapKeyHash},
     },
     rolling::{Event, History, Plan},
     store::{Parts, Record},
@@ -59,7 +55,7 @@ impl Journals {
 
 /// Takes the steps of one map's backfill.
 pub(crate) struct Backfill<'a, 'b> {
-    pub(crate) operations: &'a mut Operations<'b>,
+    pub(crate) path: &'a mut WritePath<'b>,
     pub(crate) map: MapId,
     pub(crate) view: &'a MapView,
     pub(crate) plan: &'a Plan,
@@ -67,7 +63,7 @@ pub(crate) struct Backfill<'a, 'b> {
 
 impl Backfill<'_, '_> {
     pub(crate) fn take(&mut self, step: BackfillStep) -> Result<Stored> {
-        let definition = self.operations.log.definition(self.map)?;
+        let definition = self.path.log.head.definition(self.map)?;
         match step {
             BackfillStep::Barrier => self.barrier(&definition),
             BackfillStep::Histories { as_of, histories } => self.histories(&definition, as_of, &histories),
@@ -81,9 +77,10 @@ impl Backfill<'_, '_> {
     }
 
     fn barrier(&mut self, definition: &Arc<Definition>) -> Result<Stored> {
-        let Operations { log, table } = &mut *self.operations;
-        let waiting = table.waiting.values().filter(|waiting| waiting.op.request.map == self.map);
-        if waiting.filter_map(admitted).any(|event| event.definition != *definition) {
+        let WritePath { log, table, .. } = &mut *self.path;
+        let parked = table.writes().filter(|(_, map, _)| *map == self.map);
+        if parked.filter_map(|(.., write)| write.event.as_ref()).any(|event| event.definition != *definition)
+        {
             return Err(Error::unavailable("events that lack the new features are still being scored"));
         }
         let (as_of, is_ready) = (RowVersion(log.head.seq.0), definition.ready == definition.layout.series());
@@ -103,7 +100,7 @@ impl Backfill<'_, '_> {
         as_of: RowVersion,
         rebuilt: &[Record],
     ) -> Result<Stored> {
-        let (Operations { log, table }, map) = (&mut *self.operations, self.map);
+        let (WritePath { log, table, .. }, map) = (&mut *self.path, self.map);
         let Some(journal) = log.maintenance.journals.0.get(&map).filter(|journal| journal.as_of == as_of)
         else {
             return Err(Error::unavailable("the events since the rows were read are no longer known"));
@@ -114,7 +111,7 @@ impl Backfill<'_, '_> {
             let logged = with_events(definition, rebuilt, appended.into_iter().flatten());
             // Events that are admitted and not appended follow this change in the log, but later events count them already.
             let queue = entities.queue(map, entity).into_iter().flatten();
-            let queued = queue.filter_map(|id| Some(&admitted(table.waiting.get(id)?)?.event));
+            let queued = queue.filter_map(|id| Some(&table.write(*id)?.event.as_ref()?.event));
             let ahead = HistoryChange::Backfill(with_events(definition, &logged, queued));
             let latest = entities.latest(&log.state.store, map, entity);
             entities.admit(map, latest, ahead, definition.clone());
@@ -124,7 +121,7 @@ impl Backfill<'_, '_> {
     }
 
     fn rows(&self, rows: &[Record]) -> Stored {
-        let (Operations { log, table }, map, plan) = (&*self.operations, self.map, self.plan);
+        let (WritePath { log, table, .. }, map, plan) = (&*self.path, self.map, self.plan);
         let (mut is_complete, mut incidents) = (true, Vec::new());
         let changes = rows.iter().filter_map(|filled| {
             let hash = log.state.store.hash(filled.key());
@@ -143,10 +140,6 @@ impl Backfill<'_, '_> {
         let changes = changes.collect();
         Stored { incidents, ..Stored::new(changes, is_complete) }
     }
-}
-
-pub(crate) fn admitted(waiting: &WaitingOperation) -> Option<&AdmittedEvent> {
-    waiting.scoring.as_ref()?.write.event.as_deref()
 }
 
 pub(crate) fn with_events<'a>(

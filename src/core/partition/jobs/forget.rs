@@ -5,34 +5,31 @@ use std::sync::Arc;
 use embergrid_base::types::{Key, MapId, Result, Timestamp};
 use smallvec::SmallVec;
 
-use super::{
-    backfill_steps::{admitted, with_events},
-    results::Stored,
-};
+use super::{backfill_steps::with_events, results::Stored};
 use crate::{
     partition::{
         Change, Definition, HistoryChange, primary::log_writer::LogWriter, replica::histories::history_in,
-        write::operations::Operations,
+        write::WritePath,
     },
     store::{Parts, Record},
 };
 
 /// The changes that drop the histories of these entities under all `ids`, unless an entity has an event after `idle_since`.
 pub(crate) fn forget(
-    operations: &mut Operations<'_>,
+    path: &mut WritePath<'_>,
     ids: &[MapId],
     entities: &[Key],
     idle_since: Option<Timestamp>,
 ) -> Result<Stored> {
-    let definitions: Vec<_> = ids.iter().map(|id| operations.log.definition(*id)).collect::<Result<_>>()?;
+    let definitions: Vec<_> = ids.iter().map(|id| path.log.head.definition(*id)).collect::<Result<_>>()?;
     let mut changes = SmallVec::new();
     for entity in entities.iter().map(Key::packed) {
-        let log = &mut operations.log;
+        let log = &mut path.log;
         if idle_since.is_some_and(|since| ids.iter().any(|id| is_active(log, *id, entity, since))) {
             continue;
         }
         for (id, definition) in ids.iter().zip(&definitions) {
-            changes.extend(admit_drop(operations, *id, definition, entity));
+            changes.extend(admit_drop(path, *id, definition, entity));
         }
     }
     let is_applied = !changes.is_empty();
@@ -50,7 +47,7 @@ fn is_active(log: &mut LogWriter<'_>, id: MapId, entity: &[u8], since: Timestamp
 
 /// The change that drops one history; none if there is none.
 fn admit_drop(
-    Operations { log, table }: &mut Operations<'_>,
+    WritePath { log, table, .. }: &mut WritePath<'_>,
     map: MapId,
     definition: &Arc<Definition>,
     entity: &[u8],
@@ -61,7 +58,7 @@ fn admit_drop(
     // Events that wait for their scores follow the drop in the log, so they begin the next history.
     let empty = Record::new(&Parts::of(entity, &[]));
     let queue = pending.queue(map, entity).into_iter().flatten();
-    let queued = queue.filter_map(|id| Some(&admitted(table.waiting.get(id)?)?.event));
+    let queued = queue.filter_map(|id| Some(&table.write(*id)?.event.as_ref()?.event));
     let next = HistoryChange::Restore(with_events(definition, &empty, queued));
     pending.admit(map, latest, next, definition.clone());
     // A running backfill starts over: it may hold events of rows that were removed since.

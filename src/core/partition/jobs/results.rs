@@ -7,12 +7,14 @@ use super::{amend_steps::Revisions, backfill_steps::Backfill, forget::forget};
 use crate::{
     enrich::Incident,
     partition::{
-        Change, Effect, HistoryChange, JobBatch, JobWork, MapView, Outcome, ReviseStep, ScoredRow, View,
+        Change, Effect, HistoryChange, JobBatch, JobWork, MapView, Outcome, ReviseStep, ScoredRow,
+        delivery::outbox::check_targets,
         primary::{
             log_writer::{NewEntry, memory_limit_error},
             pending::PendingReply,
         },
-        write::{events::no_features, key_locks::MapKeyHash, operations::Operations},
+        view::entities::no_features,
+        write::{WritePath, key_locks::MapKeyHash},
     },
     store::Record,
 };
@@ -22,8 +24,7 @@ const DELIVERY_WAIT_US: u64 = 10_000_000;
 
 /// Stores what jobs have computed.
 pub(crate) struct JobResults<'a> {
-    pub(crate) operations: Operations<'a>,
-    pub(crate) view: &'a View,
+    pub(crate) path: WritePath<'a>,
 }
 
 /// The changes of one batch, and its reply.
@@ -51,7 +52,7 @@ impl JobResults<'_> {
             };
         effects.extend(incidents.into_iter().map(|incident| Effect::Incident(map.map.clone(), incident)));
         let reply = PendingReply { origin, answer: Ok(outcome) };
-        let log = &mut self.operations.log;
+        let log = &mut self.path.log;
         if !changes.is_empty() {
             let (replies, delivery_wait_us) = (smallvec![reply], DELIVERY_WAIT_US);
             log.append(NewEntry { changes, replies, delivery_wait_us, ..NewEntry::default() }, effects);
@@ -61,18 +62,18 @@ impl JobResults<'_> {
     }
 
     fn check(&self, map: &MapView, work: &JobWork) -> Result<()> {
-        let log = &self.operations.log;
+        let log = &self.path.log;
         log.check_serving()?;
         log.check_disks()?;
         if let JobWork::RestoreHistories(..) = work {
             // A history with a stale time would soon be dropped as idle.
             log.context.now.wall.known()?;
         }
-        let is_current = self.view.maps.get(&map.map.id).is_some_and(|view| match work {
+        let is_current = self.path.view.maps.get(&map.map.id).is_some_and(|view| match work {
             JobWork::Scores { binding, .. } => view.scores_like(map) && view.binding(*binding).is_some(),
             JobWork::Backfill(_) | JobWork::Revise(_) => view.map == map.map,
             JobWork::RestoreRows(_) | JobWork::RestoreHistories(..) | JobWork::RestoreWatermarks(_) => {
-                self.view.is_restoring
+                self.path.view.is_restoring
             }
             JobWork::Forget { .. } => true,
         });
@@ -83,7 +84,7 @@ impl JobResults<'_> {
             return Ok(());
         }
         if let JobWork::Revise(ReviseStep::Rows(revisions)) = work {
-            revisions.iter().try_for_each(|revision| log.check_targets(&revision.events))?;
+            revisions.iter().try_for_each(|revision| check_targets(log.context, &revision.events))?;
         }
         // Each row grows, and moves to other memory.
         log.full_node(None, &[]).map_or(Ok(()), |node| Err(memory_limit_error(node, log.context.partition)))
@@ -106,36 +107,34 @@ impl JobResults<'_> {
                 Ok(Stored::new(histories.into_iter().map(restore).collect(), true))
             }
             JobWork::Forget { ids, entities, idle_since } => {
-                self.view.check_not_restoring()?;
-                forget(&mut self.operations, &ids, &entities, idle_since)
+                self.path.view.check_not_restoring()?;
+                forget(&mut self.path, &ids, &entities, idle_since)
             }
             JobWork::Backfill(step) => {
                 let plan = view.rolling.as_ref().ok_or_else(|| no_features(view))?;
-                Backfill { operations: &mut self.operations, map, view, plan }.take(step)
+                Backfill { path: &mut self.path, map, view, plan }.take(step)
             }
             JobWork::Revise(step) => {
-                let current = self.view.maps.get(&map).map_or(view, |current| &**current);
+                let current = self.path.view.maps.get(&map).map_or(view, |current| &**current);
                 let has_same_bindings = current.scores_like(view);
-                Ok(Revisions { operations: &self.operations, view: current, has_same_bindings }.take(step))
+                Ok(Revisions { path: &self.path, view: current, has_same_bindings }.take(step))
             }
         }
     }
 
     fn restored(&self, map: MapId, rows: Vec<Record>) -> Result<Stored> {
-        let log = &self.operations.log;
+        let log = &self.path.log;
         if rows.iter().any(|row| row.row_version().0 >= log.next_seq().0) {
             return Err(Error::invalid("a row has a later version than its backup"));
         }
-        let missing = rows
-            .into_iter()
-            .filter(|row| log.latest(map, log.state.store.hash(row.key()), row.key()).is_none());
+        let missing = rows.into_iter().filter(|row| log.latest_by_key(map, row.key()).is_none());
         Ok(Stored::new(missing.map(|new| Change::Put { map, old: None, new }).collect(), true))
     }
 
     /// The change that stores a row's scores; none if they no longer fit the row, or an operation holds its key.
     /// That operation has decided over the row already, and may write the score itself.
     fn scored(&self, job: JobId, binding: BindingId, view: &MapView, row: ScoredRow) -> Option<Change> {
-        let (Operations { log, table }, map, key) = (&self.operations, view.map.id, row.before().key());
+        let (WritePath { log, table, .. }, map, key) = (&self.path, view.map.id, row.before().key());
         let hash = log.state.store.hash(key);
         if !table.locks.is_free(MapKeyHash::of(map, hash)) {
             return None;

@@ -4,15 +4,14 @@ use std::sync::Arc;
 
 use embergrid_base::{
     mutant::Mutant,
-    types::{CatalogVersion, Error, MapId},
+    types::{CatalogVersion, MapId},
 };
 
 use super::{Primary, log_writer::NewEntry};
 use crate::{
     partition::{
-        Change, Cutover, Definition, Effect, View,
+        Change, Cutover, Definition, Effect, View, producers::positions::Positions,
         upkeep::queues::Maintenance,
-        write::{key_locks::OpId, operation::Issuer, operations::WaitingOperation},
     },
     rolling::Layout,
 };
@@ -50,8 +49,7 @@ impl Primary<'_> {
                 defined.drain(..).for_each(|change| self.log().note_appended(&change));
             }
             let mut entry = NewEntry::of(Change::Catalog(Arc::new(cutover)));
-            entry.changes.extend(defined.into_iter().chain(self.log().closed_watermarks(&view)));
-            entry.changes.extend(self.log().closed_positions(&view));
+            entry.changes.extend(defined.into_iter().chain(Positions(&self.log()).drop_closed(&view)));
             self.log().append(entry, effects);
         }
         let is_kept = |map: MapId| view.maps.contains_key(&map);
@@ -64,40 +62,12 @@ impl Primary<'_> {
         for scores in rescoring.invalidate(self.context.now.mono_us, is_kept, is_changed) {
             self.primary.score_requests.cancel(&scores);
         }
-        let waiting = &self.primary.operations.waiting;
-        let scoring = waiting.iter().filter(|(_, waiting)| waiting.scoring.is_some());
-        let is_computed_otherwise =
-            |map: &MapId| {
-                before.maps.get(map).zip(view.maps.get(map)).is_some_and(|(before, after)| {
-                    !before.enriches_like(after) || !before.decides_like(after)
-                })
-            };
-        let affected = scoring.filter(|(_, waiting)| {
-            is_changed(waiting.op.request.map) || is_computed_otherwise(&waiting.op.request.map)
-        });
-        let affected = affected.filter(|_| !Mutant::KeepsScoresAtCutover.is_on());
-        let mut affected: Vec<OpId> = affected.map(|(id, _)| *id).collect();
-        affected.sort_unstable();
-        let mut requests = self.requests();
-        // All are taken out first, so that no event lets the next one follow it with the scores of the old model.
-        let affected: Vec<_> = affected
-            .into_iter()
-            .filter_map(|id| Some((id, requests.scoring.operations.unpark(id)?)))
-            .collect();
-        for (id, WaitingOperation { op, scoring, .. }) in affected {
-            let event = scoring.map(|scoring| scoring.write).filter(|write| write.event.is_some());
-            match event.zip(view.maps.get(&op.request.map)) {
-                // An admitted event keeps its features and its position in its entity's order (rule 29).
-                Some((write, map)) => requests.scoring.begin(op, Some(id), write, None, map.clone(), effects),
-                None => match op.issuer {
-                    // Decided again, a record might be refused behind one that has become an event.
-                    Issuer::Source(index) => {
-                        let error = Error::unavailable("the map or its bindings have changed");
-                        requests.scoring.operations.stop_batch(index, Some(id), error);
-                    }
-                    Issuer::Client | Issuer::Job(_) => requests.start(op, Some(id), effects),
-                },
-            }
+        let is_computed_otherwise = |map: MapId| {
+            let both = before.maps.get(&map).zip(view.maps.get(&map));
+            both.is_some_and(|(before, after)| !before.enriches_like(after) || !before.decides_like(after))
+        };
+        if !Mutant::KeepsScoresAtCutover.is_on() {
+            self.write_path().wake_outdated(|map| is_changed(map) || is_computed_otherwise(map), effects);
         }
     }
 

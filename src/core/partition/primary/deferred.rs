@@ -39,7 +39,7 @@ impl Primary<'_> {
             | Input::Exchange(_, Exchange::Values { .. }) => self.primary.deferred.inputs.push_back(input),
             Input::Tick => {
                 self.time_out_deferred(effects);
-                self.tend_outbox(effects);
+                self.exchanges().tend_outbox(effects);
             }
             input => self.dispatch(input, effects),
         }

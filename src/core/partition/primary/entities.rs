@@ -23,8 +23,6 @@ pub(crate) struct AdmittedEvent {
     pub(crate) definition: Arc<Definition>,
     /// Whether its write is in the entity's queue. One that need not wait never is.
     pub(crate) is_queued: bool,
-    /// Whether it is too late to get features.
-    pub(crate) is_too_late: bool,
 }
 
 /// The entities with uncommitted changes.
@@ -97,11 +95,38 @@ impl PendingEntities {
     }
 
     /// The writes of an entity that wait for their scores or their turn; none if all of its changes are committed.
-    pub(crate) fn queue(&mut self, map: MapId, entity: &[u8]) -> Option<&mut VecDeque<OpId>> {
-        self.find(map, entity).map(|pending| &mut pending.queue)
+    pub(crate) fn queue(&self, map: MapId, entity: &[u8]) -> Option<&VecDeque<OpId>> {
+        Some(&self.entities.find(xxh3_64(entity), |pending| pending.is(map, entity))?.queue)
     }
 
-    /// A change was committed. One that an earlier primary has admitted is not known here.
+    /// Puts the write of an event into its entity's queue, unless it is there.
+    pub(crate) fn enqueue(&mut self, map: MapId, event: &mut AdmittedEvent, id: OpId) {
+        if !event.is_queued
+            && let Some(pending) = self.find(map, event.entity.packed())
+        {
+            pending.queue.push_back(id);
+            event.is_queued = true;
+        }
+    }
+
+    /// Takes the write of an event out of its entity's queue. Returns the write that is first from now on.
+    pub(crate) fn dequeue(&mut self, map: MapId, event: &AdmittedEvent, id: OpId) -> Option<OpId> {
+        let queue = &mut self.find(map, event.entity.packed())?.queue;
+        queue.remove(queue.iter().position(|queued| *queued == id)?);
+        queue.front().copied()
+    }
+
+    /// The first write in the queue of an event's entity.
+    pub(crate) fn first(&self, map: MapId, event: &AdmittedEvent) -> Option<OpId> {
+        self.queue(map, event.entity.packed())?.front().copied()
+    }
+
+    /// The writes in all queues.
+    pub(crate) fn queued(&self) -> impl Iterator<Item = OpId> {
+        self.entities.iter().flat_map(|pending| pending.queue.iter().copied())
+    }
+
+    /// Notes the commit of a change. One that an earlier primary has admitted is not known here.
     pub(crate) fn commit(&mut self, map: MapId, entity: &[u8]) {
         if let Ok(mut pending) = self.entities.find_entry(xxh3_64(entity), |pending| pending.is(map, entity))
         {

@@ -1,4 +1,4 @@
-//! The write path of the replicated log: append, replicate, commit, apply, reply.
+//! The primary's end of the replicated log: append, replicate, commit, apply, reply.
 
 use std::sync::Arc;
 
@@ -16,15 +16,12 @@ use super::{
 use crate::{
     catalog::{Configuration, WhenFull},
     partition::{
-        Answered, Change, Definitions, Effect, Entry, HistoryChange, Request, Ttl, View,
+        Answered, Change, Definition, Definitions, Effect, Entry, HistoryChange, Ttl, View,
         replica::{env::Context, sessions::EvictionGoal, state::ReplicaState},
         replication::{Lease, Peers, Phase},
         scores::requests::ScoreRequests,
         upkeep::queues::Maintenance,
-        write::{
-            key_locks::MapKeyHash,
-            operation::{Issuer, Operation},
-        },
+        write::key_locks::MapKeyHash,
     },
     store::{KeyHash, Record},
 };
@@ -54,6 +51,19 @@ pub(crate) struct LogHead {
     pub(crate) definitions: Definitions,
     /// The histories with all that was admitted.
     pub(crate) entities: PendingEntities,
+}
+
+impl LogHead {
+    /// The definition of a map's histories.
+    pub(crate) fn definition(&self, map: MapId) -> Result<Arc<Definition>, Error> {
+        let missing = || Error::internal(format!("the histories of the map {map} are not defined"));
+        self.definitions.get(&map).cloned().ok_or_else(missing)
+    }
+
+    /// The number of a map's series that need no backfill.
+    pub(crate) fn ready_series(&self, map: MapId) -> usize {
+        self.definitions.get(&map).map_or(0, |definition| definition.ready)
+    }
 }
 
 /// An entry that has no position yet.
@@ -115,6 +125,11 @@ impl LogWriter<'_> {
         let stored = self.state.store.find(map, hash, key);
         let is_hidden = |row: &Record| row.expires_at().is_some_and(|at| at <= self.context.now.wall);
         stored.filter(|row| !(Mutant::HidesByClock.is_on() && is_hidden(row)))
+    }
+
+    /// Like [`latest`](Self::latest), for a packed key whose hash is not at hand.
+    pub(crate) fn latest_by_key(&self, map: MapId, key: &[u8]) -> Option<Record> {
+        self.latest(map, self.state.store.hash(key), key)
     }
 
     /// Refuses work while this replica does not serve, or holds no lease.
@@ -181,22 +196,6 @@ impl LogWriter<'_> {
         self.context.now.wall.known().map(drop)
     }
 
-    /// The operation of a request that is admitted now.
-    #[inline]
-    pub(crate) fn new_operation(&self, request: Box<Request>, issuer: Issuer) -> Operation {
-        let (hash, admitted_us) = (self.state.store.hash(request.key.packed()), self.context.now.mono_us);
-        Operation { request, hash, retries: SmallVec::new(), admitted_us, issuer, output: None }
-    }
-
-    /// The changes that remove the obsolete ones among the committed rows of a small table.
-    pub(crate) fn removals(&self, table: MapId, is_obsolete: impl Fn(&Record) -> bool) -> Vec<Change> {
-        let store = &self.state.store;
-        let rows = (0..).map_while(|shard| store.shard(table, shard)).flatten().filter(is_obsolete);
-        rows.filter_map(|row| self.latest(table, store.hash(row.key()), row.key()))
-            .map(|old| Change::Remove { map: table, old })
-            .collect()
-    }
-
     /// Sends a reply once the last entry is committed and its events are delivered, for which it waits `wait_us` at most.
     pub(crate) fn reply_after_delivery(
         &mut self,
@@ -234,8 +233,8 @@ impl LogWriter<'_> {
                 effects,
             );
         }
-        if Mutant::DeliversBeforeCommit.is_on() {
-            self.deliver_uncommitted(&entry, effects);
+        if Mutant::DeliversBeforeCommit.is_on() && self.state.tail.is_empty() {
+            self.maintenance.outbox.deliver_uncommitted(&entry, self.context, effects);
         }
         if let Some(answered) = &entry.answered {
             self.state.sessions.append(answered.id, seq);
@@ -307,7 +306,7 @@ impl LogWriter<'_> {
         }
         let seq = entry.position.seq;
         if concerns_outbox {
-            self.deliver_committed(entry, effects);
+            self.maintenance.outbox.deliver_committed(entry, self.head.catalog, self.context, effects);
             let until_us = self.context.now.mono_us + on_commit.delivery_wait_us;
             for reply in on_commit.replies {
                 self.maintenance.outbox.reply_after(seq, reply, until_us, effects);

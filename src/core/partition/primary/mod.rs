@@ -1,12 +1,7 @@
 //! The primary of a partition: orders operations, commits them and answers clients.
 //!
-//! Each concern is a struct that borrows the parts of [`PrimaryState`] that it works on. A request passes
-//! four of them, each of which holds the next:
-//!
-//! 1. [`Requests`]: admission, duplicates, key locks, the decision over the current row, rolling features;
-//! 2. [`Scoring`]: context and scores that a write waits for;
-//! 3. [`Operations`]: parked operations, and how each of them ends;
-//! 4. [`LogWriter`]: append, commit, apply, reply.
+//! Each concern is a struct that borrows the parts of [`PrimaryState`] that it works on. [`WritePath`] takes an operation to its
+//! entry, and [`LogWriter`] appends, commits and applies that, and replies. [`Exchanges`] talks to other partitions.
 //!
 //! [`Rescoring`], [`Explaining`], [`Expiration`] and [`JobResults`] write to the log without a client's request. The concerns
 //! of replication are in [`replication`](super::replication). What touches all of them is a method of
@@ -34,17 +29,17 @@ use self::{
     pending::PendingCommits,
 };
 use super::{
-    Backlog, Effect, Evicted, Eviction, Exchange, Input, View,
+    Backlog, Body, Effect, Evicted, Eviction, Exchange, Input, View,
+    delivery::Exchanges,
     jobs::results::JobResults,
     replica::{env::Context, sessions::EvictionGoal, state::ReplicaState},
-    replication::{AntiEntropy, Body, Comparison, Lease, Membership, Peers, Phase, Replication, Survey},
+    replication::{AntiEntropy, Comparison, Lease, Membership, Peers, Phase, Replication, Survey},
     scores::requests::{Requester, ScoreRequests},
-    upkeep::{expiration::Expiration, explaining::Explaining, queues::Maintenance, rescoring::Rescoring},
-    write::{
-        operations::{OperationTable, Operations},
-        requests::Requests,
-        scoring::Scoring,
+    upkeep::{
+        expiration::Expiration, explaining::Explaining, idempotency_keys, idle_entities, idle_rows::IdleRows,
+        queues::Maintenance, rescoring::Rescoring,
     },
+    write::{WritePath, parking::OperationTable},
 };
 
 /// Rows expire by the time of day, which may jump, so the expiry queue is checked at least this often.
@@ -56,7 +51,7 @@ pub(crate) struct PrimaryState {
     pub(crate) peers: Peers,
     pub(crate) comparison: Comparison,
     pub(crate) survey: Survey,
-    /// No hand-over is tried before.
+    /// Backoff: the earliest time of the next hand-over.
     pub(crate) no_hand_over_until_us: u64,
     /// The catalog in effect once this replica serves; before, an empty one.
     pub(crate) view: Arc<View>,
@@ -155,7 +150,7 @@ impl PrimaryState {
         let Maintenance { rescoring, reasons, sweeps, outbox, idle_rows, .. } = &self.maintenance;
         earliest([
             self.maintenance.expiry.next().map(sleep_until),
-            idempotency::next_expiry(&state.sessions, &context.limits).map(sleep_until),
+            idempotency_keys::next_expiry(&state.sessions, &context.limits).map(sleep_until),
             self.operations.next_deadline_us(),
             rescoring.next_due_us(),
             reasons.next_due_us(),
@@ -202,14 +197,17 @@ impl Primary<'_> {
         if !self.primary.maintenance.reasons.is_empty() && self.is_serving() {
             self.explaining().request_due(effects);
         }
+        if cfg!(debug_assertions) {
+            self.write_path().assert_invariants();
+        }
     }
 
     fn dispatch(&mut self, input: Input, effects: &mut Vec<Effect>) {
         match input {
-            Input::Request(request) => self.requests().handle(request, effects),
+            Input::Request(request) => self.write_path().handle_request(request, effects),
             Input::Scored { ticket, result } => match self.primary.score_requests.redeem(ticket) {
                 Some(Requester::Operation(id)) => {
-                    self.requests().scoring.handle_result(id, ticket, result, effects);
+                    self.write_path().handle_score(id, ticket, result, effects);
                 }
                 Some(Requester::StoredRow(row)) => {
                     self.rescoring().handle_result(&row, ticket, result, effects);
@@ -223,22 +221,22 @@ impl Primary<'_> {
             }
             Input::Invoked { ticket, result } => {
                 if let Some(Requester::Invocation(id)) = self.primary.score_requests.redeem(ticket) {
-                    self.requests().handle_output(id, result, effects);
+                    self.write_path().handle_output(id, result, effects);
                 }
             }
-            Input::Update(batch) => self.requests().handle_update(batch, effects),
+            Input::Update(batch) => self.write_path().handle_update(batch, effects),
             Input::Job(batch) => self.job_results().store(batch, effects),
-            Input::Source(origin, batch) => self.requests().handle_batch(origin, batch, effects),
+            Input::Source(origin, batch) => self.write_path().handle_batch(origin, batch, effects),
             Input::EndSession(session) if self.is_serving() => self.log().end_session(session, effects),
             Input::EndSession(session) => self.state.leave_session(session),
             Input::EvictAnswers if self.is_serving() => self.log().evict_idle(EvictionGoal::Answers, effects),
             Input::Tick if self.is_serving() => {
-                self.requests().time_out(effects);
+                self.write_path().wake_expired(effects);
                 self.expiration().expire_due(effects);
-                self.log().expire_keys(effects);
-                idle_rows::IdleRows::sweep(&mut self.operations(), effects);
+                idempotency_keys::expire_keys(&mut self.log(), effects);
+                IdleRows::sweep(&mut self.write_path(), effects);
                 idle_entities::sweep(&mut self.log(), effects);
-                self.tend_outbox(effects);
+                self.exchanges().tend_outbox(effects);
             }
             Input::Exchange(from, message) => self.handle_exchange(from, message, effects),
             Input::Written(_) => self.log().advance(effects),
@@ -260,28 +258,21 @@ impl Primary<'_> {
     /// Goes on with the operations and the batches that an input may have unblocked.
     #[inline]
     fn resume_waiting(&mut self, effects: &mut Vec<Effect>) {
-        self.requests().run_ready(effects);
+        self.write_path().wake_ready(effects);
         if !self.primary.operations.ingestion.is_idle() && self.is_serving() {
-            self.requests().ingest(effects);
+            self.write_path().ingest(effects);
         }
         if !self.primary.operations.updates.is_idle() && self.is_serving() {
-            self.requests().run_updates(effects);
+            self.write_path().run_updates(effects);
         }
-    }
-
-    fn tend_outbox(&mut self, effects: &mut Vec<Effect>) {
-        let Requests { mut scoring, view } = self.requests();
-        scoring.operations.log.tend_outbox(view, effects);
     }
 
     fn handle_exchange(&mut self, from: PartitionId, message: Exchange, effects: &mut Vec<Effect>) {
-        let Requests { mut scoring, view } = self.requests();
-        let log = &mut scoring.operations.log;
         match message {
-            Exchange::Read(read) => log.answer_read(view, from, &read, effects),
-            Exchange::Values { id, row } => scoring.handle_values(id, row.as_deref(), effects),
-            Exchange::Deliver(delivery) => log.handle_delivery(from, delivery),
-            Exchange::Delivered { map, upto } => log.handle_delivered(from, map, upto, effects),
+            Exchange::Read(read) => self.exchanges().answer_read(from, &read, effects),
+            Exchange::Values { id, row } => self.write_path().handle_values(id, row.as_deref(), effects),
+            Exchange::Deliver(delivery) => self.exchanges().handle_delivery(from, delivery),
+            Exchange::Delivered { map, upto } => self.exchanges().handle_delivered(from, map, upto, effects),
         }
     }
 
@@ -316,15 +307,13 @@ impl Primary<'_> {
         if !self.is_serving() {
             return Evicted::default();
         }
-        let Requests { mut scoring, view } = self.requests();
-        scoring.operations.evict(view, eviction, effects)
+        self.write_path().evict(eviction, effects)
     }
 
     /// Ends a tick: sends what the other replicas need, and proposes what is due.
     pub(crate) fn flush(&mut self, effects: &mut Vec<Effect>) {
         if self.primary.has_deliveries() {
-            let Requests { mut scoring, view } = self.requests();
-            scoring.operations.log.fold_deliveries(view, effects);
+            self.exchanges().fold_deliveries(effects);
         }
         if self.primary.peers.all.is_empty() {
             return;
@@ -353,36 +342,35 @@ impl Primary<'_> {
 /// The concerns, each with what it borrows.
 impl Primary<'_> {
     pub(crate) fn log(&mut self) -> LogWriter<'_> {
-        self.operations().log
+        self.write_path().log
     }
 
-    fn operations(&mut self) -> Operations<'_> {
-        self.requests().scoring.operations
-    }
-
-    fn requests(&mut self) -> Requests<'_> {
+    fn write_path(&mut self) -> WritePath<'_> {
         let PrimaryState {
             phase, peers, head, admission, score_requests, maintenance, operations, view, ..
         } = &mut *self.primary;
         let (context, state) = (self.context, &mut *self.state);
         let log = LogWriter { context, state, phase, peers, head, admission, score_requests, maintenance };
-        let operations = Operations { log, table: operations };
-        Requests { scoring: Scoring { operations }, view }
+        WritePath { log, table: operations, view }
+    }
+
+    fn exchanges(&mut self) -> Exchanges<'_> {
+        let WritePath { log, view, .. } = self.write_path();
+        Exchanges { log, view }
     }
 
     fn rescoring(&mut self) -> Rescoring<'_> {
-        let Requests { scoring, view } = self.requests();
-        Rescoring { log: scoring.operations.log, view }
+        let WritePath { log, view, .. } = self.write_path();
+        Rescoring { log, view }
     }
 
     fn explaining(&mut self) -> Explaining<'_> {
-        let Requests { scoring, view } = self.requests();
-        Explaining { log: scoring.operations.log, view }
+        let WritePath { log, view, .. } = self.write_path();
+        Explaining { log, view }
     }
 
     fn job_results(&mut self) -> JobResults<'_> {
-        let Requests { scoring, view } = self.requests();
-        JobResults { operations: scoring.operations, view }
+        JobResults { path: self.write_path() }
     }
 
     pub(crate) fn lease(&mut self) -> Lease<'_> {
@@ -404,6 +392,6 @@ impl Primary<'_> {
     }
 
     fn expiration(&mut self) -> Expiration<'_> {
-        Expiration { operations: self.operations() }
+        Expiration { path: self.write_path() }
     }
 }

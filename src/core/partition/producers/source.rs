@@ -8,29 +8,25 @@ use std::collections::VecDeque;
 
 use embergrid_base::{
     mutant::Mutant,
-    types::{Error, MapId, Offset, Precedence, Result, RowVersion, SplitId},
+    types::{Error, MapId, Offset, Result},
 };
 use smallvec::{SmallVec, smallvec};
 
+use super::{DELIVERY_WAIT_US, positions::Positions};
 use crate::partition::{
-    Answer, BatchReply, Change, Effect, Origin, RecordOp, Request, SourceBatch, SourceRecord, SplitRange,
-    SplitView, View, Watermark,
+    Answer, BatchReply, Effect, Origin, RecordOp, Request, SourceBatch, SourceRecord, SplitRange, SplitView,
+    View,
     primary::{
         log_writer::{LogWriter, NewEntry},
         pending::PendingReply,
     },
     write::{
-        key_locks::OpId,
-        operation::{Issuer, Operation},
-        operations::{Operations, WaitingOperation},
-        requests::Requests,
+        WritePath, append::Completion, key_locks::OpId, operation::Operation, policy::Issuer, wake::Wake,
     },
 };
 
 /// The most batches that wait for their turn. Each reader has one at a time, unless its calls time out.
 const MAX_QUEUED: usize = 256;
-/// The reply waits so many microseconds for the delivery of context events, which slows a source to the pace of their targets.
-const DELIVERY_WAIT_US: u64 = 1_000_000;
 
 /// The batches of a primary, which runs one at a time.
 #[derive(Debug, Default)]
@@ -51,9 +47,9 @@ struct Run {
     next: u32,
     /// The records that are admitted and not yet appended, in order.
     waiting: VecDeque<OpId>,
-    /// The next record cannot wait in line, and is decided when all before it are appended.
-    awaits_turn: bool,
-    /// Why the batch ends before its record `next`.
+    /// The next record cannot wait in line, and is admitted when all before it are appended.
+    is_postponed: bool,
+    /// The error that ends the batch before its record `next`.
     stop: Option<Error>,
     /// Whether a record has come too late to get its rolling features.
     too_late: bool,
@@ -64,10 +60,29 @@ impl Ingestion {
         self.running.is_none()
     }
 
-    /// Whether no earlier record waits to be appended, for the record that is parked under `held`, or is being admitted.
-    pub(crate) fn is_next(&self, held: Option<OpId>) -> bool {
-        let first = self.running.as_ref().and_then(|run| run.waiting.front().copied());
-        first.is_none() || first == held || Mutant::AppendsAsScored.is_on()
+    /// The parked records, in order.
+    pub(crate) fn line(&self) -> impl Iterator<Item = OpId> {
+        self.running.iter().flat_map(|run| run.waiting.iter().copied())
+    }
+
+    fn first(&self) -> Option<OpId> {
+        self.line().next()
+    }
+
+    /// Whether no earlier record is parked.
+    pub(crate) fn is_next(&self, record: &Operation) -> bool {
+        self.first().is_none_or(|first| Some(first) == record.id) || Mutant::AppendsAsScored.is_on()
+    }
+
+    /// Takes back the admission of a new record that cannot wait in line, if earlier ones are parked. It has changed nothing, and is
+    /// admitted again when they are appended.
+    pub(crate) fn postpone_if_behind(&mut self, record: &Operation) -> bool {
+        let Some(run) = self.running.as_mut().filter(|run| record.id.is_none() && !run.waiting.is_empty())
+        else {
+            return false;
+        };
+        (run.next, run.is_postponed) = (run.next - 1, true);
+        true
     }
 
     /// Puts a record in line.
@@ -88,12 +103,20 @@ impl Run {
             && !Mutant::AppliesRepeats.is_on()
     }
 
-    /// The next record to admit, past the repeats.
-    fn next_record(&mut self) -> Option<&SourceRecord> {
+    /// The request of the next record to admit, past the repeats.
+    fn next_request(&mut self) -> Option<Box<Request>> {
         while self.stop.is_none() && self.is_repeat(self.batch.records.get(self.next as usize)?) {
             self.next += 1;
         }
-        self.batch.records.get(self.next as usize).filter(|_| self.stop.is_none())
+        let record = self.batch.records.get(self.next as usize).filter(|_| self.stop.is_none())?;
+        Some(Request::internal(self.origin, self.map, record.key.clone(), record.op.to_op()))
+    }
+
+    /// Takes a record out of the line. Returns the one behind it.
+    fn leave(&mut self, id: OpId) -> Option<OpId> {
+        let index = self.waiting.iter().position(|waiting| *waiting == id)?;
+        self.waiting.remove(index);
+        self.waiting.get(index).copied()
     }
 
     fn reply(&self) -> Answer {
@@ -106,10 +129,10 @@ impl Run {
     }
 }
 
-impl Requests<'_> {
+impl WritePath<'_> {
     /// Takes a batch in. [`ingest`](Self::ingest) runs it.
     pub(crate) fn handle_batch(&mut self, origin: Origin, batch: SourceBatch, effects: &mut Vec<Effect>) {
-        let Operations { log, table } = &mut self.scoring.operations;
+        let WritePath { log, table, .. } = self;
         let queued = &mut table.ingestion.queued;
         let has_capacity = || match queued.len() < MAX_QUEUED {
             true => Ok(()),
@@ -124,26 +147,27 @@ impl Requests<'_> {
 
     /// Takes the batches as far as they can go now.
     pub(crate) fn ingest(&mut self, effects: &mut Vec<Effect>) {
-        while !self.scoring.operations.table.ingestion.is_idle() {
+        while !self.table.ingestion.is_idle() {
             self.append_scored(effects);
             self.admit_records(effects);
-            let running = &mut self.scoring.operations.table.ingestion.running;
+            let running = &mut self.table.ingestion.running;
             let Some(run) = running.take_if(|run| run.waiting.is_empty()) else { return };
-            self.scoring.operations.log.end_batch(&run, effects);
+            self.end_batch(&run, effects);
             self.begin_batch(effects);
         }
     }
 
     /// Begins the first queued batch that is neither refused nor has a gap, unless one is running.
     fn begin_batch(&mut self, effects: &mut Vec<Effect>) {
-        let Operations { log, table } = &mut self.scoring.operations;
+        let WritePath { log, table, .. } = self;
         while table.ingestion.is_idle()
             && let Some((origin, batch)) = table.ingestion.queued.pop_front()
         {
-            let answer = match log.check_batch(self.view, &batch) {
+            let answer = match check_batch(log, self.view, &batch) {
                 Ok(splits) => {
-                    let watermark =
-                        |(range, split): (&SplitRange, &SplitView)| log.watermark(range.split, split.start);
+                    let watermark = |(range, split): (&SplitRange, &SplitView)| {
+                        Positions(log).watermark(range.split, split.start)
+                    };
                     let watermarks: SmallVec<_> = batch.ranges.iter().zip(&splits).map(watermark).collect();
                     let has_gap = batch.ranges.iter().zip(&watermarks).any(|(range, at)| *at < range.after);
                     if !has_gap || Mutant::IgnoresGaps.is_on() {
@@ -156,7 +180,7 @@ impl Requests<'_> {
                             watermarks,
                             next: 0,
                             waiting,
-                            awaits_turn: false,
+                            is_postponed: false,
                             stop: None,
                             too_late: false,
                         };
@@ -171,90 +195,59 @@ impl Requests<'_> {
         }
     }
 
-    /// Appends the records at the head of the line that have their scores. An event may still have to wait for a client's.
+    /// Gives the records at the head of the line their turn. An event may still have to wait for a client's.
     fn append_scored(&mut self, effects: &mut Vec<Effect>) {
         let mut tried = None;
-        while let Some(id) = self.run().and_then(|run| run.waiting.front().copied())
+        while let Some(id) = self.table.ingestion.first()
             && tried.replace(id) != Some(id)
-            && self.scoring.is_scored(id)
-            && let Some(WaitingOperation { op, scoring: Some(unscored), .. }) =
-                self.scoring.operations.unpark(id)
+            && self.table.awaits_turn(id)
         {
-            self.scoring.complete(op, Some(id), unscored, effects);
-            self.run_ready(effects);
+            self.wake(id, Wake::Turn, effects);
+            self.wake_ready(effects);
         }
     }
 
     fn admit_records(&mut self, effects: &mut Vec<Effect>) {
         let mut is_checked = false;
         while self.may_admit()
-            && let Some(op) = self.next_operation()
+            && let Some(run) = &mut self.table.ingestion.running
+            && let Some(request) = run.next_request()
         {
-            let Operations { log, table } = &mut self.scoring.operations;
-            let Some(run) = &mut table.ingestion.running else { return };
             if !std::mem::replace(&mut is_checked, true)
-                && let Err(error) = log.check_batch(self.view, &run.batch)
+                && let Err(error) = check_batch(&self.log, self.view, &run.batch)
             {
                 run.stop = Some(error);
                 return;
             }
-            run.next += 1;
-            if run.waiting.is_empty() {
-                run.awaits_turn = false;
-                self.lock_and_start(op, effects);
-            } else if !self.start_in_line(op, effects)
-                && let Some(run) = self.run()
-            {
-                (run.next, run.awaits_turn) = (run.next - 1, true);
-            }
+            let issuer = Issuer::Source(run.next);
+            (run.next, run.is_postponed) = (run.next + 1, false);
+            self.start(request, issuer, effects);
         }
     }
 
     /// Whether the next record may follow the last one that waits.
     fn may_admit(&self) -> bool {
-        let table = &self.scoring.operations.table;
-        let Some(run) = &table.ingestion.running else { return false };
+        let Some(run) = &self.table.ingestion.running else { return false };
         let Some(last) = run.waiting.back() else { return true };
-        let unscored = table.waiting.get(last).and_then(|waiting| waiting.scoring.as_ref());
-        !run.awaits_turn
-            && unscored.is_some_and(|last| last.write.event.is_some() || last.map.rolling.is_none())
+        !run.is_postponed
+            && self.table.write(*last).is_some_and(|last| last.event.is_some() || last.map.rolling.is_none())
     }
 
-    fn next_operation(&mut self) -> Option<Operation> {
-        let Operations { log, table } = &mut self.scoring.operations;
-        let run = table.ingestion.running.as_mut()?;
-        let (key, op) = run.next_record().map(|record| (record.key.clone(), record.op.to_op()))?;
-        let request = Box::new(Request {
-            origin: run.origin,
-            id: None,
-            acknowledged_below: 0,
-            fingerprint: Default::default(),
-            map: run.map,
-            key,
-            op,
-            deadline_us: None,
-            precedence: Precedence::default(),
-        });
-        Some(log.new_operation(request, Issuer::Source(run.next)))
-    }
-
-    fn run(&mut self) -> Option<&mut Run> {
-        self.scoring.operations.table.ingestion.running.as_mut()
-    }
-}
-
-impl Operations<'_> {
     /// Completes the record with this index: appends its changes together with its watermark, or stops the batch before it.
     pub(crate) fn complete_record(
         &mut self,
         index: u32,
-        held: Option<OpId>,
-        answer: Answer,
-        mut changes: SmallVec<[Change; 1]>,
+        op: &Operation,
+        completion: Completion,
         effects: &mut Vec<Effect>,
     ) {
-        let Some(run) = &mut self.table.ingestion.running else { return };
-        let Some(record) = run.batch.records.get(index as usize) else { return };
+        if self.table.ingestion.postpone_if_behind(op) {
+            return;
+        }
+        let Completion { answer, mut changes, .. } = completion;
+        let run = self.table.ingestion.running.as_mut().expect("a batch outlives its records");
+        let successor = op.id.and_then(|id| run.leave(id));
+        let record = &run.batch.records[index as usize];
         run.too_late |= answer.as_ref().is_ok_and(|outcome| outcome.too_late);
         let refusal = match answer {
             Ok(outcome) if !outcome.applied && matches!(record.op, RecordOp::Update(_)) => Some(
@@ -262,84 +255,45 @@ impl Operations<'_> {
             ),
             answer => answer.err().map(|error| *error),
         };
-        if let Some(error) = refusal.filter(|_| !Mutant::GoesOnAfterRefusal.is_on()) {
-            return self.stop_batch(index, held, error);
-        }
-        changes.extend(self.log.raise_watermark(record.split, record.offset));
-        self.log
-            .append(NewEntry { changes, delivery_wait_us: DELIVERY_WAIT_US, ..NewEntry::default() }, effects);
-        if let Some(id) = held {
-            if let Some(at) = run.waiting.iter().position(|waiting| *waiting == id) {
-                run.waiting.remove(at);
-            }
-            self.table.locks.release(id, &mut self.table.runnable);
-        }
-    }
-
-    /// Ends the running batch before the record with this index, which is not parked. The later records are dropped: none of
-    /// them is an event.
-    pub(crate) fn stop_batch(&mut self, index: u32, held: Option<OpId>, error: Error) {
-        let Some(run) = &mut self.table.ingestion.running else { return };
-        if index < run.next {
-            (run.next, run.stop) = (index, Some(error));
-        }
-        let at = run.waiting.iter().position(|id| Some(*id) == held).unwrap_or(run.waiting.len());
-        for id in run.waiting.split_off(at) {
-            self.unpark(id);
-            self.table.locks.release(id, &mut self.table.runnable);
-        }
-    }
-}
-
-impl LogWriter<'_> {
-    /// The splits of a batch, if its records may be written now. No error is about a record.
-    fn check_batch(&self, view: &View, batch: &SourceBatch) -> Result<SmallVec<[SplitView; 4]>> {
-        self.check_writable(view)?;
-        let open = |range: &SplitRange| {
-            let split = view.splits.get(&range.split).filter(|split| split.revision == Some(batch.revision));
-            split.copied().ok_or_else(|| {
-                let partition = self.context.partition;
-                Error::unavailable(format!("partition {partition} has another definition of the source"))
-            })
+        let Some(error) = refusal.filter(|_| !Mutant::GoesOnAfterRefusal.is_on()) else {
+            changes.extend(Positions(&self.log).raise_watermark(record.split, record.offset));
+            let entry = NewEntry { changes, delivery_wait_us: DELIVERY_WAIT_US, ..NewEntry::default() };
+            return self.log.append(entry, effects);
         };
-        batch.ranges.iter().map(open).collect()
-    }
-
-    /// The watermark of a split at the end of the log.
-    fn watermark(&self, split: SplitId, start: Offset) -> Offset {
-        let key = Watermark::key(split);
-        let row = self.latest(MapId::WATERMARKS, self.state.store.hash(key.packed()), key.packed());
-        Watermark::offset(row.as_ref(), start)
-    }
-
-    /// The change by which the next entry raises a watermark; none if it is that high already.
-    fn raise_watermark(&self, split: SplitId, to: Offset) -> Option<Change> {
-        let key = Watermark::key(split);
-        let old = self.latest(MapId::WATERMARKS, self.state.store.hash(key.packed()), key.packed());
-        (Watermark::offset(old.as_ref(), Offset::ZERO) < to).then(|| Change::Put {
-            map: MapId::WATERMARKS,
-            old,
-            new: Watermark::row(&key, to, RowVersion(self.next_seq().0)),
-        })
+        if index < run.next {
+            (run.next, run.stop) = (index, Some(error.clone()));
+        }
+        // The later records fail in turn. None of them is an event.
+        if let Some(successor) = successor {
+            self.table.wake_next(successor, Wake::Failed(Box::new(error)));
+        }
     }
 
     /// Raises the watermarks of a complete batch to the ends of its ranges, in one entry, and replies once that is committed.
     fn end_batch(&mut self, run: &Run, effects: &mut Vec<Effect>) {
         let ranges = run.batch.ranges.iter().filter(|_| run.stop.is_none());
-        let changes: SmallVec<_> =
-            ranges.filter_map(|range| self.raise_watermark(range.split, range.upto)).collect();
+        let changes: SmallVec<_> = ranges
+            .filter_map(|range| Positions(&self.log).raise_watermark(range.split, range.upto))
+            .collect();
         let reply = PendingReply { origin: run.origin, answer: run.reply() };
         if !changes.is_empty() {
             return self
+                .log
                 .append(NewEntry { changes, replies: smallvec![reply], ..NewEntry::default() }, effects);
         }
-        self.reply_after_delivery(reply, DELIVERY_WAIT_US, effects);
+        self.log.reply_after_delivery(reply, DELIVERY_WAIT_US, effects);
     }
+}
 
-    /// The changes that drop the committed watermarks of splits which a catalog version does not have.
-    pub(crate) fn closed_watermarks(&self, view: &View) -> Vec<Change> {
-        self.removals(MapId::WATERMARKS, |row| {
-            Watermark::split(row).is_none_or(|split| !view.splits.contains_key(&split))
+/// The splits of a batch, if its records may be written now. No error is about a record.
+fn check_batch(log: &LogWriter<'_>, view: &View, batch: &SourceBatch) -> Result<SmallVec<[SplitView; 4]>> {
+    log.check_writable(view)?;
+    let open = |range: &SplitRange| {
+        let split = view.splits.get(&range.split).filter(|split| split.revision == Some(batch.revision));
+        split.copied().ok_or_else(|| {
+            let partition = log.context.partition;
+            Error::unavailable(format!("partition {partition} has another definition of the source"))
         })
-    }
+    };
+    batch.ranges.iter().map(open).collect()
 }

@@ -7,30 +7,22 @@ use std::collections::BTreeMap;
 
 use embergrid_base::{
     mutant::Mutant,
-    types::{Class, Error, JobId, Key, MapId, Precedence, Result, RowVersion},
+    types::{Class, Error, JobId, Key, Result},
 };
-use smallvec::SmallVec;
 
+use super::{DELIVERY_WAIT_US, positions::Positions};
 use crate::{
     expr::StepBudget,
     partition::{
-        Answer, Change, Effect, JobPosition, Origin, Outcome, Request, UpdateBatch, UpdateJob, View,
+        Effect, JobPosition, Origin, Outcome, Request, UpdateBatch, UpdateJob, View,
         primary::{
             log_writer::{LogWriter, NewEntry},
             pending::PendingReply,
         },
-        write::{
-            key_locks::OpId,
-            operation::{Issuer, Operation},
-            operations::Operations,
-            requests::Requests,
-        },
+        write::{WritePath, append::Completion, operation::Operation, policy::Issuer},
     },
     store::Record,
 };
-
-/// The reply waits so many microseconds for the delivery of context events, which slows a job to the pace of their targets.
-const DELIVERY_WAIT_US: u64 = 1_000_000;
 
 /// The batches in progress: at most one for each job.
 #[derive(Debug, Default)]
@@ -85,33 +77,21 @@ impl Run {
         let plan = view.update_plan(job)?;
         let next =
             self.keys.find(|key| self.position.is_before(key.packed()) || Mutant::IgnoresJobPosition.is_on());
-        Ok(next.map(|key| {
-            Box::new(Request {
-                origin: self.origin,
-                id: None,
-                acknowledged_below: 0,
-                fingerprint: Default::default(),
-                map: plan.filter.map(),
-                key,
-                op: plan.op.clone(),
-                deadline_us: None,
-                precedence: Precedence::default(),
-            })
-        }))
+        Ok(next.map(|key| Request::internal(self.origin, plan.filter.map(), key, plan.op.clone())))
     }
 }
 
-impl Requests<'_> {
+impl WritePath<'_> {
     /// Takes a batch in. [`run_updates`](Self::run_updates) runs it.
     pub(crate) fn handle_update(
         &mut self,
         UpdateBatch { origin, job, keys }: UpdateBatch,
         effects: &mut Vec<Effect>,
     ) {
-        let Operations { log, table } = &mut self.scoring.operations;
+        let WritePath { log, table, .. } = self;
         let position = log.check_serving().and_then(|()| match table.updates.0.contains_key(&job) {
             true => Err(Error::unavailable(format!("job {job} has another batch under way"))),
-            false => JobPosition::of(log.position_row(job).as_ref()),
+            false => JobPosition::of(Positions(log).position_row(job).as_ref()),
         });
         match position {
             Ok(position) => {
@@ -126,39 +106,40 @@ impl Requests<'_> {
 
     /// Takes the batches as far as they can go now.
     pub(crate) fn run_updates(&mut self, effects: &mut Vec<Effect>) {
-        while let Some((job, run)) = self.scoring.operations.table.updates.next_runnable() {
-            let log = &self.scoring.operations.log;
+        while let Some((job, run)) = self.table.updates.next_runnable() {
+            let log = &self.log;
             match run.next_request(job, log, self.view) {
                 Ok(Some(request)) => {
                     run.state = RunState::Waiting;
-                    let op = log.new_operation(request, Issuer::Job(job));
-                    self.lock_and_start(op, effects);
+                    self.start(request, Issuer::Job(job), effects);
                 }
-                end => self.scoring.operations.end_update(job, end.map(drop), self.view, effects),
+                end => self.end_update(job, end.map(drop), effects),
             }
         }
     }
 
-    /// Whether a job updates the row that it has locked: it may have changed since the job has read it.
-    pub(crate) fn is_selected(&self, job: JobId, row: Option<&Record>) -> Result<bool> {
+    /// Whether an operation belongs to a job whose condition no longer selects the row: it may have changed since the job has read it.
+    #[inline]
+    pub(crate) fn is_skipped_by_job(&self, op: &Operation, row: Option<&Record>) -> Result<bool> {
+        let Issuer::Job(job) = op.issuer else { return Ok(false) };
         // The error is not the row's fault. The next batch reports it.
         let plan =
             self.view.update_plan(job).map_err(|error| Error { class: Class::Unavailable, ..error })?;
-        row.map_or(Ok(false), |row| plan.filter.matches_strictly(row, &StepBudget::for_row()))
+        let is_selected =
+            row.map_or(Ok(false), |row| plan.filter.matches_strictly(row, &StepBudget::for_row()))?;
+        Ok(!is_selected && op.output.is_none())
     }
-}
 
-impl Operations<'_> {
     /// Completes the row of a job: appends its changes together with the position, or stops the batch before it.
     pub(crate) fn complete_update(
         &mut self,
-        (job, op): (JobId, &Operation),
-        held: Option<OpId>,
-        answer: Answer,
-        mut changes: SmallVec<[Change; 1]>,
+        job: JobId,
+        op: &Operation,
+        completion: Completion,
         effects: &mut Vec<Effect>,
     ) {
-        let Some(run) = self.table.updates.0.get_mut(&job) else { return };
+        let Completion { answer, mut changes, .. } = completion;
+        let run = self.table.updates.0.get_mut(&job).expect("a batch outlives its rows");
         run.state = RunState::Ready;
         match answer {
             Ok(outcome) if outcome.applied || op.output.is_some() => {
@@ -170,7 +151,7 @@ impl Operations<'_> {
         }
         if !changes.is_empty() {
             changes.extend(
-                self.log
+                Positions(&self.log)
                     .move_position(job, &run.position)
                     .filter(|_| !Mutant::StoresJobPositionLater.is_on()),
             );
@@ -179,19 +160,17 @@ impl Operations<'_> {
                 effects,
             );
         }
-        if let Some(id) = held {
-            self.table.locks.release(id, &mut self.table.runnable);
-        }
     }
 
     /// Replies to a batch. It stores the position first, if the job still has one and the log takes entries.
-    fn end_update(&mut self, job: JobId, result: Result<()>, view: &View, effects: &mut Vec<Effect>) {
+    fn end_update(&mut self, job: JobId, result: Result<()>, effects: &mut Vec<Effect>) {
         let Some(Run { origin, position, .. }) = self.table.updates.0.remove(&job) else { return };
-        let may_store = view.updates.contains_key(&job) && self.log.check_writable(view).is_ok();
-        if let Some(change) = self.log.move_position(job, &position).filter(|_| may_store) {
+        let may_store = self.view.updates.contains_key(&job) && self.log.check_writable(self.view).is_ok();
+        if let Some(change) = Positions(&self.log).move_position(job, &position).filter(|_| may_store) {
             self.log.append(NewEntry::of(change), effects);
         }
-        let outcome = Outcome { applied: true, record: self.log.position_row(job), ..Outcome::default() };
+        let outcome =
+            Outcome { applied: true, record: Positions(&self.log).position_row(job), ..Outcome::default() };
         let answer = result.map(|()| outcome).map_err(Box::new);
         self.log.reply_after_delivery(PendingReply { origin, answer }, DELIVERY_WAIT_US, effects);
     }
@@ -201,28 +180,4 @@ impl Operations<'_> {
 /// just those.
 fn concerns_row(error: &Error) -> bool {
     matches!(error.class, Class::Invalid | Class::Conflict | Class::Internal)
-}
-
-impl LogWriter<'_> {
-    /// The position of a job at the end of the log.
-    fn position_row(&self, job: JobId) -> Option<Record> {
-        let key = JobPosition::key(job);
-        self.latest(MapId::JOB_POSITIONS, self.state.store.hash(key.packed()), key.packed())
-    }
-
-    /// The change by which the next entry stores a position; none if the log has it already.
-    fn move_position(&self, job: JobId, position: &JobPosition) -> Option<Change> {
-        let (old, new) = (self.position_row(job), position.row(job, RowVersion(self.next_seq().0)));
-        let has_moved = old
-            .as_ref()
-            .map_or_else(|| *position != JobPosition::default(), |old| old.value() != new.value());
-        has_moved.then_some(Change::Put { map: MapId::JOB_POSITIONS, old, new })
-    }
-
-    /// The changes that drop the committed positions of the jobs that are over in a catalog version.
-    pub(crate) fn closed_positions(&self, view: &View) -> Vec<Change> {
-        self.removals(MapId::JOB_POSITIONS, |row| {
-            JobPosition::job(row).is_none_or(|job| !view.updates.contains_key(&job))
-        })
-    }
 }

@@ -3,7 +3,7 @@
 
 use embergrid_base::{
     mutant::Mutant,
-    types::{Error, NodeId, Seq, cold_sort_by_key},
+    types::{Error, NodeId, Seq},
 };
 
 use super::handover::HandOver;
@@ -12,7 +12,6 @@ use crate::{
     partition::{
         Effect, Input, JobBatch, Request, UpdateBatch,
         primary::{Primary, PrimaryState},
-        write::{operation::Issuer, operations::WaitingOperation},
     },
 };
 
@@ -99,11 +98,7 @@ impl PrimaryState {
         // A source or a job sends its batch again, and watermarks or positions tell how far it has come.
         effects
             .extend(self.operations.ingestion.origins().chain(self.operations.updates.origins()).map(refuse));
-        let waiting =
-            self.operations.waiting.into_iter().filter(|(_, waiting)| waiting.op.issuer == Issuer::Client);
-        let mut waiting: Vec<_> = waiting.collect();
-        cold_sort_by_key(&mut waiting, |(id, _)| *id);
-        for (_, WaitingOperation { op, .. }) in waiting {
+        for op in self.operations.into_client_operations() {
             for origin in op.retries {
                 let retry = Box::new(Request { origin, ..Request::clone(&op.request) });
                 effects.push(forward_or_refuse(retry, successor, &not_primary));

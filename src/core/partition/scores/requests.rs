@@ -4,13 +4,14 @@ use std::sync::Arc;
 
 use embergrid_base::{
     mutant::Mutant,
+    row::{Scalar, with_scores},
     types::{BindingId, Epoch, Error, MapId},
 };
 use smallvec::SmallVec;
 
 use crate::{
     binding::{Compiled, Scores},
-    partition::{Ticket, int_map::IntMap, upkeep::rescore_queue::RowKey, write::key_locks::OpId},
+    partition::{MapView, Ticket, int_map::IntMap, upkeep::rescore_queue::RowKey, write::key_locks::OpId},
     store::Lineage,
 };
 
@@ -51,6 +52,14 @@ impl ScoreRequests {
     /// The requester of a result. A ticket is valid for one result.
     pub(crate) fn redeem(&mut self, ticket: Ticket) -> Option<Requester> {
         if ticket.epoch != self.epoch { None } else { self.in_flight.remove(&ticket.nonce) }
+    }
+
+    /// The score requests of parked writes.
+    pub(crate) fn of_operations(&self) -> impl Iterator<Item = (Ticket, OpId)> {
+        self.in_flight.iter().filter_map(|(nonce, requester)| match requester {
+            Requester::Operation(id) => Some((Ticket { epoch: self.epoch, nonce: *nonce }, *id)),
+            _ => None,
+        })
     }
 
     /// Invalidates the requests whose results have not come.
@@ -111,12 +120,6 @@ impl ScoreSet {
         self.fill(ticket, ScoreSlot::Refused(error.message.to_string()));
     }
 
-    /// The same for all scores that have come: the row cannot take them.
-    pub(crate) fn refuse_computed(&mut self, error: &Error) {
-        let computed = self.slots.iter_mut().filter(|(_, slot)| matches!(slot, ScoreSlot::Computed(_)));
-        computed.for_each(|(_, slot)| *slot = ScoreSlot::Refused(error.message.to_string()));
-    }
-
     /// Forgets the bindings whose scores the row has from elsewhere.
     pub(crate) fn remove(&mut self, is_scored: impl Fn(BindingId) -> bool) {
         self.slots.retain(|(binding, _)| !is_scored(binding.id));
@@ -126,12 +129,6 @@ impl ScoreSet {
     pub(crate) fn discard(&mut self, ticket: Ticket) {
         self.slots
             .retain(|(_, slot)| !matches!(slot, ScoreSlot::Requested(requested) if *requested == ticket));
-    }
-
-    /// Waits no longer for the scores that have not come.
-    pub(crate) fn give_up(&mut self) {
-        let requested = self.slots.iter_mut().filter(|(_, slot)| matches!(slot, ScoreSlot::Requested(_)));
-        requested.for_each(|(_, slot)| *slot = ScoreSlot::Missing);
     }
 
     fn fill(&mut self, ticket: Ticket, result: ScoreSlot) {
@@ -163,6 +160,44 @@ impl ScoreSet {
             ScoreSlot::Computed(scores) => Some((binding, scores)),
             ScoreSlot::Requested(_) | ScoreSlot::Missing | ScoreSlot::Refused(_) => None,
         })
+    }
+
+    /// The packed row with the scores that have come, and with other values by column.
+    pub(crate) fn fill_row(
+        &self,
+        map: &MapView,
+        row: &[u8],
+        others: &[(usize, Scalar<'_>)],
+    ) -> Result<Vec<u8>, Error> {
+        let Some(schema) = map.map.schema() else { return Ok(row.to_vec()) };
+        let scores = self.computed().flat_map(|(_, scores)| scores);
+        let values: SmallVec<[(usize, Scalar<'_>); 4]> =
+            scores.map(|score| (score.column, score.value.scalar())).chain(others.iter().copied()).collect();
+        with_scores(schema, row, &values)
+    }
+
+    /// Like [`fill_row`](Self::fill_row), for a row that is stored in any case. Scores that it cannot hold become refusals.
+    pub(crate) fn fill_row_or_refuse(
+        &mut self,
+        map: &MapView,
+        row: &[u8],
+        others: &[(usize, Scalar<'_>)],
+    ) -> Vec<u8> {
+        self.fill_row(map, row, others).unwrap_or_else(|error| {
+            let computed = self.slots.iter_mut().filter(|(_, slot)| matches!(slot, ScoreSlot::Computed(_)));
+            computed.for_each(|(_, slot)| *slot = ScoreSlot::Refused(error.message.to_string()));
+            self.fill_row(map, row, others).unwrap_or_else(|_| row.to_vec())
+        })
+    }
+
+    /// The [lineage](Self::lineage) to store with a complete packed row: marked where the row is owed reasons.
+    pub(crate) fn marked_lineage<'a>(
+        &'a self,
+        map: &MapView,
+        key: &[u8],
+        row: &[u8],
+    ) -> impl Iterator<Item = Lineage<'a>> {
+        self.lineage().map(|from| map.mark_reasons(from, key, row))
     }
 
     /// The lineage of the scores that have come, or were refused.

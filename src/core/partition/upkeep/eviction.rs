@@ -6,9 +6,9 @@ use embergrid_base::types::{MapId, Seq};
 
 use crate::{
     partition::{
-        Change, Effect, View,
+        Change, Effect,
         primary::log_writer::NewEntry,
-        write::{key_locks::MapKeyHash, operations::Operations},
+        write::{WritePath, key_locks::MapKeyHash},
     },
     store::Record,
 };
@@ -40,11 +40,11 @@ pub struct Evicted {
     pub bytes: u64,
 }
 
-impl Operations<'_> {
+impl WritePath<'_> {
     /// Removes rows that are seldom read from the largest cache of the partition.
-    pub(crate) fn evict(&mut self, view: &View, eviction: Eviction, effects: &mut Vec<Effect>) -> Evicted {
+    pub(crate) fn evict(&mut self, eviction: Eviction, effects: &mut Vec<Effect>) -> Evicted {
         let store = &self.log.state.store;
-        let Some(map) = view.caches.iter().copied().max_by_key(|map| store.bytes_of(*map)) else {
+        let Some(map) = self.view.caches.iter().copied().max_by_key(|map| store.bytes_of(*map)) else {
             return Evicted::default();
         };
         let victims = self.victims(map, eviction);

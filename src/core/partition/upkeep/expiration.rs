@@ -6,7 +6,7 @@ use super::expiry_queue::Due;
 use crate::partition::{
     Change, Effect,
     primary::log_writer::NewEntry,
-    write::{key_locks::MapKeyHash, operations::Operations},
+    write::{WritePath, key_locks::MapKeyHash},
 };
 
 /// Rows that expire in one tick at most, so that a tick stays short.
@@ -16,20 +16,20 @@ const LOCKED_RETRY_MS: i64 = 50;
 
 /// Expires the rows that are due.
 pub(crate) struct Expiration<'a> {
-    pub(crate) operations: Operations<'a>,
+    pub(crate) path: WritePath<'a>,
 }
 
 impl Expiration<'_> {
     pub(crate) fn expire_due(&mut self, effects: &mut Vec<Effect>) {
-        let now = self.operations.log.partition_time();
+        let now = self.path.log.partition_time();
         for _ in 0..EXPIRED_PER_TICK {
-            let Some(due) = self.operations.log.maintenance.expiry.pop(now) else { return };
+            let Some(due) = self.path.log.maintenance.expiry.pop(now) else { return };
             self.expire(due, now, effects);
         }
     }
 
     fn expire(&mut self, due: Due, now: Timestamp, effects: &mut Vec<Effect>) {
-        let Operations { log, table } = &mut self.operations;
+        let WritePath { log, table, .. } = &mut self.path;
         let hash = log.state.store.hash(due.key.packed());
         let Some(old) = log.latest(due.map, hash, due.key.packed()) else { return };
         if old.expires_at().is_none_or(|at| at > now) && !Mutant::ExpiresAnyway.is_on() {

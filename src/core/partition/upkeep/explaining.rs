@@ -71,6 +71,6 @@ impl Explaining<'_> {
     }
 
     fn record(&self, map: MapId, Owed { key, .. }: &Owed) -> Option<Record> {
-        self.log.latest(map, self.log.state.store.hash(key.packed()), key.packed())
+        self.log.latest_by_key(map, key.packed())
     }
 }

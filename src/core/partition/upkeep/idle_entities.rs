@@ -101,7 +101,7 @@ fn admit_drop(log: &mut LogWriter<'_>, map: MapId, history: Record) -> Option<Ch
         return None;
     }
     let change = HistoryChange::Drop(Record::new(&Parts::of(history.key(), &[])));
-    let definition = log.definition(map).ok()?;
+    let definition = log.head.definition(map).ok()?;
     log.head.entities.admit(map, Some(history), change.clone(), definition);
     Some(Change::History { map, change })
 }

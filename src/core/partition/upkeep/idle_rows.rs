@@ -9,8 +9,7 @@ use embergrid_base::types::MapId;
 
 use crate::{
     partition::{
-        Change, Effect, View, primary::log_writer::NewEntry, replica::env::Context,
-        write::operations::Operations,
+        Change, Effect, View, primary::log_writer::NewEntry, replica::env::Context, write::WritePath,
     },
     store::{Record, SHARDS, Writer},
 };
@@ -54,13 +53,13 @@ impl IdleRows {
     }
 
     /// Takes the steps that are due, and expires the rows that they find.
-    pub(crate) fn sweep(operations: &mut Operations<'_>, effects: &mut Vec<Effect>) {
-        let mut sweeps = std::mem::take(&mut operations.log.maintenance.idle_rows);
+    pub(crate) fn sweep(path: &mut WritePath<'_>, effects: &mut Vec<Effect>) {
+        let mut sweeps = std::mem::take(&mut path.log.maintenance.idle_rows);
         for (map, sweep) in &mut sweeps.0 {
-            sweep.step(*map, operations);
-            sweep.expire(*map, operations, effects);
+            sweep.step(*map, path);
+            sweep.expire(*map, path, effects);
         }
-        operations.log.maintenance.idle_rows = sweeps;
+        path.log.maintenance.idle_rows = sweeps;
     }
 }
 
@@ -76,24 +75,24 @@ impl RowSweep {
         RowSweep { max_idle_ms, pause_us, max_age, next_step_us, shard: 0, idle: Vec::new() }
     }
 
-    fn step(&mut self, map: MapId, operations: &Operations<'_>) {
-        let now_us = operations.log.context.now.mono_us;
+    fn step(&mut self, map: MapId, path: &WritePath<'_>) {
+        let now_us = path.log.context.now.mono_us;
         if self.idle.is_empty() && self.next_step_us <= now_us {
-            self.idle = operations.log.state.store.age_shard(map, self.shard, self.max_age);
+            self.idle = path.log.state.store.age_shard(map, self.shard, self.max_age);
             self.shard = (self.shard + 1) % SHARDS;
             self.next_step_us = now_us + self.pause_us;
         }
     }
 
     /// Expires idle rows, except those that were accessed since the step, or are being written.
-    fn expire(&mut self, map: MapId, operations: &mut Operations<'_>, effects: &mut Vec<Effect>) {
+    fn expire(&mut self, map: MapId, path: &mut WritePath<'_>, effects: &mut Vec<Effect>) {
         for row in self.idle.drain(self.idle.len().saturating_sub(EXPIRED_PER_TICK)..) {
-            let store = &operations.log.state.store;
+            let store = &path.log.state.store;
             if store.age(map, store.hash(row.key())) > self.max_age
-                && let Some(old) = operations.evictable(map, &row)
+                && let Some(old) = path.evictable(map, &row)
                 && old.row_version() == row.row_version()
             {
-                operations.log.append(NewEntry::of(Change::Expire { map, old }), effects);
+                path.log.append(NewEntry::of(Change::Expire { map, old }), effects);
             }
         }
         if self.idle.is_empty() {

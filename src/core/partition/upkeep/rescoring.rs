@@ -18,7 +18,6 @@ use crate::{
             kept::is_settled,
             requests::{Requester, ScoreSet},
         },
-        write::scoring::scored_or_refused,
     },
     store::{Lineage, Parts, Record},
 };
@@ -46,7 +45,7 @@ impl Rescoring<'_> {
 
     /// The row, if this version of it is current and still lacks scores.
     fn unscored(&self, (map, key): &RowKey, row_version: RowVersion) -> Option<Record> {
-        let record = self.log.latest(*map, self.log.state.store.hash(key.packed()), key.packed())?;
+        let record = self.log.latest_by_key(*map, key.packed())?;
         let is_same = record.row_version() == row_version && record.unscored();
         (is_same || Mutant::ScoresAnotherRow.is_on()).then_some(record)
     }
@@ -103,7 +102,7 @@ impl Rescoring<'_> {
         let map = self.view.maps.get(&row.0)?;
         let stable =
             map.stand_in(self.log.maintenance.rescoring.scores_mut(row)?.binding(ticket)?, result)?;
-        let record = self.log.latest(row.0, self.log.state.store.hash(row.1.packed()), row.1.packed())?;
+        let record = self.log.latest_by_key(row.0, row.1.packed())?;
         let next = self.issue(row, &record, map, stable, effects);
         let scores = self.log.maintenance.rescoring.scores_mut(row)?;
         scores.discard(ticket);
@@ -144,15 +143,14 @@ impl Rescoring<'_> {
     /// Appends a score-only entry: the row version stays, and no binding runs (rule 10).
     fn add_scores(&mut self, row: &RowKey, record: &Record, mut scores: ScoreSet, effects: &mut Vec<Effect>) {
         let Some(map) = self.view.maps.get(&row.0) else { return };
-        let mut value = scored_or_refused(map, record.value(), &mut scores, &[]);
+        let mut value = scores.fill_row_or_refuse(map, record.value(), &[]);
         if Mutant::LateScoreDecides.is_on() {
             let undecided = Undecided { key: row.1.payload(), row: &value, known_series: usize::MAX };
             value = map.decide(map.deciders.iter(), undecided).map_or(value, |(decided, _)| decided);
         }
         let owner = |from: Lineage<'_>| map.owner(from.binding).map_or(from.binding, |owner| owner.id);
         let kept = record.lineage().filter(|kept| scores.lineage().all(|added| owner(added) != owner(*kept)));
-        let added = scores.lineage().map(|from| map.mark_reasons(from, record.key(), &value));
-        let lineage = kept.chain(added).collect();
+        let lineage = kept.chain(scores.marked_lineage(map, record.key(), &value)).collect();
         let unscored = scores.missing().next().is_some();
         let row_version = if Mutant::ScoreChangesVersion.is_on() {
             RowVersion(self.log.next_seq().0)

@@ -1,5 +1,6 @@
 //! The part of the catalog that partitions work with.
 
+pub(super) mod entities;
 mod loads;
 pub(super) mod redaction;
 
@@ -9,6 +10,10 @@ use std::{
     sync::Arc,
 };
 
+use embergrid_base::{
+    row::Kind,
+    types::{BindingId, CatalogVersion, Error, JobId, MapId, Result, SplitId, cold_sort_by_key},
+};
 use serde::{Deserialize, Serialize};
 
 use super::{CandidateView, SplitView, UpdateJob, UpdatePlan};
@@ -17,10 +22,6 @@ use crate::{
     catalog::{Catalog, Connector, Map, Processors, RESTORING, RunState, Source, WHILE_RESTORING, WhenFull},
     enrich::{Enricher, Section},
     rolling::{Layout, Plan},
-};
-use embergrid_base::{
-    row::Kind,
-    types::{BindingId, CatalogVersion, Error, JobId, MapId, Result, SplitId, cold_sort_by_key},
 };
 
 /// The maps and compiled bindings of one catalog version, shared by all partitions of a node.

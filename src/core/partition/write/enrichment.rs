@@ -3,18 +3,20 @@
 
 use embergrid_base::{
     row::{RowRef, Scalar, enrichment::ContextStatus, with_scores},
-    topology::partition_of,
     types::{Error, Key, Result, SchemaId, Timestamp},
 };
 
-use super::{context::Reads, operation::Write};
+use super::{
+    context::Reads,
+    operation::{Operation, Write},
+};
 use crate::{
-    enrich::{Enricher, Incident, Progress, Rewrite, SectionEvent, Windows},
+    enrich::{Enricher, Progress, Rewrite, Windows},
     expr::{Source, StepBudget},
     partition::{
-        Effect, MapView, Op, Request,
-        delivery::outbox::Outgoing,
-        primary::log_writer::{LogWriter, memory_limit_error},
+        MapView, Op,
+        delivery::outbox::{Outgoing, check_targets},
+        primary::log_writer::LogWriter,
     },
     rolling::Features,
     store::Record,
@@ -24,35 +26,8 @@ use crate::{
 /// its targets.
 const HISTORY_WAIT_US: u64 = 1_000_000;
 
-/// The part of a write that concerns other partitions.
-#[derive(Debug)]
-pub(crate) struct WriteContext {
-    /// None once all sections are read or missed.
-    pub(crate) reads: Option<Reads>,
-    pub(crate) outgoing: Outgoing,
-    /// Whether the row is history that awaits its replay, and is not scored before.
-    pub(crate) is_pending: bool,
-}
-
-impl Write {
-    /// Its reads, while it waits for any.
-    pub(crate) fn reads(&self) -> Option<&Reads> {
-        self.context.as_ref()?.reads.as_ref()
-    }
-
-    /// Whether its row awaits a replay.
-    pub(crate) fn is_pending(&self) -> bool {
-        self.context.as_ref().is_some_and(|context| context.is_pending)
-    }
-
-    /// Takes out its events for other partitions.
-    pub(crate) fn take_outgoing(&mut self) -> Outgoing {
-        self.context.as_mut().map(|context| std::mem::take(&mut context.outgoing)).unwrap_or_default()
-    }
-}
-
 /// Prepares the writes of one map.
-pub(crate) struct Enrichment<'a, 'b> {
+pub(super) struct Enrichment<'a, 'b> {
     log: &'a LogWriter<'b>,
     view: &'a MapView,
     enricher: &'a Enricher,
@@ -60,19 +35,15 @@ pub(crate) struct Enrichment<'a, 'b> {
 
 impl<'a, 'b> Enrichment<'a, 'b> {
     /// None for a map without labels, context and computed columns.
-    pub(crate) fn of(log: &'a LogWriter<'b>, view: &'a MapView) -> Option<Self> {
+    pub(super) fn of(log: &'a LogWriter<'b>, view: &'a MapView) -> Option<Self> {
         Some(Enrichment { log, view, enricher: view.enricher.as_ref()? })
     }
 
-    /// Settles the labels of a write, and finds its reads and its events. Nothing is changed yet.
-    pub(crate) fn prepare(
-        &self,
-        request: &Request,
-        write: Write,
-        replaced: Option<&Record>,
-    ) -> Result<Write> {
+    /// Settles the labels of a write, and finds its reads and its events. The partition does not change yet.
+    pub(super) fn prepare(&self, op: &Operation, write: &mut Write) -> Result<Option<Box<Reads>>> {
+        let (request, replaced) = (&*op.request, write.old.as_ref());
         let (enricher, schema) = (self.enricher, &*self.enricher.schema);
-        let rewrite = self.rewrite(request, &write.value, replaced)?;
+        let rewrite = self.rewrite(op, &write.value, replaced)?;
         let labelled = enricher.labels.apply(&rewrite)?;
         let kept = rewrite.old.filter(|old| self.keeps_context(*old, &rewrite));
         let status = self.first_status(&rewrite).text();
@@ -95,23 +66,25 @@ impl<'a, 'b> Enrichment<'a, 'b> {
         };
         // The series that the row has not been sent with are left to the backfill, for its labels too.
         let mut events = enricher.events(&source, SchemaId(0)..enricher.progress_of(row).sent, time_of)?;
-        if request.op.is_read() {
+        if !op.policy.stores {
             events.clear();
         }
-        self.log.check_targets(&events)?;
+        check_targets(self.log.context, &events)?;
         let is_pending = enricher.status(row) == Some(ContextStatus::Pending);
         let reads = match kept.is_none() && !is_pending {
             true => Reads::of(enricher, &source, rewrite.time, self.log, request.deadline_us)?,
             false => None,
         };
         let wait_us = enricher.deadline_us.max(if rewrite.is_history { HISTORY_WAIT_US } else { 0 });
-        let context = WriteContext { reads, outgoing: Outgoing { events, wait_us }, is_pending };
-        Ok(Write { value: value.into(), context: Some(Box::new(context)), ..write })
+        drop((values, labelled));
+        (write.value, write.outgoing, write.is_pending) =
+            (value.into(), Outgoing { events, wait_us }, is_pending);
+        Ok(reads)
     }
 
     fn rewrite<'r>(
         &self,
-        request: &Request,
+        op: &Operation,
         value: &'r [u8],
         replaced: Option<&'r Record>,
     ) -> Result<Rewrite<'r>>
@@ -130,9 +103,9 @@ impl<'a, 'b> Enrichment<'a, 'b> {
                 _ => stated,
             }
         });
-        let is_history = request.op.is_history();
+        let is_history = op.policy.defers_context;
         let is_pending = old.is_some_and(|old| self.enricher.status(old) == Some(ContextStatus::Pending));
-        let is_put = matches!(request.op, Op::Put { .. });
+        let is_put = matches!(op.request.op, Op::Put { .. });
         Ok(Rewrite { new, old, is_put, is_history, is_pending, time, now })
     }
 
@@ -179,21 +152,6 @@ impl<'a, 'b> Enrichment<'a, 'b> {
     }
 }
 
-impl LogWriter<'_> {
-    /// Refuses events for a partition on a node that is full. Once admitted, they are folded there in any case (rule 65).
-    pub(crate) fn check_targets(&self, events: &[SectionEvent]) -> Result<()> {
-        let full = &self.context.full_partitions;
-        if full.is_empty() {
-            return Ok(());
-        }
-        let targets = events.iter().map(|event| partition_of(&event.entity, self.context.partitions));
-        match targets.filter_map(|target| full.get_key_value(&target)).next() {
-            Some((partition, node)) => Err(memory_limit_error(*node, *partition)),
-            None => Ok(()),
-        }
-    }
-}
-
 /// The values that the grid has derived for a row, which `new` replaces. They include a null where `new` is a row of history that
 /// brings a value: only the write that creates a row may do so.
 fn derived_values<'a>(row: RowRef<'a>, new: RowRef<'_>) -> Features<'a> {
@@ -202,31 +160,4 @@ fn derived_values<'a>(row: RowRef<'a>, new: RowRef<'_>) -> Features<'a> {
         .map(|(at, _)| (at, row.value(at)))
         .filter(|(at, value)| !value.is_null() || !new.is_null(*at))
         .collect()
-}
-
-impl MapView {
-    /// The packed row with its computed columns, which follow all of its other columns; none if the map has none.
-    pub fn with_computed(&self, key: &Key, row: &[u8], mut report: impl FnMut(Incident)) -> Option<Vec<u8>> {
-        let Enricher { schema, computed, .. } = &**self.enricher.as_ref()?;
-        let failed = |column: usize| report(Incident::ComputeError(schema.columns()[column].name.clone()));
-        (!computed.is_empty()).then(|| computed.apply(schema, key.payload(), row, failed).ok())?
-    }
-
-    /// Reports the columns that windows read, and that an overwrite fills: they may be labels that nobody has declared.
-    pub(crate) fn report_late_inputs(
-        &self,
-        old: &Record,
-        new: &[u8],
-        effects: &mut Vec<Effect>,
-    ) -> Result<()> {
-        let Some(schema) = self.map.schema().filter(|_| !self.window_inputs.is_empty()) else {
-            return Ok(());
-        };
-        let (old, new) = (RowRef::trusted(schema, old.value())?, RowRef::trusted(schema, new)?);
-        for &column in self.window_inputs.iter().filter(|at| old.is_null(**at) && !new.is_null(**at)) {
-            let name = schema.columns()[column].name.clone();
-            effects.push(Effect::Incident(self.map.clone(), Incident::UndeclaredLabel(name)));
-        }
-        Ok(())
-    }
 }

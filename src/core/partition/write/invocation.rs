@@ -11,10 +11,9 @@ use embergrid_base::{
     types::{Key, Result, Timestamp},
 };
 
-use super::events::no_features;
 use crate::{
     catalog::{Invocation, ProcessorVersion},
-    partition::{MapView, Ticket, replica::histories::history_in},
+    partition::{MapView, Ticket, replica::histories::history_in, view::entities::no_features},
     rolling::Plan,
     store::Record,
 };

@@ -1,14 +1,149 @@
-//! The path of a write.
+//! The path of a write at its primary, from its admission by a [producer](super::producers) to its log entry.
+//!
+//! An operation passes the [`Stage`]s from top to bottom, and skips those that its map does not need. A stage is the function and
+//! the file of its name. It returns [`Next`], and never calls another stage. Only [`WritePath::advance`] parks an operation, and
+//! only [`WritePath::wake`] resumes it. A parked write holds the lock of its key.
 
-pub(super) mod context;
-pub(super) mod enrichment;
-pub(super) mod events;
-pub(super) mod features;
+use self::{
+    append::Completion,
+    context::Reads,
+    operation::{Operation, Write},
+    parking::OperationTable,
+    policy::Issuer,
+    process::ProcessorCall,
+};
+use super::{Effect, Request, View, primary::log_writer::LogWriter};
+
+/// The position of an operation on the path, with the data that it has there.
+#[derive(Debug)]
+enum Stage {
+    /// **Waits for its key**, behind earlier operations on it.
+    Lock,
+    /// Chooses the action, given the latest version of the row. A refusal, a removal and a plain put go on to `Append`.
+    Resolve,
+    /// **Waits for its entry processor**, and returns to `Resolve` with the output.
+    Process(Box<ProcessorCall>),
+    /// Adds labels and rolling features. An event is admitted here, and cannot be refused afterwards (rule 29).
+    Prepare(Box<Write>),
+    /// **Waits for its context** from other partitions.
+    Context(Box<Write>, Box<Reads>),
+    /// Evaluates computed columns, and assigns the row to the stable revision or to the canary.
+    Compute(Box<Write>),
+    /// **Waits for its scores.**
+    Score(Box<Write>),
+    /// **Waits for the earlier events of its entity** (rule 30) **and the earlier records of its batch** (rule 71).
+    Order(Box<Write>),
+    /// Builds the stored row: scores, decisions and lineage.
+    Assemble(Box<Write>),
+    /// Appends the entry. The reply follows when that is committed and its events are delivered; the key is free before.
+    Append(Completion),
+}
+
+impl WritePath<'_> {
+    /// Runs an operation from `stage` until it waits or ends.
+    fn advance(&mut self, mut op: Operation, mut stage: Stage, effects: &mut Vec<Effect>) {
+        loop {
+            let next = match stage {
+                Stage::Lock => self.lock(&op),
+                Stage::Resolve => self.resolve(&mut op, effects),
+                Stage::Process(call) => self.process(&op, call, effects),
+                Stage::Prepare(write) => self.prepare(&op, write, effects),
+                Stage::Context(write, reads) => self.context(&mut op, write, reads, effects),
+                Stage::Compute(write) => self.compute(&op, write, effects),
+                Stage::Score(write) => self.score(&op, write, effects),
+                Stage::Order(write) => self.order(&op, write),
+                Stage::Assemble(write) => self.assemble(&op, write, effects),
+                Stage::Append(completion) => self.append(&mut op, completion, effects),
+            };
+            match next {
+                Next::Go(next) => stage = next,
+                Next::Wait { stage, until_us } => return self.park(op, stage, until_us),
+                Next::Done => return self.table.unlock(&op),
+            }
+        }
+    }
+
+    /// Runs a new operation.
+    #[inline]
+    pub(crate) fn start(&mut self, request: Box<Request>, issuer: Issuer, effects: &mut Vec<Effect>) {
+        let hash = self.log.state.store.hash(request.key.packed());
+        self.advance(
+            Operation::new(request, hash, issuer, self.log.context.now.mono_us),
+            Stage::Lock,
+            effects,
+        );
+    }
+}
+
+/// The result of a stage.
+enum Next {
+    Go(Stage),
+    /// The operation is parked until a [`Wake`], which is `Deadline` at `until_us` on the monotonic clock.
+    Wait {
+        stage: Stage,
+        until_us: Option<u64>,
+    },
+    Done,
+}
+
+/// The parts of a primary that an operation needs.
+pub(crate) struct WritePath<'a> {
+    pub(crate) log: LogWriter<'a>,
+    pub(crate) table: &'a mut OperationTable,
+    pub(crate) view: &'a View,
+}
+
+impl Stage {
+    /// The row, in the stages that have one.
+    fn write(&self) -> Option<&Write> {
+        match self {
+            Stage::Lock | Stage::Resolve | Stage::Process(_) | Stage::Append(_) => None,
+            Stage::Prepare(write)
+            | Stage::Context(write, _)
+            | Stage::Compute(write)
+            | Stage::Score(write)
+            | Stage::Order(write)
+            | Stage::Assemble(write) => Some(write),
+        }
+    }
+
+    fn write_mut(&mut self) -> Option<&mut Write> {
+        match self {
+            Stage::Lock | Stage::Resolve | Stage::Process(_) | Stage::Append(_) => None,
+            Stage::Prepare(write)
+            | Stage::Context(write, _)
+            | Stage::Compute(write)
+            | Stage::Score(write)
+            | Stage::Order(write)
+            | Stage::Assemble(write) => Some(write),
+        }
+    }
+}
+
+// The stages.
+pub(super) mod append;
+mod assemble;
+mod compute;
+mod context;
+mod lock;
+mod order;
+mod prepare;
+mod process;
+mod resolve;
+mod score;
+
+// Parked operations.
+mod invariants;
+pub(super) mod parking;
+pub(super) mod wake;
+
+// The data and the rules that the stages use.
+mod action;
+mod enrichment;
+mod events;
+mod features;
 pub(super) mod invocation;
 pub(super) mod key_locks;
 pub(super) mod operation;
-pub(super) mod operations;
-pub(super) mod predecessors;
-pub(super) mod process;
-pub(super) mod requests;
-pub(super) mod scoring;
+pub(super) mod policy;
+mod predecessors;

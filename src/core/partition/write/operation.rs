@@ -1,22 +1,19 @@
-//! A client operation, and the decision over its row.
+//! An operation, and the row that it is about to write.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use embergrid_base::{
-    row::{Patch, RowRef},
-    types::{Error, JobId, Key, RowVersion, Timestamp},
-};
-use smallvec::SmallVec;
-use xxhash_rust::xxh3::xxh3_64;
 
-use super::enrichment::WriteContext;
+use super::{
+    action::Lifetime,
+    key_locks::{MapKeyHash, OpId},
+    policy::{Issuer, Policy},
+};
 use crate::{
-    catalog::Invocation,
-    expr::Update,
     partition::{
-        Answer, Change, MapView, Op, Origin, Outcome, ProcessorOutput, PutMode, Request, RowEdit, Ttl,
-        primary::entities::AdmittedEvent,
+        MapView, Origin, ProcessorOutput, Request,
+        delivery::outbox::Outgoing,
+        primary::{entities::AdmittedEvent, log_writer::LogWriter},
         scores::{canary::Assignment, kept::KeptScores, requests::ScoreSet},
     },
     store::{KeyHash, Record},
@@ -29,32 +26,46 @@ const MAX_RETRIES: usize = 8;
 #[derive(Debug)]
 pub(crate) struct Operation {
     pub(crate) request: Box<Request>,
-    pub(crate) hash: KeyHash,
-    /// The origins of the request's retries, which get the same answer.
-    pub(crate) retries: SmallVec<[Origin; 1]>,
-    pub(crate) admitted_us: u64,
+    pub(super) hash: KeyHash,
     pub(crate) issuer: Issuer,
+    pub(super) policy: Policy,
+    /// The id that it got when it was first parked. An operation that never waits has no id, and takes no lock.
+    pub(crate) id: Option<OpId>,
+    /// The origins of the request's retries, which get the same answer.
+    pub(crate) retries: Vec<Origin>,
+    /// The start of its score deadlines: its admission, or the end of its wait for a processor, context or a failed candidate.
+    pub(super) score_from_us: u64,
     /// The output of its processor, once that has run.
     pub(crate) output: Option<Box<ProcessorOutput>>,
 }
 
-/// The origin of an operation. Only a client's has a reply of its own.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Issuer {
-    Client,
-    /// The record with this index in the running batch of a source.
-    Source(u32),
-    /// A row of this update job.
-    Job(JobId),
-}
-
 impl Operation {
-    /// Whether it is a record of a source.
-    pub(crate) fn is_record(&self) -> bool {
-        matches!(self.issuer, Issuer::Source(_))
+    #[inline]
+    pub(super) fn new(request: Box<Request>, hash: KeyHash, issuer: Issuer, now_us: u64) -> Self {
+        let policy = Policy::of(&request.op, issuer);
+        Operation {
+            request,
+            hash,
+            issuer,
+            policy,
+            id: None,
+            retries: Vec::new(),
+            score_from_us: now_us,
+            output: None,
+        }
     }
 
-    /// The request has arrived again. Returns the retry that this one displaces.
+    /// The name of its key's lock.
+    pub(super) fn lock_key(&self) -> MapKeyHash {
+        MapKeyHash::of(self.request.map, self.hash)
+    }
+
+    /// The latest version of its row, committed or not.
+    pub(super) fn latest_row(&self, log: &LogWriter<'_>) -> Option<Record> {
+        log.latest(self.request.map, self.hash, self.request.key.packed())
+    }
+
+    /// Attaches a retry of the request. Returns the retry that this one displaces.
     pub(crate) fn add_retry(&mut self, origin: Origin) -> Option<Origin> {
         let displaced = (self.retries.len() == MAX_RETRIES).then(|| self.retries.remove(0));
         self.retries.push(origin);
@@ -62,216 +73,56 @@ impl Operation {
     }
 
     /// The scores that it keeps when it replaces `old` by the packed row `new`.
-    pub(crate) fn kept_scores<'a>(
+    pub(super) fn kept_scores<'a>(
         &self,
         map: &'a MapView,
         old: Option<&'a Record>,
         new: &[u8],
     ) -> KeptScores<'a> {
-        match (&self.request.op, old) {
-            (Op::Put { mode: PutMode::Rescore | PutMode::DryRun, .. }, _) | (_, None) => {
-                KeptScores::default()
-            }
-            (op, Some(old)) => KeptScores::find(map, old, new, op),
+        match old.filter(|_| self.policy.keeps_scores) {
+            Some(old) => KeptScores::find(map, old, new, &self.request.op),
+            None => KeptScores::default(),
         }
     }
 }
 
-/// A row about to be written.
+/// A row that the stages complete. It is boxed, because every stage hands it on.
 #[derive(Debug)]
 pub(crate) struct Write {
+    /// The packed row, without scores and decisions.
     pub(crate) value: Bytes,
-    pub(crate) lifetime: Lifetime,
-    /// The event that it is, in a map with rolling features.
-    pub(crate) event: Option<Box<AdmittedEvent>>,
-    /// Its reads and its events for other partitions, in a map with enrichment.
-    pub(crate) context: Option<Box<WriteContext>>,
+    pub(super) lifetime: Lifetime,
+    /// The view that serves the row: its map's, or that of the candidate.
+    pub(crate) map: Arc<MapView>,
+    /// The row that it replaces. It is read again after each wait, in which a late score may have been added.
+    pub(super) old: Option<Record>,
+    /// The event, if it creates a row in a map with rolling features.
+    pub(crate) event: Option<AdmittedEvent>,
     /// Whether it creates a row that is too late to get rolling features, or is a dry run of one.
-    pub(crate) is_too_late: bool,
-    /// The revision that serves it, in a map with a candidate.
-    pub(crate) assignment: Option<Assignment>,
+    pub(super) is_too_late: bool,
+    /// The events for the windows of other entities.
+    pub(super) outgoing: Outgoing,
+    /// Whether the row is history that awaits its replay, and is not scored before.
+    pub(super) is_pending: bool,
+    /// The revision that serves the row, in a map with a candidate.
+    pub(super) assignment: Option<Assignment>,
+    /// The scores that were requested for it.
+    pub(super) scores: ScoreSet,
 }
 
 impl Write {
-    /// A write before its features and its context.
-    pub(crate) fn new(value: Bytes, lifetime: Lifetime) -> Self {
-        Write { value, lifetime, event: None, context: None, is_too_late: false, assignment: None }
-    }
-}
-
-/// The time to live of a written row.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Lifetime {
-    /// Counted from the write; for ever if none.
-    New(Option<Ttl>),
-    /// Until the same time as before; for ever if none.
-    Kept(Option<Timestamp>),
-}
-
-impl Lifetime {
-    /// That of a put with this time to live, or else with the map's.
-    fn of_put(ttl: Option<Ttl>, map: &MapView) -> Self {
-        Lifetime::New(ttl.or(map.map.expiry.ttl_ms.map(|ms| Ttl { ms })))
-    }
-}
-
-/// The effect of an operation, given the current row.
-#[derive(Debug)]
-pub(crate) enum Decision<'a> {
-    /// Nothing changes.
-    Answer(Answer),
-    /// The row is written.
-    Write(&'a Bytes, Lifetime),
-    /// The row is computed from this one.
-    Update(Record, Arc<Update>),
-    /// Some columns of this row are set.
-    Patch(Record, &'a Patch),
-    /// A processor has to run.
-    Invoke(&'a Arc<Invocation>),
-    /// This row is removed.
-    Remove(Record),
-    /// This row's expiry changes.
-    SetTtl(Record, Option<Ttl>),
-    /// The features of the entity are read, at this time and under this name.
-    Features(Option<Timestamp>, Option<&'a str>),
-}
-
-/// A write that waits for its context or its scores.
-#[derive(Debug)]
-pub(crate) struct UnscoredWrite {
-    pub(crate) write: Write,
-    pub(crate) map: Arc<MapView>,
-    pub(crate) scores: ScoreSet,
-}
-
-/// Decides an operation over the current row.
-pub(crate) fn decide<'a>(op: &'a Operation, current: Option<&Record>, map: &MapView) -> Decision<'a> {
-    match &op.request.op {
-        Op::Put { value, mode, want_old, ttl } => match condition(*mode, current) {
-            Condition::Met => Decision::Write(value, Lifetime::of_put(*ttl, map)),
-            Condition::NotMet => Decision::Answer(Ok(not_applied(current, *want_old))),
-            Condition::Conflict(error) => Decision::Answer(Err(error)),
-        },
-        Op::Remove { expected, want_old } => match (expected, current) {
-            (Some(expected), _) if current.map(Record::row_version) != Some(*expected) => {
-                Decision::Answer(Err(conflict(*expected, current)))
-            }
-            (_, Some(record)) => Decision::Remove(record.clone()),
-            (_, None) => Decision::Answer(Ok(not_applied(None, *want_old))),
-        },
-        Op::RemoveUnchanged { version, value_hash } => match current {
-            Some(record) if record.row_version() == *version && xxh3_64(record.value()) == *value_hash => {
-                Decision::Remove(record.clone())
-            }
-            _ => Decision::Answer(Ok(not_applied(current, false))),
-        },
-        Op::Update(update) => match current {
-            Some(record) => Decision::Update(record.clone(), update.clone()),
-            None => Decision::Answer(Err(Box::new(
-                map.explain_missing_row(Error::not_found("there is no row to update")),
-            ))),
-        },
-        Op::Patch(patch) => match current {
-            Some(record) => Decision::Patch(record.clone(), patch),
-            None => Decision::Answer(Ok(not_applied(None, false))),
-        },
-        Op::Invoke(invocation) => match &op.output {
-            Some(output) => decide_edit(&output.edit, current, map),
-            None => Decision::Invoke(invocation),
-        },
-        Op::Features { at, entity } => Decision::Features(*at, entity.as_deref()),
-        Op::SetTtl { ttl } => match current {
-            Some(record) => Decision::SetTtl(record.clone(), *ttl),
-            None => Decision::Answer(Ok(not_applied(None, false))),
-        },
-    }
-}
-
-/// A processor creates a row as a put does, and changes one as an update does.
-fn decide_edit<'a>(edit: &'a RowEdit, current: Option<&Record>, map: &MapView) -> Decision<'a> {
-    match (edit, current) {
-        (RowEdit::Write(value), Some(old)) => Decision::Write(value, Lifetime::Kept(old.expires_at())),
-        (RowEdit::Write(value), None) => Decision::Write(value, Lifetime::of_put(None, map)),
-        (RowEdit::Remove, Some(old)) => Decision::Remove(old.clone()),
-        (RowEdit::Remove, None) | (RowEdit::Keep, _) => Decision::Answer(Ok(not_applied(current, false))),
-    }
-}
-
-enum Condition {
-    Met,
-    NotMet,
-    Conflict(Box<Error>),
-}
-
-fn condition(mode: PutMode, current: Option<&Record>) -> Condition {
-    let met = match mode {
-        PutMode::Always | PutMode::Rescore | PutMode::DryRun | PutMode::History => true,
-        PutMode::IfAbsent => current.is_none(),
-        PutMode::IfPresent => current.is_some(),
-        PutMode::IfVersion(expected) => {
-            if current.map(Record::row_version) != Some(expected) {
-                return Condition::Conflict(conflict(expected, current));
-            }
-            true
-        }
-    };
-    if met { Condition::Met } else { Condition::NotMet }
-}
-
-#[cold]
-fn conflict(expected: RowVersion, current: Option<&Record>) -> Box<Error> {
-    let message = match current {
-        Some(record) => format!("the row has version {}, not {expected}", record.row_version()),
-        None => format!("there is no row, so none of version {expected}"),
-    };
-    Box::new(Error::conflict(message).hint("read the row again, then retry with its current version"))
-}
-
-fn not_applied(current: Option<&Record>, want_old: bool) -> Outcome {
-    Outcome {
-        applied: false,
-        version: current.map(Record::row_version),
-        old: current.filter(|_| want_old).cloned(),
-        ..Outcome::default()
-    }
-}
-
-/// The row that an update computes from the current one.
-pub(crate) fn updated(update: &Update, map: &MapView, key: &Key, old: &Record) -> Result<Write, Error> {
-    let Some(schema) = map.map.schema() else {
-        return Err(Error::invalid(format!(
-            "the map `{}` is plain: its values have no columns",
-            map.map.name
-        )));
-    };
-    if update.schema() != schema.id() {
-        return Err(Error::unavailable(format!(
-            "the map `{}` has changed its schema meanwhile",
-            map.map.name
-        ))
-        .hint("retry"));
-    }
-    let row = RowRef::trusted(schema, old.value())?;
-    let value = update.apply(row, key.payload())?.into();
-    Ok(Write::new(value, Lifetime::Kept(old.expires_at())))
-}
-
-/// The row that a patch makes of the current one.
-pub(crate) fn patched(patch: &Patch, map: &MapView, old: &Record) -> Result<Bytes, Error> {
-    let schema = map.map.schema().ok_or_else(|| Error::internal("a patch was applied to a plain map"))?;
-    Ok(patch.apply(RowRef::trusted(schema, old.value())?)?.into())
-}
-
-/// The reply to an operation that was applied.
-pub(crate) fn outcome(op: &Op, change: &Change, show_record: bool) -> Outcome {
-    let show_record = show_record || matches!(op, Op::Update(_));
-    let want_old = matches!(op, Op::Put { want_old: true, .. } | Op::Remove { want_old: true, .. });
-    let (old, new) = change.row().map_or((None, None), |(_, old, new)| (old, new));
-    Outcome {
-        applied: true,
-        version: new.map(Record::row_version),
-        old: old.filter(|_| want_old).cloned(),
-        record: new.filter(|_| show_record).cloned(),
-        ..Outcome::default()
+    pub(super) fn new(value: Bytes, lifetime: Lifetime, map: Arc<MapView>, old: Option<Record>) -> Box<Self> {
+        Box::new(Write {
+            value,
+            lifetime,
+            map,
+            old,
+            event: None,
+            is_too_late: false,
+            outgoing: Outgoing::default(),
+            is_pending: false,
+            assignment: None,
+            scores: ScoreSet::default(),
+        })
     }
 }

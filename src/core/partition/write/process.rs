@@ -1,16 +1,10 @@
-//! Entry processors: an operation holds its key's lock while its processor runs (protocol rule 82).
+//! The stage `Process`: an operation holds its key's lock while its entry processor runs (protocol rule 82).
 
 use std::sync::Arc;
 
-use embergrid_base::{mutant::Mutant, types::Result};
-use smallvec::smallvec;
+use embergrid_base::types::Result;
 
-use super::{
-    key_locks::{MapKeyHash, OpId},
-    operation::Operation,
-    operations::{Completion, Operations, WaitingOperation},
-    requests::Requests,
-};
+use super::{Next, Stage, WritePath, key_locks::OpId, operation::Operation, wake::Wake};
 use crate::{
     catalog::{Invocation, ProcessorVersion},
     partition::{
@@ -21,59 +15,50 @@ use crate::{
 };
 
 /// A call whose processor and row have been found.
-pub(crate) struct ResolvedCall {
-    pub(crate) processor: Arc<ProcessorVersion>,
-    pub(crate) invocation: Arc<Invocation>,
-    pub(crate) map: Arc<MapView>,
-    pub(crate) row: Option<Record>,
+#[derive(Debug)]
+pub(super) struct ProcessorCall {
+    pub(super) processor: Arc<ProcessorVersion>,
+    pub(super) invocation: Arc<Invocation>,
+    pub(super) map: Arc<MapView>,
+    pub(super) row: Option<Record>,
 }
 
-impl Requests<'_> {
-    /// Requests the run of a processor, and parks its operation.
-    pub(crate) fn invoke(
+impl WritePath<'_> {
+    /// Requests the run of the processor.
+    pub(super) fn process(
         &mut self,
-        op: Operation,
-        held: Option<OpId>,
-        call: ResolvedCall,
+        op: &Operation,
+        call: Box<ProcessorCall>,
         effects: &mut Vec<Effect>,
-    ) {
-        let Operations { log, table } = &mut self.scoring.operations;
-        let (id, request) = (held.unwrap_or_else(|| table.new_id()), &*op.request);
-        if held.is_none() && !Mutant::InvokesWithoutLock.is_on() {
-            table.locks.acquire(id, smallvec![MapKeyHash::of(request.map, op.hash)]);
-        }
-        let ResolvedCall { processor, invocation, map, row } = call;
-        let entity = map.rolling.as_ref().and_then(|_| entity_of(&request.key).ok());
-        let deadline_us = request.deadline_us;
+    ) -> Next {
+        let (log, request) = (&mut self.log, &*op.request);
+        let entity = call.map.rolling.as_ref().and_then(|_| entity_of(&request.key).ok());
         effects.push(Effect::Invoke(Box::new(ProcessorTask {
-            ticket: log.score_requests.issue(Requester::Invocation(id)),
-            processor,
-            invocation,
-            map,
+            ticket: log.score_requests.issue(Requester::Invocation(self.table.id_for(op))),
+            processor: call.processor.clone(),
+            invocation: call.invocation.clone(),
+            map: call.map.clone(),
             key: request.key.clone(),
-            row,
+            row: call.row.clone(),
             now: log.partition_time(),
-            deadline_us,
+            deadline_us: request.deadline_us,
             history: entity.and_then(|entity| committed(&log.state.store, request.map, entity.packed())),
-            ready_series: log.head.definitions.get(&request.map).map_or(0, |definition| definition.ready),
+            ready_series: log.head.ready_series(request.map),
         })));
-        self.scoring.operations.park(id, WaitingOperation { op, deadline_us, scoring: None });
+        Next::Wait { stage: Stage::Process(call), until_us: request.deadline_us }
     }
 
-    /// Goes on with the operation of a processor that has ended, unless its deadline has passed. The deadline of its scores starts now.
+    /// Takes the result of a processor.
     pub(crate) fn handle_output(
         &mut self,
         id: OpId,
         result: Result<ProcessorOutput>,
         effects: &mut Vec<Effect>,
     ) {
-        let Some(WaitingOperation { op, .. }) = self.scoring.operations.unpark(id) else { return };
-        let admitted_us = self.scoring.operations.log.context.now.mono_us;
-        match result {
-            Ok(output) => {
-                self.start(Operation { output: Some(Box::new(output)), admitted_us, ..op }, Some(id), effects)
-            }
-            Err(error) => self.scoring.operations.complete(op, Some(id), Completion::refusal(error), effects),
-        }
+        let wake = match result {
+            Ok(output) => Wake::Output(Box::new(output)),
+            Err(error) => Wake::Failed(Box::new(error)),
+        };
+        self.wake(id, wake, effects);
     }
 }

@@ -1,0 +1,246 @@
+//! The requests of clients: admission, deduplication of retries (protocol rules 11 and 85), and replies.
+
+use std::sync::Arc;
+
+use embergrid_base::{
+    mutant::Mutant,
+    types::{Class, Error, RequestId, Seq, Timestamp},
+};
+use smallvec::SmallVec;
+
+use crate::partition::{
+    Answer, Answered, Effect, MapView, Op, Origin, Request,
+    primary::{admission::Cost, log_writer::NewEntry, pending::PendingReply},
+    replica::sessions::{EvictionGoal, RequestStatus},
+    write::{WritePath, append::Completion, key_locks::OpId, operation::Operation, policy::Issuer},
+};
+
+/// The progress of a request that has arrived again.
+enum FirstAttempt {
+    Waiting(OpId),
+    /// The answer is in an uncommitted entry.
+    Appended(Seq),
+    Answered(Answer),
+}
+
+impl WritePath<'_> {
+    /// Admits a request, or refuses it. Nothing is recorded of such a refusal, so a retry may succeed.
+    pub(crate) fn handle_request(&mut self, request: Box<Request>, effects: &mut Vec<Effect>) {
+        match self.first_attempt(&request) {
+            Ok(None) => {}
+            Ok(Some(first)) => return self.handle_duplicate(&request, first, effects),
+            Err(error) => return refuse(&request, error, effects),
+        }
+        if let Err(error) = self.check_limits(&request) {
+            return refuse(&request, error, effects);
+        }
+        let log = &mut self.log;
+        if request.id.is_some_and(|id| log.state.sessions.is_full_for(id.session)) {
+            log.evict_idle(EvictionGoal::Session, effects);
+        }
+        self.start(request, Issuer::Client, effects);
+    }
+
+    /// Finds the first attempt of a retry; none if the request is new. An error if that is not known, if another request has
+    /// used its id, or if the replica does not serve.
+    fn first_attempt(&mut self, request: &Request) -> Result<Option<FirstAttempt>, Error> {
+        let WritePath { log, table, .. } = self;
+        log.check_serving().map_err(|error| not_done(request, error))?;
+        let Some(id) = request.id else { return Ok(None) };
+        if id.number < request.acknowledged_below {
+            return Err(forgotten(id.number));
+        }
+        let (first, fingerprint) = match log.state.sessions.find(id) {
+            RequestStatus::New => return Ok(None),
+            RequestStatus::Forgotten => return Err(forgotten(id.number)),
+            RequestStatus::Evicted => return Err(evicted(id.number)),
+            RequestStatus::InProgress(op) => {
+                (FirstAttempt::Waiting(op), table.operation_mut(op).map(|first| first.request.fingerprint))
+            }
+            RequestStatus::Appended(seq) => {
+                let answered = log.state.tail.at(seq).and_then(|entry| entry.answered.as_ref());
+                (FirstAttempt::Appended(seq), answered.map(|answered| answered.fingerprint))
+            }
+            RequestStatus::Answered(kept) => {
+                (FirstAttempt::Answered(kept.answer.clone()), Some(kept.fingerprint))
+            }
+        };
+        if fingerprint.is_some_and(|first| first != request.fingerprint) {
+            return Err(Error::invalid("the idempotency key was used for another request on this row")
+                .hint("repeat a request unchanged, and give each new request its own key"));
+        }
+        Ok(Some(first))
+    }
+
+    /// Answers a retry with the result of the first attempt, now or as soon as there is one.
+    fn handle_duplicate(&mut self, request: &Request, first: FirstAttempt, effects: &mut Vec<Effect>) {
+        match first {
+            FirstAttempt::Waiting(op) => {
+                let displaced =
+                    self.table.operation_mut(op).and_then(|first| first.add_retry(request.origin));
+                // A session waits only for its last attempt. With a key, each attempt is a request that somebody waits for.
+                if let Some(origin) = displaced.filter(|_| request.is_keyed()) {
+                    let error = Error::overloaded("too many repeats of the write wait for its first attempt");
+                    effects.push(Effect::Reply { origin, answer: Err(error.hint("retry after a pause")) });
+                }
+            }
+            FirstAttempt::Appended(seq) => self.reply_when_committed(seq, request.origin),
+            FirstAttempt::Answered(answer) => {
+                self.reply_when_delivered(request, PendingReply { origin: request.origin, answer }, effects);
+            }
+        }
+    }
+
+    /// Sends the answer to a committed write. Its events may still wait for their delivery, as after a failover (rule 63).
+    fn reply_when_delivered(&mut self, request: &Request, reply: PendingReply, effects: &mut Vec<Effect>) {
+        let enricher = self.view.maps.get(&request.map).and_then(|map| map.enricher.as_ref());
+        let version = reply.answer.as_ref().ok().and_then(|outcome| outcome.version);
+        let Some((enricher, version)) = enricher.zip(version) else { return reply.send(effects) };
+        let log = &mut self.log;
+        let until_us = log.context.now.mono_us + enricher.deadline_us;
+        log.maintenance.outbox.reply_after(Seq(version.0), reply, until_us, effects);
+    }
+
+    /// Sends the answer that an uncommitted entry holds as soon as the entry commits.
+    fn reply_when_committed(&mut self, seq: Seq, origin: Origin) {
+        let log = &mut self.log;
+        let entry = log.state.tail.at(seq);
+        let Some(answered) = entry.and_then(|entry| entry.answered.as_ref()) else { return };
+        let reply = PendingReply { origin, answer: answered.answer.clone() };
+        let index = usize::try_from(seq.0 - log.state.committed().seq.0 - 1).ok();
+        let is_pending = index.is_some_and(|index| log.head.pending.add_retry(index, reply));
+        debug_assert!(is_pending, "every uncommitted entry is pending");
+    }
+
+    fn check_limits(&self, request: &Request) -> Result<(), Error> {
+        let log = &self.log;
+        self.view.check_not_restoring()?;
+        if log.context.now.wall == Timestamp::UNKNOWN && self.needs_time(request) {
+            log.context.now.wall.known().map_err(|error| not_done(request, error))?;
+        }
+        log.admission.check(Cost::of(request))?;
+        if !request.op.is_read() {
+            log.check_disks()?;
+        }
+        if let Some(id) = request.id {
+            log.state.sessions.check(id, request.acknowledged_below)?;
+            if id.session.is_keyed() {
+                self.check_memory_for_key(id, request.acknowledged_below)?;
+            }
+        }
+        match request.deadline_us {
+            Some(deadline_us) if deadline_us <= log.context.now.mono_us => {
+                Err(Error::deadline("the request's deadline had passed when it arrived"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether a request dates a row, an event or an idempotency key, or reads windows or the time (rule 55).
+    #[cold]
+    fn needs_time(&self, request: &Request) -> bool {
+        let is_timed = |view: &Arc<MapView>| view.rolling.is_some() || view.map.expiry.ttl_ms.is_some();
+        match &request.op {
+            _ if request.is_keyed() => true,
+            Op::Put { ttl, .. } => ttl.is_some() || self.view.maps.get(&request.map).is_some_and(is_timed),
+            Op::SetTtl { ttl } => ttl.is_some(),
+            Op::Features { .. } | Op::Invoke(_) => true,
+            Op::Remove { .. } | Op::RemoveUnchanged { .. } | Op::Update(_) | Op::Patch(_) => false,
+        }
+    }
+
+    /// Refuses a new request with a key if a node that would have to keep its answer has reached its memory limit.
+    fn check_memory_for_key(&self, id: RequestId, acknowledged_below: u64) -> Result<(), Error> {
+        match self.log.refusing_node() {
+            Some(node) if !self.log.state.sessions.fits_when_full(id, acknowledged_below) => {
+                Err(Error::overloaded(format!(
+                    "node {node}, which keeps partition {}, has reached its memory limit, and takes no new idempotency key",
+                    self.log.context.partition
+                ))
+                .hint("retry later, remove rows in requests without a key, add a node or raise `node.memory_limit`"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Detaches a write that has overtaken its predecessor (rule 58) from its key, so that the refusal is not recorded: the write
+    /// is sent again under the same key. Its retries belong to other chains, and are told to try again.
+    pub(crate) fn detach_idempotency_key(&mut self, op: &mut Operation, effects: &mut Vec<Effect>) {
+        let Some(id) = op.request.id.take_if(|id| id.session.is_keyed()) else { return };
+        self.log.state.sessions.release(id);
+        for origin in op.retries.drain(..) {
+            let error = Error::unavailable("an earlier attempt of the write was refused").hint("retry");
+            effects.push(Effect::Reply { origin, answer: Err(error) });
+        }
+    }
+
+    /// Appends the changes of a client's request, with its replies.
+    pub(crate) fn complete_request(
+        &mut self,
+        op: &mut Operation,
+        completion: Completion,
+        effects: &mut Vec<Effect>,
+    ) {
+        let Completion { mut answer, changes, delivery_wait_us } = completion;
+        if let (Some(output), Ok(outcome)) = (op.output.take(), &mut answer) {
+            outcome.value = output.value;
+        }
+        let cost = Cost::of(&op.request);
+        let Request { origin, id, acknowledged_below, fingerprint, .. } = *op.request;
+        // A session gives a request up at its deadline. The client of a key retries it.
+        let is_retried = |error: &Error| !error.is_final() || (op.request.is_keyed() && error.is_transient());
+        let recorded = match id {
+            Some(id) if answer.as_ref().is_err_and(|error| is_retried(error)) => {
+                self.log.state.sessions.release(id);
+                None
+            }
+            id => id,
+        };
+        let answered =
+            recorded.map(|id| Answered { id, acknowledged_below, fingerprint, answer: answer.clone() });
+        let mut replies: SmallVec<[PendingReply; 1]> = SmallVec::new();
+        for &retry in &op.retries {
+            replies.push(PendingReply { origin: retry, answer: answer.clone() });
+        }
+        replies.push(PendingReply { origin, answer });
+        if Mutant::RefusesAtOnce.is_on() && replies.iter().any(|reply| reply.answer.is_err()) {
+            replies.drain(..).for_each(|reply| reply.send(effects));
+        }
+        if answered.is_none() && changes.is_empty() {
+            // The answer may rest on uncommitted entries, and must not reveal them before they commit (rule 7).
+            for reply in replies {
+                self.log.head.pending.reply_after_all(reply, effects);
+            }
+        } else {
+            self.log
+                .append(NewEntry { answered, changes, replies, cost: Some(cost), delivery_wait_us }, effects);
+        }
+    }
+}
+
+fn forgotten(number: u64) -> Error {
+    Error::conflict(format!("request {number} was answered before, and its answer acknowledged"))
+        .hint("give every request a number of its own")
+}
+
+/// The client waits for an answer that is gone. A conflict would tell it that nothing was done.
+fn evicted(number: u64) -> Error {
+    Error::deadline(format!(
+        "request {number} was answered before, or may have been: its session was idle, and its answers were evicted"
+    ))
+    .hint("it may have taken effect: read the row to find out")
+}
+
+/// The refusal of a primary that will serve in a moment. `unavailable` may also mean that a write has taken effect, so it lets
+/// only a request with an id be retried; `not_primary` says that nothing was done (rule 18).
+#[cold]
+fn not_done(request: &Request, error: Error) -> Error {
+    match request.id {
+        None if !request.op.is_read() => Error { class: Class::NotPrimary, ..error },
+        _ => error,
+    }
+}
+
+fn refuse(request: &Request, error: Error, effects: &mut Vec<Effect>) {
+    effects.push(Effect::Reply { origin: request.origin, answer: Err(error) });
+}

@@ -1,0 +1,63 @@
+//! The entities of a map, and the names of their features.
+
+use embergrid_base::types::{Error, Result, shown_name};
+
+use crate::{enrich::Section, partition::MapView};
+
+impl MapView {
+    /// The names of the entities of its context windows, each once.
+    pub fn entities(&self) -> Vec<&str> {
+        let mut names = Vec::new();
+        for (section, _) in self.enricher.iter().flat_map(|enricher| enricher.windows()) {
+            if !names.contains(&section.name.as_str()) {
+                names.push(section.name.as_str());
+            }
+        }
+        names
+    }
+
+    /// The names of the features of one of its [entities](Self::entities) or, without one, of its rolling features. They are in
+    /// the order of the schema.
+    pub fn feature_names(&self, entity: Option<&str>) -> Vec<&str> {
+        let columns: Vec<usize> = match entity {
+            Some(entity) => self.sections_of(entity).into_iter().flat_map(Section::columns).collect(),
+            None => self.rolling.iter().flat_map(|plan| plan.columns()).collect(),
+        };
+        let all = self.map.schema().into_iter().flat_map(|schema| schema.columns()).enumerate();
+        all.filter(|(at, _)| columns.contains(at)).map(|(_, column)| column.name.as_str()).collect()
+    }
+
+    /// The sections of windows over an entity.
+    pub(crate) fn sections_of(&self, entity: &str) -> Vec<&Section> {
+        let sections = self.enricher.iter().flat_map(|enricher| enricher.windows());
+        sections.map(|(section, _)| section).filter(|section| section.name == entity).collect()
+    }
+
+    /// Refuses a read of features that names no entity of this map.
+    pub(crate) fn check_feature_entity(&self, entity: Option<&str>) -> Result<()> {
+        let known = self.entities();
+        let message = match entity {
+            Some(entity) if !known.contains(&entity) => {
+                format!(
+                    "the map `{}` has no context windows of the entity `{}`",
+                    self.map.name,
+                    shown_name(entity)
+                )
+            }
+            None if !known.is_empty() && self.feature_names(None).is_empty() => {
+                format!("the map `{}` has only context windows", self.map.name)
+            }
+            _ => return Ok(()),
+        };
+        Err(Error::invalid(message).hint(match known.as_slice() {
+            [] => "it has none at all: name no entity to read its rolling features".to_owned(),
+            known => format!("name one of its entities: `{}`", known.join("`, `")),
+        }))
+    }
+}
+
+/// The refusal to read or backfill features that a map does not have.
+pub(crate) fn no_features(view: &MapView) -> Error {
+    Error::invalid(format!("the map `{}` has no rolling features", view.map.name))
+        .hint("declare them under [rolling] in its schema")
+}

@@ -1,0 +1,90 @@
+//! The stage `Append`: the producer of an operation appends its changes, together with its own record of progress.
+
+use embergrid_base::types::Error;
+use smallvec::SmallVec;
+
+use super::{Next, Stage, WritePath, operation::Operation, policy::Issuer};
+use crate::{
+    partition::{Answer, Change, Effect, Op, Outcome},
+    store::Record,
+};
+
+/// The result of an operation.
+#[derive(Debug)]
+pub(crate) struct Completion {
+    pub(crate) answer: Answer,
+    /// The change of the row, followed by its events; empty if nothing changes.
+    pub(crate) changes: SmallVec<[Change; 1]>,
+    /// The longest wait of a client's reply for the delivery of those events, in microseconds.
+    pub(crate) delivery_wait_us: u64,
+}
+
+impl Completion {
+    /// An answer that changes nothing.
+    pub(super) fn answer(answer: Answer) -> Self {
+        Completion { answer, changes: SmallVec::new(), delivery_wait_us: 0 }
+    }
+
+    #[cold]
+    pub(super) fn refusal(error: Error) -> Self {
+        Completion::answer(Err(Box::new(error)))
+    }
+
+    /// A change of the row alone.
+    #[inline]
+    pub(super) fn change(op: &Op, change: Change) -> Self {
+        Completion {
+            answer: Ok(applied_outcome(op, &change)),
+            changes: SmallVec::from_buf([change]),
+            delivery_wait_us: 0,
+        }
+    }
+
+    /// Whether it is a refusal after which the client may try again.
+    pub(super) fn is_transient(&self) -> bool {
+        self.answer.as_ref().is_err_and(|error| error.is_transient())
+    }
+}
+
+impl Stage {
+    /// The stage of an operation that is refused.
+    pub(super) fn refusal(error: Error) -> Self {
+        Stage::Append(Completion::refusal(error))
+    }
+}
+
+impl WritePath<'_> {
+    #[inline]
+    pub(super) fn append(
+        &mut self,
+        op: &mut Operation,
+        completion: Completion,
+        effects: &mut Vec<Effect>,
+    ) -> Next {
+        let is_unscored =
+            matches!(completion.changes.first(), Some(Change::Put { new, .. }) if new.unscored());
+        match op.issuer {
+            Issuer::Client => self.complete_request(op, completion, effects),
+            Issuer::Source(index) => self.complete_record(index, op, completion, effects),
+            Issuer::Job(job) => self.complete_update(job, op, completion, effects),
+        }
+        if is_unscored && op.policy.is_sampled {
+            self.log.maintenance.rescoring.mark_live(&(op.request.map, op.request.key.clone()));
+        }
+        Next::Done
+    }
+}
+
+/// The reply to an operation that makes this change.
+#[inline]
+pub(super) fn applied_outcome(op: &Op, change: &Change) -> Outcome {
+    let want_old = matches!(op, Op::Put { want_old: true, .. } | Op::Remove { want_old: true, .. });
+    let (old, new) = change.row().map_or((None, None), |(_, old, new)| (old, new));
+    Outcome {
+        applied: true,
+        version: new.map(Record::row_version),
+        old: old.filter(|_| want_old).cloned(),
+        record: new.filter(|_| matches!(op, Op::Update(_))).cloned(),
+        ..Outcome::default()
+    }
+}

@@ -1,0 +1,163 @@
+//! The stage `Assemble`: builds the stored row from the write, the scores that have come and those that it keeps.
+
+use embergrid_base::{
+    mutant::Mutant,
+    row::{RowRef, Scalar},
+    types::{Error, Result},
+};
+use smallvec::{SmallVec, smallvec};
+
+use super::{
+    Next, Stage, WritePath,
+    append::{Completion, applied_outcome},
+    operation::{Operation, Write},
+};
+use crate::{
+    partition::{
+        Change, Effect, HistoryChange, Op, Outcome, Served,
+        delivery::outbox::outbox_puts,
+        primary::log_writer::LogWriter,
+        scores::{decisions::Undecided, kept::KeptScores, requests::ScoreSet},
+    },
+    store::{Parts, Record},
+};
+
+impl WritePath<'_> {
+    #[inline]
+    pub(super) fn assemble(&self, op: &Operation, mut write: Box<Write>, effects: &mut Vec<Effect>) -> Next {
+        let mut scores = std::mem::take(&mut write.scores);
+        let kept = op.kept_scores(&write.map, write.old.as_ref(), &write.value);
+        // A missing score of the old row may have arrived while the write waited.
+        scores.remove(|binding| kept.contains(binding));
+        let assembly = Assembly { log: &self.log, op, write: &write, kept: &kept };
+        Next::Go(Stage::Append(assembly.complete(&mut scores, effects)))
+    }
+}
+
+/// The inputs of a stored row, besides its new scores. Assembling changes no state.
+pub(super) struct Assembly<'a> {
+    pub(super) log: &'a LogWriter<'a>,
+    pub(super) op: &'a Operation,
+    pub(super) write: &'a Write,
+    pub(super) kept: &'a KeptScores<'a>,
+}
+
+impl Assembly<'_> {
+    /// The answer and the changes of the write, or its refusal if a required score is missing.
+    pub(super) fn complete(&self, scores: &mut ScoreSet, effects: &mut Vec<Effect>) -> Completion {
+        let Assembly { op, write, kept, .. } = *self;
+        let assignment = write.assignment.as_ref().filter(|_| op.policy.is_sampled && !write.is_pending);
+        let served = assignment
+            .and_then(|assignment| Some((&assignment.stable, assignment.outcome(&write.map, kept, scores)?)));
+        let sample = |record: &Record| {
+            let (stable, by) = served?;
+            let known_series = self.known_series();
+            Some(Effect::Served(Served { map: stable.clone(), record: record.clone(), known_series, by }))
+        };
+        if let Err(error) = self.check_required(scores) {
+            effects.extend(sample(&Record::new(&Parts::of(op.request.key.packed(), &write.value))));
+            return Completion::refusal(error);
+        }
+        match self.record(scores, effects) {
+            Ok(new) if op.policy.stores => {
+                effects.extend(sample(&new));
+                self.put(new)
+            }
+            Ok(record) => Completion::answer(Ok(Outcome { record: Some(record), ..Outcome::default() })),
+            Err(error) => Completion::refusal(error),
+        }
+    }
+
+    fn check_required(&self, scores: &ScoreSet) -> Result<()> {
+        let requires_all = Mutant::RefusesAdmittedEvents.is_on() && self.write.event.is_some();
+        let Some(late) = scores.missing().find(|binding| !self.op.policy.may_lack(binding) || requires_all)
+        else {
+            return Ok(());
+        };
+        Err(Error::deadline(format!("the score of the binding `{}` did not come in time", late.name))
+            .hint("retry, or give the binding a longer deadline or `on_deadline = \"store_unscored\"`"))
+    }
+
+    /// The row with its scores, decisions and lineage. That of a dry run has no version.
+    fn record(&self, scores: &mut ScoreSet, effects: &mut Vec<Effect>) -> Result<Record> {
+        let Assembly { log, op, write, kept } = *self;
+        let (map, key) = (&*write.map, op.request.key.packed());
+        let scored = match map.rolling.as_ref().filter(|_| write.event.is_some()) {
+            Some(plan) => {
+                let created = (plan.created, Scalar::I64(log.next_seq().0 as i64));
+                scores.fill_row_or_refuse(map, &write.value, &[created])
+            }
+            None => scores.fill_row(map, &write.value, &kept.values)?,
+        };
+        let value = self.with_decisions(scored, effects)?;
+        let mut parts = Parts::of(key, &value);
+        parts.lineage.extend(kept.lineage.iter().copied().chain(scores.marked_lineage(map, key, &value)));
+        if op.policy.stores {
+            let settled = kept.bindings.len() + scores.lineage().count();
+            parts.unscored =
+                settled < map.bindings.len() && !write.is_pending && !Mutant::StoresUnmarked.is_on();
+            parts = write.lifetime.stamp(parts, log);
+        }
+        Ok(Record::new(&parts))
+    }
+
+    /// The scored row with the decisions that it does not keep.
+    fn with_decisions(&self, scored: Vec<u8>, effects: &mut Vec<Effect>) -> Result<Vec<u8>> {
+        let Assembly { op, write, kept, .. } = *self;
+        if !op.policy.gets_decisions || write.map.deciders.len() == kept.decided.len() {
+            return Ok(scored);
+        }
+        let mixed = write.assignment.as_ref().filter(|_| Mutant::MixesRevisions.is_on());
+        let map = mixed.map_or(&write.map, |assignment| &assignment.stable);
+        let deciders = map.deciders.iter().filter(|decider| !kept.decided.contains(&decider.binding));
+        let row =
+            Undecided { key: op.request.key.payload(), row: &scored, known_series: self.known_series() };
+        match map.decide(deciders, row) {
+            Ok((value, decided)) => {
+                effects.extend(decided.into_iter().filter(|_| op.policy.is_counted).map(Effect::Decided));
+                Ok(value)
+            }
+            // An admitted event is stored in any case (rule 29).
+            Err(_) if write.event.is_some() => Ok(scored),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// The put of the row, with its own event and those for other partitions. They commit together, or not at all.
+    fn put(&self, new: Record) -> Completion {
+        let Assembly { log, op, write, .. } = *self;
+        let (map, record) = (op.request.map, Some(new.clone()));
+        let overwrote =
+            write.map.rolling.is_some() && write.old.is_some() && matches!(op.request.op, Op::Put { .. });
+        let too_late = write.is_too_late || (overwrote && self.old_was_too_late());
+        let put = Change::Put { map, old: write.old.clone(), new };
+        let outcome = Outcome { record, too_late, overwrote, ..applied_outcome(&op.request.op, &put) };
+        let mut changes = match &write.event {
+            Some(admitted) => {
+                smallvec![put, Change::History { map, change: HistoryChange::Event(admitted.event.clone()) }]
+            }
+            None => SmallVec::from_buf([put]),
+        };
+        if !write.outgoing.events.is_empty() {
+            changes.extend(outbox_puts(log.next_position(), map, &write.outgoing.events));
+        }
+        Completion { answer: Ok(outcome), changes, delivery_wait_us: write.outgoing.wait_us }
+    }
+
+    /// See [`Undecided::known_series`].
+    fn known_series(&self) -> usize {
+        if self.write.is_too_late || self.old_was_too_late() {
+            0
+        } else {
+            self.log.head.ready_series(self.op.request.map)
+        }
+    }
+
+    /// Whether the replaced row came too late to get its rolling features.
+    fn old_was_too_late(&self) -> bool {
+        self.write.map.rolling.as_ref().zip(self.write.old.as_ref()).is_some_and(|(plan, old)| {
+            let ready = self.log.head.ready_series(self.op.request.map);
+            RowRef::trusted(&plan.schema, old.value()).is_ok_and(|row| plan.was_too_late(row, ready))
+        })
+    }
+}

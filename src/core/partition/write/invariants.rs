@@ -1,0 +1,52 @@
+//! The invariants of parked operations. Builds with debug assertions check them between inputs.
+
+use std::collections::BTreeSet;
+
+use embergrid_base::mutant::Mutant;
+
+use super::{Stage, WritePath, parking::Parked};
+
+impl WritePath<'_> {
+    /// Panics if a lock, a timer, a ticket or a place in a queue has no parked owner, or if nothing will wake an operation.
+    pub(crate) fn assert_invariants(&self) {
+        let table = &*self.table;
+        assert!(table.ready.is_empty(), "the run queue is not drained");
+        for (key, queue) in table.locks.queues() {
+            for (index, id) in queue.iter().enumerate() {
+                let parked = table.parked.get(id).expect("a lock has a parked owner");
+                assert_eq!(parked.op.lock_key(), key, "an operation has locked another key");
+                assert_eq!(
+                    matches!(parked.stage, Stage::Lock),
+                    index > 0,
+                    "only the holder of a lock is past it"
+                );
+            }
+        }
+        let timers = table.parked.iter().filter_map(|(id, parked)| Some((parked.until_us?, *id)));
+        assert_eq!(timers.collect::<BTreeSet<_>>(), table.deadlines, "a timer has a parked owner");
+        for (ticket, id) in self.log.score_requests.of_operations() {
+            let binding = table.write(id).and_then(|write| write.scores.binding(ticket));
+            assert!(binding.is_some() || Mutant::TakesStaleScores.is_on(), "a ticket has no waiter");
+        }
+        for id in self.log.head.entities.queued() {
+            assert!(
+                table.write(id).is_some_and(|write| write.event.is_some()),
+                "a queued event is not parked"
+            );
+        }
+        assert!(
+            table.ingestion.line().all(|id| table.parked.contains_key(&id)),
+            "a queued record is not parked"
+        );
+        for Parked { op, stage, until_us } in table.parked.values() {
+            let is_blocked = match stage {
+                Stage::Lock => !table.locks.is_free(op.lock_key()),
+                Stage::Process(_) => op.output.is_none(),
+                Stage::Score(write) => !write.scores.is_complete(),
+                Stage::Order(write) => !self.has_turn(op, write),
+                _ => until_us.is_some(),
+            };
+            assert!(is_blocked, "operation {:?} is parked, and waits for nothing", op.id);
+        }
+    }
+}

@@ -1,0 +1,151 @@
+//! Parked operations, and the resources that they hold: a key lock, a timer, a share of the admission limits, and their places in
+//! the queues of their entity and their batch.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use embergrid_base::{
+    mutant::Mutant,
+    types::{MapId, cold_sort_by_key},
+};
+
+use super::{
+    Stage, WritePath,
+    key_locks::{KeyLocks, OpId},
+    operation::{Operation, Write},
+    policy::Issuer,
+    predecessors::Predecessors,
+    wake::Wake,
+};
+use crate::partition::{
+    int_map::IntMap,
+    primary::admission::Cost,
+    producers::{source::Ingestion, update::Updates},
+};
+
+/// The operations in progress at a primary.
+#[derive(Debug, Default)]
+pub(crate) struct OperationTable {
+    pub(super) parked: IntMap<OpId, Parked>,
+    pub(crate) locks: KeyLocks,
+    pub(super) deadlines: BTreeSet<(u64, OpId)>,
+    /// The run queue: operations that another one has unblocked. It is drained before the next input.
+    pub(super) ready: VecDeque<(OpId, Wake)>,
+    pub(super) predecessors: Predecessors,
+    pub(crate) ingestion: Ingestion,
+    pub(crate) updates: Updates,
+    last_id: u64,
+}
+
+/// An operation that waits in a stage.
+#[derive(Debug)]
+pub(super) struct Parked {
+    pub(super) op: Operation,
+    pub(super) stage: Stage,
+    pub(super) until_us: Option<u64>,
+}
+
+impl OperationTable {
+    /// The id under which the running operation is parked if it waits now.
+    pub(super) fn id_for(&self, op: &Operation) -> OpId {
+        op.id.unwrap_or(OpId(self.last_id + 1))
+    }
+
+    /// Releases the key of an operation, if it has taken or awaited the lock.
+    #[inline]
+    pub(super) fn unlock(&mut self, op: &Operation) {
+        if let Some(next) = op.id.and_then(|id| self.locks.release(op.lock_key(), id)) {
+            self.ready.push_back((next, Wake::Key));
+        }
+    }
+
+    /// Schedules a wake directly after the running operation, ahead of those that have got their keys.
+    pub(crate) fn wake_next(&mut self, id: OpId, wake: Wake) {
+        self.ready.push_front((id, wake));
+    }
+
+    pub(crate) fn next_deadline_us(&self) -> Option<u64> {
+        self.deadlines.first().map(|(deadline_us, _)| *deadline_us)
+    }
+
+    /// A parked operation.
+    pub(crate) fn operation_mut(&mut self, id: OpId) -> Option<&mut Operation> {
+        Some(&mut self.parked.get_mut(&id)?.op)
+    }
+
+    /// The row of a parked operation; none while it waits for its key or its processor.
+    pub(crate) fn write(&self, id: OpId) -> Option<&Write> {
+        self.parked.get(&id)?.stage.write()
+    }
+
+    /// The rows of all parked operations, in no particular order.
+    pub(crate) fn writes(&self) -> impl Iterator<Item = (OpId, MapId, &Write)> {
+        self.parked
+            .iter()
+            .filter_map(|(id, parked)| Some((*id, parked.op.request.map, parked.stage.write()?)))
+    }
+
+    /// The parked operations of clients, in order of arrival.
+    pub(crate) fn into_client_operations(self) -> Vec<Operation> {
+        let operations = self.parked.into_values().map(|parked| parked.op);
+        let mut operations: Vec<_> = operations.filter(|op| op.issuer == Issuer::Client).collect();
+        cold_sort_by_key(&mut operations, |op| op.id);
+        operations
+    }
+}
+
+impl WritePath<'_> {
+    /// Parks an operation. Its only caller is [`advance`](Self::advance).
+    pub(super) fn park(&mut self, mut op: Operation, mut stage: Stage, until_us: Option<u64>) {
+        let id = self.table.id_for(&op);
+        self.hold_key(&op, id, &stage);
+        if op.id.replace(id).is_none() {
+            self.table.last_id = id.0;
+            if op.policy.is_batched {
+                self.table.ingestion.enqueue(id);
+            }
+        }
+        if let Some(event) = stage.write_mut().and_then(|write| write.event.as_mut()) {
+            self.log.head.entities.enqueue(op.request.map, event, id);
+        }
+        if let Some(request) = op.request.id {
+            self.log.state.sessions.start(request, id);
+        }
+        if let Some(until_us) = until_us {
+            self.table.deadlines.insert((until_us, id));
+        }
+        self.log.admission.enter(Cost::of(&op.request));
+        self.table.parked.insert(id, Parked { op, stage, until_us });
+    }
+
+    /// Enters the queue of the key at an operation's first wait.
+    fn hold_key(&mut self, op: &Operation, id: OpId, stage: &Stage) {
+        let needs_key = match stage {
+            Stage::Lock => true,
+            Stage::Process(_) => !Mutant::InvokesWithoutLock.is_on(),
+            // A dry run has read all that it needs, and callers may well use one key for all of theirs.
+            _ => op.policy.stores && !Mutant::ScoresWithoutSlot.is_on(),
+        };
+        if !needs_key {
+            self.table.unlock(op);
+        } else if op.id.is_none() {
+            self.table.locks.acquire(op.lock_key(), id);
+        }
+    }
+
+    /// Takes out a parked operation, and cancels its timer and its score requests. It keeps its lock and its places in the queues.
+    /// The only caller is [`wake`](Self::wake).
+    pub(super) fn unpark(&mut self, id: OpId) -> Option<(Operation, Stage)> {
+        let Parked { op, mut stage, until_us } = self.table.parked.remove(&id)?;
+        if let Some(until_us) = until_us {
+            self.table.deadlines.remove(&(until_us, id));
+        }
+        self.log.admission.leave(Cost::of(&op.request));
+        if let Some(write) = stage.write_mut() {
+            self.log.score_requests.cancel(&write.scores);
+            if write.event.is_none() {
+                write.old = op.latest_row(&self.log);
+            }
+        }
+        Some((op, stage))
+    }
+}

@@ -1,0 +1,80 @@
+//! The differences between live writes, history and dry runs, and between their producers. Stages read the [`Policy`], and never
+//! the mode of a request.
+
+use embergrid_base::types::JobId;
+
+use crate::{
+    binding::{Compiled, Mode, OnDeadline},
+    partition::{Op, PutMode},
+};
+
+/// The producer of an operation. Only a client's has a reply of its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Issuer {
+    Client,
+    /// The record with this index in the running batch of a source.
+    Source(u32),
+    /// A row of this update job.
+    Job(JobId),
+}
+
+/// The treatment of one operation, resolved at its admission.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Policy {
+    /// Its row and its events are stored, so it needs memory, and its key while it waits.
+    pub(super) stores: bool,
+    /// Its incidents and decisions count in the metrics.
+    pub(super) is_counted: bool,
+    /// Drift monitoring and the comparison of revisions sample it.
+    pub(super) is_sampled: bool,
+    /// A row that it creates gets its context from a replay.
+    pub(super) defers_context: bool,
+    /// The rules of its bindings decide it.
+    pub(super) gets_decisions: bool,
+    /// Scores of the old row are kept if their inputs are the same (rule 57).
+    pub(super) keeps_scores: bool,
+    /// Asynchronous bindings score it too, and any missing score refuses it.
+    pub(super) needs_all_scores: bool,
+    /// The deadlines of bindings apply. For sources and jobs they would store a backlog unscored.
+    pub(super) has_score_deadline: bool,
+    /// The operation is a source's record, and is appended in the order of its batch (rule 71).
+    pub(super) is_batched: bool,
+}
+
+impl Policy {
+    #[inline]
+    pub(super) fn of(op: &Op, issuer: Issuer) -> Self {
+        let live = Policy {
+            stores: true,
+            is_counted: true,
+            is_sampled: true,
+            defers_context: false,
+            gets_decisions: true,
+            keeps_scores: true,
+            needs_all_scores: false,
+            has_score_deadline: issuer == Issuer::Client,
+            is_batched: matches!(issuer, Issuer::Source(_)),
+        };
+        match op {
+            Op::Put { mode: PutMode::Rescore, .. } => Policy { keeps_scores: false, ..live },
+            Op::Put { mode: PutMode::History, .. } => {
+                Policy { is_sampled: false, defers_context: true, gets_decisions: false, ..live }
+            }
+            _ if op.is_read() => Policy {
+                stores: false,
+                is_counted: false,
+                is_sampled: false,
+                keeps_scores: false,
+                needs_all_scores: true,
+                ..live
+            },
+            _ => live,
+        }
+    }
+
+    /// Whether the operation may end without the score of this binding.
+    pub(super) fn may_lack(self, binding: &Compiled) -> bool {
+        (binding.mode == Mode::Async || binding.on_deadline == OnDeadline::StoreUnscored)
+            && !self.needs_all_scores
+    }
+}

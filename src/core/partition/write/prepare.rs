@@ -1,0 +1,76 @@
+//! The stage `Prepare`: labels and rolling features. An event is admitted last, when nothing can refuse it any more (protocol rule 29).
+
+use embergrid_base::{
+    row::RowRef,
+    types::{Error, Result},
+};
+
+use super::{
+    Next, Stage, WritePath,
+    context::Reads,
+    enrichment::Enrichment,
+    events::Events,
+    operation::{Operation, Write},
+};
+use crate::{
+    enrich::Incident,
+    partition::{Effect, MapView},
+    store::Record,
+};
+
+impl WritePath<'_> {
+    #[inline]
+    pub(super) fn prepare(
+        &mut self,
+        op: &Operation,
+        mut write: Box<Write>,
+        effects: &mut Vec<Effect>,
+    ) -> Next {
+        let prepared = self.add_labels_and_features(op, &mut write, effects);
+        if !prepared.as_ref().is_err_and(Error::is_transient) {
+            self.table.predecessors.decided(op.request.precedence);
+        }
+        Next::Go(match prepared {
+            Ok(Some(reads)) => Stage::Context(write, reads),
+            Ok(None) => Stage::Compute(write),
+            Err(error) => Stage::refusal(error),
+        })
+    }
+
+    /// Returns the context reads that the row needs.
+    fn add_labels_and_features(
+        &mut self,
+        op: &Operation,
+        write: &mut Write,
+        effects: &mut Vec<Effect>,
+    ) -> Result<Option<Box<Reads>>> {
+        if write.map.enricher.is_none() && write.map.rolling.is_none() {
+            return Ok(None);
+        }
+        let map = write.map.clone();
+        let reads = match Enrichment::of(&self.log, &map) {
+            Some(enrichment) => enrichment.prepare(op, write)?,
+            None => None,
+        };
+        if let Some(old) = write.old.as_ref().filter(|_| op.policy.is_counted) {
+            report_late_inputs(&map, old, &write.value, effects)?;
+        }
+        if let Some(mut events) = Events::of(&mut self.log, &map) {
+            events.add_features(op, write, effects)?;
+        }
+        Ok(reads)
+    }
+}
+
+/// Reports the columns that windows read, and that an overwrite fills: they may be labels that nobody has declared.
+fn report_late_inputs(view: &MapView, old: &Record, new: &[u8], effects: &mut Vec<Effect>) -> Result<()> {
+    let Some(schema) = view.map.schema().filter(|_| !view.window_inputs.is_empty()) else {
+        return Ok(());
+    };
+    let (old, new) = (RowRef::trusted(schema, old.value())?, RowRef::trusted(schema, new)?);
+    for &column in view.window_inputs.iter().filter(|at| old.is_null(**at) && !new.is_null(**at)) {
+        let name = schema.columns()[column].name.clone();
+        effects.push(Effect::Incident(view.map.clone(), Incident::UndeclaredLabel(name)));
+    }
+    Ok(())
+}

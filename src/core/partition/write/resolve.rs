@@ -1,0 +1,124 @@
+//! The stage `Resolve`: turns a request into an answer, a change or a row to complete, given the latest version of its row.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use embergrid_base::{
+    row::RowRef,
+    types::{Error, Result},
+};
+
+use super::{
+    Next, Stage, WritePath,
+    action::{Lifetime, RowAction, choose_action, patched, updated},
+    append::Completion,
+    features::read_features,
+    operation::{Operation, Write},
+    process::ProcessorCall,
+};
+use crate::{
+    partition::{Change, Effect, MapView, Outcome, primary::log_writer::memory_limit_error},
+    store::{Parts, Record},
+};
+
+impl WritePath<'_> {
+    #[inline]
+    pub(super) fn resolve(&mut self, op: &mut Operation, effects: &mut Vec<Effect>) -> Next {
+        if let Err(error) = self.table.predecessors.check(op.request.precedence) {
+            self.detach_idempotency_key(op, effects);
+            return Next::Go(Stage::refusal(error));
+        }
+        let next = self.take_action(op).unwrap_or_else(Stage::refusal);
+        if matches!(&next, Stage::Append(completion) if !completion.is_transient()) {
+            self.table.predecessors.decided(op.request.precedence);
+        }
+        Next::Go(next)
+    }
+
+    fn take_action(&self, op: &Operation) -> Result<Stage> {
+        let (log, request, map) = (&self.log, &*op.request, op.request.map);
+        let view = self.view.maps.get(&map).ok_or_else(|| {
+            let (partition, version) = (log.context.partition, self.view.version);
+            Error::not_found(format!("partition {partition} has no map {map} at catalog version {version}"))
+        })?;
+        let current = op.latest_row(log);
+        if self.is_skipped_by_job(op, current.as_ref())? {
+            return Ok(Stage::Append(Completion::answer(Ok(Outcome::default()))));
+        }
+        if view.map.expiry.max_idle_ms.is_some() && op.policy.stores {
+            // Also a write that is not applied has read the row.
+            log.state.store.touch(map, op.hash);
+        }
+        let completion = match choose_action(op, current.as_ref(), view) {
+            RowAction::Write(value, lifetime) => {
+                check_schema(view, value)?;
+                return self.write_row(op, view, current, value, lifetime);
+            }
+            RowAction::Update(old, update) => {
+                let value = updated(&update, view, &request.key, &old)?;
+                return self.write_row(op, view, current, &value, Lifetime::Kept(old.expires_at()));
+            }
+            RowAction::Patch(old, patch) => {
+                check_schema(view, &patch.values)?;
+                let value = patched(patch, view, &old)?;
+                return self.write_row(op, view, current, &value, Lifetime::Kept(old.expires_at()));
+            }
+            RowAction::Invoke(invocation) => {
+                let processor = self.view.processors.select(&invocation.processor)?.clone();
+                let call = ProcessorCall {
+                    processor,
+                    invocation: invocation.clone(),
+                    map: view.clone(),
+                    row: current,
+                };
+                return Ok(Stage::Process(Box::new(call)));
+            }
+            RowAction::Answer(answer) => Completion::answer(answer),
+            RowAction::Features(at, entity) => {
+                Completion::answer(Ok(read_features(log, view, request, entity, at)?))
+            }
+            RowAction::Remove(old) => Completion::change(&request.op, Change::Remove { map, old }),
+            RowAction::SetTtl(old, ttl) => {
+                let new = Record::new(&Parts { expires_at: log.expires_at(ttl), ..old.parts() });
+                Completion::change(&request.op, Change::Ttl { map, old, new })
+            }
+        };
+        Ok(Stage::Append(completion))
+    }
+
+    /// Writes a row, if memory allows: as it is, unless the map adds values to it.
+    fn write_row(
+        &self,
+        op: &Operation,
+        view: &Arc<MapView>,
+        old: Option<Record>,
+        value: &Bytes,
+        lifetime: Lifetime,
+    ) -> Result<Stage> {
+        if let Some(node) = self.log.full_node(old.as_ref(), value).filter(|_| op.policy.stores) {
+            return Err(memory_limit_error(node, self.log.context.partition));
+        }
+        if adds_values(view) || !op.policy.stores {
+            return Ok(Stage::Prepare(Write::new(value.clone(), lifetime, view.clone(), old)));
+        }
+        let new = Record::new(&lifetime.stamp(Parts::of(op.request.key.packed(), value), &self.log));
+        Ok(Stage::Append(Completion::change(&op.request.op, Change::Put { map: op.request.map, old, new })))
+    }
+}
+
+/// Whether the rows of a map pass the stages from `Prepare` to `Assemble`.
+fn adds_values(view: &MapView) -> bool {
+    !view.bindings.is_empty()
+        || !view.deciders.is_empty()
+        || view.rolling.is_some()
+        || view.enricher.is_some()
+}
+
+/// Refuses a row whose schema is not known at this catalog version.
+fn check_schema(view: &MapView, value: &[u8]) -> Result<()> {
+    let Some(schema) = view.map.schema() else { return Ok(()) };
+    RowRef::trusted(schema, value).map(drop).map_err(|error| {
+        Error::unavailable(error.message)
+            .hint("the partition may not have the map's latest schema yet: retry")
+    })
+}

@@ -1,0 +1,142 @@
+//! The end of a wait: [`WritePath::wake`] chooses the stage in which a parked operation goes on.
+
+use std::sync::Arc;
+
+use embergrid_base::types::{Error, MapId};
+
+use super::{
+    Stage, WritePath,
+    key_locks::OpId,
+    operation::{Operation, Write},
+};
+use crate::partition::{
+    Effect, MapView, Op, ProcessorOutput, ServedBy,
+    scores::{canary::Assignment, requests::ScoreSet},
+};
+
+/// The reason why an operation is resumed.
+#[derive(Debug)]
+pub(crate) enum Wake {
+    /// The lock of its key was passed to it.
+    Key,
+    /// Its processor has returned.
+    Output(Box<ProcessorOutput>),
+    /// The last of its context reads was answered.
+    Values,
+    /// The last of its score requests was answered.
+    Scores,
+    /// The candidate has failed on the row, which falls back to this stable view (rule 80).
+    CandidateFailed(Arc<MapView>),
+    /// The write before it in its entity or its batch was appended.
+    Turn,
+    /// Its timer has expired.
+    Deadline,
+    /// Its map, a binding or a model has changed (rule 9).
+    Cutover,
+    /// Its processor, a model or an earlier record of its batch has failed.
+    Failed(Box<Error>),
+}
+
+impl WritePath<'_> {
+    /// Resumes a parked operation. One that has ended meanwhile is ignored.
+    pub(crate) fn wake(&mut self, id: OpId, wake: Wake, effects: &mut Vec<Effect>) {
+        let Some((mut op, stage)) = self.unpark(id) else { return };
+        let now_us = self.log.context.now.mono_us;
+        let next = match (stage, wake) {
+            (Stage::Lock, Wake::Key) => Stage::Resolve,
+            (Stage::Process(_), Wake::Output(output)) => {
+                (op.output, op.score_from_us) = (Some(output), now_us);
+                Stage::Resolve
+            }
+            (Stage::Lock | Stage::Process(_), Wake::Deadline) => Stage::refusal(deadline_error(&op)),
+            (Stage::Context(write, reads), Wake::Values | Wake::Deadline) => Stage::Context(write, reads),
+            (Stage::Score(write), Wake::Scores | Wake::Deadline) => Stage::Order(write),
+            (Stage::Score(mut write), Wake::CandidateFailed(stable)) => {
+                // The stable revision must not be late through the candidate's fault.
+                op.score_from_us = now_us;
+                write.assignment = Some(Assignment { stable: stable.clone(), by: ServedBy::CandidateFailed });
+                (write.map, write.scores) = (stable, ScoreSet::default());
+                Stage::Score(write)
+            }
+            (Stage::Order(write), Wake::Turn) => Stage::Order(write),
+            (Stage::Context(write, reads), Wake::Cutover) => {
+                self.restart(&op, write, |write| Stage::Context(write, reads))
+            }
+            (Stage::Score(write) | Stage::Order(write), Wake::Cutover) => {
+                self.restart(&op, write, Stage::Compute)
+            }
+            (stage, Wake::Failed(error)) => {
+                debug_assert!(
+                    stage.write().is_none_or(|write| write.event.is_none()),
+                    "an admitted event is refused"
+                );
+                Stage::refusal(*error)
+            }
+            (stage, wake) => unreachable!(
+                "{wake:?} cannot end the wait of operation {id:?} in {:?}",
+                std::mem::discriminant(&stage)
+            ),
+        };
+        self.advance(op, next, effects);
+    }
+
+    /// The stage of a write after a cut-over. An admitted event keeps its features and its place in its entity's queue, and goes on
+    /// with `resume` (rule 29). Any other write starts over.
+    fn restart(
+        &self,
+        op: &Operation,
+        mut write: Box<Write>,
+        resume: impl FnOnce(Box<Write>) -> Stage,
+    ) -> Stage {
+        match self.view.maps.get(&op.request.map).filter(|_| write.event.is_some()) {
+            Some(map) => {
+                (write.map, write.scores) = (map.clone(), ScoreSet::default());
+                resume(write)
+            }
+            // Resolved again, a record might be refused behind one that has become an event.
+            None if op.policy.is_batched => {
+                Stage::refusal(Error::unavailable("the map or its bindings have changed"))
+            }
+            None => Stage::Resolve,
+        }
+    }
+
+    /// Drains the run queue.
+    pub(crate) fn wake_ready(&mut self, effects: &mut Vec<Effect>) {
+        while let Some((id, wake)) = self.table.ready.pop_front() {
+            // A write that is still in an earlier stage finds its turn when it gets there.
+            if !matches!(wake, Wake::Turn) || self.table.awaits_turn(id) {
+                self.wake(id, wake, effects);
+            }
+        }
+    }
+
+    /// Resumes the operations whose timers have expired.
+    pub(crate) fn wake_expired(&mut self, effects: &mut Vec<Effect>) {
+        while let Some(&(until_us, id)) = self.table.deadlines.first()
+            && until_us <= self.log.context.now.mono_us
+        {
+            self.wake(id, Wake::Deadline, effects);
+            // The next in line gets its key first, even if its own deadline has passed too.
+            self.wake_ready(effects);
+        }
+    }
+
+    /// Restarts the parked writes of the maps that a cut-over has changed, in order of arrival.
+    pub(crate) fn wake_outdated(&mut self, is_changed: impl Fn(MapId) -> bool, effects: &mut Vec<Effect>) {
+        let mut outdated: Vec<_> =
+            self.table.writes().filter(|(_, map, _)| is_changed(*map)).map(|(id, ..)| id).collect();
+        outdated.sort_unstable();
+        // The run queue waits, so that no event follows its predecessor with the scores of the old model.
+        for id in outdated {
+            self.wake(id, Wake::Cutover, effects);
+        }
+    }
+}
+
+fn deadline_error(op: &Operation) -> Error {
+    Error::deadline(match op.request.op {
+        Op::Invoke(_) => "the request's deadline passed before its processor had finished",
+        _ => "the request's deadline passed while its key was busy",
+    })
+}
