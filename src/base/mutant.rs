@@ -13,6 +13,16 @@ pub use switch::switch;
 /// Whether this build contains the mutants. If so, nodes refuse to start.
 pub const BUILT_IN: bool = cfg!(feature = "mutants");
 
+/// Whether to check the invariants that take a scan of a whole state machine, which is too slow for a development node. True in
+/// the build of `cargo sim`, unless a mutant is on: that is for the oracles to find.
+#[inline(always)]
+pub fn checks_whole_state() -> bool {
+    #[cfg(feature = "mutants")]
+    return switch::is_off();
+    #[cfg(not(feature = "mutants"))]
+    false
+}
+
 /// Defines the mutants, and keeps the doc comment of each as its description.
 macro_rules! mutants {
     ($($(#[doc = $says:literal])+ $name:ident,)+) => {

@@ -12,13 +12,18 @@ pub fn switch(to: Option<Mutant>) {
     ON.store(to.map_or(0, |mutant| mutant as usize + 1), Ordering::SeqCst);
 }
 
+pub(super) fn is_off() -> bool {
+    ON.load(Ordering::Relaxed) == 0
+}
+
 impl Mutant {
     /// Whether this fault is switched on.
+    #[inline]
     pub fn is_on(self) -> bool {
         ON.load(Ordering::Relaxed) == self as usize + 1
     }
 
-    /// Its name on the command line.
+    /// The fault's name on the command line.
     pub fn name(self) -> String {
         let mut name = String::new();
         for letter in format!("{self:?}").chars() {

@@ -147,6 +147,12 @@ impl<O: Operation> Session<O> {
                     None => break,
                 }
             }
+            debug_assert!(pending.state == State::Queued, "an operation is in flight on two links");
+            debug_assert!(pending.caller.is_some(), "an operation is sent after its caller has given up");
+            debug_assert!(
+                pending.number == 0 || pending.number >= self.numbers.acknowledged_below(),
+                "a write is sent after its number was settled"
+            );
             (pending.state, pending.sent_us) = (State::Sent(link), now_us);
             pending.attempts += 1;
             bytes += size;

@@ -1,8 +1,8 @@
-//! Invariants of the catalog, checked by tests after every command.
+//! Invariants of the catalog, checked by tests and by the simulator after every command.
 
 use std::collections::BTreeSet;
 
-use super::{Catalog, Configuration};
+use super::{Catalog, Configuration, Replica};
 use embergrid_base::types::JoinId;
 
 /// Panics if the catalog breaks an invariant.
@@ -29,7 +29,7 @@ fn check_one(catalog: &Catalog, held: &Configuration) {
     let is_short = held.in_sync.len() < usize::from(catalog.min_in_sync);
     assert!(is_short || held.eligible.is_empty(), "{held:?}");
     assert!(held.successor.is_none_or(|join| held.is_backup(join)), "{held:?}");
-    let up = |replica: &super::Replica| catalog.is_up(replica.node);
+    let up = |replica: &Replica| catalog.is_up(replica.node);
     assert!(
         held.in_sync.len() == 1 || held.in_sync.iter().all(up),
         "somebody silent is waited for: {held:?}"
@@ -48,15 +48,25 @@ pub(super) fn check_step(before: &Catalog, after: &Catalog) {
             continue;
         }
         moved = true;
-        assert_eq!(is.epoch.0, was.epoch.0 + 1, "{was:?} {is:?}");
+        // The end of a recovery is a step of its own, which may follow another one in the same command.
+        let fewest = u64::from(!(was.is_recovering && !is.is_recovering && is.is_lost()));
+        let epochs = fewest..=1 + u64::from(is.generation > was.generation);
+        assert!(epochs.contains(&(is.epoch.0 - was.epoch.0)), "{was:?} {is:?}");
         assert!(is.generation >= was.generation);
         let old: BTreeSet<JoinId> = was.replicas().map(|replica| replica.join).collect();
         for join in is.replicas().map(|replica| replica.join).filter(|join| !old.contains(join)) {
             assert!((next..after.next.join).contains(&join.0), "join {join} is not fresh");
         }
         if is.generation == was.generation && !is.is_lost() {
-            assert!(is.in_sync.iter().all(|replica| old.contains(&replica.join)), "{was:?} {is:?}");
-            let is_next = was.primary != is.primary;
+            // A primary that is behind yields to a former holder, which gets a new join id (rule 46).
+            let has_returned =
+                |replica: &Replica| replica.join == is.primary && was.former_holder(replica.node).is_some();
+            assert!(
+                is.in_sync.iter().all(|replica| old.contains(&replica.join) || has_returned(replica)),
+                "{was:?} {is:?}"
+            );
+            let incarnation = |catalog: &Catalog| Some(catalog.member(is.primary_node()?)?.incarnation);
+            let is_next = was.primary != is.primary || incarnation(before) != incarnation(after);
             assert_eq!(is.tenure, was.tenure + u64::from(is_next), "{was:?} {is:?}");
         }
     }

@@ -21,7 +21,6 @@ mod durability;
 mod format;
 mod founding;
 mod health;
-#[cfg(test)]
 mod invariants;
 mod job;
 mod key;

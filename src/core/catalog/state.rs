@@ -88,7 +88,12 @@ impl Default for Next {
 impl Catalog {
     /// Applies a command completely, or returns an error and changes nothing. Deterministic.
     pub fn apply(&mut self, command: &Command) -> Result<Response> {
-        super::change::apply(self, command)
+        let before = embergrid_base::mutant::checks_whole_state().then(|| self.clone());
+        let response = super::change::apply(self, command);
+        if let Some(before) = before {
+            super::invariants::check_step(&before, self);
+        }
+        response
     }
 
     /// Whether the cluster has been founded.

@@ -158,6 +158,7 @@ impl Subscriber {
         }
         let upto = *read;
         if !batch.events.is_empty() {
+            debug_assert!(after.seq < upto.seq, "changes cover an empty range");
             *told = upto;
             self.credits = batch.left();
             messages.push(Message::Changes { after, upto, events: batch.events });

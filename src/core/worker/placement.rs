@@ -46,10 +46,12 @@ impl Worker {
         {
             self.start_replica(now, unit, configuration, join, effects);
         }
+        let held = self.units[unit].replica.as_ref().map(|replica| replica.join);
+        debug_assert_eq!(held, mine, "a replica lives exactly as long as the placement names it");
         self.publish_reader(unit, effects);
     }
 
-    /// A replica starts.
+    /// Starts a replica, from its dormant copy if the node is durable.
     fn start_replica(
         &mut self,
         now: Now,

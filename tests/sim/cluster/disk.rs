@@ -193,7 +193,10 @@ impl Disk for FaultyDisk {
         state.trace.add(("write", file, offset, bytes));
         let outcome = if state.is_full { Err(io::ErrorKind::StorageFull.into()) } else { state.burn() };
         let written = if outcome.is_ok() { bytes } else { &bytes[..bytes.len() / 2] };
-        let content = &mut state.inode(file)?.bytes;
+        let Inode { bytes: content, synced } = state.inode(file)?;
+        let kept = content.get(offset as usize..*synced).unwrap_or_default();
+        // A write that a full disk has cut short is repeated from its start.
+        assert!(file == File::Watermark || bytes.starts_with(kept), "synced bytes of {file} are overwritten");
         let end = offset as usize + written.len();
         content.resize(end.max(content.len()), 0);
         content[offset as usize..end].copy_from_slice(written);

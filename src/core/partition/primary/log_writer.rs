@@ -214,6 +214,7 @@ impl LogWriter<'_> {
 
     /// Appends an entry under the next seq. It commits at once if neither a disk nor another replica has to have it.
     pub(crate) fn append(&mut self, entry: NewEntry, effects: &mut Vec<Effect>) {
+        debug_assert_eq!(*self.phase, Phase::Serving, "only a primary that serves appends");
         let position = self.next_position();
         self.head.seq = position.seq;
         self.head.time = self.partition_time();

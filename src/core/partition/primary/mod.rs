@@ -197,9 +197,6 @@ impl Primary<'_> {
         if !self.primary.maintenance.reasons.is_empty() && self.is_serving() {
             self.explaining().request_due(effects);
         }
-        if cfg!(debug_assertions) {
-            self.write_path().assert_invariants();
-        }
     }
 
     fn dispatch(&mut self, input: Input, effects: &mut Vec<Effect>) {
@@ -345,7 +342,7 @@ impl Primary<'_> {
         self.write_path().log
     }
 
-    fn write_path(&mut self) -> WritePath<'_> {
+    pub(super) fn write_path(&mut self) -> WritePath<'_> {
         let PrimaryState {
             phase, peers, head, admission, score_requests, maintenance, operations, view, ..
         } = &mut *self.primary;

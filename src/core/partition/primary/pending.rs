@@ -49,6 +49,10 @@ pub(crate) struct PendingCommits {
 }
 
 impl PendingCommits {
+    pub(crate) fn len(&self) -> usize {
+        self.entries.len()
+    }
+
     /// An entry was added to the tail.
     pub(crate) fn push(&mut self, entry: &Entry, on_commit: OnCommit, hash: impl Fn(&[u8]) -> KeyHash) {
         for key in changed_keys(entry, hash) {

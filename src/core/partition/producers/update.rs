@@ -140,6 +140,7 @@ impl WritePath<'_> {
     ) {
         let Completion { answer, mut changes, .. } = completion;
         let run = self.table.updates.0.get_mut(&job).expect("a batch outlives its rows");
+        debug_assert!(matches!(run.state, RunState::Waiting), "a job has one row under way");
         run.state = RunState::Ready;
         match answer {
             Ok(outcome) if outcome.applied || op.output.is_some() => {

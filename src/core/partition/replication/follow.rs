@@ -25,7 +25,7 @@ pub(crate) struct Follower {
     acked: Seq,
     /// An acknowledgement of `matched` is due as soon as the log on disk has it.
     is_ack_due: bool,
-    /// So is a report that entries after `matched` are missing.
+    /// A report is due that entries after `matched` are missing.
     has_gap: bool,
 }
 
@@ -112,7 +112,8 @@ impl Follower {
         }
         match state.tail.position_at(seq) {
             Some(held) if held == entry.position || Mutant::KeepsOwnEntries.is_on() => return,
-            Some(_) => {
+            Some(held) => {
+                debug_assert_ne!(held.epoch, entry.position.epoch, "an entry was replaced within its epoch");
                 debug_assert!(
                     seq > self.matched,
                     "an entry that was acknowledged in this epoch was replaced"
@@ -163,6 +164,7 @@ impl Follower {
             state.persistence.logged(self.matched)
         };
         if self.is_ack_due && (upto == self.matched || upto > self.acked) {
+            debug_assert!(upto <= state.end().seq, "an entry is acknowledged that the log lacks");
             (self.acked, self.is_ack_due) = (upto, upto < self.matched);
             context.tell_primary(Body::Prepared { upto }, effects);
         }

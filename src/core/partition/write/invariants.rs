@@ -1,8 +1,6 @@
-//! The invariants of parked operations. Builds with debug assertions check them between inputs.
+//! The invariants of parked operations. The simulator and the unit tests check them between inputs.
 
 use std::collections::BTreeSet;
-
-use embergrid_base::mutant::Mutant;
 
 use super::{Stage, WritePath, parking::Parked};
 
@@ -26,7 +24,7 @@ impl WritePath<'_> {
         assert_eq!(timers.collect::<BTreeSet<_>>(), table.deadlines, "a timer has a parked owner");
         for (ticket, id) in self.log.score_requests.of_operations() {
             let binding = table.write(id).and_then(|write| write.scores.binding(ticket));
-            assert!(binding.is_some() || Mutant::TakesStaleScores.is_on(), "a ticket has no waiter");
+            assert!(binding.is_some(), "a ticket has no waiter");
         }
         for id in self.log.head.entities.queued() {
             assert!(

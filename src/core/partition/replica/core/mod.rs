@@ -1,6 +1,7 @@
 //! The state machine of one replica: inputs and the time in, effects out.
 
 mod durable;
+mod invariants;
 mod prefetch;
 
 use std::sync::Arc;
@@ -100,6 +101,11 @@ impl Core {
     /// Handles one input. Appends the effects, in order.
     pub fn handle(&mut self, now: Now, input: Input, effects: &mut Vec<Effect>) {
         self.context.now = now;
+        self.checked(|core| core.dispatch(input, effects));
+    }
+
+    #[inline]
+    fn dispatch(&mut self, input: Input, effects: &mut Vec<Effect>) {
         let input = match input {
             Input::Frame(frame) => return self.handle_frame(frame, effects),
             Input::Configuration(configuration) => return self.configure(configuration, effects),
@@ -147,13 +153,12 @@ impl Core {
     /// Ends a tick: appends the frames and proposals that are due. Call it once after many [`Core::handle`].
     pub fn flush(&mut self, now: Now, effects: &mut Vec<Effect>) {
         self.context.now = now;
-        let Core { context, state, role } = self;
-        match role {
+        self.checked(|Core { context, state, role }| match role {
             Role::Primary(primary) => Primary { context, state, primary }.flush(effects),
             Role::Backup(follower) => follower.flush(context, state, effects),
             Role::Learner(learner) => learner.flush(context, state, effects),
             Role::Outside => {}
-        }
+        });
     }
 
     /// Whether [`Core::flush`] could have an effect.
