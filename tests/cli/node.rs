@@ -13,7 +13,7 @@ use crate::process::{Node, run};
 #[test]
 fn a_node_ends_cleanly_at_either_signal() {
     for signal in ["INT", "TERM"] {
-        let node = Node::start(&[]);
+        let node = Node::with_defaults();
         assert_eq!(node.run(&["cluster", "status"]).json()["partitions"]["healthy"], 271);
         node.running.signal(signal);
         assert_eq!(node.running.wait(), Some(0), "{signal}");

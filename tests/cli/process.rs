@@ -89,7 +89,10 @@ impl Running {
 
     fn spawn(mut command: Command) -> Self {
         let mut child =
-            command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::inherit()).spawn().unwrap();
+            command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        let log = BufReader::new(child.stderr.take().unwrap());
+        // The test harness captures what a test's threads print, and shows it only if the test fails.
+        std::thread::spawn(|| log.lines().map_while(Result::ok).for_each(|line| eprintln!("{line}")));
         let stdout = BufReader::new(child.stdout.take().unwrap());
         Running { child, stdout }
     }
@@ -142,14 +145,21 @@ impl Node {
         Node::start_with(arguments, &[])
     }
 
-    /// The same with settings from the environment.
+    /// Starts a node with the default number of partitions.
+    pub(crate) fn with_defaults() -> Self {
+        let mut command = Node::command(&[]);
+        command.env_remove("EMBERGRID_NODE__PARTITIONS");
+        Node::from_command(command)
+    }
+
+    /// Starts a node with settings from the environment.
     pub(crate) fn start_with(arguments: &[&str], settings: &[(&str, &str)]) -> Self {
         let mut command = Node::command(arguments);
         command.envs(settings.iter().copied());
         Node::from_command(command)
     }
 
-    /// With a process that may have so many files open at first.
+    /// Starts a node whose soft limit of open files is `count`.
     pub(crate) fn with_open_files(count: u32) -> Self {
         let node = Node::command(&[]);
         let mut command = Command::new("sh");
@@ -180,8 +190,11 @@ impl Node {
         running.into_iter().map(Node::of).collect()
     }
 
+    /// A node with 13 partitions: the upkeep of the default 271 keeps a development build busy.
     fn command(arguments: &[&str]) -> Command {
-        embergrid(&[&["node", "--json", "--listen", "127.0.0.1:0"], arguments].concat())
+        let mut command = embergrid(&[&["node", "--json", "--listen", "127.0.0.1:0"], arguments].concat());
+        command.env("EMBERGRID_NODE__PARTITIONS", "13");
+        command
     }
 
     fn of(mut running: Running) -> Self {
@@ -194,7 +207,7 @@ impl Node {
         run(&[&["--json", "--addr", &self.address], arguments].concat())
     }
 
-    /// The same, going on in the background.
+    /// Starts such a command in the background.
     pub(crate) fn spawn(&self, arguments: &[&str]) -> Running {
         Running::start(&[&["--json", "--addr", &self.address], arguments].concat())
     }

@@ -24,7 +24,7 @@ async fn fill(node: &Node, rows: i64) -> Client {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn statements_come_from_the_argument_or_from_stdin() {
-    let node = Node::start(&[]);
+    let node = Node::with_defaults();
     fill(&node, 3).await;
     let top = node.run(&["sql", "SELECT * FROM blobs ORDER BY __key DESC LIMIT 2"]).lines();
     assert_eq!(top, [json!({"__key": "2", "this": "eA=="}), json!({"__key": "1", "this": "eA=="})]);
