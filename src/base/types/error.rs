@@ -127,6 +127,13 @@ impl Error {
         matches!(self.class, Class::NotPrimary | Class::Overloaded | Class::Unavailable | Class::Deadline)
     }
 
+    /// Whether the row itself caused the failure of its write, so that a load or a job can skip it and continue.
+    ///
+    /// A model that fails on one row gives `Internal`. A missing model or grant would fail all later rows too.
+    pub fn concerns_row(&self) -> bool {
+        matches!(self.class, Class::Invalid | Class::Conflict | Class::Internal)
+    }
+
     /// The more informative of two connection errors: a refusal says more than an unreachable node.
     pub fn more_telling(before: Option<Error>, later: Error) -> Error {
         before.filter(|before| !before.is_transient()).unwrap_or(later)

@@ -22,7 +22,7 @@ use crate::{
     output::Output,
     rows::{self, Fault, Line, OrderCheck, Parsed, Shape},
 };
-use embergrid_base::types::{self, Class, Error, Key, SchemaId};
+use embergrid_base::types::{self, Error, Key, SchemaId};
 use embergrid_client::{
     Description, LoadMode, LoadPlan, Map, PastEvents, RetryingWriter, wire::v1::JobDescription,
 };
@@ -248,12 +248,6 @@ fn print(context: &Context, loaded: &Loaded, replay: Option<&JobDescription>) ->
     Ok(())
 }
 
-/// Whether `--skip-errors` applies to an error. It does not if the line is not the cause: all further lines might fail as well.
-/// A model that fails on one row gives `Internal`.
-pub(super) fn is_skippable(error: &Error) -> bool {
-    matches!(error.class, Class::Invalid | Class::Conflict | Class::Internal)
-}
-
 /// Adds the file name and a hint to the error of an invalid line.
 fn broken(error: Error, file: &Path) -> Error {
     let error = error.within(file.display());
@@ -407,7 +401,7 @@ impl Sending {
             }
         }
         self.progress.set_position(self.loaded.acknowledged);
-        if refusals.iter().any(is_skippable) {
+        if refusals.iter().any(Error::concerns_row) {
             self.check_schema().await?;
         }
         // Count every reply before the first refusal stops the load.
@@ -429,7 +423,7 @@ impl Sending {
 
     /// Counts a skipped row, or returns its error to stop the load.
     fn skip(&mut self, error: Error) -> Result {
-        if !self.skip_errors || !is_skippable(&error) {
+        if !self.skip_errors || !error.concerns_row() {
             return Err(error.into());
         }
         self.loaded.skipped += 1;

@@ -7,10 +7,7 @@ use indicatif::ProgressBar;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::{
-    input::Input,
-    load::{Batches, is_skippable},
-};
+use super::{input::Input, load::Batches};
 use crate::{
     context::Context,
     failure::Result,
@@ -246,7 +243,7 @@ impl Sending {
 
     /// Counts a skipped line, or returns its error to stop the command.
     fn skip(&mut self, error: Error) -> Option<Error> {
-        if !self.skip_errors || !is_skippable(&error) {
+        if !self.skip_errors || !error.concerns_row() {
             self.report.failed += 1;
             return Some(error);
         }

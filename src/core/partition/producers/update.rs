@@ -147,7 +147,7 @@ impl WritePath<'_> {
                 run.position.advance(&op.request.key, None)
             }
             Ok(_) => {}
-            Err(error) if concerns_row(&error) => run.position.advance(&op.request.key, Some(&error)),
+            Err(error) if error.concerns_row() => run.position.advance(&op.request.key, Some(&error)),
             Err(error) => run.state = RunState::Stopped(error.within(format_args!("row {}", op.request.key))),
         }
         if !changes.is_empty() {
@@ -175,10 +175,4 @@ impl WritePath<'_> {
         let answer = result.map(|()| outcome).map_err(Box::new);
         self.log.reply_after_delivery(PendingReply { origin, answer }, DELIVERY_WAIT_US, effects);
     }
-}
-
-/// Whether a job goes on after this error. A missing model or grant would fail all later rows too, and no job could repeat
-/// just those.
-fn concerns_row(error: &Error) -> bool {
-    matches!(error.class, Class::Invalid | Class::Conflict | Class::Internal)
 }
