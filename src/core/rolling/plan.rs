@@ -1,6 +1,6 @@
 //! The compiled rolling features of a map: from a row to its event, and from a history to the row's features.
 
-use std::{ops::Range, sync::Arc};
+use std::{collections::BTreeSet, ops::Range, sync::Arc};
 
 use embergrid_base::{
     row::{
@@ -233,8 +233,14 @@ impl Plan {
         })
     }
 
+    /// The nullable columns that any plan of a map aggregates or selects by, in ascending order.
+    pub fn window_inputs<'a>(plans: impl IntoIterator<Item = &'a Plan>) -> Vec<usize> {
+        let inputs: BTreeSet<_> = plans.into_iter().flat_map(Plan::nullable_inputs).collect();
+        inputs.into_iter().collect()
+    }
+
     /// The nullable columns that any feature is computed from.
-    pub fn nullable_inputs(&self) -> impl Iterator<Item = usize> + '_ {
+    fn nullable_inputs(&self) -> impl Iterator<Item = usize> + '_ {
         self.columns()
             .flat_map(|column| self.sources(column))
             .filter(|at| self.schema.columns()[*at].nullable)

@@ -59,7 +59,7 @@ impl Kind for MapSpec {
         let rolling = columns.filter(|column| column.is_derived);
         MapStatus {
             rolling_columns: rolling.map(|column| (column.name.clone(), column.kind)).collect(),
-            window_inputs: window_inputs(map),
+            window_inputs: window_input_names(map),
             bindings: catalog.bindings_of(map.id).map(|binding| binding.name.clone()).collect(),
             layout: map.layout(),
         }
@@ -128,13 +128,11 @@ impl Kind for MapSpec {
 }
 
 /// The names of the nullable columns that windows read, in the order of the schema.
-fn window_inputs(map: &Map) -> Vec<String> {
+fn window_input_names(map: &Map) -> Vec<String> {
     let Some(schema) = map.schema() else { return Vec::new() };
-    let mut inputs = BTreeSet::new();
-    for plan in map.all_rolling().flat_map(|rolling| Plan::compile(schema, map.key_kind, &rolling)) {
-        inputs.extend(plan.nullable_inputs());
-    }
-    inputs.into_iter().map(|at| schema.columns()[at].name.clone()).collect()
+    let plans: Vec<_> =
+        map.all_rolling().flat_map(|rolling| Plan::compile(schema, map.key_kind, &rolling)).collect();
+    Plan::window_inputs(&plans).into_iter().map(|at| schema.columns()[at].name.clone()).collect()
 }
 
 impl Command {

@@ -118,8 +118,7 @@ impl MapView {
             candidate: CandidateView::compile(catalog, map)?,
             text_scores,
         };
-        let inputs: BTreeSet<_> = view.plans().flat_map(|(_, plan)| plan.nullable_inputs()).collect();
-        view.window_inputs = inputs.into_iter().collect();
+        view.window_inputs = Plan::window_inputs(view.plans().map(|(_, plan)| &**plan));
         Ok(view)
     }
 
