@@ -15,7 +15,6 @@ import pyarrow.compute as pc
 from . import _explanation, _native
 from ._columns import Column, feature_kind, to_table
 from ._frames import Frame, listed
-from ._labels import canonical_label
 from ._session import Session
 from ._values import Zone
 from .errors import DeniedError, InvalidError, NotFoundError
@@ -150,7 +149,7 @@ class ModelVersion:
 def _canonical(selector: str) -> str:
     """The selector with the canonical spelling of its label."""
     output, dot, label = selector.partition(".")
-    return output + dot + canonical_label(label)
+    return output + dot + _native.canonical_label(label)
 
 
 def _identifier(text: str) -> str:

@@ -10,6 +10,7 @@ mod client;
 mod columns;
 mod describe;
 mod inference;
+mod label;
 mod lineage;
 mod map;
 mod processor;
@@ -29,6 +30,7 @@ mod _native {
     use super::{
         client::{Client, connect},
         inference::{column_kind, feature_kind},
+        label::canonical_label,
         map::Map,
         runtime::{Call, Completions, Runtime, Task},
         sql::SqlRows,

@@ -11,7 +11,7 @@ import pandas as pd
 from onnx import numpy_helper
 
 from .._frames import listed
-from .._labels import canonical_label
+from .._native import canonical_label
 from .._resources import to_json
 from ..errors import InvalidError
 from .sample import Golden
