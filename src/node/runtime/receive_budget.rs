@@ -1,38 +1,33 @@
 //! One memory budget for all model uploads and large request bodies that are being received.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicUsize, Ordering::Relaxed},
-};
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-use embergrid_base::types::{Error, Result};
+use embergrid_base::types::{BytePool, ByteShare, Error, Result, Shortage};
 
 /// The budget of a node. Clones share it.
 #[derive(Clone, Debug)]
 pub struct ReceiveBudget {
-    /// The bytes that are left.
-    free: Arc<AtomicUsize>,
+    pool: BytePool,
     max: usize,
 }
 
 impl ReceiveBudget {
     /// Creates a budget of `max` bytes.
     pub fn new(max: usize) -> Self {
-        ReceiveBudget { free: Arc::new(AtomicUsize::new(max)), max }
+        ReceiveBudget { pool: BytePool::default(), max }
     }
 
     /// Creates an empty share for one request.
     pub fn share(&self) -> ReceiveShare {
-        ReceiveShare { budget: self.clone(), bytes: AtomicUsize::new(0), allowance: AtomicUsize::new(0) }
+        ReceiveShare { charged: self.pool.share(self.max), allowance: AtomicUsize::new(0) }
     }
 }
 
 /// The part of the budget that one request holds. It is released on drop.
 #[derive(Debug)]
 pub struct ReceiveShare {
-    budget: ReceiveBudget,
-    bytes: AtomicUsize,
-    /// The bytes that it may still take without charging the budget.
+    charged: ByteShare,
+    /// The bytes that the request may still take without charging the budget.
     allowance: AtomicUsize,
 }
 
@@ -45,35 +40,31 @@ impl ReceiveShare {
 
     /// The bytes charged to the budget.
     pub fn bytes(&self) -> usize {
-        self.bytes.load(Relaxed)
+        self.charged.bytes()
     }
 
     /// Takes `bytes` more. Fails with `overloaded` if the budget is exhausted, and with `invalid` if this request alone exceeds it.
     pub fn take(&self, bytes: usize) -> Result<()> {
         let allowed = self.allowance.update(Relaxed, Relaxed, |left| left.saturating_sub(bytes));
-        let bytes = bytes.saturating_sub(allowed);
-        let ReceiveBudget { free, max } = &self.budget;
-        if self.bytes().saturating_add(bytes) > *max {
-            return Err(Error::invalid(format!(
-                "the request needs more than the {max} bytes that all requests may take"
-            ))
-            .hint(
-                "send less at a time, or raise the limit: `server.receive_bytes`, and at most a quarter of `node.memory_limit`",
-            ));
-        }
-        let taken = free.fetch_update(Relaxed, Relaxed, |free| free.checked_sub(bytes));
-        taken.map_err(|_| {
-            Error::overloaded(format!("uploads and request bodies have reached their limit of {max} bytes"))
-                .hint("try again in a moment; the limit is `server.receive_bytes`")
-        })?;
-        self.bytes.fetch_add(bytes, Relaxed);
-        Ok(())
+        self.charged
+            .grow(bytes.saturating_sub(allowed))
+            .map_err(|shortage| refusal(shortage, self.charged.limit()))
     }
 }
 
-impl Drop for ReceiveShare {
-    fn drop(&mut self) {
-        self.budget.free.fetch_add(*self.bytes.get_mut(), Relaxed);
+#[cold]
+fn refusal(shortage: Shortage, max: usize) -> Error {
+    match shortage {
+        Shortage::TooLarge => {
+            let hint = "send less at a time, or raise the limit: `server.receive_bytes`, and at most a quarter of \
+                        `node.memory_limit`";
+            Error::invalid(format!("the request needs more than the {max} bytes that all requests may take"))
+                .hint(hint)
+        }
+        Shortage::Exhausted => {
+            Error::overloaded(format!("uploads and request bodies have reached their limit of {max} bytes"))
+                .hint("try again in a moment; the limit is `server.receive_bytes`")
+        }
     }
 }
 

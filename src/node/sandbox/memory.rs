@@ -1,12 +1,9 @@
 //! Limits on the memory of instances: of each, and of all on a node.
 
-use std::sync::Arc;
-
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use wasmi::{ResourceLimiter, errors::LimiterError};
 
 use super::MAX_MEMORY_BYTES;
-use embergrid_base::types::{Error, Result};
+use embergrid_base::types::{BytePool, ByteShare, Error, Result};
 
 /// The most elements of an instance's table.
 const MAX_TABLE_ELEMENTS: usize = 16_384;
@@ -19,7 +16,7 @@ const MIN_BUDGET_BYTES: usize = 40 << 20;
 /// The memory that all instances of a node share. Clones share it too.
 #[derive(Clone, Debug)]
 pub struct MemoryBudget {
-    free: Arc<Semaphore>,
+    pool: BytePool,
     bytes: usize,
 }
 
@@ -31,13 +28,13 @@ pub struct MemoryQuota {
 }
 
 impl MemoryBudget {
-    /// A budget of so many bytes, but at least 40 MiB.
+    /// A budget of `bytes`, but at least 40 MiB.
     pub fn new(bytes: usize) -> Self {
         MemoryBudget::exactly(bytes.max(MIN_BUDGET_BYTES))
     }
 
     fn exactly(bytes: usize) -> Self {
-        MemoryBudget { free: Arc::new(Semaphore::new(bytes)), bytes }
+        MemoryBudget { pool: BytePool::default(), bytes }
     }
 
     /// A new, unused quota.
@@ -50,22 +47,24 @@ impl MemoryBudget {
         self.bytes / 2
     }
 
-    /// Whether more than half of it is in use.
+    /// Whether more than half of the budget is in use.
     pub fn is_scarce(&self) -> bool {
-        self.free.available_permits() < self.bytes / 2
+        self.bytes - self.pool.used() < self.bytes / 2
     }
 
-    fn take(&self, bytes: usize, users: &str) -> Result<OwnedSemaphorePermit> {
-        self.free.clone().try_acquire_many_owned(bytes as u32).map_err(|_| {
+    fn take(&self, bytes: usize, users: &str) -> Result<ByteShare> {
+        let share = self.pool.share(self.bytes);
+        share.grow(bytes).map_err(|_| {
             let limit = self.bytes >> 20;
             Error::overloaded(format!("{users} on this node have reached their limit of {limit} MiB"))
                 .hint("retry in a moment")
-        })
+        })?;
+        Ok(share)
     }
 }
 
 impl MemoryQuota {
-    fn take(&self, bytes: usize) -> Result<[OwnedSemaphorePermit; 2]> {
+    fn take(&self, bytes: usize) -> Result<[ByteShare; 2]> {
         Ok([self.own.take(bytes, "its calls")?, self.node.take(bytes, "the processors")?])
     }
 }
@@ -75,8 +74,8 @@ impl MemoryQuota {
 pub(super) struct Limiter {
     quota: MemoryQuota,
     /// The same number of bytes, of the quota and of the node's budget.
-    held: [OwnedSemaphorePermit; 2],
-    /// The reason for the trap that it has caused.
+    held: [ByteShare; 2],
+    /// The reason for the trap that this limiter has caused.
     pub(super) refusal: Option<Error>,
 }
 
@@ -93,7 +92,7 @@ impl Limiter {
             ))
             .hint("allocate less, or reduce the module's initial memory"));
         }
-        let missing = (bytes + OVERHEAD_BYTES).saturating_sub(self.held[0].num_permits());
+        let missing = (bytes + OVERHEAD_BYTES).saturating_sub(self.held[0].bytes());
         self.held.iter_mut().zip(self.quota.take(missing)?).for_each(|(held, more)| held.merge(more));
         Ok(())
     }

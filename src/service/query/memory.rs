@@ -1,18 +1,13 @@
 //! The memory budget for the groups and sorted rows of all queries at a node.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicU64, Ordering::Relaxed},
-};
-
-use embergrid_base::types::{Error, Result};
+use embergrid_base::types::{BytePool, ByteShare, Error, Result, Shortage};
 use embergrid_core::catalog::supervisor::MemoryUse;
 use embergrid_node::runtime::Grid;
 
 /// A share grows by multiples of this.
-const STEP_BYTES: u64 = 16 << 10;
+const STEP_BYTES: usize = 16 << 10;
 
-/// The [allowance](allowance_of) is one in so many bytes of the memory limit.
+/// The [allowance](allowance_of) as a fraction (1/n) of the memory limit.
 const ALLOWANCE_DIVISOR: u64 = 64;
 
 /// The bytes that each of groups, pages and cursors may take even on a full node, so that a query can find out what has filled it.
@@ -27,15 +22,10 @@ pub(super) fn allowance(grid: &Grid) -> usize {
 
 /// The bytes that all shares hold.
 #[derive(Clone, Default)]
-pub(super) struct QueryMemory(Arc<AtomicU64>);
+pub(super) struct QueryMemory(BytePool);
 
 /// The memory of one query. It is released on drop.
-pub(super) struct MemoryShare {
-    all: QueryMemory,
-    bytes: u64,
-    /// The limit for all shares together.
-    budget: u64,
-}
+pub(super) struct MemoryShare(ByteShare);
 
 impl QueryMemory {
     /// An empty share, whose budget follows from the node's memory at this moment.
@@ -46,10 +36,10 @@ impl QueryMemory {
 
     /// The budget is half of the memory that would be free without queries, which leaves the other half to writes.
     fn share_of(&self, MemoryUse { used, limit, .. }: MemoryUse) -> MemoryShare {
-        let others = used.saturating_sub(self.0.load(Relaxed));
+        let others = used.saturating_sub(self.0.used() as u64);
         let free = limit.unwrap_or(u64::MAX).saturating_sub(others);
         let budget = (free / 2).max(allowance_of(limit));
-        MemoryShare { all: self.clone(), bytes: 0, budget }
+        MemoryShare(self.0.share(budget as usize))
     }
 }
 
@@ -60,35 +50,21 @@ impl MemoryShare {
     /// `invalid` if that alone exceeds the budget, and `overloaded` if it does with the other queries.
     #[inline]
     pub(super) fn grow_to(&mut self, bytes: usize) -> Result<()> {
-        if bytes as u64 <= self.bytes {
-            Ok(())
-        } else {
-            self.grow((bytes as u64).next_multiple_of(STEP_BYTES))
-        }
+        if bytes <= self.0.bytes() { Ok(()) } else { self.grow(bytes.next_multiple_of(STEP_BYTES)) }
     }
 
-    fn grow(&mut self, bytes: u64) -> Result<()> {
-        let add = |all: u64| Some(all + bytes - self.bytes).filter(|all| *all <= self.budget);
-        if self.all.0.fetch_update(Relaxed, Relaxed, add).is_ok() {
-            self.bytes = bytes;
-            return Ok(());
-        }
+    fn grow(&self, bytes: usize) -> Result<()> {
+        let Err(shortage) = self.0.grow(bytes - self.0.bytes()) else { return Ok(()) };
         let limit = format!(
             "the {:.1} MiB that a node has free for groups and sorting",
-            self.budget as f64 / 1_048_576.0
+            self.0.limit() as f64 / 1_048_576.0
         );
-        Err(match bytes > self.budget {
-            true => Error::invalid(format!("the query needs more than {limit}"))
+        Err(match shortage {
+            Shortage::TooLarge => Error::invalid(format!("the query needs more than {limit}"))
                 .hint("narrow it with WHERE, give ORDER BY a LIMIT, or raise `node.memory_limit`"),
-            false => Error::overloaded(format!("the running queries need more than {limit}"))
+            Shortage::Exhausted => Error::overloaded(format!("the running queries need more than {limit}"))
                 .hint("retry in a moment, narrow the query with WHERE, or raise `node.memory_limit`"),
         })
-    }
-}
-
-impl Drop for MemoryShare {
-    fn drop(&mut self) {
-        self.all.0.fetch_sub(self.bytes, Relaxed);
     }
 }
 
