@@ -52,13 +52,14 @@ impl MessageAdmission {
 
 struct Call {
     admission: Arc<MessageAdmission>,
-    /// The type of its request.
+    /// The message type of the request.
     name: Arc<str>,
     encoding: Option<HeaderValue>,
     share: Arc<ReceiveShare>,
 }
 
-/// Splits a body into its messages.
+/// Splits a body into its messages, each with its prefix. Unlike a session's reader, it reserves nothing for a stated length, so
+/// its buffer grows only as bytes arrive.
 struct Messages {
     call: Call,
     pieces: BodyDataStream,
