@@ -3,15 +3,21 @@
 use std::{fmt, sync::Arc};
 
 use super::{
+    bindings::{BindingMetrics, Bindings},
+    capacity::Capacity,
+    clients::Clients,
     cluster::{Cluster, ClusterState},
     connectors::ConnectorMetrics,
     drift::DriftMetrics,
     enrichment::EnrichmentMetrics,
     family::Family,
+    inference::{Inference, ModelMetrics},
+    maps::Maps,
     operations::OperationMetrics,
     peers::{LaneMetrics, Peers},
     process,
-    series::{self, Counter, DURATION, FINE_DURATION, Gauge, Histogram, ROWS},
+    replication::Replication,
+    series::{self, Counter, Gauge},
     traffic::{Traffic, TrafficCounters},
 };
 use embergrid_base::types::{Class, MapId, Result};
@@ -54,7 +60,7 @@ impl Outcome {
         }
     }
 
-    /// Its index in [`ALL`](Self::ALL).
+    /// The outcome's index in [`ALL`](Self::ALL).
     #[inline]
     pub fn index(self) -> usize {
         match self {
@@ -70,39 +76,12 @@ impl Outcome {
 pub struct Metrics {
     pub(super) operations: OperationMetrics,
     pub(super) traffic: Arc<TrafficCounters>,
-    scores: Family<Counter>,
-    reasons: Family<Counter>,
-    pending_reasons: Family<Gauge>,
-    decisions: Family<Counter>,
-    request_success: Family<Counter>,
-    request_failure: Family<Counter>,
-    inference_count: Family<Counter>,
-    exec_count: Family<Counter>,
-    queue_us: Family<Counter>,
-    infer_us: Family<Counter>,
-    batch_rows: Family<Histogram>,
-    infer_durations: Family<Histogram>,
-    unavailable_models: Family<Gauge>,
-    events: Family<Counter>,
-    overruns: Family<Counter>,
-    untimely_events: Family<Counter>,
-    sessions: Family<Gauge>,
-    lost_audit_lines: Family<Counter>,
-    differences: Family<Counter>,
-    fills: Family<Counter>,
-    control_commits: Family<Histogram>,
-    subscriptions: Family<Gauge>,
-    catalog_version: Family<Gauge>,
-    map_rows: Family<Gauge>,
-    map_bytes: Family<Gauge>,
-    map_entities: Family<Gauge>,
-    map_history_bytes: Family<Gauge>,
-    idempotency_bytes: Family<Gauge>,
-    memory_used: Family<Gauge>,
-    memory_limit: Family<Gauge>,
-    storage_bytes: Family<Gauge>,
-    storage_full: Family<Gauge>,
-    logged_bytes: Family<Counter>,
+    bindings: Bindings,
+    inference: Inference,
+    clients: Clients,
+    replication: Replication,
+    maps: Maps,
+    capacity: Capacity,
     enrichment: EnrichmentMetrics,
     connectors: ConnectorMetrics,
     drift: DriftMetrics,
@@ -110,249 +89,18 @@ pub struct Metrics {
     peers: Peers,
 }
 
-/// The counters of one binding. Keep them for as long as the binding is compiled.
-#[derive(Clone, Debug)]
-pub struct BindingMetrics {
-    outcomes: [Arc<Counter>; Outcome::ALL.len()],
-    traffic: Arc<TrafficCounters>,
-}
-
-impl BindingMetrics {
-    /// Counts rows with this outcome.
-    #[inline]
-    pub fn count(&self, outcome: Outcome, rows: u64) {
-        self.outcomes[outcome.index()].add(rows);
-        if outcome == Outcome::Ok {
-            self.traffic.scores.add(rows);
-        }
-    }
-}
-
-/// The counters of one model version. Keep them for as long as the model is loaded.
-#[derive(Clone, Debug)]
-pub struct ModelMetrics {
-    request_success: Arc<Counter>,
-    request_failure: Arc<Counter>,
-    inference_count: Arc<Counter>,
-    exec_count: Arc<Counter>,
-    queue_us: Arc<Counter>,
-    infer_us: Arc<Counter>,
-    batch_rows: Arc<Histogram>,
-    infer_durations: Arc<Histogram>,
-}
-
-/// The counters of a model version at one moment.
-#[derive(Clone, Copy, Debug)]
-pub struct ModelTotals {
-    /// Rows that were scored.
-    pub rows: u64,
-    /// Rows that failed.
-    pub failed_rows: u64,
-    /// Executions.
-    pub runs: u64,
-    /// Their total time in the queue, in microseconds.
-    pub queue_us: u64,
-    /// Their total run time, in microseconds.
-    pub infer_us: u64,
-}
-
-impl ModelMetrics {
-    /// Reads the counters.
-    pub fn totals(&self) -> ModelTotals {
-        ModelTotals {
-            rows: self.inference_count.value(),
-            failed_rows: self.request_failure.value(),
-            runs: self.exec_count.value(),
-            queue_us: self.queue_us.value(),
-            infer_us: self.infer_us.value(),
-        }
-    }
-
-    /// Counts one execution over `rows` rows that had waited `queue_us` (the longest of them) and took `infer_us`.
-    pub fn executed(&self, rows: u64, queue_us: u64, infer_us: u64) {
-        self.request_success.add(rows);
-        self.inference_count.add(rows);
-        self.exec_count.add(1);
-        self.queue_us.add(queue_us);
-        self.infer_us.add(infer_us);
-        self.batch_rows.record(rows);
-        self.infer_durations.record(infer_us);
-    }
-
-    /// Counts rows that the model could not score.
-    pub fn failed(&self, rows: u64) {
-        self.request_failure.add(rows);
-    }
-}
-
-/// The labels of a model version.
-const MODEL: &[&str] = &["model", "version"];
-
 impl Metrics {
     /// Creates an empty registry.
     pub fn new() -> Self {
-        let counter = Counter::default;
-        let gauge = Gauge::default;
-        let duration = || Histogram::new(DURATION);
         Metrics {
             operations: OperationMetrics::new(),
             traffic: Arc::new(TrafficCounters::new()),
-            scores: Family::new(
-                "embergrid_scores_total",
-                "Rows that a binding has tried to score, by outcome.",
-                &["binding", "model", "version", "outcome"],
-                counter,
-            ),
-            reasons: Family::new(
-                "embergrid_reasons_total",
-                "Stored rows whose reasons were computed, and whether that has failed.",
-                &["binding", "failed"],
-                counter,
-            ),
-            pending_reasons: Family::new(
-                "embergrid_pending_reasons",
-                "Stored scores that wait for their reasons, in the partitions that this node leads.",
-                &[],
-                gauge,
-            ),
-            decisions: Family::new(
-                "embergrid_decisions_total",
-                "Writes that a binding has decided, by outcome, and by whether that was its fallback.",
-                &["binding", "outcome", "fallback"],
-                counter,
-            ),
-            request_success: Family::new(
-                "embergrid_inference_request_success",
-                "Rows whose inference succeeded.",
-                MODEL,
-                counter,
-            ),
-            request_failure: Family::new(
-                "embergrid_inference_request_failure",
-                "Rows whose inference failed.",
-                MODEL,
-                counter,
-            ),
-            inference_count: Family::new("embergrid_inference_count", "Rows inferred.", MODEL, counter),
-            exec_count: Family::new("embergrid_inference_exec_count", "Batches executed.", MODEL, counter),
-            queue_us: Family::new(
-                "embergrid_inference_queue_duration_us",
-                "Total time that batches waited.",
-                MODEL,
-                counter,
-            ),
-            infer_us: Family::new(
-                "embergrid_inference_compute_infer_duration_us",
-                "Total time spent executing the model.",
-                MODEL,
-                counter,
-            ),
-            batch_rows: Family::new("embergrid_inference_batch_rows", "Rows of a batch.", MODEL, || {
-                Histogram::new(ROWS)
-            }),
-            infer_durations: Family::new(
-                "embergrid_inference_duration_seconds",
-                "One execution of the model over its batch.",
-                MODEL,
-                duration,
-            ),
-            unavailable_models: Family::new(
-                "embergrid_models_unavailable",
-                "Model versions that this node cannot load.",
-                &[],
-                gauge,
-            ),
-            events: Family::new("embergrid_events_total", "Events sent to subscribers.", &["map"], counter),
-            overruns: Family::new(
-                "embergrid_overruns_total",
-                "Overrun notices sent to subscribers that were too slow.",
-                &["map"],
-                counter,
-            ),
-            untimely_events: Family::new(
-                "embergrid_rolling_untimely_events_total",
-                "Events out of order: `late`, `too_late` for features, or from the `future`.",
-                &["map", "kind"],
-                counter,
-            ),
-            sessions: Family::new("embergrid_sessions", "Client sessions open.", &[], gauge),
-            lost_audit_lines: Family::new(
-                "embergrid_audit_lines_lost_total",
-                "Lines that could not be written to the audit log.",
-                &[],
-                counter,
-            ),
-            control_commits: Family::new(
-                "embergrid_control_commit_seconds",
-                "From the proposal of a change of configurations by this node to its outcome.",
-                &[],
-                || Histogram::new(FINE_DURATION),
-            ),
-            differences: Family::new(
-                "embergrid_replica_differences_total",
-                "Times that replicas of a partition were found to hold different rows, with too few replicas \
-                 to determine which are correct.",
-                &[],
-                counter,
-            ),
-            fills: Family::new(
-                "embergrid_fills_total",
-                "Replicas that this node began to receive: as a whole `copy`, or by `catch_up` from the log.",
-                &["kind"],
-                counter,
-            ),
-            subscriptions: Family::new("embergrid_subscriptions", "Subscriptions open.", &[], gauge),
-            catalog_version: Family::new(
-                "embergrid_catalog_version",
-                "The version of the cluster's metadata that this node has applied.",
-                &[],
-                gauge,
-            ),
-            map_rows: Family::new("embergrid_map_rows", "Rows held.", &["map"], gauge),
-            map_bytes: Family::new("embergrid_map_bytes", "Bytes of the rows held.", &["map"], gauge),
-            map_entities: Family::new(
-                "embergrid_map_entities",
-                "Histories of entities: one for the rolling features, and one for each section of windows that counts the entity.",
-                &["map"],
-                gauge,
-            ),
-            map_history_bytes: Family::new(
-                "embergrid_map_history_bytes",
-                "Bytes of those histories.",
-                &["map"],
-                gauge,
-            ),
-            idempotency_bytes: Family::new(
-                "embergrid_idempotency_bytes",
-                "Bytes of the idempotency keys and their answers in this node's replicas, estimated.",
-                &[],
-                gauge,
-            ),
-            memory_used: Family::new(
-                "embergrid_memory_used_bytes",
-                "Memory in use, excluding freed memory that the allocator keeps for reuse.",
-                &[],
-                gauge,
-            ),
-            storage_bytes: Family::new("embergrid_storage_bytes", "Log and snapshots on disk.", &[], gauge),
-            storage_full: Family::new(
-                "embergrid_storage_full",
-                "1 while writes of rows are refused, because the disk is full or has failed.",
-                &[],
-                gauge,
-            ),
-            logged_bytes: Family::new(
-                "embergrid_storage_logged_bytes_total",
-                "Bytes written to the log.",
-                &[],
-                counter,
-            ),
-            memory_limit: Family::new(
-                "embergrid_memory_limit_bytes",
-                "Memory in use at which writes that add bytes are refused.",
-                &[],
-                gauge,
-            ),
+            bindings: Bindings::new(),
+            inference: Inference::new(),
+            clients: Clients::new(),
+            replication: Replication::new(),
+            maps: Maps::new(),
+            capacity: Capacity::new(),
             enrichment: EnrichmentMetrics::new(),
             connectors: ConnectorMetrics::new(),
             drift: DriftMetrics::default(),
@@ -383,59 +131,47 @@ impl Metrics {
 
     /// The counters of one binding for one model version.
     pub fn binding(&self, binding: &str, model: &str, version: u32) -> BindingMetrics {
-        let version = version.to_string();
-        let series = |outcome: Outcome| self.scores.with(&[binding, model, &version, outcome.name()]);
-        BindingMetrics { outcomes: Outcome::ALL.map(series), traffic: self.traffic.clone() }
+        self.bindings.series(binding, model, version, self.traffic.clone())
     }
 
     /// The counters of one model version.
     pub fn model(&self, model: &str, version: u32) -> ModelMetrics {
-        let labels = &[model, &version.to_string()];
-        ModelMetrics {
-            request_success: self.request_success.with(labels),
-            request_failure: self.request_failure.with(labels),
-            inference_count: self.inference_count.with(labels),
-            exec_count: self.exec_count.with(labels),
-            queue_us: self.queue_us.with(labels),
-            infer_us: self.infer_us.with(labels),
-            batch_rows: self.batch_rows.with(labels),
-            infer_durations: self.infer_durations.with(labels),
-        }
+        self.inference.series(model, version)
     }
 
     /// Model versions that this node cannot load.
     pub fn unavailable_models(&self) -> Arc<Gauge> {
-        self.unavailable_models.with(&[])
+        self.inference.unavailable_models.with(&[])
     }
 
     /// Events sent to the subscribers of a map.
     pub fn events(&self, map: &str) -> Arc<Counter> {
-        self.events.with(&[map])
+        self.clients.events.with(&[map])
     }
 
     /// Subscribers of a map that were too slow.
     pub fn overruns(&self, map: &str) -> Arc<Counter> {
-        self.overruns.with(&[map])
+        self.clients.overruns.with(&[map])
     }
 
     /// Out-of-order events of this kind, in a map with rolling features.
     pub fn untimely_events(&self, map: &str, kind: &str) -> Arc<Counter> {
-        self.untimely_events.with(&[map, kind])
+        self.maps.untimely_events.with(&[map, kind])
     }
 
     /// Stored rows whose reasons a binding has computed, or has failed to.
     pub fn reasons(&self, binding: &str, has_failed: bool) -> Arc<Counter> {
-        self.reasons.with(&[binding, if has_failed { "true" } else { "false" }])
+        self.bindings.reasons.with(&[binding, if has_failed { "true" } else { "false" }])
     }
 
     /// Stored scores that wait for their reasons.
     pub fn pending_reasons(&self) -> Arc<Gauge> {
-        self.pending_reasons.with(&[])
+        self.bindings.pending_reasons.with(&[])
     }
 
     /// Writes that a binding has decided with this outcome.
     pub fn decisions(&self, binding: &str, outcome: &str, is_fallback: bool) -> Arc<Counter> {
-        self.decisions.with(&[binding, outcome, if is_fallback { "true" } else { "false" }])
+        self.bindings.decisions.with(&[binding, outcome, if is_fallback { "true" } else { "false" }])
     }
 
     /// The metrics of labels, context and computed columns.
@@ -455,32 +191,32 @@ impl Metrics {
 
     /// Client sessions open.
     pub fn sessions(&self) -> Arc<Gauge> {
-        self.sessions.with(&[])
+        self.clients.sessions.with(&[])
     }
 
     /// Lines that could not be written to the audit log.
     pub fn lost_audit_lines(&self) -> Arc<Counter> {
-        self.lost_audit_lines.with(&[])
+        self.clients.lost_audit_lines.with(&[])
     }
 
     /// Records the commit latency of a configuration change that this node's primaries proposed.
     pub fn control_committed(&self, within_us: u64) {
-        self.control_commits.with(&[]).record(within_us);
+        self.replication.control_commits.with(&[]).record(within_us);
     }
 
     /// The times that replicas were found to differ, with too few of them to determine the correct one.
     pub fn differences(&self) -> Arc<Counter> {
-        self.differences.with(&[])
+        self.replication.differences.with(&[])
     }
 
     /// Replicas that this node began to receive, by kind of transfer.
     pub fn fills(&self, kind: &str) -> Arc<Counter> {
-        self.fills.with(&[kind])
+        self.replication.fills.with(&[kind])
     }
 
     /// Subscriptions open.
     pub fn subscriptions(&self) -> Arc<Gauge> {
-        self.subscriptions.with(&[])
+        self.clients.subscriptions.with(&[])
     }
 
     /// Traffic between nodes on one lane.
@@ -495,21 +231,21 @@ impl Metrics {
 
     /// Records the bytes on disk, whether the disk is full, and the bytes logged since the last call.
     pub fn storage(&self, used: u64, is_full: bool, logged: u64) {
-        self.storage_bytes.with(&[]).set(used);
-        self.storage_full.with(&[]).set(is_full.into());
-        self.logged_bytes.with(&[]).add(logged);
+        self.capacity.storage_bytes.with(&[]).set(used);
+        self.capacity.storage_full.with(&[]).set(is_full.into());
+        self.capacity.logged_bytes.with(&[]).add(logged);
     }
 
     /// Records the memory that idempotency keys take.
     pub fn idempotency_bytes(&self, bytes: u64) {
-        self.idempotency_bytes.with(&[]).set(bytes);
+        self.capacity.idempotency_bytes.with(&[]).set(bytes);
     }
 
     /// Records the memory use of this process and its limit.
     pub fn memory(&self, used: u64, limit: Option<u64>) {
-        self.memory_used.with(&[]).set(used);
+        self.capacity.memory_used.with(&[]).set(used);
         if let Some(limit) = limit {
-            self.memory_limit.with(&[]).set(limit);
+            self.capacity.memory_limit.with(&[]).set(limit);
         }
     }
 
@@ -520,16 +256,7 @@ impl Metrics {
         catalog_version: u64,
         maps: impl IntoIterator<Item = (&'a str, u64, super::MapUsage)>,
     ) {
-        self.catalog_version.with(&[]).set(catalog_version);
-        for family in [&self.map_rows, &self.map_bytes, &self.map_entities, &self.map_history_bytes] {
-            family.clear();
-        }
-        for (map, rows, usage) in maps {
-            self.map_rows.with(&[map]).set(rows);
-            self.map_bytes.with(&[map]).set(usage.row_bytes);
-            self.map_entities.with(&[map]).set(usage.entities);
-            self.map_history_bytes.with(&[map]).set(usage.history_bytes);
-        }
+        self.maps.observe(catalog_version, maps);
     }
 
     /// Sets the gauges of the cluster's state; call it before [`render`](Self::render).
@@ -547,42 +274,15 @@ impl Metrics {
 
     fn write(&self, out: &mut String) -> fmt::Result {
         self.operations.write(out)?;
-        self.scores.write(out)?;
-        self.reasons.write(out)?;
-        self.pending_reasons.write(out)?;
-        self.decisions.write(out)?;
-        self.request_success.write(out)?;
-        self.request_failure.write(out)?;
-        self.inference_count.write(out)?;
-        self.exec_count.write(out)?;
-        self.queue_us.write(out)?;
-        self.infer_us.write(out)?;
-        self.batch_rows.write(out)?;
-        self.infer_durations.write(out)?;
-        self.unavailable_models.write(out)?;
-        self.events.write(out)?;
-        self.overruns.write(out)?;
-        self.untimely_events.write(out)?;
+        self.bindings.write(out)?;
+        self.inference.write(out)?;
         self.enrichment.write(out)?;
         self.drift.write(out)?;
         self.connectors.write(out)?;
-        self.sessions.write(out)?;
-        self.lost_audit_lines.write(out)?;
-        self.control_commits.write(out)?;
-        self.differences.write(out)?;
-        self.fills.write(out)?;
-        self.subscriptions.write(out)?;
-        self.catalog_version.write(out)?;
-        self.map_rows.write(out)?;
-        self.map_bytes.write(out)?;
-        self.map_entities.write(out)?;
-        self.map_history_bytes.write(out)?;
-        self.idempotency_bytes.write(out)?;
-        self.memory_used.write(out)?;
-        self.memory_limit.write(out)?;
-        self.storage_bytes.write(out)?;
-        self.storage_full.write(out)?;
-        self.logged_bytes.write(out)?;
+        self.clients.write(out)?;
+        self.replication.write(out)?;
+        self.maps.write(out)?;
+        self.capacity.write(out)?;
         self.cluster.write(out)?;
         self.peers.write(out)
     }

@@ -4,15 +4,21 @@
 //! is updated per operation: workers count in plain integers ([`Tally`]) and flush them once per tick.
 
 mod available;
+mod bindings;
+mod capacity;
+mod clients;
 mod cluster;
 mod connectors;
 mod drift;
 mod enrichment;
 mod family;
+mod inference;
+mod maps;
 mod metrics;
 mod operations;
 mod peers;
 mod process;
+mod replication;
 mod rollouts;
 mod series;
 mod tally;
@@ -20,11 +26,13 @@ mod traffic;
 mod usage;
 
 pub use available::available_bytes;
+pub use bindings::BindingMetrics;
 pub use cluster::ClusterState;
 pub use connectors::{ConnectorMetrics, ConnectorSample};
 pub use drift::{DriftMetrics, DriftSample};
 pub use enrichment::{EnrichedMap, EnrichmentMetrics};
-pub use metrics::{BindingMetrics, Metrics, ModelMetrics, ModelTotals, Outcome};
+pub use inference::{ModelMetrics, ModelTotals};
+pub use metrics::{Metrics, Outcome};
 pub use operations::MapLabel;
 pub use peers::LaneMetrics;
 pub use process::{cpu_us, resident_bytes};
