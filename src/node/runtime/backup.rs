@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
-use super::{Grid, connection::answered, driver::Message, models};
+use super::{Grid, driver::Message, models, replies::answered};
 
 /// A snapshot is dropped after this long without a read.
 const IDLE_US: u64 = 30_000_000;

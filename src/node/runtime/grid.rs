@@ -3,7 +3,6 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, Weak},
-    task::{Context, Poll},
 };
 
 use smallvec::SmallVec;
@@ -11,15 +10,8 @@ use tokio::sync::{oneshot, watch};
 
 use super::backup::OpenSnapshots;
 use super::{
-    connection::{Outbox, Reply, answered},
-    cutover,
-    deploy::Deploys,
-    driver::Message,
-    inference::InferenceQueue,
-    options::Options,
-    receive_budget::ReceiveBudget,
-    sessions::Sessions,
-    shared::Shared,
+    connection::Connection, cutover, deploy::Deploys, driver::Message, inference::InferenceQueue,
+    options::Options, receive_budget::ReceiveBudget, replies::answered, sessions::Sessions, shared::Shared,
 };
 use embergrid_base::{
     topology::partition_of,
@@ -39,8 +31,6 @@ use embergrid_net::{
     telemetry::{MapUsage, Metrics},
 };
 
-/// So many writes for one worker are worth the wake-up of another thread.
-const PARALLEL_SHARE: usize = 64;
 /// The node is congested if a worker's mailbox has more messages than this, or if each thread of the score pool has more than so
 /// many microseconds of work queued. Less would let them run dry before a session has submitted more.
 const CONGESTED_MAILBOX: usize = 256;
@@ -51,7 +41,7 @@ const CONGESTED_SCORING_US: u64 = 1_000;
 pub enum Queue {
     /// The mailbox of any worker.
     Workers,
-    /// That of the score pool.
+    /// The task queue of the score pool.
     ScorePool,
 }
 
@@ -242,9 +232,7 @@ impl Grid {
 
     /// Opens a connection for operations in batches.
     pub fn connect(&self) -> Connection {
-        let (number, outbox) = self.inner.shared.connections.open();
-        let workers = self.inner.shared.status.len();
-        Connection { grid: self.clone(), number, outbox, sorted: (0..workers).map(|_| Vec::new()).collect() }
+        Connection::open(self.clone())
     }
 
     /// Runs one operation on the partition of its key; `request.origin` is filled in here.
@@ -467,9 +455,9 @@ impl Grid {
 /// One shard of a map within one partition.
 #[derive(Clone, Debug)]
 pub struct Shard {
-    /// The replica that it was read from.
+    /// The replica that the shard was read from.
     pub replica: JoinId,
-    /// Its rows.
+    /// The shard's rows.
     pub records: Vec<Record>,
     /// The cursor of the next shard; `None` after the last.
     pub next: Option<Cursor>,
@@ -496,62 +484,5 @@ struct HangUp<'a> {
 impl Drop for HangUp<'_> {
     fn drop(&mut self) {
         self.shared.connections.hang_up(self.origin);
-    }
-}
-
-/// A client connection: operations are submitted in batches, and replies arrive in any order.
-pub struct Connection {
-    grid: Grid,
-    number: u32,
-    outbox: Arc<Outbox>,
-    /// By worker; empty between calls.
-    sorted: Vec<Vec<Message>>,
-}
-
-impl Connection {
-    /// Hands operations to the workers of their partitions, leaving the vector empty. `origin.tag` comes back
-    /// with the answer; `origin.connection` is filled in here.
-    pub fn submit(&mut self, requests: &mut Vec<(PartitionId, Box<Request>)>) {
-        self.sort(requests);
-        let shared = &self.grid.inner.shared;
-        // This thread runs one of the large shares, and idle threads run the others meanwhile.
-        let large =
-            self.sorted.iter_mut().enumerate().filter(|(_, messages)| messages.len() >= PARALLEL_SHARE);
-        for (number, messages) in large.skip(1).take_while(|_| shared.pool.has_idle_thread()) {
-            shared.post_on_pool(number, messages);
-        }
-        for (number, messages) in self.sorted.iter_mut().enumerate() {
-            shared.post_all(number, messages);
-        }
-    }
-
-    /// Like [`submit`](Self::submit), with group commit: the workers run after the other tasks of this thread that are
-    /// ready, so that single writes of many connections are scored and replicated together.
-    pub async fn submit_grouped(&mut self, requests: &mut Vec<(PartitionId, Box<Request>)>) {
-        self.sort(requests);
-        for (number, messages) in self.sorted.iter_mut().enumerate() {
-            if let Some(worker) = self.grid.inner.shared.worker(number) {
-                worker.post_grouped(messages).await;
-            }
-        }
-    }
-
-    fn sort(&mut self, requests: &mut Vec<(PartitionId, Box<Request>)>) {
-        let shared = &self.grid.inner.shared;
-        for (partition, mut request) in requests.drain(..) {
-            request.origin.connection = self.number;
-            self.sorted[shared.worker_of(partition)].push(Input::Request(partition, request).into());
-        }
-    }
-
-    /// Appends all pending replies to `replies`. If there are none, the next one wakes the task.
-    pub fn poll_replies(&self, cx: &mut Context<'_>, replies: &mut Vec<Reply>) -> Poll<()> {
-        self.outbox.poll_take(cx, replies)
-    }
-}
-
-impl Drop for Connection {
-    fn drop(&mut self) {
-        self.grid.inner.shared.connections.close(self.number);
     }
 }

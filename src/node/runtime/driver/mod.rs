@@ -8,9 +8,7 @@ use std::sync::{Arc, Weak, atomic::Ordering};
 use tokio::sync::oneshot;
 
 use self::invocations::Invocations;
-use super::{
-    combiner::Owner, connection::Deliveries, drift::Drawn, incidents, peer, reasons, shared::Shared,
-};
+use super::{combiner::Owner, drift::Drawn, incidents, peer, reasons, replies::Deliveries, shared::Shared};
 use crate::scoring::Batcher;
 use embergrid_base::types::{CatalogVersion, Error, MapId, Now, PartitionId, Result, Timestamp};
 use embergrid_core::{

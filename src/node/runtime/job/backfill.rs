@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{pass::RETRY, work::Target};
-use crate::runtime::connection::answered;
+use crate::runtime::replies::answered;
 use embergrid_base::types::Result;
 use embergrid_core::{
     partition::{BackfillStep, JobWork, Outcome, Replay, RowCounts},

@@ -10,7 +10,7 @@ use super::{
     update::update,
     work::{Target, Work},
 };
-use crate::runtime::{Grid, connection::answered};
+use crate::runtime::{Grid, replies::answered};
 use embergrid_base::types::{Backoff, Error, PartitionId, Result};
 use embergrid_core::{
     catalog::{Job, JobPart, JobTally, JobTask},

@@ -1,7 +1,7 @@
 //! One pass of an update job over one partition (protocol rule 83).
 
 use super::{pass::RETRY, work::Target};
-use crate::runtime::{Grid, connection::answered, shared::Shared};
+use crate::runtime::{Grid, replies::answered, shared::Shared};
 use embergrid_base::types::{Class, Error, JobId, Key, PartitionId, Result};
 use embergrid_core::{
     catalog::{Command, JobPart, JobTally},

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::pass::RETRY;
-use crate::runtime::{Grid, connection::answered, shared::Shared};
+use crate::runtime::{Grid, replies::answered, shared::Shared};
 use embergrid_base::types::{BindingId, Error, JobId, Key, MapId, PartitionId, Result, Timestamp};
 use embergrid_core::{
     binding::Compiled,
