@@ -10,7 +10,7 @@ use embergrid_base::{topology::partition_of_packed, types::MapId};
 use embergrid_client::wire::{Element, Elements, OpRef};
 use embergrid_core::partition::{MapView, View};
 
-/// So many operations are sorted at a time. It bounds that work, and how many others can overtake an operation.
+/// The number of operations that are sorted at a time. It bounds that work, and how many others can overtake an operation.
 const SORT_WINDOW: usize = 1_024;
 
 /// The operations of a frame that have yet to be executed.
@@ -45,14 +45,27 @@ impl PartitionOrder {
         let (map, key) = OpRef::read_target(element).ok()?;
         (!self.unsorted_maps.contains(&MapId(map))).then(|| partition_of_packed(key, self.partition_count).0)
     }
+
+    /// Fills an empty window, and sorts it. The order of partitions starts at that of the first operation, so that the same keys
+    /// are not always the last to be executed, and the first to miss their deadlines.
+    fn fill_window(&self, window: &mut Vec<Reverse<(u16, usize)>>, elements: &mut Elements) {
+        let (mut first, mut is_sortable) = (None, true);
+        while window.len() < SORT_WINDOW {
+            let position = elements.position();
+            let Some(element) = elements.read_next() else { break };
+            let rank = self.partition_of(element).map(|own| own.wrapping_sub(*first.get_or_insert(own)));
+            is_sortable &= rank.is_some();
+            window.push(Reverse((rank.unwrap_or_default(), position)));
+        }
+        if is_sortable { window.sort_unstable() } else { window.reverse() }
+    }
 }
 
 impl OperationQueue {
     /// Queues the operations of a frame, of which `batch_len` are executed together.
     pub(super) fn new(elements: Elements, batch_len: usize, order: impl FnOnce() -> PartitionOrder) -> Self {
-        let mut ahead = elements.clone();
         // Sorting takes time too, and gains nothing within one batch.
-        let is_sorted = batch_len < SORT_WINDOW && (0..=batch_len).all(|_| ahead.read_next().is_some());
+        let is_sorted = batch_len < SORT_WINDOW && elements.has_more_than(batch_len);
         OperationQueue { elements, order: is_sorted.then(order), window: Vec::new() }
     }
 
@@ -64,26 +77,11 @@ impl OperationQueue {
     pub(super) fn pop(&mut self) -> Option<Element<'_>> {
         let Some(order) = &self.order else { return self.elements.read_next() };
         if self.window.is_empty() {
-            self.window = next_window(&mut self.elements, order);
+            order.fill_window(&mut self.window, &mut self.elements);
         }
         let Reverse((_, position)) = self.window.pop()?;
         self.elements.read_at(position)
     }
-}
-
-/// Takes a window of operations, and sorts it. The partitions take their turns from that of the first operation on, so that the
-/// same keys are not always the last to be executed, and the first to miss their deadlines.
-fn next_window(elements: &mut Elements, order: &PartitionOrder) -> Vec<Reverse<(u16, usize)>> {
-    let read = || Some((elements.position(), order.partition_of(elements.read_next()?)));
-    let operations: Vec<_> = std::iter::from_fn(read).take(SORT_WINDOW).collect();
-    let is_sortable = operations.iter().all(|(_, partition)| partition.is_some());
-    let first = operations.first().and_then(|(_, partition)| *partition).filter(|_| is_sortable);
-    let rank =
-        |partition: Option<u16>| partition.zip(first).map_or(0, |(own, first)| own.wrapping_sub(first));
-    let mut window: Vec<_> =
-        operations.into_iter().map(|(position, partition)| Reverse((rank(partition), position))).collect();
-    window.sort_unstable();
-    window
 }
 
 #[cfg(test)]

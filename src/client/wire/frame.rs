@@ -228,6 +228,11 @@ impl Elements {
         self.at >= self.frame.len()
     }
 
+    /// Whether more than `count` elements are unread.
+    pub fn has_more_than(&self, count: usize) -> bool {
+        (0..=count).try_fold(self.at, |at, _| Element::at(&self.frame, at).map(|(_, end)| end)).is_some()
+    }
+
     /// The next element.
     pub fn read_next(&mut self) -> Option<Element<'_>> {
         let (element, end) = Element::at(&self.frame, self.at)?;
