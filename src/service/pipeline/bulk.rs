@@ -199,7 +199,17 @@ async fn attempt(
     for (tag, BulkOperation { key, verb, keyed }) in (0..).zip(window) {
         if matches!(batch.pipeline.answers[tag as usize].result, None | Some(Err(Failure::Transient(_)))) {
             let (map, key, verb, keyed) = (map.map.id, key.clone(), verb.clone(), keyed.as_ref());
-            batch.push(Operation { tag, number: 0, keyed, map, key, deadline_ms: 0, verb, encoded: None });
+            batch.push(Operation {
+                tag,
+                number: 0,
+                keyed,
+                map,
+                key,
+                deadline_ms: 0,
+                verb,
+                has_final_key: false,
+                encoded: None,
+            });
         }
     }
     batch.submit();

@@ -175,14 +175,14 @@ impl<S: AnswerSink> Batch<'_, S> {
         if let Err(error) = view.check_not_restoring() {
             return local.refuse(operation.tag, (operation.map, operation.kind()), error, answers);
         }
-        // An SDK completes its keys itself, to find their partitions, and its frame may have been sorted by them.
-        let has_final_key = operation.encoded.is_some();
         if permissions.are_limited()
             && let Err(error) = permissions.restrict(grid, view, &mut operation)
         {
             return local.refuse(operation.tag, (operation.map, operation.kind()), error, answers);
         }
-        if !has_final_key && let Err(error) = operation.add_affinity(view) {
+        if !operation.has_final_key
+            && let Err(error) = operation.add_affinity(view)
+        {
             return local.refuse(operation.tag, (operation.map, operation.kind()), error, answers);
         }
         let partition = grid.partition_of(&operation.key);

@@ -36,6 +36,9 @@ pub(crate) struct Operation<'a> {
     pub(crate) keyed: Option<&'a KeyedWrite>,
     pub(crate) map: MapId,
     pub(crate) key: Key,
+    /// Whether the pipeline must not add an affinity to the key. An SDK completes its keys itself, to find their partitions, and
+    /// its frame may have been sorted by them.
+    pub(crate) has_final_key: bool,
     /// The deadline, relative to now; 0 means none.
     pub(crate) deadline_ms: u32,
     pub(crate) verb: Verb,
@@ -59,8 +62,10 @@ impl<'a> Operation<'a> {
             return Ok((tag, Err(error)));
         };
         let (number, map, deadline_ms) = (op.number, MapId(op.map), op.deadline_ms);
-        let encoded = Some(element);
-        Ok((tag, Ok(Operation { tag, number, keyed: None, map, key, deadline_ms, verb, encoded })))
+        let (has_final_key, encoded) = (true, Some(element));
+        let operation =
+            Operation { tag, number, keyed: None, map, key, has_final_key, deadline_ms, verb, encoded };
+        Ok((tag, Ok(operation)))
     }
 
     /// Completes the key of a put with the affinity in its row.

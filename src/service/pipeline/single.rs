@@ -117,6 +117,7 @@ async fn execute(
             key: key.clone(),
             deadline_ms: if deadline_ms > 0 { left_ms } else { 0 },
             verb: verb.clone(),
+            has_final_key: false,
             encoded: None,
         };
         let error = match attempt(&mut pipeline, operation).await {

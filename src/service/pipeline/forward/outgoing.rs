@@ -295,6 +295,7 @@ mod tests {
             key: Key::from(1),
             deadline_ms,
             verb,
+            has_final_key: false,
             encoded: None,
         }
     }
