@@ -33,15 +33,7 @@ struct Numbers {
     acknowledged_below: u64,
 }
 
-/// The position of a write in its request. The default is that of a single write.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Place {
-    pub(crate) index: u64,
-    /// The number of earlier writes to the same row.
-    pub(crate) occurrence: u64,
-}
-
-/// A write with an idempotency key, as the primary needs it to recognise its retries.
+/// Idempotent write: the id and the fingerprint by which the primary recognises its retries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct KeyedWrite {
     pub(crate) id: RequestId,
@@ -95,23 +87,27 @@ impl IdempotencyKey {
             .hint("send this request without one; before you retry it, check whether it has taken effect")
     }
 
-    /// Identifies one write of the request; none for a read. `place` is given the whole key of its row.
+    /// Identifies one write of the request; none for a read.
+    ///
+    /// A numbered key identifies the write by its `index` in the request. Any other key does so by its row and its `occurrence`:
+    /// the number of earlier writes of the request to the row with the given whole key.
     pub(crate) fn identify(
         &self,
         map: &MapView,
         key: &Key,
         verb: &Verb,
-        place: impl FnOnce(&Key) -> Place,
+        index: u64,
+        occurrence: impl FnOnce(&Key) -> u64,
     ) -> Option<KeyedWrite> {
         if verb.is_read() {
             return None;
         }
         let completed = completed_key(map, key, verb);
         let key = completed.as_ref().unwrap_or(key);
-        let (place, row) = (place(key), [&map.map.id.0.to_le_bytes(), key.packed()].concat());
+        let row = [&map.map.id.0.to_le_bytes(), key.packed()].concat();
         let (scope, number, acknowledged_below) = match self.numbers {
-            Some(numbers) => (self.scope, numbers.first + place.index, numbers.acknowledged_below),
-            None => (Digest::of(&[&self.scope.0[..], &place.occurrence.to_le_bytes(), &row].concat()), 1, 0),
+            Some(numbers) => (self.scope, numbers.first + index, numbers.acknowledged_below),
+            None => (Digest::of(&[&self.scope.0[..], &occurrence(key).to_le_bytes(), &row].concat()), 1, 0),
         };
         let session =
             SessionId::of_key(scope.0.iter().take(8).fold(0, |id, byte| id << 8 | u64::from(*byte)));

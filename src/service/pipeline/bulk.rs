@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     access::Caller,
-    idempotency::{IdempotencyKey, KeyedWrite, Place},
+    idempotency::{IdempotencyKey, KeyedWrite},
     offload::offload,
     service::Service,
 };
@@ -66,7 +66,7 @@ pub(crate) struct BulkBuilder {
     map: Arc<MapView>,
     idempotency_key: Option<IdempotencyKey>,
     plan: Option<LoadPlan>,
-    /// The number of writes to each row so far, if there is a key.
+    /// The number of writes to each row so far, if the idempotency key is not numbered.
     occurrences: HashMap<Key, u64>,
 }
 
@@ -85,13 +85,11 @@ impl BulkBuilder {
     /// # Errors
     /// `invalid` if the plan refuses the row, and with it the whole request.
     pub(crate) fn operation(&mut self, index: usize, key: Key, mut verb: Verb) -> Result<BulkOperation> {
-        let place = |row: &Key| {
-            let occurrence =
-                *self.occurrences.entry(row.clone()).and_modify(|count| *count += 1).or_default();
-            Place { index: index as u64, occurrence }
-        };
+        let occurrence =
+            |row: &Key| *self.occurrences.entry(row.clone()).and_modify(|count| *count += 1).or_default();
         // Before labels are dated, which depends on the clock.
-        let keyed = self.idempotency_key.and_then(|of| of.identify(&self.map, &key, &verb, place));
+        let keyed =
+            self.idempotency_key.and_then(|of| of.identify(&self.map, &key, &verb, index as u64, occurrence));
         if let (Some(plan), Verb::Put(put)) = (&self.plan, &mut verb) {
             plan.check_times(&put.value)?;
             if let Some(dated) = plan.date_labels(&put.value)? {

@@ -3,12 +3,7 @@
 use std::{future::poll_fn, task::Poll, time::Duration};
 
 use super::{Answer, AnswerSink, Operation, Pipeline, encoding};
-use crate::{
-    Limits,
-    access::Caller,
-    idempotency::{IdempotencyKey, Place},
-    peers::CALL_TIMEOUT,
-};
+use crate::{Limits, access::Caller, idempotency::IdempotencyKey, peers::CALL_TIMEOUT};
 use embergrid_base::types::{CallError, Class, Error, Key, Result, SessionId};
 use embergrid_client::wire::v1::{self, op::Verb, reply};
 use embergrid_core::{
@@ -99,7 +94,7 @@ async fn execute(
     let start_us = grid.mono_us();
     let time = if deadline_ms > 0 { Duration::from_millis(deadline_ms.into()) } else { RETRY_FOR };
     let mut budget = RetryBudget::until(start_us + time.as_micros() as u64);
-    let keyed = idempotency_key.and_then(|of| of.identify(map, key, &verb, |_| Place::default()));
+    let keyed = idempotency_key.and_then(|of| of.identify(map, key, &verb, 0, |_| 0));
     let answer = SingleAnswer::new(map, key, &verb, keyed.is_some());
     let safety = answer.safety;
     let mut pipeline = Pipeline::open(grid.clone(), limits, SessionId::default(), caller, answer);
