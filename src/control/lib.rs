@@ -51,6 +51,7 @@ mod small_disk;
 mod start;
 mod starts;
 mod survivor;
+mod task;
 #[cfg(test)]
 mod tests;
 mod voter_reconciler;
@@ -68,4 +69,5 @@ pub use opened::Opened;
 #[doc(hidden)]
 pub use small_disk::opened_on_small_disk;
 pub use survivor::Survivor;
+pub use task::{task_error, try_blocking};
 pub use voter_reconciler::DEAD_AFTER;

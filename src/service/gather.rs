@@ -8,8 +8,9 @@ use tokio::task::JoinSet;
 
 use super::peers::CALL_TIMEOUT;
 use embergrid_base::types::{CatalogVersion, NodeId, PartitionId, Result};
+use embergrid_control::task_error;
 use embergrid_net::{Call, Lane, Net};
-use embergrid_node::runtime::{FanOut, Grid, task_error};
+use embergrid_node::runtime::{FanOut, Grid};
 
 /// Time limit for the retries of one partition; then the request fails.
 pub(super) const RETRY_FOR: Duration = Duration::from_secs(5);

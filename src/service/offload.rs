@@ -5,7 +5,7 @@ use std::{any::Any, sync::LazyLock, thread::available_parallelism};
 use tokio::{sync::Semaphore, task::spawn_blocking};
 
 use embergrid_base::types::Result;
-use embergrid_node::runtime::task_error;
+use embergrid_control::task_error;
 
 /// A message up to this length is not worth a thread switch.
 pub(crate) const INLINE_BYTES: usize = 32 << 10;

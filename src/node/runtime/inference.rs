@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::{runtime::Handle, sync::Semaphore};
 
-use super::{grid::Grid, task_error};
+use super::grid::Grid;
 use crate::{
     sandbox::ScoreRequest,
     scoring::{Batch, Batcher, Loaded},
@@ -17,6 +17,7 @@ use embergrid_base::{
     row::{RowRef, Schema},
     types::{Error, Key, Result},
 };
+use embergrid_control::task_error;
 use embergrid_core::{
     binding::{Compiled, ScoreValue, Scores},
     catalog::ModelVersion,

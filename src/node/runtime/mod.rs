@@ -76,7 +76,7 @@ pub use replies::Reply;
 pub use retry_budget::RetryBudget;
 pub use start::Node;
 pub use subscription::{Notice, Subscription};
-pub use threads::{runtime, task_error};
+pub use threads::runtime;
 pub use token_request::TokenRequest;
 
 pub use embergrid_core::{catalog::Durability, worker::Primaries};

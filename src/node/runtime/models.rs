@@ -6,11 +6,11 @@ use bytes::Bytes;
 
 use super::{
     grid::{Grid, Inner},
-    processors, reference, task_error,
+    processors, reference,
 };
 use crate::scoring::{Loaded, Models, format_of, options_for};
 use embergrid_base::types::{Backoff, Class, Error, Result};
-use embergrid_control::Control;
+use embergrid_control::{Control, try_blocking};
 use embergrid_core::{
     binding::Mode,
     catalog::{Catalog, ModelVersion},
@@ -123,8 +123,6 @@ pub(super) async fn load(
 async fn compile(bytes: Bytes, engine: &embergrid_engine::Options, version: &ModelVersion) -> Result<Loaded> {
     let (engine, format, backend) = (*engine, format_of(version.kind), version.backend);
     let load = move || -> Result<Model> { Ok(Model::load(&bytes, format, &options_for(backend, &engine)?)?) };
-    let model = tokio::task::spawn_blocking(load)
-        .await
-        .map_err(|error| task_error("failed to load the model", &error))??;
+    let model = try_blocking("failed to load the model", load).await?;
     Ok(Loaded::new(model, UNKNOWN_ROW_COST_NS))
 }

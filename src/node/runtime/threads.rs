@@ -32,14 +32,3 @@ pub(super) fn outcome<T>(ended: std::result::Result<T, JoinError>) -> Option<T> 
         Err(Err(_)) => None,
     }
 }
-
-/// The error of a request whose task has not finished. A runtime cancels its tasks when it shuts down, and another node may then
-/// serve the request. Otherwise the task has panicked, and `failure` says what it has failed to do.
-pub fn task_error(failure: &str, error: &JoinError) -> Error {
-    match error.is_cancelled() {
-        true => Error::shutting_down(),
-        false => {
-            Error::internal(format!("{failure}: {error}")).hint("the node's log has more; please report it")
-        }
-    }
-}

@@ -9,11 +9,12 @@ use embergrid_base::{
     resource::rollout::CandidateSource,
     types::{Key, PartitionId, Result},
 };
+use embergrid_control::try_blocking;
 use embergrid_core::{
     catalog::Action,
     comparison::{Backtest, MAX_SAMPLE_ROWS, Point, Sample, Summary},
 };
-use embergrid_node::runtime::{Grid, task_error};
+use embergrid_node::runtime::Grid;
 
 const CALL: &str = "Admin/Backtest";
 /// The fraction of the node's memory limit (1/n) that the sample may take.
@@ -92,11 +93,11 @@ impl Service {
             gather(&self.grid, &round, partitions, add).await?;
             may_read()?;
         }
-        let report = tokio::task::spawn_blocking(move || {
+        let report = try_blocking("failed to compute the report", move || {
             let _turn = turn;
             backtest.report(&progress.summary, progress.sample)
         });
-        report.await.map_err(|error| task_error("failed to compute the report", &error))?
+        report.await
     }
 }
 

@@ -15,8 +15,9 @@ use super::{
 };
 use crate::{gather::RETRY_FOR, peers::CALL_TIMEOUT};
 use embergrid_base::types::{Error, NodeId, PartitionId, Result};
+use embergrid_control::task_error;
 use embergrid_core::query::Access;
-use embergrid_node::runtime::{FanOut, Grid, task_error};
+use embergrid_node::runtime::{FanOut, Grid};
 
 /// A running scan. Dropping it cancels the reads.
 pub(super) struct DistributedScan<S: Scanner> {

@@ -12,8 +12,8 @@ use crate::{
     stream::fault,
 };
 use embergrid_base::types::{Error, Result};
+use embergrid_control::task_error;
 use embergrid_core::query::{Batch, Merger, Plan};
-use embergrid_node::runtime::task_error;
 
 /// The longest time for which groups and sorted rows wait for a client that does not read. Other queries need the memory.
 const MAX_STALL: Duration = Duration::from_secs(60);

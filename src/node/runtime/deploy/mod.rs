@@ -22,9 +22,10 @@ use tokio::task::JoinSet;
 
 pub use self::files::IncomingFiles;
 use self::{upload::Settle, uploads::Uploads};
-use super::{ReferenceFile, grid::Grid, memory::check_memory_for_model, task_error};
+use super::{ReferenceFile, grid::Grid, memory::check_memory_for_model};
 use crate::scoring::options_for;
 use embergrid_base::types::{Digest, Error, Incarnation, NodeId, Result, Timestamp};
+use embergrid_control::try_blocking;
 use embergrid_core::catalog::{Command, LoadKey, ModelVersion};
 
 /// The timeout for notifying another node that a deploy has finished.
@@ -160,9 +161,7 @@ impl Grid {
             options_for(backend, &engine).map_err(|error| error.within(format_args!("node {name}")))?;
             Ok(backend)
         };
-        let backend = tokio::task::spawn_blocking(check_here)
-            .await
-            .map_err(|error| task_error("failed to check the backend", &error))??;
+        let backend = try_blocking("failed to check the backend", check_here).await?;
         let is_tried = |node: NodeId| node == me || others.iter().any(|(other, _)| *other == node);
         let down = catalog.members().filter(|member| !is_tried(member.node.id));
         let down: Vec<&str> = down.map(|member| member.node.name.as_str()).collect();
@@ -177,9 +176,10 @@ impl Grid {
         check_memory_for_model(memory, package.files.values().map(|file| file.len() as u64).sum())?;
         let known = self.catalog().models().get(&package.name).cloned().unwrap_or_default();
         let (engine, clock) = (self.inner.options.engine, self.inner.shared.clock);
-        let prepared = tokio::task::spawn_blocking(move || trial::prepare(&package, &known, &engine, clock))
-            .await
-            .map_err(|error| task_error("failed to load the model", &error))??;
+        let prepared = try_blocking("failed to load the model", move || {
+            trial::prepare(&package, &known, &engine, clock)
+        })
+        .await?;
         let trial::Prepared { version, loaded, bytes } = prepared;
         self.inner.control.blobs().put(bytes).await?;
         deploys.uploads.hold(deploy, version.load_key())?;

@@ -8,11 +8,12 @@ use super::{
     DriftSubject,
     monitor::{MonitorId, monitor_id},
 };
-use crate::runtime::{grid::Grid, task_error};
+use crate::runtime::grid::Grid;
 use embergrid_base::{
     report::drift::DriftReport,
     types::{Digest, Result},
 };
+use embergrid_control::try_blocking;
 use embergrid_core::drift::DriftTraffic;
 use embergrid_net::{Call, Lane, Net};
 
@@ -48,9 +49,8 @@ impl Grid {
 
     async fn traffic(&self, GetTraffic { monitor, reference }: GetTraffic) -> Result<DriftTraffic> {
         let shared = self.inner.shared.clone();
-        tokio::task::spawn_blocking(move || shared.drift.traffic(&shared, monitor, reference))
+        try_blocking("failed to summarize writes", move || shared.drift.traffic(&shared, monitor, reference))
             .await
-            .map_err(|error| task_error("failed to summarize writes", &error))?
     }
 }
 

@@ -11,13 +11,13 @@ use super::DriftSubject;
 use crate::runtime::{
     grid::Grid,
     reference::{RowSample, Scored},
-    task_error,
 };
 use embergrid_base::{
     report::drift::{DriftReference, DriftReport},
     row::Schema,
     types::{Error, Key, Result},
 };
+use embergrid_control::try_blocking;
 use embergrid_core::{
     binding::Compiled,
     catalog::Command,
@@ -89,9 +89,7 @@ impl Grid {
             let _turn = turn;
             evaluate(sample.score(&shared)?)
         };
-        tokio::task::spawn_blocking(work)
-            .await
-            .map_err(|error| task_error("failed to score the rows", &error))?
+        try_blocking("failed to score the rows", work).await
     }
 
     /// Samples the rows of all pages. A node holds one such sample at a time, which bounds its memory and processor time.

@@ -5,14 +5,12 @@ use std::{collections::BTreeSet, sync::Arc};
 use bytes::Bytes;
 
 use super::Processors;
-use crate::{
-    runtime::{Grid, task_error},
-    sandbox::Module,
-};
+use crate::{runtime::Grid, sandbox::Module};
 use embergrid_base::{
     resource::model::check_alias,
     types::{Class, Error, Result, check_name},
 };
+use embergrid_control::try_blocking;
 use embergrid_core::catalog::{Blob, Catalog, Command, ProcessorVersion, Response};
 
 impl Grid {
@@ -91,6 +89,5 @@ async fn load(grid: &Grid, blob: Blob) -> Result<Arc<Module>> {
 }
 
 async fn compile(bytes: Bytes) -> Result<Arc<Module>> {
-    let compiled = tokio::task::spawn_blocking(move || Module::compile(&bytes).map(Arc::new)).await;
-    compiled.map_err(|error| task_error("failed to compile the module", &error))?
+    try_blocking("failed to compile the module", move || Module::compile(&bytes).map(Arc::new)).await
 }

@@ -3,11 +3,12 @@
 use std::{fmt::Debug, sync::Arc};
 
 use super::sample::{RowSample, Scored, check_time};
-use crate::runtime::{grid::Grid, shared::Shared, task_error};
+use crate::runtime::{grid::Grid, shared::Shared};
 use embergrid_base::{
     row::{Column, Kind, Schema},
     types::{CategoryValues, Error, Key, Result, SchemaId},
 };
+use embergrid_control::task_error;
 use embergrid_core::{
     binding::Compiled,
     catalog::{ElementKind, InputSignature, ModelVersion},
