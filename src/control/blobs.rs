@@ -13,6 +13,7 @@ use futures_util::future::BoxFuture;
 use super::{
     data_dir::{TEMPORARY, create, write_atomically},
     disk_space::is_out_of_space,
+    task::try_blocking,
 };
 use embergrid_base::types::{Digest, Error, Result};
 
@@ -104,8 +105,7 @@ impl Blobs {
         work: impl FnOnce(&Store) -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let store = Arc::clone(&self.0);
-        let done = tokio::task::spawn_blocking(move || work(&store)).await;
-        done.unwrap_or_else(|_| Err(Error::shutting_down()))
+        try_blocking("failed to access the model storage", move || work(&store)).await
     }
 }
 
@@ -141,4 +141,16 @@ fn failed(path: &Path, error: &io::Error) -> Error {
             .hint("free some space there, then deploy it again");
     }
     Error::internal(format!("failed to access the model storage `{}`: {error}", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use embergrid_base::types::Class;
+
+    #[tokio::test]
+    async fn a_panic_is_not_reported_as_a_shutdown() {
+        let error = Blobs::in_memory().blocking::<()>(|_| panic!("on purpose")).await.unwrap_err();
+        assert_eq!(error.class, Class::Internal, "{error}");
+    }
 }
