@@ -3,6 +3,7 @@
 mod audit;
 mod grants;
 mod idempotency;
+mod matrix;
 mod processors;
 mod tokens;
 

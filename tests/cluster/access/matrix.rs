@@ -1,0 +1,336 @@
+//! The access matrix: every gRPC call and HTTP route, by every kind of user.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use embergrid_client::{
+    AccessToken,
+    wire::{
+        ClientFrame, inference as v2,
+        v1::{self, deploy_request::Part},
+    },
+};
+use prost::Message;
+
+use super::{BINDING, Guarded, MAP, MODEL, admin, head};
+use crate::{
+    nodes::soon,
+    scoring::{screening, text},
+};
+
+/// Whether a gRPC call is authorized. It may still fail for another reason.
+async fn calls(address: &str, call: &str, token: Option<&AccessToken>, message: &[u8]) -> bool {
+    const UNAUTHENTICATED: u8 = 16;
+    const DENIED: u8 = 7;
+    let body = [&[0][..], &(message.len() as u32).to_be_bytes(), message].concat();
+    let package = if call.starts_with("GRPCInferenceService") { "inference" } else { "embergrid.v1" };
+    let request = format!("POST /{package}.{call}");
+    let headers = "content-type: application/grpc\r\nte: trailers\r\n";
+    let (status, grpc) = head(address, (&request, headers), token, &body).await;
+    assert_eq!(status, 200, "{call}");
+    let refused = if token.is_some() { DENIED } else { UNAUTHENTICATED };
+    grpc != Some(refused)
+}
+
+/// Every gRPC call, with a message that is about [`MAP`] and [`MODEL`] and changes as little as can be; and the roles that may
+/// make it beside the administrator. `users` stands for all that have a token.
+fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
+    let (map, model, name) = (|| MAP.to_owned(), || MODEL.to_owned(), || "nobody".to_owned());
+    let hello = ClientFrame { hello: Some(v1::Hello::default()), goodbye: true, ..Default::default() };
+    let drift = v1::DriftRequest { binding: BINDING.into(), ..Default::default() };
+    let head = v1::DeployHead { name: model(), ..Default::default() };
+    let action = Some(v1::control_rollout_request::Action::Promote(Default::default()));
+    let promote = v1::ControlRolloutRequest { binding: BINDING.into(), revision: None, action };
+    let resource =
+        |kind: &str, name: &str| v1::ResourceName { kind: kind.into(), name: name.into() }.encode_to_vec();
+    let backtest =
+        |model| v1::BacktestRequest { binding: BINDING.into(), model, ..Default::default() }.encode_to_vec();
+    let apply = |text: &str| {
+        let documents = vec![v1::Document { place: "test".into(), text: text.into() }];
+        v1::ApplyRequest { documents, ..Default::default() }.encode_to_vec()
+    };
+    let sql = |verb, only_columns| {
+        v1::SqlRequest { statement: format!("{verb} count(*) FROM {MAP}"), only_columns }.encode_to_vec()
+    };
+    vec![
+        ("Grid/Session", hello.encode_to_vec(), "users"),
+        ("Grid/WatchTopology", v1::WatchTopologyRequest {}.encode_to_vec(), "users"),
+        ("Grid/Get", v1::GetRequest { map: map(), key: None }.encode_to_vec(), "reader both"),
+        ("Grid/Put", v1::PutRequest { map: map(), ..Default::default() }.encode_to_vec(), "writer both"),
+        (
+            "Grid/Remove",
+            v1::RemoveRequest { map: map(), ..Default::default() }.encode_to_vec(),
+            "writer both",
+        ),
+        ("Grid/Execute", v1::ExecuteRequest { map: map(), ..Default::default() }.encode_to_vec(), "both"),
+        ("Grid/Invoke", v1::InvokeRequest { map: map(), ..Default::default() }.encode_to_vec(), "both"),
+        (
+            "Grid/PutAll",
+            v1::PutAllRequest { map: map(), ..Default::default() }.encode_to_vec(),
+            "writer both",
+        ),
+        (
+            "Grid/PutAll",
+            v1::PutAllRequest { map: map(), mode: v1::PutMode::IfAbsent.into(), ..Default::default() }
+                .encode_to_vec(),
+            "both",
+        ),
+        ("Grid/GetAll", v1::GetAllRequest { map: map(), keys: Vec::new() }.encode_to_vec(), "reader both"),
+        (
+            "Grid/RemoveAll",
+            v1::RemoveAllRequest { map: map(), keys: Vec::new() }.encode_to_vec(),
+            "writer both",
+        ),
+        (
+            "Grid/ExecuteAll",
+            v1::ExecuteAllRequest { map: map(), ..Default::default() }.encode_to_vec(),
+            "both",
+        ),
+        ("Grid/InvokeAll", v1::InvokeAllRequest { map: map(), ..Default::default() }.encode_to_vec(), "both"),
+        (
+            "Grid/GetFeatures",
+            v1::GetFeaturesRequest { map: map(), ..Default::default() }.encode_to_vec(),
+            "reader both",
+        ),
+        ("Grid/Query", v1::QueryRequest { map: map(), ..Default::default() }.encode_to_vec(), "reader both"),
+        ("Grid/Sql", sql("SELECT", false), "reader both"),
+        ("Grid/Sql", sql("SELECT", true), "reader both"),
+        ("Grid/Sql", sql("EXPLAIN SELECT", false), "reader both"),
+        ("Grid/Forget", v1::ForgetRequest { map: map(), ..Default::default() }.encode_to_vec(), "both"),
+        ("Grid/Size", v1::SizeRequest { map: map(), without_score: None }.encode_to_vec(), "reader both"),
+        (
+            "Grid/Subscribe",
+            v1::SubscribeRequest { map: map(), ..Default::default() }.encode_to_vec(),
+            "reader both",
+        ),
+        (
+            "Grid/ExplainRow",
+            v1::ExplainRowRequest { map: map(), ..Default::default() }.encode_to_vec(),
+            "reader both",
+        ),
+        (
+            "Grid/Explain",
+            v1::ExplainRequest { model: model(), ..Default::default() }.encode_to_vec(),
+            "predictor deployer",
+        ),
+        (
+            "Grid/Predict",
+            v1::PredictRequest { model: format!("{MODEL}@1"), ..Default::default() }.encode_to_vec(),
+            "predictor deployer",
+        ),
+        ("Admin/Apply", apply("[map.screening]\nkind = 'plain'"), "definer"),
+        ("Admin/Apply", apply("[model.breast-cancer]\naliases = { nobody = 9 }"), "deployer"),
+        ("Admin/Apply", apply(&text("cluster/screening.binding.toml")), "binder"),
+        ("Admin/Apply", apply("[user.nobody]\ngrants = []"), "operator"),
+        ("Admin/Get", resource("map", MAP), "reader writer both definer"),
+        ("Admin/Get", resource("model", MODEL), "predictor deployer monitor operator"),
+        ("Admin/Get", resource("binding", BINDING), "reader writer both definer"),
+        ("Admin/Get", resource("user", "reader"), "operator"),
+        ("Admin/List", v1::ListResourcesRequest { kind: None }.encode_to_vec(), "users"),
+        ("Admin/List", v1::ListResourcesRequest { kind: Some("user".into()) }.encode_to_vec(), "operator"),
+        ("Admin/Delete", resource("map", MAP), "definer"),
+        ("Admin/Delete", resource("model", MODEL), "deployer"),
+        ("Admin/Delete", resource("user", "nobody"), "operator"),
+        ("Admin/DropMap", v1::DropMapRequest { name: map() }.encode_to_vec(), "definer"),
+        (
+            "Admin/DescribeMap",
+            v1::DescribeMapRequest { name: map() }.encode_to_vec(),
+            "reader writer both definer",
+        ),
+        ("Admin/Deploy", v1::DeployRequest { part: Some(Part::Head(head)) }.encode_to_vec(), "deployer"),
+        (
+            "Admin/RemoveModel",
+            v1::RemoveModelRequest { name: model(), version: 9 }.encode_to_vec(),
+            "deployer",
+        ),
+        (
+            "Admin/StartJob",
+            v1::StartJobRequest { map: map(), binding: name(), ..Default::default() }.encode_to_vec(),
+            "definer",
+        ),
+        (
+            "Admin/DeployProcessor",
+            v1::DeployProcessorRequest { name: model(), ..Default::default() }.encode_to_vec(),
+            "deployer",
+        ),
+        (
+            "Admin/RemoveProcessor",
+            v1::RemoveProcessorRequest { name: model(), version: 9 }.encode_to_vec(),
+            "deployer",
+        ),
+        ("Admin/Delete", resource("processor", MODEL), "deployer"),
+        ("Admin/ControlConnector", v1::ControlConnectorRequest::default().encode_to_vec(), "users"),
+        (
+            "Admin/Compare",
+            v1::CompareRequest { binding: BINDING.into(), since: None }.encode_to_vec(),
+            "reader both",
+        ),
+        ("Admin/Backtest", backtest(None), "reader both"),
+        ("Admin/Backtest", backtest(Some("unbound@1".into())), ""),
+        ("Admin/ControlRollout", promote.encode_to_vec(), "definer"),
+        (
+            "Admin/BindingHistory",
+            v1::BindingHistoryRequest { binding: BINDING.into() }.encode_to_vec(),
+            "reader both definer",
+        ),
+        ("Admin/Drift", drift.encode_to_vec(), "reader both"),
+        // It takes both `admin` and `read`, which no role has.
+        ("Admin/SetDriftReference", drift.encode_to_vec(), ""),
+        ("Admin/ListJobs", v1::ListJobsRequest {}.encode_to_vec(), "users"),
+        ("Admin/DescribeJob", v1::DescribeJobRequest { job: 1 }.encode_to_vec(), "definer"),
+        ("Admin/PauseJob", v1::PauseJobRequest { job: 1 }.encode_to_vec(), "definer"),
+        ("Admin/ResumeJob", v1::ResumeJobRequest { job: 1 }.encode_to_vec(), "definer"),
+        ("Admin/CancelJob", v1::CancelJobRequest { job: 1 }.encode_to_vec(), "definer"),
+        ("Admin/Status", v1::StatusRequest::default().encode_to_vec(), "monitor operator"),
+        ("Admin/ResetLost", v1::ResetLostRequest::default().encode_to_vec(), "operator"),
+        ("Admin/Resolve", v1::ResolveRequest::default().encode_to_vec(), "operator"),
+        ("Admin/ResetTime", v1::ResetTimeRequest {}.encode_to_vec(), "operator"),
+        ("Admin/Backup", v1::BackupRequest::default().encode_to_vec(), "operator"),
+        ("Admin/Restore", v1::BackupPiece::default().encode_to_vec(), "operator"),
+        ("Admin/AbortRestore", v1::AbortRestoreRequest {}.encode_to_vec(), "operator"),
+        ("Admin/DrainNode", v1::DrainNodeRequest { node: name() }.encode_to_vec(), "operator"),
+        (
+            "Admin/ForgetNode",
+            v1::ForgetNodeRequest { node: name(), force: false }.encode_to_vec(),
+            "operator",
+        ),
+        (
+            "Admin/RotateToken",
+            v1::RotateTokenRequest { name: name(), overlap_ms: 0 }.encode_to_vec(),
+            "operator",
+        ),
+        ("Admin/ListAuthorities", v1::ListAuthoritiesRequest {}.encode_to_vec(), "users"),
+        ("Admin/SwitchAuthority", v1::SwitchAuthorityRequest {}.encode_to_vec(), "operator"),
+        ("Admin/RenewAuthority", v1::RenewAuthorityRequest {}.encode_to_vec(), "operator"),
+        ("Admin/Delete", resource("binding", BINDING), "definer"),
+    ]
+}
+
+/// Like [`table`], for the Open Inference Protocol.
+fn inference_table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
+    // The model is the first field of a request, or in the repository the second.
+    let named = || v2::ModelReadyRequest { name: MODEL.into(), ..Default::default() }.encode_to_vec();
+    let in_repository = || v2::RepositoryModelUnloadRequest { model_name: MODEL.into() }.encode_to_vec();
+    let (see, run) = ("predictor deployer monitor operator", "predictor deployer");
+    vec![
+        ("GRPCInferenceService/ServerLive", Vec::new(), "users"),
+        ("GRPCInferenceService/ServerReady", Vec::new(), "users"),
+        ("GRPCInferenceService/ServerMetadata", Vec::new(), "users"),
+        ("GRPCInferenceService/RepositoryIndex", Vec::new(), "users"),
+        ("GRPCInferenceService/ModelReady", named(), see),
+        ("GRPCInferenceService/ModelMetadata", named(), see),
+        ("GRPCInferenceService/ModelConfig", named(), see),
+        ("GRPCInferenceService/ModelStatistics", named(), see),
+        ("GRPCInferenceService/ModelInfer", named(), run),
+        ("GRPCInferenceService/RepositoryModelLoad", in_repository(), run),
+        ("GRPCInferenceService/RepositoryModelUnload", in_repository(), run),
+    ]
+}
+
+/// The calls that the services have.
+fn declared() -> BTreeSet<String> {
+    let protos = [
+        ("Grid", text("proto/embergrid/v1/grid.proto")),
+        ("Admin", text("proto/embergrid/v1/admin.proto")),
+        ("GRPCInferenceService", text("proto/inference/inference.proto")),
+    ];
+    let calls = protos.iter().flat_map(|(service, proto)| {
+        let calls = proto.lines().filter_map(|line| line.trim().strip_prefix("rpc ")?.split('(').next());
+        calls.map(move |call| format!("{service}/{call}"))
+    });
+    calls.collect()
+}
+
+/// The routes of HTTP as the reference lists them, and the grant that each takes.
+fn routes() -> Vec<(String, String)> {
+    let page = text("src/docs/reference/http.md");
+    let rows = page.lines().filter_map(|line| {
+        let cells: Vec<&str> = line.split('|').map(|cell| cell.trim().trim_matches('`')).collect();
+        let [_, method, path, grant, ..] = cells[..] else { return None };
+        let path = path
+            .replace("{map}", MAP)
+            .replace("{model}", MODEL)
+            .replace("{processor}", MODEL)
+            .replace("{job}", "1")
+            .replace(['{', '}'], "");
+        path.starts_with('/').then(|| (format!("{method} {path}"), grant.to_owned()))
+    });
+    rows.collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_call_and_route_is_open_to_those_who_have_the_grant() {
+    let guarded = Guarded::start().await;
+    let address = guarded.node.address.as_str();
+    let client = guarded.client(&admin()).await;
+    screening(&client).await;
+    client.start_job(MAP, BINDING, None).await.unwrap();
+    let mut roles = BTreeMap::from([("administrator", Some(admin())), ("nobody", None)]);
+    for (role, grants) in [
+        ("stranger", &["read:other", "write:other", "admin:other", "deploy:other"][..]),
+        ("reader", &["read:screening"]),
+        ("writer", &["write:screen*"]),
+        ("both", &["read:*", "write:*"]),
+        ("definer", &["admin:screening"]),
+        ("binder", &["admin:screening", "predict:breast-cancer"]),
+        ("predictor", &["predict:breast-cancer"]),
+        ("deployer", &["deploy:breast-*"]),
+        ("monitor", &["monitor"]),
+        ("operator", &["operate"]),
+    ] {
+        roles.insert(role, Some(client.add_user(role, grants.iter().copied()).await.unwrap()));
+    }
+
+    let table = [inference_table(), table()].concat();
+    assert_eq!(table.iter().map(|(call, ..)| (*call).to_owned()).collect::<BTreeSet<_>>(), declared());
+    for (call, message, expected) in table {
+        let may = |role| match role {
+            "administrator" => true,
+            "nobody" => false,
+            "binder" => {
+                ["users", "binder", "definer", "predictor"].iter().any(|role| expected.contains(role))
+            }
+            role => expected == "users" || expected.split(' ').any(|expected| expected == role),
+        };
+        // Refused roles come first: a deleted binding has no map to check their grants against.
+        let (let_in, refused): (Vec<_>, Vec<_>) = roles.iter().partition(|(role, _)| may(role));
+        for (role, token) in refused.into_iter().chain(let_in) {
+            assert_eq!(
+                soon(calls(address, call, token.as_ref(), &message)).await,
+                may(role),
+                "{call} by {role}"
+            );
+        }
+    }
+
+    let routes = routes();
+    assert!(routes.len() >= 7, "{routes:?}");
+    for (route, grant) in routes {
+        for (role, token) in &roles {
+            let holds = |grant| {
+                matches!(
+                    (grant, *role),
+                    ("", _)
+                        | (_, "administrator")
+                        | ("read", "reader")
+                        | ("write", "writer")
+                        | ("read" | "write" | "read and write", "both")
+                        | ("admin", "definer" | "binder")
+                        | ("predict", "predictor" | "binder")
+                        | ("deploy", "deployer")
+                        | ("monitor", "monitor" | "operator")
+                        | ("operate", "operator")
+                )
+            };
+            // The service checks the grants of kinds and for bindings, as the gRPC calls above show.
+            let is_open = matches!(grant.as_str(), "any" | "by kind") || route.contains(" /v1/bindings/");
+            let may = (is_open && token.is_some())
+                || grant.split(" or ").flat_map(|grants| grants.split(", ")).any(holds);
+            let body =
+                if route == "POST /v1/sql" { r#"{"statement": "SELECT * FROM screening"}"# } else { "" };
+            let (status, _) = soon(head(address, (&route, ""), token.as_ref(), body.as_bytes())).await;
+            let refused = if token.is_some() { 403 } else { 401 };
+            assert_eq!(status != refused, may, "{route} by {role}: {status}");
+        }
+    }
+    guarded.stop().await;
+}
