@@ -3,6 +3,7 @@
 import argparse
 import json
 import os
+import re
 import signal
 import socket
 import subprocess
@@ -73,15 +74,19 @@ class Cluster:
         """Runs `embergrid bench`, and returns its report."""
         return json.loads(self.run("bench", *arguments, prefix=prefix).splitlines()[-1])
 
-    def serve(self, name, model, definitions):
+    def serve(self, name, model, definitions, deadline_ms=None):
         """Creates a map, and binds one of `models/` to it. The paths of the two definitions begin with `definitions`."""
         self.run("map", "create", name, "--schema", ROOT / f"{definitions}.schema.toml")
         self.run("model", "deploy", model, ROOT / f"models/{model}/1", "--alias", "champion")
-        self.run("binding", "apply", ROOT / f"{definitions}.binding.toml")
+        text, binding = (ROOT / f"{definitions}.binding.toml").read_text(), self.directory / "binding.toml"
+        if deadline_ms is not None:
+            text = f"deadline_ms = {deadline_ms}\n" + re.sub(r"(?m)^deadline_ms.*$", "", text)
+        binding.write_text(text)
+        self.run("binding", "apply", binding)
 
-    def serve_precomputed(self, rows):
+    def serve_precomputed(self, rows, deadline_ms=None):
         """Serves the map `payments`, whose rows carry all inputs of the model. Returns a CSV file with so many of them."""
-        self.serve("payments", "payments", "cluster/payments-precomputed")
+        self.serve("payments", "payments", "cluster/payments-precomputed", deadline_ms)
         file = self.directory / "payments.csv"
         self.run("demo", "--precomputed", "--write-payments", file, "--rows", rows)
         return file

@@ -24,7 +24,7 @@ fn main() {
     let payments = Payments::prepare(ROWS);
     let (node, redis) = (Server::node(), Server::redis());
     Payments::deploy(&node);
-    node.command(&["binding", "apply", "benches/payments/precomputed.binding.toml"]);
+    Payments::bind(&node);
     #[cfg(feature = "rivals")]
     let scorer = scorer::Scorer::load(&payments);
     let mut report = Report::new("scored_write");

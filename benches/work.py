@@ -33,6 +33,8 @@ from nodes import Cluster, comparison_parser
 from processes import processor_seconds
 
 WARM_UP_RUNS = 2
+#: The deadline of a score outlasts the stalls of a virtual machine.
+DEADLINE_MS = 5_000
 
 
 @dataclass(frozen=True)
@@ -74,7 +76,7 @@ class Writer:
         if load.kind == "payments":
             self.files = self.prepare_payments(WARM_UP_RUNS + runs)
         elif load.kind == "scored":
-            self.files = itertools.repeat(self.cluster.serve_precomputed(rows=10_000))
+            self.files = itertools.repeat(self.cluster.serve_precomputed(rows=10_000, deadline_ms=DEADLINE_MS))
         self.wrk = Wrk(self.cluster, "payments") if load.kind == "http" else None
         # Afterwards sets replace rows, and cards have histories.
         for _ in range(WARM_UP_RUNS):

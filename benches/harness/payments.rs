@@ -47,9 +47,15 @@ impl Payments {
         node.command(&["model", "deploy", "payments", "models/payments/1", "--alias", "champion"]);
     }
 
-    /// From now on a write is scored.
+    /// Binds the model to the map, with a deadline that outlasts the stalls of a virtual machine.
     pub(crate) fn bind(node: &Server) {
-        node.command(&["binding", "apply", "cluster/payments-precomputed.binding.toml"]);
+        let text = std::fs::read_to_string("cluster/payments-precomputed.binding.toml").expect("the binding");
+        let mut binding: toml::Table = text.parse().expect("TOML");
+        binding["deadline_ms"] = 5_000.into();
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let file = directory.path().join("payments.binding.toml");
+        std::fs::write(&file, binding.to_string()).expect("a temporary file");
+        node.command(&["binding", "apply", file.to_str().expect("text")]);
     }
 
     /// The rows as JSON objects, without their keys.
