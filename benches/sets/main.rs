@@ -60,6 +60,7 @@ impl Bench {
             }
         }
         compare("set, 1 caller", &node, "set", 1, 1, 20_000);
+        drop(node);
         let node = Server::node_with(&[("EMBERGRID_SERVER__BUSY_POLL_US", "0")]);
         compare("set, 1 caller, no polling", &node, "set", 1, 1, 20_000);
     }
