@@ -21,6 +21,7 @@ from browser import Console, launch, route
 from grid import Grid
 from harness import BINARY, eventually
 from playwright.sync_api import sync_playwright
+from processes import processor_seconds
 
 RATE = 5000
 #: Rows a call. One by one, the writes fill two cores, and the browser then takes processor time away from the nodes.
@@ -46,9 +47,8 @@ def start_load(grid):
     return load, ["live", "", "", "bindings/fraud", route("maps/payments/row", key=key, affinity=card)]
 
 
-def processor_seconds(grid):
-    fields = [Path(f"/proc/{node.process.pid}/stat").read_text().rsplit(")")[-1].split() for node in grid.nodes]
-    return sum(int(one[11]) + int(one[12]) for one in fields) / os.sysconf("SC_CLK_TCK")
+def cluster_cpu_seconds(grid):
+    return sum(processor_seconds(node.process.pid) for node in grid.nodes)
 
 
 def write_rate(grid, seconds):
@@ -66,9 +66,9 @@ def cpu(grid, consoles, routes):
 
     def percent_of_a_core(shown):
         show(consoles, shown)
-        start, before = time.monotonic(), processor_seconds(grid)
+        start, before = time.monotonic(), cluster_cpu_seconds(grid)
         time.sleep(WINDOW_S)
-        percent = 100 * (processor_seconds(grid) - before) / (time.monotonic() - start)
+        percent = 100 * (cluster_cpu_seconds(grid) - before) / (time.monotonic() - start)
         print(f"{'with' if any(shown) else 'without':8} {percent:.1f} % of a core at {write_rate(grid, WINDOW_S):,.0f} writes/s")
         return percent
 
