@@ -5,7 +5,6 @@ import json
 import os
 import subprocess
 import threading
-import time
 import urllib.error
 import urllib.request
 from urllib.parse import urljoin
@@ -39,6 +38,10 @@ map = "events"
 """
 
 
+class Unavailable(OSError):
+    """An HTTP response with the status 503."""
+
+
 class Grid(Cluster):
     """A cluster whose commands and requests carry `token`, once it has one."""
 
@@ -60,15 +63,17 @@ class Grid(Cluster):
         headers = {"authorization": f"Bearer {self.token}"} if self.token else {}
         data = None if body is None else json.dumps(body).encode()
         request = urllib.request.Request(urljoin(f"http://{self.running()[0].address}/v1/", path), data, headers)
-        deadline = time.monotonic() + PATIENCE_S
-        while True:
+
+        def fetch():
             try:
                 with urllib.request.urlopen(request, timeout=PATIENCE_S) as response:
                     return json.load(response)
             except urllib.error.HTTPError as error:
-                if error.code != 503 or time.monotonic() > deadline:
-                    raise
-            time.sleep(0.2)
+                if error.code == 503:
+                    raise Unavailable(error) from error
+                raise
+
+        return eventually(fetch, (Unavailable,))
 
     def sql(self, statement):
         return self.http("sql", {"statement": statement})["rows"]
