@@ -37,10 +37,6 @@ impl<'a> Server<'a> {
         Ok(Server { spec, password, tls })
     }
 
-    pub(super) fn port(&self) -> u16 {
-        self.spec.port()
-    }
-
     /// Opens a session.
     pub(super) async fn connect(&self) -> Result<Session> {
         self.in_time(self.log_in()).await
@@ -50,14 +46,14 @@ impl<'a> Server<'a> {
     pub(super) async fn in_time<T>(&self, login: impl Future<Output = Result<T>>) -> Result<T> {
         let late = |_| Err(lost(format_args!("no answer within {} s", CONNECT_TIMEOUT.as_secs())));
         let result = tokio::time::timeout(CONNECT_TIMEOUT, login).await.unwrap_or_else(late);
-        result.map_err(|error| error.within(format_args!("{}:{}", self.spec.host, self.port())))
+        result.map_err(|error| error.within(format_args!("{}:{}", self.spec.host, self.spec.port())))
     }
 
     async fn log_in(&self) -> Result<Session> {
         let mut config = Config::new();
         config
             .host(&self.spec.host)
-            .port(self.port())
+            .port(self.spec.port())
             .dbname(&self.spec.database)
             .user(&self.spec.user)
             .application_name(APPLICATION)

@@ -76,7 +76,7 @@ pub(super) async fn start(server: &Server<'_>, name: &str, from: u64) -> Result<
 }
 
 async fn open(server: &Server<'_>) -> io::Result<Box<dyn Socket>> {
-    let mut socket = TcpStream::connect((server.spec.host.as_str(), server.port())).await?;
+    let mut socket = TcpStream::connect((server.spec.host.as_str(), server.spec.port())).await?;
     socket.set_nodelay(true)?;
     let Some(tls) = &server.tls else { return Ok(Box::new(socket)) };
     let mut request = BytesMut::new();
