@@ -103,9 +103,8 @@ async fn a_copy_that_returns_too_late_is_kept_until_the_operator_decides() {
     cluster.restart_together(&[0, 2]).await;
     assert!(rounds_stored(&cluster).await < 2.0);
     cluster.wait_until("one is down", |grid| grid.catalog().members().any(|member| !member.is_up())).await;
-    let is_waived = |held: &Configuration| held.former.iter().any(|former| former.divergence.is_some());
     let catalog = cluster.grid(0).catalog();
-    assert!(catalog.configurations().iter().any(is_waived));
+    assert!(catalog.configurations().iter().any(Configuration::has_protected_copy));
     let late = catalog.members().find(|member| !member.is_up()).unwrap().node.id.to_string();
     let refusal = cluster.client(0).await.forget_node(&late, false).await.unwrap_err();
     assert!(refusal.message.contains("may be newer"), "{refusal}");

@@ -94,6 +94,11 @@ impl Configuration {
         self.former_holder(node).is_some_and(|former| former.divergence.is_some())
     }
 
+    /// Whether any node keeps a [protected copy](Self::protects_copy).
+    pub fn has_protected_copy(&self) -> bool {
+        self.former.iter().any(|former| self.protects_copy(former.node))
+    }
+
     /// Whether the partition waits for the node to report its copy.
     pub fn awaits_offer(&self, node: NodeId) -> bool {
         self.is_lost() && self.former_holder(node).is_some_and(|former| former.offer.is_none())

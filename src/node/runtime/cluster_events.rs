@@ -133,7 +133,7 @@ pub(super) fn cluster_events<'a>(me: NodeId, before: &Catalog, after: &'a Catalo
     let lost = begun(&|held| held.is_lost() && !held.is_recovering);
     let recovered = begun(&|held| !held.is_lost() && held.start.inherited.is_some());
     events.extend((recovered > 0).then_some(ClusterEvent::Recovered(recovered)));
-    let waived = begun(&|held| held.former.iter().any(|former| former.divergence.is_some()));
+    let waived = begun(&|held| held.has_protected_copy());
     let diverged = begun(&|held| held.former.iter().any(FormerHolder::has_diverged));
     events.extend((waived > 0).then_some(ClusterEvent::Waived(waived)));
     events.extend((diverged > 0).then_some(ClusterEvent::Diverged(diverged)));
