@@ -16,6 +16,7 @@ from sklearn.linear_model import LogisticRegression
 from sklearn.pipeline import make_pipeline
 
 import embergrid
+from embergrid._export.mlflow import _without_credentials
 
 X = pd.DataFrame(np.random.default_rng(0).random((80, 3), np.float32), columns=["tenure", "mean amount", "age"])
 Y = (X.tenure + X["mean amount"] / 2 > 0.7).astype(int)
@@ -194,3 +195,9 @@ def test_a_registered_version_is_resolved_once_and_recorded(grid, name, mlflow, 
     assert training(grid, name).items() >= {"source": logged[1].model_uri, "run": logged[1].run_id}.items()
     with pytest.raises(embergrid.NotFoundError, match="MLflow cannot load `models:/absent@champion`"):
         grid.deploy(name, "models:/absent@champion", sample=X)
+
+
+def test_an_azure_uri_loses_its_signature_and_keeps_its_container():
+    for scheme in ("abfss", "wasbs"):
+        uri = f"{scheme}://models@account.example/fraud/1"
+        assert _without_credentials(uri + "?sig=secret") == uri
