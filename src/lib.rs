@@ -8,8 +8,8 @@
 //!
 //! | layer | module | what it is | may import |
 //! |---|---|---|---|
-//! | `base` | `types` | keys, ids, positions, time, error classes | |
-//! | | `row` | schema and packed row | types |
+//! | `types` | `types` | keys, ids, positions, time, error classes; `base` re-exports it | |
+//! | `base` | `row` | schema and packed row | types |
 //! | | `resource` | specs and statuses of maps, models, bindings and users; their files | types, row |
 //! | | `report` | reports about models in production: revisions, comparisons, reasons, drift | types, row, resource |
 //! | | `topology` | PURE: key to partition to replicas | types, mutant |

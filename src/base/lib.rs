@@ -6,4 +6,6 @@ pub mod resource;
 pub mod row;
 pub mod session;
 pub mod topology;
-pub mod types;
+
+#[doc(inline)]
+pub use embergrid_types as types;

@@ -2,7 +2,7 @@
 
 use std::{fmt, str::FromStr};
 
-use embergrid_base::types;
+use embergrid_types as types;
 
 use crate::{
     Error, Format,

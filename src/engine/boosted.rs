@@ -13,7 +13,7 @@ use super::{
     operators::{LINK, Link, TREES},
 };
 
-use embergrid_base::types::Categories;
+use embergrid_types::Categories;
 
 /// The `ai.onnx` opset version of the generated nodes.
 const VERSION: i64 = 17;

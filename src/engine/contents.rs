@@ -7,7 +7,7 @@ use super::{
     xgboost,
 };
 
-use embergrid_base::types::Categories;
+use embergrid_types::Categories;
 
 /// A summary of a model's structure.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

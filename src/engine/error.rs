@@ -1,7 +1,7 @@
 //! The engine's error type.
 
 use super::Format;
-use embergrid_base::types;
+use embergrid_types as types;
 
 /// An error from loading or running a model.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

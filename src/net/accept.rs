@@ -19,7 +19,7 @@ use super::{
     shared::Shared,
     stream::{HelloStream, Messages, write},
 };
-use embergrid_base::types::{Error, NodeId};
+use embergrid_types::{Error, NodeId};
 
 /// The maximum number of concurrent handshakes. Above half of it, a peer must first validate its address
 /// (QUIC Retry).

@@ -12,7 +12,7 @@ use super::{
     stream::{Messages, write},
 };
 use crate::telemetry::LaneMetrics;
-use embergrid_base::types::{Error, NodeId, Result};
+use embergrid_types::{Error, NodeId, Result};
 
 /// The longest header of a call, in bytes.
 const MAX_HEAD_BYTES: usize = 256;

@@ -8,7 +8,7 @@ use rcgen::{
     KeyUsagePurpose, PKCS_ECDSA_P256_SHA256,
 };
 
-use embergrid_base::types::{Error, Result};
+use embergrid_types::{Error, Result};
 
 /// A certificate and its private key, each in PEM.
 pub struct Certified {

@@ -16,7 +16,7 @@ use bincode::{
 };
 use serde::{Serialize, de::DeserializeOwned};
 
-use embergrid_base::types::Error;
+use embergrid_types::Error;
 
 /// The longest message that can be decoded.
 const MAX_BYTES: usize = 64 << 20;
@@ -75,7 +75,7 @@ mod tests {
     use serde::Deserialize;
 
     use super::*;
-    use embergrid_base::types::{Class, Position, Seq};
+    use embergrid_types::{Class, Position, Seq};
 
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     enum Sample {

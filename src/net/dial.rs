@@ -17,7 +17,7 @@ use super::{
     shared::Shared,
     stream::HelloStream,
 };
-use embergrid_base::types::{Backoff, NodeId};
+use embergrid_types::{Backoff, NodeId};
 
 /// The timeout for a handshake, the first hellos included.
 pub(super) const HANDSHAKE: Duration = Duration::from_secs(3);

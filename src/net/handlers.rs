@@ -12,7 +12,7 @@ use super::{
     hello::Peer,
     lane::Lane,
 };
-use embergrid_base::types::{Error, Result};
+use embergrid_types::{Error, Result};
 
 type Answering = Pin<Box<dyn Future<Output = Vec<u8>> + Send>>;
 type Answer = Arc<dyn Fn(Peer, BytesMut) -> Answering + Send + Sync>;

@@ -26,7 +26,7 @@ use rustls::{
     version::TLS13,
 };
 
-use embergrid_base::types::{Error, NodeId, Result};
+use embergrid_types::{Error, NodeId, Result};
 
 /// A name in every certificate of a cluster, for dialling an address whose node is not known yet.
 pub(super) const ANY_NODE: &str = "node.embergrid.internal";

@@ -15,7 +15,7 @@ use super::{
     shared::{ConnectedPeers, Seen, Shared},
     write::write_outbox,
 };
-use embergrid_base::types::NodeId;
+use embergrid_types::NodeId;
 
 /// An attempt older than this restarts when the peer shows signs of life. QUIC retransmits handshake packets
 /// with exponential backoff, so an attempt that began before the peer was up would be slow to notice it.

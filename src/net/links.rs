@@ -6,7 +6,7 @@ use parking_lot::RwLock;
 use tokio::task::AbortHandle;
 
 use super::{lane::Lane, link::Link, shared::Shared};
-use embergrid_base::types::NodeId;
+use embergrid_types::NodeId;
 
 /// The maximum number of non-members that are dialled. All of them know the secret.
 const MAX_UNLISTED: usize = 64;

@@ -4,7 +4,7 @@ use std::fmt;
 
 use quinn::{ConnectionError, TransportErrorCode, VarInt};
 
-use embergrid_base::types::NodeId;
+use embergrid_types::NodeId;
 
 /// The TLS alert `unknown_ca`. It means that the peer's CA was derived from another secret.
 const UNKNOWN_CA: u8 = 48;

@@ -9,7 +9,7 @@ use super::{
     resolve::resolve,
     shared::Shared,
 };
-use embergrid_base::types::NodeId;
+use embergrid_types::NodeId;
 
 /// The interval of lookups while all nodes of a seed are connected.
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(5);

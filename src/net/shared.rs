@@ -20,7 +20,7 @@ use super::{
     refusal::{Reason, Refusal},
 };
 use crate::telemetry::{LaneMetrics, Metrics};
-use embergrid_base::types::NodeId;
+use embergrid_types::NodeId;
 
 /// A connected peer.
 #[derive(Clone, Debug, PartialEq, Eq)]

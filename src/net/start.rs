@@ -21,7 +21,7 @@ use super::{
     transport,
 };
 use crate::telemetry::Metrics;
-use embergrid_base::types::{Error, Incarnation, NodeId, Result};
+use embergrid_types::{Error, Incarnation, NodeId, Result};
 
 /// The time in which peers should acknowledge the shutdown.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);

@@ -81,7 +81,7 @@ fn without_a_driver_the_model_is_refused_with_what_to_install() {
     }
     let options = Options { backend: Some(Backend::Wgpu), ..Options::default() };
     let error = Model::load(&bytes("torch_mlp"), Format::Onnx, &options).expect_err("there is no device");
-    let told = embergrid_base::types::Error::from(error).to_string();
+    let told = embergrid_types::Error::from(error).to_string();
     let text = "backend `wgpu` has no device: no Vulkan device was found (install the GPU's Vulkan driver, or \
         `mesa-vulkan-drivers` to compute on the CPU; or use `native`)";
     assert_eq!(told, text);

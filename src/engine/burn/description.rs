@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::Deserialize;
 
 use super::{super::Error, DESCRIPTION, unreadable};
-use embergrid_base::types::{nearest, read_toml};
+use embergrid_types::{nearest, read_toml};
 
 /// The only version of the description format so far.
 const FORMAT: u32 = 1;
@@ -159,7 +159,7 @@ impl Description {
     /// Parses and validates a description. The error lists all unknown layer kinds.
     pub(super) fn parse(text: &str) -> Result<Description, Error> {
         let place = format!("metadata `{DESCRIPTION}`");
-        let unreadable_at = |error: embergrid_base::types::Error| unreadable(error.to_string());
+        let unreadable_at = |error: embergrid_types::Error| unreadable(error.to_string());
         let outline: Outline = read_toml(&place, text).map_err(unreadable_at)?;
         let kinds: Vec<String> = outline.layers.into_iter().map(|layer| layer.kind).collect();
         refuse_unknown(&kinds)?;

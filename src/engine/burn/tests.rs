@@ -106,8 +106,7 @@ fn weights_without_a_description_are_refused() {
                 the metadata `embergrid` is missing";
     assert_eq!(refusal(&container("{}", &[])), text);
     assert_eq!(refusal(&container("{\"__metadata__\":{\"format\":\"pt\"}}", &[])), text);
-    let hint =
-        embergrid_base::types::Error::from(load(&container("{}", &[])).expect_err("it is refused")).hint;
+    let hint = embergrid_types::Error::from(load(&container("{}", &[])).expect_err("it is refused")).hint;
     assert!(hint.is_some_and(|hint| hint.contains("SafetensorsStore")));
 }
 

@@ -16,7 +16,7 @@ use super::{
     super::{Error, Limits},
     unreadable,
 };
-use embergrid_base::types::{cold_sort_by_key, nearest};
+use embergrid_types::{cold_sort_by_key, nearest};
 
 /// The maximum size of the header in bytes, since it is parsed at once. Enough for tens of thousands of
 /// tensors.

@@ -8,7 +8,7 @@ use super::leaves::{Leaves, LeavesBuilder};
 use super::lower::Lowered;
 use super::quickscorer::SmallTrees;
 use super::scalar::Scalar;
-use embergrid_base::types::{Error, Result, cold_sort_by_key};
+use embergrid_types::{Error, Result, cold_sort_by_key};
 
 /// The compiled trees, with indices of type `I`.
 #[derive(Clone, Debug)]

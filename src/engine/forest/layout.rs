@@ -11,7 +11,7 @@ use std::collections::{BTreeSet, HashMap};
 use super::batch::Strides;
 use super::lower::{Lean, Lowered};
 use super::scalar::Scalar;
-use embergrid_base::types::cold_sort_by_key;
+use embergrid_types::cold_sort_by_key;
 
 /// A node: 8 bytes with `f32` and `u16`.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]

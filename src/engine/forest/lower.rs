@@ -15,7 +15,7 @@ use std::collections::HashMap;
 use super::chains;
 use super::ensemble::{Mode, Node, Set, Tree, Weight};
 use super::scalar::Scalar;
-use embergrid_base::types::{Error, Result};
+use embergrid_types::{Error, Result};
 
 /// A node after lowering; `left` and `right` are indices into [`Lowered::nodes`].
 #[derive(Clone, Copy, Debug, PartialEq)]

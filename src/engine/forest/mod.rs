@@ -24,7 +24,7 @@ pub use scalar::Scalar;
 
 use batch::{Batch, Strides};
 use compile::Flat;
-use embergrid_base::types::{Error, Result};
+use embergrid_types::{Error, Result};
 use layout::Slots;
 
 /// The number of descents that are interleaved to hide latency.

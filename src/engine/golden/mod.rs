@@ -24,7 +24,7 @@ use super::{
         scan_sequence, scan_tensor, tensor,
     },
 };
-use embergrid_base::types;
+use embergrid_types as types;
 
 pub use compare::{Mismatch, Tolerance, compare};
 pub use verify::{Case, Report, Verdict, verify, verify_dirs, verify_dirs_with};

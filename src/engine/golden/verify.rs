@@ -8,7 +8,7 @@ use super::{
     super::{Error, Format, Model, Options, TensorView},
     Sample, Tolerance, compare, read_file, sample_dirs,
 };
-use embergrid_base::types;
+use embergrid_types as types;
 
 /// The outcome of verifying a model.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]

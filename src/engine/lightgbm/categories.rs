@@ -7,7 +7,7 @@
 use serde_json::Value;
 
 use super::{super::Error, placement, text::Entry};
-use embergrid_base::types::{Categories, CategoryValues};
+use embergrid_types::{Categories, CategoryValues};
 
 const KEY: &[u8] = b"pandas_categorical:";
 

@@ -21,7 +21,7 @@ use super::{
     boosted::Boosted,
     forest::{self, Aggregate, Ensemble},
 };
-use embergrid_base::types::Categories;
+use embergrid_types::Categories;
 use objective::Objective;
 use text::{Block, Lines};
 

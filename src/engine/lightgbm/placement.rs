@@ -7,7 +7,7 @@
 
 use std::{cmp::Ordering, collections::BTreeSet};
 
-use embergrid_base::types::{Categories, CategoryValues};
+use embergrid_types::{Categories, CategoryValues};
 
 /// The maximum size of the alignment table.
 const MAX_CELLS: usize = 1 << 22;

@@ -15,7 +15,7 @@ use super::{
     number::Number,
     pick::walked,
 };
-use embergrid_base::types::sorted_indices;
+use embergrid_types::sorted_indices;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fold {

@@ -11,7 +11,7 @@ use super::{
     Refusal, Spec, axis,
     pick::{around, pick},
 };
-use embergrid_base::types::sorted_indices;
+use embergrid_types::sorted_indices;
 
 pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     Ok(vec![spec.dtype(0)?, DType::I64, DType::I64, DType::I64])

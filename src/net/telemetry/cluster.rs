@@ -7,7 +7,7 @@ use super::{
     rollouts::{RolloutState, Rollouts},
     series::Gauge,
 };
-use embergrid_base::types::NodeId;
+use embergrid_types::NodeId;
 
 /// The state of the cluster as one node sees it at one moment.
 #[derive(Clone, Debug)]

@@ -10,7 +10,6 @@ use super::{
     connectors::ConnectorMetrics,
     drift::DriftMetrics,
     enrichment::EnrichmentMetrics,
-    family::Family,
     inference::{Inference, ModelMetrics},
     maps::Maps,
     operations::OperationMetrics,
@@ -20,7 +19,7 @@ use super::{
     series::{self, Counter, Gauge},
     traffic::{Traffic, TrafficCounters},
 };
-use embergrid_base::types::{Class, MapId, Result};
+use embergrid_types::{Class, MapId, Result};
 
 /// The outcome of an operation or a score.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -310,7 +309,7 @@ fn write_process(out: &mut String) -> fmt::Result {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use embergrid_base::types::NodeId;
+    use embergrid_types::NodeId;
 
     #[test]
     fn every_outcome_stands_at_its_index() {

@@ -10,7 +10,7 @@ use super::{
     series::{Counter, DURATION, Histogram},
     tally::Kind,
 };
-use embergrid_base::types::MapId;
+use embergrid_types::MapId;
 
 /// The id and the name of an operation's map; none if the map does not exist.
 pub type MapLabel<'a> = Option<(MapId, &'a str)>;

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::{family::Family, series::Gauge};
-use embergrid_base::types::Timestamp;
+use embergrid_types::Timestamp;
 
 /// The rollouts of one binding.
 #[derive(Clone, Copy, Debug)]

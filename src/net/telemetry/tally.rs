@@ -132,7 +132,7 @@ fn nonzero(counts: &[u64]) -> impl Iterator<Item = (usize, u64)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use embergrid_base::types::{Class, MapId};
+    use embergrid_types::{Class, MapId};
 
     #[test]
     fn a_flush_hands_over_once() {

@@ -5,7 +5,7 @@ use tokio::sync::Notify;
 
 use super::*;
 use crate::{Call, Peer};
-use embergrid_base::types::{Class, Error, Result};
+use embergrid_types::{Class, Error, Result};
 
 #[derive(Debug, Serialize, Deserialize)]
 struct Repeat {

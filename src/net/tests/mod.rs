@@ -10,7 +10,7 @@ use std::{collections::BTreeMap, future::Future, sync::Arc, time::Duration};
 
 use super::{Lane, Net, Options};
 use crate::telemetry::Metrics;
-use embergrid_base::types::{Incarnation, NodeId};
+use embergrid_types::{Incarnation, NodeId};
 
 const SECRET: &[u8] = b"a secret of the tests";
 const CLUSTER: u64 = 77;
@@ -41,7 +41,7 @@ impl Node {
         Node::try_start(options).unwrap()
     }
 
-    fn try_start(options: Options) -> embergrid_base::types::Result<Node> {
+    fn try_start(options: Options) -> embergrid_types::Result<Node> {
         let (id, metrics) = (options.node, Arc::new(Metrics::new()));
         let net = Net::start(options, Arc::clone(&metrics))?;
         Ok(Node { id, net, metrics })

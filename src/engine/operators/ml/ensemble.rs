@@ -9,7 +9,7 @@ use super::{
     },
     Refusal, Spec,
 };
-use embergrid_base::types::cold_sort_by_key;
+use embergrid_types::cold_sort_by_key;
 
 /// An ensemble as the attributes describe it, before the number of targets is set.
 pub(super) struct Stated {

@@ -1,4 +1,7 @@
-//! Basic types that all modules share: keys, ids, positions, time and error classes.
+//! Basic types that all crates share: keys, ids, positions, time and error classes.
+//!
+//! `embergrid-base` re-exports them as `types`. They are a crate of their own so that the engine and the network, which need
+//! nothing else of it, are not compiled again when it changes.
 
 mod access_token;
 mod backoff;
@@ -42,4 +45,4 @@ pub use sort::{cold_sort_by, cold_sort_by_key, sorted_indices};
 pub use text::{escape, from_hex, is_deceptive, shown_name, visible};
 pub use time::{Now, Timestamp, rough_duration};
 pub use time_unit::{TimeUnit, WrongUnit};
-pub(crate) use transcode::toml_string;
+pub use transcode::toml_string;

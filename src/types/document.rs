@@ -77,17 +77,17 @@ impl<'a> Document<'a> {
     }
 
     /// The syntax tree, with the offset of each key and value.
-    pub(crate) fn root(&self) -> Result<DeTable<'_>> {
+    pub fn root(&self) -> Result<DeTable<'_>> {
         DeTable::parse(&self.toml).map(|root| root.into_inner()).map_err(|error| self.locate(&error))
     }
 
     /// A parser's error in our words, without its position.
-    pub(crate) fn explain(&self, error: &toml::de::Error) -> Error {
+    pub fn explain(&self, error: &toml::de::Error) -> Error {
         explain(error, &self.toml)
     }
 
     /// A parser's error in our words, with its position.
-    pub(crate) fn locate(&self, error: &toml::de::Error) -> Error {
+    pub fn locate(&self, error: &toml::de::Error) -> Error {
         let offset = error.span().unwrap_or(0..0).start;
         let located = self.explain(error).within(self.position(offset));
         match self.earlier_header(offset).filter(|_| error.message() == "duplicate key") {

@@ -15,7 +15,7 @@ pub(super) fn json_to_toml(json: &str) -> serde_json::Result<String> {
 }
 
 /// A string as a TOML literal on one line. TOML has the escapes of JSON, and forbids one more character.
-pub(crate) fn toml_string(text: &str) -> String {
+pub fn toml_string(text: &str) -> String {
     Value::from(text).to_string().replace('\x7f', "\\u007f")
 }
 
