@@ -35,6 +35,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     });
     serialized
         .field_attribute("data_type", "#[serde(serialize_with = \"DataType::serialize_name\")]")
+        .build_server(false)
         .build_transport(false)
         .bytes(".")
         .boxed(".inference.ModelInferRequest.InferInputTensor.contents")
@@ -44,7 +45,6 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         // Written by hand: their operations and replies stay packed.
         .extern_path(".embergrid.v1.ClientFrame", "crate::wire::ClientFrame")
         .extern_path(".embergrid.v1.ServerFrame", "crate::wire::ServerFrame")
-        .server_mod_attribute(".", "#[cfg(feature = \"server\")]")
         .compile_fds(compiler.include_source_info(true).file_descriptor_set())?;
     Ok(())
 }

@@ -12,59 +12,50 @@ use super::{
     streaming,
 };
 use embergrid_base::{report::drift::DriftOptions, resource::Json, types::JobId};
-use embergrid_client::wire::{
-    from_status,
-    v1::{
-        self,
-        admin_server::{Admin, SERVICE_NAME},
-    },
-};
+use embergrid_client::wire::{from_status, v1};
 use embergrid_core::catalog::Keep;
 
 pub(super) fn methods() -> Methods {
-    Methods::new(SERVICE_NAME, &[])
-        .unary("Apply", |adapter, request| adapter.apply(request))
-        .unary("Get", |adapter, request| adapter.get(request))
-        .unary("List", |adapter, request| adapter.list(request))
-        .unary("Delete", |adapter, request| adapter.delete(request))
-        .unary("ControlConnector", |adapter, request| adapter.control_connector(request))
-        .unary("ControlRollout", |adapter, request| adapter.control_rollout(request))
-        .unary("Compare", |adapter, request| adapter.compare(request))
-        .unary("Backtest", |adapter, request| adapter.backtest(request))
-        .unary("BindingHistory", |adapter, request| adapter.binding_history(request))
-        .unary("DropMap", |adapter, request| adapter.drop_map(request))
-        .unary("DescribeMap", |adapter, request| adapter.describe_map(request))
-        .client_streaming("Deploy", |adapter, request| adapter.deploy(request))
-        .unary("RemoveModel", |adapter, request| adapter.remove_model(request))
-        .unary("DeployProcessor", |adapter, request| adapter.deploy_processor(request))
-        .unary("RemoveProcessor", |adapter, request| adapter.remove_processor(request))
-        .unary("Drift", |adapter, request| adapter.drift(request))
-        .unary("SetDriftReference", |adapter, request| adapter.set_drift_reference(request))
-        .unary("StartJob", |adapter, request| adapter.start_job(request))
-        .unary("ListJobs", |adapter, request| adapter.list_jobs(request))
-        .unary("DescribeJob", |adapter, request| adapter.describe_job(request))
-        .unary("PauseJob", |adapter, request| adapter.pause_job(request))
-        .unary("ResumeJob", |adapter, request| adapter.resume_job(request))
-        .unary("CancelJob", |adapter, request| adapter.cancel_job(request))
-        .unary("Status", |adapter, request| adapter.status(request))
-        .server_streaming("Backup", |adapter, request| adapter.backup(request))
-        .client_streaming("Restore", |adapter, request| adapter.restore(request))
-        .unary("AbortRestore", |adapter, request| adapter.abort_restore(request))
-        .unary("ResetLost", |adapter, request| adapter.reset_lost(request))
-        .unary("Resolve", |adapter, request| adapter.resolve(request))
-        .unary("ResetTime", |adapter, request| adapter.reset_time(request))
-        .unary("DrainNode", |adapter, request| adapter.drain_node(request))
-        .unary("ForgetNode", |adapter, request| adapter.forget_node(request))
-        .unary("RotateToken", |adapter, request| adapter.rotate_token(request))
-        .unary("ListAuthorities", |adapter, request| adapter.list_authorities(request))
-        .unary("RenewAuthority", |adapter, request| adapter.renew_authority(request))
-        .unary("SwitchAuthority", |adapter, request| adapter.switch_authority(request))
+    Methods::new("embergrid.v1.Admin", &[])
+        .unary("Apply", |adapter, request| Box::pin(adapter.apply(request)))
+        .unary("Get", |adapter, request| Box::pin(adapter.get_resource(request)))
+        .unary("List", |adapter, request| Box::pin(adapter.list(request)))
+        .unary("Delete", |adapter, request| Box::pin(adapter.delete(request)))
+        .unary("ControlConnector", |adapter, request| Box::pin(adapter.control_connector(request)))
+        .unary("ControlRollout", |adapter, request| Box::pin(adapter.control_rollout(request)))
+        .unary("Compare", |adapter, request| Box::pin(adapter.compare(request)))
+        .unary("Backtest", |adapter, request| Box::pin(adapter.backtest(request)))
+        .unary("BindingHistory", |adapter, request| Box::pin(adapter.binding_history(request)))
+        .unary("DropMap", |adapter, request| Box::pin(adapter.drop_map(request)))
+        .unary("DescribeMap", |adapter, request| Box::pin(adapter.describe_map(request)))
+        .client_streaming("Deploy", |adapter, request| Box::pin(adapter.deploy(request)))
+        .unary("RemoveModel", |adapter, request| Box::pin(adapter.remove_model(request)))
+        .unary("DeployProcessor", |adapter, request| Box::pin(adapter.deploy_processor(request)))
+        .unary("RemoveProcessor", |adapter, request| Box::pin(adapter.remove_processor(request)))
+        .unary("Drift", |adapter, request| Box::pin(adapter.drift(request)))
+        .unary("SetDriftReference", |adapter, request| Box::pin(adapter.set_drift_reference(request)))
+        .unary("StartJob", |adapter, request| Box::pin(adapter.start_job(request)))
+        .unary("ListJobs", |adapter, request| Box::pin(adapter.list_jobs(request)))
+        .unary("DescribeJob", |adapter, request| Box::pin(adapter.describe_job(request)))
+        .unary("PauseJob", |adapter, request| Box::pin(adapter.pause_job(request)))
+        .unary("ResumeJob", |adapter, request| Box::pin(adapter.resume_job(request)))
+        .unary("CancelJob", |adapter, request| Box::pin(adapter.cancel_job(request)))
+        .unary("Status", |adapter, request| Box::pin(adapter.status(request)))
+        .server_streaming("Backup", |adapter, request| Box::pin(adapter.backup(request)))
+        .client_streaming("Restore", |adapter, request| Box::pin(adapter.restore(request)))
+        .unary("AbortRestore", |adapter, request| Box::pin(adapter.abort_restore(request)))
+        .unary("ResetLost", |adapter, request| Box::pin(adapter.reset_lost(request)))
+        .unary("Resolve", |adapter, request| Box::pin(adapter.resolve(request)))
+        .unary("ResetTime", |adapter, request| Box::pin(adapter.reset_time(request)))
+        .unary("DrainNode", |adapter, request| Box::pin(adapter.drain_node(request)))
+        .unary("ForgetNode", |adapter, request| Box::pin(adapter.forget_node(request)))
+        .unary("RotateToken", |adapter, request| Box::pin(adapter.rotate_token(request)))
+        .unary("ListAuthorities", |adapter, request| Box::pin(adapter.list_authorities(request)))
+        .unary("RenewAuthority", |adapter, request| Box::pin(adapter.renew_authority(request)))
+        .unary("SwitchAuthority", |adapter, request| Box::pin(adapter.switch_authority(request)))
 }
 
-#[tonic::async_trait]
-impl Admin for Adapter {
-    type BackupStream = BoxStream<v1::BackupPiece>;
-
+impl Adapter {
     async fn apply(&self, request: Request<v1::ApplyRequest>) -> Reply<v1::ApplyReply> {
         let (caller, request) = accept(request)?;
         let (sources, options) = request.into_parts();
@@ -75,7 +66,7 @@ impl Admin for Adapter {
         )
     }
 
-    async fn get(&self, request: Request<v1::ResourceName>) -> Reply<v1::GetResourceReply> {
+    async fn get_resource(&self, request: Request<v1::ResourceName>) -> Reply<v1::GetResourceReply> {
         let (caller, request) = accept_read(request)?;
         let result = self.service.get_resource(&caller, &request.kind, &request.name).await;
         self.reply(&caller, result.map(|resource| v1::GetResourceReply { resource: json(&resource) }))
@@ -225,7 +216,7 @@ impl Admin for Adapter {
         self.reply(&caller, self.service.status(&caller, request.partitions).await)
     }
 
-    async fn backup(&self, request: Request<v1::BackupRequest>) -> Reply<Self::BackupStream> {
+    async fn backup(&self, request: Request<v1::BackupRequest>) -> Reply<BoxStream<v1::BackupPiece>> {
         let (caller, request) = accept_read(request)?;
         let result = self.service.backup(&caller, request.skip_lost).await;
         self.reply(&caller, result.map(streaming))

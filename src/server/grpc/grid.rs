@@ -16,11 +16,7 @@ use crate::connections::Connection;
 use embergrid_base::types::{Error, Result};
 use embergrid_client::wire::{
     ClientFrame, to_status,
-    v1::{
-        self,
-        forget_request::Entities,
-        grid_server::{Grid, SERVICE_NAME},
-    },
+    v1::{self, forget_request::Entities},
 };
 use embergrid_core::{
     catalog::Action,
@@ -34,39 +30,35 @@ use embergrid_service::{
 };
 
 pub(super) fn methods() -> Methods {
-    Methods::new(SERVICE_NAME, &[])
-        .streaming("Session", |adapter, request| adapter.session(request))
-        .hot_unary("Put", |adapter, request| adapter.put(request))
-        .hot_unary("Get", |adapter, request| adapter.get(request))
-        .unary("Remove", |adapter, request| adapter.remove(request))
-        .unary("Execute", |adapter, request| adapter.execute(request))
-        .unary("Invoke", |adapter, request| adapter.invoke(request))
-        .unary("PutAll", |adapter, request| adapter.put_all(request))
-        .unary("GetAll", |adapter, request| adapter.get_all(request))
-        .unary("RemoveAll", |adapter, request| adapter.remove_all(request))
-        .unary("ExecuteAll", |adapter, request| adapter.execute_all(request))
-        .unary("InvokeAll", |adapter, request| adapter.invoke_all(request))
-        .unary("GetFeatures", |adapter, request| adapter.get_features(request))
-        .server_streaming("Query", |adapter, request| adapter.query(request))
-        .server_streaming("Sql", |adapter, request| adapter.sql(request))
-        .unary("Size", |adapter, request| adapter.size(request))
-        .unary("Forget", |adapter, request| adapter.forget(request))
-        .server_streaming("Subscribe", |adapter, request| adapter.subscribe(request))
-        .hot_unary("Predict", |adapter, request| adapter.predict(request))
-        .unary("Explain", |adapter, request| adapter.explain(request))
-        .unary("ExplainRow", |adapter, request| adapter.explain_row(request))
-        .server_streaming("WatchTopology", |adapter, request| adapter.watch_topology(request))
+    Methods::new("embergrid.v1.Grid", &[])
+        .streaming("Session", |adapter, request| Box::pin(adapter.session(request)))
+        .hot_unary("Put", |adapter, request| Box::pin(adapter.put(request)))
+        .hot_unary("Get", |adapter, request| Box::pin(adapter.get(request)))
+        .unary("Remove", |adapter, request| Box::pin(adapter.remove(request)))
+        .unary("Execute", |adapter, request| Box::pin(adapter.execute(request)))
+        .unary("Invoke", |adapter, request| Box::pin(adapter.invoke(request)))
+        .unary("PutAll", |adapter, request| Box::pin(adapter.put_all(request)))
+        .unary("GetAll", |adapter, request| Box::pin(adapter.get_all(request)))
+        .unary("RemoveAll", |adapter, request| Box::pin(adapter.remove_all(request)))
+        .unary("ExecuteAll", |adapter, request| Box::pin(adapter.execute_all(request)))
+        .unary("InvokeAll", |adapter, request| Box::pin(adapter.invoke_all(request)))
+        .unary("GetFeatures", |adapter, request| Box::pin(adapter.get_features(request)))
+        .server_streaming("Query", |adapter, request| Box::pin(adapter.query(request)))
+        .server_streaming("Sql", |adapter, request| Box::pin(adapter.sql(request)))
+        .unary("Size", |adapter, request| Box::pin(adapter.size(request)))
+        .unary("Forget", |adapter, request| Box::pin(adapter.forget(request)))
+        .server_streaming("Subscribe", |adapter, request| Box::pin(adapter.subscribe(request)))
+        .hot_unary("Predict", |adapter, request| Box::pin(adapter.predict(request)))
+        .unary("Explain", |adapter, request| Box::pin(adapter.explain(request)))
+        .unary("ExplainRow", |adapter, request| Box::pin(adapter.explain_row(request)))
+        .server_streaming("WatchTopology", |adapter, request| Box::pin(adapter.watch_topology(request)))
 }
 
-#[tonic::async_trait]
-impl Grid for Adapter {
-    type SessionStream = MapErr<Session, fn(Error) -> Status>;
-    type QueryStream = BoxStream<v1::QueryReply>;
-    type SqlStream = BoxStream<v1::SqlReply>;
-    type SubscribeStream = BoxStream<v1::SubscribeReply>;
-    type WatchTopologyStream = BoxStream<v1::Topology>;
-
-    async fn session(&self, request: Request<Streaming<ClientFrame>>) -> Reply<Self::SessionStream> {
+impl Adapter {
+    async fn session(
+        &self,
+        request: Request<Streaming<ClientFrame>>,
+    ) -> Reply<MapErr<Session, fn(Error) -> Status>> {
         let connection = request.extensions().get::<Connection>().cloned();
         let close = move || connection.iter().for_each(Connection::close);
         let reserver = Reserver::new(self.service.grid().receive_budget().clone(), close);
@@ -131,13 +123,13 @@ impl Grid for Adapter {
         self.reply(&caller, features(&self.service, &caller, request).await)
     }
 
-    async fn query(&self, request: Request<v1::QueryRequest>) -> Reply<Self::QueryStream> {
+    async fn query(&self, request: Request<v1::QueryRequest>) -> Reply<BoxStream<v1::QueryReply>> {
         let timeout = query::timeout(request.metadata());
         let (caller, request) = accept_read(request)?;
         self.reply(&caller, query::open(&self.service, &caller, request, timeout))
     }
 
-    async fn sql(&self, request: Request<v1::SqlRequest>) -> Reply<Self::SqlStream> {
+    async fn sql(&self, request: Request<v1::SqlRequest>) -> Reply<BoxStream<v1::SqlReply>> {
         let timeout = query::timeout(request.metadata());
         let (caller, request) = accept_read(request)?;
         self.reply(&caller, query::sql(&self.service, &caller, request, timeout).await)
@@ -153,7 +145,10 @@ impl Grid for Adapter {
         self.reply(&caller, forget(&self.service, &caller, request).await)
     }
 
-    async fn subscribe(&self, request: Request<v1::SubscribeRequest>) -> Reply<Self::SubscribeStream> {
+    async fn subscribe(
+        &self,
+        request: Request<v1::SubscribeRequest>,
+    ) -> Reply<BoxStream<v1::SubscribeReply>> {
         let (caller, request) = accept_read(request)?;
         self.reply(&caller, subscription::open(&self.service, &caller, &request))
     }
@@ -176,7 +171,7 @@ impl Grid for Adapter {
     async fn watch_topology(
         &self,
         request: Request<v1::WatchTopologyRequest>,
-    ) -> Reply<Self::WatchTopologyStream> {
+    ) -> Reply<BoxStream<v1::Topology>> {
         let (caller, _) = accept_read(request)?;
         self.reply(&caller, self.service.watch_topology(&caller).map(streaming))
     }

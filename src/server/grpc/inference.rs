@@ -11,7 +11,6 @@ use crate::http;
 use embergrid_base::types::{Class, Error, Result};
 use embergrid_client::wire::inference::{
     self as v2,
-    grpc_inference_service_server::{GrpcInferenceService, SERVICE_NAME},
     model_infer_request::{InferInputTensor, InferRequestedOutputTensor},
     model_infer_response::InferOutputTensor,
 };
@@ -24,22 +23,21 @@ use embergrid_service::{
 };
 
 pub(super) fn methods() -> Methods {
-    Methods::new(SERVICE_NAME, &[CompressionEncoding::Gzip, CompressionEncoding::Deflate])
-        .unary("ServerLive", |adapter, request| adapter.server_live(request))
-        .unary("ServerReady", |adapter, request| adapter.server_ready(request))
-        .unary("ServerMetadata", |adapter, request| adapter.server_metadata(request))
-        .unary("ModelReady", |adapter, request| adapter.model_ready(request))
-        .unary("ModelMetadata", |adapter, request| adapter.model_metadata(request))
-        .unary("ModelConfig", |adapter, request| adapter.model_config(request))
-        .unary("ModelStatistics", |adapter, request| adapter.model_statistics(request))
-        .hot_unary("ModelInfer", |adapter, request| adapter.model_infer(request))
-        .unary("RepositoryIndex", |adapter, request| adapter.repository_index(request))
-        .unary("RepositoryModelLoad", |adapter, request| adapter.repository_model_load(request))
-        .unary("RepositoryModelUnload", |adapter, request| adapter.repository_model_unload(request))
+    Methods::new("inference.GRPCInferenceService", &[CompressionEncoding::Gzip, CompressionEncoding::Deflate])
+        .unary("ServerLive", |adapter, request| Box::pin(adapter.server_live(request)))
+        .unary("ServerReady", |adapter, request| Box::pin(adapter.server_ready(request)))
+        .unary("ServerMetadata", |adapter, request| Box::pin(adapter.server_metadata(request)))
+        .unary("ModelReady", |adapter, request| Box::pin(adapter.model_ready(request)))
+        .unary("ModelMetadata", |adapter, request| Box::pin(adapter.model_metadata(request)))
+        .unary("ModelConfig", |adapter, request| Box::pin(adapter.model_config(request)))
+        .unary("ModelStatistics", |adapter, request| Box::pin(adapter.model_statistics(request)))
+        .hot_unary("ModelInfer", |adapter, request| Box::pin(adapter.model_infer(request)))
+        .unary("RepositoryIndex", |adapter, request| Box::pin(adapter.repository_index(request)))
+        .unary("RepositoryModelLoad", |adapter, request| Box::pin(adapter.repository_model_load(request)))
+        .unary("RepositoryModelUnload", |adapter, request| Box::pin(adapter.repository_model_unload(request)))
 }
 
-#[tonic::async_trait]
-impl GrpcInferenceService for Adapter {
+impl Adapter {
     async fn server_live(&self, request: Request<v2::ServerLiveRequest>) -> Reply<v2::ServerLiveResponse> {
         let (caller, _) = accept_read(request)?;
         self.reply(&caller, Ok(v2::ServerLiveResponse { live: true }))

@@ -2,6 +2,9 @@
 //!
 //! It replaces tonic's generated server, which compiles a copy of tonic's machinery for each method. Here the unary methods
 //! share one copy through [`RawCodec`], and so do the methods that stream their response.
+//!
+//! The methods do not implement tonic's generated traits either. With `async_trait`, the compiler proves for each method again that
+//! the whole node is `Send` (rust-lang/rust#87012). A test compares the table with the protobuf descriptors instead.
 
 use std::{
     collections::BTreeMap,
@@ -25,7 +28,7 @@ use tonic_prost::ProstCodec;
 use super::response::{Adapter, Reply};
 use embergrid_client::wire::RawCodec;
 
-/// A method of a generated service trait.
+/// The handler of a method.
 type Method<Q, R> = for<'a> fn(&'a Adapter, Request<Q>) -> BoxFuture<'a, Reply<R>>;
 /// A method together with the decoding of its request and the encoding of its response.
 type Route = Box<dyn Fn(Call) -> BoxFuture<'static, http::Response<Body>> + Send + Sync>;
@@ -35,12 +38,21 @@ pub(super) struct Methods {
     service: &'static str,
     encodings: &'static [CompressionEncoding],
     routes: BTreeMap<&'static str, Route>,
+    /// The Rust types of each method's request and response.
+    #[cfg(test)]
+    types: BTreeMap<&'static str, [&'static str; 2]>,
 }
 
 impl Methods {
     /// An empty table for the service with this full name. Requests may be compressed with any of `encodings`.
     pub(super) fn new(service: &'static str, encodings: &'static [CompressionEncoding]) -> Self {
-        Methods { service, encodings, routes: BTreeMap::new() }
+        Methods {
+            service,
+            encodings,
+            routes: BTreeMap::new(),
+            #[cfg(test)]
+            types: BTreeMap::new(),
+        }
     }
 
     /// Adds a unary method.
@@ -56,7 +68,7 @@ impl Methods {
                 Ok(method(&adapter, request).await?.map(encode))
             }))
         };
-        self.route(name, Box::new(route))
+        self.route::<Q, R>(name, Box::new(route))
     }
 
     /// Adds a unary method on a hot path. It has its own copy of tonic's machinery, and encodes its response in place.
@@ -68,7 +80,7 @@ impl Methods {
         let route = move |call: Call| {
             async move { call.grpc(ProstCodec::<R, Q>::default()).unary(call.handler(method), call.request).await }.boxed()
         };
-        self.route(name, Box::new(route))
+        self.route::<Q, R>(name, Box::new(route))
     }
 
     /// Adds a method whose request is a stream.
@@ -85,7 +97,7 @@ impl Methods {
             }
             .boxed()
         };
-        self.route(name, Box::new(route))
+        self.route::<Streaming<Q>, R>(name, Box::new(route))
     }
 
     /// Adds a method whose response is a stream.
@@ -101,7 +113,7 @@ impl Methods {
                 Ok(method(&adapter, request).await?.map(encode_each))
             }))
         };
-        self.route(name, Box::new(route))
+        self.route::<Q, Streaming<R>>(name, Box::new(route))
     }
 
     /// Adds a method whose request and response are streams. It encodes its responses in place.
@@ -117,17 +129,23 @@ impl Methods {
             }
             .boxed()
         };
-        self.route(name, Box::new(route))
+        self.route::<Streaming<Q>, Streaming<R>>(name, Box::new(route))
     }
 
-    fn route(mut self, name: &'static str, route: Route) -> Self {
+    #[cfg_attr(
+        not(test),
+        allow(clippy::extra_unused_type_parameters, reason = "only the test reads the types")
+    )]
+    fn route<Q, R>(mut self, name: &'static str, route: Route) -> Self {
+        #[cfg(test)]
+        self.types.insert(name, [std::any::type_name::<Q>(), std::any::type_name::<R>()]);
         self.routes.insert(name, route);
         self
     }
 
     /// Serves the methods. Any other method of the service is `UNIMPLEMENTED`.
     pub(super) fn into_router(self, adapter: Arc<Adapter>) -> Router {
-        let Methods { service, encodings, routes } = self;
+        let Methods { service, encodings, routes, .. } = self;
         let (routes, prefix) = (Arc::new(routes), format!("/{service}/"));
         let path = format!("{prefix}{{*rest}}");
         let dispatch = move |request: extract::Request| match request
@@ -230,6 +248,15 @@ mod tests {
     };
     use embergrid_client::wire::DESCRIPTORS;
 
+    fn assert_message(rust_type: &str, proto_type: &str, is_stream: bool) {
+        let mut words = rust_type.split(|letter: char| !letter.is_alphanumeric());
+        assert!(
+            words.any(|word| proto_type.ends_with(&format!(".{word}"))),
+            "{rust_type} is no {proto_type}"
+        );
+        assert_eq!(rust_type.contains("Stream"), is_stream, "{rust_type}");
+    }
+
     #[test]
     fn the_tables_have_exactly_the_methods_of_the_descriptors() {
         let files = FileDescriptorSet::decode(DESCRIPTORS).unwrap().file;
@@ -241,6 +268,11 @@ mod tests {
             let mut described: Vec<_> = service.method.iter().map(|method| method.name()).collect();
             described.sort_unstable();
             assert_eq!(table.routes.into_keys().collect::<Vec<_>>(), described);
+            for method in &service.method {
+                let [request, response] = table.types[method.name()];
+                assert_message(request, method.input_type(), method.client_streaming());
+                assert_message(response, method.output_type(), method.server_streaming());
+            }
         }
     }
 }
