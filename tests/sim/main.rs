@@ -55,6 +55,10 @@ use std::process::ExitCode;
 
 use arguments::Arguments;
 
+/// The system's allocator took a tenth of the time of a seed.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     let arguments = Arguments::parse(std::env::args().skip(1));
     if arguments.list {
