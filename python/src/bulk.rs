@@ -140,7 +140,7 @@ impl LoadReport {
     }
 }
 
-/// Stores a frame. History is replayed only if no row was refused, because a replay never revises a row.
+/// Stores a frame. History is replayed only if no row was refused, because a replay never corrects a replayed row.
 pub(crate) async fn put_all(
     (client, map): (Client, Map),
     keys: Keys,

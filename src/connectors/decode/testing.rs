@@ -35,7 +35,7 @@ impl SourceDefinition {
             name: "s".into(),
             map: map.id,
             dead_letters: map.id,
-            revision: 1,
+            resource_version: 1,
             state: RunState::Running,
         };
         let entry = Source {

@@ -117,7 +117,7 @@ impl Driver {
         dead_letters: DeadLetters,
         status: &Arc<TaskStatus>,
     ) -> Self {
-        let reader = SourceReader::new(definition.entry.connector.revision, grid.partition_count());
+        let reader = SourceReader::new(definition.entry.connector.resource_version, grid.partition_count());
         Driver {
             grid: grid.clone(),
             state: Mutex::new(State {

@@ -11,7 +11,7 @@ use super::{
     Authority, Binding, ClusterKey, Command, Configuration, Format, Job, Map, Member, Model, ModelReference,
     ModelVersion, Response, Restart, Target, User,
     name::{missing, unknown},
-    resource::{Revisions, Stored},
+    resource::{ResourceVersions, Stored},
 };
 use embergrid_base::types::{
     CatalogVersion, ConnectorsVersion, Error, JobId, JobsVersion, MapId, NodeId, PartitionId,
@@ -60,7 +60,7 @@ pub struct Catalog {
     /// By partition.
     pub(super) configurations: Arc<Vec<Configuration>>,
     pub(super) stored: Stored,
-    pub(super) revisions: Revisions,
+    pub(super) resource_versions: ResourceVersions,
     pub(super) jobs: BTreeMap<JobId, Arc<Job>>,
     pub(super) users: BTreeMap<String, Arc<User>>,
     /// The active CA, and the announced one.

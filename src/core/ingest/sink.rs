@@ -257,7 +257,7 @@ mod tests {
                 name: "alerts".to_owned(),
                 map: MapId(1),
                 dead_letters: MapId(2),
-                revision: 1,
+                resource_version: 1,
                 state: RunState::Running,
             },
             spec: SinkSpec { on_overrun: OnOverrun::Fail, ..SinkSpec::default() },

@@ -47,7 +47,7 @@ pub use effect::{Difference, Effect, Outcome, ReasonsTask, ScoreTask, Ticket};
 pub use input::{Input, Op, Origin, PutMode, Request, Ttl};
 pub use jobs::{
     amend::{
-        EventPage, EventQuery, ReplayMode, ReplayResults, ReplayStatus, ReviseStep, Revision, RowCounts,
+        AmendStep, Amendment, EventPage, EventQuery, ReplayMode, ReplayResults, ReplayStatus, RowCounts,
         Seed, WindowReplay,
     },
     backfill::{BackfillStep, Replay},

@@ -31,10 +31,11 @@ impl Entry {
         Entry::find(catalog, id).ok_or_else(|| Error::not_found("the connector was deleted"))
     }
 
-    /// The connector of a task that runs its present revision.
+    /// The connector of a task that runs its present resource version.
     fn of_task(catalog: &Catalog, task: TaskId) -> Result<Entry> {
         let is_current = |entry: &Entry| {
-            entry.connector().revision == task.revision && entry.connector().state == RunState::Running
+            entry.connector().resource_version == task.resource_version
+                && entry.connector().state == RunState::Running
         };
         Entry::find(catalog, task.id)
             .filter(is_current)
@@ -46,11 +47,11 @@ impl Entry {
         connector
     }
 
-    /// Stores it in this state, as a new revision.
+    /// Stores it in this state, as a new resource version.
     fn enter(mut self, state: RunState, catalog: &mut Catalog) -> Change {
         let (Entry::Source(Source { connector, .. }) | Entry::Sink(Sink { connector, .. })) = &mut self;
         connector.state = state;
-        connector.revision += 1;
+        connector.resource_version += 1;
         self.store(catalog);
         Ok((Response::Done, true))
     }

@@ -76,7 +76,7 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
             let origin = VersionOrigin { at: *at, by: by.clone() };
             models::add(catalog, version, alias.as_deref(), origin).inspect(|(_, changed)| {
                 if *changed {
-                    catalog.revisions.record(ModelSpec::KIND, &version.name, catalog.version);
+                    catalog.resource_versions.record(ModelSpec::KIND, &version.name, catalog.version);
                     history::record_new(catalog, *at);
                 }
             })
@@ -130,7 +130,7 @@ fn delete(catalog: &mut Catalog, kind: &str, name: &str) -> Change {
         return Err(referenced(&format!("the {kind} `{name}`"), referrer.name()));
     }
     kind_named(kind)?.delete(catalog, name)?;
-    catalog.revisions.remove(kind, name);
+    catalog.resource_versions.remove(kind, name);
     history::trim(catalog);
     Ok((Response::Done, true))
 }

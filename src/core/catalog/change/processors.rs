@@ -30,7 +30,7 @@ pub(super) fn add(catalog: &mut Catalog, name: &str, module: Blob, alias: Option
     let changed = processor != *before;
     if changed {
         store(catalog, name, processor);
-        catalog.revisions.record(ProcessorSpec::KIND, name, catalog.version);
+        catalog.resource_versions.record(ProcessorSpec::KIND, name, catalog.version);
     }
     Ok((Response::Processor { version, is_new: same.is_none() }, changed))
 }

@@ -29,7 +29,7 @@ pub(super) fn apply(catalog: &mut Catalog, command: &RolloutCommand) -> Change {
     let is_changed = *rollout.catalog.binding(&stable.name)? != stable;
     if is_changed {
         *catalog = rollout.catalog;
-        catalog.revisions.record(BindingSpec::KIND, &stable.name, catalog.version);
+        catalog.resource_versions.record(BindingSpec::KIND, &stable.name, catalog.version);
         history::trim(catalog);
     }
     Ok((Response::Done, is_changed))

@@ -40,14 +40,14 @@ pub enum ConnectorCommand {
     Checkpoint(TaskId, Checkpoint),
 }
 
-/// The task that sends a command. The command is refused with `conflict` if the connector has a later revision; and, unless it
+/// The task that sends a command. The command is refused with `conflict` if the connector has a later resource version; and, unless it
 /// is a failure, if another node should run the task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskId {
     /// The connector.
     pub id: ConnectorId,
-    /// The revision that the task runs.
-    pub revision: u64,
+    /// The resource version that the task runs.
+    pub resource_version: u64,
     /// The node of the task.
     pub node: NodeId,
 }
@@ -55,7 +55,7 @@ pub struct TaskId {
 impl Connector {
     /// The id of its task on a node.
     pub fn task_on(&self, node: NodeId) -> TaskId {
-        TaskId { id: self.id, revision: self.revision, node }
+        TaskId { id: self.id, resource_version: self.resource_version, node }
     }
 }
 

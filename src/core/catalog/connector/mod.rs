@@ -109,8 +109,8 @@ pub struct Connector {
     pub map: MapId,
     /// The map of its dead letters, with the columns of [`crate::ingest::DeadLetter`].
     pub dead_letters: MapId,
-    /// Rises when its spec, its connection or its state changes, and with a reset. The work of earlier revisions is refused.
-    pub revision: u64,
+    /// Rises when its spec, its connection or its state changes, and with a reset. The work of earlier resource versions is refused.
+    pub resource_version: u64,
     /// Whether it should run.
     pub state: RunState,
 }

@@ -34,7 +34,7 @@ pub struct ChangeSet {
     pub backfills: BTreeMap<String, u64>,
     /// The present time, for those jobs and the history of bindings.
     pub at: Timestamp,
-    /// Compare-and-set: the [`revisions`](Self::revisions) in the catalog against which the set was authorized and
+    /// Compare-and-set: the [`resource_versions`](Self::resource_versions) in the catalog against which the set was authorized and
     /// previewed. `None`: unconditional.
     pub expected: Option<Vec<Option<CatalogVersion>>>,
 }
@@ -137,17 +137,17 @@ impl ChangeSet {
         Ok(())
     }
 
-    /// The revision in `catalog` of each resource of the set; `None` for one that does not exist.
-    pub fn revisions(&self, catalog: &Catalog) -> Result<Vec<Option<CatalogVersion>>> {
-        let revision = |(kind, Definition { name, .. }): (&dyn ResourceKind, &Definition)| {
-            kind.exists(catalog, name).then(|| catalog.revisions.of(kind.name(), name))
+    /// The resource version in `catalog` of each resource of the set; `None` for one that does not exist.
+    pub fn resource_versions(&self, catalog: &Catalog) -> Result<Vec<Option<CatalogVersion>>> {
+        let version = |(kind, Definition { name, .. }): (&dyn ResourceKind, &Definition)| {
+            kind.exists(catalog, name).then(|| catalog.resource_versions.of(kind.name(), name))
         };
-        Ok(self.entries()?.into_iter().map(revision).collect())
+        Ok(self.entries()?.into_iter().map(version).collect())
     }
 
     /// Whether another command has changed one of the resources since the set was previewed.
     pub(in crate::catalog) fn is_outdated(&self, catalog: &Catalog) -> Result<bool> {
-        self.expected.as_ref().map_or(Ok(false), |expected| Ok(*expected != self.revisions(catalog)?))
+        self.expected.as_ref().map_or(Ok(false), |expected| Ok(*expected != self.resource_versions(catalog)?))
     }
 
     /// Applies the set to a copy of the catalog, which replaces it on success.
@@ -169,7 +169,7 @@ impl ChangeSet {
         for (kind, Definition { name, .. }) in &entries {
             let outcome = kind.outcome(catalog, &next, name);
             if outcome != Outcome::Unchanged {
-                next.revisions.record(kind.name(), name, catalog.version);
+                next.resource_versions.record(kind.name(), name, catalog.version);
             }
             outcomes.push(outcome);
         }

@@ -89,11 +89,11 @@ impl Kind for ConnectionSpec {
         all.connections.insert(name.clone(), Arc::new(spec));
         for source in all.sources.values_mut().filter(|source| source.spec.connection == *name) {
             let source = Arc::make_mut(source);
-            source.connector = connector::revised(&source.connector);
+            source.connector = connector::changed(&source.connector);
         }
         for sink in all.sinks.values_mut().filter(|sink| sink.spec.connection == *name) {
             let sink = Arc::make_mut(sink);
-            sink.connector = connector::revised(&sink.connector);
+            sink.connector = connector::changed(&sink.connector);
         }
         Ok(())
     }

@@ -62,16 +62,23 @@ pub(super) fn create(catalog: &mut Catalog, name: &str, connection: &str, map: &
     }
     catalog.stored.connectors.last_id += 1;
     let id = ConnectorId(catalog.stored.connectors.last_id);
-    Ok(Connector { id, name: name.to_owned(), map, dead_letters, revision: 1, state: RunState::Running })
+    Ok(Connector {
+        id,
+        name: name.to_owned(),
+        map,
+        dead_letters,
+        resource_version: 1,
+        state: RunState::Running,
+    })
 }
 
 /// The connector after a change of its spec or its connection, which may have removed the cause of a failure.
-pub(super) fn revised(connector: &Connector) -> Connector {
+pub(super) fn changed(connector: &Connector) -> Connector {
     let state = match connector.state {
         RunState::Paused => RunState::Paused,
         RunState::Running | RunState::Failed(_) => RunState::Running,
     };
-    Connector { revision: connector.revision + 1, state, ..connector.clone() }
+    Connector { resource_version: connector.resource_version + 1, state, ..connector.clone() }
 }
 
 /// Refuses the first of these settings that has changed.

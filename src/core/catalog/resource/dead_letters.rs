@@ -64,7 +64,7 @@ pub(super) fn create(catalog: &mut Catalog, connector: &str) -> Result<MapId> {
     let name = map_name(connector);
     if catalog.map(&name).is_err() {
         maps::apply(catalog, spec().check(&name)?)?;
-        catalog.revisions.record(MapSpec::KIND, &name, catalog.version);
+        catalog.resource_versions.record(MapSpec::KIND, &name, catalog.version);
     }
     let map = catalog.map(&name)?;
     if !has_shape(map) {
@@ -85,6 +85,6 @@ pub(super) fn delete(catalog: &mut Catalog, connector: &Connector) -> Result<()>
         return Err(Error::conflict(format!("a {kind} uses the map of its dead letters, `{name}`"))
             .hint(format!("delete that {kind} first: `embergrid get {kind}` lists them")));
     }
-    catalog.revisions.remove(MapSpec::KIND, &name);
+    catalog.resource_versions.remove(MapSpec::KIND, &name);
     maps::drop(catalog, &name)
 }

@@ -18,7 +18,7 @@ mod model;
 mod processor;
 #[cfg(test)]
 mod reference;
-mod revisions;
+mod resource_versions;
 mod sink;
 mod source;
 #[cfg(test)]
@@ -34,7 +34,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use self::kind::erase;
-pub(super) use self::revisions::Revisions;
+pub(super) use self::resource_versions::ResourceVersions;
 pub use self::{
     change_set::{ChangeSet, Definition, MAX_APPLIED_RESOURCES},
     events::resource_events,

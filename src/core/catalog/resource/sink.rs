@@ -93,7 +93,7 @@ impl Kind for SinkSpec {
             Some(before) if before.spec == spec => return Ok(()),
             Some(before) => {
                 check_change(name, &before.spec, &spec)?;
-                Sink { connector: connector::revised(&before.connector), spec, ..Sink::clone(&before) }
+                Sink { connector: connector::changed(&before.connector), spec, ..Sink::clone(&before) }
             }
             None => Sink {
                 connector: connector::create(catalog, name, &spec.connection, &spec.map)?,

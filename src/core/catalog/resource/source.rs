@@ -94,7 +94,7 @@ impl Kind for SourceSpec {
             Some(before) if before.spec == spec => return Ok(()),
             Some(before) => {
                 check_change(name, &before.spec, &spec, catalog.map(&before.spec.map)?)?;
-                Source { connector: connector::revised(&before.connector), spec, ..Source::clone(&before) }
+                Source { connector: connector::changed(&before.connector), spec, ..Source::clone(&before) }
             }
             None => Source {
                 connector: connector::create(catalog, name, &spec.connection, &spec.map)?,

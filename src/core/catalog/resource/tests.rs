@@ -184,7 +184,7 @@ scores = [{ name = 'malignant', type = 'f32' }]
 
 fn previewed(text: &str, against: &Catalog) -> Command {
     let set = parse(&[text], None).unwrap();
-    Command::Apply(ChangeSet { expected: Some(set.revisions(against).unwrap()), ..set })
+    Command::Apply(ChangeSet { expected: Some(set.resource_versions(against).unwrap()), ..set })
 }
 
 #[test]

@@ -32,7 +32,7 @@ pub fn is_refusal(error: &Error) -> bool {
 /// caller stops pushing by [`bytes`](Self::bytes).
 #[derive(Debug)]
 pub struct SourceReader {
-    revision: u64,
+    resource_version: u64,
     splits: BTreeMap<SplitId, SplitState>,
     /// By partition.
     lanes: Vec<Lane>,
@@ -129,10 +129,10 @@ impl SourceReader {
     /// The interval of [`catch_up`](Self::catch_up), in microseconds. It bounds what a new reader reads again.
     pub const CATCH_UP_US: u64 = 10_000_000;
 
-    /// A reader without splits, for one revision of a source.
-    pub fn new(revision: u64, partitions: u16) -> Self {
+    /// A reader without splits, for one resource version of a source.
+    pub fn new(resource_version: u64, partitions: u16) -> Self {
         SourceReader {
-            revision,
+            resource_version,
             splits: BTreeMap::new(),
             lanes: (0..partitions).map(|_| Lane::default()).collect(),
             ready: VecDeque::new(),
@@ -264,7 +264,11 @@ impl SourceReader {
         }
         let range =
             |(split, upto)| Some(SplitRange { split, after: self.splits.get(&split)?.watermarks[at], upto });
-        SourceBatch { revision: self.revision, ranges: ends.into_iter().filter_map(range).collect(), records }
+        SourceBatch {
+            resource_version: self.resource_version,
+            ranges: ends.into_iter().filter_map(range).collect(),
+            records,
+        }
     }
 
     /// Takes a partition's reply to its batch. `random` spreads the retries.

@@ -10,34 +10,34 @@ use super::results::Stored;
 use crate::{
     enrich::Enricher,
     partition::{
-        Change, MapView, Outcome, ReviseStep, Revision,
+        AmendStep, Amendment, Change, MapView, Outcome,
         delivery::outbox::outbox_puts,
         write::{WritePath, key_locks::MapKeyHash},
     },
 };
 
 /// Takes the steps of a job for one map.
-pub(crate) struct Revisions<'a, 'b> {
+pub(crate) struct Amendments<'a, 'b> {
     pub(crate) path: &'a WritePath<'b>,
     /// The map as the partition has it.
     pub(crate) view: &'a MapView,
-    /// Whether the job knows its bindings, which decide the scores that a revision voids.
+    /// Whether the job knows its bindings, which decide the scores that an amendment voids.
     pub(crate) has_same_bindings: bool,
 }
 
-impl Revisions<'_, '_> {
-    pub(crate) fn take(&self, step: ReviseStep) -> Stored {
+impl Amendments<'_, '_> {
+    pub(crate) fn take(&self, step: AmendStep) -> Stored {
         let log = &self.path.log;
         match step {
-            ReviseStep::Barrier => {
+            AmendStep::Barrier => {
                 let applied =
                     !self.view.enricher.as_ref().is_some_and(|enricher| self.has_older_writes(enricher));
                 let outcome =
                     Outcome { applied, version: Some(RowVersion(log.head.seq.0)), ..Outcome::default() };
                 Stored { outcome, ..Stored::new(smallvec![], applied) }
             }
-            ReviseStep::Rows(revisions) => self.rows(revisions),
-            ReviseStep::Delivered(upto) => {
+            AmendStep::Rows(amendments) => self.rows(amendments),
+            AmendStep::Delivered(upto) => {
                 Stored::new(smallvec![], log.maintenance.outbox.has_delivered(self.view.map.id, upto))
             }
         }
@@ -57,27 +57,27 @@ impl Revisions<'_, '_> {
             && events.any(|write| RowRef::trusted(&enricher.schema, &write.value).is_ok_and(is_older))
     }
 
-    fn rows(&self, revisions: Vec<Revision>) -> Stored {
+    fn rows(&self, amendments: Vec<Amendment>) -> Stored {
         let (WritePath { log, table, .. }, map) = (self.path, self.view.map.id);
         let (mut stored, mut events) = (Stored::new(smallvec![], true), Vec::new());
-        for revision in revisions {
-            let hash = log.state.store.hash(revision.before.key());
-            let Some(latest) = log.latest(map, hash, revision.before.key()) else { continue };
-            let revision = match self.has_same_bindings && latest == revision.before {
-                true => Some(revision),
+        for amendment in amendments {
+            let hash = log.state.store.hash(amendment.before.key());
+            let Some(latest) = log.latest(map, hash, amendment.before.key()) else { continue };
+            let amendment = match self.has_same_bindings && latest == amendment.before {
+                true => Some(amendment),
                 // A row that fails now keeps its marks, so the next job reports it.
-                false => revision.rebase(self.view, &latest, log.partition_time()).ok().flatten(),
+                false => amendment.rebase(self.view, &latest, log.partition_time()).ok().flatten(),
             };
-            let Some(revision) = revision else { continue };
+            let Some(amendment) = amendment else { continue };
             // A write that holds the key has copied the row's context already, and would store it again.
             if !table.locks.is_free(MapKeyHash::of(map, hash)) {
                 stored.outcome.applied = false;
                 continue;
             }
-            events.extend(revision.events);
-            stored.incidents.extend(revision.incidents);
-            if revision.after != latest {
-                stored.changes.push(Change::Scored { map, old: latest, new: revision.after });
+            events.extend(amendment.events);
+            stored.incidents.extend(amendment.incidents);
+            if amendment.after != latest {
+                stored.changes.push(Change::Scored { map, old: latest, new: amendment.after });
             }
         }
         stored.changes.extend(outbox_puts(log.next_position(), map, &events));

@@ -17,7 +17,7 @@ use smallvec::SmallVec;
 use crate::{
     binding::{Compiled, Score, Scores},
     partition::{
-        BackfillStep, MapView, Origin, ReviseStep,
+        AmendStep, BackfillStep, MapView, Origin,
         scores::kept::{is_blank, is_settled},
     },
     store::{Lineage, Parts, Record},
@@ -51,7 +51,7 @@ pub enum JobWork {
     /// A step of a backfill.
     Backfill(BackfillStep),
     /// A step of a seed or of a replay.
-    Revise(ReviseStep),
+    Amend(AmendStep),
     /// Rows of a backup, which keep their versions. Those that are there already are skipped.
     RestoreRows(Vec<Record>),
     /// Histories of a backup, with the id of their map or [section](MapId::section).

@@ -3,11 +3,11 @@
 use embergrid_base::types::{BindingId, Error, JobId, MapId, Result};
 use smallvec::{SmallVec, smallvec};
 
-use super::{amend_steps::Revisions, backfill_steps::Backfill, forget::forget};
+use super::{amend_steps::Amendments, backfill_steps::Backfill, forget::forget};
 use crate::{
     enrich::Incident,
     partition::{
-        Change, Effect, HistoryChange, JobBatch, JobWork, MapView, Outcome, ReviseStep, ScoredRow,
+        AmendStep, Change, Effect, HistoryChange, JobBatch, JobWork, MapView, Outcome, ScoredRow,
         delivery::outbox::check_targets,
         primary::{
             log_writer::{NewEntry, memory_limit_error},
@@ -71,7 +71,7 @@ impl JobResults<'_> {
         }
         let is_current = self.path.view.maps.get(&map.map.id).is_some_and(|view| match work {
             JobWork::Scores { binding, .. } => view.scores_like(map) && view.binding(*binding).is_some(),
-            JobWork::Backfill(_) | JobWork::Revise(_) => view.map == map.map,
+            JobWork::Backfill(_) | JobWork::Amend(_) => view.map == map.map,
             JobWork::RestoreRows(_) | JobWork::RestoreHistories(..) | JobWork::RestoreWatermarks(_) => {
                 self.path.view.is_restoring
             }
@@ -83,8 +83,8 @@ impl JobResults<'_> {
         if let JobWork::Forget { .. } = work {
             return Ok(());
         }
-        if let JobWork::Revise(ReviseStep::Rows(revisions)) = work {
-            revisions.iter().try_for_each(|revision| check_targets(log.context, &revision.events))?;
+        if let JobWork::Amend(AmendStep::Rows(amendments)) = work {
+            amendments.iter().try_for_each(|amendment| check_targets(log.context, &amendment.events))?;
         }
         // Each row grows, and moves to other memory.
         log.full_node(None, &[]).map_or(Ok(()), |node| Err(memory_limit_error(node, log.context.partition)))
@@ -114,10 +114,10 @@ impl JobResults<'_> {
                 let plan = view.rolling.as_ref().ok_or_else(|| no_features(view))?;
                 Backfill { path: &mut self.path, map, view, plan }.take(step)
             }
-            JobWork::Revise(step) => {
+            JobWork::Amend(step) => {
                 let current = self.path.view.maps.get(&map).map_or(view, |current| &**current);
                 let has_same_bindings = current.scores_like(view);
-                Ok(Revisions { path: &self.path, view: current, has_same_bindings }.take(step))
+                Ok(Amendments { path: &self.path, view: current, has_same_bindings }.take(step))
             }
         }
     }

@@ -289,7 +289,10 @@ impl WritePath<'_> {
 fn check_batch(log: &LogWriter<'_>, view: &View, batch: &SourceBatch) -> Result<SmallVec<[SplitView; 4]>> {
     log.check_writable(view)?;
     let open = |range: &SplitRange| {
-        let split = view.splits.get(&range.split).filter(|split| split.revision == Some(batch.revision));
+        let split = view
+            .splits
+            .get(&range.split)
+            .filter(|split| split.resource_version == Some(batch.resource_version));
         split.copied().ok_or_else(|| {
             let partition = log.context.partition;
             Error::unavailable(format!("partition {partition} has another definition of the source"))

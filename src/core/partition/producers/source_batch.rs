@@ -21,8 +21,8 @@ use crate::{
 /// The reply is a [`BatchReply`]. An error that is [about a record](crate::ingest::is_refusal) always concerns the first one.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct SourceBatch {
-    /// The [revision](crate::catalog::Connector::revision) of the source that has decoded the records.
-    pub revision: u64,
+    /// The [resource version](crate::catalog::Connector::resource_version) of the source that has decoded the records.
+    pub resource_version: u64,
     /// The ranges that it covers, of different splits. It has all records of these ranges that belong to the partition.
     pub ranges: Vec<SplitRange>,
     /// The records. Those of one split have rising offsets.
@@ -128,8 +128,8 @@ pub struct SplitView {
     pub map: MapId,
     /// The watermark of a partition that has stored none, or a lower one.
     pub start: Offset,
-    /// The revision whose batches are taken; none while the source should not run.
-    pub revision: Option<u64>,
+    /// The resource version whose batches are taken; none while the source should not run.
+    pub resource_version: Option<u64>,
 }
 
 /// The encoding of the rows of [`MapId::WATERMARKS`].

@@ -47,7 +47,7 @@ pub struct Receipt {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Done {
-    Logged { revision: u64, seq: Seq },
+    Logged { truncations: u64, seq: Seq },
     Saved { number: u64 },
 }
 
@@ -76,8 +76,8 @@ pub(crate) struct Persistence {
     pub(crate) mode: Mode,
     /// The join id under which the state was made. It tells its receipts from those of a state that it has replaced.
     owner: JoinId,
-    /// Counts truncations, which void the receipts for entries.
-    revision: u64,
+    /// The number of truncations. Each voids the receipts for entries.
+    truncations: u64,
     /// The log has the entries up to here.
     logged: Seq,
     /// The last commit point that was logged.
@@ -97,7 +97,7 @@ impl Persistence {
         Persistence {
             mode,
             owner,
-            revision: 0,
+            truncations: 0,
             logged,
             committed: Seq(0),
             asked: 0,
@@ -162,7 +162,7 @@ impl Persistence {
 
     /// The entries from `seq` on are dropped for another one.
     pub(crate) fn truncate(&mut self, seq: Seq) {
-        self.revision += 1;
+        self.truncations += 1;
         self.logged = self.logged.min(Seq(seq.0.saturating_sub(1)));
     }
 
@@ -177,7 +177,7 @@ impl Persistence {
     /// Gives up the state, and begins a log for the shipped entries after `after`. `start` is the position before a whole log.
     pub(crate) fn begin_shipment(&mut self, start: Option<Position>, after: Seq) {
         self.discard();
-        self.revision += 1;
+        self.truncations += 1;
         (self.mode, self.logged, self.unconfirmed) =
             (Mode::Shipping { is_whole: start.is_some() }, after, None);
         self.push(start.map_or(DiskWrite::Anchor, DiskWrite::Begin));
@@ -221,7 +221,7 @@ impl Persistence {
         committed: Seq,
         mode: Mode,
     ) {
-        self.revision += 1;
+        self.truncations += 1;
         (self.mode, self.logged, self.unconfirmed) = (mode, committed, None);
         self.push(DiskWrite::Anchor);
         for entry in entries {
@@ -247,7 +247,7 @@ impl Persistence {
     pub(crate) fn take_writes(&mut self, mut write: impl FnMut(DiskWrite)) {
         self.due.drain(..).for_each(&mut write);
         if let Some(seq) = mem::take(&mut self.unconfirmed) {
-            let done = Done::Logged { revision: self.revision, seq };
+            let done = Done::Logged { truncations: self.truncations, seq };
             write(DiskWrite::Confirm(Receipt { owner: self.owner, done }));
         }
     }
@@ -255,7 +255,9 @@ impl Persistence {
     pub(crate) fn confirm(&mut self, receipt: Receipt) {
         match receipt.done {
             _ if receipt.owner != self.owner => {}
-            Done::Logged { revision, seq } if revision == self.revision => self.logged = self.logged.max(seq),
+            Done::Logged { truncations, seq } if truncations == self.truncations => {
+                self.logged = self.logged.max(seq)
+            }
             Done::Logged { .. } => {}
             Done::Saved { number } => self.saved = self.saved.max(number),
         }

@@ -228,9 +228,12 @@ impl View {
 }
 
 fn split_views(source: &Source) -> impl Iterator<Item = (SplitId, SplitView)> {
-    let Connector { map, revision, ref state, .. } = source.connector;
-    let revision = (*state == RunState::Running && source.seek.is_none()).then_some(revision);
-    source.splits.iter().map(move |(id, split)| (*id, SplitView { map, start: split.start, revision }))
+    let Connector { map, resource_version, ref state, .. } = source.connector;
+    let resource_version = (*state == RunState::Running && source.seek.is_none()).then_some(resource_version);
+    source
+        .splits
+        .iter()
+        .map(move |(id, split)| (*id, SplitView { map, start: split.start, resource_version }))
 }
 
 impl Cutover {

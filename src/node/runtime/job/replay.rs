@@ -7,7 +7,7 @@ use crate::runtime::Grid;
 use embergrid_base::types::{Error, PartitionId, Result, RowVersion};
 use embergrid_core::{
     catalog::Job,
-    partition::{MapView, ReplayMode, ReplayResults, ReplayStatus, ReviseStep, RowCounts, WindowReplay},
+    partition::{AmendStep, MapView, ReplayMode, ReplayResults, ReplayStatus, RowCounts, WindowReplay},
     store::Record,
 };
 
@@ -80,7 +80,7 @@ async fn take_barrier(
 ) -> Result<(Target, RowVersion)> {
     grid.check_capacity(partition)?;
     let target = Target::of(grid, view, partition)?;
-    let version = target.revise(&ReviseStep::Barrier).await?.version.unwrap_or_default();
+    let version = target.amend(&AmendStep::Barrier).await?.version.unwrap_or_default();
     Ok((target, version))
 }
 
@@ -133,7 +133,7 @@ async fn store(
         let Some(wanted) = wanted else { break };
         let found = remote::read_rows(grid, &wanted).await?;
         (step, results) = target.shared.in_background(move || (results.step(&found), results)).await?;
-        target.revise(&step?).await?;
+        target.amend(&step?).await?;
     }
     *is_scoring = *is_scoring && await_scores(target).await?;
     Ok(results.counts)

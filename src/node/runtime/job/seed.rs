@@ -4,7 +4,7 @@ use super::{backfill::backfill, work::Target};
 use embergrid_base::types::{Error, Result};
 use embergrid_core::{
     catalog::{JobPart, JobReplay},
-    partition::{ReviseStep, RowCounts, Seed},
+    partition::{AmendStep, RowCounts, Seed},
     store::Record,
 };
 
@@ -21,7 +21,7 @@ pub(super) async fn seed(target: Target, features: &[String], replay: Option<Job
             own = backfill(target.clone(), plan.clone(), columns.into()).await?;
         }
     }
-    target.revise(&ReviseStep::Barrier).await?;
+    target.amend(&AmendStep::Barrier).await?;
     let rows = target.rows()?;
     if replay.is_some_and(|replay| replay.recompute) && rows.iter().any(|row| row.expires_at().is_some()) {
         let failure = "some rows have an expiry, so others may be gone that the windows count; no window was recomputed";
@@ -39,9 +39,9 @@ async fn send_events(target: &Target, rows: Vec<Record>, features: Vec<String>) 
         let step;
         (step, seed) = target.shared.in_background(move || (seed.next_step(), seed)).await?;
         let Some(step) = step else { break };
-        target.revise(&step).await?;
+        target.amend(&step).await?;
     }
-    let upto = target.revise(&ReviseStep::Barrier).await?.version.unwrap_or_default();
-    target.revise(&ReviseStep::Delivered(upto)).await?;
+    let upto = target.amend(&AmendStep::Barrier).await?.version.unwrap_or_default();
+    target.amend(&AmendStep::Delivered(upto)).await?;
     Ok(seed.counts)
 }

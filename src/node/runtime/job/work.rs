@@ -9,7 +9,7 @@ use embergrid_core::{
     binding::Compiled,
     catalog::{Job, JobPart},
     filter::RowFilter,
-    partition::{JobBatch, JobWork, MapView, Outcome, ReviseStep, RowCounts, ScoredRow},
+    partition::{AmendStep, JobBatch, JobWork, MapView, Outcome, RowCounts, ScoredRow},
     store::{Reader, Record, TableReader},
     worker::Input,
 };
@@ -48,10 +48,10 @@ impl Target {
     }
 
     /// Submits a step until it is applied.
-    pub(super) async fn revise(&self, step: &ReviseStep) -> Result<Outcome> {
+    pub(super) async fn amend(&self, step: &AmendStep) -> Result<Outcome> {
         let mut backoff = RETRY;
         loop {
-            let outcome = answered(self.submit(JobWork::Revise(step.clone()))).await?;
+            let outcome = answered(self.submit(JobWork::Amend(step.clone()))).await?;
             if outcome.applied {
                 return Ok(outcome);
             }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use embergrid_base::types::{Error, Incarnation, NodeId, PartitionId};
 use embergrid_core::catalog::{Command, Job, JobPart, JobStage, JobTally};
-use embergrid_core::partition::{JobBatch, JobWork, MapView, Origin, Outcome, ReviseStep, Seed};
+use embergrid_core::partition::{AmendStep, JobBatch, JobWork, MapView, Origin, Outcome, Seed};
 use embergrid_core::store::Reader;
 use embergrid_core::worker::Input;
 
@@ -25,7 +25,7 @@ pub(super) struct SeedPass {
     job: Job,
     pub(super) origin: Origin,
     /// The step that was asked last, and its answer.
-    step: ReviseStep,
+    step: AmendStep,
     pub(super) answer: Option<Result<Outcome, Error>>,
     /// None until the rows are read.
     seed: Option<Seed>,
@@ -69,16 +69,16 @@ impl World {
             map,
             job,
             origin: Origin { connection: JOBS, tag: self.scheduled },
-            step: ReviseStep::Barrier,
+            step: AmendStep::Barrier,
             answer: None,
             seed: None,
         };
-        self.revise(partition, pass)
+        self.amend(partition, pass)
     }
 
-    fn revise(&mut self, partition: PartitionId, pass: SeedPass) -> Option<SeedPass> {
+    fn amend(&mut self, partition: PartitionId, pass: SeedPass) -> Option<SeedPass> {
         let batch =
-            JobBatch { origin: pass.origin, map: pass.map.clone(), work: JobWork::Revise(pass.step.clone()) };
+            JobBatch { origin: pass.origin, map: pass.map.clone(), work: JobWork::Amend(pass.step.clone()) };
         self.machine(pass.node).process.as_mut()?.post(Input::Job(partition, batch));
         self.wake(pass.node);
         Some(pass)
@@ -94,13 +94,13 @@ impl World {
         let outcome = answer.ok()?;
         pass.step = match (pass.step.clone(), &mut pass.seed) {
             (again, _) if !outcome.applied => again,
-            (ReviseStep::Barrier, None) => {
+            (AmendStep::Barrier, None) => {
                 let seed = self.read_seed(&pass)?;
-                pass.seed.insert(seed).next_step().unwrap_or(ReviseStep::Barrier)
+                pass.seed.insert(seed).next_step().unwrap_or(AmendStep::Barrier)
             }
-            (ReviseStep::Rows(_), seed) => seed.as_mut()?.next_step().unwrap_or(ReviseStep::Barrier),
-            (ReviseStep::Barrier, Some(_)) => ReviseStep::Delivered(outcome.version?),
-            (ReviseStep::Delivered(_), _) => {
+            (AmendStep::Rows(_), seed) => seed.as_mut()?.next_step().unwrap_or(AmendStep::Barrier),
+            (AmendStep::Barrier, Some(_)) => AmendStep::Delivered(outcome.version?),
+            (AmendStep::Delivered(_), _) => {
                 let finished =
                     vec![JobPart { partition, tally: JobTally::default(), refusal: None, failure: None }];
                 let (Job { id: job, round, .. }, at) = (pass.job, clock::elapsed(self.now_us));
@@ -108,7 +108,7 @@ impl World {
                 return None;
             }
         };
-        self.revise(partition, pass)
+        self.amend(partition, pass)
     }
 
     fn read_seed(&mut self, pass: &SeedPass) -> Option<Seed> {

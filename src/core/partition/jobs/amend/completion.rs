@@ -11,7 +11,7 @@ use embergrid_base::{
     types::{Error, Key, KeyRef, Result, SchemaId},
 };
 
-use super::{Origin, ReplayMode, Revision};
+use super::{Amendment, Origin, ReplayMode};
 use crate::{
     enrich::{Enricher, Lookup, Progress, Section, SectionKind, Windows},
     expr::{Source, StepBudget},
@@ -120,12 +120,12 @@ fn read<'a>(view: &'a MapView, row: &'a [u8]) -> Result<RowRef<'a>> {
 }
 
 /// A row with what it takes from the packed row `values`. Computed columns follow. A pending row is owed its scores from now on.
-pub(super) fn revise(
+pub(super) fn amend(
     view: &MapView,
     mode: ReplayMode,
     record: &Record,
     values: &[u8],
-) -> Result<Option<Revision>> {
+) -> Result<Option<Amendment>> {
     let Some(gaps) = Gaps::of(view, mode, record)? else { return Ok(None) };
     let (values, status) = (read(view, values)?, gaps.next_status());
     let mut taken: Features<'_> = gaps.columns().map(|column| (column, values.value(column))).collect();
@@ -146,7 +146,7 @@ pub(super) fn revise(
         with_features(view, record, &filled, &mut incidents)?
     };
     let (origin, before) = (Origin::Replay(mode), record.clone());
-    Ok(Revision { origin, before, after, events: Vec::new(), incidents }.if_effective())
+    Ok(Amendment { origin, before, after, events: Vec::new(), incidents }.if_effective())
 }
 
 /// Whether values that were computed for `before` hold for `latest`. An overwrite keeps the context of its event. A map without

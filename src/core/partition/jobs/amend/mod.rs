@@ -1,7 +1,7 @@
 //! The backfill of context and computed columns: the seed and the replay (protocol rule 67).
 //!
-//! Both run outside of the partition's thread, over rows that were read after a [`ReviseStep::Barrier`], and produce
-//! [`Revision`]s for the primary:
+//! Both run outside of the partition's thread, over rows that were read after an [`AmendStep::Barrier`], and produce
+//! [`Amendment`]s for the primary:
 //!
 //! 1. The [`Seed`] sends the events of older rows to the live histories of added features, and fills added computed columns. A
 //!    partition takes the steps `Barrier`, `Rows` as often as needed, `Barrier` and `Delivered`.
@@ -39,20 +39,20 @@ const STEP_BYTES: usize = 256 << 10;
 
 /// A request to the primary. The job repeats it until the reply says `applied`.
 #[derive(Clone, Debug)]
-pub enum ReviseStep {
+pub enum AmendStep {
     /// Applied once all writes that were prepared under an older definition of the map are committed. The version in the reply is
     /// the seq of the last entry.
     Barrier,
     /// Applied unless a write holds the key of one of the rows. The reply waits for the delivery of their events, which is the
     /// back-pressure on a seed.
-    Rows(Vec<Revision>),
+    Rows(Vec<Amendment>),
     /// Applied once the map's events up to the version of a barrier are delivered.
     Delivered(RowVersion),
 }
 
 /// A change that a job has computed for a row. The primary stores it if the row is unchanged, and else computes it again.
 #[derive(Clone, Debug)]
-pub struct Revision {
+pub struct Amendment {
     origin: Origin,
     pub(crate) before: Record,
     pub(crate) after: Record,
@@ -77,13 +77,18 @@ pub enum ReplayMode {
     Recompute,
 }
 
-impl Revision {
-    /// The same revision of a later state of the row; none if that needs none, or is another event.
-    pub(crate) fn rebase(&self, view: &MapView, latest: &Record, now: Timestamp) -> Result<Option<Revision>> {
+impl Amendment {
+    /// The same amendment of a later state of the row; none if that needs none, or is another event.
+    pub(crate) fn rebase(
+        &self,
+        view: &MapView,
+        latest: &Record,
+        now: Timestamp,
+    ) -> Result<Option<Amendment>> {
         match self.origin {
-            Origin::Seed => seed::revise(view, latest, now),
+            Origin::Seed => seed::amend(view, latest, now),
             Origin::Replay(mode) if completion::is_same_event(view, &self.before, latest)? => {
-                completion::revise(view, mode, latest, self.after.value())
+                completion::amend(view, mode, latest, self.after.value())
             }
             Origin::Replay(_) => Ok(None),
         }
@@ -112,12 +117,12 @@ pub struct RowCounts {
 
 impl RowCounts {
     /// Counts a row as done or refused.
-    fn count(&mut self, row: &Record, revised: Result<Option<Revision>>) -> Option<Revision> {
-        match &revised {
+    fn count(&mut self, row: &Record, amended: Result<Option<Amendment>>) -> Option<Amendment> {
+        match &amended {
             Ok(_) => self.tally.done += 1,
             Err(_) => self.tally.refused += 1,
         }
-        revised.unwrap_or_else(|error| {
+        amended.unwrap_or_else(|error| {
             self.refusal.get_or_insert_with(|| match Key::from_packed(row.key()) {
                 Ok(key) => error.within(format_args!("row {key}")),
                 Err(_) => error,

@@ -8,7 +8,7 @@ use embergrid_base::{
 };
 
 use super::{
-    ReplayMode, ReviseStep, RowCounts, STEP_BYTES, STEP_ROWS,
+    AmendStep, ReplayMode, RowCounts, STEP_BYTES, STEP_ROWS,
     completion::{self, Gaps},
     replay::ReplayedRow,
 };
@@ -73,7 +73,7 @@ impl ReplayResults {
     ///
     /// # Errors
     /// `unavailable` if one of them was written under a schema that the job does not know.
-    pub fn step(&mut self, found: &[Option<Record>]) -> Result<ReviseStep> {
+    pub fn step(&mut self, found: &[Option<Record>]) -> Result<AmendStep> {
         let changed = || Error::unavailable("the schema of a map that is looked up has changed");
         for ((index, number), record) in self.lookups.drain(..).zip(found) {
             let (row, enricher) = (&mut self.batch[index], self.view.enricher.as_ref().ok_or_else(changed)?);
@@ -84,10 +84,10 @@ impl ReplayResults {
                 row.values = Some(with_scores(&enricher.schema, values, &copies).map_err(Box::new));
             }
         }
-        let revisions = self.batch.drain(..).filter_map(|ReplayedRow { record, values }| {
-            let revise = |values: Vec<u8>| completion::revise(&self.view, self.mode, &record, &values);
-            self.counts.count(&record, values?.map_err(|error| *error).and_then(revise))
+        let amendments = self.batch.drain(..).filter_map(|ReplayedRow { record, values }| {
+            let amend = |values: Vec<u8>| completion::amend(&self.view, self.mode, &record, &values);
+            self.counts.count(&record, values?.map_err(|error| *error).and_then(amend))
         });
-        Ok(ReviseStep::Rows(revisions.collect()))
+        Ok(AmendStep::Rows(amendments.collect()))
     }
 }

@@ -8,7 +8,7 @@ use embergrid_base::{
     types::{KeyRef, Result, Timestamp},
 };
 
-use super::{Origin, ReviseStep, Revision, RowCounts, STEP_BYTES, STEP_ROWS, events::section_events};
+use super::{AmendStep, Amendment, Origin, RowCounts, STEP_BYTES, STEP_ROWS, events::section_events};
 use crate::{
     enrich::{Enricher, Progress},
     expr::{Source, StepBudget},
@@ -21,7 +21,7 @@ use crate::{
 pub struct Seed {
     view: Arc<MapView>,
     now: Timestamp,
-    /// The rows that may need a revision, oldest event first.
+    /// The rows that may need an amendment, oldest event first.
     rows: vec::IntoIter<Record>,
     /// The rows that were handled so far.
     pub counts: RowCounts,
@@ -48,19 +48,19 @@ impl Seed {
     }
 
     /// The next rows for the primary; none after the last.
-    pub fn next_step(&mut self) -> Option<ReviseStep> {
+    pub fn next_step(&mut self) -> Option<AmendStep> {
         self.rows.as_slice().first()?;
-        let (mut revisions, mut bytes) = (Vec::new(), 0);
+        let (mut amendments, mut bytes) = (Vec::new(), 0);
         for record in self.rows.by_ref().take(STEP_ROWS) {
-            if let Some(revision) = self.counts.count(&record, revise(&self.view, &record, self.now)) {
-                bytes += revision.size();
-                revisions.push(revision);
+            if let Some(amendment) = self.counts.count(&record, amend(&self.view, &record, self.now)) {
+                bytes += amendment.size();
+                amendments.push(amendment);
             }
             if bytes >= STEP_BYTES {
                 break;
             }
         }
-        Some(ReviseStep::Rows(revisions))
+        Some(AmendStep::Rows(amendments))
     }
 }
 
@@ -75,7 +75,7 @@ fn is_unsent(enricher: &Enricher, row: RowRef<'_>) -> bool {
 
 /// The events that a row has not sent, with the row marked as having sent them, and its computed columns up to date. A row on
 /// which an expression fails stays unmarked, so a later job tries it again.
-pub(super) fn revise(view: &MapView, record: &Record, now: Timestamp) -> Result<Option<Revision>> {
+pub(super) fn amend(view: &MapView, record: &Record, now: Timestamp) -> Result<Option<Amendment>> {
     let Some(enricher) = &view.enricher else { return Ok(None) };
     let row = RowRef::trusted(&enricher.schema, record.value())?;
     let (mut events, mut marked, mut incidents) = (Vec::new(), None, Vec::new());
@@ -90,5 +90,5 @@ pub(super) fn revise(view: &MapView, record: &Record, now: Timestamp) -> Result<
         }
     }
     let after = with_features(view, record, marked.as_deref().unwrap_or(record.value()), &mut incidents)?;
-    Ok(Revision { origin: Origin::Seed, before: record.clone(), after, events, incidents }.if_effective())
+    Ok(Amendment { origin: Origin::Seed, before: record.clone(), after, events, incidents }.if_effective())
 }

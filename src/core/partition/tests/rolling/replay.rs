@@ -9,7 +9,7 @@ use super::*;
 use crate::{
     catalog::{JobPart, JobStage, JobState, JobTally},
     partition::{
-        Cause, JobBatch, JobWork, MapView, Origin, Outcome, ReplayMode, ReplayStatus, ReviseStep, Seed,
+        AmendStep, Cause, JobBatch, JobWork, MapView, Origin, Outcome, ReplayMode, ReplayStatus, Seed,
         WindowReplay,
     },
 };
@@ -57,15 +57,15 @@ impl Payments {
     }
 
     /// Submits a step. Returns its reply, unless that waits for a delivery.
-    fn revise(&mut self, step: ReviseStep) -> Option<Outcome> {
-        let batch = JobBatch { origin: Origin::default(), map: self.map_view(), work: JobWork::Revise(step) };
+    fn amend(&mut self, step: AmendStep) -> Option<Outcome> {
+        let batch = JobBatch { origin: Origin::default(), map: self.map_view(), work: JobWork::Amend(step) };
         self.effects(Input::Job(batch)).into_iter().find_map(|effect| match effect {
             Effect::Reply { answer, .. } => Some(answer.unwrap()),
             _ => None,
         })
     }
 
-    fn seed(&mut self, added: &[String]) -> Vec<ReviseStep> {
+    fn seed(&mut self, added: &[String]) -> Vec<AmendStep> {
         let mut seed = Seed::new(self.map_view(), self.rows(), added, self.bench.now().wall);
         std::iter::from_fn(|| seed.next_step()).collect()
     }
@@ -77,7 +77,7 @@ impl Payments {
         budget: usize,
         own: &[Record],
         others: &[Record],
-    ) -> (Vec<ReviseStep>, usize) {
+    ) -> (Vec<AmendStep>, usize) {
         self.replay_upto(LATEST, mode, budget, own, others)
     }
 
@@ -88,7 +88,7 @@ impl Payments {
         budget: usize,
         own: &[Record],
         others: &[Record],
-    ) -> (Vec<ReviseStep>, usize) {
+    ) -> (Vec<AmendStep>, usize) {
         let (view, mut pulls) = (self.map_view(), 0);
         let mut replay = WindowReplay::new(view.clone(), mode, budget).unwrap();
         replay.add_partition(own.to_vec(), barrier, self.bench.now().wall);
@@ -108,7 +108,7 @@ impl Payments {
 
     fn replay_all(&mut self, mode: ReplayMode) {
         for step in self.replay_part(mode, usize::MAX, &self.rows(), &[]).0 {
-            assert!(self.revise(step).unwrap().applied);
+            assert!(self.amend(step).unwrap().applied);
         }
     }
 
@@ -168,7 +168,7 @@ fn the_values_depend_neither_on_the_partitions_nor_on_the_passes() {
     for (own, others, budget) in [(left, right, usize::MAX), (right, left, 1)] {
         let (steps, pulls) = map.replay_part(ReplayMode::Fill, budget, own, others);
         assert_eq!(pulls > 1, budget == 1);
-        steps.into_iter().for_each(|step| assert!(map.revise(step).unwrap().applied));
+        steps.into_iter().for_each(|step| assert!(map.amend(step).unwrap().applied));
     }
     (0..60).for_each(|id| assert_eq!(map.integer(&name(id), "peers"), Some(id / 6), "row {id}"));
     assert_eq!(map.replay_part(ReplayMode::Fill, 1, &map.rows(), &[]).1, 0, "no row needs a second replay");
@@ -182,7 +182,7 @@ fn a_replay_fills_an_overwritten_row_but_not_another_event_under_its_key() {
     map.request(map.payment("b1", 0, 1.5));
     map.request(remove("c1"));
     map.load("c1", 0, 1.0);
-    steps.into_iter().for_each(|step| assert!(map.revise(step).unwrap().applied));
+    steps.into_iter().for_each(|step| assert!(map.amend(step).unwrap().applied));
     assert_eq!((map.integer("b1", "peers"), map.status("c1").as_str()), (Some(1), "pending"));
 }
 
@@ -193,13 +193,13 @@ fn a_seed_sends_each_row_once_and_its_end_makes_the_feature_ready() {
     map.pay("b1", 0);
     map.apply(payments(&with_peers()));
     map.apply(start(false));
-    let upto = map.revise(ReviseStep::Barrier).unwrap().version.unwrap();
+    let upto = map.amend(AmendStep::Barrier).unwrap().version.unwrap();
     let steps = map.seed(&[]);
-    steps.iter().chain(&steps).for_each(|step| drop(map.revise(step.clone())));
+    steps.iter().chain(&steps).for_each(|step| drop(map.amend(step.clone())));
     assert_eq!((map.undelivered(), map.seed(&[]).len()), (2, 0));
-    assert!(map.revise(ReviseStep::Delivered(upto)).unwrap().applied, "later events do not count");
-    let upto = map.revise(ReviseStep::Barrier).unwrap().version.unwrap();
-    assert!(!map.revise(ReviseStep::Delivered(upto)).unwrap().applied);
+    assert!(map.amend(AmendStep::Delivered(upto)).unwrap().applied, "later events do not count");
+    let upto = map.amend(AmendStep::Barrier).unwrap().version.unwrap();
+    assert!(!map.amend(AmendStep::Delivered(upto)).unwrap().applied);
 
     map.apply(report(0, None));
     let definition = map.map_view().map.clone();
@@ -250,10 +250,10 @@ fn only_a_recompute_replaces_served_windows() {
 fn a_recompute_leaves_the_rows_that_were_created_after_its_barrier() {
     let mut map = Payments::of(1, &with_peers());
     map.load("a1", 0, 1.0);
-    let barrier = map.revise(ReviseStep::Barrier).unwrap().version.unwrap();
+    let barrier = map.amend(AmendStep::Barrier).unwrap().version.unwrap();
     map.load("b1", -1, 1.0);
     for step in map.replay_upto(barrier, ReplayMode::Recompute, usize::MAX, &map.rows(), &[]).0 {
-        assert!(map.revise(step).unwrap().applied);
+        assert!(map.amend(step).unwrap().applied);
     }
     assert_eq!((map.integer("a1", "peers"), map.status("b1").as_str()), (Some(1), "pending"));
 }
@@ -285,7 +285,7 @@ fn an_added_computed_column_is_filled_by_the_seed() {
     map.pay("a1", 0);
     map.pay("a2", 0);
     map.apply(payments(&format!("computed = [{{ name = 'next', expr = 'n + 1' }}]\n{}", rolling(&[COUNT]))));
-    map.seed(&["next".to_owned()]).into_iter().for_each(|step| assert!(map.revise(step).unwrap().applied));
+    map.seed(&["next".to_owned()]).into_iter().for_each(|step| assert!(map.amend(step).unwrap().applied));
     assert_eq!([map.integer("a1", "next"), map.integer("a2", "next")], [Some(1), Some(2)]);
 }
 
@@ -314,7 +314,7 @@ fn a_seed_sends_no_events_to_a_full_node() {
     map.pay("a1", 0);
     map.apply(payments(&with_peers()));
     map.input(Input::FullPartitions(Arc::new([(PartitionId(0), NodeId(9))].into())));
-    let work = JobWork::Revise(map.seed(&[]).remove(0));
+    let work = JobWork::Amend(map.seed(&[]).remove(0));
     let batch = JobBatch { origin: Origin::default(), map: map.map_view(), work };
     assert_eq!(map.input(Input::Job(batch)), [Class::Overloaded.name()]);
 }

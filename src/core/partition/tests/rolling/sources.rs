@@ -15,11 +15,12 @@ use crate::partition::{
 
 const SPLIT: SplitId = SplitId(9);
 
-/// The next view of a bench, in which the split is open for revision 1, or closed.
+/// The next view of a bench, in which the split is open for resource version 1, or closed.
 fn view_with(bench: &mut Bench, map: Option<MapId>) -> Input {
     bench.catalog.version = CatalogVersion(bench.catalog.version.0 + 1);
     let mut view = View::compile(&bench.catalog).unwrap();
-    view.splits.extend(map.map(|map| (SPLIT, SplitView { map, start: Offset::ZERO, revision: Some(1) })));
+    view.splits
+        .extend(map.map(|map| (SPLIT, SplitView { map, start: Offset::ZERO, resource_version: Some(1) })));
     Input::View(Arc::new(view))
 }
 
@@ -31,7 +32,7 @@ fn batch(after: u64, upto: u64, requests: Vec<Request>) -> Input {
     };
     let ranges = vec![SplitRange { split: SPLIT, after: Offset::new(after), upto: Offset::new(upto) }];
     let records = requests.into_iter().zip(after + 1..).map(record).collect();
-    Input::Source(Origin::default(), SourceBatch { revision: 1, ranges, records })
+    Input::Source(Origin::default(), SourceBatch { resource_version: 1, ranges, records })
 }
 
 fn watermark(bench: &Bench) -> u64 {

@@ -101,7 +101,7 @@ impl Attempt {
         let opening =
             |(id, split): (&SplitId, &Split)| (*id, (split.clone(), Cursor::Opening(Default::default())));
         Attempt {
-            reader: SourceReader::new(task.revision, PARTITIONS),
+            reader: SourceReader::new(task.resource_version, PARTITIONS),
             generations: catalog.generations(),
             splits: splits_on(catalog, task.node).map(opening).collect(),
             letters: Vec::new(),

@@ -1,4 +1,4 @@
-//! Revisions of resources, for optimistic concurrency control, like `resourceVersion` in Kubernetes.
+//! Resource versions, for optimistic concurrency control as in Kubernetes.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -8,10 +8,10 @@ use embergrid_base::types::CatalogVersion;
 
 /// The catalog version of the last change of each resource, by `KIND.NAME`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(in crate::catalog) struct Revisions(Arc<BTreeMap<String, CatalogVersion>>);
+pub(in crate::catalog) struct ResourceVersions(Arc<BTreeMap<String, CatalogVersion>>);
 
-impl Revisions {
-    /// The revision of a resource that exists. It is 0 until its first change if the resource was restored from a backup.
+impl ResourceVersions {
+    /// The version of a resource that exists. It is 0 until its first change if the resource was restored from a backup.
     pub(super) fn of(&self, kind: &str, name: &str) -> CatalogVersion {
         self.0.get(&key(kind, name)).copied().unwrap_or_default()
     }
