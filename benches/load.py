@@ -88,13 +88,13 @@ def rows_a_second(binary, folder):
         return load(client, folder) / (time.perf_counter() - start)
 
 
-def history_cost(binary, folder):
-    """The node's processor time in microseconds an event, and the bytes of the histories at the end."""
+def event_cost(binary, folder):
+    """The node's processor time in microseconds an event, and the bytes of the window states at the end."""
     with new_node(binary, folder) as (pid, client):
         before = processor_seconds(pid)
         events = load(client, folder)
         micros = (processor_seconds(pid) - before) / events * 1e6
-        return micros, run(*client, "cluster", "status")["maps"][0]["history_bytes"]
+        return micros, run(*client, "cluster", "status")["maps"][0]["window_state_bytes"]
 
 
 def measure_speed(options, folder):
@@ -121,10 +121,10 @@ def measure_keep(options, folder):
     lines = payments(options.events, hot_every=1)
     for keep in KEEPS:
         write_files(folder, lines, f"keep = {keep}\n")
-        rounds = [history_cost(options.binary, folder) for _ in range(options.rounds)]
+        rounds = [event_cost(options.binary, folder) for _ in range(options.rounds)]
         micros, size = map(statistics.median, zip(*rounds))
         name = f"one card, keep = {keep}"
-        print(f"{name:<38}{micros:>10,.0f} us of the node an event, a history of {size:,.0f} bytes", flush=True)
+        print(f"{name:<38}{micros:>10,.0f} us of the node an event, a state of {size:,.0f} bytes", flush=True)
 
 
 def main():

@@ -78,7 +78,7 @@ class Writer:
         elif load.kind == "scored":
             self.files = itertools.repeat(self.cluster.serve_precomputed(rows=10_000, deadline_ms=DEADLINE_MS))
         self.wrk = Wrk(self.cluster, "payments") if load.kind == "http" else None
-        # Afterwards sets replace rows, and cards have histories.
+        # Afterwards sets replace rows, and cards have window states.
         for _ in range(WARM_UP_RUNS):
             self.run()
 

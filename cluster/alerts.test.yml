@@ -362,7 +362,7 @@ tests:
           - exp_labels: { job: grid, binding: fraud, severity: warning }
             exp_annotations:
               summary: a guard has rolled back the candidate of fraud
-              description: The stable revision serves all rows. `embergrid binding history` has the figures.
+              description: The stable revision serves all rows. `embergrid binding revisions` has the figures.
       - { eval_time: 190m, alertname: EmbergridRolloutRolledBack, exp_alerts: [] }
       - { eval_time: 90m, alertname: EmbergridRolloutStalled, exp_alerts: [] }
       - eval_time: 105m
@@ -371,7 +371,7 @@ tests:
           - exp_labels: { job: grid, binding: fraud, severity: warning }
             exp_annotations:
               summary: the rollout of fraud is stalled
-              description: A step has lasted three holds. `embergrid binding history` says what it waits for.
+              description: A step has lasted three holds. `embergrid binding revisions` says what it waits for.
       - { eval_time: 190m, alertname: EmbergridRolloutStalled, exp_alerts: [] }
 
   - name: a connector has missed changes

@@ -82,7 +82,7 @@ def measure(grid, node_seconds, file, rows, rounds):
             counts = run("binding", "compare", name)[1]
             compared.setdefault(name, []).append(counts["compared"] / counts["rows"])
             binding.rollback()
-            binding.shadow(file=binding.history().spec.iloc[-1])
+            binding.shadow(file=binding.revisions().spec.iloc[-1])
         return seconds, report["p99_us"]
 
     def print_compared():

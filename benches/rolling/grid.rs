@@ -38,16 +38,16 @@ impl Grid {
         self
     }
 
-    /// Writes payments, and returns the bytes of their histories.
-    pub(crate) fn history_bytes(&self, payments: &[Payment]) -> f64 {
+    /// Writes payments, and returns the bytes of their window states.
+    pub(crate) fn window_state_bytes(&self, payments: &[Payment]) -> f64 {
         on_one_thread(async {
             let (map, rows) = self.open(payments).await;
             for rows in rows.chunks(256) {
                 put(&map, rows).await;
             }
         });
-        let bytes = self.node.metric("embergrid_map_history_bytes");
-        assert!(bytes > 0.0, "the gauge counts no history");
+        let bytes = self.node.metric("embergrid_map_window_state_bytes");
+        assert!(bytes > 0.0, "the gauge counts no window state");
         bytes
     }
 

@@ -1,4 +1,4 @@
-//! Bytes of a card's history, its key included, as `embergrid_map_history_bytes` counts them.
+//! Bytes of a card's window state, its key included, as `embergrid_map_window_state_bytes` counts them.
 
 use std::collections::HashSet;
 
@@ -21,7 +21,7 @@ pub(crate) fn measure(report: &mut Report, samples: &Samples, divisor: u64) {
         let count = cards.payments_in(days);
         let payments: Vec<_> = cards.take(count).collect();
         let paying: HashSet<_> = payments.iter().map(|payment| &payment.card).collect();
-        Grid::start(samples, Some(definitions)).history_bytes(&payments) / paying.len() as f64
+        Grid::start(samples, Some(definitions)).window_state_bytes(&payments) / paying.len() as f64
     };
     let median = bytes(DEFINITIONS, 0.0, 14);
     report.add(Cell::alone("the median card, 12 features over up to 7 days", "bytes", median));

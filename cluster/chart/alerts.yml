@@ -156,14 +156,14 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "a guard has rolled back the candidate of {{ $labels.binding }}"
-          description: The stable revision serves all rows. `embergrid binding history` has the figures.
+          description: The stable revision serves all rows. `embergrid binding revisions` has the figures.
 
       - alert: EmbergridRolloutStalled
         expr: max by (job, binding) (embergrid_rollout_stalled) == 1
         labels: { severity: warning }
         annotations:
           summary: "the rollout of {{ $labels.binding }} is stalled"
-          description: A step has lasted three holds. `embergrid binding history` says what it waits for.
+          description: A step has lasted three holds. `embergrid binding revisions` says what it waits for.
 
       - alert: EmbergridDecisionsFallBack
         expr: |

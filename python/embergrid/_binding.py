@@ -29,9 +29,9 @@ class AsyncBinding:
         self.name = name
         self._session = session
 
-    async def history(self) -> pd.DataFrame:
-        """See `Binding.history`."""
-        revisions = pd.DataFrame((await self._call(lambda binding: binding.history()))["revisions"])
+    async def revisions(self) -> pd.DataFrame:
+        """See `Binding.revisions`."""
+        revisions = pd.DataFrame((await self._call(lambda binding: binding.revisions()))["revisions"])
         # pandas elides the columns in the middle.
         revisions["event"] = revisions.pop("event")
         return revisions.assign(at=pd.to_datetime(revisions["at"], format="ISO8601")).set_index("revision")
@@ -111,9 +111,9 @@ class Binding:
         self.name = binding.name
         self._binding = binding
 
-    def history(self) -> pd.DataFrame:
+    def revisions(self) -> pd.DataFrame:
         """The last 100 revisions by number, with `state`, `model`, `spec`, and their last `event` and its time `at`."""
-        return complete(self._binding.history())
+        return complete(self._binding.revisions())
 
     def shadow(self, model: str | None = None, *, file: BindingFile | None = None) -> Applied:
         """Adds a candidate: it serves no row, and is compared with the stable revision on live writes.
@@ -183,7 +183,7 @@ class Binding:
         """Makes the candidate the stable revision, which then follows no alias.
 
         Args:
-            guarded: Starts the steps of the candidate's `[rollout]`, and returns. `history` shows the progress.
+            guarded: Starts the steps of the candidate's `[rollout]`, and returns. `revisions` shows the progress.
         """
         return complete(self._binding.promote(guarded=guarded, revision=revision))
 

@@ -17,9 +17,9 @@ pub(crate) struct Binding {
 
 #[pymethods]
 impl Binding {
-    fn history(&self) -> Call {
+    fn revisions(&self) -> Call {
         let (client, name) = (self.client.clone(), self.name.clone());
-        Call::new(async move { Ok(Json::of(&client.binding_history(&name).await?).to_string()) })
+        Call::new(async move { Ok(Json::of(&client.binding_revisions(&name).await?).to_string()) })
     }
 
     fn drift(&self, condition: Option<String>, candidate: bool) -> Call {

@@ -27,7 +27,7 @@ def test_the_production_guide_runs_as_written(own_address, tmp_path, monkeypatch
             exec(code.replace('"127.0.0.1:7700"', f"{own_address!r}, timeout=120"), session)
             # On a busy machine the shadow skips more rows, so the rollout takes more traffic.
             deadline = time.monotonic() + 300
-            while "guards need traffic" in code and session["grid"].binding("policy").history().state[2] == "candidate":
+            while "guards need traffic" in code and session["grid"].binding("policy").revisions().state[2] == "candidate":
                 assert time.monotonic() < deadline
                 session["send"](1)
     session["grid"].close()

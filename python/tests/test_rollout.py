@@ -66,7 +66,7 @@ def test_a_canary_is_sticky_and_a_rollback_can_be_retried(grid, address, name, w
     revisions = write()
     assert revisions[:100] == revisions[100:] and set(revisions) == {1, 2}
     assert binding.backtest().skipped == revisions.count(2)
-    assert binding.backtest(file=binding.history().spec[2]).skipped == revisions.count(2)
+    assert binding.backtest(file=binding.revisions().spec[2]).skipped == revisions.count(2)
     assert requests.post(f"{url}/promote").json()["resource"]["status"]["revision"] == 2
     assert set(write()) == {2}
 
@@ -75,11 +75,11 @@ def test_a_canary_is_sticky_and_a_rollback_can_be_retried(grid, address, name, w
     binding.rollback(revision=2)
     with pytest.raises(ConflictError, match="is at revision 3, not 2"):
         binding.rollback(revision=2)
-    (tmp_path / "old.toml").write_text(command("history", name, "--revision", "2"))
+    (tmp_path / "old.toml").write_text(command("revisions", name, "--revision", "2"))
     command("shadow", name, "--file", tmp_path / "old.toml")
-    history = binding.history()
-    assert history.state.tolist() == ["replaced", "rolled_back", "stable", "candidate"]
-    assert history.spec[1] == history.spec[3] != history.spec[2] == history.spec[4]
+    log = binding.revisions()
+    assert log.state.tolist() == ["replaced", "rolled_back", "stable", "candidate"]
+    assert log.spec[1] == log.spec[3] != log.spec[2] == log.spec[4]
 
 
 @pytest.mark.parametrize(
@@ -89,13 +89,13 @@ def test_guards_wait_for_rows_and_then_end_the_rollout(grid, address, name, writ
     binding = grid.binding(name)
     binding.shadow(file=spec(name, limit))
     binding.promote(guarded=True)
-    assert binding.history().event[2] == "guarded shadow; waits for rows: 0 of 100 were compared"
+    assert binding.revisions().event[2] == "guarded shadow; waits for rows: 0 of 100 were compared"
     for _ in range(600):
-        if binding.history().state[2] != "candidate":
+        if binding.revisions().state[2] != "candidate":
             break
         write()
         time.sleep(0.2)
-    assert binding.history().event[2].startswith(event)
+    assert binding.revisions().event[2].startswith(event)
     never = f'embergrid_rollout_rollback_timestamp_seconds{{binding="{name}"}} 0\n'
     assert (never in requests.get(f"http://{address}/metrics").text) == event.startswith("promoted")
 

@@ -238,17 +238,17 @@ mutants! {
     RefusesAdmittedEvents,
     /// Rule 30: an event is appended when its scores come, before earlier ones of its entity.
     EventsOvertake,
-    /// Rule 33: a history is dropped though its entity is not idle.
+    /// Rule 33: a window state is dropped though its entity is not idle.
     DropsActiveEntities,
     /// Rule 34: features that are added take effect at the primary without an entry.
     DefinesSilently,
-    /// Rule 35: a learner folds events before it has their entity's history.
+    /// Rule 35: a learner folds events before it has their entity's window state.
     FoldsBeforeCopy,
-    /// Rule 35: a learner folds events that a copied history has already.
+    /// Rule 35: a learner folds events that a copied window state has already.
     FoldsTwice,
     /// Rule 36: a feature that was added is read before its backfill.
     ReadsBeforeBackfill,
-    /// Rule 36: a rebuilt history lacks the events since its rows were read.
+    /// Rule 36: a rebuilt window state lacks the events since its rows were read.
     BackfillMissesEvents,
 
     // Durability.

@@ -61,8 +61,9 @@ pub struct Restored {
 }
 
 impl Client {
-    /// Writes the cluster's rows, histories, the positions of its sources, and all resources but users into a directory that is new, empty, or left by a backup that
-    /// failed. Writes continue meanwhile; each partition is a point-in-time snapshot. `progress` receives the size of each chunk, in bytes.
+    /// Writes the cluster's rows, window states, the positions of its sources, and all resources but users into a directory that
+    /// is new, empty, or left by a backup that failed. Writes continue meanwhile; each partition is a point-in-time snapshot.
+    /// `progress` receives the size of each chunk, in bytes.
     pub async fn backup(&self, folder: &Path, progress: impl FnMut(u64)) -> Result<()> {
         self.write_backup(folder, v1::BackupRequest { skip_lost: false }, progress).await
     }

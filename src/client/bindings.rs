@@ -1,18 +1,18 @@
-//! The revisions of a binding: its history and its rollouts.
+//! The revision log and the rollouts of a binding.
 
 use super::{Client, unary::Effect};
 use crate::wire::v1;
 use embergrid_base::{
-    report::history::BindingHistory,
+    report::revisions::RevisionLog,
     resource::{Applied, Json, rollout::RolloutAction},
     types::Result,
 };
 
 impl Client {
     /// The last revisions of a binding. It takes `read` or `admin` on its map.
-    pub async fn binding_history(&self, binding: &str) -> Result<BindingHistory> {
-        let request = v1::BindingHistoryRequest { binding: binding.to_owned() };
-        let reply: v1::Report = self.admin("BindingHistory", Effect::Idempotent, request).await?;
+    pub async fn binding_revisions(&self, binding: &str) -> Result<RevisionLog> {
+        let request = v1::BindingRevisionsRequest { binding: binding.to_owned() };
+        let reply: v1::Report = self.admin("BindingRevisions", Effect::Idempotent, request).await?;
         Json::parse_str(&reply.json)
     }
 

@@ -41,7 +41,7 @@ impl Client {
     }
 
     /// Starts a backfill that also replaces the windows of all rows, served ones included, with those of a replay of the map's
-    /// rows in time order. Lookups, scores and live histories stay.
+    /// rows in time order. Lookups, scores and live window states stay.
     ///
     /// # Errors
     /// `invalid` if the map has no windows; `conflict` if `ttl`, `max_idle` or eviction may have removed rows. The job fails before

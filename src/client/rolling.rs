@@ -22,12 +22,12 @@ impl Map {
     /// ```no_run
     /// # async fn example(payments: embergrid_client::Map) -> embergrid_client::Result<()> {
     /// #[derive(serde::Deserialize)]
-    /// struct History {
+    /// struct Activity {
     ///     count_1h: i64,
     /// }
     ///
-    /// let history: History = payments.get_features("card-03459").await?.decode()?;
-    /// println!("{} payments in the last hour", history.count_1h);
+    /// let activity: Activity = payments.get_features("card-03459").await?.decode()?;
+    /// println!("{} payments in the last hour", activity.count_1h);
     /// # Ok(()) }
     /// ```
     pub async fn get_features(&self, entity: impl ToString) -> Result<Row> {
@@ -75,7 +75,7 @@ impl Map {
     }
 
     /// Forgets an entity: drops what rolling features keep of it, on every replica. Its rows stay, and its next event is its
-    /// first. True if it had a history.
+    /// first. True if it had a window state.
     ///
     /// # Errors
     /// `invalid` if the map has no rolling features.
@@ -84,7 +84,7 @@ impl Map {
     }
 
     /// [Forgets](Self::forget) another entity, such as a merchant, in all sections of the context whose `entity` is
-    /// `entity_name`. An event that is still on its way there begins the next history. True if it had any.
+    /// `entity_name`. An event that is still on its way there begins the next window state. True if it had any.
     ///
     /// # Errors
     /// `invalid` if the map has no windows of such an entity, or `value` is not of its type.

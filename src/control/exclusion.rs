@@ -41,7 +41,7 @@ impl Group {
 
     /// Rejects entries from a leader whose log lacks an entry that this node has applied. The node then exits
     /// with its files unchanged.
-    pub(super) fn check_history(&self, request: &AppendEntriesRequest<Types>) -> Result<()> {
+    pub(super) fn check_leader_log(&self, request: &AppendEntriesRequest<Types>) -> Result<()> {
         let Some(applied) = self.raft.metrics().borrow().last_applied else { return Ok(()) };
         let mut sent = request.prev_log_id.iter().chain(request.entries.iter().map(|entry| &entry.log_id));
         if sent.any(|sent| replaces(sent, &applied)) {

@@ -74,7 +74,7 @@ impl Call for Install {
 pub(super) fn answer(group: &Arc<Group>, net: &Net) {
     group.answer(net, async |group, from, Append(Json(request))| {
         group.belongs(from)?;
-        group.check_history(&request)?;
+        group.check_leader_log(&request)?;
         let committed = request.leader_commit;
         let answer = group.raft.append_entries(request).await;
         if matches!(answer, Ok(AppendEntriesResponse::Success)) && group.log.last() >= committed {

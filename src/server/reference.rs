@@ -106,7 +106,7 @@ fn limits() -> Vec<(&'static str, usize)> {
         ("steps that expressions may take on one row, of about a nanosecond each", MAX_ROW_STEPS as usize),
         (
             "bytes that the rolling features of a map may keep of one entity",
-            embergrid_core::rolling::MAX_HISTORY_BYTES,
+            embergrid_core::rolling::MAX_WINDOW_STATE_BYTES,
         ),
         ("`keep` of a map with rolling features", embergrid_base::row::rolling_file::MAX_KEEP as usize),
         ("rows or keys of a batch over HTTP", MAX_BATCH_ROWS),

@@ -16,7 +16,7 @@ const MAX_STREAK: u32 = 256;
 pub(super) struct BusyPoll {
     clock: Clock,
     limit_us: u64,
-    history: WaitHistory,
+    predictor: WaitPredictor,
     waiting_since_us: Option<u64>,
     /// Keeps the thread awake. It ends by itself at the limit.
     task: Option<JoinHandle<()>>,
@@ -28,7 +28,7 @@ impl BusyPoll {
         BusyPoll {
             clock: Clock::start(),
             limit_us,
-            history: WaitHistory::new(),
+            predictor: WaitPredictor::new(),
             waiting_since_us: None,
             task: None,
         }
@@ -41,7 +41,7 @@ impl BusyPoll {
         }
         let now_us = self.clock.mono_us();
         self.waiting_since_us = Some(now_us);
-        if self.history.is_worth_polling() {
+        if self.predictor.is_worth_polling() {
             self.task = Some(tokio::spawn(stay_awake(self.clock, now_us + self.limit_us)));
         }
     }
@@ -49,7 +49,7 @@ impl BusyPoll {
     /// A frame has arrived.
     pub(super) fn end_wait(&mut self) {
         if let Some(since_us) = self.waiting_since_us.take() {
-            self.history.record(self.clock.mono_us() < since_us + self.limit_us);
+            self.predictor.record(self.clock.mono_us() < since_us + self.limit_us);
         }
         if let Some(task) = self.task.take() {
             task.abort();
@@ -67,15 +67,15 @@ async fn stay_awake(clock: Clock, until_us: u64) {
 /// Predicts whether the next wait is short, with exponential backoff after polling in vain. The backoff matters where client
 /// and node share a processor: there, polling itself makes the wait long.
 #[derive(Debug)]
-struct WaitHistory {
+struct WaitPredictor {
     /// Short waits in a row.
     streak: u32,
     required: u32,
 }
 
-impl WaitHistory {
+impl WaitPredictor {
     fn new() -> Self {
-        WaitHistory { streak: 0, required: MIN_STREAK }
+        WaitPredictor { streak: 0, required: MIN_STREAK }
     }
 
     fn is_worth_polling(&self) -> bool {
@@ -96,10 +96,10 @@ mod tests {
     use super::*;
 
     /// In how many of 10,000 waits a session polls. `is_short` is told whether it does.
-    fn polls(history: &mut WaitHistory, is_short: impl Fn(bool) -> bool) -> u32 {
+    fn polls(predictor: &mut WaitPredictor, is_short: impl Fn(bool) -> bool) -> u32 {
         let wait = |_| {
-            let is_polling = history.is_worth_polling();
-            history.record(is_short(is_polling));
+            let is_polling = predictor.is_worth_polling();
+            predictor.record(is_short(is_polling));
             u32::from(is_polling)
         };
         (0..10_000).map(wait).sum()
@@ -107,23 +107,23 @@ mod tests {
 
     #[test]
     fn polls_only_while_waits_are_short() {
-        let mut history = WaitHistory::new();
-        assert_eq!(polls(&mut history, |_| false), 0);
-        assert_eq!(polls(&mut history, |_| true), 10_000 - MIN_STREAK);
-        assert_eq!(polls(&mut history, |_| false), 1);
+        let mut predictor = WaitPredictor::new();
+        assert_eq!(polls(&mut predictor, |_| false), 0);
+        assert_eq!(polls(&mut predictor, |_| true), 10_000 - MIN_STREAK);
+        assert_eq!(polls(&mut predictor, |_| false), 1);
     }
 
     #[test]
     fn backs_off_while_polling_delays_the_client() {
-        let mut history = WaitHistory::new();
-        assert!(polls(&mut history, |is_polling| !is_polling) < 50);
-        assert!(polls(&mut history, |_| true) >= 10_000 - MAX_STREAK);
+        let mut predictor = WaitPredictor::new();
+        assert!(polls(&mut predictor, |is_polling| !is_polling) < 50);
+        assert!(polls(&mut predictor, |_| true) >= 10_000 - MAX_STREAK);
     }
 
     #[tokio::test]
     async fn polling_ends_without_a_frame_and_does_not_begin_again() {
         let mut poll = BusyPoll::new(100);
-        poll.history.streak = MIN_STREAK;
+        poll.predictor.streak = MIN_STREAK;
         poll.begin_wait();
         poll.task.take().unwrap().await.unwrap();
         poll.begin_wait();

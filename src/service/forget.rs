@@ -1,4 +1,4 @@
-//! Forgetting entities: their histories are dropped at the primaries, through the partitions' logs. Rows stay.
+//! Forgetting entities: their window states are dropped at the primaries, through the partitions' logs. Rows stay.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use embergrid_base::{
     row::{check_entity, require_affinity},
     types::{Error, Key, KeyRef, MapId, PartitionId, Result, Timestamp, shown_name},
 };
-use embergrid_core::{catalog::Action, partition::MapView, rolling::History, store::Record};
+use embergrid_core::{catalog::Action, partition::MapView, rolling::WindowState, store::Record};
 use embergrid_net::Net;
 use embergrid_node::runtime::Grid;
 
@@ -30,19 +30,19 @@ struct Forget {
     entities: Entities,
 }
 
-/// The ids of the histories of one kind of entity, such as merchants: the map's own, and those of its sections.
-type HistoryIds = Vec<MapId>;
+/// The ids of the window states of one kind of entity, such as merchants: the map's own, and those of its sections.
+type WindowStateIds = Vec<MapId>;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 enum Entities {
-    /// By the key of its histories.
-    One(HistoryIds, Key),
+    /// By the key of its window states.
+    One(WindowStateIds, Key),
     /// All of these kinds without an event after this time.
-    IdleSince(Vec<HistoryIds>, Timestamp),
+    IdleSince(Vec<WindowStateIds>, Timestamp),
 }
 
 impl Service {
-    /// Drops the histories of the entity `value`, in the rolling features and in all sections whose `entity` is `name`. The
+    /// Drops the window states of the entity `value`, in the rolling features and in all sections whose `entity` is `name`. The
     /// default name is that of the affinity column. Returns 1 if it had any, else 0.
     pub async fn forget_entity(
         &self,
@@ -52,7 +52,7 @@ impl Service {
         value: &str,
     ) -> Result<u64> {
         caller.check("Grid/Forget", Action::Update(&map.map.name))?;
-        let (own, mut kinds) = histories_by_entity(map)?;
+        let (own, mut kinds) = window_states_by_entity(map)?;
         let name = name.unwrap_or(own);
         let Some(ids) = kinds.remove(name) else {
             let names: Vec<_> = kinds.into_keys().collect();
@@ -77,18 +77,18 @@ impl Service {
     pub async fn forget_idle(&self, caller: &Caller, map: &MapView, idle_ms: u64) -> Result<u64> {
         caller.check("Grid/Forget", Action::Update(&map.map.name))?;
         let since = Timestamp(self.grid.cluster_time().known()?.0.saturating_sub_unsigned(idle_ms));
-        let kinds = histories_by_entity(map)?.1.into_values().collect();
+        let kinds = window_states_by_entity(map)?.1.into_values().collect();
         forget(&self.grid, map.map.id, Entities::IdleSince(kinds, since), self.grid.partitions()).await
     }
 }
 
-/// The name of a map's own entity, and its histories by the name of their entity. Retired sections count: they may still have some.
-fn histories_by_entity(view: &MapView) -> Result<(&str, BTreeMap<&str, HistoryIds>)> {
+/// The name of a map's own entity, and its window states by the name of their entity. Retired sections count: they may still have some.
+fn window_states_by_entity(view: &MapView) -> Result<(&str, BTreeMap<&str, WindowStateIds>)> {
     let map = &view.map;
     let schema = map.schema().filter(|_| map.rolling.is_some());
     let Some(own) = schema.and_then(|schema| schema.columns().get(schema.affinity()?)) else {
         return Err(Error::invalid(format!(
-            "the map `{}` has no rolling features, and so no histories",
+            "the map `{}` has no rolling features, and so no window states",
             map.name
         )));
     };
@@ -146,7 +146,7 @@ impl Forget {
         }
     }
 
-    /// Forgets the entities that have a history under `scanned`, and are idle under all `ids`. The scans of the other ids no
+    /// Forgets the entities that have a window state under `scanned`, and are idle under all `ids`. The scans of the other ids no
     /// longer find them, so each is counted once.
     async fn idle_in(
         &self,
@@ -156,16 +156,18 @@ impl Forget {
         ids: &[MapId],
         since: Timestamp,
     ) -> Result<u64> {
-        let is_idle = |history: &Record| History(history.value()).newest() <= Some(since.0);
-        let (mut count, mut scan) = (0, PartitionScan::new(scanned.histories(), partition));
-        while let Some(histories) = scan.next_shard(grid)? {
-            let idle =
-                histories.into_iter().filter(is_idle).map(|history| Ok(Key::from_packed(history.key())?));
+        let is_idle = |window_state: &Record| WindowState(window_state.value()).newest() <= Some(since.0);
+        let (mut count, mut scan) = (0, PartitionScan::new(scanned.window_states(), partition));
+        while let Some(window_states) = scan.next_shard(grid)? {
+            let idle = window_states
+                .into_iter()
+                .filter(is_idle)
+                .map(|window_state| Ok(Key::from_packed(window_state.key())?));
             let mut idle = idle.collect::<Result<Vec<_>>>()?;
             // The partition checks this again, but does not say how many it has kept.
             for other in ids.iter().filter(|id| **id != scanned) {
                 for key in std::mem::take(&mut idle) {
-                    if grid.read(partition, other.histories(), &key)?.as_ref().is_none_or(is_idle) {
+                    if grid.read(partition, other.window_states(), &key)?.as_ref().is_none_or(is_idle) {
                         idle.push(key);
                     }
                 }

@@ -11,7 +11,7 @@
 //! | scans and changes | [`Service::sql`], [`Service::query`], [`Service::count`], [`Service::subscribe`] |
 //! | models | [`Service::predict`], [`Service::infer`], [`Service::explain`], [`Service::deploy`] |
 //! | resources | [`Service::apply`], [`Service::get_resource`], [`Service::list_resources`], [`Service::delete_resource`] |
-//! | models in production | [`Service::control_rollout`], [`Service::binding_history`] |
+//! | models in production | [`Service::control_rollout`], [`Service::binding_revisions`] |
 //! | candidates | [`Service::compare`], [`Service::backtest`] |
 //! | sources and sinks | [`Service::list_connectors`], [`Service::control_connector`], [`connectors`] |
 //! | administration | [`Service::status`], [`Service::start_job`], [`Service::rotate_token`], [`Service::backup`] and others |

@@ -1,4 +1,4 @@
-//! The bytes of each map's rows and histories, added up over the nodes that lead its partitions.
+//! The bytes of each map's rows and window states, added up over the nodes that lead its partitions.
 
 use std::{collections::BTreeMap, time::Duration};
 

@@ -47,9 +47,9 @@ struct SecondOfTraffic {
 
 /// The traffic of this node by the second, newest first.
 #[derive(Clone, Default)]
-pub(super) struct TrafficHistory(Arc<Mutex<VecDeque<Traffic>>>);
+pub(super) struct RecentTraffic(Arc<Mutex<VecDeque<Traffic>>>);
 
-/// Asks a node for so many seconds of its history.
+/// Asks a node for so many seconds of its recent traffic.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 struct GetTraffic(usize);
 
@@ -58,7 +58,7 @@ impl Call for GetTraffic {
     type Answer = Vec<Traffic>;
 }
 
-impl TrafficHistory {
+impl RecentTraffic {
     /// Once a second, appends the increase of the node's totals, and drops the series of maps that are gone.
     pub(super) async fn record(self, grid: Grid) {
         let mut ticks = tokio::time::interval(Duration::from_secs(1));
@@ -104,22 +104,22 @@ impl Service {
         caller.check("Admin/Rates", Action::Monitor)?;
         if !(1..=KEPT_SECONDS).contains(&seconds) {
             return Err(Error::invalid(format!("`seconds` must be from 1 to {KEPT_SECONDS}, not {seconds}"))
-                .hint("Prometheus keeps a longer history from /metrics"));
+                .hint("Prometheus keeps longer time series from /metrics"));
         }
         let own = async { Ok(self.traffic.newest(seconds)) };
-        let (histories, warnings) = self.grid.gather(&GetTraffic(seconds), REPORT_TIMEOUT, own).await;
-        let histories = Vec::from_iter(histories.into_iter().map(|(_, history)| history));
+        let (by_node, warnings) = self.grid.gather(&GetTraffic(seconds), REPORT_TIMEOUT, own).await;
+        let by_node = Vec::from_iter(by_node.into_iter().map(|(_, traffic)| traffic));
         Ok(Rates {
-            seconds: add_up(&histories, histories.len() + warnings.len(), self.grid.time_of_day()),
+            seconds: add_up(&by_node, by_node.len() + warnings.len(), self.grid.time_of_day()),
             warnings,
         })
     }
 }
 
 /// Adds the seconds of equal age, in a cluster of so many nodes.
-fn add_up(histories: &[Vec<Traffic>], nodes: usize, now: Timestamp) -> Vec<SecondOfTraffic> {
+fn add_up(by_node: &[Vec<Traffic>], nodes: usize, now: Timestamp) -> Vec<SecondOfTraffic> {
     let second = |age: usize| {
-        let parts = histories.iter().filter_map(|history| history.get(age));
+        let parts = by_node.iter().filter_map(|traffic| traffic.get(age));
         let partial = parts.clone().count() < nodes;
         let total = parts.fold(Traffic::default(), |total, part| total.plus(part));
         let Traffic { writes, reads, errors, scores, .. } = total;
@@ -134,5 +134,5 @@ fn add_up(histories: &[Vec<Traffic>], nodes: usize, now: Timestamp) -> Vec<Secon
             partial,
         }
     };
-    (0..histories.iter().map(Vec::len).max().unwrap_or(0)).rev().map(second).collect()
+    (0..by_node.iter().map(Vec::len).max().unwrap_or(0)).rev().map(second).collect()
 }

@@ -8,7 +8,7 @@ use super::{
     connectors::ConnectorHost,
     pipeline::{WriteOptions, read_row, write_row},
     query::{Lookups, Scans},
-    rates::TrafficHistory,
+    rates::RecentTraffic,
 };
 use embergrid_base::types::{Error, Key, Result, Timestamp};
 use embergrid_client::wire::v1::{self, op::Verb};
@@ -26,7 +26,7 @@ pub struct Service {
     pub(super) access: Access,
     pub(super) scans: Scans,
     pub(super) lookups: Lookups,
-    pub(super) traffic: TrafficHistory,
+    pub(super) traffic: RecentTraffic,
     pub(super) audit_file: Option<PathBuf>,
     /// Held by the backtest that this node coordinates, which bounds the memory of samples.
     pub(super) backtest_turn: Arc<tokio::sync::Mutex<()>>,

@@ -12,7 +12,7 @@ use crate::{
     connectors::{self, ConnectorHost},
     guards, peers,
     query::{Lookups, Scans},
-    rates::TrafficHistory,
+    rates::RecentTraffic,
 };
 use embergrid_base::types::{Error, Result};
 use embergrid_node::runtime::Grid;
@@ -56,7 +56,7 @@ impl Service {
         tasks.spawn(grid.clone().serve_token_requests(note));
         tasks.spawn(guards::run(grid.clone(), audit.clone()));
         let access = Access::start(&grid, audit.clone(), shutdown.clone(), &mut tasks);
-        let traffic = TrafficHistory::default();
+        let traffic = RecentTraffic::default();
         tasks.spawn(traffic.clone().record(grid.clone()));
         connectors::serve(&grid, host.as_ref());
         let service = Service {

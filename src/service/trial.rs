@@ -52,11 +52,11 @@ struct Probe {
     enricher: Option<Enricher>,
 }
 
-/// Refuses a definition whose histories may grow too long, or that adds features or sections which fail on the map's rows.
+/// Refuses a definition whose window states may grow too long, or that adds features or sections which fail on the map's rows.
 pub(super) async fn check(grid: &Grid, caller: &Caller, before: Option<&Map>, map: &Map) -> Result<()> {
     let Some(schema) = map.schema() else { return Ok(()) };
     for rolling in map.all_rolling() {
-        Plan::compile(schema, map.key_kind, &rolling)?.check_history_bytes()?;
+        Plan::compile(schema, map.key_kind, &rolling)?.check_window_state_bytes()?;
     }
     let Some(before) = before else { return Ok(()) };
     let added = map.features_added(Some(before));

@@ -136,7 +136,7 @@ impl JobId {
     pub const NONE: JobId = JobId(0);
 }
 
-/// A position in a partition's history. Ordered by generation, then epoch, then seq; never recurs.
+/// A position in a partition's log. Ordered by generation, then epoch, then seq; never recurs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Position {
     /// Rises when an operator resets a lost partition.
@@ -192,7 +192,7 @@ impl MapId {
     pub const MAX_MAPS: u32 = 1 << 24;
     /// The count of section numbers. They are never reused, so it bounds the sections of a map, retired ones included.
     pub const SECTION_NUMBERS: usize = 125;
-    /// The ids from this one on name hidden tables: histories, outboxes, marks, watermarks and the positions of jobs.
+    /// The ids from this one on name hidden tables: window states, outboxes, marks, watermarks and the positions of jobs.
     pub const HIDDEN: MapId = MapId(1 << 31);
     /// The table of the watermarks of all sources. No map has the id 0.
     pub const WATERMARKS: MapId = Self::HIDDEN;
@@ -201,24 +201,24 @@ impl MapId {
     const MARKS: u8 = 126;
     const OUTBOX: u8 = 127;
 
-    /// The table in which a store keeps the histories of this map's entities, or of this section's.
-    pub fn histories(self) -> MapId {
+    /// The table in which a store keeps the window states of this map's entities, or of this section's.
+    pub fn window_states(self) -> MapId {
         MapId(self.0 | Self::HIDDEN.0)
     }
 
-    /// The id under which the histories of a section of this map's context are defined and changed.
+    /// The id under which the window states of a section of this map's context are defined and changed.
     pub fn section(self, number: u8) -> MapId {
         self.part(number.min(Self::SECTION_NUMBERS as u8 - 1) + 1)
     }
 
     /// The table of this map's events that wait for their delivery to other partitions.
     pub fn outbox(self) -> MapId {
-        self.part(Self::OUTBOX).histories()
+        self.part(Self::OUTBOX).window_states()
     }
 
     /// The table that holds, for each partition, the number of the last event of this map that was delivered from there.
     pub fn marks(self) -> MapId {
-        self.part(Self::MARKS).histories()
+        self.part(Self::MARKS).window_states()
     }
 
     /// Whether this is the [outbox](MapId::outbox) of a map.

@@ -315,7 +315,7 @@ fn a_recompute_requires_read_and_is_audited() {
 }
 
 #[test]
-fn forgetting_a_merchant_drops_only_its_histories() {
+fn forgetting_a_merchant_drops_only_its_window_states() {
     let grid = Grid::new();
     let rows = format!("{ROWS}4,c,2024-01-10T00:00:00Z,5,,\n");
     grid.send("load", &rows, &["--history", "--label-delay", "7d"]).json();

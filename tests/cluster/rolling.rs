@@ -111,7 +111,7 @@ async fn features_are_read_and_rows_are_tried_without_counting() {
     let sets = schema(&(0..16).map(set).collect::<String>());
     for name in ["payments", "other"] {
         let refusal = client.create_map(name, Some(&sets.replace("payments", name))).await.unwrap_err();
-        assert!(refusal.message.contains("the history of one entity may take"), "{refusal}");
+        assert!(refusal.message.contains("the window state of one entity may take"), "{refusal}");
     }
     pay(&map, 0..1, now).await;
 
@@ -185,17 +185,17 @@ async fn an_entity_is_forgotten_in_all_of_its_sections() {
     for card in [2, 3] {
         map.execute_on_key((card, card), "SET is_fraud = true").await.unwrap();
     }
-    let histories = async || client.status(false).await.unwrap().maps[0].entities;
-    assert_eq!(histories().await, 10, "three cards and three merchants, and two of each with a label");
+    let window_states = async || client.status(false).await.unwrap().maps[0].entities;
+    assert_eq!(window_states().await, 10, "three cards and three merchants, and two of each with a label");
 
     assert_eq!(map.forget_idle(Duration::from_secs(3_600)).await.unwrap(), 2, "a label is an event");
-    assert_eq!(histories().await, 8);
+    assert_eq!(window_states().await, 8);
     assert!(map.forget_of("merchant", "b").await.unwrap() && !map.forget_of("merchant", "b").await.unwrap());
     assert!(map.forget(2).await.unwrap());
-    assert_eq!(histories().await, 4);
+    assert_eq!(window_states().await, 4);
     let address = cluster.grid(0).catalog().members().next().unwrap().node.address.clone();
     let answer = json_of(&address, "DELETE", "/v1/maps/payments/features/c?entity=merchant", "").await;
-    assert_eq!((answer, histories().await), ((200, json!({ "forgotten": 1 })), 2));
+    assert_eq!((answer, window_states().await), ((200, json!({ "forgotten": 1 })), 2));
     let refusal = map.forget_of("device", "b").await.unwrap_err();
     assert!(refusal.to_string().contains("its entities are `card`, `merchant`"), "{refusal}");
 

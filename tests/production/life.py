@@ -106,7 +106,7 @@ class Life:
         say(f"embergrid binding {verb} fraud {' '.join(options)}\n" + self.cluster.run("binding", verb, "fraud", *options))
 
     def revision(self, number):
-        return eventually(self.grid.binding("fraud").history, embergrid.UnavailableError).loc[number]
+        return eventually(self.grid.binding("fraud").revisions, embergrid.UnavailableError).loc[number]
 
     def leader(self):
         name = json.loads(self.cluster.run("--json", "cluster", "status"))["leader"]
@@ -128,7 +128,7 @@ class Life:
         node.start()
         eventually(lambda: self.revision(revision).state != "candidate")
         eventually(lambda: self.metric("partitions", '"healthy"') == 31, (AssertionError, OSError))
-        self.binding("history")
+        self.binding("revisions")
         return self.revision(revision).state
 
     def shadow_and_backtest(self):

@@ -3,5 +3,5 @@
 pub mod comparison;
 pub mod drift;
 pub mod explanation;
-pub mod history;
 pub mod reasons;
+pub mod revisions;

@@ -33,7 +33,7 @@ pub struct Enrichment {
     /// The longest wait of a write for its reads, and again for the delivery of its events, in milliseconds.
     pub deadline_ms: u32,
     /// The sections of the context, in the order in which they were added. Retired ones keep their places, because the index
-    /// of a section names its histories.
+    /// of a section names its window states.
     pub sections: Vec<Section>,
     /// The computed columns.
     pub computed: Vec<Computed>,

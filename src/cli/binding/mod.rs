@@ -9,8 +9,8 @@ mod compare;
 mod comparison_text;
 mod delete;
 mod drift;
-mod history;
 mod list;
+mod revisions;
 mod rollout;
 
 /// Bind models to maps: when a row is written, it is scored.
@@ -25,7 +25,7 @@ pub(super) struct Binding {
 enum Command {
     Apply(apply::Apply),
     List(list::List),
-    History(history::History),
+    Revisions(revisions::Revisions),
     Shadow(rollout::Shadow),
     Compare(compare::Compare),
     Backtest(compare::Backtest),
@@ -41,7 +41,7 @@ impl Binding {
         match self.command {
             Command::Apply(command) => command.run(context).await,
             Command::List(command) => command.run(context).await,
-            Command::History(command) => command.run(context).await,
+            Command::Revisions(command) => command.run(context).await,
             Command::Shadow(command) => command.run(context).await,
             Command::Compare(command) => command.run(context).await,
             Command::Backtest(command) => command.run(context).await,

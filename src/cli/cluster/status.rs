@@ -158,7 +158,7 @@ fn memory_notices(status: &StatusReply, under_replicated: u32) -> String {
     let mut text = String::new();
     if !full.is_empty() {
         text.push_str(&format!(
-            "\nno memory for more rows at {full}: writes that add bytes are refused; remove rows, drop the histories of \
+            "\nno memory for more rows at {full}: writes that add bytes are refused; remove rows, drop the window states of \
              idle entities (`embergrid map forget`), add a node or raise `node.memory_limit`"
         ));
     }
@@ -215,9 +215,9 @@ fn used(memory: &MemoryStatus) -> String {
 }
 
 fn maps(status: &StatusReply) -> Table {
-    let mut maps = Table::new(["MAP", "BYTES OF ROWS", "ENTITIES", "BYTES OF HISTORIES"]);
+    let mut maps = Table::new(["MAP", "BYTES OF ROWS", "ENTITIES", "BYTES OF WINDOW STATES"]);
     for map in &status.maps {
-        maps.row([map.name.clone(), bytes(map.bytes), count(map.entities), bytes(map.history_bytes)]);
+        maps.row([map.name.clone(), bytes(map.bytes), count(map.entities), bytes(map.window_state_bytes)]);
     }
     maps
 }
@@ -370,8 +370,12 @@ mod tests {
             NodeStatus { name: name.into(), memory: Some(memory), ..Default::default() }
         };
         let nodes = vec![node("a", "nothing"), node("b", "rows"), node("c", "replicas")];
-        let maps =
-            vec![MapStatus { name: "payments".into(), bytes: 3 << 29, entities: 7, history_bytes: 5 << 20 }];
+        let maps = vec![MapStatus {
+            name: "payments".into(),
+            bytes: 3 << 29,
+            entities: 7,
+            window_state_bytes: 5 << 20,
+        }];
         let status = StatusReply { leader: "a".into(), nodes, maps, ..Default::default() };
         let whole = PartitionTotals { total: 9, healthy: 9, ..Default::default() };
         let short = PartitionTotals { healthy: 7, under_replicated: 2, ..whole };

@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::{alerts::Alerts, bundle, marks::Marks, stream::MAX_PAYMENTS};
 use crate::{
     clock::now,
-    payments::{History, Inputs, Payment, Simulator},
+    payments::{Inputs, Ledger, Payment, Simulator},
 };
 use embergrid_base::{
     report::reasons::StoredReasons,
@@ -210,10 +210,10 @@ fn wrong_features(card: &mut [Stored<'_>]) -> u64 {
     card.sort_by_cached_key(|one| {
         one.row.schema().column("__created").and_then(|column| one.row.i64(column))
     });
-    let (mut history, mut wrong) = (History::default(), 0);
+    let (mut ledger, mut wrong) = (Ledger::default(), 0);
     for &mut Stored { payment, row } in card {
-        wrong += u64::from(!history.allows(payment, |name| value(row, name)));
-        history.add(payment.clone());
+        wrong += u64::from(!ledger.allows(payment, |name| value(row, name)));
+        ledger.add(payment.clone());
     }
     wrong
 }

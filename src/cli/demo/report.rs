@@ -82,7 +82,11 @@ impl fmt::Display for Report {
         let lines = [
             ("payments", count(self.acknowledged), written.as_str()),
             ("lost", count(self.lost), "missing or changed when a new client read them back"),
-            ("wrong features", count(self.wrong_features), "differ from the card's history, counted offline"),
+            (
+                "wrong features",
+                count(self.wrong_features),
+                "differ from the card's payments, counted offline",
+            ),
             ("wrong scores", count(self.wrong_scores), "differ from the same model, run offline"),
             ("frauds caught", count(self.frauds.declined), &frauds),
             ("false declines", count(self.honest.declined), &honest),

@@ -17,7 +17,7 @@ use embergrid_core::drift;
 
 /// The number of payments that stay in memory at the steady rate. Older ones expire.
 const KEPT_PAYMENTS: u64 = 200_000;
-/// The duration of the first phase, which gives the cards a history.
+/// The duration of the first phase, which fills the windows of the cards.
 const WARM_UP: Duration = Duration::from_secs(3);
 /// The most payments of that phase, in a second.
 const WARM_UP_RATE: f64 = 20_000.0;
@@ -48,7 +48,7 @@ impl Serve {
         let client = Client::connect(&nodes.addresses()).await?;
         let ttl = Duration::from_secs(KEPT_PAYMENTS / u64::from(self.rate));
         let map = bundle::deploy(&client, Some(ttl)).await?;
-        live.say("warm-up", "some days of payments, so that the cards have a history");
+        live.say("warm-up", "some days of payments, to fill the windows of the cards");
         let stream = Stream::new(map.clone(), self.seed);
         while stream.acknowledged.count() < drift::MIN_ROWS as u64 {
             let phase = stream.run(Arrivals::PerSecond(WARM_UP_RATE), tokio::time::sleep(WARM_UP)).await?;

@@ -8,7 +8,7 @@ use serde_json::json;
 use crate::{confirm::confirm, context::Context, failure::Result, figures::count};
 use embergrid_base::{row::Expiry, types};
 
-/// Delete the histories of one entity, or of all idle entities. Rows are not removed.
+/// Delete the window states of one entity, or of all idle entities. Rows are not removed.
 ///
 /// The next event of a forgotten entity counts as its first. With `--idle` the command asks for confirmation;
 /// if it is interrupted, run it again.
@@ -26,7 +26,7 @@ pub(super) struct Forget {
     /// Forget all entities whose newest event is at least this old, such as `30d`, those of the context included.
     #[arg(long, value_name = "TIME", value_parser = parse_age)]
     idle: Option<Duration>,
-    /// Do not ask for confirmation before deleting the histories of idle entities.
+    /// Do not ask for confirmation before deleting the window states of idle entities.
     #[arg(long)]
     yes: bool,
 }
@@ -41,7 +41,8 @@ impl Forget {
         let value = self.value.unwrap_or_default();
         let forgotten = match (self.idle, &self.entity) {
             (Some(idle), _) => {
-                let loss = format!("this drops the histories of the idle entities of the map {}", self.map);
+                let loss =
+                    format!("this drops the window states of the idle entities of the map {}", self.map);
                 confirm(context.output, self.yes, &loss)?;
                 map.forget_idle(idle).await?
             }

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use embergrid_base::row::Scalar::{self, Bool, F32, F64, I32, Null, Str};
 
-use super::{DAY_MS, HOUR_MS, History, Payment, Simulator};
+use super::{DAY_MS, HOUR_MS, Ledger, Payment, Simulator};
 
 /// The value of `seconds_since_last` for a card without a payment in 30 days.
 const LONG_AGO: f64 = 2_592_000.0;
@@ -69,13 +69,13 @@ impl Payment {
 }
 
 impl Simulator {
-    /// Yields each payment with the model's inputs, as computed by a client that keeps the card histories itself.
+    /// Yields each payment with the model's inputs, as computed by a client that keeps the card ledgers itself.
     pub fn precomputed(self) -> impl Iterator<Item = (Payment, Inputs<'static>)> {
-        let mut histories: HashMap<String, History> = HashMap::new();
+        let mut ledgers: HashMap<String, Ledger> = HashMap::new();
         self.map(move |payment| {
-            let history = histories.entry(payment.card.clone()).or_default();
-            let inputs = payment.inputs(history.features(&payment));
-            history.add(payment.clone());
+            let ledger = ledgers.entry(payment.card.clone()).or_default();
+            let inputs = payment.inputs(ledger.features(&payment));
+            ledger.add(payment.clone());
             (payment, inputs)
         })
     }

@@ -9,8 +9,8 @@ mod chargebacks;
 mod columns;
 mod draw;
 mod fraud;
-mod history;
 mod inputs;
+mod ledger;
 #[cfg(test)]
 mod tests;
 mod world;
@@ -22,8 +22,8 @@ use card::{Card, Mood, Purchase, local_hour};
 pub(super) use chargebacks::Chargebacks;
 use draw::Draw;
 use fraud::Attack;
-pub(super) use history::History;
 pub use inputs::Inputs;
+pub(super) use ledger::Ledger;
 use world::{CATEGORIES, COUNTRIES, World};
 
 /// The number of cards in the demo.

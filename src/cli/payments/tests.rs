@@ -1,4 +1,4 @@
-//! Tests that the simulation is deterministic and that its card histories are correct.
+//! Tests that the simulation is deterministic and that its card ledgers are correct.
 
 use std::collections::HashMap;
 
@@ -69,25 +69,24 @@ fn recent_chargebacks_of_a_merchant_predict_its_fraud() {
     assert!(suspect > 5.0 * usual, "{counts:?}");
 }
 
-/// Builds a history with payments at these times, and a next payment at time 0.
-fn history(times: impl IntoIterator<Item = i64>) -> (History, Payment) {
-    let (mut history, payment) =
-        (History::default(), Payment { time: 0, ..Simulator::new(1).next().unwrap() });
-    times.into_iter().for_each(|time| history.add(Payment { time, ..payment.clone() }));
-    (history, payment)
+/// Builds a ledger with payments at these times, and a next payment at time 0.
+fn ledger(times: impl IntoIterator<Item = i64>) -> (Ledger, Payment) {
+    let (mut ledger, payment) = (Ledger::default(), Payment { time: 0, ..Simulator::new(1).next().unwrap() });
+    times.into_iter().for_each(|time| ledger.add(Payment { time, ..payment.clone() }));
+    (ledger, payment)
 }
 
 /// Whether the exact features pass with one of them replaced.
-fn allows((history, payment): &(History, Payment), column: &str, value: Scalar<'static>) -> bool {
-    let exact = history.features(payment);
-    history.allows(payment, |name| if name == column { value } else { exact(name) })
+fn allows((ledger, payment): &(Ledger, Payment), column: &str, value: Scalar<'static>) -> bool {
+    let exact = ledger.features(payment);
+    ledger.allows(payment, |name| if name == column { value } else { exact(name) })
 }
 
 #[test]
 fn every_rolling_feature_of_the_schema_is_checked() {
     let text = include_str!("../../../cluster/payments.schema.toml");
     let schema = MapFile::parse("payments.schema.toml", text).unwrap().schema.unwrap();
-    let card = history([-2, -1]);
+    let card = ledger([-2, -1]);
     let sent = card.1.columns().map(|(name, _)| name);
     for column in schema.columns() {
         let name = &*column.name;
@@ -100,7 +99,7 @@ fn every_rolling_feature_of_the_schema_is_checked() {
 #[test]
 fn the_old_edge_may_be_coarse_by_one_step_and_only_beyond_64_payments() {
     for (within, allowed) in [(64, &[64][..]), (65, &[65, 66])] {
-        let card = history((-within..0).chain([-HOUR_MS, -HOUR_MS - HOUR_MS / 48]));
+        let card = ledger((-within..0).chain([-HOUR_MS, -HOUR_MS - HOUR_MS / 48]));
         let counts: Vec<i64> =
             (60..70).filter(|count| allows(&card, "count_1h", Scalar::I64(*count))).collect();
         assert_eq!(counts, allowed);
@@ -109,6 +108,6 @@ fn the_old_edge_may_be_coarse_by_one_step_and_only_beyond_64_payments() {
 
 #[test]
 fn a_late_payment_has_the_features_of_its_time_or_none() {
-    assert!(allows(&history([-1, HOUR_MS]), "count_1h", Scalar::I64(1)));
-    assert!(allows(&history([-1, HOUR_MS + 1]), "count_1h", Scalar::Null));
+    assert!(allows(&ledger([-1, HOUR_MS]), "count_1h", Scalar::I64(1)));
+    assert!(allows(&ledger([-1, HOUR_MS + 1]), "count_1h", Scalar::Null));
 }

@@ -1,4 +1,4 @@
-//! Scores card payments as they are written. The grid adds each card's recent history to the inputs of the model.
+//! Scores card payments as they are written. The grid adds each card's recent activity to the inputs of the model.
 //!
 //! Start `embergrid node`, then run from the root of the repository:
 //!
@@ -42,7 +42,7 @@ struct Payment {
 
 /// Two of the rolling features. A struct may read any subset of the columns.
 #[derive(Deserialize)]
-struct History {
+struct Activity {
     count_1h: i64,
     sum_1h: f64,
 }
@@ -63,7 +63,7 @@ async fn main() -> Result<()> {
     }
 
     let later = Timestamp(START.0 + 30 * MINUTE_MS);
-    let History { count_1h, sum_1h } = payments.get_features_at(CARD, Some(later)).await?.decode()?;
+    let Activity { count_1h, sum_1h } = payments.get_features_at(CARD, Some(later)).await?.decode()?;
     println!("{CARD} made {count_1h} payments in the last hour, {sum_1h:.2} in total");
     Ok(())
 }

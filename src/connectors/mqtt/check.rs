@@ -82,8 +82,10 @@ fn check_spec(spec: &SourceSpec) -> Result<()> {
             .hint("leave `$share/GROUP/` out of `topic`"));
     }
     if matches!(spec.start, Start::At(_)) {
-        return Err(Error::invalid("an MQTT source cannot start at a time: the broker keeps no history")
-            .hint("leave `start` out"));
+        return Err(Error::invalid(
+            "an MQTT source cannot start at a time: the broker keeps no past messages",
+        )
+        .hint("leave `start` out"));
     }
     Ok(())
 }

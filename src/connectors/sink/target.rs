@@ -60,7 +60,7 @@ pub(crate) struct Policy {
     pub(crate) is_fencing_durable: bool,
 }
 
-/// One step of a map's history.
+/// One item of a map's change stream.
 #[derive(Clone, Debug)]
 pub(crate) enum Item {
     /// The change of a row.

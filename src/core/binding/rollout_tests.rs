@@ -2,7 +2,7 @@
 
 use super::admit;
 use crate::catalog::{
-    Binding, Catalog, ChangeSet, Command, Founding, GuardCounts, GuardVerdict, MAX_HISTORY_BYTES,
+    Binding, Catalog, ChangeSet, Command, Founding, GuardCounts, GuardVerdict, MAX_REVISION_LOG_BYTES,
     MAX_REVISIONS, Node, Response, kind_named, sample_version,
 };
 use embergrid_base::{
@@ -95,8 +95,8 @@ impl Cluster {
         assert!(error.contains(expected), "{error}");
     }
 
-    fn history(&self) -> Vec<String> {
-        let revisions = self.0.history(self.binding()).revisions.into_iter();
+    fn revision_log(&self) -> Vec<String> {
+        let revisions = self.0.revision_log(self.binding()).revisions.into_iter();
         revisions
             .map(|one| format!("{} {} {}: {}", one.revision, one.state.name(), one.model.unwrap(), one.event))
             .collect()
@@ -129,7 +129,7 @@ fn a_promotion_pins_the_version_and_says_so() {
     cluster.run(&deploy(3, "challenger"));
     assert!(cluster.act(PROMOTE).contains("no longer follows `cancer@champion`"));
     assert!(cluster.run(&deploy(3, "champion")).contains("no longer follows `cancer@champion`"));
-    assert_eq!(cluster.history(), ["1 previous cancer@1: applied", "2 stable cancer@2: promoted"]);
+    assert_eq!(cluster.revision_log(), ["1 previous cancer@1: applied", "2 stable cancer@2: promoted"]);
     assert!(cluster.run(&apply(BINDING)).contains("this replaces `cancer@2`"));
 }
 
@@ -143,7 +143,7 @@ fn a_rollback_drops_the_candidate_then_returns_once() {
     assert_eq!(cluster.0.apply(&repeated), Ok(Response::Outdated));
     cluster.act(RolloutAction::Rollback { only_candidate: false });
     assert_eq!(
-        cluster.history(),
+        cluster.revision_log(),
         [
             "1 replaced cancer@1: applied",
             "2 rolled_back cancer@3: rolled back",
@@ -166,7 +166,7 @@ fn dropping_a_candidate_that_was_promoted_meanwhile_changes_nothing() {
     cluster.act(shadow("cancer@1"));
     cluster.act(RolloutAction::Rollback { only_candidate: true });
     assert_eq!(
-        cluster.history()[1..],
+        cluster.revision_log()[1..],
         ["2 stable cancer@2: promoted", "3 rolled_back cancer@1: rolled back"]
     );
 }
@@ -221,21 +221,21 @@ fn candidates_and_canaries_that_do_not_fit_are_refused() {
 }
 
 #[test]
-fn the_history_is_bounded_and_outlives_its_binding_but_not_its_map() {
+fn the_revision_log_is_bounded_and_outlives_its_binding_but_not_its_map() {
     let mut cluster = Cluster::after([]);
     for number in 0..MAX_REVISIONS {
         cluster.run(&apply(&BINDING.replace("0.9", &number.to_string())));
     }
     cluster.run(&Command::delete("binding", "screen"));
     cluster.run(&apply(BINDING));
-    assert_eq!((cluster.binding().revision, cluster.history().len()), (102, MAX_REVISIONS));
+    assert_eq!((cluster.binding().revision, cluster.revision_log().len()), (102, MAX_REVISIONS));
     for number in 0..30 {
         cluster
             .0
             .apply(&apply(&BINDING.replace("0.9", &format!("{}{number}", " ".repeat(100_000)))))
             .unwrap();
     }
-    assert!(Json::of(&cluster.0.metadata()).to_string().len() < MAX_HISTORY_BYTES + 320_000);
+    assert!(Json::of(&cluster.0.metadata()).to_string().len() < MAX_REVISION_LOG_BYTES + 320_000);
     cluster.run(&Command::delete("binding", "screen"));
     cluster.run(&Command::delete("map", "screening"));
     assert!(!Json::of(&cluster.0.metadata()).to_string().contains("screen"));
@@ -266,7 +266,7 @@ fn a_step_waits_for_all_nodes_its_rows_and_its_hold() {
         [false, true]
     );
     cluster.run(&cluster.judge(&GuardCounts { served: 500, ..compared(1000) }, true, 2000).unwrap());
-    assert!(cluster.history()[1].starts_with("2 stable cancer@2: promoted by its guards at 50 %"));
+    assert!(cluster.revision_log()[1].starts_with("2 stable cancer@2: promoted by its guards at 50 %"));
 }
 
 #[test]
@@ -288,7 +288,7 @@ fn each_guard_rolls_back_without_waiting_and_for_good() {
         let stale = cluster.judge(&GuardCounts { served: 1, ..compared(1000) }, true, 1000).unwrap();
         cluster.run(&cluster.judge(&counts, false, 7).unwrap());
         assert_eq!(
-            cluster.history()[1],
+            cluster.revision_log()[1],
             format!("2 rolled_back cancer@2: rolled back by a guard at 10 %: {expected}")
         );
         assert_eq!(cluster.0.last_guard_rollback("screen"), Some(Timestamp(7)));

@@ -105,7 +105,7 @@ pub struct JobReplay {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum JobStage {
-    /// Each partition brings the live histories up to the added features.
+    /// Each partition brings the live window states up to the added features.
     Seed,
     /// Each node computes the context of its rows from the events of all partitions.
     Replay,

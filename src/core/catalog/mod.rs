@@ -113,8 +113,8 @@ pub const MAX_PROCESSOR_BYTES: usize = 64 << 20;
 pub const MAX_BINDINGS_OF_A_MAP: usize = 16;
 /// The most revisions that are kept of a binding.
 pub const MAX_REVISIONS: usize = 100;
-/// The most bytes of all revisions that are kept only as history: a restore sends the whole catalog in one command.
-pub const MAX_HISTORY_BYTES: usize = 2 << 20;
+/// The most bytes of all revisions that only the revision logs keep: a restore sends the whole catalog in one command.
+pub const MAX_REVISION_LOG_BYTES: usize = 2 << 20;
 /// The most connections of a cluster.
 pub const MAX_CONNECTIONS: usize = 256;
 /// The most sources and sinks of a cluster, together.

@@ -103,7 +103,7 @@ impl Enricher {
         context.chain(computed.flat_map(|(_, expression)| expression.columns()))
     }
 
-    /// The partition of a history, or of a row of another map.
+    /// The partition of a window state, or of a row of another map.
     pub fn partition_of(&self, key: &Key) -> PartitionId {
         partition_of(key, self.partitions)
     }

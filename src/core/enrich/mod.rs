@@ -6,7 +6,7 @@
 //! A write passes it in this order:
 //!
 //! 1. [`Labels::apply`] keeps the labels of the row that is replaced, and dates those that turn true;
-//! 2. [`Enricher::events`] and [`Section::key`] say which histories count the row, and which records it reads;
+//! 2. [`Enricher::events`] and [`Section::key`] say which window states count the row, and which records it reads;
 //! 3. [`Section::read`], at the partition of each record, turns it into values;
 //! 4. [`ComputedColumns::apply`] evaluates the computed columns over all of that.
 

@@ -9,7 +9,7 @@ use embergrid_base::{
 
 use crate::{
     expr::{Expr, Source, Value},
-    rolling::{Features, History, Plan, Untimely},
+    rolling::{Features, Plan, Untimely, WindowState},
 };
 
 /// A compiled section.
@@ -28,7 +28,7 @@ pub struct Section {
 /// The two kinds of sections.
 #[derive(Debug)]
 pub enum SectionKind {
-    /// The history of an entity.
+    /// The window state of an entity.
     Windows(Windows),
     /// A row of another map.
     Lookup(Lookup),
@@ -37,7 +37,7 @@ pub enum SectionKind {
 /// The windows of another entity.
 #[derive(Debug)]
 pub struct Windows {
-    /// The id under which partitions define and change its histories: see [`MapId::section`].
+    /// The id under which partitions define and change its window states: see [`MapId::section`].
     pub id: MapId,
     /// The features.
     pub plan: Arc<Plan>,
@@ -62,12 +62,12 @@ pub struct Lookup {
     pub level: SchemaId,
 }
 
-/// An event for the history of another entity.
+/// An event for the window state of another entity.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SectionEvent {
     /// The [number](Section::number) of the section.
     pub section: u8,
-    /// The key of the history.
+    /// The key of the window state.
     pub entity: Key,
     /// The packed [`Event`](crate::rolling::Event).
     pub event: Vec<u8>,
@@ -90,7 +90,7 @@ impl Section {
     /// The table that holds the records that it reads.
     pub fn table(&self) -> MapId {
         match &self.kind {
-            SectionKind::Windows(windows) => windows.id.histories(),
+            SectionKind::Windows(windows) => windows.id.window_states(),
             SectionKind::Lookup(lookup) => lookup.map,
         }
     }
@@ -136,9 +136,9 @@ impl Section {
     ) -> Option<Features<'a>> {
         match &self.kind {
             SectionKind::Windows(Windows { plan, .. }) => {
-                let history = History(record.unwrap_or_default());
-                let is_in_time = plan.untimely(history, at, at) != Some(Untimely::TooLate);
-                is_in_time.then(|| plan.features(history, plan.series_upto(ready), at, row))
+                let window_state = WindowState(record.unwrap_or_default());
+                let is_in_time = plan.untimely(window_state, at, at) != Some(Untimely::TooLate);
+                is_in_time.then(|| plan.features(window_state, plan.series_upto(ready), at, row))
             }
             SectionKind::Lookup(lookup) => lookup.read(record),
         }

@@ -63,10 +63,10 @@ pub use replica::{
     core::{Core, Setup},
     dormant::Dormant,
     entry::{Answer, Answered, Change, Entry, EvictedSession},
-    histories::{Definition, Definitions, HistoryChange},
     log::{Gone, Log, LogRange},
     persistence::{DiskWrite, Receipt},
     sessions::SessionCopy,
+    window_states::{Definition, Definitions, WindowChange},
 };
 pub use replication::{Body, FillKind, Frame, Part, Proposal, RoleKind, Snapshot, Standing, Timing, Verdict};
 pub use scores::{

@@ -1,4 +1,4 @@
-//! The length of the longest history that a definition allows. Every event copies its entity's history, on every replica.
+//! The length of the longest window state that a definition allows. Every event copies its entity's window state, on every replica.
 
 use embergrid_base::{
     row::Kind,
@@ -15,28 +15,28 @@ use super::{
     timeline::Timeline,
 };
 
-/// The longest history that a definition may allow, in bytes. A fallback may take as much again.
-pub const MAX_HISTORY_BYTES: usize = 2 << 20;
+/// The longest window state that a definition may allow, in bytes. A fallback may take as much again.
+pub const MAX_WINDOW_STATE_BYTES: usize = 2 << 20;
 
 /// The values that sampling leaves of a set of half a million. It grows with the logarithm of their number.
 const SAMPLED_VALUES: usize = 8 * EXACT_VALUES;
 
 impl Plan {
-    /// Refuses features whose history of one entity may grow beyond [`MAX_HISTORY_BYTES`].
-    pub fn check_history_bytes(&self) -> Result<()> {
-        let bytes = self.max_history_bytes();
-        if bytes <= MAX_HISTORY_BYTES {
+    /// Refuses features with which the window state of one entity may grow beyond [`MAX_WINDOW_STATE_BYTES`].
+    pub fn check_window_state_bytes(&self) -> Result<()> {
+        let bytes = self.max_window_state_bytes();
+        if bytes <= MAX_WINDOW_STATE_BYTES {
             return Ok(());
         }
         Err(Error::invalid(format!(
-            "with these rolling features the history of one entity may take {bytes} bytes, more than the limit of {MAX_HISTORY_BYTES}"
+            "with these rolling features the window state of one entity may take {bytes} bytes, more than the limit of {MAX_WINDOW_STATE_BYTES}"
         ))
         .hint("use fewer features, especially `first` and `last` of texts, `distinct` and `unseen`, a smaller `keep` or a shorter `lateness`"))
     }
 
     /// An upper bound on the series, unless a set is far larger than [`SAMPLED_VALUES`] allows for, or its values were chosen for
-    /// their hashes. A history with a fallback has its series twice, until an event confirms the time of the outlier.
-    pub(super) fn max_history_bytes(&self) -> usize {
+    /// their hashes. A window state with a fallback has its series twice, until an event confirms the time of the outlier.
+    pub(super) fn max_window_state_bytes(&self) -> usize {
         let series = self.layout.series.iter().zip(&self.series);
         series.map(|(series, plan)| max_bytes(series, plan, self.layout.lateness_ms)).sum()
     }

@@ -145,7 +145,7 @@ impl Plan {
                 windows_ms.clear();
             }
             let of = of.filter(|_| group.iter().any(|located| located.feature.of.is_some()));
-            // The last value does not depend on a window's old edge, and texts would use up a history's bytes.
+            // The last value does not depend on a window's old edge, and texts would use up a window state's bytes.
             let keep = if kind == SeriesKind::Last { DEFAULT_KEEP } else { rolling.keep } as usize;
             layout.push(Series { kind, windows_ms, keep });
             let features = group.iter().map(|&Located { feature, column, .. }| FeaturePlan {

@@ -1,4 +1,4 @@
-//! A packed event: what the series of a history take from a row.
+//! A packed event: what the series of a window state take from a row.
 //!
 //! ```text
 //! time (8)          milliseconds since the Unix epoch

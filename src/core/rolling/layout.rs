@@ -1,4 +1,4 @@
-//! The layout of histories: what a replica has to know to fold events.
+//! The layout of window states: what a replica has to know to fold events.
 
 pub use embergrid_base::row::enrichment::MAX_AHEAD_MS;
 use serde::{Deserialize, Serialize};
@@ -8,15 +8,15 @@ const WINDOW_STEPS: i64 = 48;
 /// Tiles may always be as wide as this part of their age, so that a lateness of many windows does not take as many times the tiles.
 const AGE_STEPS: i64 = 4 * WINDOW_STEPS;
 
-/// The series of a map's histories. A later layout of the map appends series, retires them, or has another lateness or `keep`.
+/// The series of a map's window states. A later layout of the map appends series, retires them, or has another lateness or `keep`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Layout {
     pub(super) series: Vec<Series>,
-    /// The map's lateness. A history that was packed for a shorter one grows into it.
+    /// The map's lateness. A window state that was packed for a shorter one grows into it.
     pub(super) lateness_ms: i64,
 }
 
-/// One series of a history.
+/// One series of a window state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Series {
     pub(super) kind: SeriesKind,
@@ -52,7 +52,7 @@ impl Layout {
         from + self.series.iter().skip(from).take_while(|series| series.windows_ms.is_empty()).count()
     }
 
-    /// For how many milliseconds a history is kept after its last change: until no event on time can read anything of it.
+    /// For how many milliseconds a window state is kept after its last change: until no event on time can read anything of it.
     pub fn retention_ms(&self) -> i64 {
         self.series
             .iter()

@@ -1,10 +1,10 @@
 //! PURE: rolling features: aggregates over the earlier events of an entity (protocol rules 27 to 36).
 //!
 //! A [`Plan`] is the compiled `[rolling]` section of a map. It turns a row into an *event*, and reads the row's features
-//! from the *history* of its entity. A [`Layout`] is the part of a plan that every replica needs: it folds an event into a
-//! history, and evaluates no expression.
+//! from the *window state* of its entity. A [`Layout`] is the part of a plan that every replica needs: it folds an event into a
+//! window state, and evaluates no expression.
 //!
-//! A history has one *series* for each value that is aggregated; features over the same value share it. Each kind of
+//! A window state has one *series* for each value that is aggregated; features over the same value share it. Each kind of
 //! series keeps as little as its aggregates need:
 //!
 //! | series | aggregates | keeps |
@@ -13,12 +13,11 @@
 //! | `set` | distinct, unseen | the last occurrences of each value's hash; a sample of a large set |
 //! | `values` | first, last | the values that a window can begin or end with |
 //!
-//! Events and histories are packed bytes, read in place. Bytes that are cut short read as if they ended earlier.
+//! Events and window states are packed bytes, read in place. Bytes that are cut short read as if they ended earlier.
 
 mod bound;
 mod compile;
 mod event;
-mod history;
 mod layout;
 mod numbers;
 mod plan;
@@ -27,11 +26,12 @@ mod set;
 mod tests;
 mod timeline;
 mod values;
+mod window_state;
 
-pub use bound::MAX_HISTORY_BYTES;
+pub use bound::MAX_WINDOW_STATE_BYTES;
 pub use compile::with_features;
 pub(crate) use compile::{feature_column, feature_inputs};
 pub use event::{Event, Events};
-pub use history::History;
 pub use layout::{Layout, MAX_AHEAD_MS};
 pub use plan::{Features, Plan, Untimely};
+pub use window_state::WindowState;

@@ -1,4 +1,4 @@
-//! The compiled rolling features of a map: from a row to its event, and from a history to the row's features.
+//! The compiled rolling features of a map: from a row to its event, and from a window state to the row's features.
 
 use std::{collections::BTreeSet, ops::Range, sync::Arc};
 
@@ -13,7 +13,7 @@ use embergrid_base::{
 use smallvec::SmallVec;
 
 use super::{
-    Event, History, Layout,
+    Event, Layout, WindowState,
     event::{MAX_SAMPLE_BYTES, push_sample},
     layout::SeriesKind,
     numbers::Scan,
@@ -34,7 +34,7 @@ pub type Features<'a> = SmallVec<[(usize, Scalar<'a>); 32]>;
 pub struct Plan {
     /// The schema that reads the rows.
     pub schema: Arc<Schema>,
-    /// The layout of the histories.
+    /// The layout of the window states.
     pub layout: Arc<Layout>,
     /// The column of the event time.
     pub time: usize,
@@ -102,13 +102,13 @@ impl Plan {
     }
 
     /// Classifies an event of this time at partition time `now`; none if it is in order.
-    pub fn untimely(&self, history: History<'_>, time: Timestamp, now: Timestamp) -> Option<Untimely> {
+    pub fn untimely(&self, state: WindowState<'_>, time: Timestamp, now: Timestamp) -> Option<Untimely> {
         if is_future(time, now) {
             return Some(Untimely::Future);
         }
-        let history = history.at(time.0);
-        let late_ms = history.newest()?.saturating_sub(time.0);
-        (late_ms > 0).then_some(if late_ms > history.lateness_ms(&self.layout) {
+        let state = state.at(time.0);
+        let late_ms = state.newest()?.saturating_sub(time.0);
+        (late_ms > 0).then_some(if late_ms > state.lateness_ms(&self.layout) {
             Untimely::TooLate
         } else {
             Untimely::Late
@@ -121,7 +121,7 @@ impl Plan {
     /// `invalid` for a time before the year 1, and for one in the future unless the map takes it as now.
     pub fn event_time(&self, stated: Timestamp, now: Timestamp) -> Result<Timestamp> {
         let column = &self.schema.columns()[self.time].name;
-        match (self.untimely(History::default(), stated, now), self.future) {
+        match (self.untimely(WindowState::default(), stated, now), self.future) {
             (Some(_), FutureEvents::Now) => Ok(now),
             (Some(_), FutureEvents::Refuse) => Err(Error::invalid(format!(
                 "`{column}` is {stated}, in the future: the cluster's clock says {now}"
@@ -135,8 +135,8 @@ impl Plan {
     }
 
     /// The time that features "as of now" are read at: an event that is a little ahead of the clock is included.
-    pub fn present(history: History<'_>, now: Timestamp) -> Timestamp {
-        history.newest().map_or(now, |newest| now.max(Timestamp(newest)))
+    pub fn present(state: WindowState<'_>, now: Timestamp) -> Timestamp {
+        state.newest().map_or(now, |newest| now.max(Timestamp(newest)))
     }
 
     /// Packs the [`Event`] of a row, at its [event time](Plan::event_time). `is_replaced` says that
@@ -184,14 +184,14 @@ impl Plan {
     /// The features that are not null at an [event time](Plan::event_time), of the first `ready` series. `unseen` needs a row.
     pub fn features<'a>(
         &'a self,
-        history: History<'a>,
+        state: WindowState<'a>,
         ready: usize,
         Timestamp(until): Timestamp,
         row: Option<&Source<'_>>,
     ) -> Features<'a> {
-        let (history, mut features) = (history.at(until), Features::new());
-        if history.newest().is_none_or(|newest| newest - until <= history.lateness_ms(&self.layout)) {
-            for (series, timeline) in self.series.iter().zip(history.timelines(&self.layout)).take(ready) {
+        let (state, mut features) = (state.at(until), Features::new());
+        if state.newest().is_none_or(|newest| newest - until <= state.lateness_ms(&self.layout)) {
+            for (series, timeline) in self.series.iter().zip(state.timelines(&self.layout)).take(ready) {
                 series.read(timeline, until, row, &mut features);
             }
         }
@@ -251,7 +251,7 @@ impl Plan {
         self.series.partition_point(|series| series.since <= schema)
     }
 
-    /// Whether [`Plan::features`] compares the values of a row with those of the history.
+    /// Whether [`Plan::features`] compares the values of a row with those of the window state.
     pub fn needs_row(&self) -> bool {
         let mut features = self.series.iter().flat_map(|series| &series.features);
         features.any(|feature| feature.aggregate == Some(Aggregate::Unseen))

@@ -114,7 +114,7 @@ impl<'a> Occurrences<'a> {
     }
 }
 
-/// The occurrences at the end of a history that is being packed.
+/// The occurrences at the end of a window state that is being packed.
 struct Editor<'a> {
     /// An empty series with their packing.
     packing: Occurrences<'a>,
@@ -152,7 +152,7 @@ impl Editor<'_> {
         self.packing.with(&self.out[self.start..])
     }
 
-    /// The offset of an occurrence in the history.
+    /// The offset of an occurrence in the window state.
     fn offset(&self, index: usize) -> usize {
         self.start + index * self.packing.stride()
     }

@@ -1,4 +1,4 @@
-//! Histories against a plain list of all events.
+//! Window states against a plain list of all events.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -8,7 +8,7 @@ use embergrid_base::{
 };
 use proptest::prelude::*;
 
-use super::{Event, History, Plan, set, with_features};
+use super::{Event, Plan, WindowState, set, with_features};
 use crate::expr::{Source, StepBudget};
 
 const HOUR: i64 = 3_600_000;
@@ -35,7 +35,7 @@ fn compile(text: &str) -> Result<Plan> {
 /// One entity, with these aggregates of `x` over these windows in hours.
 struct Entity {
     plan: Plan,
-    history: Vec<u8>,
+    state: Vec<u8>,
     /// By time, then in the order of admission.
     events: Vec<(i64, f64)>,
 }
@@ -44,7 +44,7 @@ impl Entity {
     fn new(aggregates: &[&str], hours: &[i64]) -> Self {
         Entity {
             plan: Entity::plan(aggregates, hours, "lateness = '1h'"),
-            history: Vec::new(),
+            state: Vec::new(),
             events: Vec::new(),
         }
     }
@@ -72,7 +72,7 @@ impl Entity {
 
     fn add(&mut self, time: i64, x: Option<f64>) {
         let event = self.with_row(x, |row| self.plan.event(row, Timestamp(time), false).unwrap());
-        self.history = History(&self.history).fold(&self.plan.layout, Event(&event));
+        self.state = WindowState(&self.state).fold(&self.plan.layout, Event(&event));
         if let Some(x) = x {
             self.events.insert(self.events.partition_point(|event| event.0 <= time), (time, x));
         }
@@ -81,7 +81,7 @@ impl Entity {
     /// The features of an event, by aggregate and window.
     fn read(&self, time: i64, x: Option<f64>) -> impl Fn(&str, i64) -> Option<f64> {
         let features = self.with_row(x, |row| {
-            self.plan.features(History(&self.history), usize::MAX, Timestamp(time), Some(row))
+            self.plan.features(WindowState(&self.state), usize::MAX, Timestamp(time), Some(row))
         });
         move |aggregate, hours| {
             let column = self.plan.schema.column(&format!("{aggregate}_{hours}h")).unwrap();
@@ -126,7 +126,7 @@ proptest! {
         for (step, x) in events {
             let (time, x) = (newest.unwrap_or(0) + step * HOUR / 4, x.map(|x| 1e8 + f64::from(x)));
             // An outlier does not make an event late.
-            let ahead = History(&entity.history).at(time).newest();
+            let ahead = WindowState(&entity.state).at(time).newest();
             let (read, has_features) = (entity.read(time, x), ahead.is_none_or(|ahead| ahead - time <= HOUR));
             for (aggregate, hours) in AGGREGATES.iter().flat_map(|aggregate| [(aggregate, 1), (aggregate, longest)]) {
                 let expected = entity.expected(aggregate, time - hours * HOUR, time, x).filter(|_| has_features);
@@ -149,7 +149,7 @@ proptest! {
     ) {
         let plan = |lateness: i64| Entity::plan(&AGGREGATES, &[1, 590], &format!("lateness = '{lateness}h'"));
         let (mut entity, mut lateness) = (Entity::new(&AGGREGATES, &[1, 590]), 1);
-        // The newest time, and the earliest one that the history can serve.
+        // The newest time, and the earliest one that the window state can serve.
         let (mut newest, mut settled) = (0, -HOUR);
         entity.add(0, Some(0.0));
         for (step, x, changed) in events {
@@ -195,8 +195,9 @@ fn a_raised_keep_makes_a_window_exact_once_the_folded_events_have_left_it() {
 }
 
 #[test]
-fn keep_counts_against_the_bytes_of_a_history() {
-    let check = |aggregates: &[&str]| Entity::plan(aggregates, &[720], "keep = 100000").check_history_bytes();
+fn keep_counts_against_the_bytes_of_a_window_state() {
+    let check =
+        |aggregates: &[&str]| Entity::plan(aggregates, &[720], "keep = 100000").check_window_state_bytes();
     assert!(check(&["sum", "last", "distinct"]).is_ok());
     assert!(check(&["sum", "first"]).unwrap_err().to_string().contains("a smaller `keep`"));
 }
@@ -224,7 +225,7 @@ fn the_old_edge_of_a_busy_window_moves_by_a_48th_at_most() {
         }
         entity.add(time, x);
     }
-    assert!(entity.history.len() < 16_000, "{} bytes", entity.history.len());
+    assert!(entity.state.len() < 16_000, "{} bytes", entity.state.len());
 }
 
 #[test]
@@ -236,7 +237,7 @@ fn a_large_set_is_estimated_and_never_calls_a_value_unseen_that_it_has_seen() {
     assert!((3_600.0..4_400.0).contains(&read(0)("distinct", 24).unwrap()));
     assert!((0..4_000).step_by(40).all(|x| read(x)("unseen", 24) != Some(1.0)));
     assert_eq!(read(0)("unseen", 1), Some(1.0));
-    assert!(entity.history.len() < 16_000, "{} bytes", entity.history.len());
+    assert!(entity.state.len() < 16_000, "{} bytes", entity.state.len());
 }
 
 #[test]
@@ -292,28 +293,28 @@ fn definitions_that_cannot_work_are_refused() {
 }
 
 #[test]
-fn no_history_is_longer_than_its_definition_allows() {
+fn no_window_state_is_longer_than_its_definition_allows() {
     for aggregate in ["sum", "first", "last", "distinct"] {
         let mut entity = Entity::new(&[aggregate], &[1, 24]);
-        let (allowed, mut longest) = (entity.plan.max_history_bytes(), 0);
+        let (allowed, mut longest) = (entity.plan.max_window_state_bytes(), 0);
         // Sparse events over the long window, then dense ones within the lateness.
         let times = (0..500).map(|at| at * HOUR / 20).chain((0..500).map(|at| 25 * HOUR + at * 7_000));
         for time in times {
             entity.add(time, Some(time as f64));
-            longest = longest.max(entity.history.len());
+            longest = longest.max(entity.state.len());
         }
         assert!((allowed / 20..allowed).contains(&longest), "{aggregate}: {longest} of {allowed}");
     }
 }
 
 #[test]
-fn a_definition_whose_history_may_be_too_long_is_refused() {
+fn a_definition_whose_window_state_may_be_too_long_is_refused() {
     let check = |count: usize, aggregate: &str, over: &str| {
         let feature = |at| {
             format!("{{ name = 'f{at}', agg = '{aggregate}', of = \"card || '{at}'\", over = '{over}' }},")
         };
         let features: String = (0..count).map(feature).collect();
-        compile(&format!("{HEAD}features = [{features}]")).unwrap().check_history_bytes()
+        compile(&format!("{HEAD}features = [{features}]")).unwrap().check_window_state_bytes()
     };
     assert!(check(16, "first", "30d").is_ok() && check(128, "first", "30d").is_err());
     assert!(check(16, "distinct", "1d").is_ok() && check(16, "distinct", "1s").is_err());

@@ -8,7 +8,7 @@ use super::layout::Series;
 /// At least so many of the newest events are kept one by one while a late event can still fall between them.
 const EXACT_RECENT_EVENTS: usize = 256;
 
-/// The bytes of one series of one history.
+/// The bytes of one series of one window state.
 #[derive(Clone, Copy)]
 pub(super) struct Timeline<'a> {
     pub(super) series: &'a Series,

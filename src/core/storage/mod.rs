@@ -17,7 +17,6 @@
 
 mod chain;
 mod disk;
-mod history;
 mod journal;
 mod log;
 mod manifest;
@@ -26,6 +25,7 @@ mod record;
 mod recovery;
 mod repair;
 mod replay;
+mod retained;
 mod segment;
 mod snapshots;
 mod state;

@@ -15,7 +15,7 @@ pub(super) struct Maps {
     map_rows: Family<Gauge>,
     map_bytes: Family<Gauge>,
     map_entities: Family<Gauge>,
-    map_history_bytes: Family<Gauge>,
+    map_window_state_bytes: Family<Gauge>,
     pub(super) untimely_events: Family<Counter>,
 }
 
@@ -38,13 +38,13 @@ impl Maps {
             ),
             map_entities: Family::new(
                 "embergrid_map_entities",
-                "Histories of entities: one for the rolling features, and one for each section of windows that counts the entity.",
+                "Window states of entities: one for the rolling features, and one for each section of windows that counts the entity.",
                 &["map"],
                 Gauge::default,
             ),
-            map_history_bytes: Family::new(
-                "embergrid_map_history_bytes",
-                "Bytes of those histories.",
+            map_window_state_bytes: Family::new(
+                "embergrid_map_window_state_bytes",
+                "Bytes of those window states.",
                 &["map"],
                 Gauge::default,
             ),
@@ -64,14 +64,14 @@ impl Maps {
         maps: impl IntoIterator<Item = (&'a str, u64, MapUsage)>,
     ) {
         self.catalog_version.with(&[]).set(catalog_version);
-        for family in [&self.map_rows, &self.map_bytes, &self.map_entities, &self.map_history_bytes] {
+        for family in [&self.map_rows, &self.map_bytes, &self.map_entities, &self.map_window_state_bytes] {
             family.clear();
         }
         for (map, rows, usage) in maps {
             self.map_rows.with(&[map]).set(rows);
             self.map_bytes.with(&[map]).set(usage.row_bytes);
             self.map_entities.with(&[map]).set(usage.entities);
-            self.map_history_bytes.with(&[map]).set(usage.history_bytes);
+            self.map_window_state_bytes.with(&[map]).set(usage.window_state_bytes);
         }
     }
 
@@ -80,7 +80,7 @@ impl Maps {
         self.map_rows.write(out)?;
         self.map_bytes.write(out)?;
         self.map_entities.write(out)?;
-        self.map_history_bytes.write(out)?;
+        self.map_window_state_bytes.write(out)?;
         self.untimely_events.write(out)
     }
 }

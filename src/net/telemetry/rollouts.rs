@@ -35,7 +35,7 @@ impl Rollouts {
             ),
             rolled_back: Family::new(
                 "embergrid_rollout_rollback_timestamp_seconds",
-                "The Unix time of the last rollback by a guard; 0 if the binding's history has none.",
+                "The Unix time of the last rollback by a guard; 0 if the binding's revision log has none.",
                 &["binding"],
                 Gauge::default,
             ),

@@ -28,7 +28,7 @@ const IDLE_US: u64 = 30_000_000;
 /// The maximum number of open snapshots. Each keeps overwritten rows in memory.
 const MAX_OPEN: usize = 8;
 
-/// Rows of one map, or the histories of its rolling features or of one of its sections, or the watermarks of a partition.
+/// Rows of one map, or the window states of its rolling features or of one of its sections, or the watermarks of a partition.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Block {
     /// The map, or the hidden table.
@@ -181,8 +181,8 @@ impl Grid {
             }
             JobWork::RestoreRows(rows)
         } else {
-            let id = map.plans().map(|(id, _)| id).find(|id| id.histories() == table);
-            JobWork::RestoreHistories(id.ok_or_else(undefined)?, rows)
+            let id = map.plans().map(|(id, _)| id).find(|id| id.window_states() == table);
+            JobWork::RestoreWindowStates(id.ok_or_else(undefined)?, rows)
         };
         let (origin, answer) = self.inner.shared.connections.call();
         self.inner.shared.post(partition, Input::Job(partition, JobBatch { origin, map, work }));

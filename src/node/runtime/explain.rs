@@ -132,7 +132,7 @@ fn scoring_revision(catalog: &Catalog, present: &Compiled, record: &Record) -> R
     };
     let found = record.lineage().filter(|from| !from.is_refused()).find_map(revision);
     found.unwrap_or_else(|| {
-        Err(Error::not_found(format!("it is not in the history of the binding `{}`", present.name)))
+        Err(Error::not_found(format!("it is not in the revision log of the binding `{}`", present.name)))
     })
 }
 

@@ -352,15 +352,18 @@ impl Grid {
     pub fn usage(&self, map: MapId) -> Result<MapUsage> {
         let view = self.view();
         let plans = view.maps.get(&map).into_iter().flat_map(|map| map.plans());
-        let histories: Vec<MapId> = plans.map(|(id, _)| id.histories()).collect();
+        let window_states: Vec<MapId> = plans.map(|(id, _)| id.window_states()).collect();
         let mut usage = MapUsage::default();
         for partition in self.led() {
             usage += self.inner.shared.read(partition, |reader| {
                 Ok::<_, NotServing>(MapUsage {
                     row_bytes: reader.bytes(map)?,
-                    // A table of histories is missing until the entry that defines it commits.
-                    entities: histories.iter().map(|table| reader.len(*table).unwrap_or(0) as u64).sum(),
-                    history_bytes: histories.iter().map(|table| reader.bytes(*table).unwrap_or(0)).sum(),
+                    // A table of window states is missing until the entry that defines it commits.
+                    entities: window_states.iter().map(|table| reader.len(*table).unwrap_or(0) as u64).sum(),
+                    window_state_bytes: window_states
+                        .iter()
+                        .map(|table| reader.bytes(*table).unwrap_or(0))
+                        .sum(),
                 })
             })?;
         }

@@ -161,7 +161,7 @@ impl ImportCall {
             }
             Import::GetArgument => entry.task.invocation.argument.len(),
             Import::GetRow | Import::SetRow => len + entry.row_weight(),
-            Import::GetFeatures => len + entry.task.history_bytes() + entry.row_weight(),
+            Import::GetFeatures => len + entry.task.window_state_bytes() + entry.row_weight(),
             Import::GetScore => len,
             Import::ReadResult => len / 16,
             Import::GetKey | Import::GetTime | Import::RemoveRow => 0,

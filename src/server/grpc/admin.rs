@@ -25,7 +25,7 @@ pub(super) fn methods() -> Methods {
         .unary("ControlRollout", |adapter, request| Box::pin(adapter.control_rollout(request)))
         .unary("Compare", |adapter, request| Box::pin(adapter.compare(request)))
         .unary("Backtest", |adapter, request| Box::pin(adapter.backtest(request)))
-        .unary("BindingHistory", |adapter, request| Box::pin(adapter.binding_history(request)))
+        .unary("BindingRevisions", |adapter, request| Box::pin(adapter.binding_revisions(request)))
         .unary("DropMap", |adapter, request| Box::pin(adapter.drop_map(request)))
         .unary("DescribeMap", |adapter, request| Box::pin(adapter.describe_map(request)))
         .client_streaming("Deploy", |adapter, request| Box::pin(adapter.deploy(request)))
@@ -123,10 +123,10 @@ impl Adapter {
         self.reply(&caller, result.map(|report| v1::Report { json: json(&report) }))
     }
 
-    async fn binding_history(&self, request: Request<v1::BindingHistoryRequest>) -> Reply<v1::Report> {
+    async fn binding_revisions(&self, request: Request<v1::BindingRevisionsRequest>) -> Reply<v1::Report> {
         let (caller, request) = accept_read(request)?;
-        let result = self.service.binding_history(&caller, &request.binding).await;
-        self.reply(&caller, result.map(|history| v1::Report { json: json(&history) }))
+        let result = self.service.binding_revisions(&caller, &request.binding).await;
+        self.reply(&caller, result.map(|log| v1::Report { json: json(&log) }))
     }
 
     async fn drop_map(&self, request: Request<v1::DropMapRequest>) -> Reply<v1::DeleteResourceReply> {

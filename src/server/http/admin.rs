@@ -20,7 +20,7 @@ use embergrid_base::report::{
     comparison::{BacktestOptions, Comparison},
     drift::{DriftReference, DriftReport},
     explanation::Explanation,
-    history::BindingHistory,
+    revisions::RevisionLog,
 };
 use embergrid_base::types::{Error, JobId, Result, shown_name};
 use embergrid_client::wire::v1;
@@ -113,7 +113,7 @@ pub(super) fn response_schemas(generator: &mut SchemaGenerator) {
     generator.subschema_for::<AuditLog>();
     generator.subschema_for::<DriftReport>();
     generator.subschema_for::<DriftReference>();
-    generator.subschema_for::<BindingHistory>();
+    generator.subschema_for::<RevisionLog>();
 }
 
 pub(super) fn cluster_routes() -> Vec<Route> {

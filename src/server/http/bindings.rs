@@ -1,4 +1,4 @@
-//! The revisions of a binding: history, shadow, canary, promote and rollback.
+//! The revisions of a binding: their log, shadow, canary, promote and rollback.
 
 use axum::response::Response;
 use schemars::JsonSchema;
@@ -62,13 +62,13 @@ pub(super) struct RollbackRequest {
 pub(super) fn routes() -> Vec<Route> {
     vec![
         Route::new(
-            "GET binding history",
-            "/v1/bindings/{name}/history",
+            "GET binding revisions",
+            "/v1/bindings/{name}/revisions",
             Need::Binding("read or admin"),
-            history,
+            revisions,
         )
         .says("The last revisions of a binding, and what became of them.")
-        .gives(200, "BindingHistory"),
+        .gives(200, "RevisionLog"),
         Route::new("POST shadow", "/v1/bindings/{name}/shadow", Need::Binding("admin"), shadow)
             .says("Adds a candidate revision that serves no row, and is compared on live writes.")
             .takes("ShadowRequest")
@@ -88,8 +88,8 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-async fn history(call: Call) -> Result<Response> {
-    respond(&call.service.binding_history(&call.caller, call.segment("name")).await?)
+async fn revisions(call: Call) -> Result<Response> {
+    respond(&call.service.binding_revisions(&call.caller, call.segment("name")).await?)
 }
 
 async fn shadow(call: Call) -> Result<Response> {

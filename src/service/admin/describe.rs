@@ -170,8 +170,9 @@ pub(super) fn add_memory(
         });
     }
     let map = |map: &Arc<Map>| {
-        let MapUsage { row_bytes, entities, history_bytes } = maps.get(&map.id).copied().unwrap_or_default();
-        v1::MapStatus { name: map.name.clone(), bytes: row_bytes, entities, history_bytes }
+        let MapUsage { row_bytes, entities, window_state_bytes } =
+            maps.get(&map.id).copied().unwrap_or_default();
+        v1::MapStatus { name: map.name.clone(), bytes: row_bytes, entities, window_state_bytes }
     };
     status.maps = catalog.maps().map(map).collect();
 }

@@ -1,4 +1,4 @@
-//! Shadow, canary, promote, rollback, and the history of a binding.
+//! Shadow, canary, promote, rollback, and the revision log of a binding.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use futures_util::FutureExt;
 
 use crate::{Caller, Service, guards, offload::offload};
 use embergrid_base::{
-    report::history::BindingHistory,
+    report::revisions::RevisionLog,
     resource::{
         Applied, Spec,
         binding::BindingSpec,
@@ -20,7 +20,7 @@ use embergrid_core::{
 };
 
 const CONTROL: &str = "Admin/ControlRollout";
-const HISTORY: &str = "Admin/BindingHistory";
+const REVISIONS: &str = "Admin/BindingRevisions";
 
 impl Service {
     /// Changes which revision of a binding serves. It takes `admin` on the map, and `predict` for a candidate with another model.
@@ -65,19 +65,19 @@ impl Service {
     }
 
     /// The last revisions of a binding. They show its rules, so it takes `read` or `admin` on the map.
-    pub async fn binding_history(&self, caller: &Caller, name: &str) -> Result<BindingHistory> {
+    pub async fn binding_revisions(&self, caller: &Caller, name: &str) -> Result<RevisionLog> {
         let catalog = self.grid.catalog();
-        let binding = self.find_binding(caller, HISTORY, &catalog, name)?;
+        let binding = self.find_binding(caller, REVISIONS, &catalog, name)?;
         if !caller.may(Action::Define(&binding.spec.map)) {
-            caller.check_indirect(HISTORY, Action::Read(&binding.spec.map))?;
+            caller.check_indirect(REVISIONS, Action::Read(&binding.spec.map))?;
         }
-        let mut history = catalog.history(binding);
-        if let Some((candidate, newest)) = binding.candidate.as_ref().zip(history.revisions.last_mut())
+        let mut log = catalog.revision_log(binding);
+        if let Some((candidate, newest)) = binding.candidate.as_ref().zip(log.revisions.last_mut())
             && let Some(GuardVerdict::Wait(awaited)) = guards::judge(&self.grid, candidate).boxed().await
         {
             newest.event += &format!("; waits for {awaited}");
         }
-        Ok(history)
+        Ok(log)
     }
 
     /// The binding that a call names. The grant for its map is yet to be checked.
@@ -119,5 +119,5 @@ fn check_revision(binding: &Binding, expected: Option<u32>) -> Result<()> {
 
 fn outdated(name: &str, state: &str) -> Error {
     Error::conflict(format!("the binding `{name}` {state}"))
-        .hint(format!("nothing was done: see `embergrid binding history {name}`"))
+        .hint(format!("nothing was done: see `embergrid binding revisions {name}`"))
 }

@@ -1,7 +1,7 @@
 //! Backup and restore of a running cluster. The client stores the files, and parses only the lists in `metadata.json`:
 //!
 //! - `DIGEST.model`: the bytes of a model;
-//! - `PARTITION.rows`: blocks of rows, histories and watermarks as of one log position, each with a 4-byte length prefix;
+//! - `PARTITION.rows`: blocks of rows, window states and watermarks as of one log position, each with a 4-byte length prefix;
 //! - `metadata.json`: see [`Summary`].
 //!
 //! Outboxes and marks are not saved, so a backup first waits for the events that are in the outboxes.
@@ -41,7 +41,7 @@ struct Summary<M = MetadataJson> {
     id: u64,
     /// An upper bound on the versions of all rows.
     seq: Seq,
-    /// The number of rows and histories in all files. A restore uses it to verify that it is complete.
+    /// The number of rows and window states in all files. A restore uses it to verify that it is complete.
     records: u64,
     /// The XXH3 checksum of each of the other files.
     files: BTreeMap<String, u64>,

@@ -205,7 +205,7 @@ impl Backup {
     }
 }
 
-/// Waits until the outbox of every partition that has a primary has been empty once, so that the histories have the events of all
+/// Waits until the outbox of every partition that has a primary has been empty once, so that the window states have the events of all
 /// earlier writes. After a timeout the backup goes on without them: it is needed most while a part of the cluster is down.
 pub(super) async fn await_deliveries(grid: &Grid) {
     if !grid.view().has_outboxes() {

@@ -165,10 +165,10 @@ struct MapUsage {
     map: String,
     /// Bytes of rows, excluding their backups.
     bytes: u64,
-    /// Histories of entities: one for the rolling features, and one for each section of windows that counts the entity.
+    /// Window states of entities: one for the rolling features, and one for each section of windows that counts the entity.
     entities: u64,
-    /// Bytes of those histories.
-    history_bytes: u64,
+    /// Bytes of those window states.
+    window_state_bytes: u64,
 }
 
 impl From<v1::StatusReply> for ClusterStatus {
@@ -246,8 +246,8 @@ fn partition(partition: v1::PartitionStatus) -> PartitionStatus {
     }
 }
 
-fn map(v1::MapStatus { name, bytes, entities, history_bytes }: v1::MapStatus) -> MapUsage {
-    MapUsage { map: name, bytes, entities, history_bytes }
+fn map(v1::MapStatus { name, bytes, entities, window_state_bytes }: v1::MapStatus) -> MapUsage {
+    MapUsage { map: name, bytes, entities, window_state_bytes }
 }
 
 /// Protobuf encodes an absent string as an empty one.

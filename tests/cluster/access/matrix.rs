@@ -168,8 +168,8 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
         ("Admin/Backtest", backtest(Some("unbound@1".into())), ""),
         ("Admin/ControlRollout", promote.encode_to_vec(), "definer"),
         (
-            "Admin/BindingHistory",
-            v1::BindingHistoryRequest { binding: BINDING.into() }.encode_to_vec(),
+            "Admin/BindingRevisions",
+            v1::BindingRevisionsRequest { binding: BINDING.into() }.encode_to_vec(),
             "reader both definer",
         ),
         ("Admin/Drift", drift.encode_to_vec(), "reader both"),

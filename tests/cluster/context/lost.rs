@@ -56,8 +56,9 @@ async fn a_lost_partition_gives_nulls_and_gets_its_events_after_a_reset() {
         start_with(Options { backup_count: 0, durability: Durability::Off, ..options() }).await;
     let [_, card] = on_and_off(&cluster, 2, |card| Key::of_entity(card.to_string().as_bytes()).unwrap());
     let [lost_payer, payer] = on_and_off(&cluster, 2, Key::from);
-    let history = |merchant: i64| Key::new(KeyRef::Bytes(merchant.to_string().as_bytes()), None).unwrap();
-    let [lost_merchant, merchant] = on_and_off(&cluster, 2, history);
+    let window_state =
+        |merchant: i64| Key::new(KeyRef::Bytes(merchant.to_string().as_bytes()), None).unwrap();
+    let [lost_merchant, merchant] = on_and_off(&cluster, 2, window_state);
     cluster.kill(2);
     cluster.restart(2).await;
     let has_lost = |grid: &Grid| grid.catalog().configurations().iter().any(|held| held.is_lost());

@@ -141,8 +141,8 @@ impl Payments {
         assert_eq!(self.feature(merchant, name).await, Some(expected), "{name} of {merchant}");
     }
 
-    /// Checks that the histories of the merchants have each of the first `count` payments once.
-    async fn check_histories(&self, count: i64) {
+    /// Checks that the window states of the merchants have each of the first `count` payments once.
+    async fn check_window_states(&self, count: i64) {
         for merchant in 0..MERCHANTS {
             self.check_count(merchant, "seen_1d", count / MERCHANTS).await;
         }
@@ -225,7 +225,7 @@ async fn a_write_sees_everything_that_was_acknowledged_before_it() {
     let anonymous = json!({ "card": 80 % CARDS, "time": payments.time(80).to_string(), "amount": 2.0 });
     assert!(!payments.map.put(80, &anonymous).await.unwrap().missed);
     assert_eq!(numbers(&payments.get(80).await, ["customer", "seen_1d", "weight"]), [None; 3]);
-    payments.check_histories(80).await;
+    payments.check_window_states(80).await;
 
     assert_eq!(payments.map.forget_of("merchant", "0.0").await.unwrap_err().class, Class::Invalid);
     assert!(payments.map.forget_of("merchant", 0).await.unwrap());
@@ -261,14 +261,14 @@ async fn a_label_counts_once_from_the_time_at_which_it_became_known() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn histories_stay_exact_when_a_node_is_killed_during_concurrent_writes() {
+async fn window_states_stay_exact_when_a_node_is_killed_during_concurrent_writes() {
     let (mut cluster, _client, payments) = start().await;
     tokio::join!(payments.pay_at_once(0..700), async {
         soon(async { while !payments.map.contains_key(key(50)).await.unwrap() {} }).await;
         cluster.kill(2);
     });
     payments.pay_at_once(700..770).await;
-    payments.check_histories(770).await;
+    payments.check_window_states(770).await;
 
     let rows = payments.rows().await;
     assert_eq!(rows.len(), 770);
@@ -280,7 +280,7 @@ async fn histories_stay_exact_when_a_node_is_killed_during_concurrent_writes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn histories_and_marks_survive_a_restart_of_all_nodes() {
+async fn window_states_and_marks_survive_a_restart_of_all_nodes() {
     let (mut cluster, _client, payments) = start().await;
     payments.pay(0..35).await;
     payments.label(0, payments.time(1)).await.unwrap();
@@ -292,7 +292,7 @@ async fn histories_and_marks_survive_a_restart_of_all_nodes() {
     payments.check_rows(40).await;
     // Each card now pays each merchant, so every outbox that was read from disk is delivered.
     payments.pay(40..75).await;
-    payments.check_histories(75).await;
+    payments.check_window_states(75).await;
     assert_eq!(payments.feature(0, "frauds").await, Some(1));
 }
 
@@ -337,7 +337,7 @@ async fn a_replay_that_loses_a_node_equals_one_live_writer() {
         |grid: &Grid| grid.partitions().all(|one| grid.primary_of(one).is_some_and(|node| node != killed));
     cluster.wait_until("the killed node leads no partition", has_failed_over).await;
     loaded.check_rows(COUNT).await;
-    loaded.check_histories(COUNT).await;
+    loaded.check_window_states(COUNT).await;
     for (replayed, served) in loaded.rows().await.iter().zip(&live.rows().await) {
         let columns = ["time", "n", "seen_1m", "seen_1d", "frauds", "weight", "is_fraud", "is_fraud_at"];
         assert_eq!((status(replayed), numbers(replayed, columns)), ("replayed", numbers(served, columns)));
@@ -376,7 +376,7 @@ async fn only_a_recompute_replaces_windows_that_were_served() {
 
     finish(&client, client.start_recompute("payments").await.unwrap().job).await;
     payments.check_rows(70).await;
-    payments.check_histories(70).await;
+    payments.check_window_states(70).await;
     assert_eq!(number(&payments.get(0).await, "customer"), Some(0), "lookups stay");
 
     client.create_map("payments", Some(&edited("columns = [", "ttl = \"90d\"\ncolumns = ["))).await.unwrap();

@@ -169,7 +169,7 @@ fn rolling_features() -> Vec<Case> {
         ("all earlier events", judged(4, Some([4.0, 6.0, 4.0, 6.0])), KEPT),
         ("two have left the short window", judged(31, Some([29.0, 464.0, 31.0, 465.0])), KEPT),
         ("the row is gone", judged(4, None), LOST),
-        ("the history is gone", judged(4, Some([0.0; 4])), WRONG_WINDOW),
+        ("the window state is gone", judged(4, Some([0.0; 4])), WRONG_WINDOW),
         ("an event counts twice", judged(4, Some([5.0, 9.0, 5.0, 9.0])), WRONG_WINDOW),
     ]
 }

@@ -1,7 +1,7 @@
 //! Rolling features, checked by recomputation.
 //!
 //! Each card has one caller. Its event `n` happens at second `n` with the amount `n`, and is repeated until it is acknowledged.
-//! An overwrite is not counted, so the history of event `n` is exactly the events before it.
+//! An overwrite is not counted, so the window of event `n` holds exactly the events before it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
@@ -55,7 +55,7 @@ impl Windows {
         Ok(Self { map: client.map(MAP).await?, book, acknowledged: Default::default() })
     }
 
-    /// Every acknowledged event is there, with the features of its history.
+    /// Every acknowledged event is there, with the features of its window.
     pub(super) async fn judge(&self, reader: &Client, judgement: &mut Judgement) -> Result<()> {
         let map = reader.map(MAP).await?;
         for (card, acknowledged) in self.acknowledged.iter().enumerate() {

@@ -82,7 +82,7 @@ pub(crate) struct Seen {
     pub(crate) too_late: u64,
     /// Dry runs and reads of features.
     pub(crate) feature_reads: u64,
-    /// Histories of idle entities that were dropped.
+    /// Window states of idle entities that were dropped.
     pub(crate) idle_dropped: u64,
     /// Times that added features became ready in a partition, passes that were cut short, and rows that were filled.
     pub(crate) backfills: u64,

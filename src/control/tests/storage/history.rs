@@ -1,4 +1,4 @@
-//! Random histories of storage operations, and a model of the state that they must leave.
+//! Random sequences of storage operations, and a model of the state that they must leave.
 
 use std::{collections::BTreeMap, io::Cursor, sync::Arc};
 

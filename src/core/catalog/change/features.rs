@@ -8,7 +8,7 @@ use embergrid_base::{
     types::{Error, Result, SchemaId, cold_sort_by_key},
 };
 
-/// The most features that a map has ever had. Each retired one takes a byte or two of every history and event.
+/// The most features that a map has ever had. Each retired one takes a byte or two of every window state and event.
 const MAX_EVER_ADDED: usize = 4 * MAX_FEATURES;
 
 /// The features after a file: those that it lacks are retired, and its new ones appended. `next` is the id of the next schema.

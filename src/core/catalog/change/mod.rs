@@ -27,7 +27,8 @@ pub(super) mod tests;
 pub(super) mod users;
 
 use super::{
-    Catalog, Command, Response, kind_named, kinds, model::VersionOrigin, name::referenced, rollout::history,
+    Catalog, Command, Response, kind_named, kinds, model::VersionOrigin, name::referenced,
+    rollout::revision_log,
 };
 use embergrid_base::{
     resource::{Outcome, Spec, model::ModelSpec},
@@ -67,7 +68,7 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
         }
         Command::Apply(set) if set.is_outdated(catalog)? => Ok((Response::Outdated, false)),
         Command::Apply(set) => set.apply(catalog).map(|outcomes| {
-            history::record_new(catalog, set.at);
+            revision_log::record_new(catalog, set.at);
             let changed = outcomes.iter().any(|outcome| *outcome != Outcome::Unchanged);
             (Response::Applied(outcomes), changed)
         }),
@@ -77,7 +78,7 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
             models::add(catalog, version, alias.as_deref(), origin).inspect(|(_, changed)| {
                 if *changed {
                     catalog.resource_versions.record(ModelSpec::KIND, &version.name, catalog.version);
-                    history::record_new(catalog, *at);
+                    revision_log::record_new(catalog, *at);
                 }
             })
         }
@@ -131,7 +132,7 @@ fn delete(catalog: &mut Catalog, kind: &str, name: &str) -> Change {
     }
     kind_named(kind)?.delete(catalog, name)?;
     catalog.resource_versions.remove(kind, name);
-    history::trim(catalog);
+    revision_log::trim(catalog);
     Ok((Response::Done, true))
 }
 

@@ -8,7 +8,7 @@ use std::{
 use super::{Change, bindings::in_rollout, check_limit, listing};
 use crate::catalog::{
     Binding, Blob, Catalog, MAX_ALIASES, MAX_MODEL_VERSIONS, MAX_MODELS, MAX_PORTS, Model, ModelVersion,
-    OutputSignature, Response, check_name, model::VersionOrigin, name::referenced, rollout::history,
+    OutputSignature, Response, check_name, model::VersionOrigin, name::referenced, rollout::revision_log,
 };
 use embergrid_base::{
     resource::{Spec, binding::BindingSpec, model::check_alias},
@@ -166,7 +166,7 @@ pub(super) fn remove(catalog: &mut Catalog, name: &str, version: u32) -> Change 
 pub(in crate::catalog) fn drop(catalog: &mut Catalog, name: &str) -> Result<()> {
     catalog.model(name)?;
     catalog.stored.models.remove(name);
-    history::orphan(catalog, name);
+    revision_log::orphan(catalog, name);
     // Another model may take the name and its version numbers, and has not computed the scores that rows still have.
     let bindings = catalog.stored.bindings.values_mut().filter(|binding| !binding.former.is_empty());
     for former in bindings.flat_map(|binding| &mut Arc::make_mut(binding).former) {

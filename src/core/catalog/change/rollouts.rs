@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::{Change, bindings, listing};
 use crate::catalog::{
     Binding, BindingFile, BindingSpec, Candidate, Catalog, Response, RolloutChange, RolloutCommand,
-    rollout::history::{self, Actor, Event},
+    rollout::revision_log::{self, Actor, Event},
 };
 use embergrid_base::{
     mutant::Mutant,
@@ -30,7 +30,7 @@ pub(super) fn apply(catalog: &mut Catalog, command: &RolloutCommand) -> Change {
     if is_changed {
         *catalog = rollout.catalog;
         catalog.resource_versions.record(BindingSpec::KIND, &stable.name, catalog.version);
-        history::trim(catalog);
+        revision_log::trim(catalog);
     }
     Ok((Response::Done, is_changed))
 }
@@ -71,7 +71,7 @@ impl Rollout<'_> {
         let name = &self.stable.name;
         self.stable.candidate.as_deref().cloned().ok_or_else(|| {
             Error::conflict(format!("the binding `{name}` has no candidate")).hint(format!(
-                "`embergrid binding shadow {name}` adds one; `embergrid binding history {name}` shows what became of the last"
+                "`embergrid binding shadow {name}` adds one; `embergrid binding revisions {name}` shows what became of the last"
             ))
         })
     }
@@ -138,7 +138,7 @@ impl Rollout<'_> {
             return;
         }
         let candidate = Candidate { step: candidate.step.wrapping_add(1), since: self.at, ..candidate };
-        history::record(
+        revision_log::record(
             &mut self.catalog,
             &candidate.binding,
             Event::new(self.at, format!("{candidate}{remark}")),
@@ -158,7 +158,7 @@ impl Rollout<'_> {
 
     fn drop_candidate(&mut self, actor: Actor, text: String) -> Result<()> {
         let dropped = self.candidate()?.binding;
-        history::record(
+        revision_log::record(
             &mut self.catalog,
             &dropped,
             Event { at: self.at, text, rolled_back_by: Some(actor) },
@@ -176,20 +176,20 @@ impl Rollout<'_> {
             Error::conflict(format!(
                 "the binding `{name}` has no candidate, and its revision {revision} is the first or the result of a rollback"
             ))
-            .hint(format!("to return to another one, apply the file that `embergrid binding history {name} --revision N` prints"))
+            .hint(format!("to return to another one, apply the file that `embergrid binding revisions {name} --revision N` prints"))
         })?;
         let old = self.catalog.binding_at(name, previous)?;
         let file = BindingFile { name: name.clone(), spec: old.pinned_spec() };
         let restored = bindings::define(&mut self.catalog, file, Some(self.stable), Some(&old))?;
         let event = Event { rolled_back_by: Some(Actor::User), ..Event::new(self.at, "rolled back") };
-        history::record(&mut self.catalog, self.stable, event);
+        revision_log::record(&mut self.catalog, self.stable, event);
         let restored = Binding { previous: None, ..self.stable.succeeded_by(restored) };
         self.install(restored, format!("returned to revision {previous}"))
     }
 
     /// Makes a revision with a pinned version the stable one.
     fn install(&mut self, binding: Binding, event: String) -> Result<()> {
-        history::record(&mut self.catalog, &binding, Event::new(self.at, event));
+        revision_log::record(&mut self.catalog, &binding, Event::new(self.at, event));
         let left_alias = self.stable.alias().or(self.stable.left_alias.as_ref()).cloned();
         bindings::install(&mut self.catalog, Binding { left_alias, ..binding });
         bindings::claim_columns(&mut self.catalog, &self.stable.name)

@@ -32,7 +32,7 @@ pub struct ChangeSet {
     /// The row count of each map in which added rolling features start a backfill. The job starts in the same step, so that no
     /// failure can leave the features without one.
     pub backfills: BTreeMap<String, u64>,
-    /// The present time, for those jobs and the history of bindings.
+    /// The present time, for those jobs and the revision logs of bindings.
     pub at: Timestamp,
     /// Compare-and-set: the [`resource_versions`](Self::resource_versions) in the catalog against which the set was authorized and
     /// previewed. `None`: unconditional.

@@ -40,7 +40,7 @@ pub use self::{
     events::resource_events,
     kind::{KindInfo, Need, ResourceKind},
 };
-use super::{Binding, Map, Model, Processors, connector::Connectors, rollout::history::History};
+use super::{Binding, Map, Model, Processors, connector::Connectors, rollout::revision_log::RevisionLogs};
 use embergrid_base::{
     resource::{self, unknown_kind},
     types::{Class, Error, MapId, Result},
@@ -70,7 +70,7 @@ pub(super) struct Stored {
     pub(super) map_ids: BTreeMap<String, MapId>,
     pub(super) models: BTreeMap<String, Arc<Model>>,
     pub(super) bindings: BTreeMap<String, Arc<Binding>>,
-    pub(super) history: Arc<History>,
+    pub(super) revision_logs: Arc<RevisionLogs>,
     pub(super) connectors: Connectors,
     pub(super) processors: Processors,
 }

@@ -1,7 +1,7 @@
 //! Rollouts: a candidate revision is tried beside the stable one, and then promoted or rolled back (protocol rules 80 and 81).
 
 mod guard;
-pub(super) mod history;
+pub(super) mod revision_log;
 
 use std::{collections::BTreeSet, fmt, sync::Arc};
 
@@ -80,7 +80,7 @@ pub enum RolloutChange {
         step: u32,
         /// Whether the rollout advances. Otherwise it is rolled back.
         has_passed: bool,
-        /// The evidence, for the history and the audit log.
+        /// The evidence, for the revision log and the audit log.
         figures: String,
     },
 }

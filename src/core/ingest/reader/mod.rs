@@ -52,7 +52,7 @@ struct SplitState {
     /// All records up to here were pushed or rejected.
     read: Offset,
     /// The least watermark at recent times, oldest first.
-    history: VecDeque<(u64, Offset)>,
+    low_watermarks: VecDeque<(u64, Offset)>,
     released: Option<Offset>,
 }
 
@@ -145,7 +145,8 @@ impl SourceReader {
     /// Adds a split, with its watermark in each partition. Returns the least one, after which it is to be read.
     pub fn open(&mut self, split: SplitId, watermarks: Box<[Offset]>) -> Offset {
         let read = watermarks.iter().copied().min().unwrap_or_default();
-        self.splits.insert(split, SplitState { watermarks, read, history: VecDeque::new(), released: None });
+        self.splits
+            .insert(split, SplitState { watermarks, read, low_watermarks: VecDeque::new(), released: None });
         read
     }
 
@@ -193,13 +194,13 @@ impl SourceReader {
         let verified_us = self.lanes.iter().map(|lane| lane.verified_us).min().unwrap_or(0);
         for split in self.splits.values_mut() {
             while let Some((_, least)) =
-                split.history.pop_front_if(|(at_us, _)| *at_us + RELEASE_DELAY_US <= verified_us)
+                split.low_watermarks.pop_front_if(|(at_us, _)| *at_us + RELEASE_DELAY_US <= verified_us)
             {
                 split.released = Some(least);
             }
             let least = split.least();
-            if split.history.back().is_none_or(|(_, last)| *last < least) {
-                split.history.push_back((now_us, least));
+            if split.low_watermarks.back().is_none_or(|(_, last)| *last < least) {
+                split.low_watermarks.push_back((now_us, least));
             }
         }
         for at in 0..self.lanes.len() {

@@ -57,7 +57,7 @@ pub struct Read {
     pub map: MapId,
     /// The schema that the receiver must know.
     pub schema: SchemaId,
-    /// The key of the history, or of the row of the other map.
+    /// The key of the window state, or of the row of the other map.
     pub key: Key,
     /// The event time of the row.
     pub at: Timestamp,

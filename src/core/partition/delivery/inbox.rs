@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     partition::{
-        Change, Delivery, Effect, Exchange, HistoryChange, OutboxEvent,
+        Change, Delivery, Effect, Exchange, OutboxEvent, WindowChange,
         primary::{entities::committed, log_writer::NewEntry},
     },
     rolling::Events,
@@ -58,7 +58,7 @@ impl Inbox {
 type Folds<'a> = BTreeMap<(MapId, &'a [u8]), Vec<u8>>;
 
 impl Exchanges<'_> {
-    /// Takes a delivery, unless this partition may not know its series yet, cannot log it, or cannot date it: a history
+    /// Takes a delivery, unless this partition may not know its series yet, cannot log it, or cannot date it: a window state
     /// with a stale time would soon be dropped as idle. The memory limit is no reason to refuse it: outboxes that fill the nodes
     /// could never drain.
     pub(crate) fn handle_delivery(&mut self, from: PartitionId, delivery: Delivery) {
@@ -134,13 +134,13 @@ impl Exchanges<'_> {
         Some(Change::Put { map: map.marks(), old, new })
     }
 
-    /// The change that folds events into the history of an entity.
+    /// The change that folds events into the window state of an entity.
     fn fold(&mut self, id: MapId, entity: &[u8], events: &[u8]) -> Option<Change> {
         let definition = self.log.head.definitions.get(&id)?.clone();
-        let change = HistoryChange::Events(Record::new(&Parts::of(entity, events)));
-        // No write reads this history before it commits. It is pending only so that the entity does not count as idle.
-        let history = committed(&self.log.state.store, id, entity);
-        self.log.head.entities.admit(id, history, change.clone(), definition);
-        Some(Change::History { map: id, change })
+        let change = WindowChange::Events(Record::new(&Parts::of(entity, events)));
+        // No write reads this window state before it commits. It is pending only so that the entity does not count as idle.
+        let window_state = committed(&self.log.state.store, id, entity);
+        self.log.head.entities.admit(id, window_state, change.clone(), definition);
+        Some(Change::Window { map: id, change })
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! A job replays the rows of a partition twice, outside of the partition's thread, each time after a [`BackfillStep::Barrier`]:
 //!
-//! 1. [`Replay::histories`] rebuilds the new series of each entity. The primary adds the events that it has admitted since the
+//! 1. [`Replay::window_states`] rebuilds the new series of each entity. The primary adds the events that it has admitted since the
 //!    barrier. After [`BackfillStep::Activate`], new rows get the features.
 //! 2. [`Replay::rows`] computes the features of the rows that were written before that.
 //!
@@ -18,8 +18,8 @@ use embergrid_base::{
 use crate::{
     catalog::JobTally,
     expr::{Source, StepBudget, TURN_STEPS},
-    partition::replica::histories::entity_of,
-    rolling::{Event, Features, History, Plan},
+    partition::replica::window_states::entity_of,
+    rolling::{Event, Features, Plan, WindowState},
     store::{Parts, Record},
 };
 
@@ -33,14 +33,14 @@ pub enum BackfillStep {
     /// The reply comes when all earlier entries are committed. Its version is the seq of the last of them, and it says `applied`
     /// if all series are ready.
     Barrier,
-    /// Rebuilt histories.
-    Histories {
+    /// Rebuilt window states.
+    WindowStates {
         /// The version in the reply to the barrier.
         as_of: RowVersion,
         /// Each under the key of its entity.
-        histories: Vec<Record>,
+        window_states: Vec<Record>,
     },
-    /// All histories are rebuilt.
+    /// All window states are rebuilt.
     Activate,
     /// Rows with features that the stored ones lack. Unless the reply says `applied`, some were being written: ask again.
     Rows(Vec<Record>),
@@ -78,7 +78,7 @@ struct StoredEvent {
 }
 
 /// Marks the outliers among the rows of one entity. A row does not say whether its time was replaced, but the entity's
-/// history knows `since` when its times are unconfirmed, and later rows show by their features what they have passed over.
+/// window state knows `since` when its times are unconfirmed, and later rows show by their features what they have passed over.
 fn mark_outliers(plan: &Plan, events: &mut [StoredEvent], since: Option<i64>) {
     let mut since = since.unwrap_or(i64::MAX);
     for event in events.iter_mut().rev() {
@@ -95,8 +95,8 @@ pub struct Replay {
     as_of: RowVersion,
     now: Timestamp,
     rows: Peekable<vec::IntoIter<StoredEvent>>,
-    /// The history of the next row's entity so far.
-    history: Vec<u8>,
+    /// The window state of the next row's entity so far.
+    window_state: Vec<u8>,
     /// The rows that were replayed.
     pub tally: JobTally,
     /// The error of the first row that was skipped because a write of it would have been refused.
@@ -104,11 +104,11 @@ pub struct Replay {
 }
 
 impl Replay {
-    /// Takes all rows and histories of the map in a partition, read after the barrier that answered with `as_of`.
+    /// Takes all rows and window states of the map in a partition, read after the barrier that answered with `as_of`.
     pub fn new(
         plan: Arc<Plan>,
         rows: Vec<Record>,
-        histories: &[Record],
+        window_states: &[Record],
         as_of: RowVersion,
         now: Timestamp,
     ) -> Self {
@@ -119,21 +119,24 @@ impl Replay {
         let mut rows: Vec<_> = rows.into_iter().filter_map(keyed).collect();
         rows.retain(|row| row.created <= as_of.0 as i64);
         rows.sort_unstable_by(|a, b| (&a.entity, a.created).cmp(&(&b.entity, b.created)));
-        let outliers_since: BTreeMap<&[u8], i64> = histories
+        let outliers_since: BTreeMap<&[u8], i64> = window_states
             .iter()
-            .filter_map(|history| Some((history.key(), History(history.value()).outliers_since()?)))
+            .filter_map(|window_state| {
+                Some((window_state.key(), WindowState(window_state.value()).outliers_since()?))
+            })
             .collect();
         for events in rows.chunk_by_mut(|a, b| a.entity == b.entity) {
             let since = outliers_since.get(events[0].entity.packed()).copied();
             mark_outliers(&plan, events, since);
         }
         let rows = rows.into_iter().peekable();
-        Replay { plan, as_of, now, rows, history: Vec::new(), tally: JobTally::default(), refusal: None }
+        Replay { plan, as_of, now, rows, window_state: Vec::new(), tally: JobTally::default(), refusal: None }
     }
 
-    /// The next histories; none after the last row.
-    pub fn histories(&mut self) -> Option<BackfillStep> {
-        self.advance(&[]).map(|(histories, _)| BackfillStep::Histories { as_of: self.as_of, histories })
+    /// The next window states; none after the last row.
+    pub fn window_states(&mut self) -> Option<BackfillStep> {
+        self.advance(&[])
+            .map(|(window_states, _)| BackfillStep::WindowStates { as_of: self.as_of, window_states })
     }
 
     /// The next rows that lack features in these columns; none after the last row.
@@ -141,10 +144,10 @@ impl Replay {
         self.advance(columns).map(|(_, rows)| BackfillStep::Rows(rows))
     }
 
-    /// Replays the rows of one step. Returns the histories that are complete, and the rows that have got features.
+    /// Replays the rows of one step. Returns the window states that are complete, and the rows that have got features.
     fn advance(&mut self, columns: &[usize]) -> Option<(Vec<Record>, Vec<Record>)> {
         self.rows.peek()?;
-        let (mut histories, mut filled, mut bytes, mut spent) = (Vec::new(), Vec::new(), 0, 0);
+        let (mut window_states, mut filled, mut bytes, mut spent) = (Vec::new(), Vec::new(), 0, 0);
         for _ in 0..STEP_ROWS {
             let Some(StoredEvent { entity, record: row, is_outlier, .. }) =
                 self.rows.next_if(|_| bytes < STEP_BYTES && spent < TURN_STEPS)
@@ -164,11 +167,12 @@ impl Replay {
             }
             (bytes, spent) = (bytes + row.size(), spent + steps.spent());
             if self.rows.peek().is_none_or(|next| next.entity != entity) {
-                bytes += self.history.len();
-                histories.push(Record::new(&Parts::of(entity.packed(), &std::mem::take(&mut self.history))));
+                bytes += self.window_state.len();
+                window_states
+                    .push(Record::new(&Parts::of(entity.packed(), &std::mem::take(&mut self.window_state))));
             }
         }
-        Some((histories, filled))
+        Some((window_states, filled))
     }
 
     fn replay(
@@ -184,15 +188,15 @@ impl Replay {
         let in_row = |error: Error| error.within(format_args!("row {key}"));
         let time = plan.event_time(plan.stated_time(row), self.now).map_err(in_row)?;
         // An outlier is folded as one whose time was replaced, unless it would then share the fallback of unrelated ones.
-        let is_replaced = (is_outlier && !History(&self.history).is_far_beyond_replaced(time.0))
+        let is_replaced = (is_outlier && !WindowState(&self.window_state).is_far_beyond_replaced(time.0))
             || time != plan.stated_time(row);
         let event = plan.event(&source, time, is_replaced).map_err(in_row)?;
-        let after = History(&self.history).fold(&plan.layout, Event(&event));
-        let before = std::mem::replace(&mut self.history, after);
+        let after = WindowState(&self.window_state).fold(&plan.layout, Event(&event));
+        let before = std::mem::replace(&mut self.window_state, after);
         if columns.iter().all(|column| !row.is_null(*column)) {
             return Ok(None);
         }
-        let mut features = plan.features(History(&before), usize::MAX, time, Some(&source));
+        let mut features = plan.features(WindowState(&before), usize::MAX, time, Some(&source));
         features.retain(|(column, _)| columns.contains(column));
         let filled = with_missing(plan, record, features).map_err(in_row)?;
         Ok(filled.map(|value| Record::new(&Parts { value: &value, ..record.parts() })))

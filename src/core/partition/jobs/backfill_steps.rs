@@ -15,11 +15,11 @@ use super::{
 };
 use crate::{
     partition::{
-        BackfillStep, Change, Definition, HistoryChange, MapView, Outcome,
+        BackfillStep, Change, Definition, MapView, Outcome, WindowChange,
         scores::kept::with_features,
         write::{WritePath, key_locks::MapKeyHash},
     },
-    rolling::{Event, History, Plan},
+    rolling::{Event, Plan, WindowState},
     store::{Parts, Record},
 };
 
@@ -66,7 +66,9 @@ impl Backfill<'_, '_> {
         let definition = self.path.log.head.definition(self.map)?;
         match step {
             BackfillStep::Barrier => self.barrier(&definition),
-            BackfillStep::Histories { as_of, histories } => self.histories(&definition, as_of, &histories),
+            BackfillStep::WindowStates { as_of, window_states } => {
+                self.window_states(&definition, as_of, &window_states)
+            }
             BackfillStep::Activate => {
                 let layout = definition.layout.clone();
                 let definition = Arc::new(Definition { ready: layout.series(), layout });
@@ -94,7 +96,7 @@ impl Backfill<'_, '_> {
         Ok(Stored { outcome, ..Stored::new(smallvec![], is_ready) })
     }
 
-    fn histories(
+    fn window_states(
         &mut self,
         definition: &Arc<Definition>,
         as_of: RowVersion,
@@ -112,10 +114,10 @@ impl Backfill<'_, '_> {
             // Events that are admitted and not appended follow this change in the log, but later events count them already.
             let queue = entities.queue(map, entity).into_iter().flatten();
             let queued = queue.filter_map(|id| Some(&table.write(*id)?.event.as_ref()?.event));
-            let ahead = HistoryChange::Backfill(with_events(definition, &logged, queued));
+            let ahead = WindowChange::Backfill(with_events(definition, &logged, queued));
             let latest = entities.latest(&log.state.store, map, entity);
             entities.admit(map, latest, ahead, definition.clone());
-            Change::History { map, change: HistoryChange::Backfill(logged) }
+            Change::Window { map, change: WindowChange::Backfill(logged) }
         });
         Ok(Stored::new(changes.collect(), true))
     }
@@ -144,11 +146,11 @@ impl Backfill<'_, '_> {
 
 pub(crate) fn with_events<'a>(
     definition: &Definition,
-    history: &Record,
+    window_state: &Record,
     events: impl Iterator<Item = &'a Record>,
 ) -> Record {
-    events.fold(history.clone(), |history, event| {
-        let after = History(history.value()).fold(&definition.layout, Event(event.value()));
-        Record::new(&Parts::of(history.key(), &after))
+    events.fold(window_state.clone(), |window_state, event| {
+        let after = WindowState(window_state.value()).fold(&definition.layout, Event(event.value()));
+        Record::new(&Parts::of(window_state.key(), &after))
     })
 }

@@ -54,17 +54,17 @@ pub enum JobWork {
     Amend(AmendStep),
     /// Rows of a backup, which keep their versions. Those that are there already are skipped.
     RestoreRows(Vec<Record>),
-    /// Histories of a backup, with the id of their map or [section](MapId::section).
-    RestoreHistories(MapId, Vec<Record>),
+    /// Window states of a backup, with the id of their map or [section](MapId::section).
+    RestoreWindowStates(MapId, Vec<Record>),
     /// The watermarks that this partition has in a backup.
     RestoreWatermarks(Vec<Record>),
-    /// Drops the histories of entities (protocol rule 33). The reply says `applied` if there was any.
+    /// Drops the window states of entities (protocol rule 33). The reply says `applied` if there was any.
     Forget {
-        /// The map or the [sections](MapId::section) that keep histories of these entities.
+        /// The map or the [sections](MapId::section) that keep window states of these entities.
         ids: Vec<MapId>,
-        /// The keys of their histories.
+        /// The keys of their window states.
         entities: Vec<Key>,
-        /// An entity that has an event after this time, in any of its histories, keeps all of them.
+        /// An entity that has an event after this time, in any of its window states, keeps all of them.
         idle_since: Option<Timestamp>,
     },
 }

@@ -1,4 +1,4 @@
-//! Drops the histories of entities on request (protocol rule 33).
+//! Drops the window states of entities on request (protocol rule 33).
 
 use std::sync::Arc;
 
@@ -8,13 +8,13 @@ use smallvec::SmallVec;
 use super::{backfill_steps::with_events, results::Stored};
 use crate::{
     partition::{
-        Change, Definition, HistoryChange, primary::log_writer::LogWriter, replica::histories::history_in,
-        write::WritePath,
+        Change, Definition, WindowChange, primary::log_writer::LogWriter,
+        replica::window_states::window_state_in, write::WritePath,
     },
     store::{Parts, Record},
 };
 
-/// The changes that drop the histories of these entities under all `ids`, unless an entity has an event after `idle_since`.
+/// The changes that drop the window states of these entities under all `ids`, unless an entity has an event after `idle_since`.
 pub(crate) fn forget(
     path: &mut WritePath<'_>,
     ids: &[MapId],
@@ -36,16 +36,16 @@ pub(crate) fn forget(
     Ok(Stored::new(changes, is_applied))
 }
 
-/// Whether a history has an event after `since`, or may get one when a delivery commits.
+/// Whether a window state has an event after `since`, or may get one when a delivery commits.
 fn is_active(log: &mut LogWriter<'_>, id: MapId, entity: &[u8], since: Timestamp) -> bool {
     let pending = &mut log.head.entities;
-    // The pending history of a section has only the last of its uncommitted deliveries.
+    // The pending window state of a section has only the last of its uncommitted deliveries.
     let awaits_commit = id != id.owner() && pending.queue(id, entity).is_some();
     awaits_commit
-        || history_in(pending.latest(&log.state.store, id, entity).as_ref()).newest() > Some(since.0)
+        || window_state_in(pending.latest(&log.state.store, id, entity).as_ref()).newest() > Some(since.0)
 }
 
-/// The change that drops one history; none if there is none.
+/// The change that drops one window state; none if there is none.
 fn admit_drop(
     WritePath { log, table, .. }: &mut WritePath<'_>,
     map: MapId,
@@ -54,14 +54,14 @@ fn admit_drop(
 ) -> Option<Change> {
     let pending = &mut log.head.entities;
     let latest = pending.latest(&log.state.store, map, entity);
-    history_in(latest.as_ref()).newest()?;
-    // Events that wait for their scores follow the drop in the log, so they begin the next history.
+    window_state_in(latest.as_ref()).newest()?;
+    // Events that wait for their scores follow the drop in the log, so they begin the next window state.
     let empty = Record::new(&Parts::of(entity, &[]));
     let queue = pending.queue(map, entity).into_iter().flatten();
     let queued = queue.filter_map(|id| Some(&table.write(*id)?.event.as_ref()?.event));
-    let next = HistoryChange::Restore(with_events(definition, &empty, queued));
+    let next = WindowChange::Restore(with_events(definition, &empty, queued));
     pending.admit(map, latest, next, definition.clone());
     // A running backfill starts over: it may hold events of rows that were removed since.
     log.maintenance.journals.end(map);
-    Some(Change::History { map, change: HistoryChange::Drop(empty) })
+    Some(Change::Window { map, change: WindowChange::Drop(empty) })
 }

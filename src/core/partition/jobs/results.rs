@@ -7,7 +7,7 @@ use super::{amend_steps::Amendments, backfill_steps::Backfill, forget::forget};
 use crate::{
     enrich::Incident,
     partition::{
-        AmendStep, Change, Effect, HistoryChange, JobBatch, JobWork, MapView, Outcome, ScoredRow,
+        AmendStep, Change, Effect, JobBatch, JobWork, MapView, Outcome, ScoredRow, WindowChange,
         delivery::outbox::check_targets,
         primary::{
             log_writer::{NewEntry, memory_limit_error},
@@ -65,14 +65,14 @@ impl JobResults<'_> {
         let log = &self.path.log;
         log.check_serving()?;
         log.check_disks()?;
-        if let JobWork::RestoreHistories(..) = work {
-            // A history with a stale time would soon be dropped as idle.
+        if let JobWork::RestoreWindowStates(..) = work {
+            // A window state with a stale time would soon be dropped as idle.
             log.context.now.wall.known()?;
         }
         let is_current = self.path.view.maps.get(&map.map.id).is_some_and(|view| match work {
             JobWork::Scores { binding, .. } => view.scores_like(map) && view.binding(*binding).is_some(),
             JobWork::Backfill(_) | JobWork::Amend(_) => view.map == map.map,
-            JobWork::RestoreRows(_) | JobWork::RestoreHistories(..) | JobWork::RestoreWatermarks(_) => {
+            JobWork::RestoreRows(_) | JobWork::RestoreWindowStates(..) | JobWork::RestoreWatermarks(_) => {
                 self.path.view.is_restoring
             }
             JobWork::Forget { .. } => true,
@@ -102,9 +102,10 @@ impl JobResults<'_> {
             }
             JobWork::RestoreRows(rows) => self.restored(map, rows),
             JobWork::RestoreWatermarks(rows) => self.restored(MapId::WATERMARKS, rows),
-            JobWork::RestoreHistories(id, histories) => {
-                let restore = |history| Change::History { map: id, change: HistoryChange::Restore(history) };
-                Ok(Stored::new(histories.into_iter().map(restore).collect(), true))
+            JobWork::RestoreWindowStates(id, window_states) => {
+                let restore =
+                    |window_state| Change::Window { map: id, change: WindowChange::Restore(window_state) };
+                Ok(Stored::new(window_states.into_iter().map(restore).collect(), true))
             }
             JobWork::Forget { ids, entities, idle_since } => {
                 self.path.view.check_not_restoring()?;

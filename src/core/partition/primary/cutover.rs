@@ -78,7 +78,7 @@ impl Primary<'_> {
         self.primary.maintenance.expiry = Maintenance::rebuild(self.state, self.context).expiry;
     }
 
-    /// The changes that give histories the series of a catalog version. Those of a new map need no backfill, unless its
+    /// The changes that give window states the series of a catalog version. Those of a new map need no backfill, unless its
     /// backup says so.
     fn new_definitions(&self, view: &View, cutover: &Cutover) -> Vec<Change> {
         let define = |(&map, layout): (&MapId, &Arc<Layout>)| {

@@ -1,4 +1,4 @@
-//! The entities with changes that are not committed yet: their histories as they will be, and the order of their events
+//! The entities with changes that are not committed yet: their window states as they will be, and the order of their events
 //! (protocol rules 29 and 30).
 
 use std::{collections::VecDeque, sync::Arc};
@@ -10,7 +10,7 @@ use embergrid_base::{
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
-    partition::{Definition, HistoryChange, replica::histories::history_in, write::key_locks::OpId},
+    partition::{Definition, WindowChange, replica::window_states::window_state_in, write::key_locks::OpId},
     store::{Parts, Record, Writer},
 };
 
@@ -33,10 +33,10 @@ pub(crate) struct PendingEntities {
 
 struct PendingEntity {
     map: MapId,
-    /// The history before `last`. Most entities have one change at a time, and that is folded only when it commits.
-    history: Option<Record>,
-    last: HistoryChange,
-    /// The definition that `last` is applied under; none once `history` includes it.
+    /// The window state before `last`. Most entities have one change at a time, and that is folded only when it commits.
+    window_state: Option<Record>,
+    last: WindowChange,
+    /// The definition that `last` is applied under; none once `window_state` includes it.
     unapplied: Option<Arc<Definition>>,
     uncommitted: usize,
     /// The writes whose events are not in the log yet, in the order of admission.
@@ -50,16 +50,16 @@ impl PendingEntity {
 
     fn latest(&mut self) -> Option<Record> {
         if let Some(definition) = self.unapplied.take() {
-            let history = self.last.apply(&definition, history_in(self.history.as_ref()));
-            self.history = Some(Record::new(&Parts::of(self.last.record().key(), &history)));
+            let window_state = self.last.apply(&definition, window_state_in(self.window_state.as_ref()));
+            self.window_state = Some(Record::new(&Parts::of(self.last.record().key(), &window_state)));
         }
-        self.history.clone()
+        self.window_state.clone()
     }
 }
 
-/// The committed history of an entity.
+/// The committed window state of an entity.
 pub(crate) fn committed(store: &Writer, map: MapId, entity: &[u8]) -> Option<Record> {
-    store.find(map.histories(), store.hash(entity), entity)
+    store.find(map.window_states(), store.hash(entity), entity)
 }
 
 impl PendingEntities {
@@ -67,7 +67,7 @@ impl PendingEntities {
         self.entities.find_mut(xxh3_64(entity), |pending| pending.is(map, entity))
     }
 
-    /// The history of an entity with all that was admitted.
+    /// The window state of an entity with all that was admitted.
     pub(crate) fn latest(&mut self, store: &Writer, map: MapId, entity: &[u8]) -> Option<Record> {
         match self.find(map, entity) {
             Some(pending) if !Mutant::CountsCommittedEvents.is_on() => pending.latest(),
@@ -75,22 +75,23 @@ impl PendingEntities {
         }
     }
 
-    /// Admits a change of the [latest](Self::latest) history.
+    /// Admits a change of the [latest](Self::latest) window state.
     pub(crate) fn admit(
         &mut self,
         map: MapId,
-        history: Option<Record>,
-        last: HistoryChange,
+        window_state: Option<Record>,
+        last: WindowChange,
         definition: Arc<Definition>,
     ) {
         let unapplied = Some(definition);
         if let Some(pending) = self.find(map, last.record().key()) {
-            (pending.history, pending.last, pending.unapplied) = (history, last, unapplied);
+            (pending.window_state, pending.last, pending.unapplied) = (window_state, last, unapplied);
             pending.uncommitted += 1;
             return;
         }
         let hash = |pending: &PendingEntity| xxh3_64(pending.last.record().key());
-        let pending = PendingEntity { map, history, last, unapplied, uncommitted: 1, queue: VecDeque::new() };
+        let pending =
+            PendingEntity { map, window_state, last, unapplied, uncommitted: 1, queue: VecDeque::new() };
         self.entities.insert_unique(hash(&pending), pending, hash);
     }
 

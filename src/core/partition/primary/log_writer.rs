@@ -16,7 +16,7 @@ use super::{
 use crate::{
     catalog::{Configuration, WhenFull},
     partition::{
-        Answered, Change, Definition, Definitions, Effect, Entry, HistoryChange, Ttl, View,
+        Answered, Change, Definition, Definitions, Effect, Entry, Ttl, View, WindowChange,
         replica::{env::Context, sessions::EvictionGoal, state::ReplicaState},
         replication::{Lease, Peers, Phase},
         scores::requests::ScoreRequests,
@@ -47,16 +47,16 @@ pub(crate) struct LogHead {
     pub(crate) catalog: CatalogVersion,
     /// The replies that wait for uncommitted entries, and an index of their rows.
     pub(crate) pending: PendingCommits,
-    /// The definitions of histories in effect.
+    /// The definitions of window states in effect.
     pub(crate) definitions: Definitions,
-    /// The histories with all that was admitted.
+    /// The window states with all that was admitted.
     pub(crate) entities: PendingEntities,
 }
 
 impl LogHead {
-    /// The definition of a map's histories.
+    /// The definition of a map's window states.
     pub(crate) fn definition(&self, map: MapId) -> Result<Arc<Definition>, Error> {
-        let missing = || Error::internal(format!("the histories of the map {map} are not defined"));
+        let missing = || Error::internal(format!("the window states of the map {map} are not defined"));
         self.definitions.get(&map).cloned().ok_or_else(missing)
     }
 
@@ -296,7 +296,7 @@ impl LogWriter<'_> {
         for change in &entry.changes {
             self.maintenance.note_expiry(change, &self.state.store);
             match change {
-                Change::History { map, change } => self.head.entities.commit(*map, change.record().key()),
+                Change::Window { map, change } => self.head.entities.commit(*map, change.record().key()),
                 Change::Put { map, .. } => concerns_outbox |= map.is_outbox(),
                 Change::Catalog(_) => concerns_outbox = true,
                 _ => {}
@@ -339,7 +339,7 @@ impl LogWriter<'_> {
     /// Brings the primary's own state up to a change that was appended.
     pub(crate) fn note_appended(&mut self, change: &Change) {
         match change {
-            Change::History { map, change: HistoryChange::Event(event) } => {
+            Change::Window { map, change: WindowChange::Event(event) } => {
                 self.maintenance.journals.note(*map, event)
             }
             Change::Define { map, definition } => {
@@ -380,7 +380,7 @@ impl LogWriter<'_> {
 pub(crate) fn memory_limit_error(node: NodeId, partition: PartitionId) -> Error {
     Error::overloaded(format!("node {node}, which keeps partition {partition}, has reached its memory limit"))
         .hint(
-            "remove rows, drop the histories of idle entities (`embergrid map forget`), add a node or raise \
+            "remove rows, drop the window states of idle entities (`embergrid map forget`), add a node or raise \
          `node.memory_limit`; reads, removals and writes that add no bytes go on",
         )
 }

@@ -87,7 +87,7 @@ impl PrimaryState {
                 time: state.tail.last().map_or(state.time, |entry| entry.time),
                 catalog: state.log.catalog(),
                 pending: PendingCommits::default(),
-                definitions: state.histories.definitions.clone(),
+                definitions: state.window_states.definitions.clone(),
                 entities: PendingEntities::default(),
             },
             admission: Admission::new(&context.limits),

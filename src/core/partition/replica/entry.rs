@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 
 use super::sessions;
 use crate::{
-    partition::{Cutover, Definition, HistoryChange, Outcome},
+    partition::{Cutover, Definition, Outcome, WindowChange},
     store::Record,
 };
 
@@ -105,19 +105,19 @@ pub enum Change {
     EvictSessions(Box<[EvictedSession]>),
     /// A session has ended.
     EndSession(SessionId),
-    /// The histories of a map get series, or their series become ready (rule 34).
+    /// The window states of a map get series, or their series become ready (rule 34).
     Define {
         /// The map.
         map: MapId,
         /// The definition from here on.
         definition: Arc<Definition>,
     },
-    /// The history of an entity changes. An event follows the put of its row, in the same entry.
-    History {
+    /// The window state of an entity changes. An event follows the put of its row, in the same entry.
+    Window {
         /// The map.
         map: MapId,
         /// The change.
-        change: HistoryChange,
+        change: WindowChange,
     },
     /// The answers of the idempotency keys that were last used before this time are dropped (rule 85).
     ExpireKeys(Timestamp),
@@ -137,7 +137,7 @@ impl Change {
             | Change::EndSession(_)
             | Change::ExpireKeys(_)
             | Change::Define { .. }
-            | Change::History { .. } => None,
+            | Change::Window { .. } => None,
         }
     }
 
@@ -158,7 +158,7 @@ impl Change {
         match self {
             Change::Catalog(catalog) => catalog.size(),
             Change::EvictSessions(evicted) => size_of_val(&**evicted),
-            Change::History { change, .. } => 2 * size_of::<Change>() + change.record().size(),
+            Change::Window { change, .. } => 2 * size_of::<Change>() + change.record().size(),
             _ => 0,
         }
     }
@@ -179,12 +179,12 @@ impl Entry {
         size_of::<Entry>() + answer + self.changes.iter().map(size).sum::<usize>()
     }
 
-    /// About how many bytes it adds to rows, histories and the answers of idempotency keys. What it frees is not subtracted.
+    /// About how many bytes it adds to rows, window states and the answers of idempotency keys. What it frees is not subtracted.
     pub fn added_bytes(&self) -> usize {
         let size = |row: Option<&Record>| row.map_or(0, Record::size);
         let added = |change: &Change| match change {
-            Change::History { change: HistoryChange::Drop(_), .. } => 0,
-            Change::History { change, .. } => change.record().size(),
+            Change::Window { change: WindowChange::Drop(_), .. } => 0,
+            Change::Window { change, .. } => change.record().size(),
             _ => change.row().map_or(0, |(_, old, new)| size(new).saturating_sub(size(old))),
         };
         let keyed = self.answered.as_ref().filter(|answered| answered.id.session.is_keyed());

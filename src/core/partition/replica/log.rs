@@ -38,7 +38,7 @@ pub struct Log {
     held_after: Option<Seq>,
 }
 
-/// The entries after a position are no longer retained, or the position is not part of this history.
+/// The entries after a position are no longer retained, or the position is not part of this log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the entries after this position are gone")]
 pub struct Gone;
@@ -339,7 +339,7 @@ mod tests {
         assert_eq!(after(&log, at(1, 2)), Ok(vec![3, 4, 5]));
         assert_eq!(after(&log, at(2, 4)), Ok(vec![5]));
         assert_eq!(after(&log, at(2, 5)), Ok(vec![]));
-        assert_eq!(after(&log, at(2, 6)), Err(Gone), "not of this history");
+        assert_eq!(after(&log, at(2, 6)), Err(Gone), "not of this log");
         assert_eq!(after(&log, at(1, 4)), Err(Gone), "truncated");
     }
 

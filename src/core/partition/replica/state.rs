@@ -5,10 +5,10 @@ use std::sync::Arc;
 use embergrid_base::types::{CatalogVersion, JoinId, Position, Seq, SessionId, Timestamp};
 
 use super::{
-    histories::Histories,
     persistence::{Mode, Persistence},
     sessions::Sessions,
     tail::Tail,
+    window_states::WindowStates,
 };
 use crate::{
     partition::{Change, Cutover, Definitions, Entry, Limits, Log, Snapshot, replication::share_rows},
@@ -23,7 +23,7 @@ pub(crate) struct ReplicaState {
     /// The uncommitted entries after them.
     pub(crate) tail: Tail,
     pub(crate) sessions: Sessions,
-    pub(crate) histories: Histories,
+    pub(crate) window_states: WindowStates,
     /// Partition time as of the last committed entry.
     pub(crate) time: Timestamp,
     pub(crate) persistence: Persistence,
@@ -39,7 +39,7 @@ impl ReplicaState {
             log: Log::new(start, CatalogVersion::default(), limits),
             tail: Tail::default(),
             sessions: Sessions::new(limits),
-            histories: Histories::default(),
+            window_states: WindowStates::default(),
             time: Timestamp::UNKNOWN,
             persistence: Persistence::new(Mode::Volatile, JoinId::NOBODY, start.seq),
             is_verified: true,
@@ -59,7 +59,7 @@ impl ReplicaState {
         self.store.clear();
         self.store.create_indexed(&catalog.indexed);
         self.store.change_maps(&catalog.created, &catalog.dropped);
-        self.histories = Histories::awaiting_copy(definitions, &mut self.store);
+        self.window_states = WindowStates::awaiting_copy(definitions, &mut self.store);
         self.log = Log::new(at, catalog.version, limits);
         self.tail = Tail::default();
         self.sessions.reset(limits);
@@ -164,7 +164,7 @@ impl ReplicaState {
                 | Change::EndSession(_)
                 | Change::ExpireKeys(_)
                 | Change::Define { .. }
-                | Change::History { .. } => {}
+                | Change::Window { .. } => {}
             }
         }
         for change in &entry.changes {
@@ -172,12 +172,14 @@ impl ReplicaState {
                 Change::Catalog(catalog) => {
                     self.store.create_indexed(&catalog.indexed);
                     self.store.change_maps(&catalog.created, &catalog.dropped);
-                    self.histories.drop_maps(&catalog.dropped, &mut self.store);
+                    self.window_states.drop_maps(&catalog.dropped, &mut self.store);
                 }
                 Change::Define { map, definition } => {
-                    self.histories.define(*map, definition, &mut self.store)
+                    self.window_states.define(*map, definition, &mut self.store)
                 }
-                Change::History { map, change } => self.histories.apply(entry, *map, change, &mut self.store),
+                Change::Window { map, change } => {
+                    self.window_states.apply(entry, *map, change, &mut self.store)
+                }
                 Change::EvictSessions(evicted) => self.sessions.evict(evicted),
                 Change::ExpireKeys(before) => self.sessions.expire_keys(*before),
                 Change::EndSession(session) => self.sessions.end(*session),

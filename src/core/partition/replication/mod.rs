@@ -14,7 +14,7 @@
 //!
 //! Architecture invariants:
 //! - The log of an in-sync replica holds every committed entry, even if the replica knows it only as prepared. Equal
-//!   positions mean equal histories up to there.
+//!   positions mean equal logs up to there.
 //! - An acknowledgement says "my log equals yours up to here", and no more. Entries that the primary of this
 //!   epoch has not confirmed are neither acknowledged nor applied, though a replica that is promoted brings
 //!   them along.

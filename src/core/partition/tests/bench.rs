@@ -453,7 +453,7 @@ fn change_line(change: &Change) -> String {
             return format!("evict {}", evicted.join(", "));
         }
         Change::Define { map, definition } => return format!("define {map}, {} ready", definition.ready),
-        Change::History { .. } => return "history".to_owned(),
+        Change::Window { .. } => return "window".to_owned(),
         Change::ExpireKeys(before) => return format!("expire keys before +{}", before.0 - WALL),
         Change::EndSession(session) => return format!("end session {session}"),
     };

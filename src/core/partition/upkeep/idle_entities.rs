@@ -1,6 +1,6 @@
-//! Drops the histories of idle entities, through entries of the log (protocol rule 33).
+//! Drops the window states of idle entities, through entries of the log (protocol rule 33).
 //!
-//! The histories are swept shard by shard. An expiry queue, as rows have, would take a third of their memory again.
+//! The window states are swept shard by shard. An expiry queue, as rows have, would take a third of their memory again.
 
 use embergrid_base::{
     mutant::Mutant,
@@ -10,22 +10,22 @@ use smallvec::SmallVec;
 
 use crate::{
     partition::{
-        Change, Definition, Effect, HistoryChange,
+        Change, Definition, Effect, WindowChange,
         primary::{
             entities::committed,
             log_writer::{LogWriter, NewEntry},
         },
         replica::env::Context,
     },
-    rolling::History,
+    rolling::WindowState,
     store::{Parts, Record},
 };
 
-/// Histories that are dropped in one tick at most, so that a tick stays short.
+/// Window states that are dropped in one tick at most, so that a tick stays short.
 const DROPPED_PER_TICK: usize = 256;
 /// The pause before the next of them.
 const DROP_PAUSE_US: u64 = 1_000;
-/// Shards that are swept while a history is retained, at least.
+/// Shards that are swept while a window state is retained, at least.
 const SHARDS_PER_RETENTION: u64 = 32;
 /// The longest pause between two shards. A new primary begins with the first one, so a slower sweep might never reach the last.
 const MAX_PAUSE_US: u64 = 600_000_000;
@@ -40,7 +40,7 @@ struct Sweep {
     next_us: u64,
     pause_us: u64,
     shard: usize,
-    /// Histories that were found idle.
+    /// Window states that were found idle.
     idle: Vec<Record>,
 }
 
@@ -71,37 +71,38 @@ pub(crate) fn sweep(log: &mut LogWriter<'_>, effects: &mut Vec<Effect>) {
     };
     let map = sweep.map;
     if sweep.idle.is_empty() {
-        let histories = log.state.store.shard(map.histories(), sweep.shard);
-        sweep.shard = if histories.is_some() { sweep.shard + 1 } else { 0 };
+        let window_states = log.state.store.shard(map.window_states(), sweep.shard);
+        sweep.shard = if window_states.is_some() { sweep.shard + 1 } else { 0 };
         let definition = log.head.definitions.get(&map);
-        let is_idle =
-            |history: &&Record| definition.is_some_and(|definition| is_idle(history, definition, now));
-        sweep.idle = histories.iter().flatten().filter(is_idle).cloned().collect();
+        let is_idle = |window_state: &&Record| {
+            definition.is_some_and(|definition| is_idle(window_state, definition, now))
+        };
+        sweep.idle = window_states.iter().flatten().filter(is_idle).cloned().collect();
     }
     let idle = sweep.idle.split_off(sweep.idle.len().saturating_sub(DROPPED_PER_TICK));
     sweep.next_us = now_us + if sweep.idle.is_empty() { sweep.pause_us } else { DROP_PAUSE_US };
-    let changes = idle.into_iter().filter_map(|history| admit_drop(log, map, history)).collect();
+    let changes = idle.into_iter().filter_map(|window_state| admit_drop(log, map, window_state)).collect();
     let entry = NewEntry { changes, ..NewEntry::default() };
     if !entry.changes.is_empty() {
         log.append(entry, effects);
     }
 }
 
-/// Whether no event on time can read a history any more. One from before the lateness was raised is kept so much longer.
-fn is_idle(history: &Record, definition: &Definition, now: Timestamp) -> bool {
-    let shortfall_ms = History(history.value()).lateness_shortfall_ms(&definition.layout);
-    history.expires_at() <= Some(Timestamp(now.0.saturating_sub(shortfall_ms)))
+/// Whether no event on time can read a window state any more. One from before the lateness was raised is kept so much longer.
+fn is_idle(window_state: &Record, definition: &Definition, now: Timestamp) -> bool {
+    let shortfall_ms = WindowState(window_state.value()).lateness_shortfall_ms(&definition.layout);
+    window_state.expires_at() <= Some(Timestamp(now.0.saturating_sub(shortfall_ms)))
         || Mutant::DropsActiveEntities.is_on()
 }
 
-/// The change that drops a history; none if the entity has had an event since it was found idle.
-fn admit_drop(log: &mut LogWriter<'_>, map: MapId, history: Record) -> Option<Change> {
-    let is_pending = log.head.entities.queue(map, history.key()).is_some();
-    if is_pending || !committed(&log.state.store, map, history.key())?.same(&history) {
+/// The change that drops a window state; none if the entity has had an event since it was found idle.
+fn admit_drop(log: &mut LogWriter<'_>, map: MapId, window_state: Record) -> Option<Change> {
+    let is_pending = log.head.entities.queue(map, window_state.key()).is_some();
+    if is_pending || !committed(&log.state.store, map, window_state.key())?.same(&window_state) {
         return None;
     }
-    let change = HistoryChange::Drop(Record::new(&Parts::of(history.key(), &[])));
+    let change = WindowChange::Drop(Record::new(&Parts::of(window_state.key(), &[])));
     let definition = log.head.definition(map).ok()?;
-    log.head.entities.admit(map, Some(history), change.clone(), definition);
-    Some(Change::History { map, change })
+    log.head.entities.admit(map, Some(window_state), change.clone(), definition);
+    Some(Change::Window { map, change })
 }

@@ -54,7 +54,7 @@ impl Maintenance {
             outbox: Outbox::rebuild(&state.store, context),
             inbox: Inbox::default(),
         };
-        for (map, definition) in &state.histories.definitions {
+        for (map, definition) in &state.window_states.definitions {
             queues.sweeps.begin(*map, definition, context);
         }
         state.store.for_each(|map, record| {

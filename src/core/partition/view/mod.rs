@@ -122,7 +122,7 @@ impl MapView {
         Ok(view)
     }
 
-    /// The plans of its own entity and of its sections of windows, each with the id of its histories.
+    /// The plans of its own entity and of its sections of windows, each with the id of its window states.
     pub fn plans(&self) -> impl Iterator<Item = (MapId, &Arc<Plan>)> {
         let sections = self.enricher.iter().flat_map(|enricher| &enricher.sections);
         let others = sections.filter_map(Section::windows).map(|windows| (windows.id, &windows.plan));

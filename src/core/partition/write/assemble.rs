@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     partition::{
-        Change, Effect, HistoryChange, Op, Outcome, Served,
+        Change, Effect, Op, Outcome, Served, WindowChange,
         delivery::outbox::outbox_puts,
         primary::log_writer::LogWriter,
         scores::{decisions::Undecided, kept::KeptScores, requests::ScoreSet},
@@ -134,7 +134,7 @@ impl Assembly<'_> {
         let outcome = Outcome { record, too_late, overwrote, ..applied_outcome(&op.request.op, &put) };
         let mut changes = match &write.event {
             Some(admitted) => {
-                smallvec![put, Change::History { map, change: HistoryChange::Event(admitted.event.clone()) }]
+                smallvec![put, Change::Window { map, change: WindowChange::Event(admitted.event.clone()) }]
             }
             None => SmallVec::from_buf([put]),
         };

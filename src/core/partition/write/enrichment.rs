@@ -110,7 +110,7 @@ impl<'a, 'b> Enrichment<'a, 'b> {
     }
 
     /// Refuses a write that changes the events which a pending row has sent. Its replay would count the new ones, and the live
-    /// histories the old ones.
+    /// window states the old ones.
     fn check_sent_events(&self, key: &Key, rewrite: &Rewrite<'_>, new: RowRef<'_>) -> Result<()> {
         let Some((old, plan)) = rewrite.old.filter(|_| rewrite.is_pending).zip(self.view.rolling.as_ref())
         else {

@@ -1,5 +1,5 @@
 //! Rolling features on the write path: a write that creates a row is admitted as an event, and gets the features of its
-//! entity's history (protocol rules 27 to 29 and 31).
+//! entity's window state (protocol rules 27 to 29 and 31).
 
 use embergrid_base::{
     mutant::Mutant,
@@ -11,13 +11,13 @@ use super::operation::{Operation, Write};
 use crate::{
     expr::{Source, StepBudget},
     partition::{
-        Effect, HistoryChange, MapView,
+        Effect, MapView, WindowChange,
         jobs::backfill::created,
         primary::{
             entities::{AdmittedEvent, committed},
             log_writer::LogWriter,
         },
-        replica::histories::{entity_of, history_in},
+        replica::window_states::{entity_of, window_state_in},
     },
     rolling::{Features, Plan, Untimely},
     store::{Parts, Record},
@@ -86,11 +86,13 @@ impl<'a, 'b> Events<'a, 'b> {
             false => committed(store, map, entity.packed()),
             true => self.log.head.entities.latest(store, map, entity.packed()),
         };
-        let (history, row) = (history_in(record.as_ref()), RowRef::trusted(&plan.schema, &write.value)?);
+        let (window_state, row) =
+            (window_state_in(record.as_ref()), RowRef::trusted(&plan.schema, &write.value)?);
         let stated = plan.stated_time(row);
         // Without features of its own entity, an event is late for nothing here.
-        let untimely =
-            plan.untimely(history, stated, now).filter(|how| *how == Untimely::Future || !plan.is_retired());
+        let untimely = plan
+            .untimely(window_state, stated, now)
+            .filter(|how| *how == Untimely::Future || !plan.is_retired());
         if let Some(how) = untimely.filter(|_| op.policy.is_counted) {
             effects.push(Effect::Untimely(self.view.map.clone(), how));
         }
@@ -104,17 +106,15 @@ impl<'a, 'b> Events<'a, 'b> {
         let source = Source::row(row, request.key.payload(), &steps);
         let event = Record::new(&Parts::of(entity.packed(), &plan.event(&source, time, is_replaced)?));
         let ready = if Mutant::ReadsBeforeBackfill.is_on() { usize::MAX } else { definition.ready };
-        let value =
-            with_scores(&plan.schema, &write.value, &plan.features(history, ready, time, Some(&source)))?
-                .into();
+        let value = with_scores(
+            &plan.schema,
+            &write.value,
+            &plan.features(window_state, ready, time, Some(&source)),
+        )?
+        .into();
         (write.value, write.is_too_late) = (value, untimely == Some(Untimely::TooLate));
         if op.policy.stores {
-            self.log.head.entities.admit(
-                map,
-                record,
-                HistoryChange::Event(event.clone()),
-                definition.clone(),
-            );
+            self.log.head.entities.admit(map, record, WindowChange::Event(event.clone()), definition.clone());
             write.event = Some(AdmittedEvent { entity, event, definition, is_queued: false });
         }
         Ok(())

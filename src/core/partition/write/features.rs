@@ -9,7 +9,7 @@ use crate::{
     partition::{
         MapView, Outcome, Request,
         primary::{entities::committed, log_writer::LogWriter},
-        replica::histories::{entity_of, history_in},
+        replica::window_states::{entity_of, window_state_in},
         view::entities::no_features,
     },
     rolling::Plan,
@@ -40,11 +40,11 @@ fn read_rolling(
 ) -> Result<Outcome> {
     let (plan, now) = (view.rolling.as_ref().ok_or_else(|| no_features(view))?, log.partition_time());
     let record = committed(&log.state.store, request.map, entity_of(&request.key)?.packed());
-    let history = history_in(record.as_ref());
-    let time = at.map_or(Ok(Plan::present(history, now)), |at| plan.event_time(at, now))?;
+    let window_state = window_state_in(record.as_ref());
+    let time = at.map_or(Ok(Plan::present(window_state, now)), |at| plan.event_time(at, now))?;
     let mut row = Builder::of(&plan.schema, Writer::Grid);
     row.set(plan.time, Scalar::Timestamp(time))?;
-    for (column, value) in plan.features(history, log.head.definition(request.map)?.ready, time, None) {
+    for (column, value) in plan.features(window_state, log.head.definition(request.map)?.ready, time, None) {
         row.set(column, value)?;
     }
     let record = Record::new(&Parts::of(request.key.packed(), &row.finish_partial()?));
@@ -70,7 +70,8 @@ fn read_windows(
         check_entity(entity, kind, request.key.affinity().unwrap_or_default())?;
         records.push((section, committed(&log.state.store, windows.id, key.packed())));
     }
-    let present = records.iter().map(|(_, record)| Plan::present(history_in(record.as_ref()), now)).max();
+    let present =
+        records.iter().map(|(_, record)| Plan::present(window_state_in(record.as_ref()), now)).max();
     let time = at.map_or(Ok(present.unwrap_or(now)), |at| plan.event_time(at, now))?;
     let mut row = Builder::of(&enricher.schema, Writer::Grid);
     row.set(plan.time, Scalar::Timestamp(time))?;

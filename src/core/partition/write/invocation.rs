@@ -13,7 +13,7 @@ use embergrid_base::{
 
 use crate::{
     catalog::{Invocation, ProcessorVersion},
-    partition::{MapView, Ticket, replica::histories::history_in, view::entities::no_features},
+    partition::{MapView, Ticket, replica::window_states::window_state_in, view::entities::no_features},
     rolling::Plan,
     store::Record,
 };
@@ -37,16 +37,16 @@ pub struct ProcessorTask {
     pub now: Timestamp,
     /// When the client stops waiting, on the clock of [`embergrid_base::types::Now::mono_us`].
     pub deadline_us: Option<u64>,
-    /// The committed history of the key's entity.
-    pub(crate) history: Option<Record>,
-    /// The number of series of that history which need no backfill.
+    /// The committed window state of the key's entity.
+    pub(crate) window_state: Option<Record>,
+    /// The number of series of that window state which need no backfill.
     pub(crate) ready_series: usize,
 }
 
 impl ProcessorTask {
-    /// The size of the history that [`features`](Self::features) reads.
-    pub fn history_bytes(&self) -> usize {
-        self.history.as_ref().map_or(0, Record::size)
+    /// The size of the window state that [`features`](Self::features) reads.
+    pub fn window_state_bytes(&self) -> usize {
+        self.window_state.as_ref().map_or(0, Record::size)
     }
 
     /// The rolling features of the key's entity by column, as a read of them at [`now`](Self::now) gives them.
@@ -60,9 +60,14 @@ impl ProcessorTask {
             .as_ref()
             .filter(|plan| !plan.is_retired())
             .ok_or_else(|| no_features(&self.map))?;
-        let history = history_in(self.history.as_ref());
+        let window_state = window_state_in(self.window_state.as_ref());
         let mut values: BTreeMap<_, _> = plan.columns().map(|column| (column, Scalar::Null)).collect();
-        values.extend(plan.features(history, self.ready_series, Plan::present(history, self.now), None));
+        values.extend(plan.features(
+            window_state,
+            self.ready_series,
+            Plan::present(window_state, self.now),
+            None,
+        ));
         Ok(values)
     }
 }

@@ -9,7 +9,7 @@ use crate::{
     catalog::{Invocation, ProcessorVersion},
     partition::{
         Effect, MapView, ProcessorOutput, ProcessorTask, primary::entities::committed,
-        replica::histories::entity_of, scores::requests::Requester,
+        replica::window_states::entity_of, scores::requests::Requester,
     },
     store::Record,
 };
@@ -42,7 +42,7 @@ impl WritePath<'_> {
             row: call.row.clone(),
             now: log.partition_time(),
             deadline_us: request.deadline_us,
-            history: entity.and_then(|entity| committed(&log.state.store, request.map, entity.packed())),
+            window_state: entity.and_then(|entity| committed(&log.state.store, request.map, entity.packed())),
             ready_series: log.head.ready_series(request.map),
         })));
         Next::Wait { stage: Stage::Process(call), until_us: request.deadline_us }

@@ -15,7 +15,7 @@ pub(super) async fn backfill(target: Target, plan: Arc<Plan>, columns: Arc<[usiz
     let backfill = Backfill { target, plan };
     let mut barrier = backfill.ask(BackfillStep::Barrier).await?;
     if !barrier.applied {
-        backfill.replay(&barrier, Replay::histories).await?;
+        backfill.replay(&barrier, Replay::window_states).await?;
         backfill.ask(BackfillStep::Activate).await?;
         barrier = backfill.ask(BackfillStep::Barrier).await?;
     }
@@ -54,9 +54,9 @@ impl Backfill {
 
     async fn read(&self, barrier: &Outcome) -> Result<Replay> {
         let Target { map, shared, .. } = &self.target;
-        let (rows, histories) = (self.target.rows()?, self.target.records(map.map.id.histories())?);
+        let (rows, window_states) = (self.target.rows()?, self.target.records(map.map.id.window_states())?);
         let (plan, as_of, time) =
             (self.plan.clone(), barrier.version.unwrap_or_default(), shared.now().wall.known()?);
-        shared.in_background(move || Replay::new(plan, rows, &histories, as_of, time)).await
+        shared.in_background(move || Replay::new(plan, rows, &window_states, as_of, time)).await
     }
 }

@@ -8,7 +8,7 @@ use embergrid_core::{
     store::Record,
 };
 
-/// Brings a partition's live histories and computed columns up to the added `features`.
+/// Brings a partition's live window states and computed columns up to the added `features`.
 pub(super) async fn seed(target: Target, features: &[String], replay: Option<JobReplay>) -> Result<JobPart> {
     let behind = || Error::unavailable("this node does not know the features yet");
     let schema = target.map.map.schema().ok_or_else(behind)?;

@@ -99,7 +99,7 @@ impl Grid {
         }
     }
 
-    /// Drops the histories of entities in a partition that this node leads, unless they have an event after
+    /// Drops the window states of entities in a partition that this node leads, unless they have an event after
     /// `idle_since`. `ids` are the map or its sections that keep them. Returns whether any was dropped.
     pub async fn forget_entities(
         &self,

@@ -2,7 +2,7 @@
 //! and answers accordingly.
 
 use embergrid_base::types::{Class, Error, MapId, RowVersion, Timestamp};
-use embergrid_core::partition::{Answer, Change, Entry, HistoryChange, Op, Outcome, Request, Ttl};
+use embergrid_core::partition::{Answer, Change, Entry, Op, Outcome, Request, Ttl, WindowChange};
 use embergrid_core::store::Record;
 
 use super::{Timeline, Verdict, ensure, processors, sources};
@@ -37,7 +37,7 @@ pub(super) fn explained(of: &Timeline, request: &Request, answer: &Answer, entry
     match (&request.op, &changes[..]) {
         (
             Op::Put { value, ttl, .. },
-            [Change::Put { map, new, .. }] | [Change::Put { map, new, .. }, Change::History { .. }],
+            [Change::Put { map, new, .. }] | [Change::Put { map, new, .. }, Change::Window { .. }],
         ) => {
             let fits = amount(of, request, new) == grid::read(&of.view, *map, value).0;
             ensure(fits, || wrong("another row"))?;
@@ -102,8 +102,8 @@ fn may_refuse(
 pub(super) fn spontaneous(of: &Timeline, entry: &Entry) -> Verdict {
     // The oracles of rolling features and of context judge these.
     let is_upkeep = |change: &Change| {
-        matches!(change, Change::History { change: HistoryChange::Backfill(_) | HistoryChange::Drop(_), .. })
-            || matches!(change, Change::History { change: HistoryChange::Events(_), .. })
+        matches!(change, Change::Window { change: WindowChange::Backfill(_) | WindowChange::Drop(_), .. })
+            || matches!(change, Change::Window { change: WindowChange::Events(_), .. })
             || is_hidden(change)
             || of.is_backfill(change)
     };

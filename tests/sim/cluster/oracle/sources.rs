@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use embergrid_base::row::{RowRef, Scalar};
 use embergrid_base::types::{MapId, Offset, PartitionId, SplitId};
 use embergrid_core::catalog::{Catalog, Command, Source, Split};
-use embergrid_core::partition::{Change, Entry, HistoryChange, View, Watermark};
+use embergrid_core::partition::{Change, Entry, View, Watermark, WindowChange};
 use embergrid_core::store::Record;
 
 use super::{History, Oracles, Timeline, Verdict, ensure};
@@ -76,7 +76,7 @@ pub(super) fn explains(view: &View, entry: &Entry) -> bool {
         matches!(
             change,
             Change::Put { map: MapId::WATERMARKS, .. }
-                | Change::History { change: HistoryChange::Event(_), .. }
+                | Change::Window { change: WindowChange::Event(_), .. }
         )
     };
     written(view, entry).is_some() && entry.changes[1..].iter().all(is_beside)

@@ -2,7 +2,7 @@
 //! `effects` and `rolling`.
 
 use embergrid_base::types::Timestamp;
-use embergrid_core::partition::{Change, Entry, HistoryChange};
+use embergrid_core::partition::{Change, Entry, WindowChange};
 
 use super::{Verdict, ensure};
 
@@ -32,7 +32,7 @@ fn is_dated(change: &Change) -> bool {
             new.expires_at().is_some() && new.expires_at() != old.as_ref().and_then(|old| old.expires_at())
         }
         Change::Ttl { new, .. } => new.expires_at().is_some(),
-        Change::History { change: HistoryChange::Event(_), .. } => true,
+        Change::Window { change: WindowChange::Event(_), .. } => true,
         _ => false,
     }
 }

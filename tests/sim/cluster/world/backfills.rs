@@ -123,7 +123,7 @@ impl World {
     fn read_rows(&mut self, partition: PartitionId, pass: &Pass, barrier: &Outcome) -> Option<Replay> {
         let (as_of, now_us) = (barrier.version?, self.now_us);
         let rows = replicas::rows(&pass.reader, pass.map.map.id).ok()?;
-        let histories = replicas::rows(&pass.reader, pass.map.map.id.histories()).ok()?;
+        let window_states = replicas::rows(&pass.reader, pass.map.map.id.window_states()).ok()?;
         let machine = self.machine(pass.node);
         let now = machine.process.as_ref()?.now(&machine.clock, now_us);
         now.wall.known().ok()?;
@@ -131,14 +131,14 @@ impl World {
         let generation = machine.process.as_ref()?.core(partition)?.position().generation;
         let timeline = self.oracles.timeline_mut(partition, generation);
         timeline.ledger.read_by_job(&timeline.payments(), Seq(as_of.0), now.wall);
-        Some(Replay::new(pass.map.rolling.clone()?, rows, &histories, as_of, now.wall))
+        Some(Replay::new(pass.map.rolling.clone()?, rows, &window_states, as_of, now.wall))
     }
 
     /// The next step of a replay; none if the pass is done.
     fn replay(&mut self, partition: PartitionId, pass: &mut Pass) -> Option<BackfillStep> {
         let (replay, map) = (pass.replay.as_mut()?, &pass.map.map);
         if !pass.is_ready {
-            return replay.histories().or(Some(BackfillStep::Activate));
+            return replay.window_states().or(Some(BackfillStep::Activate));
         }
         let added = map.features_added(None);
         let columns: Vec<usize> = added.iter().filter_map(|name| map.schema()?.column(name)).collect();

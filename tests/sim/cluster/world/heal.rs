@@ -187,7 +187,7 @@ impl World {
             let timeline = self.oracles.of(partition).timeline();
             let said = replicas::check(timeline, &cores, &maps)
                 .and_then(|()| timeline.ledger.check_backfilled(&timeline.payments()))
-                .and_then(|()| self.oracles.check_histories(partition, &cores));
+                .and_then(|()| self.oracles.check_window_states(partition, &cores));
             said.map_err(|broken| format!("partition {partition}: {broken}"))?;
         }
         self.oracles.check_order()?;

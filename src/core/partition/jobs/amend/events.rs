@@ -56,7 +56,7 @@ pub(super) fn section_events(
     enricher.events(source, added, time_of)
 }
 
-/// Identifies the events of one history: the number of a section, or none for the map's own entity, and the entity.
+/// Identifies the events of one window state: the number of a section, or none for the map's own entity, and the entity.
 pub(super) fn stream_name(section: Option<u8>, entity: &Key) -> SmallVec<[u8; 32]> {
     let mut name = SmallVec::from_slice(&[u8::from(section.is_some()), section.unwrap_or(0)]);
     name.extend_from_slice(entity.packed());

@@ -3,9 +3,9 @@
 //! Both run outside of the partition's thread, over rows that were read after an [`AmendStep::Barrier`], and produce
 //! [`Amendment`]s for the primary:
 //!
-//! 1. The [`Seed`] sends the events of older rows to the live histories of added features, and fills added computed columns. A
+//! 1. The [`Seed`] sends the events of older rows to the live window states of added features, and fills added computed columns. A
 //!    partition takes the steps `Barrier`, `Rows` as often as needed, `Barrier` and `Delivered`.
-//! 2. The [`WindowReplay`] folds the events of all partitions in time order into histories of its own, and gives rows the values
+//! 2. The [`WindowReplay`] folds the events of all partitions in time order into window states of its own, and gives rows the values
 //!    that one live writer would have read. [`ReplayResults`] adds static lookups, and turns the values into `Rows`.
 //!
 //! Every step is idempotent, so an interrupted job starts over.

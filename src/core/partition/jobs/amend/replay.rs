@@ -15,14 +15,14 @@ use super::{
 };
 use crate::{
     expr::{Source, StepBudget, TURN_STEPS},
-    partition::{MapView, jobs::backfill::created, replica::histories::entity_of},
-    rolling::{History, Plan},
+    partition::{MapView, jobs::backfill::created, replica::window_states::entity_of},
+    rolling::{Plan, WindowState},
     store::Record,
 };
 
 /// The work of one step, in the unit of a [`StepBudget`]: some milliseconds.
 const STEP_WORK: u64 = 4 * TURN_STEPS;
-/// The work of one row or event, beside its expressions and the bytes of its history.
+/// The work of one row or event, beside its expressions and the bytes of its window state.
 const ITEM_WORK: u64 = 1_000;
 
 /// The replay of the rows of some partitions. It reads the events of all others too, in one pass for each range of entities that
@@ -60,7 +60,7 @@ enum Phase {
     Events(usize),
     /// The caller adds the events of the other partitions.
     Pull,
-    /// Folds the last stream, which is sorted and has this history so far.
+    /// Folds the last stream, which is sorted and has this window state so far.
     Fold(Vec<Stream>, Vec<u8>),
     Done,
 }
@@ -123,7 +123,7 @@ impl WindowReplay {
                 None => self.begin_fold(),
             },
             Phase::Pull => self.begin_fold(),
-            Phase::Fold(streams, history) => self.fold(streams, history),
+            Phase::Fold(streams, window_state) => self.fold(streams, window_state),
             Phase::Done => Phase::Done,
         };
         match self.phase {
@@ -214,29 +214,29 @@ impl WindowReplay {
         Phase::Fold(streams, Vec::new())
     }
 
-    fn fold(&mut self, mut streams: Vec<Stream>, mut history: Vec<u8>) -> Phase {
+    fn fold(&mut self, mut streams: Vec<Stream>, mut window_state: Vec<u8>) -> Phase {
         let (view, mut work) = (self.view.clone(), 0);
         while work < STEP_WORK {
             let Some(stream) = streams.last_mut() else { return self.next_pass() };
             match plan_of(&view, stream.section).zip(stream.pop()) {
                 Some(((plan, _), Action::Fold(event))) => {
-                    history = History(&history).fold(&plan.layout, event)
+                    window_state = WindowState(&window_state).fold(&plan.layout, event)
                 }
                 Some(((plan, series), Action::Read(index, at))) => {
                     let row = &mut self.rows[index];
-                    if let Err(error) = row.read(plan, series, History(&history), at) {
+                    if let Err(error) = row.read(plan, series, WindowState(&window_state), at) {
                         row.refuse(error);
                     }
                 }
                 None => {
                     streams.pop();
                     streams.last_mut().into_iter().for_each(Stream::sort);
-                    history.clear();
+                    window_state.clear();
                 }
             }
-            work += ITEM_WORK + history.len() as u64;
+            work += ITEM_WORK + window_state.len() as u64;
         }
-        Phase::Fold(streams, history)
+        Phase::Fold(streams, window_state)
     }
 
     fn next_pass(&mut self) -> Phase {
@@ -259,15 +259,22 @@ fn plan_of(view: &MapView, section: Option<u8>) -> Option<(&Plan, usize)> {
 }
 
 impl ReplayedRow {
-    /// Takes the features of a history. In time order no read is late.
-    fn read(&mut self, plan: &Plan, series: usize, history: History<'_>, at: Timestamp) -> Result<()> {
+    /// Takes the features of a window state. In time order no read is late.
+    fn read(
+        &mut self,
+        plan: &Plan,
+        series: usize,
+        window_state: WindowState<'_>,
+        at: Timestamp,
+    ) -> Result<()> {
         let Some(Ok(values)) = &mut self.values else { return Ok(()) };
         let (steps, mut source) = (StepBudget::for_row(), None);
         if plan.needs_row() {
             let row = RowRef::trusted(&plan.schema, self.record.value())?;
             source = Some(Source::row(row, KeyRef::from_packed(self.record.key())?, &steps));
         }
-        *values = with_scores(&plan.schema, values, &plan.features(history, series, at, source.as_ref()))?;
+        *values =
+            with_scores(&plan.schema, values, &plan.features(window_state, series, at, source.as_ref()))?;
         Ok(())
     }
 

@@ -1,4 +1,4 @@
-//! The reads and events of one pass of a replay, grouped by history and bounded by a memory budget.
+//! The reads and events of one pass of a replay, grouped by window state and bounded by a memory budget.
 
 use std::{
     cmp::Reverse,
@@ -21,7 +21,7 @@ pub(super) struct Streams {
     budget: usize,
 }
 
-/// The reads and events of one history.
+/// The reads and events of one window state.
 #[derive(Debug)]
 pub(super) struct Stream {
     /// None for the map's own entity.
@@ -50,7 +50,7 @@ enum Role {
     Creation,
 }
 
-/// The next thing that happens to a history.
+/// The next thing that happens to a window state.
 #[derive(Debug)]
 pub(super) enum Action<'a> {
     /// The row of this index reads it.

@@ -37,7 +37,9 @@ impl Core {
             }
             Body::Exchange { message: Exchange::Deliver(Delivery { map, events, .. }), .. } => {
                 let events = events.iter().take(PREFETCH_BATCH).filter_map(OutboxEvent::parts);
-                events.map(|(section, entity, _)| (map.section(section).histories(), entity)).for_each(add);
+                events
+                    .map(|(section, entity, _)| (map.section(section).window_states(), entity))
+                    .for_each(add);
             }
             _ => {}
         }
@@ -51,7 +53,7 @@ impl Core {
 /// The table and the key of the record that a change replaces.
 fn replaced(change: &Change) -> Option<(MapId, &[u8])> {
     match change {
-        Change::History { map, change } => Some((map.histories(), change.record().key())),
+        Change::Window { map, change } => Some((map.window_states(), change.record().key())),
         change => change.row().and_then(|(map, old, new)| Some((map, new.or(old)?.key()))),
     }
 }

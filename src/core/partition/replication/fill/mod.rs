@@ -74,7 +74,7 @@ pub enum Part {
         time: Timestamp,
         /// The catalog as of it, with all maps.
         catalog: Arc<Cutover>,
-        /// The definitions of histories as of it.
+        /// The definitions of window states as of it.
         definitions: Definitions,
     },
     /// Rows of one map, or the records of one of its hidden tables.
@@ -119,7 +119,7 @@ pub enum Part {
 impl Part {
     /// The part that pins the last committed entry.
     fn begin(state: &ReplicaState) -> Part {
-        let (catalog, definitions) = (Arc::new(state.catalog()), state.histories.definitions.clone());
+        let (catalog, definitions) = (Arc::new(state.catalog()), state.window_states.definitions.clone());
         Part::Begin { at: state.committed(), time: state.time, catalog, definitions }
     }
 

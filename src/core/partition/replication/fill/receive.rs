@@ -62,7 +62,7 @@ impl Receiver {
             return (number < self.next).then_some(Verdict::Taken);
         }
         if let Part::Ended(_) = part {
-            state.histories.end_copy(&mut state.store);
+            state.window_states.end_copy(&mut state.store);
         }
         match part {
             Part::Begin { .. } | Part::Resume { .. } | Part::Shipped { .. } => return None,

@@ -152,7 +152,7 @@ fn the_enricher_has_sections_and_layers() {
     let (map, enricher) = (payments(&catalog), view(&catalog).enricher.unwrap());
     let sections = enricher.sections.iter().map(|section| (section.number, section.name.as_str()));
     assert_eq!(sections.collect::<Vec<_>>(), [(0, "shop id"), (1, "shop id"), (2, "user"), (3, "stolen")]);
-    assert_eq!(enricher.sections[1].table(), map.id.section(1).histories());
+    assert_eq!(enricher.sections[1].table(), map.id.section(1).window_states());
     assert_eq!(enricher.sections[2].table(), catalog.map("users").unwrap().id);
     assert_eq!(names(&catalog, enricher.windows().filter_map(|(_, windows)| windows.on)), ["fraud_at"]);
     assert_eq!(names(&catalog, enricher.computed.iter().map(|(at, _)| at)), ["ratio", "hour", "radius"]);

@@ -24,14 +24,16 @@ impl Payments {
         let mut rows = Vec::new();
         self.bench.core.state.store.for_each(|_, row| rows.push(row.clone()));
         let store = &self.bench.core.state.store;
-        let histories: Vec<_> =
-            (0..usize::MAX).map_while(|shard| store.shard(PAYMENTS.histories(), shard)).flatten().collect();
+        let window_states: Vec<_> = (0..usize::MAX)
+            .map_while(|shard| store.shard(PAYMENTS.window_states(), shard))
+            .flatten()
+            .collect();
         let plan = self.view().maps[&PAYMENTS].rolling.clone().unwrap();
-        Replay::new(plan, rows, &histories, as_of, self.bench.now().wall)
+        Replay::new(plan, rows, &window_states, as_of, self.bench.now().wall)
     }
 
     fn activate(&mut self, mut replay: Replay) {
-        while let Some(step) = replay.histories() {
+        while let Some(step) = replay.window_states() {
             self.step(step).unwrap();
         }
         self.step(BackfillStep::Activate).unwrap();
@@ -107,7 +109,7 @@ fn a_corrected_time_does_not_make_a_backfill_lose_the_fallback() {
 }
 
 #[test]
-fn two_replaced_times_in_an_old_history_stay_outliers_through_a_backfill() {
+fn two_replaced_times_in_an_old_window_state_stay_outliers_through_a_backfill() {
     let file = |features: &[&str]| rolling(features) + "future = 'now'";
     let mut map = Payments::of(1, &file(&[COUNT]));
     map.pay("a1", LAST_YEAR);
@@ -190,10 +192,10 @@ fn a_row_under_a_write_is_filled_later_and_one_that_was_recreated_is_left_alone(
 #[test]
 fn steps_of_an_outdated_job_are_refused() {
     let mut map = extended();
-    let histories = map.replay().histories().unwrap();
+    let window_states = map.replay().window_states().unwrap();
     map.pay("a3", 0);
     map.replay();
-    assert_eq!(map.step(histories).unwrap_err().class, Class::Unavailable);
+    assert_eq!(map.step(window_states).unwrap_err().class, Class::Unavailable);
     let activate = map.batch(BackfillStep::Activate);
     map.apply(payments(&rolling(&[COUNT, SUM, &COUNT.replace("'n'", "'m'")])));
     assert_eq!(map.input(activate), ["conflict"]);
@@ -202,8 +204,8 @@ fn steps_of_an_outdated_job_are_refused() {
 #[test]
 fn a_job_that_starts_over_counts_nothing_twice() {
     let mut map = extended();
-    let histories = map.replay().histories().unwrap();
-    map.step(histories).unwrap();
+    let window_states = map.replay().window_states().unwrap();
+    map.step(window_states).unwrap();
     map.backfill();
     assert!(map.step(BackfillStep::Barrier).unwrap().applied);
     assert_eq!(map.pay("a3", 0), ["a3 n=2 sum=2"]);

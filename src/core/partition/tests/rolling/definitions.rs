@@ -130,7 +130,7 @@ fn a_feature_that_a_binding_reads_is_not_retired() {
 }
 
 #[test]
-fn a_raised_lateness_reaches_no_further_back_than_a_history_does() {
+fn a_raised_lateness_reaches_no_further_back_than_a_window_state_does() {
     let mut map = Payments::new();
     map.pay("a1", -30_000);
     map.pay("a2", -20_000);
@@ -143,7 +143,7 @@ fn a_raised_lateness_reaches_no_further_back_than_a_history_does() {
 }
 
 #[test]
-fn a_raised_lateness_keeps_existing_histories_longer() {
+fn a_raised_lateness_keeps_existing_window_states_longer() {
     let mut map = Payments::new();
     map.pay("a1", 0);
     map.apply(payments(&rolling(&[COUNT]).replace("'2s'", "'200s'")));

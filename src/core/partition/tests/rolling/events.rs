@@ -140,7 +140,7 @@ fn one_event_that_is_far_ahead_makes_no_other_too_late() {
 }
 
 #[test]
-fn neither_does_an_event_that_takes_the_present_time_in_a_recent_history() {
+fn neither_does_an_event_that_takes_the_present_time_in_a_recent_window_state() {
     let mut map = Payments::of(1, &(rolling(&[COUNT]) + "future = 'now'"));
     map.pay("a1", -7 * DAY_MS);
     assert_eq!(map.pay("a2", 999 * DAY_MS), ["future", "a2 n=0"]);
@@ -215,8 +215,8 @@ fn a_patch_creates_no_row_and_keeps_features_and_expiry() {
     assert_eq!(map.pay("a3", 0), ["a3 n=2"]);
 }
 
-fn histories(map: &Payments) -> usize {
-    map.bench.core.state.store.len(PAYMENTS.histories())
+fn window_states(map: &Payments) -> usize {
+    map.bench.core.state.store.len(PAYMENTS.window_states())
 }
 
 #[test]
@@ -226,10 +226,10 @@ fn an_idle_entity_is_dropped_by_an_entry() {
     map.pay("b1", 0);
     map.pass_until(71_999);
     assert_eq!(map.pay("b2", 0), ["b2 n=1"]);
-    assert_eq!(histories(&map), 2, "for the window, the lateness and a minute");
+    assert_eq!(window_states(&map), 2, "for the window, the lateness and a minute");
     let Seq(before) = map.bench.core.position().seq;
     map.pass_until(90_000);
-    assert_eq!((histories(&map), map.bench.core.position().seq), (1, Seq(before + 1)));
+    assert_eq!((window_states(&map), map.bench.core.position().seq), (1, Seq(before + 1)));
     assert_eq!(map.pay("a2", 0), ["a2 n=0"]);
     assert_eq!(map.pay("b3", 0), ["b3 n=2"]);
 }
@@ -242,11 +242,11 @@ fn idle_entities_are_found_within_an_hour_however_long_the_windows() {
     ('a'..='z').for_each(|card| drop(map.pay(&format!("{card}1"), 0)));
     map.bench.now_us = 91 * 24 * HOUR_MS * 1_000;
     map.pass_until((91 * 24 + 1) * HOUR_MS);
-    assert_eq!(histories(&map), 0);
+    assert_eq!(window_states(&map), 0);
 }
 
 #[test]
-fn a_dropped_map_takes_its_histories_along() {
+fn a_dropped_map_takes_its_window_states_along() {
     let mut map = Payments::new();
     map.pay("a1", 0);
     map.apply(Command::delete("map", "payments"));

@@ -1,7 +1,7 @@
-//! Rule 33: histories are dropped on request, and not for a lack of the time.
+//! Rule 33: window states are dropped on request, and not for a lack of the time.
 
 use super::*;
-use crate::partition::{JobBatch, JobWork, Origin, replica::histories::entity_of};
+use crate::partition::{JobBatch, JobWork, Origin, replica::window_states::entity_of};
 
 impl Payments {
     fn forget(&mut self, rows: &[&str], idle_since_ms: Option<i64>) -> Vec<String> {
@@ -28,7 +28,7 @@ fn only_entities_without_a_later_event_are_forgotten_and_their_rows_stay() {
 }
 
 #[test]
-fn an_event_that_waits_for_its_score_begins_the_next_history() {
+fn an_event_that_waits_for_its_score_begins_the_next_window_state() {
     let mut map = Payments::new();
     map.pay("a1", 0);
     let mut map = map.bound();
@@ -37,14 +37,15 @@ fn an_event_that_waits_for_its_score_begins_the_next_history() {
     assert_eq!(map.pay("a3", 0), ["score 2: a3 n=1"]);
     map.score(1, Ok(0.5));
     map.score(2, Ok(0.5));
-    assert_eq!(map.pay("a4", 0), ["score 3: a4 n=2"], "the committed history is what was foreseen");
+    assert_eq!(map.pay("a4", 0), ["score 3: a4 n=2"], "the committed window state is what was foreseen");
 }
 
 #[test]
-fn no_history_is_restored_while_the_time_is_unknown() {
+fn no_window_state_is_restored_while_the_time_is_unknown() {
     let mut map = Payments::new();
     map.bench.knows_time = false;
-    let (view, work) = (map.view().maps[&PAYMENTS].clone(), JobWork::RestoreHistories(PAYMENTS, Vec::new()));
+    let (view, work) =
+        (map.view().maps[&PAYMENTS].clone(), JobWork::RestoreWindowStates(PAYMENTS, Vec::new()));
     let lines = map.input(Input::Job(JobBatch { origin: Origin::default(), map: view, work }));
     assert!(matches!(&lines[..], [line] if line.starts_with("unavailable")), "{lines:?}");
 }

@@ -1,4 +1,4 @@
-//! Rule 38: the rows and the histories of a snapshot are as of the same entry.
+//! Rule 38: the rows and the window states of a snapshot are as of the same entry.
 
 use super::*;
 use crate::partition::{Core, DiskWrite, Dormant};

@@ -1,4 +1,4 @@
-//! Rules 30, 34 and 35: histories at backups and learners, and after a failover.
+//! Rules 30, 34 and 35: window states at backups and learners, and after a failover.
 
 use super::{fill::fill, jobs::fail_first, *};
 use crate::partition::{
@@ -75,18 +75,18 @@ fn a_learner_folds_the_events_that_its_copy_lacks_and_no_others() {
     pay(&mut cluster);
     cluster.command(Command::AddLearner(NodeId(2)));
     cluster.configure_all();
-    let is_history = |letter: &Letter| {
+    let is_window_state = |letter: &Letter| {
         let Body::Fill { part: Part::Rows { map, .. }, .. } = letter.frame.body else { return false };
-        map == PAYMENTS.histories()
+        map == PAYMENTS.window_states()
     };
-    // Events before the history is copied, and while the copy is on its way.
-    while !cluster.bag.iter().any(is_history) {
+    // Events before the window state is copied, and while the copy is on its way.
+    while !cluster.bag.iter().any(is_window_state) {
         pay(&mut cluster);
-        cluster.deliver_if(|letter| !is_history(letter));
+        cluster.deliver_if(|letter| !is_window_state(letter));
     }
     for _ in 0..3 {
         pay(&mut cluster);
-        cluster.deliver_if(|letter| !is_history(letter));
+        cluster.deliver_if(|letter| !is_window_state(letter));
     }
     fill(&mut cluster);
     cluster.live(200_000);
@@ -94,7 +94,7 @@ fn a_learner_folds_the_events_that_its_copy_lacks_and_no_others() {
 }
 
 #[test]
-fn the_progress_of_a_copy_counts_rows_and_no_histories() {
+fn the_progress_of_a_copy_counts_rows_and_no_window_states() {
     let map = Payments::new();
     let mut cluster = cluster_with(&map, 2, 1);
     cluster.grant(1);

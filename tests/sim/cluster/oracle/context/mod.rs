@@ -1,7 +1,7 @@
 //! "A row's context has what was acknowledged before it was sent, once, and nothing uncommitted" (protocol rules 59 to 68).
 //!
 //! The oracle takes events and customers from the rows in the logs of all partitions. It judges values at three moments: when a
-//! partition answers a read, when a row commits or a dry run is answered, and in every history at the end of the run.
+//! partition answers a read, when a row commits or a dry run is answered, and in every window state at the end of the run.
 
 mod lookups;
 mod rows;
@@ -114,8 +114,8 @@ impl Oracles {
         rows.filter(|(table, _)| table.is_outbox()).count() as u64
     }
 
-    /// The replicas of a partition at rest: every history has each committed event once.
-    pub(crate) fn check_histories(&self, partition: PartitionId, cores: &[&Core]) -> Verdict {
+    /// The replicas of a partition at rest: every window state has each committed event once.
+    pub(crate) fn check_window_states(&self, partition: PartitionId, cores: &[&Core]) -> Verdict {
         let Some(Ledger { enricher, events, .. }) = &self.context else { return Ok(()) };
         let history = self.of(partition);
         // A partition that has been given no catalog since its reset has no tables.
@@ -124,7 +124,7 @@ impl Oracles {
         }
         replicas::check(history.timeline(), cores, &[enricher.map.outbox(), enricher.map.marks()])?;
         rows::check_seeded(enricher, history)?;
-        cores.iter().try_for_each(|core| events.check_histories(&self.partitions, enricher, core))
+        cores.iter().try_for_each(|core| events.check_window_states(&self.partitions, enricher, core))
     }
 }
 

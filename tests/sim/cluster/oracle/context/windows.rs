@@ -179,8 +179,8 @@ impl Events {
         self.check(partitions, (*series, entity), &values, integer(row, "time").unwrap(), is_promised)
     }
 
-    /// The histories of a replica, when all outboxes are empty.
-    pub(super) fn check_histories(
+    /// The window states of a replica, when all outboxes are empty.
+    pub(super) fn check_window_states(
         &self,
         partitions: &[History],
         enricher: &Enricher,
@@ -194,18 +194,20 @@ impl Events {
             let Some(column) = enricher.schema.column(&series.column("sum")) else { continue };
             let section = enricher.active().find(|section| section.columns().any(|of| of == column)).unwrap();
             let stored = replicas::rows(&core.reader(), section.table())?;
-            let mut histories: BTreeMap<_, _> =
-                stored.iter().map(|history| (entity_of(history), Some(history.value()))).collect();
+            let mut window_states: BTreeMap<_, _> = stored
+                .iter()
+                .map(|window_state| (entity_of(window_state), Some(window_state.value())))
+                .collect();
             for ((_, entity), events) in self.lists.range((series, 0)..=(series, i64::MAX)) {
                 if events[0].target == core.partition() {
-                    histories.entry(*entity).or_default();
+                    window_states.entry(*entity).or_default();
                 }
             }
             // Later than all events, and near enough for the windows to hold them.
             let at = self.lists.values().flatten().map(|event| event.time).max().unwrap_or(0);
-            for (entity, history) in histories {
+            for (entity, window_state) in window_states {
                 let features =
-                    section.read(history, Timestamp(at), SchemaId(u32::MAX), None).ok_or("too late")?;
+                    section.read(window_state, Timestamp(at), SchemaId(u32::MAX), None).ok_or("too late")?;
                 let value = |name: &str| {
                     let value =
                         features.iter().find(|(column, _)| enricher.schema.columns()[*column].name == name);
@@ -213,7 +215,7 @@ impl Events {
                         .and_then(|(_, value): &(usize, Scalar<'_>)| value.as_f64())
                         .map(|number| number as i64)
                 };
-                let values = Values::of(&series, value)?.ok_or("a history gives nulls")?;
+                let values = Values::of(&series, value)?.ok_or("a window state gives nulls")?;
                 self.check(partitions, (series, entity), &values, at, is_owed)
                     .map_err(|broken| format!("in the end, {broken}"))?;
             }
@@ -267,8 +269,8 @@ fn key_of(entity: i64) -> Key {
     Key::new(KeyRef::Bytes(entity.to_string().as_bytes()), None).unwrap()
 }
 
-fn entity_of(history: &Record) -> i64 {
-    let key = Key::from_packed(history.key()).unwrap();
+fn entity_of(window_state: &Record) -> i64 {
+    let key = Key::from_packed(window_state.key()).unwrap();
     let KeyRef::Bytes(digits) = key.payload() else { panic!("{key} is no entity") };
     std::str::from_utf8(digits).unwrap().parse().unwrap()
 }

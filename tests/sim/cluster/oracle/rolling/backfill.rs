@@ -18,7 +18,7 @@ pub(super) struct Snapshot {
     rows: BTreeMap<i64, BTreeMap<Seq, Payment>>,
     /// The rows that have any feature.
     with_features: BTreeSet<Seq>,
-    /// The cards whose histories are yet to be rebuilt from them.
+    /// The cards whose window states are yet to be rebuilt from them.
     left: BTreeSet<i64>,
 }
 
@@ -44,7 +44,7 @@ impl Ledger {
     }
 
     pub(super) fn rebuild(&mut self, entry: &Entry, id: i64) -> Verdict {
-        let rows = self.snapshot.rows.get(&id).ok_or("a history is rebuilt from no rows")?;
+        let rows = self.snapshot.rows.get(&id).ok_or("a window state is rebuilt from no rows")?;
         let since = self.versions(id).iter().filter(|version| version.seq > self.snapshot.as_of);
         let counted: Vec<_> =
             rows.values().copied().chain(since.filter_map(|version| version.event)).collect();
@@ -58,7 +58,7 @@ impl Ledger {
 
     pub(super) fn activate(&mut self) -> Verdict {
         let Snapshot { as_of, rows, left, .. } = &self.snapshot;
-        ensure(left.is_empty(), || format!("features are ready without the histories of {left:?}"))?;
+        ensure(left.is_empty(), || format!("features are ready without the window states of {left:?}"))?;
         for (id, versions) in &mut self.cards {
             if !rows.contains_key(id) && versions[0].seq <= *as_of {
                 versions.last_mut().unwrap().card.is_unknown[self.ready..self.defined].fill(true);

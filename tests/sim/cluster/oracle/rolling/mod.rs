@@ -1,7 +1,7 @@
 //! "A row's rolling features count exactly the earlier committed events of its entity" (protocol rules 27 to 36).
 //!
 //! The oracle keeps each card's payments in lists, taken from the rows in the log. It reads neither packed events nor
-//! histories. A row that has counted an event which was lost, refused or committed after it disagrees with the lists.
+//! window states. A row that has counted an event which was lost, refused or committed after it disagrees with the lists.
 
 mod backfill;
 mod reads;
@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use embergrid_base::row::{CREATED, RowRef, Schema};
 use embergrid_base::types::{Key, KeyRef, Seq};
-use embergrid_core::partition::{Change, Entry, HistoryChange, Op, Request, View};
+use embergrid_core::partition::{Change, Entry, Op, Request, View, WindowChange};
 use embergrid_core::store::Record;
 
 use super::{Verdict, ensure};
@@ -100,8 +100,8 @@ impl Ledger {
             | Change::Scored { old, new, .. }
             | Change::Ttl { old, new, .. } => self.keeps_features(old, new),
             Change::Define { .. } if entry.changes.len() == 1 => self.activate(),
-            Change::History { change: HistoryChange::Backfill(of), .. } => self.rebuild(entry, card_of(of)),
-            Change::History { change: HistoryChange::Drop(of), .. } => self.forget(entry, card_of(of)),
+            Change::Window { change: WindowChange::Backfill(of), .. } => self.rebuild(entry, card_of(of)),
+            Change::Window { change: WindowChange::Drop(of), .. } => self.forget(entry, card_of(of)),
             _ => Ok(()),
         })
     }
@@ -190,8 +190,8 @@ fn created(row: RowRef<'_>) -> Seq {
     Seq(number(row, CREATED).unwrap_or(0.0) as u64)
 }
 
-fn card_of(history: &Record) -> i64 {
-    let key = Key::from_packed(history.key()).unwrap();
+fn card_of(window_state: &Record) -> i64 {
+    let key = Key::from_packed(window_state.key()).unwrap();
     let KeyRef::Bytes(digits) = key.payload() else { panic!("{key} is no entity") };
     card_in(digits)
 }

@@ -41,7 +41,7 @@ export function MapTable({ definitions: { maps, bindings }, status }) {
 /** The status leaves out the partitions that nobody serves. */
 function memory({ maps, partitions }, name) {
   const used = maps.find(({ map }) => map === name);
-  return used && partitions.unavailable + partitions.lost === 0 ? bytes(used.bytes + used.history_bytes) : html`<span class="null">unknown</span>`;
+  return used && partitions.unavailable + partitions.lost === 0 ? bytes(used.bytes + used.window_state_bytes) : html`<span class="null">unknown</span>`;
 }
 
 /**

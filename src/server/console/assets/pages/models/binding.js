@@ -1,4 +1,4 @@
-// A binding: its stable revision beside its candidate, drift, and history.
+// A binding: its stable revision beside its candidate, drift, and its revision log.
 
 import { get, path } from "../../api.js";
 import { time } from "../../format.js";
@@ -17,7 +17,7 @@ const TONES = { stable: "good", candidate: "warn", rolled_back: "bad" };
 export function BindingPage({ name }) {
   const definitions = useDefinitions();
   const binding = definitions.data?.bindings.find((binding) => binding.name === name);
-  const verbs = binding ? ["history", binding.status.candidate && "compare", binding.spec.model && "drift"].filter(Boolean) : [];
+  const verbs = binding ? ["revisions", binding.status.candidate && "compare", binding.spec.model && "drift"].filter(Boolean) : [];
   const content = ({ models }) =>
     binding ? html`<${Binding} binding=${binding} models=${models} />` : html`<${Empty}>There is no binding <code>${name}</code>, or you have no grant for its map.<//>`;
   return html`
@@ -29,21 +29,21 @@ export function BindingPage({ name }) {
 function Binding({ binding, models }) {
   const [{ may }, { name, spec, status }] = [useSession(), binding];
   const grant = may(`admin:${spec.map}`) ? `admin:${spec.map}` : `read:${spec.map}`;
-  const history = usePoll(may(grant) && ((signal) => get(path`bindings/${name}/history`, signal)), [status.revision, status.candidate?.revision], 2000);
+  const revisionLog = usePoll(may(grant) && ((signal) => get(path`bindings/${name}/revisions`, signal)), [status.revision, status.candidate?.revision], 2000);
   return html`
     <${Needs} grant=${grant} to="see the revisions of this binding">
-      <${Loaded} poll=${history}>${({ revisions }) => html`
+      <${Loaded} poll=${revisionLog}>${({ revisions }) => html`
         <${Rollout} binding=${binding} revisions=${revisions} models=${models} />
         <${Needs} grant="read:${spec.map}" to="see comparisons and drift">
           ${status.candidate && html`<${Comparison} binding=${name} revision=${status.candidate.revision} />`}
           ${spec.model && html`<${Drift} binding=${binding} />`}
         <//>
-        <${History} revisions=${revisions} />`}
+        <${RevisionLog} revisions=${revisions} />`}
       <//>
     <//>`;
 }
 
-function History({ revisions }) {
+function RevisionLog({ revisions }) {
   const columns = [
     { title: "Revision", cell: ({ revision }) => revision },
     { title: "State", cell: ({ state }) => html`<${Badge} tone=${TONES[state]}>${state.replace("_", " ")}<//>` },
@@ -51,5 +51,5 @@ function History({ revisions }) {
     { title: "Time (UTC)", cell: ({ at }) => time(at) },
     { title: "Last event", kind: "text", cell: ({ event }) => event },
   ];
-  return html`<${Card} title="History"><${Table} stacks label="Revisions" columns=${columns} rows=${revisions.toReversed()} /><//>`;
+  return html`<${Card} title="Revision log"><${Table} stacks label="Revisions" columns=${columns} rows=${revisions.toReversed()} /><//>`;
 }

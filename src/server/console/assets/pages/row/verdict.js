@@ -34,7 +34,7 @@ export function Verdict({ binding: { name, spec }, stored: { row, lineage, unsco
 /** `stored` is such as `high@7` or `high@7:fallback`. The condition is that of its revision, which need not be the present one. */
 function Rule({ binding, stored }) {
   const [, name, revision, fallback] = stored.match(/^(.*)@(\d+)(:fallback)?$/s) ?? [stored, stored];
-  const { data, error } = usePoll((signal) => get(path`bindings/${binding}/history`, signal), [revision]);
+  const { data, error } = usePoll((signal) => get(path`bindings/${binding}/revisions`, signal), [revision]);
   const rules = data?.revisions.find((one) => one.revision === Number(revision))?.spec.decision?.rules;
   const condition = rules?.find((rule) => rule.name === name)?.when;
   const rule = html`<strong>${name}</strong> of revision ${revision}${condition ? html`: <code>${condition}</code>` : data || error ? ", whose condition is not available." : "."}`;

@@ -5,16 +5,16 @@ use std::{collections::BTreeMap, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::{
-    Binding, BindingFile, BindingSpec, Catalog, MAX_HISTORY_BYTES, MAX_REVISIONS, Quantity,
+    Binding, BindingFile, BindingSpec, Catalog, MAX_REVISION_LOG_BYTES, MAX_REVISIONS, Quantity,
 };
 use embergrid_base::{
-    report::history::{BindingHistory, RevisionReport, RevisionState},
+    report::revisions::{RevisionLog, RevisionReport, RevisionState},
     resource::Json,
     types::{BindingId, Error, MapId, Result, Timestamp},
 };
 
 /// The revisions by the binding's name, and then by number.
-pub(in crate::catalog) type History = BTreeMap<String, BTreeMap<u32, Arc<Revision>>>;
+pub(in crate::catalog) type RevisionLogs = BTreeMap<String, BTreeMap<u32, Arc<Revision>>>;
 
 /// One definition that a binding has had.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -66,7 +66,7 @@ pub(in crate::catalog) fn record(catalog: &mut Catalog, binding: &Binding, event
     let mut revision =
         Revision { id, map, spec, model_version, quantities, is_orphaned: false, bytes: 0, event };
     revision.bytes = Json::of(&revision).to_string().len();
-    let revisions = Arc::make_mut(&mut catalog.stored.history).entry(binding.name.clone()).or_default();
+    let revisions = Arc::make_mut(&mut catalog.stored.revision_logs).entry(binding.name.clone()).or_default();
     revisions.insert(binding.revision, Arc::new(revision));
 }
 
@@ -87,9 +87,9 @@ pub(in crate::catalog) fn record_new(catalog: &mut Catalog, at: Timestamp) {
 /// of each binding.
 pub(in crate::catalog) fn trim(catalog: &mut Catalog) {
     let stored = &mut catalog.stored;
-    let history = Arc::make_mut(&mut stored.history);
+    let logs = Arc::make_mut(&mut stored.revision_logs);
     let mut unused = Vec::new();
-    for (name, revisions) in history.iter_mut() {
+    for (name, revisions) in logs.iter_mut() {
         revisions.retain(|_, revision| stored.maps.contains_key(&revision.map));
         let newest = revisions.keys().next_back().copied();
         let kept = stored
@@ -103,21 +103,21 @@ pub(in crate::catalog) fn trim(catalog: &mut Catalog) {
         let with_age = (0_usize..).zip(rest.iter().rev());
         unused.extend(with_age.map(|(age, number)| (age, name.clone(), *number, revisions[number].bytes)));
     }
-    // The longest histories are shortened first.
+    // The longest logs are shortened first.
     unused.sort_unstable();
     let mut total = 0_usize;
     for (_, name, number, bytes) in unused {
         total = total.saturating_add(bytes);
-        if total > MAX_HISTORY_BYTES {
-            history.entry(name).or_default().remove(&number);
+        if total > MAX_REVISION_LOG_BYTES {
+            logs.entry(name).or_default().remove(&number);
         }
     }
-    history.retain(|_, revisions| !revisions.is_empty());
+    logs.retain(|_, revisions| !revisions.is_empty());
 }
 
 /// Notes that a model was deleted.
 pub(in crate::catalog) fn orphan(catalog: &mut Catalog, model: &str) {
-    let all = Arc::make_mut(&mut catalog.stored.history).values_mut().flat_map(BTreeMap::values_mut);
+    let all = Arc::make_mut(&mut catalog.stored.revision_logs).values_mut().flat_map(BTreeMap::values_mut);
     for revision in all.filter(|revision| revision.spec.model_name() == Some(model)) {
         Arc::make_mut(revision).is_orphaned = true;
     }
@@ -125,7 +125,7 @@ pub(in crate::catalog) fn orphan(catalog: &mut Catalog, model: &str) {
 
 impl Catalog {
     fn revision(&self, name: &str, number: u32) -> Option<&Revision> {
-        self.stored.history.get(name)?.get(&number).map(Arc::as_ref)
+        self.stored.revision_logs.get(name)?.get(&number).map(Arc::as_ref)
     }
 
     fn previous(&self, binding: &Binding) -> Option<&Revision> {
@@ -134,7 +134,7 @@ impl Catalog {
 
     /// The number of the next revision under this name.
     pub(in crate::catalog) fn next_revision(&self, name: &str) -> u32 {
-        let newest = self.stored.history.get(name).and_then(BTreeMap::last_key_value);
+        let newest = self.stored.revision_logs.get(name).and_then(BTreeMap::last_key_value);
         newest.map_or(1, |(number, _)| number.saturating_add(1))
     }
 
@@ -154,7 +154,7 @@ impl Catalog {
     pub fn binding_at(&self, name: &str, number: u32) -> Result<Binding> {
         let revision = self.revision(name, number).ok_or_else(|| {
             Error::not_found(format!("the binding `{name}` has no revision {number}"))
-                .hint(format!("`embergrid binding history {name}` shows those that are kept"))
+                .hint(format!("`embergrid binding revisions {name}` shows those that are kept"))
         })?;
         let version = revision.model().map(|(model, version)| {
             self.model_version(model, version).ok().filter(|_| !revision.is_orphaned).ok_or_else(|| {
@@ -170,7 +170,7 @@ impl Catalog {
     }
 
     /// The last revisions of a binding on its present map.
-    pub fn history(&self, binding: &Binding) -> BindingHistory {
+    pub fn revision_log(&self, binding: &Binding) -> RevisionLog {
         let report = |(&number, revision): (&u32, &Arc<Revision>)| RevisionReport {
             revision: number,
             state: match revision.event.rolled_back_by {
@@ -185,15 +185,15 @@ impl Catalog {
             event: revision.event.text.clone(),
             spec: Json::of(&revision.spec),
         };
-        let all = self.stored.history.get(&binding.name).into_iter().flatten();
-        BindingHistory {
+        let all = self.stored.revision_logs.get(&binding.name).into_iter().flatten();
+        RevisionLog {
             revisions: all.filter(|(_, revision)| revision.map == binding.map).map(report).collect(),
         }
     }
 
     /// The last time at which a guard has rolled back a candidate of this binding.
     pub fn last_guard_rollback(&self, name: &str) -> Option<Timestamp> {
-        let mut events = self.stored.history.get(name)?.values().map(|revision| &revision.event);
+        let mut events = self.stored.revision_logs.get(name)?.values().map(|revision| &revision.event);
         events.rfind(|event| event.rolled_back_by == Some(Actor::Guard)).map(|event| event.at)
     }
 }

@@ -7,7 +7,7 @@ use crate::resource::Json;
 
 /// The last revisions of a binding.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct BindingHistory {
+pub struct RevisionLog {
     /// Up to 100 revisions, oldest first.
     pub revisions: Vec<RevisionReport>,
 }

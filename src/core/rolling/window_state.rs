@@ -1,18 +1,18 @@
-//! The packed history of one entity, and the fold that every replica computes.
+//! The packed window state of one entity, and the fold that every replica computes.
 //!
 //! ```text
 //! newest (8)        the latest event time, in milliseconds since the Unix epoch
 //! lateness (5)      the lateness that the series are packed for, in milliseconds
 //! fallback          its length (LEB128); unless that is 0, the first outlier's `replaced` byte, its time (8) if that byte
-//!                   is 1, and a history without a fallback
+//!                   is 1, and a window state without a fallback
 //! for each series   its length (LEB128) and its bytes
 //! ```
 //!
 //! An entity's first event, one that is far ahead of all others, or one whose time was replaced by the present may be an
-//! *outlier*: its date may be wrong. Until a later event confirms that time, the history keeps a *fallback*, which has all
+//! *outlier*: its date may be wrong. Until a later event confirms that time, the window state keeps a *fallback*, which has all
 //! events before it. One replaced time does not confirm another (protocol rule 31).
 //!
-//! A history has its own lateness because the map's can change. It has dropped what only a later event would read, so its
+//! A window state has its own lateness because the map's can change. It has dropped what only a later event would read, so its
 //! lateness grows no faster than its newest time: the earliest time that gets features never moves back (protocol rule 34).
 
 use super::{
@@ -34,11 +34,11 @@ fn outlier_ms(is_replaced: bool) -> i64 {
     if is_replaced { 0 } else { OUTLIER_MS }
 }
 
-/// A history without its outliers.
+/// A window state without its outliers.
 #[derive(Clone, Copy)]
 struct Fallback<'a> {
     /// It has all events that are earlier than `since`.
-    history: History<'a>,
+    state: WindowState<'a>,
     /// The time of the first outlier. Unless that was replaced, it is the entity's newest time.
     since: i64,
     is_replaced: bool,
@@ -48,7 +48,7 @@ impl Fallback<'_> {
     /// Whether an event at this time reads it: one that is far behind the outliers, or nearer to the others than to them.
     fn serves(self, time: i64) -> bool {
         let behind_ms = self.since.saturating_sub(time);
-        let is_nearer = self.history.newest().is_some_and(|newest| time.saturating_sub(newest) < behind_ms);
+        let is_nearer = self.state.newest().is_some_and(|newest| time.saturating_sub(newest) < behind_ms);
         behind_ms > outlier_ms(self.is_replaced) || (behind_ms > 0 && is_nearer)
     }
 
@@ -57,15 +57,15 @@ impl Fallback<'_> {
         if self.is_replaced {
             out.extend_from_slice(&self.since.to_le_bytes());
         }
-        out.extend_from_slice(self.history.0);
+        out.extend_from_slice(self.state.0);
     }
 }
 
-/// A packed history. No bytes are the history of an entity without events.
+/// A packed window state. It is empty for an entity without events.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct History<'a>(pub &'a [u8]);
+pub struct WindowState<'a>(pub &'a [u8]);
 
-impl<'a> History<'a> {
+impl<'a> WindowState<'a> {
     /// The time of the entity's newest event.
     pub fn newest(self) -> Option<i64> {
         self.0.first_chunk().map(|time| i64::from_le_bytes(*time))
@@ -82,26 +82,26 @@ impl<'a> History<'a> {
             && self.newest().is_some_and(|newest| time.saturating_sub(newest) > OUTLIER_MS)
     }
 
-    /// The history that an event at this time reads: the fallback, if the newest events are outliers for it.
+    /// The window state that an event at this time reads: the fallback, if the newest events are outliers for it.
     pub(super) fn at(self, time: i64) -> Self {
-        self.fallback().filter(|fallback| fallback.serves(time)).map_or(self, |fallback| fallback.history)
+        self.fallback().filter(|fallback| fallback.serves(time)).map_or(self, |fallback| fallback.state)
     }
 
-    /// The history that has all events before this time and no outlier; none if it has confirmed a time from there on.
+    /// The window state that has all events before this time and no outlier; none if it has confirmed a time from there on.
     fn before(self, time: i64) -> Option<Self> {
         if self.newest().is_none_or(|newest| newest < time) {
             return Some(self);
         }
-        self.fallback().filter(|fallback| fallback.since >= time).map(|fallback| fallback.history)
+        self.fallback().filter(|fallback| fallback.since >= time).map(|fallback| fallback.state)
     }
 
     fn fallback(self) -> Option<Fallback<'a>> {
         let (&replaced, rest) = self.sections().0.split_first()?;
         if replaced == 0 {
-            return Some(Fallback { history: History(rest), since: self.newest()?, is_replaced: false });
+            return Some(Fallback { state: WindowState(rest), since: self.newest()?, is_replaced: false });
         }
         let (since, rest) = rest.split_first_chunk()?;
-        Some(Fallback { history: History(rest), since: i64::from_le_bytes(*since), is_replaced: true })
+        Some(Fallback { state: WindowState(rest), since: i64::from_le_bytes(*since), is_replaced: true })
     }
 
     /// The section of the fallback, and those of the series.
@@ -142,16 +142,16 @@ impl<'a> History<'a> {
             .map(move |series| Timeline::new(series, take_section(&mut rest), newest, lateness_ms))
     }
 
-    /// The history with one more event. The same events in the same order give the same bytes on every machine.
+    /// The window state with one more event. The same events in the same order give the same bytes on every machine.
     pub fn fold(self, layout: &Layout, event: Event<'_>) -> Vec<u8> {
         let (time, is_replaced) = (event.time(), event.is_replaced());
         let packed;
         let fallback = match (self.newest(), self.fallback()) {
-            (None, _) => Some(Fallback { history: History::default(), since: time, is_replaced }),
+            (None, _) => Some(Fallback { state: WindowState::default(), since: time, is_replaced }),
             (_, Some(fallback)) if fallback.serves(time) => {
-                packed = fallback.history.with_event(layout, event, None);
+                packed = fallback.state.with_event(layout, event, None);
                 Some(Fallback {
-                    history: History(&packed),
+                    state: WindowState(&packed),
                     since: fallback.since,
                     is_replaced: fallback.is_replaced,
                 })
@@ -159,17 +159,17 @@ impl<'a> History<'a> {
             (_, Some(fallback)) if fallback.is_replaced && is_replaced => Some(fallback),
             (Some(newest), _) if time - newest > outlier_ms(is_replaced) => {
                 packed = self.without_fallback();
-                Some(Fallback { history: History(&packed), since: time, is_replaced })
+                Some(Fallback { state: WindowState(&packed), since: time, is_replaced })
             }
             _ => None,
         };
         self.with_event(layout, event, fallback)
     }
 
-    /// The history with more events, in their order.
+    /// The window state with more events, in their order.
     pub fn fold_all(self, layout: &Layout, events: Events<'_>) -> Vec<u8> {
         let fold = |before: Option<Vec<u8>>, event| {
-            Some(before.as_deref().map_or(self, History).fold(layout, event))
+            Some(before.as_deref().map_or(self, WindowState).fold(layout, event))
         };
         events.fold(None, fold).unwrap_or_else(|| self.0.to_vec())
     }
@@ -192,20 +192,21 @@ impl<'a> History<'a> {
         )
     }
 
-    /// The first `kept` series of this history, and the others of `rebuilt`. So is its fallback, where both can give one.
-    pub fn backfill(self, layout: &Layout, kept: usize, rebuilt: History<'_>) -> Vec<u8> {
+    /// The first `kept` series of this window state, and the others of `rebuilt`. So is its fallback, where both can give one.
+    pub fn backfill(self, layout: &Layout, kept: usize, rebuilt: WindowState<'_>) -> Vec<u8> {
         let Some(newest) = self.newest().max(rebuilt.newest()) else { return Vec::new() };
         let replaced = self.fallback().filter(|own| own.is_replaced);
         let since = replaced.map_or(newest, |own| own.since);
         let earlier = self.before(since).zip(rebuilt.before(since));
         let packed = earlier.map(|(own, rebuilt)| own.merge(layout, kept, rebuilt, None));
-        // The rows may show that an event which was alone in this history is near to others.
+        // The rows may show that an event which was alone in this window state is near to others.
         let was_outlier = replaced.is_some()
-            || self.fallback().is_some_and(|own| own.since == since && own.history.newest().is_some());
-        let history = packed.as_deref().map(History).filter(|history| {
-            was_outlier || history.newest().is_none_or(|others| since - others > OUTLIER_MS)
-        });
-        let fallback = history.map(|history| Fallback { history, since, is_replaced: replaced.is_some() });
+            || self.fallback().is_some_and(|own| own.since == since && own.state.newest().is_some());
+        let state = packed
+            .as_deref()
+            .map(WindowState)
+            .filter(|state| was_outlier || state.newest().is_none_or(|others| since - others > OUTLIER_MS));
+        let fallback = state.map(|state| Fallback { state, since, is_replaced: replaced.is_some() });
         self.merge(layout, kept, rebuilt, fallback)
     }
 
@@ -213,7 +214,7 @@ impl<'a> History<'a> {
         self,
         layout: &Layout,
         kept: usize,
-        rebuilt: History<'_>,
+        rebuilt: WindowState<'_>,
         fallback: Option<Fallback<'_>>,
     ) -> Vec<u8> {
         let Some(newest) = self.newest().max(rebuilt.newest()) else { return Vec::new() };

@@ -1,6 +1,6 @@
-//! The replicated state of rolling features: the history of each entity (protocol rules 34 and 35).
+//! The replicated state of rolling features: the window state of each entity (protocol rules 34 and 35).
 //!
-//! Histories are records in a table beside their map's ([`MapId::histories`]), so they are copied, compared and counted as
+//! Window states are records in a table beside their map's ([`MapId::window_states`]), so they are copied, compared and counted as
 //! rows are. The version of such a record is the seq of the last entry in it.
 
 use std::{collections::BTreeMap, sync::Arc};
@@ -13,11 +13,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     partition::Entry,
-    rolling::{Event, Events, History, Layout},
+    rolling::{Event, Events, Layout, WindowState},
     store::{Parts, Record, Writer},
 };
 
-/// The definition of a map's histories in one partition.
+/// The definition of a map's window states in one partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Definition {
     /// The series.
@@ -29,89 +29,91 @@ pub struct Definition {
 /// The definitions of all maps with rolling features, and of their [sections](MapId::section).
 pub type Definitions = BTreeMap<MapId, Arc<Definition>>;
 
-/// A change of one entity's history. The key of its record is the entity.
+/// A change of one entity's window state. The key of its record is the entity.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum HistoryChange {
+pub enum WindowChange {
     /// This event is folded in.
     Event(Record),
     /// These [`Events`] from other partitions are folded in.
     Events(Record),
-    /// The series that are not ready are replaced by those of this history.
+    /// The series that are not ready are replaced by those of this window state.
     Backfill(Record),
-    /// The history is dropped.
+    /// The window state is dropped.
     Drop(Record),
-    /// The history is replaced by this one from a backup.
+    /// The window state is replaced by this one from a backup.
     Restore(Record),
 }
 
-impl HistoryChange {
+impl WindowChange {
     /// The entity, and what it gets.
     pub fn record(&self) -> &Record {
-        let (HistoryChange::Event(record)
-        | HistoryChange::Events(record)
-        | HistoryChange::Backfill(record)
-        | HistoryChange::Drop(record)
-        | HistoryChange::Restore(record)) = self;
+        let (WindowChange::Event(record)
+        | WindowChange::Events(record)
+        | WindowChange::Backfill(record)
+        | WindowChange::Drop(record)
+        | WindowChange::Restore(record)) = self;
         record
     }
 
-    /// The history after the change.
-    pub(crate) fn apply(&self, definition: &Definition, history: History<'_>) -> Vec<u8> {
+    /// The window state after the change.
+    pub(crate) fn apply(&self, definition: &Definition, window_state: WindowState<'_>) -> Vec<u8> {
         let Definition { layout, ready } = definition;
         match self {
-            HistoryChange::Event(event) => history.fold(layout, Event(event.value())),
-            HistoryChange::Events(events) => history.fold_all(layout, Events(events.value())),
-            HistoryChange::Backfill(rebuilt) => history.backfill(layout, *ready, History(rebuilt.value())),
-            HistoryChange::Drop(_) => Vec::new(),
-            HistoryChange::Restore(history) => history.value().to_vec(),
+            WindowChange::Event(event) => window_state.fold(layout, Event(event.value())),
+            WindowChange::Events(events) => window_state.fold_all(layout, Events(events.value())),
+            WindowChange::Backfill(rebuilt) => {
+                window_state.backfill(layout, *ready, WindowState(rebuilt.value()))
+            }
+            WindowChange::Drop(_) => Vec::new(),
+            WindowChange::Restore(window_state) => window_state.value().to_vec(),
         }
     }
 }
 
-/// The key of the history that a row's key belongs to.
+/// The key of the window state that a row's key belongs to.
 pub(crate) fn entity_of(key: &Key) -> Result<Key> {
     Ok(Key::new(KeyRef::Bytes(key.affinity().unwrap_or_default()), None)?)
 }
 
-/// The history in a record, if there is one.
-pub(crate) fn history_in(record: Option<&Record>) -> History<'_> {
-    History(record.map_or(&[], Record::value))
+/// The window state in a record, if there is one.
+pub(crate) fn window_state_in(record: Option<&Record>) -> WindowState<'_> {
+    WindowState(record.map_or(&[], Record::value))
 }
 
-/// Applies committed changes to histories.
+/// Applies committed changes to window states.
 #[derive(Debug, Default)]
-pub(crate) struct Histories {
+pub(crate) struct WindowStates {
     /// As of the last committed entry.
     pub(crate) definitions: Definitions,
-    /// At a learner, the changes that wait until the histories are copied.
+    /// At a learner, the changes that wait until the window states are copied.
     waiting: Option<Vec<CommittedChange>>,
 }
 
 #[derive(Debug)]
 struct CommittedChange {
     map: MapId,
-    change: HistoryChange,
+    change: WindowChange,
     definition: Arc<Definition>,
     version: RowVersion,
     time: Timestamp,
 }
 
-impl Histories {
+impl WindowStates {
     /// For a learner whose copy begins under these definitions.
     pub(crate) fn awaiting_copy(definitions: Definitions, store: &mut Writer) -> Self {
         let waiting = (!Mutant::FoldsBeforeCopy.is_on()).then(Vec::new);
-        let mut histories = Histories { definitions: Definitions::new(), waiting };
-        definitions.iter().for_each(|(map, definition)| histories.define(*map, definition, store));
-        histories
+        let mut window_states = WindowStates { definitions: Definitions::new(), waiting };
+        definitions.iter().for_each(|(map, definition)| window_states.define(*map, definition, store));
+        window_states
     }
 
-    /// All histories have been copied: applies the changes that they do not have yet.
+    /// All window states have been copied: applies the changes that they do not have yet.
     pub(crate) fn end_copy(&mut self, store: &mut Writer) {
         self.waiting.take().into_iter().flatten().for_each(|change| change.apply(store));
     }
 
     pub(crate) fn define(&mut self, map: MapId, definition: &Arc<Definition>, store: &mut Writer) {
-        store.change_maps(&[map.histories()], &[]);
+        store.change_maps(&[map.window_states()], &[]);
         if map != map.owner() {
             store.change_maps(&[map.outbox(), map.marks()], &[]);
         }
@@ -123,11 +125,11 @@ impl Histories {
             return;
         }
         for (map, _) in self.definitions.extract_if(.., |map, _| dropped.contains(&map.owner())) {
-            store.change_maps(&[], &[map.histories(), map.outbox(), map.marks()]);
+            store.change_maps(&[], &[map.window_states(), map.outbox(), map.marks()]);
         }
     }
 
-    pub(crate) fn apply(&mut self, entry: &Entry, map: MapId, change: &HistoryChange, store: &mut Writer) {
+    pub(crate) fn apply(&mut self, entry: &Entry, map: MapId, change: &WindowChange, store: &mut Writer) {
         let Some(definition) = self.definitions.get(&map).cloned() else { return };
         let version = RowVersion(entry.position.seq.0);
         let change = CommittedChange { map, change: change.clone(), definition, version, time: entry.time };
@@ -140,16 +142,16 @@ impl Histories {
 
 impl CommittedChange {
     fn apply(self, store: &mut Writer) {
-        let (table, entity) = (self.map.histories(), self.change.record().key());
+        let (table, entity) = (self.map.window_states(), self.change.record().key());
         let hash = store.hash(entity);
         let before = store.find(table, hash, entity);
-        // A copied history may be ahead of the log.
+        // A copied window state may be ahead of the log.
         if before.as_ref().is_some_and(|before| before.row_version() >= self.version)
             && !Mutant::FoldsTwice.is_on()
         {
             return;
         }
-        let after = self.change.apply(&self.definition, history_in(before.as_ref()));
+        let after = self.change.apply(&self.definition, window_state_in(before.as_ref()));
         if after.is_empty() {
             return store.remove(table, hash, entity);
         }

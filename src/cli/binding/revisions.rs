@@ -1,18 +1,18 @@
-//! `embergrid binding history`
+//! `embergrid binding revisions`
 
 use clap::Args;
 
 use crate::{context::Context, failure::Result, table::Table};
 use embergrid_base::{
-    report::history::RevisionReport,
+    report::revisions::RevisionReport,
     resource::{Json, binding::BindingSpec, toml_section},
     types::Error,
 };
 
 /// List the last revisions of a binding, and what became of them.
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  embergrid binding history fraud")]
-pub(super) struct History {
+#[command(after_help = "Example:\n  embergrid binding revisions fraud")]
+pub(super) struct Revisions {
     /// The binding's name.
     name: String,
     /// Print this revision as a file, with the number of its model's version.
@@ -20,13 +20,13 @@ pub(super) struct History {
     revision: Option<u32>,
 }
 
-impl History {
+impl Revisions {
     pub(super) async fn run(self, context: &Context) -> Result {
-        let history = context.connect().await?.binding_history(&self.name).await?;
+        let log = context.connect().await?.binding_revisions(&self.name).await?;
         let Some(number) = self.revision else {
-            return Ok(context.output.answer(&history, table(&history.revisions))?);
+            return Ok(context.output.answer(&log, table(&log.revisions))?);
         };
-        let revision = history.revisions.iter().find(|one| one.revision == number).ok_or_else(|| {
+        let revision = log.revisions.iter().find(|one| one.revision == number).ok_or_else(|| {
             Error::not_found(format!("the binding `{}` has no revision {number}", self.name))
                 .hint("without `--revision`, this lists those that are kept")
         })?;

@@ -61,9 +61,9 @@ const FEATURES: [(&str, i64, Edge, Aggregate); 21] = [
 
 /// The payments of one card, sorted by time. Payments with equal times stay in insertion order.
 #[derive(Debug, Default)]
-pub(crate) struct History(Vec<Payment>);
+pub(crate) struct Ledger(Vec<Payment>);
 
-impl History {
+impl Ledger {
     pub(crate) fn add(&mut self, payment: Payment) {
         self.0.insert(self.up_to(payment.time), payment);
     }
