@@ -29,7 +29,7 @@
 //! | | `comparison` | PURE: two revisions of a binding on the same rows: summaries, quality against labels | base, expr, store, catalog, binding, partition, filter |
 //! | | `feed` | PURE: subscriptions over committed entries | base, expr, store, catalog, partition, filter |
 //! | | `worker` | PURE: a node's workers: which replicas it holds, and what becomes of each message for them | base, expr, rolling, enrich, binding, store, catalog, partition, filter, feed |
-//! | | `storage` | PURE: write-ahead log, snapshots and their replay, over a disk that is given | base, catalog, partition, worker |
+//! | | `storage` | PURE: write-ahead log, snapshots and recovery, over a disk that is given | base, catalog, partition, worker |
 //! | `engine` | `engine` | a trained model: formats, graph, plan, execution, Shapley values | types |
 //! | `client` | `wire` | generated protobuf; the one codec | types, row, resource, report |
 //! | | `client` | the SDK | base, wire |

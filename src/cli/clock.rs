@@ -1,4 +1,4 @@
-//! The clock for measurements in commands. Commands are never replayed, so they may read real time.
+//! The clock for measurements in commands. Commands are never simulated, so they may read real time.
 
 use std::time::Instant;
 

@@ -56,7 +56,7 @@ impl Machine {
     }
 
     /// Applies those of `entries` that are not applied yet, and returns the state.
-    pub(super) fn replay(mut self, entries: Vec<Entry>) -> State {
+    pub(super) fn catch_up(mut self, entries: Vec<Entry>) -> State {
         let applied = self.state.applied;
         for entry in entries.into_iter().filter(|entry| Some(entry.log_id) > applied) {
             self.apply_one(entry);

@@ -49,7 +49,7 @@ impl Survivor {
                 return Err(no_cluster());
             }
             let Opened { node, disk, machine, .. } = Opened::open(Some(data_dir.to_owned())).await?;
-            let old = blocking(&disk, |disk| Ok(machine.replay(disk.entries(..)?))).await;
+            let old = blocking(&disk, |disk| Ok(machine.catch_up(disk.entries(..)?))).await;
             let old = old.map_err(|fault| broken(fault, disk.file().as_deref()))?;
             if !old.catalog.is_founded() {
                 return Err(no_cluster());

@@ -163,7 +163,7 @@ fn a_log_that_is_cut_short_after_its_sync_is_damage() {
 }
 
 #[test]
-fn a_segment_of_another_node_is_not_replayed() {
+fn a_segment_of_another_node_is_not_recovered() {
     let (folder, other) = (Folder::killed("async"), Folder::killed("async"));
     fs::copy(other.log(), folder.log()).unwrap();
     let node = folder.node("async");

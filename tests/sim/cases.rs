@@ -22,7 +22,7 @@ pub(crate) const ALL: [(&str, Case); 20] = [
     ("the_search_for_an_order_refuses_what_cannot_be", the_search_for_an_order_refuses_what_cannot_be),
     ("the_search_for_an_order_finds_one_where_one_is", the_search_for_an_order_finds_one_where_one_is),
     ("the_promises_hold", the_promises_hold),
-    ("a_seed_replays_to_the_same_trace", a_seed_replays_to_the_same_trace),
+    ("a_seed_reproduces_its_trace", a_seed_reproduces_its_trace),
     ("the_oracle_sees_a_wrong_score", the_oracle_sees_a_wrong_score),
     ("the_oracle_sees_a_request_that_takes_effect_twice", the_oracle_sees_a_request_that_takes_effect_twice),
     ("clients_see_a_stale_read", clients_see_a_stale_read),
@@ -35,7 +35,7 @@ pub(crate) const ALL: [(&str, Case); 20] = [
     ("connectors_move_each_record_once", connectors_move_each_record_once),
     ("rows_survive_on_disks", rows_survive_on_disks),
     ("moves_refuse_no_write", moves_refuse_no_write),
-    ("a_seed_of_three_nodes_replays_to_the_same_trace", a_seed_of_three_nodes_replays_to_the_same_trace),
+    ("a_seed_of_three_nodes_reproduces_its_trace", a_seed_of_three_nodes_reproduces_its_trace),
     (
         "three_nodes_that_do_not_look_at_the_lease_are_caught",
         three_nodes_that_do_not_look_at_the_lease_are_caught,
@@ -86,7 +86,7 @@ fn the_promises_hold() -> Verdict {
     ensure(rare.iter().all(|count| *count > 10), || format!("{sum:?}"))
 }
 
-fn a_seed_replays_to_the_same_trace() -> Verdict {
+fn a_seed_reproduces_its_trace() -> Verdict {
     let trace = |seed| outcome(seed, &alone::Plan::default()).map(|summary| summary.trace);
     for seed in [3, 4] {
         let (first, second) = (trace(seed)?, trace(seed)?);
@@ -190,7 +190,7 @@ fn moves_refuse_no_write() -> Verdict {
     ensure(rare.iter().all(|count| *count > 10), || format!("{sum:?}"))
 }
 
-fn a_seed_of_three_nodes_replays_to_the_same_trace() -> Verdict {
+fn a_seed_of_three_nodes_reproduces_its_trace() -> Verdict {
     let trace = |seed| storm(seed, &Plan::short()).map(|seen| seen.trace);
     let mut traces = Vec::new();
     for seed in 0..3 {

@@ -50,7 +50,7 @@ pub use jobs::{
         AmendStep, Amendment, EventPage, EventQuery, ReplayMode, ReplayResults, ReplayStatus, RowCounts,
         Seed, WindowReplay,
     },
-    backfill::{BackfillStep, Replay},
+    backfill::{BackfillStep, Rebuild},
     batch::{JobBatch, JobWork, ScoredRow},
 };
 pub use limits::Limits;

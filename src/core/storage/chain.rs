@@ -72,11 +72,11 @@ impl Chain {
 pub(super) struct Slot {
     /// None while nothing of it is logged.
     pub(super) chain: Option<Chain>,
-    /// The start of its replay; none if its snapshot has everything.
+    /// The start of its recovery; none if its snapshot has everything.
     pub(super) pin: Option<Lsn>,
     /// Its snapshots that are yet to be written.
     pub(super) saving: u32,
-    /// A file that its replay needs is gone, so a snapshot is due.
+    /// A file that its recovery needs is gone, so a snapshot is due.
     pub(super) is_due: bool,
     /// The segments that are kept while it is damaged: they may yet be repaired.
     pub(super) held: Option<Range<u32>>,

@@ -23,7 +23,7 @@ pub(super) struct Manifest {
     pub(super) is_synced: bool,
     pub(super) segments: Segments,
     /// Earlier segments are kept for subscriptions only, and may be deleted at any time, unless they are held.
-    pub(super) replay_from: u32,
+    pub(super) recover_from: u32,
     /// The segments that damaged partitions would need after a repair.
     pub(super) held: Range<u32>,
     pub(super) snapshots: BTreeMap<PartitionId, Saved>,
@@ -64,12 +64,12 @@ impl Manifest {
         disk.sync_directory()
     }
 
-    /// Whether a start replays the segment.
+    /// Whether recovery reads the segment.
     pub(super) fn is_needed(&self, segment: u32) -> bool {
-        segment >= self.replay_from || self.held.contains(&segment)
+        segment >= self.recover_from || self.held.contains(&segment)
     }
 
-    /// The segments that a start replays, or the others, oldest first.
+    /// The segments that recovery reads, or the others, oldest first.
     pub(super) fn segments_needed(&self, is_needed: bool) -> impl Iterator<Item = (u32, Option<Sealed>)> {
         let all = self.segments.iter().map(|(number, sealed)| (*number, *sealed));
         all.filter(move |(number, _)| self.is_needed(*number) == is_needed)

@@ -1,7 +1,7 @@
 //! PURE: a node's write-ahead log and snapshots (protocol rules 37 to 39 and 45), over a [`Disk`] that the caller provides.
 //!
 //! A node has one log, in segments. The records of one partition form a *chain*: each names the one before. A chain begins with
-//! an empty replica or continues a snapshot, so a replay takes a prefix of it and ignores every other record. Subscribers and
+//! an empty replica or continues a snapshot, so recovery takes a prefix of it and ignores every other record. Subscribers and
 //! learners follow a chain backwards, which reads nothing of other partitions.
 //!
 //! - [`Recovery`] reads the files at the start;
@@ -11,7 +11,7 @@
 //! Architecture invariants:
 //! - Nothing but the watermark is overwritten. Every start begins a new segment; snapshots and the manifest are replaced by
 //!   renaming.
-//! - The manifest names every file that a replay needs, and the watermark the end of the log, so a file is noticed that is missing,
+//! - The manifest names every file that recovery needs, and the watermark the end of the log, so a file is noticed that is missing,
 //!   short or old.
 //! - A failed sync is never retried: the system may have dropped the pages. Nothing is acknowledged after it.
 
@@ -23,8 +23,8 @@ mod manifest;
 mod options;
 mod record;
 mod recovery;
+mod redo;
 mod repair;
-mod replay;
 mod retained;
 mod segment;
 mod snapshots;
@@ -36,6 +36,6 @@ pub use disk::{Disk, File, Space};
 pub use journal::Journal;
 pub use options::Options;
 pub use recovery::Recovery;
-pub use replay::Replayed;
+pub use redo::RecoveredState;
 pub use snapshots::Task;
 pub use state::Storage;

@@ -10,7 +10,7 @@ use std::{
 use embergrid_base::types::{Error, Result, Timestamp};
 
 use super::{
-    Disk, File, Options, Replayed, Storage,
+    Disk, File, Options, RecoveredState, Storage,
     chain::held_by,
     disk::unusable,
     log::Log,
@@ -24,10 +24,10 @@ use crate::{
     partition::Dormant,
 };
 
-/// A replay reads a segment in so many pieces, which bounds its memory.
+/// Recovery reads a segment in so many pieces, which bounds its memory.
 const READS_OF_A_SEGMENT: u64 = 32;
 
-/// The files of a node that starts: [open](Recovery::open) them, [replay](Recovery::replay) them, have the
+/// The files of a node that starts: [open](Recovery::open) them, [read](Recovery::read) them, have the
 /// [inventory](Recovery::inventory) recorded, and [finish](Recovery::finish).
 pub struct Recovery {
     pub(super) disk: Arc<dyn Disk>,
@@ -140,46 +140,42 @@ impl Recovery {
         Ok(())
     }
 
-    /// The bytes that a replay reads.
+    /// The bytes that recovery reads.
     pub fn bytes(&self) -> u64 {
         let sealed = self.manifest.segments_needed(true).filter_map(|(_, sealed)| sealed);
         self.manifest.snapshot_bytes() + sealed.map(|sealed| sealed.bytes).sum::<u64>()
     }
 
     /// The inventory that the node reports when it starts; none if the directory is new.
-    pub fn inventory(&self, replayed: &Replayed) -> Option<Inventory> {
+    pub fn inventory(&self, on_disk: &RecoveredState) -> Option<Inventory> {
         let intact = self.integrity?;
         let integrity = |is_damaged| if is_damaged { Integrity::Damaged } else { intact };
-        let replicas = replayed.replicas.iter().map(|(partition, replica)| {
+        let replicas = on_disk.replicas.iter().map(|(partition, replica)| {
             let end = replica.state.as_ref().map(Dormant::end);
             let generation = end.map(|end| end.generation);
             (*partition, FoundReplica { generation, end, integrity: integrity(replica.damage.is_some()) })
         });
-        let states = replayed.replicas.values().flat_map(|replica| &replica.state);
+        let states = on_disk.replicas.values().flat_map(|replica| &replica.state);
         let catalog = states.map(Dormant::catalog).max().unwrap_or_default();
-        Some(Inventory {
-            replicas: replicas.collect(),
-            others: integrity(replayed.damage.is_some()),
-            catalog,
-        })
+        Some(Inventory { replicas: replicas.collect(), others: integrity(on_disk.damage.is_some()), catalog })
     }
 
     /// Begins a new segment, once the inventory is recorded in a cluster of so many partitions.
-    pub fn finish(self, replayed: &mut Replayed, partitions: u16) -> Result<Storage> {
+    pub fn finish(self, on_disk: &mut RecoveredState, partitions: u16) -> Result<Storage> {
         let Recovery { disk, options, manifest, .. } = &self;
         // Without a manifest, snapshots may know of later segments than there are.
-        let cuts = replayed.replicas.values().map(|replica| replica.complete_before.segment());
+        let cuts = on_disk.replicas.values().map(|replica| replica.complete_before.segment());
         let segment = manifest.segments.keys().copied().chain(cuts).max().unwrap_or(0) + 1;
         let first = manifest.segments_needed(true).next().map_or(segment, |(number, _)| number);
-        replayed.hold_damaged(partitions, first..segment);
+        on_disk.hold_damaged(partitions, first..segment);
         let (mut log, mut manifest) = (Log::new(segment), manifest.clone());
-        for (partition, replica) in &replayed.replicas {
+        for (partition, replica) in &on_disk.replicas {
             log.slot(*partition).clone_from(&replica.slot);
             manifest.snapshots.entry(*partition).and_modify(|saved| saved.cut = saved.cut.max(replica.cut));
         }
         // A repaired partition holds its segments until a snapshot has their records. That is urgent: nothing watches them.
         for slot in &mut log.slots {
-            if let Some(first) = slot.pin.map(Lsn::segment).filter(|first| *first < manifest.replay_from) {
+            if let Some(first) = slot.pin.map(Lsn::segment).filter(|first| *first < manifest.recover_from) {
                 (slot.held, slot.is_due) = (Some(first..manifest.held.end), true);
             }
         }
@@ -220,6 +216,6 @@ fn check_preambles(
 
 /// Rebuilds an unreadable manifest from the list of files.
 fn rebuilt(files: &BTreeMap<File, u64>, options: &Options) -> Manifest {
-    let replay_from = files.keys().find_map(|file| file.segment()).unwrap_or(1);
-    Manifest { node: options.node, replay_from, ..Manifest::default() }
+    let recover_from = files.keys().find_map(|file| file.segment()).unwrap_or(1);
+    Manifest { node: options.node, recover_from, ..Manifest::default() }
 }

@@ -22,7 +22,7 @@ const END_BYTES: u64 = 4 << 10;
 pub(super) struct SegmentWatch {
     /// The end of the log at the last look, and the bytes before it.
     end: Option<(Lsn, Vec<u8>)>,
-    /// The segments that have lost bytes while they were open, until no replay needs them. Their length may not tell.
+    /// The segments that have lost bytes while they were open, until recovery no longer needs them. Their length may not tell.
     broken: BTreeSet<u32>,
 }
 
@@ -60,13 +60,13 @@ impl Storage {
         let manifest = self.manifest.lock();
         let files: BTreeMap<File, u64> = self.disk.list()?.into_iter().collect();
         let has = |file: File, bytes: u64| files.get(&file).is_some_and(|length| *length >= bytes);
-        let sealed = manifest.segments.range(manifest.replay_from..written.segment());
+        let sealed = manifest.segments.range(manifest.recover_from..written.segment());
         let sealed =
             sealed.map(|(number, sealed)| (File::Segment(*number), sealed.map_or(0, |sealed| sealed.bytes)));
         let expected = sealed.chain([(File::Manifest, 1)]);
         let mut lost: Vec<File> =
             expected.filter(|(file, bytes)| !has(*file, *bytes)).map(|(file, _)| file).collect();
-        let replay_from = manifest.replay_from;
+        let recover_from = manifest.recover_from;
         let mut short = manifest.snapshots.clone();
         drop(manifest);
         short.retain(|partition, saved| !has(File::Snapshot(*partition), saved.bytes));
@@ -78,7 +78,7 @@ impl Storage {
         if !is_whole || !watch.has_kept_end(&*self.disk, written) {
             watch.broken.insert(written.segment());
         }
-        watch.broken.retain(|number| *number >= replay_from);
+        watch.broken.retain(|number| *number >= recover_from);
         lost.retain(|file| file.segment().is_none_or(|number| !watch.broken.contains(&number)));
         lost.extend(watch.broken.iter().copied().map(File::Segment));
         Ok(lost)

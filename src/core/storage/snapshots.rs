@@ -119,7 +119,7 @@ impl Storage {
         let (pin, partition) = logging.filter_map(|(partition, slot)| Some((slot.pin?, partition))).min()?;
         drop(log);
         let (free, manifest) = (self.disk.space().ok()?.free, self.manifest.lock());
-        let limit = self.options.replay_bytes.max(2 * manifest.snapshot_bytes()).min(free);
+        let limit = self.options.recovery_bytes.max(2 * manifest.snapshot_bytes()).min(free);
 
         (manifest.log_bytes(pin.segment()) > limit).then_some(partition)
     }
@@ -206,6 +206,6 @@ pub(super) fn load(
     });
     let Some(mut state) = Dormant::load(parts, limits, seed) else { return outcome.map(|()| None) };
     let committed = state.committed().seq;
-    let follows = head.tail.iter().all(|entry| state.replay(entry.clone(), committed));
+    let follows = head.tail.iter().all(|entry| state.recover(entry.clone(), committed));
     Ok(follows.then_some((head, state)))
 }

@@ -62,14 +62,14 @@ impl Storage {
         manifest.save(&*self.disk)
     }
 
-    /// Records that no replay needs the segments any more which snapshots have covered.
+    /// Records that recovery no longer needs the segments which snapshots have covered.
     fn release(&self) -> io::Result<()> {
         let log = self.log.lock();
         let oldest = log.slots.iter().filter_map(|slot| slot.pin).fold(log.written, Lsn::min);
         let held = held_by(&log.slots);
         drop(log);
         self.amend(|manifest| {
-            (manifest.replay_from, manifest.held) = (manifest.replay_from.max(oldest.segment()), held);
+            (manifest.recover_from, manifest.held) = (manifest.recover_from.max(oldest.segment()), held);
         })
     }
 

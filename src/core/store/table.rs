@@ -2,7 +2,7 @@
 //!
 //! A `DashMap` of record handles, used through its raw shards. A slot takes eight bytes, because the key is
 //! in the record and not stored a second time. The hash function has a fixed seed, so that a simulation can
-//! be replayed.
+//! be reproduced.
 
 use std::sync::{
     OnceLock,

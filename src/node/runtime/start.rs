@@ -52,7 +52,7 @@ use super::{
 use crate::scoring::Models;
 use embergrid_base::types::{Error, Result, Timestamp};
 use embergrid_control::{Control, Opened};
-use embergrid_core::storage::{Journal, Replayed};
+use embergrid_core::storage::{Journal, RecoveredState};
 use embergrid_core::{
     expr::TURN_STEPS,
     feed::TokenKey,
@@ -228,14 +228,14 @@ async fn start_workers(
     metrics: Arc<Metrics>,
 ) -> Result<Node> {
     let partitions = control.catalog().partition_count;
-    let (storage, replayed) = match recovered {
-        Some(Recovered { recovery, mut replayed }) => {
+    let (storage, on_disk) = match recovered {
+        Some(Recovered { recovery, mut on_disk }) => {
             blocking(move || {
-                Ok((Some(StorageHandle::new(recovery.finish(&mut replayed, partitions)?)), replayed))
+                Ok((Some(StorageHandle::new(recovery.finish(&mut on_disk, partitions)?)), on_disk))
             })
             .await?
         }
-        None => (None, Replayed::default()),
+        None => (None, RecoveredState::default()),
     };
     let catalog = control.watch();
     let first = catalog.borrow().clone();
@@ -302,7 +302,7 @@ async fn start_workers(
         is_broken: watch::Sender::new(false),
         workers: OnceLock::new(),
     });
-    create_workers(&shared, setup, replayed);
+    create_workers(&shared, setup, on_disk);
     let disk_threads = DiskThreads::start(&shared)?;
     let settings = options.supervision();
     let (view_sender, view) = watch::channel(Arc::new(View::default()));
@@ -376,8 +376,8 @@ pub(super) fn cores() -> usize {
 }
 
 /// Creates the workers, and distributes the recovered partitions among them.
-fn create_workers(shared: &Arc<Shared>, setup: worker::Setup, replayed: Replayed) {
-    let mut found: Vec<_> = replayed.into_states().collect();
+fn create_workers(shared: &Arc<Shared>, setup: worker::Setup, on_disk: RecoveredState) {
+    let mut found: Vec<_> = on_disk.into_states().collect();
     let worker = |number| {
         let setup = worker::Setup { number, ..setup };
         let own = found.extract_if(.., |(partition, _)| shared.worker_of(*partition) == number);

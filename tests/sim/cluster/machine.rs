@@ -5,7 +5,7 @@ use embergrid_base::types::{Incarnation, NodeId};
 use super::clock::Clock;
 use super::disk::FaultyDisk;
 use super::process::Process;
-use embergrid_core::storage::{Recovery, Replayed};
+use embergrid_core::storage::{RecoveredState, Recovery};
 use std::sync::Arc;
 
 /// One machine.
@@ -18,7 +18,7 @@ pub(crate) struct Machine {
     /// Its folder was put back from a copy, and a replica of it may not be verified yet.
     pub(crate) is_behind: bool,
     /// What the process has read from the disk, until its start is recorded.
-    pub(crate) recovered: Option<(Recovery, Replayed)>,
+    pub(crate) recovered: Option<(Recovery, RecoveredState)>,
     /// Whether its node belongs to the cluster, or is about to join.
     pub(crate) is_member: bool,
     /// Whether the process runs; its node may have yet to start.

@@ -41,7 +41,7 @@ const POLICY: Policy = Policy {
 };
 
 /// The most changes of a refused key that are written one by one.
-const REPLAYED_CHANGES: usize = 8;
+const RETRIED_CHANGES: usize = 8;
 
 /// The server ends the transaction of a task that has stalled, and so frees the checkpoint for its successor.
 const TIMEOUTS: &str = "SET idle_in_transaction_session_timeout = '10s'; SET lock_timeout = '30s'; \
@@ -262,7 +262,7 @@ impl TableTarget {
         }
         // Only the outcome of a key's last change counts.
         let mut outcomes = BTreeMap::new();
-        for change in last(changes, REPLAYED_CHANGES) {
+        for change in last(changes, RETRIED_CHANGES) {
             let key = change.row.key().to_vec();
             outcomes.insert(key, self.write_distinct(vec![change]).await?);
         }

@@ -120,11 +120,11 @@ fn reset(catalog: &mut Catalog, id: ConnectorId, to: Start, force: bool) -> Chan
     let mut entry = Entry::of_user(catalog, id)?;
     match &mut entry {
         Entry::Source(source) => {
-            let replay = catalog.replay(&source.spec)?;
-            replay.connection.check_start(to)?;
-            replay.check_live(to)?;
+            let rules = catalog.reread_rules(&source.spec)?;
+            rules.connection.check_start(to)?;
+            rules.check_live(to)?;
             if !force {
-                replay.check_repeats(to)?;
+                rules.check_repeats(to)?;
             }
             source.seek = Some(Seek::To(to));
             source.splits.clear();

@@ -3,7 +3,7 @@
 mod command;
 mod pattern;
 mod placement;
-mod replay;
+mod reread;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,7 +12,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use self::replay::Replay;
+use self::reread::RereadRules;
 pub use self::{
     command::{ConnectorCommand, SplitChange, TaskId},
     pattern::Pattern,
@@ -221,8 +221,8 @@ impl Catalog {
     }
 
     /// Looks up the connection and the map of a source.
-    pub(in crate::catalog) fn replay<'a>(&'a self, spec: &'a SourceSpec) -> Result<Replay<'a>> {
-        Ok(Replay { spec, connection: self.connection(&spec.connection)?, map: self.map(&spec.map)? })
+    pub(in crate::catalog) fn reread_rules<'a>(&'a self, spec: &'a SourceSpec) -> Result<RereadRules<'a>> {
+        Ok(RereadRules { spec, connection: self.connection(&spec.connection)?, map: self.map(&spec.map)? })
     }
 
     /// The sources, by name.

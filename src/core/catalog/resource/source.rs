@@ -115,12 +115,12 @@ impl Kind for SourceSpec {
 
     /// A map that is as new as its source has seen none of the records.
     fn check_creation(before: &Catalog, after: &Catalog, source: &Source, force: bool) -> Result<()> {
-        let (replay, start) = (after.replay(&source.spec)?, source.spec.start);
-        replay.check_live(start)?;
+        let (rules, start) = (after.reread_rules(&source.spec)?, source.spec.start);
+        rules.check_live(start)?;
         if force || before.map_by_id(source.connector.map).is_none() {
             return Ok(());
         }
-        replay.check_repeats(start)
+        rules.check_repeats(start)
     }
 
     fn delete(catalog: &mut Catalog, name: &str) -> Result<()> {
@@ -155,13 +155,13 @@ impl Kind for SourceSpec {
 
 /// Checks a source against its connection, its map and the sinks.
 pub(super) fn check(catalog: &Catalog, spec: &SourceSpec) -> Result<()> {
-    let replay = catalog.replay(spec)?;
-    spec.check_against(replay.connection)?;
-    if spec.write == WriteMode::Update && replay.map.schema().is_none() {
+    let rules = catalog.reread_rules(spec)?;
+    spec.check_against(rules.connection)?;
+    if spec.write == WriteMode::Update && rules.map.schema().is_none() {
         return Err(Error::invalid(format!("the map `{}` is plain, and has no columns to update", spec.map))
             .hint("leave out `write`"));
     }
-    replay.check_redelivery()?;
+    rules.check_redelivery()?;
     conflicts::check_source(catalog, spec)
 }
 

@@ -1,10 +1,10 @@
 //! Backfill: computes features that were added to a map from the rows that it has (protocol rule 36).
 //!
-//! A job replays the rows of a partition twice, outside of the partition's thread, each time after a [`BackfillStep::Barrier`]:
+//! A job folds the rows of a partition twice, outside of the partition's thread, each time after a [`BackfillStep::Barrier`]:
 //!
-//! 1. [`Replay::window_states`] rebuilds the new series of each entity. The primary adds the events that it has admitted since the
+//! 1. [`Rebuild::window_states`] rebuilds the new series of each entity. The primary adds the events that it has admitted since the
 //!    barrier. After [`BackfillStep::Activate`], new rows get the features.
-//! 2. [`Replay::rows`] computes the features of the rows that were written before that.
+//! 2. [`Rebuild::rows`] computes the features of the rows that were written before that.
 //!
 //! Every step is idempotent, so an interrupted job starts over.
 
@@ -23,7 +23,7 @@ use crate::{
     store::{Parts, Record},
 };
 
-/// Rows that are replayed for one step at most, and the bytes at which it is full.
+/// Rows that are folded for one step at most, and the bytes at which it is full.
 const STEP_ROWS: usize = 256;
 const STEP_BYTES: usize = 256 << 10;
 
@@ -67,7 +67,7 @@ pub(crate) fn with_missing(
     with_scores(&plan.schema, record.value(), &features).map(Some)
 }
 
-/// A row that is yet to be replayed.
+/// A row that is yet to be folded.
 #[derive(Debug)]
 struct StoredEvent {
     entity: Key,
@@ -88,22 +88,22 @@ fn mark_outliers(plan: &Plan, events: &mut [StoredEvent], since: Option<i64>) {
     }
 }
 
-/// Replays the rows of a partition, entity by entity, in the order in which they were admitted.
+/// Rebuilds added series from the rows of a partition, entity by entity, in the order in which they were admitted.
 #[derive(Debug)]
-pub struct Replay {
+pub struct Rebuild {
     plan: Arc<Plan>,
     as_of: RowVersion,
     now: Timestamp,
     rows: Peekable<vec::IntoIter<StoredEvent>>,
     /// The window state of the next row's entity so far.
     window_state: Vec<u8>,
-    /// The rows that were replayed.
+    /// The rows that were folded.
     pub tally: JobTally,
     /// The error of the first row that was skipped because a write of it would have been refused.
     pub refusal: Option<Error>,
 }
 
-impl Replay {
+impl Rebuild {
     /// Takes all rows and window states of the map in a partition, read after the barrier that answered with `as_of`.
     pub fn new(
         plan: Arc<Plan>,
@@ -130,7 +130,15 @@ impl Replay {
             mark_outliers(&plan, events, since);
         }
         let rows = rows.into_iter().peekable();
-        Replay { plan, as_of, now, rows, window_state: Vec::new(), tally: JobTally::default(), refusal: None }
+        Rebuild {
+            plan,
+            as_of,
+            now,
+            rows,
+            window_state: Vec::new(),
+            tally: JobTally::default(),
+            refusal: None,
+        }
     }
 
     /// The next window states; none after the last row.
@@ -144,7 +152,7 @@ impl Replay {
         self.advance(columns).map(|(_, rows)| BackfillStep::Rows(rows))
     }
 
-    /// Replays the rows of one step. Returns the window states that are complete, and the rows that have got features.
+    /// Folds the rows of one step. Returns the window states that are complete, and the rows that have got features.
     fn advance(&mut self, columns: &[usize]) -> Option<(Vec<Record>, Vec<Record>)> {
         self.rows.peek()?;
         let (mut window_states, mut filled, mut bytes, mut spent) = (Vec::new(), Vec::new(), 0, 0);
@@ -155,7 +163,7 @@ impl Replay {
                 break;
             };
             let steps = StepBudget::for_row();
-            match self.replay(&row, is_outlier, columns, &steps) {
+            match self.fold_row(&row, is_outlier, columns, &steps) {
                 Ok(row) => {
                     self.tally.done += 1;
                     filled.extend(row);
@@ -175,7 +183,7 @@ impl Replay {
         Some((window_states, filled))
     }
 
-    fn replay(
+    fn fold_row(
         &mut self,
         record: &Record,
         is_outlier: bool,

@@ -43,9 +43,9 @@ impl Dormant {
         Some(Dormant { state })
     }
 
-    /// Replays a [`DiskWrite::Entry`]. Entries after the commit point are not applied: another primary may have
+    /// Recovers a [`DiskWrite::Entry`]. Entries after the commit point are not applied: another primary may have
     /// committed others instead. False if the entry does not follow.
-    pub fn replay(&mut self, entry: Arc<Entry>, committed: Seq) -> bool {
+    pub fn recover(&mut self, entry: Arc<Entry>, committed: Seq) -> bool {
         let (state, seq) = (&mut self.state, entry.position.seq);
         if seq <= state.committed().seq || seq.0 - 1 > state.end().seq.0 {
             return false;
@@ -56,13 +56,13 @@ impl Dormant {
         true
     }
 
-    /// Replays a [`DiskWrite::Committed`].
+    /// Recovers a [`DiskWrite::Committed`].
     pub fn commit(&mut self, committed: Seq) {
         self.state.apply_tail(committed);
     }
 
-    /// Ends the replay. The log goes on where it ended, unless it is damaged.
-    pub fn end_replay(&mut self, is_damaged: bool) {
+    /// Ends recovery. The log goes on where it ended, unless it is damaged.
+    pub fn end_recovery(&mut self, is_damaged: bool) {
         let mode = if is_damaged { Mode::Detached } else { Mode::Logging };
         self.state.persistence = Persistence::new(mode, JoinId::NOBODY, self.end().seq);
     }

@@ -212,7 +212,7 @@ impl Persistence {
         self.push(DiskWrite::Sync(receipt));
     }
 
-    /// Replaces the state on disk by a new log of `entries`, and a snapshot after them. A replay begins at the snapshot; only
+    /// Replaces the state on disk by a new log of `entries`, and a snapshot after them. Recovery begins at the snapshot; only
     /// subscribers and learners read the entries.
     pub(crate) fn replace<'a>(
         &mut self,

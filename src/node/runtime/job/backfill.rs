@@ -1,4 +1,4 @@
-//! The backfill of a map's own entity in one partition: drives a [`Replay`] of its rows on the score pool.
+//! The backfill of a map's own entity in one partition: drives a [`Rebuild`] over its rows on the score pool.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use super::{pass::RETRY, work::Target};
 use crate::runtime::replies::answered;
 use embergrid_base::types::Result;
 use embergrid_core::{
-    partition::{BackfillStep, JobWork, Outcome, Replay, RowCounts},
+    partition::{BackfillStep, JobWork, Outcome, Rebuild, RowCounts},
     rolling::Plan,
 };
 
@@ -15,12 +15,12 @@ pub(super) async fn backfill(target: Target, plan: Arc<Plan>, columns: Arc<[usiz
     let backfill = Backfill { target, plan };
     let mut barrier = backfill.ask(BackfillStep::Barrier).await?;
     if !barrier.applied {
-        backfill.replay(&barrier, Replay::window_states).await?;
+        backfill.rebuild(&barrier, Rebuild::window_states).await?;
         backfill.ask(BackfillStep::Activate).await?;
         barrier = backfill.ask(BackfillStep::Barrier).await?;
     }
-    let replay = backfill.replay(&barrier, move |replay| replay.rows(&columns)).await?;
-    Ok(RowCounts { tally: replay.tally, refusal: replay.refusal })
+    let rebuild = backfill.rebuild(&barrier, move |rebuild| rebuild.rows(&columns)).await?;
+    Ok(RowCounts { tally: rebuild.tally, refusal: rebuild.refusal })
 }
 
 struct Backfill {
@@ -33,18 +33,18 @@ impl Backfill {
         answered(self.target.submit(JobWork::Backfill(step))).await
     }
 
-    /// Replays the rows up to a barrier, and submits each step to the primary.
-    async fn replay(
+    /// Runs a rebuild over the rows up to a barrier, and submits each step to the primary.
+    async fn rebuild(
         &self,
         barrier: &Outcome,
-        next: impl Fn(&mut Replay) -> Option<BackfillStep> + Clone + Send + 'static,
-    ) -> Result<Replay> {
-        let mut replay = self.read(barrier).await?;
+        next: impl Fn(&mut Rebuild) -> Option<BackfillStep> + Clone + Send + 'static,
+    ) -> Result<Rebuild> {
+        let mut rebuild = self.read(barrier).await?;
         loop {
             let next = next.clone();
             let step;
-            (step, replay) = self.target.shared.in_background(move || (next(&mut replay), replay)).await?;
-            let Some(step) = step else { return Ok(replay) };
+            (step, rebuild) = self.target.shared.in_background(move || (next(&mut rebuild), rebuild)).await?;
+            let Some(step) = step else { return Ok(rebuild) };
             let mut backoff = RETRY;
             while !self.ask(step.clone()).await?.applied {
                 tokio::time::sleep(backoff.next_delay(fastrand::u64(..))).await;
@@ -52,11 +52,11 @@ impl Backfill {
         }
     }
 
-    async fn read(&self, barrier: &Outcome) -> Result<Replay> {
+    async fn read(&self, barrier: &Outcome) -> Result<Rebuild> {
         let Target { map, shared, .. } = &self.target;
         let (rows, window_states) = (self.target.rows()?, self.target.records(map.map.id.window_states())?);
         let (plan, as_of, time) =
             (self.plan.clone(), barrier.version.unwrap_or_default(), shared.now().wall.known()?);
-        shared.in_background(move || Replay::new(plan, rows, &window_states, as_of, time)).await
+        shared.in_background(move || Rebuild::new(plan, rows, &window_states, as_of, time)).await
     }
 }

@@ -6,7 +6,7 @@ use embergrid_base::types::{Error, NodeId, PartitionId, Result, Timestamp};
 use embergrid_core::{
     catalog::{Durability, Integrity, Inventory},
     partition::Limits,
-    storage::{self, Disk, Recovery, Replayed},
+    storage::{self, Disk, RecoveredState, Recovery},
 };
 
 use super::directory::Directory;
@@ -19,9 +19,9 @@ const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 /// The size of a segment, if the disk can hold [`MIN_SEGMENTS`] of them.
 const SEGMENT_BYTES: u64 = 32 << 20;
 const MIN_SEGMENTS: u64 = 32;
-/// The maximum number of replay threads. Each reads the whole log.
+/// The maximum number of recovery threads. Each reads the whole log.
 const MAX_THREADS: usize = 16;
-/// Entries that the replay leaves in each partition's log in memory. Older ones are read from disk.
+/// Entries that recovery leaves in each partition's log in memory. Older ones are read from disk.
 const RETAINED_ENTRIES: usize = 256;
 const PROGRESS_EVERY_US: u64 = 2_000_000;
 const AFTER_DAMAGE: &str = "Partitions that may lack rows here are copied from other replicas. If there are \
@@ -31,17 +31,17 @@ const AFTER_DAMAGE: &str = "Partitions that may lack rows here are copied from o
 /// The recovered rows of a node whose start is not recorded yet.
 pub(in crate::runtime) struct Recovered {
     pub(in crate::runtime) recovery: Recovery,
-    pub(in crate::runtime) replayed: Replayed,
+    pub(in crate::runtime) on_disk: RecoveredState,
 }
 
 impl Recovered {
     pub(in crate::runtime) fn inventory(&self) -> Option<Inventory> {
-        self.recovery.inventory(&self.replayed)
+        self.recovery.inventory(&self.on_disk)
     }
 
     /// Logs possible data loss.
     fn warn(&self) {
-        for what in self.replayed.damages() {
+        for what in self.on_disk.damages() {
             tracing::error!("{what}. {AFTER_DAMAGE}");
         }
         if self.inventory().is_some_and(|found| found.others == Integrity::Unsynced) {
@@ -52,7 +52,7 @@ impl Recovered {
     }
 }
 
-/// Recovers the rows; `None` if the node does not persist rows. Blocks until the replay is complete.
+/// Recovers the rows; `None` if the node does not persist rows. Blocks until recovery is complete.
 pub(in crate::runtime) fn recover(
     options: &Options,
     limits: Limits,
@@ -71,7 +71,7 @@ pub(in crate::runtime) fn recover(
     let clock = Clock::start();
     let recovery = Recovery::open(Arc::new(dir), settings(options, node, space.total), Timestamp::UNKNOWN)?;
     let limits = Limits { log_entries: RETAINED_ENTRIES, ..limits };
-    let replayed = replay(&recovery, &limits, cluster, clock)?;
+    let on_disk = read_partitions(&recovery, &limits, cluster, clock)?;
     if recovery.bytes() > 0 {
         tracing::info!(
             bytes = recovery.bytes(),
@@ -79,7 +79,7 @@ pub(in crate::runtime) fn recover(
             "recovered the rows from disk"
         );
     }
-    let recovered = Recovered { recovery, replayed };
+    let recovered = Recovered { recovery, on_disk };
     recovered.warn();
     if cluster != 0 && recovered.inventory().is_none() {
         tracing::warn!("the directory `{}` is new or was emptied. {AFTER_DAMAGE}", path.display());
@@ -105,20 +105,20 @@ fn settings(options: &Options, node: NodeId, disk_bytes: u64) -> storage::Option
         boot: fs::read_to_string(BOOT_ID).ok(),
         durability: options.durability(),
         segment_bytes,
-        replay_bytes: 8 * segment_bytes,
+        recovery_bytes: 8 * segment_bytes,
         retain_ms: i64::try_from(options.retain.as_millis()).unwrap_or(i64::MAX),
         retain_bytes: options.retain_bytes,
         reserve_bytes: 2 * segment_bytes,
     }
 }
 
-/// Replays the partitions in parallel. Only the first thread logs its progress.
-fn replay(recovery: &Recovery, limits: &Limits, seed: u64, clock: Clock) -> Result<Replayed> {
+/// Recovers the partitions in parallel. Only the first thread logs its progress.
+fn read_partitions(recovery: &Recovery, limits: &Limits, seed: u64, clock: Clock) -> Result<RecoveredState> {
     let threads = cores().min(MAX_THREADS);
     let share = |number: usize| {
         let mut next_us = if number == 0 { PROGRESS_EVERY_US } else { u64::MAX };
         let is_mine = |partition: PartitionId| usize::from(partition.0) % threads == number;
-        recovery.replay(&is_mine, limits, seed, &mut |done| {
+        recovery.read(&is_mine, limits, seed, &mut |done| {
             if clock.mono_us() >= next_us {
                 next_us = clock.mono_us() + PROGRESS_EVERY_US;
                 tracing::info!("reading rows from disk: {:.0} %", 100.0 * done);
@@ -127,9 +127,9 @@ fn replay(recovery: &Recovery, limits: &Limits, seed: u64, clock: Clock) -> Resu
     };
     thread::scope(|scope| {
         let shares: Vec<_> = (0..threads).map(|number| scope.spawn(move || share(number))).collect();
-        let mut all = Replayed::default();
+        let mut all = RecoveredState::default();
         for share in shares {
-            all.merge(share.join().map_err(|_| Error::internal("failed to replay the log"))??);
+            all.merge(share.join().map_err(|_| Error::internal("failed to recover the rows from the log"))??);
         }
         Ok(all)
     })

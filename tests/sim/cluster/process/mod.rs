@@ -29,7 +29,7 @@ use super::models::{self, Scored};
 use super::oracle::recoveries::OfferedLog;
 use super::oracle::silence::Vigil;
 use super::trace::Trace;
-use embergrid_core::storage::{Replayed, Storage};
+use embergrid_core::storage::{RecoveredState, Storage};
 use overruns::Overruns;
 
 /// Enough for a few rows: most feeds are interrupted again and again.
@@ -152,7 +152,7 @@ pub(crate) struct Process {
 
 impl Process {
     /// A node that has just started: it has what its disk had, and knows the catalog in which its start is recorded.
-    pub(crate) fn new(setup: Setup, view: Arc<View>, found: Option<(Storage, Replayed)>) -> Self {
+    pub(crate) fn new(setup: Setup, view: Arc<View>, found: Option<(Storage, RecoveredState)>) -> Self {
         let Setup { node, incarnation, partitions, limits, timing, settings } = setup;
         let worker = worker::Setup {
             me: node,
@@ -165,8 +165,8 @@ impl Process {
             seed: 0,
         };
         let (worker, disk) = match found {
-            Some((storage, replayed)) => {
-                (Worker::durable(worker, replayed.into_states()), Some(DiskWork::new(storage)))
+            Some((storage, on_disk)) => {
+                (Worker::durable(worker, on_disk.into_states()), Some(DiskWork::new(storage)))
             }
             None => (Worker::new(worker), None),
         };

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use embergrid_base::types::{Error, Incarnation, NodeId, PartitionId, Seq};
-use embergrid_core::partition::{BackfillStep, JobBatch, JobWork, MapView, Origin, Outcome, Replay};
+use embergrid_core::partition::{BackfillStep, JobBatch, JobWork, MapView, Origin, Outcome, Rebuild};
 use embergrid_core::store::Reader;
 use embergrid_core::worker::Input;
 
@@ -33,7 +33,7 @@ struct Pass {
     /// The step that was asked last, and its answer.
     step: BackfillStep,
     answer: Option<Result<Outcome, Error>>,
-    replay: Option<Replay>,
+    rebuild: Option<Rebuild>,
     /// Whether the last barrier has found all features ready.
     is_ready: bool,
 }
@@ -85,7 +85,7 @@ impl World {
             origin: Origin { connection: JOBS, tag: self.scheduled },
             step: BackfillStep::Barrier,
             answer: None,
-            replay: None,
+            rebuild: None,
             is_ready: false,
         };
         self.ask(partition, pass)
@@ -109,18 +109,18 @@ impl World {
         let outcome = answer.ok()?;
         pass.step = match pass.step {
             BackfillStep::Barrier => {
-                (pass.replay, pass.is_ready) =
+                (pass.rebuild, pass.is_ready) =
                     (Some(self.read_rows(partition, &pass, &outcome)?), outcome.applied);
-                self.replay(partition, &mut pass)?
+                self.rebuild(partition, &mut pass)?
             }
             BackfillStep::Activate => BackfillStep::Barrier,
-            _ if outcome.applied => self.replay(partition, &mut pass)?,
+            _ if outcome.applied => self.rebuild(partition, &mut pass)?,
             again => again,
         };
         self.ask(partition, pass)
     }
 
-    fn read_rows(&mut self, partition: PartitionId, pass: &Pass, barrier: &Outcome) -> Option<Replay> {
+    fn read_rows(&mut self, partition: PartitionId, pass: &Pass, barrier: &Outcome) -> Option<Rebuild> {
         let (as_of, now_us) = (barrier.version?, self.now_us);
         let rows = replicas::rows(&pass.reader, pass.map.map.id).ok()?;
         let window_states = replicas::rows(&pass.reader, pass.map.map.id.window_states()).ok()?;
@@ -131,18 +131,18 @@ impl World {
         let generation = machine.process.as_ref()?.core(partition)?.position().generation;
         let timeline = self.oracles.timeline_mut(partition, generation);
         timeline.ledger.read_by_job(&timeline.payments(), Seq(as_of.0), now.wall);
-        Some(Replay::new(pass.map.rolling.clone()?, rows, &window_states, as_of, now.wall))
+        Some(Rebuild::new(pass.map.rolling.clone()?, rows, &window_states, as_of, now.wall))
     }
 
-    /// The next step of a replay; none if the pass is done.
-    fn replay(&mut self, partition: PartitionId, pass: &mut Pass) -> Option<BackfillStep> {
-        let (replay, map) = (pass.replay.as_mut()?, &pass.map.map);
+    /// The next step of a rebuild; none if the pass is done.
+    fn rebuild(&mut self, partition: PartitionId, pass: &mut Pass) -> Option<BackfillStep> {
+        let (rebuild, map) = (pass.rebuild.as_mut()?, &pass.map.map);
         if !pass.is_ready {
-            return replay.window_states().or(Some(BackfillStep::Activate));
+            return rebuild.window_states().or(Some(BackfillStep::Activate));
         }
         let added = map.features_added(None);
         let columns: Vec<usize> = added.iter().filter_map(|name| map.schema()?.column(name)).collect();
-        let step = replay.rows(&columns);
+        let step = rebuild.rows(&columns);
         if step.is_none() {
             self.backfills[usize::from(partition.0)].done = payments::stages(map) - 1;
         }

@@ -29,11 +29,8 @@ impl World {
         if !self.read_disk(node) {
             return;
         }
-        let found = self
-            .machine(node)
-            .recovered
-            .as_ref()
-            .and_then(|(recovery, replayed)| recovery.inventory(replayed));
+        let found =
+            self.machine(node).recovered.as_ref().and_then(|(recovery, on_disk)| recovery.inventory(on_disk));
         let (id, life, applied) = (node.0, self.machine(node).life, self.machine(node).applied);
         let last = self.control.state(applied).member(node).map(|member| member.incarnation);
         let command = Command::StartNode {

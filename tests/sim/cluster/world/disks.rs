@@ -6,7 +6,7 @@ use embergrid_base::types::{NodeId, PartitionId, Position, Result, Seq, Timestam
 use embergrid_core::{
     catalog::{Configuration, Durability, Replica},
     partition::LogRange,
-    storage::{Options, Recovery, Replayed},
+    storage::{Options, RecoveredState, Recovery},
 };
 
 use super::{PARTITIONS, World};
@@ -35,11 +35,11 @@ impl World {
         true
     }
 
-    fn recover(&self, node: NodeId, disk: Arc<FaultyDisk>) -> Result<(Recovery, Replayed)> {
+    fn recover(&self, node: NodeId, disk: Arc<FaultyDisk>) -> Result<(Recovery, RecoveredState)> {
         let options = self.storage_options(node, &disk);
         let recovery = Recovery::open(disk, options, Timestamp(0))?;
-        let replayed = recovery.replay(&|_| true, &self.limits, 0, &mut |_| {})?;
-        Ok((recovery, replayed))
+        let on_disk = recovery.read(&|_| true, &self.limits, 0, &mut |_| {})?;
+        Ok((recovery, on_disk))
     }
 
     /// Small, so that segments and snapshots come and go all the time. Each of them syncs, so with connectors they are larger, and
@@ -51,7 +51,7 @@ impl World {
             boot: Some(disk.0.lock().boot.to_string()),
             durability: self.durability,
             segment_bytes: scale * dice.one_of(&[2 << 10, 16 << 10]),
-            replay_bytes: scale * dice.one_of(&[4 << 10, 64 << 10]),
+            recovery_bytes: scale * dice.one_of(&[4 << 10, 64 << 10]),
             retain_ms: i64::MAX,
             retain_bytes: dice.one_of(&[0, 64 << 10, u64::MAX]),
             reserve_bytes: 1,
@@ -91,8 +91,8 @@ impl World {
     pub(in crate::cluster) fn best_on_disk(&self, partition: PartitionId) -> Option<Position> {
         let on_disk = |replica: &Replica| {
             let copy = self.machines[replica.node.0 as usize - 1].disk.0.lock().clone();
-            let (_, replayed) = self.recover(replica.node, Arc::new(FaultyDisk(copy.into()))).ok()?;
-            let state = replayed.into_states().find(|(of, _)| *of == partition)?.1?;
+            let (_, on_disk) = self.recover(replica.node, Arc::new(FaultyDisk(copy.into()))).ok()?;
+            let state = on_disk.into_states().find(|(of, _)| *of == partition)?.1?;
             let held = state.tail().map(|entry| entry.position).chain([state.committed()]);
             held.filter(|position| {
                 position.epoch.0 > 0 && self.oracles.of(partition).timeline().is_here(*position)

@@ -359,8 +359,8 @@ impl World {
         let setup = Setup { node, incarnation, partitions: PARTITIONS, limits, timing, settings };
         let now_us = self.now_us;
         let machine = self.machine(node);
-        let found = machine.recovered.take().map(|(recovery, mut replayed)| {
-            recovery.finish(&mut replayed, PARTITIONS).map(|storage| (storage, replayed))
+        let found = machine.recovered.take().map(|(recovery, mut on_disk)| {
+            recovery.finish(&mut on_disk, PARTITIONS).map(|storage| (storage, on_disk))
         });
         let Ok(found) = found.transpose() else { return self.abort_process(node) };
         machine.is_unsynced = false;

@@ -145,9 +145,9 @@ fn the_last_node_that_could_take_over_is_not_drained() {
     assert!(refused.message.contains("the node `n3` cannot be drained"), "{refused}");
     assert!(refused.hint.is_some_and(|hint| hint.contains("restart a drained one")));
     assert_eq!(catalog.check_drain(NodeId(1)), Ok(()), "it is drained already");
-    // A log in which all were drained is replayed as it was decided.
-    let mut replayed = catalog.clone();
-    assert_eq!(applied(&mut replayed, &drain(3)), Response::Node { changed: true });
+    // A log in which all were drained is applied as it was committed.
+    let mut follower = catalog.clone();
+    assert_eq!(applied(&mut follower, &drain(3)), Response::Node { changed: true });
     applied(&mut catalog, &start(1));
     assert_eq!(catalog.check_drain(NodeId(3)), Ok(()));
 }

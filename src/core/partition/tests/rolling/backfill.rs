@@ -3,7 +3,7 @@
 use embergrid_base::{row::CREATED, types::Class};
 
 use super::*;
-use crate::partition::{BackfillStep, JobBatch, JobWork, Origin, Outcome, Replay};
+use crate::partition::{BackfillStep, JobBatch, JobWork, Origin, Outcome, Rebuild};
 
 impl Payments {
     fn batch(&self, step: BackfillStep) -> Input {
@@ -19,7 +19,7 @@ impl Payments {
     }
 
     /// A barrier, and the rows after it.
-    fn replay(&mut self) -> Replay {
+    fn rebuild(&mut self) -> Rebuild {
         let as_of = self.step(BackfillStep::Barrier).unwrap().version.unwrap();
         let mut rows = Vec::new();
         self.bench.core.state.store.for_each(|_, row| rows.push(row.clone()));
@@ -29,27 +29,27 @@ impl Payments {
             .flatten()
             .collect();
         let plan = self.view().maps[&PAYMENTS].rolling.clone().unwrap();
-        Replay::new(plan, rows, &window_states, as_of, self.bench.now().wall)
+        Rebuild::new(plan, rows, &window_states, as_of, self.bench.now().wall)
     }
 
-    fn activate(&mut self, mut replay: Replay) {
-        while let Some(step) = replay.window_states() {
+    fn activate(&mut self, mut rebuild: Rebuild) {
+        while let Some(step) = rebuild.window_states() {
             self.step(step).unwrap();
         }
         self.step(BackfillStep::Activate).unwrap();
     }
 
     /// Whether all rows have taken their sums.
-    fn fill(&mut self, mut replay: Replay) -> bool {
+    fn fill(&mut self, mut rebuild: Rebuild) -> bool {
         let column = self.schema().require("sum").unwrap();
-        std::iter::from_fn(|| replay.rows(&[column])).all(|step| self.step(step).unwrap().applied)
+        std::iter::from_fn(|| rebuild.rows(&[column])).all(|step| self.step(step).unwrap().applied)
     }
 
     fn backfill(&mut self) {
-        let replay = self.replay();
-        self.activate(replay);
-        let replay = self.replay();
-        assert!(self.fill(replay));
+        let rebuild = self.rebuild();
+        self.activate(rebuild);
+        let rebuild = self.rebuild();
+        assert!(self.fill(rebuild));
     }
 
     fn add_sum(&mut self) -> Vec<String> {
@@ -146,18 +146,18 @@ fn a_backfill_passes_over_times_that_were_replaced_as_the_writes_did() {
 #[test]
 fn events_during_a_backfill_count_once_whether_committed_or_queued() {
     let mut map = extended().bound();
-    let replay = map.replay();
+    let rebuild = map.rebuild();
     map.pay("a3", 0);
     map.score(1, Ok(0.3));
     map.pay("a4", 0);
-    map.activate(replay);
+    map.activate(rebuild);
     assert_eq!(map.pay("a5", 0), ["score 3: a5 n=4 sum=4"]);
     assert_eq!(map.step(BackfillStep::Barrier).unwrap_err().class, Class::Unavailable, "a4 lacks its sum");
     map.score(2, Ok(0.4));
     map.score(3, Ok(0.5));
     assert_eq!(map.pay("a6", 0), ["score 4: a6 n=5 sum=5"]);
-    let replay = map.replay();
-    assert!(map.fill(replay));
+    let rebuild = map.rebuild();
+    assert!(map.fill(rebuild));
     assert_eq!(map.row("a4"), "a4 n=3 sum=3 by 1");
 }
 
@@ -175,9 +175,9 @@ fn a_backfill_waits_for_events_from_before_the_feature() {
 #[test]
 fn a_row_under_a_write_is_filled_later_and_one_that_was_recreated_is_left_alone() {
     let mut map = extended();
-    let replay = map.replay();
-    map.activate(replay);
-    let (first, again) = (map.replay(), map.replay());
+    let rebuild = map.rebuild();
+    map.activate(rebuild);
+    let (first, again) = (map.rebuild(), map.rebuild());
     map.request(remove("a1"));
     map.pay("a1", -5_000);
     let mut map = map.bound();
@@ -192,9 +192,9 @@ fn a_row_under_a_write_is_filled_later_and_one_that_was_recreated_is_left_alone(
 #[test]
 fn steps_of_an_outdated_job_are_refused() {
     let mut map = extended();
-    let window_states = map.replay().window_states().unwrap();
+    let window_states = map.rebuild().window_states().unwrap();
     map.pay("a3", 0);
-    map.replay();
+    map.rebuild();
     assert_eq!(map.step(window_states).unwrap_err().class, Class::Unavailable);
     let activate = map.batch(BackfillStep::Activate);
     map.apply(payments(&rolling(&[COUNT, SUM, &COUNT.replace("'n'", "'m'")])));
@@ -204,7 +204,7 @@ fn steps_of_an_outdated_job_are_refused() {
 #[test]
 fn a_job_that_starts_over_counts_nothing_twice() {
     let mut map = extended();
-    let window_states = map.replay().window_states().unwrap();
+    let window_states = map.rebuild().window_states().unwrap();
     map.step(window_states).unwrap();
     map.backfill();
     assert!(map.step(BackfillStep::Barrier).unwrap().applied);

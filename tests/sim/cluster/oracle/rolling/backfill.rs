@@ -49,7 +49,7 @@ impl Ledger {
         let counted: Vec<_> =
             rows.values().copied().chain(since.filter_map(|version| version.event)).collect();
         let mut card = self.card(id);
-        card.replayed.extend(&counted);
+        card.backfilled.extend(&counted);
         card.counted[self.ready..self.defined].fill(counted);
         self.snapshot.left.remove(&id);
         self.store(entry, id, card, None);
@@ -89,13 +89,13 @@ impl Ledger {
     fn check_filled(&self, old: &Record, new: &Record) -> Verdict {
         let (old, new) = (self.row(old.value()), self.row(new.value()));
         (0..self.defined).try_for_each(|stage| {
-            let replayed = self.replayed(stage, Payment::of(old).card, created(old));
+            let backfilled = self.backfilled(stage, Payment::of(old).card, created(old));
             let allowed =
-                replayed.unwrap_or_else(|| [nulls(stage), nulls(stage)]).map(|replayed| -> Values {
+                backfilled.unwrap_or_else(|| [nulls(stage), nulls(stage)]).map(|backfilled| -> Values {
                     stored(stage, old)
                         .into_iter()
-                        .zip(replayed)
-                        .map(|(stored, replayed)| stored.or(replayed))
+                        .zip(backfilled)
+                        .map(|(stored, backfilled)| stored.or(backfilled))
                         .collect()
                 });
             ensure(allowed.iter().any(|expected| agree(&stored(stage, new), expected)), || {
@@ -106,7 +106,7 @@ impl Ledger {
     }
 
     /// The features of a row by the snapshot alone, and those if the rows ahead of it count as outliers. No job is about the first stage.
-    fn replayed(&self, stage: usize, card: i64, created: Seq) -> Option<[Values; 2]> {
+    fn backfilled(&self, stage: usize, card: i64, created: Seq) -> Option<[Values; 2]> {
         let rows = self.snapshot.rows.get(&card).filter(|_| stage > 0)?;
         let earlier: Vec<Payment> = rows.range(..created).map(|(_, payment)| *payment).collect();
         let payment = rows.get(&created)?;

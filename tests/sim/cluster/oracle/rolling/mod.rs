@@ -52,8 +52,8 @@ struct Card {
     counted: [Vec<Payment>; STAGES.len()],
     /// A backfill found no row of it. Its events from about the time when the stage was added may count or not.
     is_unknown: [bool; STAGES.len()],
-    /// All that backfills have replayed. A corrected row may be newer than any event.
-    replayed: Vec<Payment>,
+    /// All that backfills have folded. A corrected row may be newer than any event.
+    backfilled: Vec<Payment>,
     /// The events from the future, with the times that they have taken.
     replaced: Vec<Payment>,
     kept_until: i64,
@@ -68,7 +68,7 @@ impl Card {
             return is_null || self.fallback_allows(stage, payment, values);
         }
         // It may have been admitted before the backfill's entry, or after it.
-        is_null && is_too_late(&self.replayed, payment)
+        is_null && is_too_late(&self.backfilled, payment)
             || self.is_unknown[stage]
             || agree(values, &expected(stage, &self.counted[stage], payment))
             // The fallback may lack a corrected row that is ahead.

@@ -1,4 +1,4 @@
-//! The replay: each partition's snapshot, then its chain in the log.
+//! The redo pass of recovery: each partition's snapshot, then its chain in the log.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,7 +26,7 @@ use crate::{
 
 /// The partitions that a disk has.
 #[derive(Default)]
-pub struct Replayed {
+pub struct RecoveredState {
     pub(super) replicas: BTreeMap<PartitionId, Replica>,
     /// The last damage that may be of any partition.
     pub(super) damage: Option<Damage>,
@@ -53,9 +53,9 @@ pub(super) struct Damage {
     what: String,
 }
 
-impl Replayed {
+impl RecoveredState {
     /// Adds the result of another share of the partitions.
-    pub fn merge(&mut self, other: Replayed) {
+    pub fn merge(&mut self, other: RecoveredState) {
         self.replicas.extend(other.replicas);
         self.damage = self.damage.take().max(other.damage);
     }
@@ -68,7 +68,7 @@ impl Replayed {
 
     /// Holds the segments that a damaged replica may have records in, until it is replaced: somebody may yet repair them. A
     /// partition without a trace may have been in the damaged part.
-    pub(super) fn hold_damaged(&mut self, partitions: u16, replayed: Range<u32>) {
+    pub(super) fn hold_damaged(&mut self, partitions: u16, segments: Range<u32>) {
         for partition in (0..partitions).map(PartitionId).filter(|_| self.damage.is_some()) {
             self.replicas
                 .entry(partition)
@@ -77,7 +77,7 @@ impl Replayed {
         let unreadable = self.damage.as_ref().map_or(Lsn::default(), |damage| damage.end);
         for replica in self.replicas.values_mut().filter(|replica| replica.damage.is_some()) {
             let end = replica.last.max(unreadable).segment().saturating_add(1);
-            let held = replayed.start..end.clamp(replayed.start, replayed.end);
+            let held = segments.start..end.clamp(segments.start, segments.end);
             replica.slot = Slot { held: Some(held), ..Slot::default() };
         }
     }
@@ -89,16 +89,16 @@ impl Replayed {
 }
 
 impl Recovery {
-    /// Replays a share of the partitions. Shares may run in parallel: each reads the whole log, and decodes its own records.
+    /// Recovers a share of the partitions. Shares may run in parallel: each reads the whole log, and decodes its own records.
     /// `seed` is that of the [workers](crate::worker::Setup). `progress` hears the part that is done, from 0 to 1.
-    pub fn replay(
+    pub fn read(
         &self,
         is_mine: &dyn Fn(PartitionId) -> bool,
         limits: &Limits,
         seed: u64,
         progress: &mut dyn FnMut(f64),
-    ) -> Result<Replayed> {
-        let mut replay = Replay { recovery: self, is_mine, limits, seed, found: Replayed::default() };
+    ) -> Result<RecoveredState> {
+        let mut redo = Redo { recovery: self, is_mine, limits, seed, found: RecoveredState::default() };
         let (mut done, total) = (0, self.bytes().max(1));
         let mut advance = |read: io::Result<()>, bytes: u64| {
             done += bytes;
@@ -106,12 +106,12 @@ impl Recovery {
             read.map_err(|error| unusable(&*self.disk, &error))
         };
         for (partition, saved) in &self.manifest.snapshots {
-            advance(replay.load(*partition, *saved), saved.bytes)?;
+            advance(redo.load(*partition, *saved), saved.bytes)?;
         }
         for (number, sealed) in self.manifest.segments_needed(true) {
-            advance(replay.scan(number, sealed), sealed.map_or(0, |sealed| sealed.bytes))?;
+            advance(redo.scan(number, sealed), sealed.map_or(0, |sealed| sealed.bytes))?;
         }
-        Ok(replay.finish())
+        Ok(redo.finish())
     }
 
     /// A file cannot be read from some byte up to `end`.
@@ -133,15 +133,15 @@ impl Recovery {
 /// Damage that no later record makes up for.
 const FOR_GOOD: Lsn = Lsn(u64::MAX);
 
-struct Replay<'a> {
+struct Redo<'a> {
     recovery: &'a Recovery,
     is_mine: &'a dyn Fn(PartitionId) -> bool,
     limits: &'a Limits,
     seed: u64,
-    found: Replayed,
+    found: RecoveredState,
 }
 
-impl Replay<'_> {
+impl Redo<'_> {
     fn seed(&self, partition: PartitionId) -> u64 {
         self.seed ^ u64::from(partition.0)
     }
@@ -217,15 +217,15 @@ impl Replay<'_> {
         }
     }
 
-    fn finish(self) -> Replayed {
-        let Replay { recovery, mut found, .. } = self;
+    fn finish(self) -> RecoveredState {
+        let Redo { recovery, mut found, .. } = self;
         if recovery.integrity == Some(Integrity::Damaged) {
             found.damage = recovery.damage(File::Manifest, None, FOR_GOOD);
         }
         for replica in found.replicas.values_mut() {
             let last = replica.damage.take().max(found.damage.clone());
             replica.damage = last.filter(|damage| damage.end > replica.complete_before);
-            replica.state.iter_mut().for_each(|state| state.end_replay(replica.damage.is_some()));
+            replica.state.iter_mut().for_each(|state| state.end_recovery(replica.damage.is_some()));
         }
         found
     }
@@ -239,7 +239,7 @@ impl Replica {
                 if chain.last == header.link.previous =>
             {
                 let seq = entry.position.seq;
-                if !state.replay(entry, committed) {
+                if !state.recover(entry, committed) {
                     return false;
                 }
                 chain.push(seq, at, header.length);

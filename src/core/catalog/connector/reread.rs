@@ -1,4 +1,4 @@
-//! The rules for sources that read old records, or records that a map has seen before.
+//! The rules for sources that read old records, or re-read records that a map has seen.
 
 use crate::catalog::Map;
 use embergrid_base::{
@@ -10,14 +10,14 @@ use embergrid_base::{
     types::{Error, Result},
 };
 
-/// A source with the map that it writes and the connection that it reads.
-pub(in crate::catalog) struct Replay<'a> {
+/// The re-read rules of a source, which depend on the map that it writes and the connection that it reads.
+pub(in crate::catalog) struct RereadRules<'a> {
     pub(in crate::catalog) spec: &'a SourceSpec,
     pub(in crate::catalog) connection: &'a ConnectionSpec,
     pub(in crate::catalog) map: &'a Map,
 }
 
-impl Replay<'_> {
+impl RereadRules<'_> {
     /// Refuses a backlog in a map with `[context]`, unless the source is `live`: splits are not aligned by time.
     pub(in crate::catalog) fn check_live(&self, start: Start) -> Result<()> {
         let enrichment = &self.map.enrichment;
