@@ -96,8 +96,8 @@ mutants! {
     PromotesDraining,
 
     // Writing.
-    /// Rule 7: decisions are made over the committed rows alone.
-    DecidesOverCommitted,
+    /// Rule 7: operations are resolved over the committed rows alone.
+    ResolvesOverCommitted,
     /// Rule 7: a refusal does not wait for the commit of what it read.
     RefusesAtOnce,
     /// Rule 7: a write that waits for its score does not lock its key.

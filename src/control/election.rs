@@ -134,8 +134,8 @@ impl Group {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow();
         let membership = &metrics.membership_config;
-        let is_decided = *membership.log_id() <= metrics.last_applied;
-        is_decided && membership.voter_ids().all(|voter| voter != self.me.id.0)
+        let is_applied = *membership.log_id() <= metrics.last_applied;
+        is_applied && membership.voter_ids().all(|voter| voter != self.me.id.0)
     }
 
     /// Runs a pre-vote, and starts an election if this node would win it.

@@ -179,7 +179,7 @@ impl Group {
             others: others.into_iter().map(|other| other.node).collect(),
             administrator,
         };
-        let started = match self.decide(Command::Found(founding)).await {
+        let started = match self.commit(Command::Found(founding)).await {
             Outcome::Applied { response: Ok(Response::Started { incarnation, new_generation }), .. } => {
                 Started { node: self.me.id, incarnation, new_generation }
             }

@@ -101,7 +101,7 @@ impl Group {
         let is_outdated = catalog.member(id).is_some_and(|member| !join.starts.knows(member.node.start_id));
         let found = join.found.map(|found| if is_outdated { found.outdated() } else { found });
         let command = Command::StartNode { node: join.node, after: Some(join.after), found };
-        match self.decide(command).await {
+        match self.commit(command).await {
             Outcome::Applied { index, response: Ok(Response::Started { incarnation, new_generation }) } => {
                 Ok(Joined::Recorded { incarnation, new_generation, index, is_outdated })
             }

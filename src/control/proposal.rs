@@ -60,7 +60,7 @@ impl Call for Propose {
 pub(super) fn answer(group: &Arc<Group>, net: &Net) {
     group.answer(net, async |group, from, Propose(Json(submission))| {
         group.belongs(from)?;
-        Ok(group.decide(submission).await)
+        Ok(group.commit(submission).await)
     });
 }
 
@@ -134,7 +134,7 @@ impl Group {
             return Outcome::Refused(error);
         }
         if self.leads() {
-            return self.decide(submission).await;
+            return self.commit(submission).await;
         }
         let no_leader = || {
             Error::unavailable("the control group has no leader at the moment").hint("try again in a moment")
@@ -183,7 +183,7 @@ impl Group {
     }
 
     /// Checks and commits a command, on the leader.
-    pub(super) async fn decide(&self, submission: impl Into<Submission>) -> Outcome {
+    pub(super) async fn commit(&self, submission: impl Into<Submission>) -> Outcome {
         let submission = submission.into();
         if !self.leads() {
             let error =

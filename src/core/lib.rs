@@ -1,4 +1,4 @@
-//! The decision logic of Embergrid's grid.
+//! The core logic of Embergrid's grid.
 //!
 //! Every module but [`store`], which readers share, is a pure state machine: messages and the time in, effects out.
 //! That makes the protocol testable at a million steps a second. `embergrid-node` runs the machines.

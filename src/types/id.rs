@@ -99,7 +99,7 @@ id!(
     ConnectorsVersion(u64)
 );
 id!(
-    /// The term of office of a control leader as supervisor. Decisions of earlier terms are void.
+    /// The term of office of a control leader as supervisor. Commands of earlier terms are void.
     SupervisorTerm(u64)
 );
 id!(

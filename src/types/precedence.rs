@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 /// The client chooses new random tokens for every attempt.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Precedence {
-    /// The token of the write that must have been decided before this one.
+    /// The token of the write that must have been resolved before this one.
     pub after: Option<NonZeroU64>,
     /// The token by which the next write names this one.
     pub token: Option<NonZeroU64>,

@@ -165,7 +165,7 @@ impl State {
         }
     }
 
-    /// What needs no decision happens at once: grants, what a primary says of itself, commits; what has no future goes.
+    /// What needs no choice happens at once: grants, what a primary says of itself, commits; what has no future goes.
     pub(crate) fn settle(&mut self, grid: &Grid) {
         self.catch_up();
         self.grant();

@@ -1,4 +1,4 @@
-//! The decisions of a file source: which listed file is which split, and what to open, close and forget. No I/O.
+//! The plan of a file source: which listed file is which split, and what to open, close and forget. No I/O.
 
 use std::{
     cmp::Reverse,

@@ -1,4 +1,4 @@
-//! The decisions of a sink: where it resumes, when it commits, and how it treats an overrun (protocol rules 76 and 77).
+//! The logic of a sink: where it resumes, when it commits, and how it treats an overrun (protocol rules 76 and 77).
 
 use crate::catalog::{Checkpoint, Sink, SinkStart};
 use embergrid_base::resource::sink::OnOverrun;

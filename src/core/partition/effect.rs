@@ -36,7 +36,7 @@ pub enum Effect {
         /// The answer.
         answer: Result<Outcome, Error>,
     },
-    /// Forward a request, on which nothing was decided, to the node that the role was handed to. The request
+    /// Forward an unresolved request to the node that the role was handed to. The request
     /// keeps its id, and the answer goes to its origin. A caller that cannot forward may refuse it as a
     /// request for another primary.
     Forward {

@@ -159,7 +159,7 @@ pub struct Origin {
     pub tag: u64,
 }
 
-/// An operation on one key that the primary decides.
+/// An operation on one key that the primary resolves.
 #[derive(Clone, Debug)]
 pub enum Op {
     /// Writes a row.

@@ -16,10 +16,10 @@
 //! | `view` | the catalog, compiled for partitions |
 //!
 //! Architecture invariants:
-//! - The store holds committed rows only. Uncommitted ones are visible to decisions, and to nobody else.
-//! - All decisions are made here, not by those who compute scores or send replies.
+//! - The store holds committed rows only. Uncommitted ones are visible only to the resolution of operations.
+//! - All operations are resolved here, not by the code that computes scores or sends replies.
 //! - Every change is an entry of the log, including metadata, expiry and the end of a session.
-//! - When the role is handed over, the requests on which nothing was decided are forwarded, not refused.
+//! - When the role is handed over, unresolved requests are forwarded, not refused.
 //! - State that only a primary needs is created at its promotion and dropped when it steps down.
 
 mod delivery;

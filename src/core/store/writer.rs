@@ -16,7 +16,7 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// An empty store without a lease. The seed decides the order of scans and nothing else.
+    /// An empty store without a lease. The seed determines the order of scans and nothing else.
     pub fn new(join: JoinId, epoch: Epoch, seed: u64) -> Self {
         let mut writer = Writer {
             shared: Arc::new(Shared::new(seed)),

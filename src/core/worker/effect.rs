@@ -61,7 +61,7 @@ pub enum Effect {
     Fill(FillKind),
 }
 
-/// A request that waited while its primary handed over its role (protocol rule 18). Nothing was decided on it, and it
+/// A request that waited while its primary handed over its role (protocol rule 18). It is not resolved yet, and it
 /// keeps its id: a caller that cannot send it may refuse it as one for another primary.
 #[derive(Clone, Debug)]
 pub struct Forward {

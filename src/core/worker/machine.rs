@@ -43,7 +43,7 @@ pub struct Setup {
     pub timing: Timing,
     /// The step budget of feeds for evaluating conditions in one tick. Work beyond it is left for later ticks.
     pub feed_steps: u64,
-    /// Decides the order of scans and nothing else.
+    /// Determines the order of scans and nothing else.
     pub seed: u64,
 }
 

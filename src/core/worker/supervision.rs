@@ -112,7 +112,7 @@ pub struct Supervision {
     /// Until when this node reports. The last reports are empty, so that others learn of the end.
     reporting_until_us: u64,
     /// Filled and emptied within a call; kept for its capacity.
-    decided: Vec<supervisor::Effect>,
+    supervisor_effects: Vec<supervisor::Effect>,
 }
 
 impl Supervision {
@@ -129,7 +129,7 @@ impl Supervision {
             early: None,
             reports: BTreeMap::new(),
             reporting_until_us: 0,
-            decided: Vec::new(),
+            supervisor_effects: Vec::new(),
         }
     }
 
@@ -138,7 +138,7 @@ impl Supervision {
         if let Input::Catalog(catalog) = &input {
             return self.follow(now, catalog.clone(), effects);
         }
-        self.decide(now, input, effects);
+        self.run_supervisor(now, input, effects);
     }
 
     /// Takes a message of another node.
@@ -248,7 +248,7 @@ impl Supervision {
     }
 
     fn take_beacon(&mut self, now: Now, beacon: Beacon, effects: &mut Vec<Effect>) {
-        self.decide(now, Input::Beacon(beacon), effects);
+        self.run_supervisor(now, Input::Beacon(beacon), effects);
         if self.catalog.member(beacon.from).is_none() {
             return;
         }
@@ -273,16 +273,16 @@ impl Supervision {
         if catalog.placement > before.placement {
             effects.push(Effect::Placement(catalog.clone()));
         }
-        self.decide(now, Input::Catalog(catalog), effects);
+        self.run_supervisor(now, Input::Catalog(catalog), effects);
         if let Some(grant) = self.early.take() {
             self.take_grant(grant, effects);
         }
     }
 
-    fn decide(&mut self, now: Now, input: Input, effects: &mut Vec<Effect>) {
-        let mut decided = std::mem::take(&mut self.decided);
-        self.supervisor.handle(now, input, &mut decided);
-        for effect in decided.drain(..) {
+    fn run_supervisor(&mut self, now: Now, input: Input, effects: &mut Vec<Effect>) {
+        let mut supervisor_effects = std::mem::take(&mut self.supervisor_effects);
+        self.supervisor.handle(now, input, &mut supervisor_effects);
+        for effect in supervisor_effects.drain(..) {
             match effect {
                 supervisor::Effect::Propose { proposal, command } => {
                     effects.push(Effect::Propose { proposal, command });
@@ -294,7 +294,7 @@ impl Supervision {
                 }
             }
         }
-        self.decided = decided;
+        self.supervisor_effects = supervisor_effects;
     }
 
     /// A lease for what this node holds alone. It counts for this start of the node only, and waits for the placement by which

@@ -118,12 +118,12 @@ impl Timekeeper {
     /// Reads the wall clock, and recomputes cluster time. Returns by how much the wall clock has stepped, if it has.
     pub(super) fn tick(&mut self, now: Now, members: usize) -> Option<i64> {
         let own = Offset::of(now.wall, now.mono_us);
-        self.offset = self.decide(own, now.mono_us, members);
+        self.offset = self.choose_offset(own, now.mono_us, members);
         let before = self.own.replace(own).filter(|before| !before.agrees(own))?;
         Some(own.0.saturating_sub(before.0))
     }
 
-    fn decide(&self, own: Offset, now_us: u64, members: usize) -> Offset {
+    fn choose_offset(&self, own: Offset, now_us: u64, members: usize) -> Offset {
         if members == 1 || Mutant::TrustsOwnClock.is_on() {
             return own;
         }

@@ -55,7 +55,7 @@ impl Grid {
     /// serving meanwhile.
     pub async fn drain(&self, node: NodeId) -> Result<()> {
         let incarnation = self.incarnation(node)?;
-        self.decide(Command::DrainNode { node, incarnation }).await
+        self.commit_command(Command::DrainNode { node, incarnation }).await
     }
 
     /// Leaves the cluster: hands over the replicas and the vote that the others need, for at most `within`,
@@ -139,7 +139,7 @@ impl Grid {
 
     /// Announces the stop, and waits until neither a partition nor the control group needs this node.
     async fn give_away(&self, progress: &mut impl FnMut(ReplicaCounts)) -> Result<()> {
-        self.decide(self.announcement()?).await?;
+        self.commit_command(self.announcement()?).await?;
         let (mut polls, mut reports) = (interval(POLL_INTERVAL), interval(PROGRESS_INTERVAL));
         while self.health().node(self.me()) != NodeState::Drained {
             tokio::select! {
@@ -188,7 +188,7 @@ impl Grid {
     async fn announce_shutdown(&self) -> Result<()> {
         let node = self.me();
         let incarnation = self.incarnation(node)?;
-        self.decide(Command::FailNode { node, incarnation }).await?;
+        self.commit_command(Command::FailNode { node, incarnation }).await?;
         if self.leader() == Some(node) {
             sleep(LAST_LEASES).await;
         }
@@ -196,12 +196,12 @@ impl Grid {
     }
 
     /// Proposes an idempotent command, and retries it after transient errors such as the exit of the leader.
-    async fn decide(&self, command: Command) -> Result<()> {
+    async fn commit_command(&self, command: Command) -> Result<()> {
         let until_us = self.mono_us() + RETRY_US;
         loop {
             match self.inner.control.propose(command.clone()).await {
                 Err(error) if error.is_transient() && self.mono_us() < until_us => sleep(POLL_INTERVAL).await,
-                decided => return decided.map(drop),
+                result => return result.map(drop),
             }
         }
     }

@@ -74,7 +74,7 @@ impl Shared {
 }
 
 impl Grid {
-    /// Cluster time, for all decisions about rows. It is [`Timestamp::UNKNOWN`] until another node's clock
+    /// Cluster time, for everything that concerns rows. It is [`Timestamp::UNKNOWN`] until another node's clock
     /// has confirmed this one's.
     pub fn cluster_time(&self) -> Timestamp {
         self.inner.shared.now().wall

@@ -51,7 +51,7 @@ struct Relation {
     renamed: Option<String>,
 }
 
-/// A change of the table that needs a user's decision.
+/// A change of the table that needs a user's intervention.
 pub(super) enum Obstacle {
     /// A `TRUNCATE` that was not skipped.
     Truncate,

@@ -139,7 +139,7 @@ fn delete(catalog: &mut Catalog, kind: &str, name: &str) -> Change {
 /// Increases the placement version, after a change of members, configurations or the supervisor's term.
 /// Any of these may be what a recovery has waited for.
 fn bump_placement(catalog: &mut Catalog) {
-    recovery::decide(catalog);
+    recovery::recover_partitions(catalog);
     jobs::follow_generations(catalog);
     catalog.placement = PlacementVersion(catalog.placement.0 + 1);
 }

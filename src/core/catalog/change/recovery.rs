@@ -69,7 +69,7 @@ pub(super) fn offer(held: &mut Configuration, node: NodeId, offer: Offer) -> Res
 }
 
 /// Ends the recoveries that have all their offers: the best copy begins the next generation.
-pub(super) fn decide(catalog: &mut Catalog) {
+pub(super) fn recover_partitions(catalog: &mut Catalog) {
     for partition in 0..catalog.configurations.len() {
         let held = &catalog.configurations[partition];
         // The next generation would discard a diverged copy, about which an operator decides first.

@@ -1,6 +1,6 @@
 //! Creates a new cluster from the catalog of one node, after most others have lost their data directories.
 //!
-//! The node's log may lack the last decisions of the old cluster, although its rows and its clients may reflect them.
+//! The node's log may lack the last commands of the old cluster, although its rows and its clients may reflect them.
 //! So every counter skips ahead, and no id or version of the old cluster is reused.
 
 use std::sync::Arc;

@@ -30,7 +30,7 @@ pub enum ConnectorCommand {
         /// Also if events may then count twice in rolling features.
         force: bool,
     },
-    /// A task cannot go on without a user's decision.
+    /// A task cannot go on without a user's intervention.
     Fail(TaskId, Error),
     /// The home task of a source opens and closes splits.
     Splits(TaskId, SplitChange),

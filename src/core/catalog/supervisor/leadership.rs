@@ -1,4 +1,4 @@
-//! The state of a control leader, and the order of its decisions.
+//! The state of a control leader, and the order of its proposals.
 
 use std::collections::BTreeSet;
 
@@ -131,7 +131,7 @@ impl Leadership {
         self.term.filter(|held| held.term == context.placement.catalog().term)
     }
 
-    /// Makes all decisions that are due.
+    /// Makes all proposals that are due.
     pub(super) fn act(&mut self, context: &Context<'_>, next: &mut u64, effects: &mut Vec<Effect>) {
         for kind in self.proposals.give_up(context.now_us) {
             self.handle_unknown_outcome(kind);

@@ -1,7 +1,7 @@
 //! PURE: failure detection and placement, as decided by the control leader.
 //!
 //! Every node runs a [`Supervisor`], which records the heartbeats of all nodes, so that a new control leader
-//! knows them at once. It makes decisions only while its node is the control leader. It proposes to remove
+//! knows them at once. It acts only while its node is the control leader. It proposes to remove
 //! failed nodes from their partitions, to fill missing replicas, and to rebalance partitions. And it grants
 //! leases to the nodes that hold a partition alone.
 //!
@@ -56,7 +56,7 @@ pub struct Supervisor {
     next: u64,
 }
 
-/// The input of the control leader's decisions.
+/// The control leader's view of the cluster.
 struct Context<'a> {
     settings: &'a Settings,
     detector: &'a FailureDetector,
@@ -106,13 +106,13 @@ impl Supervisor {
             }
             Input::Confirmed { round, confirmed, catalog } => {
                 self.learn(now_us, catalog);
-                self.decide(now_us, effects, |leadership, context, _, effects| {
+                self.as_leader(now_us, effects, |leadership, context, _, effects| {
                     leadership.handle_confirmed(context, round, confirmed, effects);
                 });
             }
             Input::Tick => {}
         }
-        self.decide(now_us, effects, |leadership, context, next, effects| {
+        self.as_leader(now_us, effects, |leadership, context, next, effects| {
             leadership.act(context, next, effects)
         });
     }
@@ -154,11 +154,11 @@ impl Supervisor {
         self.placement.follow(catalog);
     }
 
-    fn decide(
+    fn as_leader(
         &mut self,
         now_us: u64,
         effects: &mut Vec<Effect>,
-        decide: impl FnOnce(&mut Leadership, &Context<'_>, &mut u64, &mut Vec<Effect>),
+        act: impl FnOnce(&mut Leadership, &Context<'_>, &mut u64, &mut Vec<Effect>),
     ) {
         let Some(leadership) = &mut self.leadership else { return };
         if !self.placement.catalog().is_founded() {
@@ -181,6 +181,6 @@ impl Supervisor {
             now_us,
             present: &present,
         };
-        decide(leadership, &context, &mut self.next, effects);
+        act(leadership, &context, &mut self.next, effects);
     }
 }

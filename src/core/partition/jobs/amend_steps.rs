@@ -21,7 +21,7 @@ pub(crate) struct Amendments<'a, 'b> {
     pub(crate) path: &'a WritePath<'b>,
     /// The map as the partition has it.
     pub(crate) view: &'a MapView,
-    /// Whether the job knows its bindings, which decide the scores that an amendment voids.
+    /// Whether the job knows its bindings, which determine the scores that an amendment voids.
     pub(crate) has_same_bindings: bool,
 }
 

@@ -46,7 +46,7 @@ impl JobResults<'_> {
     /// before has committed.
     pub(crate) fn store(&mut self, JobBatch { origin, map, work }: JobBatch, effects: &mut Vec<Effect>) {
         let Stored { changes, outcome, incidents } =
-            match self.check(&map, &work).and_then(|()| self.decide(&map, work)) {
+            match self.check(&map, &work).and_then(|()| self.resolve(&map, work)) {
                 Ok(stored) => stored,
                 Err(error) => return effects.push(Effect::Reply { origin, answer: Err(error) }),
             };
@@ -90,7 +90,7 @@ impl JobResults<'_> {
         log.full_node(None, &[]).map_or(Ok(()), |node| Err(memory_limit_error(node, log.context.partition)))
     }
 
-    fn decide(&mut self, view: &MapView, work: JobWork) -> Result<Stored> {
+    fn resolve(&mut self, view: &MapView, work: JobWork) -> Result<Stored> {
         let map = view.map.id;
         match work {
             JobWork::Scores { job, binding, rows } => {
@@ -133,7 +133,7 @@ impl JobResults<'_> {
     }
 
     /// The change that stores a row's scores; none if they no longer fit the row, or an operation holds its key.
-    /// That operation has decided over the row already, and may write the score itself.
+    /// That operation was resolved over the row already, and may write the score itself.
     fn scored(&self, job: JobId, binding: BindingId, view: &MapView, row: ScoredRow) -> Option<Change> {
         let (WritePath { log, table, .. }, map, key) = (&self.path, view.map.id, row.before().key());
         let hash = log.state.store.hash(key);

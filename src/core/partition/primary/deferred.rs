@@ -1,5 +1,5 @@
 //! Inputs that wait for the outcome of a hand-over (protocol rule 18): at the old primary until its proposal
-//! is decided, at the new one until it serves.
+//! is accepted or refused, at the new one until it serves.
 
 use std::collections::VecDeque;
 
@@ -26,7 +26,7 @@ impl DeferredInputs {
 }
 
 impl Primary<'_> {
-    /// Defers an input that needs a decision. Requests count against the admission limits meanwhile.
+    /// Defers an input that only a serving primary can handle. Requests count against the admission limits meanwhile.
     pub(crate) fn defer(&mut self, input: Input, effects: &mut Vec<Effect>) {
         match input {
             Input::Request(request) => self.defer_request(request, effects),

@@ -112,11 +112,11 @@ impl LogWriter<'_> {
         Some(Timestamp(self.partition_time().0.saturating_add(ms)))
     }
 
-    /// The latest version of a row, which decisions are made over: appended to the log, or else committed
+    /// The latest version of a row, over which operations are resolved: appended to the log, or else committed
     /// (rule 7).
     pub(crate) fn latest(&self, map: MapId, hash: KeyHash, key: &[u8]) -> Option<Record> {
         if !self.state.tail.is_empty()
-            && !Mutant::DecidesOverCommitted.is_on()
+            && !Mutant::ResolvesOverCommitted.is_on()
             && let Some(appended) =
                 self.head.pending.find(&self.state.tail, MapKeyHash::of(map, hash), map, key)
         {

@@ -22,7 +22,7 @@ pub(crate) struct Comparison {
     next_us: u64,
     round: Option<Round>,
     /// The replicas differ, and nobody can say which of them is right.
-    pub(crate) is_undecided: bool,
+    pub(crate) is_inconclusive: bool,
 }
 
 /// One round, until all have answered.
@@ -37,7 +37,7 @@ struct Round {
 impl Comparison {
     pub(crate) fn new(context: &Context) -> Self {
         let next_us = next_multiple_us(context.now.mono_us, context.timing.compare_us);
-        Comparison { next_us, round: None, is_undecided: false }
+        Comparison { next_us, round: None, is_inconclusive: false }
     }
 }
 
@@ -88,13 +88,13 @@ impl AntiEntropy<'_> {
     fn judge(&mut self, Round { at, checksum, answers }: Round, effects: &mut Vec<Effect>) {
         let differing = answers.iter().filter(|(_, other)| *other != checksum).count();
         let agreeing = answers.len() - differing + 1;
-        let was_undecided = self.comparison.is_undecided;
-        self.comparison.is_undecided = differing >= agreeing;
+        let was_inconclusive = self.comparison.is_inconclusive;
+        self.comparison.is_inconclusive = differing >= agreeing;
         if differing < agreeing {
             for (join, _) in answers.iter().filter(|(_, other)| *other != checksum) {
                 self.context.propose(Proposal::Expel { join: *join }, effects);
             }
-        } else if !was_undecided {
+        } else if !was_inconclusive {
             let (partition, others) = (self.context.partition, answers.into_vec());
             effects.push(Effect::Differ(Difference { partition, at, checksum, others }));
         }

@@ -1,4 +1,4 @@
-//! Replication of a partition's log: primary-backup, with configurations decided by the control group
+//! Replication of a partition's log: primary-backup, with configurations set by the control group
 //! (PacificA).
 //!
 //! - [`frame`]: the messages between replicas;

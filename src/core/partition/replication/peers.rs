@@ -47,7 +47,7 @@ pub(crate) struct Peer {
     reported_until_us: u64,
 }
 
-/// The state of a replica, which decides whether commits and leases need it.
+/// The state of a replica, which determines whether commits and leases need it.
 #[derive(Debug)]
 pub(crate) enum PeerState {
     /// Every commit and every lease needs it.

@@ -29,7 +29,7 @@ pub(crate) enum Phase {
         /// The last inherited entry.
         upto: Seq,
     },
-    /// All inherited entries are committed: it decides requests and may be read.
+    /// All inherited entries are committed: it resolves requests and may be read.
     Serving,
     /// It hands its role to a backup.
     HandingOver(HandOver),
@@ -88,7 +88,7 @@ impl Primary<'_> {
 }
 
 impl PrimaryState {
-    /// Steps down. Requests on which nothing was decided are forwarded if the role was handed over, or else
+    /// Steps down. Unresolved requests are forwarded if the role was handed over, or else
     /// refused. For requests whose entries are uncommitted the outcome is unknown: a session repeats them,
     /// and the next primary knows.
     pub(crate) fn step_down(self, next: &Configuration, not_primary: Error, effects: &mut Vec<Effect>) {

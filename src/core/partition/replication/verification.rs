@@ -88,7 +88,7 @@ impl Survey {
         match standing {
             Standing::Ahead if self.ahead.insert(node) => self.due_us = 0,
             Standing::Ahead => {}
-            Standing::Vouches if !self.has_decided() => state.is_verified = true,
+            Standing::Vouches if !self.awaits_next_epoch() => state.is_verified = true,
             Standing::NotAhead | Standing::Vouches => drop(self.answered.insert(node)),
         }
     }
@@ -98,7 +98,7 @@ impl Survey {
     pub(crate) fn advance(&mut self, context: &Context, state: &mut ReplicaState, effects: &mut Vec<Effect>) {
         let (now_us, end) = (context.now.mono_us, state.end());
         let silent = self.silent(context);
-        state.is_verified = !self.has_decided() && silent.is_empty();
+        state.is_verified = !self.awaits_next_epoch() && silent.is_empty();
         if state.is_verified || now_us < self.due_us {
             return;
         }
@@ -119,7 +119,7 @@ impl Survey {
     }
 
     /// Whether only the next epoch can end the survey.
-    fn has_decided(&self) -> bool {
+    fn awaits_next_epoch(&self) -> bool {
         self.is_waiving || !self.ahead.is_empty()
     }
 

@@ -117,7 +117,7 @@ struct Reference {
 impl Reference {
     /// Follows one call's effects.
     fn follow(&mut self, effects: &[Effect]) {
-        let mut decided: Option<usize> = None;
+        let mut resolved: Option<usize> = None;
         for effect in effects {
             match effect {
                 Effect::Explain(_) => panic!("no binding has reasons"),
@@ -133,7 +133,7 @@ impl Reference {
                         Some(first) => assert_eq!(first, answer, "another answer to request {number}"),
                         None => {
                             self.answer(number, answer);
-                            decided = (!is_untouched(answer)).then_some(number);
+                            resolved = (!is_untouched(answer)).then_some(number);
                         }
                     }
                 }
@@ -141,7 +141,7 @@ impl Reference {
                     self.entries += 1;
                     assert_eq!(entry.position.seq.0, self.entries);
                     let number = entry.answered.as_ref().map(|answered| answered.id.number as usize - 1);
-                    assert_eq!(number, decided.take(), "the entry belongs to the reply before it");
+                    assert_eq!(number, resolved.take(), "the entry belongs to the reply before it");
                     for change in &entry.changes {
                         self.apply(change, number);
                     }
@@ -161,7 +161,7 @@ impl Reference {
                 }
             }
         }
-        assert_eq!(decided, None, "every answer is in an entry");
+        assert_eq!(resolved, None, "every answer is in an entry");
     }
 
     /// A request that comes again; what was refused for the moment comes as if for the first time.

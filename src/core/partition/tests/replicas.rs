@@ -1,4 +1,4 @@
-//! Rules 7 and 8 with more than one replica in sync: what is prepared is seen by decisions and by nobody else.
+//! Rules 7 and 8 with more than one replica in sync: what is prepared is visible only to the resolution of operations.
 
 use super::bench::*;
 use crate::partition::{Body, Frame, Limits, PutMode};

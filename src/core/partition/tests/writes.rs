@@ -18,7 +18,7 @@ fn a_put_commits_applies_replies_and_publishes_in_one_call() {
 }
 
 #[test]
-fn conditions_decide_over_the_row_as_it_is() {
+fn conditions_are_resolved_over_the_row_as_it_is() {
     let mut bench = Bench::new();
     assert_eq!(bench.request(put_if(1, "a", "x", PutMode::IfPresent)), ["reply 1 not applied"]);
     assert_eq!(

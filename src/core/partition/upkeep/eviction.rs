@@ -1,6 +1,6 @@
 //! Eviction: a primary removes rows of a cache to free memory on a full node. Backups get ordinary removals.
 //!
-//! The [worker](crate::worker) decides how much is evicted, and in which partitions.
+//! The [worker](crate::worker) chooses how much is evicted, and in which partitions.
 
 use embergrid_base::types::{MapId, Seq};
 

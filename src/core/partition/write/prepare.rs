@@ -28,7 +28,7 @@ impl WritePath<'_> {
     ) -> Next {
         let prepared = self.add_labels_and_features(op, &mut write, effects);
         if !prepared.as_ref().is_err_and(Error::is_transient) {
-            self.table.predecessors.decided(op.request.precedence);
+            self.table.predecessors.resolved(op.request.precedence);
         }
         Next::Go(match prepared {
             Ok(Some(reads)) => Stage::Context(write, reads),

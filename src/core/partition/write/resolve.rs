@@ -30,7 +30,7 @@ impl WritePath<'_> {
         }
         let next = self.take_action(op).unwrap_or_else(Stage::refusal);
         if matches!(&next, Stage::Append(completion) if !completion.is_transient()) {
-            self.table.predecessors.decided(op.request.precedence);
+            self.table.predecessors.resolved(op.request.precedence);
         }
         Next::Go(next)
     }

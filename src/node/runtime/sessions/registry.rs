@@ -8,7 +8,7 @@ use embergrid_base::types::{NodeId, SessionId};
 /// responses take memory until then.
 const ABANDONED_AFTER_US: u64 = 60_000_000;
 /// The time for which a session cannot be resumed here after another node has asked about ending it. It is
-/// longer than that decision takes.
+/// longer than ending it takes.
 const IN_QUESTION_US: u64 = 10_000_000;
 /// The number of ended sessions that are remembered, so that they cannot be resumed.
 const MAX_ENDED: usize = 65_536;

@@ -1,4 +1,4 @@
-//! The trace of a run: a hash of every event with its time, every effect of a worker, every frame, disk write, decision of the
+//! The trace of a run: a hash of every event with its time, every effect of a worker, every frame, disk write, command of the
 //! control group and reply.
 //!
 //! Two runs of one seed have the same trace, and so do two builds that behave alike: `.ci/same-traces` relies on that. Values are

@@ -1,4 +1,4 @@
-//! Decides which values of a replay a row takes.
+//! Selects the values of a replay that a row takes.
 
 use std::ops::Range;
 

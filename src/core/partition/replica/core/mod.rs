@@ -34,7 +34,7 @@ pub struct Setup {
     pub limits: Limits,
     /// Timeouts and intervals.
     pub timing: Timing,
-    /// Seed of the store's hash function. It decides the order of scans and nothing else.
+    /// Seed of the store's hash function. It determines the order of scans and nothing else.
     pub seed: u64,
 }
 
@@ -269,7 +269,7 @@ impl Core {
         &self.state.log
     }
 
-    /// The catalog that a primary decides by; at other replicas, the latest that the node has.
+    /// The catalog that a primary resolves operations by; at other replicas, the latest that the node has.
     pub fn view(&self) -> &Arc<View> {
         match &self.role {
             Role::Primary(primary) => &primary.view,
@@ -328,7 +328,7 @@ impl Core {
 
     /// Whether it is a primary whose backups hold different rows, and nobody can say which are right.
     pub fn differs(&self) -> bool {
-        matches!(&self.role, Role::Primary(primary) if primary.comparison.is_undecided)
+        matches!(&self.role, Role::Primary(primary) if primary.comparison.is_inconclusive)
     }
 
     /// Frames that were dropped because they were of another epoch, or of an unknown replica.

@@ -211,7 +211,7 @@ mod tests {
         answer(&mut sessions, id(1, 1), 1);
         assert!(sessions.choose_idle(EvictionGoal::Session).is_some());
         assert_eq!(sessions.choose_idle(EvictionGoal::Session), None);
-        // A new primary decides again.
+        // A new primary chooses again.
         sessions.forget_in_progress();
         assert!(sessions.choose_idle(EvictionGoal::Session).is_some());
     }

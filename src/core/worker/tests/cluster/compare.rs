@@ -23,14 +23,14 @@ fn one_that_differs_from_most_is_expelled_and_copied_again() {
     cluster.live(1_000_000);
     assert_eq!(cluster.proposed[0].change, Proposal::Expel { join });
     cluster.proposed.truncate(1);
-    assert!(cluster.decide());
+    assert!(cluster.judge_proposal());
     assert_eq!(cluster.control.latest().eligible, [], "it must not come back as it is");
     cluster.command(Command::AddLearner(NodeId(3)));
     cluster.configure_all();
     while cluster.proposed.is_empty() {
         cluster.live(10_000);
     }
-    assert!(cluster.decide());
+    assert!(cluster.judge_proposal());
     cluster.configure_all();
     cluster.live(2_000_000);
     cluster.assert_equal();

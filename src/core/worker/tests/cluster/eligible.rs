@@ -52,7 +52,7 @@ fn it_is_admitted_again_without_a_copy() {
     cluster.live(150_000);
     let join = join_of(&cluster, 2);
     assert_eq!(cluster.proposed[0].change, Proposal::Admit { join });
-    assert!(cluster.decide());
+    assert!(cluster.judge_proposal());
     assert_eq!(cluster.replied(), NOTHING);
     cluster.configure_all();
     cluster.settle();
@@ -88,14 +88,14 @@ fn one_that_falls_silent_while_it_joins_is_heard_again_first() {
     let mut cluster = removed();
     cluster.live(150_000);
     let join = join_of(&cluster, 2);
-    assert!(cluster.decide());
+    assert!(cluster.judge_proposal());
     // Nobody tells it so, and it is found silent in the next epoch: removed again.
     cluster.configure(1);
     without(&mut cluster, 2, 500_000);
     let changes =
         |cluster: &Cluster| cluster.proposed.iter().map(|proposed| proposed.change).collect::<Vec<_>>();
     assert_eq!(changes(&cluster), [Proposal::Remove { join }]);
-    assert!(cluster.decide());
+    assert!(cluster.judge_proposal());
     cluster.configure(1);
     without(&mut cluster, 2, 5_000_000);
     assert_eq!(changes(&cluster), [], "it is not proposed for ever in turns");
@@ -125,7 +125,7 @@ fn the_one_before_comes_back_to_the_one_that_was_promoted() {
     assert!(!cluster.is_serving(2), "it cannot commit what it brought along");
     let join = join_of(&cluster, 1);
     assert_eq!(cluster.proposed[0].change, Proposal::Admit { join });
-    assert!(cluster.decide());
+    assert!(cluster.judge_proposal());
     cluster.configure_all();
     cluster.live(200_000);
     assert_eq!(fills, 0);
@@ -146,7 +146,7 @@ fn when_others_are_enough_it_is_outside() {
     let learner = join_of(&cluster, 3);
     without(&mut cluster, 2, 300_000);
     assert_eq!(cluster.proposed[0].change, Proposal::Admit { join: learner });
-    assert!(cluster.decide());
+    assert!(cluster.judge_proposal());
     assert_eq!(cluster.control.latest().eligible, []);
     cluster.configure_all();
     assert!(cluster.host(2).core().is_none());

@@ -48,7 +48,7 @@ fn a_learner_gets_rows_answers_and_the_log() {
     };
     assert_eq!(log(&mut cluster, 1), log(&mut cluster, 2));
     assert_eq!(log(&mut cluster, 2).len(), 4);
-    cluster.decide();
+    cluster.judge_proposal();
     cluster.command(Command::Promote(NodeId(2)));
     cluster.configure_all();
     cluster.live(700_000);

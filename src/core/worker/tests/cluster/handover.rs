@@ -86,7 +86,7 @@ fn a_session_that_ends_meanwhile_is_ended_by_whoever_leads_then() {
     for node in 1..=2 {
         cluster.input(node, Input::EndSession(SessionId(1)));
     }
-    assert!(cluster.decide());
+    assert!(cluster.judge_proposal());
     cluster.configure_all();
     cluster.settle();
     assert!(is_over(&cluster, 2, 1), "the new primary was told while it was a backup");
@@ -112,7 +112,7 @@ fn a_session_that_ends_before_a_hand_over_that_comes_to_nothing_is_ended_after_i
 fn a_successor_that_hears_first_serves_as_soon_as_the_others_have_heard() {
     let mut cluster = proposed(3);
     cluster.settle();
-    assert!(cluster.decide());
+    assert!(cluster.judge_proposal());
     cluster.configure(2);
     cluster.settle();
     assert!(!cluster.is_serving(2), "what it says is of an epoch that nobody else knows");
@@ -128,7 +128,7 @@ fn the_successor_serves_without_a_wait() {
     cluster.request(1, put(1, "a", "x"));
     assert_eq!(cluster.replied(), NOTHING, "it waits");
     let before_us = cluster.now_us;
-    assert!(cluster.decide());
+    assert!(cluster.judge_proposal());
     cluster.configure_all();
     assert_eq!(cluster.forwarded.len(), 1);
     cluster.settle();
@@ -237,7 +237,7 @@ fn a_copy_that_is_late_finds_another_epoch() {
     cluster.configure(2);
     cluster.lose_if(|letter| letter.to.0 == 3);
     assert!(cluster.is_serving(1), "the epoch has moved on");
-    assert!(!cluster.decide());
+    assert!(!cluster.judge_proposal());
     cluster.settle();
     assert_eq!(cluster.replied(), ["reply 1 applied v2"]);
 }
@@ -246,7 +246,7 @@ fn a_copy_that_is_late_finds_another_epoch() {
 fn a_holder_that_is_gone_keeps_nobody_waiting_but_for_commits() {
     let mut cluster = proposed(3);
     cluster.host(1).crash();
-    assert!(cluster.decide());
+    assert!(cluster.judge_proposal());
     cluster.configure(2);
     cluster.configure(3);
     cluster.command(Command::Fail(NodeId(1)));
@@ -261,7 +261,7 @@ fn a_holder_that_is_gone_keeps_nobody_waiting_but_for_commits() {
 #[test]
 fn a_successor_that_is_gone_is_replaced_after_the_wait() {
     let mut cluster = proposed(3);
-    assert!(cluster.decide());
+    assert!(cluster.judge_proposal());
     cluster.host(2).crash();
     cluster.command(Command::Fail(NodeId(2)));
     cluster.configure_all();
@@ -278,7 +278,7 @@ fn who_hears_of_the_hand_over_with_a_later_configuration_need_not_wait_either() 
     let mut cluster = Cluster::new(3, 2, 1);
     appoint(&mut cluster);
     cluster.live(150_000);
-    assert!(cluster.decide());
+    assert!(cluster.judge_proposal());
     cluster.command(Command::AddLearner(NodeId(3)));
     cluster.configure_all();
     cluster.settle();
@@ -294,7 +294,7 @@ fn what_waits_for_scores_or_for_its_turn_is_forwarded() {
     let asked = std::mem::take(&mut cluster.scores);
     appoint(&mut cluster);
     cluster.settle();
-    assert!(cluster.decide());
+    assert!(cluster.judge_proposal());
     cluster.configure_all();
     assert_eq!(cluster.replied(), NOTHING);
     let forwarded: Vec<_> =
@@ -389,7 +389,7 @@ fn nothing_expires_between_two_primaries() {
     appoint(&mut cluster);
     cluster.live(300_000);
     assert_eq!(cluster.history.entries.len(), 2);
-    assert!(cluster.decide());
+    assert!(cluster.judge_proposal());
     cluster.configure_all();
     cluster.live(50_000);
     let entry = cluster.history.entries.last().unwrap();
@@ -418,11 +418,11 @@ fn a_hand_over_begins_when_everybody_answers_and_nobody_joins() {
 }
 
 #[test]
-fn a_condition_is_decided_once_and_by_the_new_primary() {
+fn a_condition_is_resolved_once_and_by_the_new_primary() {
     let mut cluster = proposed(2);
     cluster.request(1, put_if(1, "a", "x", PutMode::IfAbsent));
     cluster.request(1, put_if(2, "a", "y", PutMode::IfAbsent));
-    assert!(cluster.decide());
+    assert!(cluster.judge_proposal());
     cluster.configure_all();
     // They may come before it serves.
     cluster.forward();

@@ -7,7 +7,7 @@ fn hand_over(cluster: &mut Cluster, to: u64) {
     cluster.command(Command::Appoint(NodeId(to)));
     cluster.configure_all();
     cluster.live(150_000);
-    assert!(cluster.decide());
+    assert!(cluster.judge_proposal());
     cluster.configure_all();
     cluster.live(150_000);
     assert!(cluster.is_serving(to));

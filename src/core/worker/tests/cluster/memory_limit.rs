@@ -83,7 +83,7 @@ fn a_learner_whose_node_is_full_is_given_up() {
     full(&mut cluster, 1, &[2]);
     let join = join_of(&cluster, 2);
     assert_eq!(cluster.proposed[0].change, Proposal::Remove { join });
-    assert!(cluster.decide());
+    assert!(cluster.judge_proposal());
     cluster.configure_all();
     assert!(cluster.host(2).core().is_none());
     cluster.request(1, put(2, "b", "x"));

@@ -260,8 +260,8 @@ impl Cluster {
         }
     }
 
-    /// Lets the control group decide the oldest proposal.
-    pub(crate) fn decide(&mut self) -> bool {
+    /// Lets the control group accept or refuse the oldest proposal.
+    pub(crate) fn judge_proposal(&mut self) -> bool {
         let Proposed { generation, epoch, change, .. } = self.proposed.remove(0);
         self.control.propose(generation, epoch, change)
     }

@@ -32,7 +32,7 @@ fn a_hung_backup_is_reported_and_counts_until_it_is_gone() {
     let join = join_of(&cluster, 3);
     let [proposed] = cluster.proposed[..] else { panic!("{:?}", cluster.proposed) };
     assert_eq!((proposed.change, proposed.epoch), (Proposal::Remove { join }, Epoch(1)));
-    assert!(cluster.decide());
+    assert!(cluster.judge_proposal());
     assert_eq!(cluster.replied(), NOTHING, "it is proposed, and not known to be removed");
     cluster.configure(1);
     cluster.configure(2);
@@ -99,7 +99,7 @@ fn with_too_few_in_sync_nothing_commits_and_the_eligible_has_it_all() {
         cluster.grant(2);
         cluster.live(10_000);
         if !cluster.proposed.is_empty() {
-            cluster.decide();
+            cluster.judge_proposal();
         }
     }
     assert_eq!(cluster.read(2, PLAIN, "a").unwrap().unwrap().value(), b"x");

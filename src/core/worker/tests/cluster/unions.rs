@@ -48,7 +48,7 @@ fn an_admitted_learner_can_take_over() {
     let mut cluster = proposed();
     cluster.request(1, put(1, "a", "x"));
     cluster.settle();
-    assert!(cluster.decide());
+    assert!(cluster.judge_proposal());
     // The old primary does not hear of it.
     cluster.host(1).crash();
     cluster.command(Command::Fail(NodeId(1)));
@@ -64,7 +64,7 @@ fn an_admitted_learner_that_was_not_told_follows_the_next_primary() {
     cluster.command(Command::AddLearner(NodeId(3)));
     cluster.configure_all();
     cluster.live(200_000);
-    assert!(cluster.decide());
+    assert!(cluster.judge_proposal());
     cluster.configure(1);
     cluster.request(1, put(1, "a", "x"));
     cluster.command(Command::Promote(NodeId(2)));
@@ -102,7 +102,7 @@ fn what_is_not_filled_does_not_count_whatever_the_configuration_says() {
         cluster.live(500_000);
         assert_eq!(cluster.replied(), NOTHING);
         assert_eq!(cluster.proposed[0].change, Proposal::Remove { join });
-        assert!(cluster.decide());
+        assert!(cluster.judge_proposal());
         cluster.configure(1);
         assert_eq!(cluster.replied(), ["reply 2 applied v3 old a=x@2"]);
     }
@@ -162,7 +162,7 @@ fn a_later_epoch_ends_it() {
     cluster.lose_if(|_| true);
     cluster.request(1, put(1, "a", "x"));
     assert_eq!(cluster.replied(), ["reply 1 applied v2"]);
-    assert!(!cluster.decide());
+    assert!(!cluster.judge_proposal());
 }
 
 #[test]

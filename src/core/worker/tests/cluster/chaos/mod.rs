@@ -111,7 +111,7 @@ impl Chaos {
             520..640 => self.ask(),
             640..800 => self.pass(),
             800..840 => self.tell_configuration(),
-            840..870 => self.decide(),
+            840..870 => self.judge_proposal(),
             870..900 => self.grant(),
             900..940 => self.read(),
             940..965 => self.score(),
@@ -229,7 +229,7 @@ impl Chaos {
         self.cluster.host(node).core().map(Core::role_kind)
     }
 
-    fn decide(&mut self) {
+    fn judge_proposal(&mut self) {
         if self.cluster.proposed.is_empty() {
             return;
         }
