@@ -21,10 +21,10 @@ from browser import Console, launch, route
 from grid import Grid
 from harness import BINARY, eventually
 from playwright.sync_api import sync_playwright
-from processes import processor_seconds
+from processes import cpu_seconds
 
 RATE = 5000
-#: Rows a call. One by one, the writes fill two cores, and the browser then takes processor time away from the nodes.
+#: Rows a call. One by one, the writes fill two cores, and the browser then takes CPU time away from the nodes.
 BATCH = 100
 PAIRS, WINDOW_S = 7, 10
 KILLS = 5
@@ -48,7 +48,7 @@ def start_load(grid):
 
 
 def cluster_cpu_seconds(grid):
-    return sum(processor_seconds(node.process.pid) for node in grid.nodes)
+    return sum(cpu_seconds(node.process.pid) for node in grid.nodes)
 
 
 def write_rate(grid, seconds):

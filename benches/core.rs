@@ -67,7 +67,7 @@ fn nanoseconds(ops: u64, run: impl FnOnce()) -> f64 {
     (busy_ns() - start) as f64 / ops as f64
 }
 
-/// What this thread has computed so far, not counting the time in which others had the processor.
+/// What this thread has computed so far, not counting the time in which others had the CPU.
 fn busy_ns() -> u64 {
     let stat = std::fs::read_to_string("/proc/thread-self/schedstat").expect("Linux");
     stat.split(' ').next().and_then(|ns| ns.parse().ok()).expect("nanoseconds")

@@ -15,13 +15,13 @@ import time
 import urllib.request
 
 from nodes import ROOT, Cluster, comparison_parser, positive
-from processes import processor_seconds
+from processes import cpu_seconds
 
 ROWS = 10_000
 #: The model and the definitions of each map.
 MAPS = {"payments": ("payments", "cluster/payments-precomputed"), "screening": ("breast-cancer", "cluster/screening")}
 
-# Requests are formatted beforehand: wrk shares the processors with the node. A row that is written again keeps its scores,
+# Requests are formatted beforehand: wrk shares the cores with the node. A row that is written again keeps its scores,
 # so each pass over the rows shifts their keys, and so does each run.
 WRK_SCRIPT = """
 local requests, at = {}, 0
@@ -83,11 +83,11 @@ class Wrk:
 
 
 def one_by_one(wrk, pid, seconds):
-    before = processor_seconds(pid)
+    before = cpu_seconds(pid)
     report = wrk.run(seconds)
     return {
         "wrk, 50 connections: scored rows/s": report["ops_per_s"],
-        "  the node's processor time, us a request": (processor_seconds(pid) - before) / report["rows"] * 1e6,
+        "  the node's CPU time, us a request": (cpu_seconds(pid) - before) / report["rows"] * 1e6,
         "  p99, us": report["p99_us"],
         "  errors": report["errors"],
     }
@@ -95,14 +95,14 @@ def one_by_one(wrk, pid, seconds):
 
 def in_one_batch(url, pid, records):
     """The time includes Python's encoding and decoding of JSON."""
-    before, start = processor_seconds(pid), time.perf_counter()
+    before, start = cpu_seconds(pid), time.perf_counter()
     request = urllib.request.Request(f"{url}?rescore=true", json.dumps(records).encode(), {"content-type": "application/json"})
     with urllib.request.urlopen(request, timeout=120) as response:
         answer = json.load(response)
     seconds = time.perf_counter() - start
     return {
         f"Python, {ROWS:,} rows in one batch: ms": seconds * 1e3,
-        "  the node's processor time, us a row": (processor_seconds(pid) - before) / ROWS * 1e6,
+        "  the node's CPU time, us a row": (cpu_seconds(pid) - before) / ROWS * 1e6,
         "  rows without a score": ROWS - sum(bool(row.get("scores")) for row in answer["rows"]),
     }
 

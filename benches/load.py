@@ -16,7 +16,7 @@ import tempfile
 import time
 from pathlib import Path
 
-from processes import processor_seconds
+from processes import cpu_seconds
 
 CARDS = 20_000
 KEEPS = [64, 1_000, 10_000]
@@ -89,11 +89,11 @@ def rows_a_second(binary, folder):
 
 
 def event_cost(binary, folder):
-    """The node's processor time in microseconds an event, and the bytes of the window states at the end."""
+    """The node's CPU time in microseconds an event, and the bytes of the window states at the end."""
     with new_node(binary, folder) as (pid, client):
-        before = processor_seconds(pid)
+        before = cpu_seconds(pid)
         events = load(client, folder)
-        micros = (processor_seconds(pid) - before) / events * 1e6
+        micros = (cpu_seconds(pid) - before) / events * 1e6
         return micros, run(*client, "cluster", "status")["maps"][0]["window_state_bytes"]
 
 

@@ -1,4 +1,4 @@
-"""Addresses for the server processes of a bench, and their processor time. It needs Linux."""
+"""Addresses for the server processes of a bench, and their CPU time. It needs Linux."""
 
 import contextlib
 import socket
@@ -14,6 +14,6 @@ def free_addresses(kind, count):
         return [f"127.0.0.1:{bound.getsockname()[1]}" for bound in sockets]
 
 
-def processor_seconds(pid):
+def cpu_seconds(pid):
     """Reads the clock that clock_getcpuclockid(3) would return. /proc has only steps of 10 ms."""
     return time.clock_gettime(~pid << 3 | 2)

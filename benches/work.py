@@ -1,8 +1,8 @@
-"""The work that a write costs the nodes and the client: processor time, context switches, system calls and packets.
+"""The work that a write costs the nodes and the client: CPU time, context switches, system calls and packets.
 
     python3 benches/work.py target/dist/embergrid [BASELINE_BINARY ..] [--rounds 15] [--only TEXT] [--syscalls]
 
-The counts vary by a few percent between runs, and are taken once, with the nodes of one binary at a time. Processor time varies
+The counts vary by a few percent between runs, and are taken once, with the nodes of one binary at a time. CPU time varies
 nearly as much as throughput, so for these two the nodes of all binaries stay up, and take turns in short runs. The result is the
 median of the rounds, and that of their ratios to the last binary, with its quartiles.
 
@@ -30,7 +30,7 @@ from pathlib import Path
 
 from http_rows import Wrk
 from nodes import Cluster, comparison_parser
-from processes import processor_seconds
+from processes import cpu_seconds
 
 WARM_UP_RUNS = 2
 #: The deadline of a score outlasts the stalls of a virtual machine.
@@ -144,8 +144,8 @@ def counts(pids):
 def times(pids):
     client = resource.getrusage(resource.RUSAGE_CHILDREN)
     return {
-        "nodes, processor us": sum(map(processor_seconds, pids)) * 1e6,
-        "client, processor us": (client.ru_utime + client.ru_stime) * 1e6,
+        "nodes, CPU us": sum(map(cpu_seconds, pids)) * 1e6,
+        "client, CPU us": (client.ru_utime + client.ru_stime) * 1e6,
     }
 
 

@@ -18,19 +18,19 @@ class Run(NamedTuple):
     # From the first rows to the last.
     steady_per_s: float
     whole_per_s: float
-    # Processor time for a row, with the start: of the node, and of all processes.
+    # CPU time for a row, with the start: of the node, and of all processes.
     node_us: float
     all_us: float
 
 
-def processor_seconds(pid):
-    """The processor time of a process and its descendants, living or reaped."""
+def cpu_seconds(pid):
+    """The CPU time of a process and its descendants, living or reaped."""
     ticks = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:15]
     seconds = sum(map(int, ticks)) / os.sysconf("SC_CLK_TCK")
     for children in Path(f"/proc/{pid}/task").glob("*/children"):
         # A thread or a child may have ended meanwhile.
         with contextlib.suppress(FileNotFoundError, ProcessLookupError):
-            seconds += sum(map(processor_seconds, children.read_text().split()))
+            seconds += sum(map(cpu_seconds, children.read_text().split()))
     return seconds
 
 
@@ -39,8 +39,8 @@ def timed(rows, progress, cluster=None, server=None):
 
     def clocks():
         # Nodes, Redis and commands descend from this process. The harness detaches its servers.
-        detached = processor_seconds(int((server.directory / "pid").read_text())) if server else 0
-        return processor_seconds(cluster.nodes[0].process.pid) if cluster else 0, processor_seconds(os.getpid()) + detached
+        detached = cpu_seconds(int((server.directory / "pid").read_text())) if server else 0
+        return cpu_seconds(cluster.nodes[0].process.pid) if cluster else 0, cpu_seconds(os.getpid()) + detached
 
     before, begun = clocks(), time.monotonic()
     samples = [(time.monotonic() - begun, count) for count in progress if count]
@@ -101,7 +101,7 @@ def compare(name, ours, rival, goal):
     row("", "steady_per_s", "{:,.0f} rows/s", goal)
     print_row(f"{name}: until the first rows are visible", *(f"{median(runs, 'start_s'):.2f} s" for runs in (ours, rival)))
     row(": with that start", "whole_per_s", "{:,.0f} rows/s")
-    row(": processor time", "all_us", "{:,.1f} us/row")
+    row(": CPU time", "all_us", "{:,.1f} us/row")
     if median(rival, "node_us"):
         row(": of the node alone", "node_us", "{:,.1f} us/row")
     else:

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use crate::cards::{Payment, Samples};
 use crate::harness::pipelining::{drive, on_one_thread};
-use crate::harness::{Load, NO_DURABILITY, Server, processor_seconds};
+use crate::harness::{Load, NO_DURABILITY, Server, cpu_seconds};
 use crate::map::{binding, pack, put, schema, score};
 use crate::run::{Run, System};
 use crate::traffic::{self, Variant};
@@ -81,13 +81,13 @@ impl PaymentMap<'_> {
         let Grid { nodes, samples, .. } = self.grid;
         let file = tempfile::Builder::new().suffix(".csv").tempfile().expect("a temporary file");
         std::fs::write(&file, traffic::csv(samples, payments)).expect("a file of our own");
-        let (start, before) = (Instant::now(), processor_seconds(nodes));
+        let (start, before) = (Instant::now(), cpu_seconds(nodes));
         nodes[0].command(&["map", "load", &self.name, file.path().to_str().expect("text"), "--history"]);
         let (seconds, rows) = (start.elapsed().as_secs_f64(), payments.len() as f64);
         Run {
             rows_per_s: rows / seconds,
             p50_us: seconds * 1e6,
-            processor_us: (processor_seconds(nodes) - before) * 1e6 / rows,
+            cpu_us: (cpu_seconds(nodes) - before) * 1e6 / rows,
             missed: 0.0,
             scores: Vec::new(),
         }
@@ -102,7 +102,7 @@ impl System for PaymentMap<'_> {
             let schema = map.description().require_schema().expect("a feature map").clone();
             let rows: Rc<[_]> =
                 payments.iter().map(|payment| pack(payment, &schema, true).expect("a row")).collect();
-            let before = processor_seconds(&self.grid.nodes);
+            let before = cpu_seconds(&self.grid.nodes);
             let outcome = drive(load, |_| {
                 let (map, rows, scores, missed) = (map.clone(), rows.clone(), scores.clone(), missed.clone());
                 async move |first: u64| {
@@ -112,7 +112,7 @@ impl System for PaymentMap<'_> {
                 }
             })
             .await;
-            Run::of(&outcome, processor_seconds(&self.grid.nodes) - before, missed.get(), scores.take())
+            Run::of(&outcome, cpu_seconds(&self.grid.nodes) - before, missed.get(), scores.take())
         })
     }
 }

@@ -18,8 +18,8 @@ pub(crate) struct Run {
     pub(crate) rows_per_s: f64,
     /// The median latency of a call.
     pub(crate) p50_us: f64,
-    /// The processor time of servers and client for each payment.
-    pub(crate) processor_us: f64,
+    /// The CPU time of servers and client for each payment.
+    pub(crate) cpu_us: f64,
     /// The share of the payments that missed at least one read: an upper bound on the share of missed reads.
     pub(crate) missed: f64,
     /// In the order of the replies.
@@ -29,12 +29,12 @@ pub(crate) struct Run {
 
 impl Run {
     /// From the totals of a load, which has a score for each payment.
-    pub(crate) fn of(outcome: &Outcome, processor_seconds: f64, missed: usize, scores: Vec<f32>) -> Self {
+    pub(crate) fn of(outcome: &Outcome, cpu_seconds: f64, missed: usize, scores: Vec<f32>) -> Self {
         let rows = scores.len() as f64;
         Self {
             rows_per_s: outcome.ops_per_s,
             p50_us: outcome.p50_us,
-            processor_us: processor_seconds * 1e6 / rows,
+            cpu_us: cpu_seconds * 1e6 / rows,
             missed: missed as f64 / rows,
             scores,
         }
@@ -58,13 +58,11 @@ pub(crate) fn compare(
     mut rival: impl FnMut() -> Run,
 ) {
     let worst = std::cell::Cell::new(0.0_f64);
-    let note = |side: &str, Run { rows_per_s, p50_us, processor_us, missed, .. }: Run| {
+    let note = |side: &str, Run { rows_per_s, p50_us, cpu_us, missed, .. }: Run| {
         let (wall_us, percent) = (1e6 / rows_per_s, 100.0 * missed);
-        eprintln!(
-            "  {side}: {wall_us:.1} us wall and {processor_us:.1} us processor time a row, {percent:.3} % missed"
-        );
+        eprintln!("  {side}: {wall_us:.1} us wall and {cpu_us:.1} us CPU time a row, {percent:.3} % missed");
         worst.set(worst.get().max(missed));
-        vec![rows_per_s, p50_us, processor_us]
+        vec![rows_per_s, p50_us, cpu_us]
     };
     let medians = medians(rounds, &mut [&mut || note("ours", ours()), &mut || note("rival", rival())]);
     let (ours, rival) = (&medians[0], &medians[1]);
@@ -77,6 +75,6 @@ pub(crate) fn compare(
         Figure::Throughput => Cell::more_is_better(&name, "rows/s", ours[0], rival[0]),
         Figure::Latency => Cell::less_is_better(format!("{name}: p50"), "us", ours[1], rival[1]),
     });
-    report.add(Cell::less_is_better(format!("{name}: processor time"), "us/row", ours[2], rival[2]));
+    report.add(Cell::less_is_better(format!("{name}: CPU time"), "us/row", ours[2], rival[2]));
     report.add(Cell::alone(format!("{name}: missed, worst run"), "%", 100.0 * worst.get()));
 }

@@ -17,7 +17,7 @@ use crate::keys::a_key_of_each;
 use crate::ledger::Ledger;
 use crate::waits::Waits;
 
-/// From an acknowledgement to the caller's next write. Without a pause they would take the processor from the nodes.
+/// From an acknowledgement to the caller's next write. Without a pause they would take CPU time from the nodes.
 pub(crate) const PAUSE: Duration = Duration::from_millis(50);
 /// The column that carries the number of the write.
 const NUMBER: &str = "amount";

@@ -23,4 +23,4 @@ pub(crate) use payments::{Payments, assert_scores_agree, figures};
 pub(crate) use redis::{key, push_set};
 pub(crate) use report::{Cell, Report};
 pub(crate) use rounds::{Side, alternate, medians};
-pub(crate) use server::{Server, processor_seconds, run, seconds_of};
+pub(crate) use server::{Server, cpu_seconds, run, seconds_of};

@@ -103,7 +103,7 @@ fn today() -> String {
     String::from_utf8_lossy(&output.stdout).trim().to_owned()
 }
 
-/// The processor and how many cores of it there are.
+/// The CPU and how many cores of it there are.
 fn machine() -> String {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let described = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();

@@ -227,12 +227,12 @@ impl Drop for Server {
     }
 }
 
-/// The processor time so far of these servers, this process and its finished commands, in steps of 10 ms.
-pub(crate) fn processor_seconds(servers: &[Server]) -> f64 {
+/// The CPU time so far of these servers, this process and its finished commands, in steps of 10 ms.
+pub(crate) fn cpu_seconds(servers: &[Server]) -> f64 {
     seconds_of(servers.iter().map(Server::id).chain([std::process::id()]))
 }
 
-/// The processor time so far of these processes and their finished children, in steps of 10 ms.
+/// The CPU time so far of these processes and their finished children, in steps of 10 ms.
 pub(crate) fn seconds_of(processes: impl IntoIterator<Item = u32>) -> f64 {
     let ticks = |process: u32| -> u64 {
         let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).expect("Linux");

@@ -23,7 +23,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parents[1]))
-from processes import free_addresses, processor_seconds
+from processes import cpu_seconds, free_addresses
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent.parent
@@ -69,18 +69,18 @@ class Side:
     client: subprocess.Popen
 
     def servers_seconds(self):
-        return sum(processor_seconds(server.pid) for server in self.servers)
+        return sum(cpu_seconds(server.pid) for server in self.servers)
 
     def measure(self, threads, writes):
-        servers, client = self.servers_seconds(), processor_seconds(self.client.pid)
+        servers, client = self.servers_seconds(), cpu_seconds(self.client.pid)
         print(threads, writes, file=self.client.stdin, flush=True)
         rate, p50, p99, score = map(float, read_line(self.client).split())
         return {
             "scored writes/s": rate,
             "p50, us": p50,
             "p99, us": p99,
-            "the client's processor time, us a write": (processor_seconds(self.client.pid) - client) / writes * 1e6,
-            "the servers' processor time, us a write": (self.servers_seconds() - servers) / writes * 1e6,
+            "the client's CPU time, us a write": (cpu_seconds(self.client.pid) - client) / writes * 1e6,
+            "the servers' CPU time, us a write": (self.servers_seconds() - servers) / writes * 1e6,
             "mean score, per million": score * 1e6,
         }
 

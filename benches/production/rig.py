@@ -25,7 +25,7 @@ def table(rows, seed):
 
 @contextmanager
 def started():
-    """Yields a client of a node without a disk, and a function that gives the node's processor time in seconds."""
+    """Yields a client of a node without a disk, and a function that gives the node's CPU time in seconds."""
     command = [BINARY, "--json", "node", "--listen", "127.0.0.1:0", "--peer-listen", "127.0.0.1:0"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as node:
         try:

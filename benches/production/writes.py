@@ -3,7 +3,7 @@
     EMBERGRID_BINARY=target/release/embergrid python benches/production/writes.py [ROWS [ROUNDS]]
 
 One node without a disk has a map for each variant. They take short turns, and each ratio is the median over the rounds of the ratio
-within a round. Speeds are by the node's processor time at full load; p99 is that of single writes at a fixed rate. The variant
+within a round. Speeds are by the node's CPU time at full load; p99 is that of single writes at a fixed rate. The variant
 `plain_again` shows the noise. It needs Linux, the Python package and XGBoost.
 """
 
@@ -68,7 +68,7 @@ def measure(grid, node_seconds, file, rows, rounds):
     compared = {}
 
     def run(*arguments):
-        """The node's processor time for a command, and the last line of its output."""
+        """The node's CPU time for a command, and the last line of its output."""
         start = node_seconds()
         output = subprocess.check_output([BINARY, "--json", "--addr", grid.address, *map(str, arguments)])
         return node_seconds() - start, json.loads(output.splitlines()[-1])

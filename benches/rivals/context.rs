@@ -10,7 +10,7 @@ use std::rc::Rc;
 use redis::aio::MultiplexedConnection;
 
 use crate::cards::{Payment, Samples};
-use crate::harness::{Load, Server, pipelining, processor_seconds};
+use crate::harness::{Load, Server, cpu_seconds, pipelining};
 use crate::redis_windows::{Model, Window, add_event, events, inputs, place, read_window, row};
 use crate::run::{Run, System};
 use crate::traffic::{self, INPUTS};
@@ -58,11 +58,11 @@ impl Redis {
 
 impl System for Redis {
     fn write(&self, payments: Vec<Payment>, load: Load) -> Run {
-        let (application, before) = (self.application.clone(), processor_seconds(&self.server));
+        let (application, before) = (self.application.clone(), cpu_seconds(&self.server));
         let outcome = pipelining::run(self.server[0].port, load, async move |connection, first| {
             application.write(connection, &payments[first as usize..][..load.batch]).await;
         });
-        Run::of(&outcome, processor_seconds(&self.server) - before, 0, self.application.scores.take())
+        Run::of(&outcome, cpu_seconds(&self.server) - before, 0, self.application.scores.take())
     }
 }
 

@@ -104,7 +104,7 @@ impl Bench {
         Load { callers, batch, requests: requests / self.arguments.divisor }
     }
 
-    /// A side returns operations a second, and may add the servers' microseconds of processor time for one.
+    /// A side returns operations a second, and may add the servers' microseconds of CPU time for one.
     fn compare<'a, const N: usize>(&mut self, name: &str, ours: Side<'a>, rivals: [(&str, Side<'a>); N]) {
         let (rivals, mut sides): (Vec<&str>, Vec<Side<'_>>) = rivals.into_iter().unzip();
         sides.insert(0, ours);
@@ -120,7 +120,7 @@ impl Bench {
     }
 }
 
-/// The rate that `run` returns, and the microseconds of processor time that these processes have used for an operation.
+/// The rate that `run` returns, and the microseconds of CPU time that these processes have used for an operation.
 fn timed(processes: &[u32], load: Load, run: impl FnOnce() -> f64) -> Vec<f64> {
     let before = seconds_of(processes.iter().copied());
     let rate = run();

@@ -1,5 +1,5 @@
 # Clients on this machine connect directly to the containers, as they would on a network. Published ports go through Docker's
-# proxy, which copies every byte: with five nodes on two processors, that took half of the throughput.
+# proxy, which copies every byte: with five nodes on two cores, that took half of the throughput.
 
 services:
   embergrid-1:

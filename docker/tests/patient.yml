@@ -1,4 +1,4 @@
-# Nodes that share the processors of one machine with each other and with their clients can stall for longer than nodes
+# Nodes that share the cores of one machine with each other and with their clients can stall for longer than nodes
 # on their own machines, and each health check is a process that also takes CPU time.
 
 x-patient: &patient

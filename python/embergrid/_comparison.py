@@ -49,7 +49,7 @@ class Comparison:
     changed: int
     #: The live writes that were assigned to the candidate: `rows`, `failed` and `late`. None in a backtest.
     canary: dict[str, int] | None
-    #: By side: `revision`, `model`, `failed` rows, one `error`, and the processor time per row `cost_us`.
+    #: By side: `revision`, `model`, `failed` rows, one `error`, and the CPU time per row `cost_us`.
     sides: pd.DataFrame
     #: The values of `baseline` and `candidate` for each score `column` and `quantile`, within 0.4 %.
     scores: pd.DataFrame

@@ -39,7 +39,7 @@ const ACK_DELAY: Duration = Duration::from_millis(5);
 const MAX_INCOMING: usize = 256;
 const INCOMING_BYTES: u64 = 16 << 10;
 const ALL_INCOMING_BYTES: u64 = 1 << 20;
-/// The requested socket buffers, for times when the endpoint's task waits for a processor.
+/// The requested socket buffers, for times when the endpoint's task waits for a core.
 const SOCKET_BYTES: usize = 4 << 20;
 
 /// Creates the endpoint, whose one socket serves incoming and outgoing connections.

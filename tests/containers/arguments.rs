@@ -19,7 +19,7 @@ pub(crate) struct Arguments {
     pub(crate) callers: u64,
     /// How many hundredths of what three nodes can do is asked of them (`scale`).
     pub(crate) load: u64,
-    /// How many hundredths of a processor each node is given at most (`scale`).
+    /// How many hundredths of a core each node is given at most (`scale`).
     pub(crate) cpu: u64,
     /// Payments as CSV, with a header and the id first.
     pub(crate) payments: PathBuf,
@@ -87,8 +87,8 @@ impl Arguments {
     }
 }
 
-/// What each of five nodes has of this machine, in hundredths of a processor, where a quarter of it is left to their clients.
+/// What each of five nodes has of this machine, in hundredths of a core, where a quarter of it is left to their clients.
 fn own_share() -> Result<u64, String> {
-    let processors = available_parallelism().map_err(|error| error.to_string())?;
-    Ok((processors.get() as u64 * 15).min(100))
+    let cores = available_parallelism().map_err(|error| error.to_string())?;
+    Ok((cores.get() as u64 * 15).min(100))
 }

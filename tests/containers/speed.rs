@@ -15,7 +15,7 @@ use crate::Told;
 const ROWS: u64 = 8192;
 const EVERY: Duration = Duration::from_millis(200);
 
-/// How fast the machine is while `does` runs, in rounds a second of a processor.
+/// How fast the machine is while `does` runs, in rounds a second of a core.
 pub(crate) fn during(does: impl FnOnce() -> Told<()>) -> Told<f64> {
     thread::scope(|scope| {
         // Dropped when it is done, also by a panic: that ends the thread.
@@ -28,7 +28,7 @@ pub(crate) fn during(does: impl FnOnce() -> Told<()>) -> Told<f64> {
     })
 }
 
-/// Computes the same again and again. Waiting for a processor does not count.
+/// Computes the same again and again. Waiting for a core does not count.
 fn measure(over: &Receiver<Infallible>) -> Told<f64> {
     let mut rounds = 0;
     loop {

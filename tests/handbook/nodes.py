@@ -26,7 +26,7 @@ def cluster(binary: Path) -> Iterator[str]:
     peers = _free_peer_addresses()
     environment = {name: value for name, value in os.environ.items() if not name.startswith("EMBERGRID_")}
     environment["EMBERGRID_CLUSTER_SECRET"] = secrets.token_hex(16)
-    # The nodes share their processors with the training.
+    # The nodes share their cores with the training.
     environment["EMBERGRID_NODE__FAILURE_TIMEOUT_MS"] = "10000"
     environment["EMBERGRID_TELEMETRY__FILTER"] = "warn"
     command = [binary, "--json", "node", "--listen", "127.0.0.1:0", "--seeds", ",".join(peers), "--expect", str(COUNT)]

@@ -45,7 +45,7 @@ fn every_export_gives_what_its_library_predicts() {
 
 /// Those whose arithmetic no driver of a GPU has been tried with yet.
 #[test]
-fn later_exports_give_it_on_the_processor() {
+fn later_exports_give_it_on_the_cpu() {
     for &backend in Backend::ALL.iter().filter(|backend| backend.name() != "wgpu") {
         let options = Options { backend: Some(backend), ..Options::default() };
         let tolerance = Tolerance { rtol: 1e-5, atol: 1e-5 };

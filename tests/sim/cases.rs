@@ -47,7 +47,7 @@ pub(crate) const ALL: [(&str, Case); 20] = [
 /// Runs the cases that are wanted; how many failed.
 pub(crate) fn run(arguments: &Arguments) -> usize {
     let (mut passed, mut failed) = (0, 0);
-    // Many cases use one processor, so all run concurrently.
+    // Many cases use one core, so all run concurrently.
     let wanted = ALL.into_iter().filter(|(name, _)| arguments.wants(name));
     let running: Vec<_> =
         wanted.map(|(name, case)| (name, std::thread::spawn(move || caught(case)))).collect();

@@ -91,7 +91,7 @@ pub struct ComparedSide {
     pub failed: u64,
     /// The error of one of them.
     pub error: Option<String>,
-    /// The processor time per row for features, model and rules, in microseconds; null if the side was not run.
+    /// The CPU time per row for features, model and rules, in microseconds; null if the side was not run.
     pub cost_us: Option<f64>,
 }
 

@@ -1,8 +1,8 @@
-//! CPU contention: the processor time that other programs take while the demo measures. See proc_stat(5) and proc_pid_stat(5).
+//! CPU contention: the CPU time that other programs take while the demo measures. See proc_stat(5) and proc_pid_stat(5).
 
 use std::fs::read_to_string;
 
-/// Cumulative processor time of all cores, in clock ticks.
+/// Cumulative CPU time of all cores, in clock ticks.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct CpuTimes {
     total: u64,
@@ -28,7 +28,7 @@ impl CpuTimes {
         })
     }
 
-    /// The share of the machine's processor time that others have taken since `earlier`, in percent.
+    /// The share of the machine's CPU time that others have taken since `earlier`, in percent.
     pub(super) fn others_percent_since(self, earlier: Self) -> Option<u64> {
         (100 * self.others.saturating_sub(earlier.others))
             .checked_div(self.total.saturating_sub(earlier.total))

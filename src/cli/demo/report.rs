@@ -11,7 +11,7 @@ use super::{
 };
 use crate::figures::{count, latency, whole};
 
-/// The processor counts as shared if other programs take this many percent of its time.
+/// The CPU counts as shared if other programs take this many percent of its time.
 const SHARED_PERCENT: u64 = 10;
 
 /// The results of the demo, in the form that `--json` prints.
@@ -35,7 +35,7 @@ pub(super) struct Report {
     pub(super) p99_us: u64,
     /// Time from killing a node until writes to its partitions resumed; `None` with a single node.
     pub(super) failover_ms: Option<f64>,
-    /// The share of the machine's processor time that other programs took.
+    /// The share of the machine's CPU time that other programs took.
     pub(super) others_cpu_percent: Option<u64>,
 }
 

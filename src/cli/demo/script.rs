@@ -53,7 +53,7 @@ pub(super) struct Measured {
     pub(super) rate: f64,
     /// None with a single node.
     pub(super) outage: Option<Phase>,
-    /// The share of the machine's processor time that other programs took meanwhile; none if the system does not tell.
+    /// The share of the machine's CPU time that other programs took meanwhile; none if the system does not tell.
     pub(super) others_cpu_percent: Option<u64>,
 }
 

@@ -89,7 +89,7 @@ impl Summary {
         }
     }
 
-    /// Adds the processor time of the baseline and the candidate.
+    /// Adds the CPU time of the baseline and the candidate.
     pub fn add_cost(&mut self, costs: [Duration; 2]) {
         self.sides.iter_mut().zip(costs).for_each(|(side, cost)| side.cost += cost);
     }

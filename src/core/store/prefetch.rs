@@ -1,7 +1,7 @@
 //! Software prefetch for a batch of lookups.
 //!
 //! A lookup waits for memory several times: for the slot in the table, for the handle, for the bytes of the row. A
-//! processor can wait for many addresses at once, but it does not look past the locks and atomic counters between two
+//! CPU can wait for many addresses at once, but it does not look past the locks and atomic counters between two
 //! operations. So a caller that has many operations prefetches all their rows first: it takes all locks, then reads all
 //! slots, then all rows.
 
@@ -13,7 +13,7 @@ use super::{
     table::{Shard, ShardGuard},
 };
 
-/// The best size of a batch: a processor has no more reads in flight.
+/// The best size of a batch: a CPU has no more reads in flight.
 pub const PREFETCH_BATCH: usize = 16;
 
 /// Holds the shard of a row that is being prefetched. Drop it before anything is written.

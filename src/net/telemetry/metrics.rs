@@ -295,7 +295,7 @@ impl Default for Metrics {
 
 /// Writes the process metrics, under the names that Prometheus client libraries use.
 fn write_process(out: &mut String) -> fmt::Result {
-    out.push_str("# HELP process_cpu_seconds_total Processor time used.\n");
+    out.push_str("# HELP process_cpu_seconds_total CPU time used.\n");
     out.push_str("# TYPE process_cpu_seconds_total counter\n");
     series::line(out, "process_cpu_seconds_total", "", "", process::cpu_us() as f64 / 1e6)?;
     if let Some(bytes) = process::resident_bytes() {

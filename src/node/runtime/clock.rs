@@ -48,7 +48,7 @@ fn boottime_us() -> u64 {
     time.tv_sec.unsigned_abs() * 1_000_000 + time.tv_nsec.unsigned_abs() / 1_000
 }
 
-/// The processor time that the calling thread has used. Unlike the other clocks, it costs a system call.
+/// The CPU time that the calling thread has used. Unlike the other clocks, it costs a system call.
 pub(super) fn thread_cpu_time() -> Duration {
     let time = clock_gettime(ClockId::ThreadCPUTime);
     Duration::from_secs(time.tv_sec.unsigned_abs()) + Duration::from_nanos(time.tv_nsec.unsigned_abs())

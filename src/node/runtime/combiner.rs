@@ -26,7 +26,7 @@ pub(super) trait Owner {
 
 /// The approximate time for which one sender handles messages before it defers the rest. Other work on its
 /// thread, including the node's beacons, waits meanwhile. A limit in messages allowed stalls of 100 ms on
-/// slow processors.
+/// slow CPUs.
 const TURN_US: u64 = 1_000;
 
 /// A mailbox and its owner.

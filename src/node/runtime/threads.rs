@@ -10,10 +10,10 @@ use tokio::{
 use super::start::cores;
 use embergrid_base::types::{Error, Result};
 
-/// Creates a runtime for one node, with one thread per two processors.
+/// Creates a runtime for one node, with one thread per two cores.
 ///
 /// Peer, consensus and maintenance tasks exchange small messages, so each extra thread mainly adds wake-ups.
-/// On two processors, scored writes with two copies are about an eighth faster with one thread than with two
+/// On two cores, scored writes with two copies are about an eighth faster with one thread than with two
 /// (the bench `replicated`).
 pub fn runtime() -> Result<Runtime> {
     Builder::new_multi_thread()

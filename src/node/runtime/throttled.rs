@@ -37,7 +37,7 @@ impl Throttled {
         Ok(Throttled { queue, share })
     }
 
-    /// The processor time after which the thread pauses. A task that takes longer is not interrupted.
+    /// The CPU time after which the thread pauses. A task that takes longer is not interrupted.
     pub(super) fn quota(&self) -> Duration {
         self.share.quota()
     }
@@ -56,12 +56,12 @@ struct Share {
 }
 
 impl Share {
-    /// The processor time of one period.
+    /// The CPU time of one period.
     fn quota(self) -> Duration {
         PERIOD * self.percent / 100
     }
 
-    /// The pause after `used` processor time. A task that overruns the quota lengthens it in proportion.
+    /// The pause after `used` CPU time. A task that overruns the quota lengthens it in proportion.
     fn pause_after(self, used: Duration) -> Duration {
         used.max(self.quota()) * (100 - self.percent) / self.percent
     }

@@ -48,7 +48,7 @@ impl Book {
         self.stopped.load(Relaxed)
     }
 
-    /// A caller rests, from an answer to its next operation. Without rest callers would take the processor from the nodes.
+    /// A caller rests, from an answer to its next operation. Without rest callers would take CPU time from the nodes.
     pub(super) async fn rest(&self, usual: Duration) {
         tokio::time::sleep(usual * self.leisure).await;
     }

@@ -131,7 +131,7 @@ impl Shared {
 /// Where what is for that node comes in.
 fn port(node: usize) -> io::Result<UdpSocket> {
     let socket = Socket::new(Domain::IPV4, Type::DGRAM, Some(Protocol::UDP))?;
-    // What is lost is to be lost by chance, and not because the relay has to wait for a processor.
+    // What is lost is to be lost by chance, and not because the relay has to wait for a core.
     socket.set_recv_buffer_size(BUFFERED_BYTES)?;
     // Anywhere: the network of the peers may not be there yet.
     socket.bind(&SocketAddr::from((Ipv4Addr::UNSPECIFIED, FIRST_PORT + node as u16)).into())?;

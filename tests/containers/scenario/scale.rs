@@ -18,7 +18,7 @@ use crate::speed;
 const MORE: [Node; 2] = [Node(4), Node(5)];
 /// How long throughput is measured where nothing moves.
 const MEASURED: f64 = 15.0;
-/// Copies give way to writes: where five nodes share slow processors, moving all rows has taken nine minutes.
+/// Copies give way to writes: where five nodes share slow cores, moving all rows has taken nine minutes.
 const MOVES: Duration = Duration::from_secs(900);
 
 /// Out and in.

@@ -113,7 +113,7 @@ impl Log {
 
     /// The entries after `position`, oldest first.
     pub fn after(&self, position: Position) -> Result<impl ExactSizeIterator<Item = &Arc<Entry>>, Gone> {
-        // Entries are found by their seq. A binary search would miss the processor's cache at almost every
+        // Entries are found by their seq. A binary search would miss the CPU's cache at almost every
         // step.
         let seq = if self.position_at(position.seq) == Some(position) {
             position.seq
@@ -236,7 +236,7 @@ impl Log {
     }
 
     /// Drops the oldest entries beyond the limits. A long log drops a batch at a time: its oldest entries have
-    /// left the processor's caches, and are prefetched together.
+    /// left the CPU's caches, and are prefetched together.
     fn trim(&mut self) {
         while (self.entries.len() > self.max_entries || self.bytes > self.max_bytes) && !self.is_held() {
             let count = (self.entries.len() / TRIMMED_PART).clamp(1, PREFETCH_BATCH);

@@ -2,7 +2,7 @@
 //!
 //! The accumulators of a block of filters at several positions stay in registers while the weights stream by, and there
 //! is no im2col copy: Georganas et al., "Anatomy of high-performance deep learning convolutions on SIMD architectures"
-//! (SC 2018). It uses the widest vectors that the processor supports.
+//! (SC 2018). It uses the widest vectors that the CPU supports.
 
 use aligned_vec::avec;
 use pulp::{Simd, WithSimd, bytemuck};

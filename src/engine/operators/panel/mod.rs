@@ -3,7 +3,7 @@
 //! A panel's accumulators stay in registers while its weights stream by, so each weight is loaded once for several rows
 //! and only the result is stored. This is the inner kernel of Goto and van de Geijn, "Anatomy of high-performance
 //! matrix multiplication" (ACM TOMS 34, 2008), without their packing on every call. It uses the widest vectors that the
-//! processor supports.
+//! CPU supports.
 
 mod packed;
 

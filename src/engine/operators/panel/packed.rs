@@ -17,7 +17,7 @@ pub(crate) trait Packed: Float + bytemuck::Pod {
     /// The sum of all lanes.
     fn total<S: Simd>(simd: S, value: Self::Register<S>) -> Self;
     fn product<S: Simd>(simd: S, a: Self::Register<S>, b: Self::Register<S>) -> Self::Register<S>;
-    /// `a * b + c`, rounded once where the processor can.
+    /// `a * b + c`, rounded once where the CPU can.
     fn fused<S: Simd>(
         simd: S,
         a: Self::Register<S>,

@@ -97,7 +97,7 @@ impl<T: Packed> Gates<T> {
         read: Read<'_, T>,
         sums: &mut [[T::Register<S>; SLOTS]],
     ) {
-        // Two rows of four gates fill the pipeline of a processor with few registers.
+        // Two rows of four gates fill the pipeline of a CPU with few registers.
         let wide = S::REGISTER_COUNT >= 32;
         match (COUNT, wide) {
             (4, true) => self.several::<S, COUNT, 4>(simd, number, rows, read, sums),

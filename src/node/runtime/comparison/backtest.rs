@@ -12,7 +12,7 @@ use embergrid_core::{
     store::Record,
 };
 
-/// The processor time that a batch should take, because the pool cannot preempt it.
+/// The CPU time that a batch should take, because the pool cannot preempt it.
 const BATCH_TIME: Duration = Duration::from_millis(1);
 
 /// The results of a backtest on some rows.

@@ -38,7 +38,7 @@ impl BatchSize {
     }
 }
 
-/// The result of `work`, and its processor time.
+/// The result of `work`, and its CPU time.
 pub(super) fn measured<T>(work: impl FnOnce() -> T) -> (T, Duration) {
     let start = thread_cpu_time();
     (work(), thread_cpu_time().saturating_sub(start))

@@ -2,7 +2,7 @@
 //! that fails on any node changes nothing.
 //!
 //! The coordinating node goes first, because most faults of a model show on any node. It then uploads the files to every other
-//! live node, and each loads the model and runs its golden samples, since results may differ between processors. A node that is
+//! live node, and each loads the model and runs its golden samples, since results may differ between CPUs. A node that is
 //! down fetches the file later, when it sees the version in the catalog. A model that names a backend which some nodes may lack
 //! is deployed only while all nodes are up.
 

@@ -92,7 +92,7 @@ impl Grid {
         try_blocking("failed to score the rows", work).await
     }
 
-    /// Samples the rows of all pages. A node holds one such sample at a time, which bounds its memory and processor time.
+    /// Samples the rows of all pages. A node holds one such sample at a time, which bounds its memory and CPU time.
     async fn fill(
         &self,
         binding: &Arc<Compiled>,

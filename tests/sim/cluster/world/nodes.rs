@@ -317,7 +317,7 @@ impl World {
             self.tell_places_soon(node);
         }
         if is_new {
-            // Compiled by a task of its own, which may have to wait for a processor.
+            // Compiled by a task of its own, which may have to wait for a core.
             let view = self.control.view(&catalog);
             let slow = !self.is_calm && self.dice.percent(10);
             let delay_us = if slow { self.dice.below(250_000) } else { self.dice.below(3_000) };

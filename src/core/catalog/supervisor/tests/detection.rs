@@ -22,7 +22,7 @@ fn a_node_that_is_silent_for_the_timeout_fails() {
     assert!(bench.commands().iter().all(|command| matches!(command, Command::Configure(_))));
 }
 
-/// One that has too little of a processor is slow before it is late.
+/// One that has too little CPU time is slow before it is late.
 #[test]
 fn a_node_that_pauses_is_given_twice_the_longest_pause() {
     let mut bench = Bench::leading(cluster(3, 6, 1, 1));

@@ -40,7 +40,7 @@ fn a_hung_backup_is_reported_and_counts_until_it_is_gone() {
     assert_eq!(cluster.replied(), ["reply 1 applied v2"]);
 }
 
-/// One that has too little of a processor is slow before it is late.
+/// One that has too little CPU time is slow before it is late.
 #[test]
 fn a_backup_that_answers_late_is_given_twice_as_long() {
     let mut cluster = Cluster::new(2, 2, 1);
