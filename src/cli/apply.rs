@@ -9,7 +9,7 @@ use std::{
 
 use clap::Args;
 
-use crate::{context::Context, failure::Result, output::Output, rows::unreadable};
+use crate::{command_env::CommandEnv, failure::Result, output::Output, rows::unreadable};
 use embergrid_base::{
     resource::{Applied, ApplyOptions, Outcome, Source},
     types::{self, Error, MAX_DOCUMENT_BYTES},
@@ -38,20 +38,20 @@ pub(super) struct Apply {
 }
 
 impl Apply {
-    pub(super) async fn run(self, context: &Context) -> Result {
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let mut sources = Vec::new();
         for path in &self.files {
-            for file in files_at(path, context.output)? {
+            for file in files_at(path, env.output)? {
                 sources.push(read(&file).map_err(|error| unreadable(&file, &error))?);
             }
         }
         let options = ApplyOptions { dry_run: self.dry_run, force: self.force, ..ApplyOptions::default() };
-        let applied = context.connect().await?.apply(&sources, &options).await?;
+        let applied = env.connect().await?.apply(&sources, &options).await?;
         let mut lines: Vec<String> = applied.iter().flat_map(|applied| self.lines(applied)).collect();
         if self.dry_run {
             lines.push("dry run: nothing was changed".to_owned());
         }
-        Ok(context.output.answer(&BTreeMap::from([("applied", &applied)]), lines.join("\n"))?)
+        Ok(env.output.answer(&BTreeMap::from([("applied", &applied)]), lines.join("\n"))?)
     }
 
     fn lines(&self, Applied { resource, outcome, diff, changes, token }: &Applied) -> Vec<String> {

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::{context::Context, failure::Result, figures::bytes};
+use super::{command_env::CommandEnv, failure::Result, figures::bytes};
 use embergrid_client::BackupSummary;
 
 /// Back up the rows, window states, maps, models and bindings of a running cluster to a directory.
@@ -22,9 +22,9 @@ pub(super) struct Backup {
 }
 
 impl Backup {
-    pub(super) async fn run(self, context: &Context) -> Result {
-        let client = context.connect().await?;
-        let bar = context.output.progress(None, "bytes");
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
+        let client = env.connect().await?;
+        let bar = env.output.progress(None, "bytes");
         let written = match self.skip_lost {
             true => client.backup_skipping_lost(&self.directory, |bytes| bar.inc(bytes)).await,
             false => client.backup(&self.directory, |bytes| bar.inc(bytes)).await,
@@ -34,13 +34,13 @@ impl Backup {
         written?;
         let text = format!("{} written to {}", bytes(total), self.directory.display());
         let object = json!({ "directory": self.directory.to_string_lossy(), "bytes": total });
-        answer(context, &self.directory, object, text).await
+        answer(env, &self.directory, object, text).await
     }
 }
 
 /// Prints the result of a backup or a restore, and lists anything missing from the backup.
 pub(super) async fn answer(
-    context: &Context,
+    env: &CommandEnv,
     directory: &Path,
     mut object: Value,
     mut text: String,
@@ -63,5 +63,5 @@ pub(super) async fn answer(
     object["skipped_partitions"] = json!(summary.skipped_partitions);
     object["skipped_models"] = json!(summary.skipped_models);
     object["awaiting_backfill"] = json!(summary.awaiting_backfill);
-    Ok(context.output.answer(&object, text)?)
+    Ok(env.output.answer(&object, text)?)
 }

@@ -4,7 +4,7 @@ use clap::{Args, CommandFactory};
 use clap_complete::Shell;
 use serde_json::json;
 
-use super::{Cli, context::Context, failure::Result};
+use super::{Cli, command_env::CommandEnv, failure::Result};
 
 /// Print a script that completes commands and options in a shell.
 ///
@@ -19,12 +19,12 @@ pub(super) struct Completions {
 }
 
 impl Completions {
-    pub(super) fn run(self, context: &Context) -> Result {
+    pub(super) fn run(self, env: &CommandEnv) -> Result {
         // Buffered, because the generator panics if it cannot write, as into a closed pipe.
         let mut script = Vec::new();
         clap_complete::generate(self.shell, &mut Cli::command(), "embergrid", &mut script);
         let script = String::from_utf8_lossy(&script);
         let object = json!({ "shell": self.shell.to_string(), "script": script });
-        Ok(context.output.answer(&object, script.trim_end())?)
+        Ok(env.output.answer(&object, script.trim_end())?)
     }
 }

@@ -3,7 +3,7 @@
 use clap::Args;
 use serde_json::json;
 
-use crate::{confirm::confirm, context::Context, failure::Result};
+use crate::{command_env::CommandEnv, confirm::confirm, failure::Result};
 use embergrid_core::catalog::kind_named;
 
 /// Delete a resource with the data that it owns, such as the rows of a map. Asks first.
@@ -22,14 +22,14 @@ pub(super) struct Delete {
 }
 
 impl Delete {
-    pub(super) async fn run(self, context: &Context) -> Result {
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let Delete { kind, name, yes } = self;
         let what = format!("the {kind} {name}{}", kind_named(&kind)?.info().with_owned());
-        let client = context.connect().await?;
+        let client = env.connect().await?;
         // A wrong name fails before the question.
         client.resource(&kind, &name).await?;
-        confirm(context.output, yes, &format!("this deletes {what}"))?;
+        confirm(env.output, yes, &format!("this deletes {what}"))?;
         client.delete(&kind, &name).await?;
-        Ok(context.output.answer(&json!({ "kind": kind, "name": name }), format_args!("deleted {what}"))?)
+        Ok(env.output.answer(&json!({ "kind": kind, "name": name }), format_args!("deleted {what}"))?)
     }
 }

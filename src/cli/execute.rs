@@ -3,7 +3,7 @@
 use clap::Args;
 
 use super::{
-    context::Context,
+    command_env::CommandEnv,
     failure::{Failure, Result},
     keys, row_text,
 };
@@ -30,14 +30,14 @@ pub(super) struct Execute {
 }
 
 impl Execute {
-    pub(super) async fn run(self, context: &Context) -> Result {
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let Some((update, keys)) = self.words.split_last().filter(|(_, keys)| !keys.is_empty()) else {
             let error = Error::invalid("`execute` takes one key at least, and then the update");
             return Err(Failure::Usage(error.hint("for all rows that match, use `embergrid job update`")));
         };
-        let map = context.map(&self.map).await?;
+        let map = env.map(&self.map).await?;
         let keys = keys::parse(&map, keys, self.affinity.as_deref())?;
         let rows = map.execute_on_keys(&keys, update).await?;
-        keys::report(context.output, &keys, rows, |key, row| row_text::print(context.output, key, &row))
+        keys::report(env.output, &keys, rows, |key, row| row_text::print(env.output, key, &row))
     }
 }

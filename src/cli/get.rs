@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 
-use crate::{context::Context, failure::Result};
+use crate::{command_env::CommandEnv, failure::Result};
 use embergrid_base::resource::toml_file;
 
 /// Print resources as a file that `embergrid apply` accepts, each with its status in comments.
@@ -20,16 +20,16 @@ pub(super) struct Get {
 }
 
 impl Get {
-    pub(super) async fn run(self, context: &Context) -> Result {
-        let client = context.connect().await?;
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
+        let client = env.connect().await?;
         if let (Some(kind), Some(name)) = (&self.kind, &self.name) {
             let resource = client.resource(kind, name).await?;
-            return Ok(context
+            return Ok(env
                 .output
                 .answer(&resource, toml_file(std::slice::from_ref(&resource))?.trim_end())?);
         }
         let resources = client.resources(self.kind.as_deref()).await?;
-        Ok(context
+        Ok(env
             .output
             .answer(&BTreeMap::from([("resources", &resources)]), toml_file(&resources)?.trim_end())?)
     }

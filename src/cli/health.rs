@@ -10,7 +10,7 @@ use tokio::{
     time::timeout,
 };
 
-use super::{context::Context, failure::Result};
+use super::{command_env::CommandEnv, failure::Result};
 use embergrid_base::types::{self, Error};
 
 /// The timeout is short, because an orchestrator probes often.
@@ -42,8 +42,8 @@ enum Question {
 }
 
 impl Health {
-    pub(super) async fn run(self, context: &Context) -> Result {
-        let address = context.first_address();
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
+        let address = env.first_address();
         let words = timeout(TIMEOUT, exchange(address, self.question.path()))
             .await
             .map_err(|_| Error::deadline(format!("{address} did not answer in {} s", TIMEOUT.as_secs())))?
@@ -51,7 +51,7 @@ impl Health {
         let answer = read(&words)
             .ok_or_else(|| Error::invalid(format!("the server at {address} is not an Embergrid node")))?;
         self.question.judge(&answer)?;
-        Ok(context.output.answer(&answer, self.question.name())?)
+        Ok(env.output.answer(&answer, self.question.name())?)
     }
 }
 

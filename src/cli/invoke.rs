@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use super::{context::Context, failure::Result, keys, row_text};
+use super::{command_env::CommandEnv, failure::Result, keys, row_text};
 use embergrid_client::{Invocation, Invoked};
 use embergrid_service::row_json::{self, keyed};
 
@@ -31,19 +31,19 @@ pub(super) struct Invoke {
 }
 
 impl Invoke {
-    pub(super) async fn run(self, context: &Context) -> Result {
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let invocation = Invocation::from_json(&self.processor, self.argument.unwrap_or_default())?;
-        let map = context.map(&self.map).await?;
+        let map = env.map(&self.map).await?;
         let keys = keys::parse(&map, &self.keys, self.affinity.as_deref())?;
-        keys::report(context.output, &keys, map.invoke_all(&keys, &invocation).await?, |key, invoked| {
-            row_text::note_gaps(context.output, &invoked.write);
+        keys::report(env.output, &keys, map.invoke_all(&keys, &invocation).await?, |key, invoked| {
+            row_text::note_gaps(env.output, &invoked.write);
             let text = format!(
                 "{key}: {}  ({}){}",
                 invoked.json(),
                 effect(&invoked),
                 row_text::scores(&invoked.write)
             );
-            Ok(context.output.answer(&keyed(key, row_json::Invoked::of_call(&invoked)?), text)?)
+            Ok(env.output.answer(&keyed(key, row_json::Invoked::of_call(&invoked)?), text)?)
         })
     }
 }

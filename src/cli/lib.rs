@@ -12,11 +12,11 @@ mod bench;
 mod binding;
 mod clock;
 mod cluster;
+mod command_env;
 mod completions;
 pub mod config;
 mod confirm;
 mod connector;
-mod context;
 mod delete;
 mod demo;
 mod execute;
@@ -60,7 +60,7 @@ use std::{ffi::OsString, path::PathBuf, process::ExitCode};
 
 use clap::{Args, Parser, Subcommand};
 
-use context::Context;
+use command_env::CommandEnv;
 use failure::Result;
 use output::Output;
 pub use usage::Usage;
@@ -147,8 +147,8 @@ impl Cli {
     /// Runs the command, prints any error, and returns the exit code.
     pub fn run(self) -> ExitCode {
         let output = Output::new(self.global.json);
-        let context = Context::new(output, self.global.addr, self.global.ca.map(PathBuf::from));
-        match self.command.run(&context) {
+        let env = CommandEnv::new(output, self.global.addr, self.global.ca.map(PathBuf::from));
+        match self.command.run(&env) {
             Ok(()) => ExitCode::SUCCESS,
             Err(failure) => failure.report(output),
         }
@@ -156,31 +156,31 @@ impl Cli {
 }
 
 impl Command {
-    fn run(self, context: &Context) -> Result {
+    fn run(self, env: &CommandEnv) -> Result {
         match self {
-            Command::Demo(command) => command.run(context),
-            Command::Node(command) => command.run(context),
-            Command::Apply(command) => context.block_on(command.run(context)),
-            Command::Get(command) => context.block_on(command.run(context)),
-            Command::Delete(command) => context.block_on(command.run(context)),
-            Command::Map(command) => context.block_on(command.run(context)),
-            Command::Sql(command) => context.block_on(command.run(context)),
-            Command::Binding(command) => context.block_on(command.run(context)),
-            Command::Connector(command) => context.block_on(command.run(context)),
-            Command::Job(command) => context.block_on(command.run(context)),
-            Command::Subscribe(command) => context.block_on(command.run(context)),
-            Command::Execute(command) => context.block_on(command.run(context)),
-            Command::Invoke(command) => context.block_on(command.run(context)),
-            Command::Processor(command) => context.block_on(command.run(context)),
-            Command::Cluster(command) => context.block_on(command.run(context)),
-            Command::Backup(command) => context.block_on(command.run(context)),
-            Command::Restore(command) => context.block_on(command.run(context)),
-            Command::User(command) => context.block_on(command.run(context)),
-            Command::Health(command) => context.block_on(command.run(context)),
-            Command::Bench(command) => command.run(context),
-            Command::Model(command) => command.run(context),
-            Command::Init(command) => command.run(context),
-            Command::Completions(command) => command.run(context),
+            Command::Demo(command) => command.run(env),
+            Command::Node(command) => command.run(env),
+            Command::Apply(command) => env.block_on(command.run(env)),
+            Command::Get(command) => env.block_on(command.run(env)),
+            Command::Delete(command) => env.block_on(command.run(env)),
+            Command::Map(command) => env.block_on(command.run(env)),
+            Command::Sql(command) => env.block_on(command.run(env)),
+            Command::Binding(command) => env.block_on(command.run(env)),
+            Command::Connector(command) => env.block_on(command.run(env)),
+            Command::Job(command) => env.block_on(command.run(env)),
+            Command::Subscribe(command) => env.block_on(command.run(env)),
+            Command::Execute(command) => env.block_on(command.run(env)),
+            Command::Invoke(command) => env.block_on(command.run(env)),
+            Command::Processor(command) => env.block_on(command.run(env)),
+            Command::Cluster(command) => env.block_on(command.run(env)),
+            Command::Backup(command) => env.block_on(command.run(env)),
+            Command::Restore(command) => env.block_on(command.run(env)),
+            Command::User(command) => env.block_on(command.run(env)),
+            Command::Health(command) => env.block_on(command.run(env)),
+            Command::Bench(command) => command.run(env),
+            Command::Model(command) => command.run(env),
+            Command::Init(command) => command.run(env),
+            Command::Completions(command) => command.run(env),
         }
     }
 }

@@ -6,7 +6,7 @@ use clap::Args;
 use serde_json::json;
 
 use super::{
-    context::Context,
+    command_env::CommandEnv,
     failure::{Failure, Result},
     interrupt::Interrupt,
     logging::start_logging,
@@ -31,17 +31,17 @@ pub(super) struct Node {
 }
 
 impl Node {
-    pub(super) fn run(self, context: &Context) -> Result {
+    pub(super) fn run(self, env: &CommandEnv) -> Result {
         let settings = Settings::load(&self.flags, std::env::vars_os())?;
         if self.flags.print_config {
-            return Ok(context.output.answer(&settings.config, settings.to_toml()?.trim_end())?);
+            return Ok(env.output.answer(&settings.config, settings.to_toml()?.trim_end())?);
         }
         start_logging(&settings.telemetry)?;
-        runtime::runtime()?.block_on(serve(context, settings))
+        runtime::runtime()?.block_on(serve(env, settings))
     }
 }
 
-async fn serve(context: &Context, mut settings: Settings) -> Result {
+async fn serve(env: &CommandEnv, mut settings: Settings) -> Result {
     let mut interrupt = Interrupt::listen()?;
     // Bind first, so that a port in use is reported at once.
     let server = Server::bind(&settings.listen).await?.called(settings.config.server.hosts.0.clone());
@@ -73,7 +73,7 @@ async fn serve(context: &Context, mut settings: Settings) -> Result {
     let text = format!("cluster {cluster:016x}: clients at {address}, with the console at /ui; {kept}");
     let object =
         json!({ "addr": address.to_string(), "cluster": format!("{cluster:016x}"), "data_dir": data_dir });
-    match context.output.answer(&object, text).map_err(Failure::from) {
+    match env.output.answer(&object, text).map_err(Failure::from) {
         // Keep serving even if stdout is closed.
         Ok(()) | Err(Failure::Closed) => {}
         Err(failure) => return Err(failure),

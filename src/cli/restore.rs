@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use serde_json::json;
 
-use super::{backup::answer, context::Context, failure::Result, figures::count};
+use super::{backup::answer, command_env::CommandEnv, failure::Result, figures::count};
 use embergrid_client::Restored;
 
 /// Restore a backup into a new cluster of any size.
@@ -24,14 +24,14 @@ pub(super) struct Restore {
 }
 
 impl Restore {
-    pub(super) async fn run(self, context: &Context) -> Result {
-        let client = context.connect().await?;
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
+        let client = env.connect().await?;
         let Some(directory) = self.directory else {
             client.abort_restore().await?;
             let text = "the restore was aborted; the cluster is empty";
-            return Ok(context.output.answer(&json!({ "aborted": self.abort }), text)?);
+            return Ok(env.output.answer(&json!({ "aborted": self.abort }), text)?);
         };
-        let bar = context.output.progress(None, "bytes");
+        let bar = env.output.progress(None, "bytes");
         let restored = client.restore(&directory, |bytes| bar.inc(bytes)).await;
         bar.finish_and_clear();
         let Restored { rows, expired } = restored?;
@@ -39,6 +39,6 @@ impl Restore {
         if expired > 0 {
             text += &format!(", of which {} had expired and are removed at once", count(expired));
         }
-        answer(context, &directory, json!({ "rows": rows, "expired": expired }), text).await
+        answer(env, &directory, json!({ "rows": rows, "expired": expired }), text).await
     }
 }

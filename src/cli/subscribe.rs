@@ -8,7 +8,7 @@ use serde_json::json;
 use tokio::{sync::oneshot, time::sleep};
 
 use super::{
-    context::Context,
+    command_env::CommandEnv,
     failure::{Failure, Result},
     interrupt::Interrupt,
     row_text,
@@ -49,7 +49,7 @@ pub(super) struct Subscribe {
 }
 
 impl Subscribe {
-    pub(super) async fn run(self, context: &Context) -> Result {
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let timeout = match self.timeout.map(Duration::try_from_secs_f64) {
             Some(Err(_)) => {
                 return Err(Failure::Usage(Error::invalid(
@@ -73,26 +73,26 @@ impl Subscribe {
         });
         // A signal or timeout is the normal end of a subscription, not a failure.
         tokio::select! {
-            done = self.print(context) => done,
+            done = self.print(env) => done,
             _ = end => Ok(()),
         }
     }
 
-    async fn print(&self, context: &Context) -> Result {
-        let map = context.map(&self.map).await?;
+    async fn print(&self, env: &CommandEnv) -> Result {
+        let map = env.map(&self.map).await?;
         let what = embergrid_client::Subscribe {
             predicate: self.predicate.clone(),
             kinds: self.kinds.clone(),
             from: self.from.clone(),
             no_snapshot: self.no_snapshot,
-            token_each: context.output.json(),
+            token_each: env.output.json(),
         };
         let mut events = map.subscribe(what).await?;
         let mut left = self.limit.unwrap_or(u64::MAX);
         while left > 0 {
             let event = events.next().await?;
             left -= u64::from(event.key.is_some());
-            print(context, &event)?;
+            print(env, &event)?;
         }
         Ok(())
     }
@@ -107,14 +107,14 @@ struct RowEvent<'a> {
     token: Option<&'a str>,
 }
 
-fn print(context: &Context, event: &Event) -> Result {
+fn print(env: &CommandEnv, event: &Event) -> Result {
     match &event.key {
-        Some(key) => print_change(context, key, event),
-        None => print_marker(context, event),
+        Some(key) => print_change(env, key, event),
+        None => print_marker(env, event),
     }
 }
 
-fn print_change(context: &Context, key: &Key, event: &Event) -> Result {
+fn print_change(env: &CommandEnv, key: &Key, event: &Event) -> Result {
     let name = event.kind.name();
     let text = match &event.row {
         Some(row) => format!("{name} {key} {}", row_text::line(row)?),
@@ -123,15 +123,15 @@ fn print_change(context: &Context, key: &Key, event: &Event) -> Result {
     let new = event.row.as_ref().map(Stored::of_row).transpose()?;
     let change = Change::new(event.partition, event.version, new, Old::of_row(event.old.as_ref())?);
     let object = RowEvent { event: name, change: keyed(key, change), token: event.token.as_deref() };
-    Ok(context.output.answer(&object, text)?)
+    Ok(env.output.answer(&object, text)?)
 }
 
 /// Prints an event without a row. In JSON it has the members of a change, so that one parser reads every line.
-fn print_marker(context: &Context, event: &Event) -> Result {
+fn print_marker(env: &CommandEnv, event: &Event) -> Result {
     let name = event.kind.name();
     let text = match event.kind {
         // A bookmark carries only a token, which text output omits.
-        EventKind::Bookmark if !context.output.json() => return Ok(()),
+        EventKind::Bookmark if !env.output.json() => return Ok(()),
         EventKind::Overrun => {
             format!("{name}: changes were lost; a new snapshot follows, unless `--kinds` leaves it out")
         }
@@ -147,5 +147,5 @@ fn print_marker(context: &Context, event: &Event) -> Result {
         "old": null,
         "token": event.token,
     });
-    Ok(context.output.answer(&object, text)?)
+    Ok(env.output.answer(&object, text)?)
 }

@@ -9,7 +9,7 @@ use super::{
     load::Load,
     measure, plain,
 };
-use crate::{context::Context, failure::Result};
+use crate::{command_env::CommandEnv, failure::Result};
 use embergrid_base::types::{self, Error};
 use embergrid_client::{Map, Row};
 
@@ -25,12 +25,12 @@ pub(super) struct Get {
 }
 
 impl Get {
-    pub(super) async fn run(self, context: &Context) -> Result {
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let value = plain::value(self.value_size)?;
-        let map = plain::open(context, &self.load).await?;
+        let map = plain::open(env, &self.load).await?;
         let keys = plain::keys(&self.load);
         plain::fill(&map, keys, &value).await?;
-        measure(context, &self.load, Reads { map, keys }).await
+        measure(env, &self.load, Reads { map, keys }).await
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use clap::{Args, Subcommand};
 
-use super::{context::Context, failure::Result, figures::count, interrupt::Interrupt};
+use super::{command_env::CommandEnv, failure::Result, figures::count, interrupt::Interrupt};
 use drive::{Work, drive};
 use load::Load;
 use report::Report;
@@ -33,29 +33,27 @@ enum Command {
 }
 
 impl Bench {
-    pub(super) fn run(self, context: &Context) -> Result {
+    pub(super) fn run(self, env: &CommandEnv) -> Result {
         match self.command {
-            Command::Set(command) => context.block_on_threads(command.load.threads()?, command.run(context)),
-            Command::Get(command) => context.block_on_threads(command.load.threads()?, command.run(context)),
-            Command::Score(command) => {
-                context.block_on_threads(command.load.threads()?, command.run(context))
-            }
+            Command::Set(command) => env.block_on_threads(command.load.threads()?, command.run(env)),
+            Command::Get(command) => env.block_on_threads(command.load.threads()?, command.run(env)),
+            Command::Score(command) => env.block_on_threads(command.load.threads()?, command.run(env)),
         }
     }
 }
 
 /// Runs a load with a progress bar, and prints the report.
-async fn measure<W: Work>(context: &Context, load: &Load, work: W) -> Result {
-    let progress = context.output.progress(Some(load.requests), "rows");
+async fn measure<W: Work>(env: &CommandEnv, load: &Load, work: W) -> Result {
+    let progress = env.output.progress(Some(load.requests), "rows");
     let measured = drive(Arc::new(work), load, Interrupt::listen()?, &progress).await;
     progress.finish_and_clear();
     if let Some(refusal) = &measured.refusal {
-        context.output.note(format_args!(
+        env.output.note(format_args!(
             "{} rows were refused or not answered; first error: {}",
             count(measured.refused),
             refusal.message
         ));
     }
     let report = Report::new(&measured, load);
-    Ok(context.output.answer(&report, &report)?)
+    Ok(env.output.answer(&report, &report)?)
 }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::load::Load;
-use crate::{context::Context, failure::Result};
+use crate::{command_env::CommandEnv, failure::Result};
 use embergrid_base::types::Error;
 use embergrid_client::Map;
 
@@ -18,8 +18,8 @@ const BATCH: u64 = 2048;
 const MAX_BYTES: usize = embergrid_base::row::MAX_ROW_BYTES;
 
 /// Opens the map, and creates it if needed.
-pub(super) async fn open(context: &Context, load: &Load) -> Result<Map> {
-    let client = context.connect_by(load.connections).await?;
+pub(super) async fn open(env: &CommandEnv, load: &Load) -> Result<Map> {
+    let client = env.connect_by(load.connections).await?;
     client.create_map(MAP, None).await?;
     Ok(client.map(MAP).await?)
 }

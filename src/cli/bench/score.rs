@@ -11,7 +11,7 @@ use super::{
     measure,
 };
 use crate::{
-    context::Context,
+    command_env::CommandEnv,
     failure::Result,
     rows::{self, Dialect, Format, Shape},
 };
@@ -43,8 +43,8 @@ pub(super) struct Score {
 }
 
 impl Score {
-    pub(super) async fn run(self, context: &Context) -> Result {
-        let map = context.connect_by(self.load.connections).await?.map(&self.map).await?;
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
+        let map = env.connect_by(self.load.connections).await?.map(&self.map).await?;
         let description = map.description();
         if description.bindings.is_empty() {
             return Err(Error::invalid(format!(
@@ -70,7 +70,7 @@ impl Score {
         if rows.is_empty() {
             return Err(Error::invalid(format!("{}: the file has no rows", self.rows.display())).into());
         }
-        measure(context, &self.load, Scores { map, rows }).await
+        measure(env, &self.load, Scores { map, rows }).await
     }
 }
 

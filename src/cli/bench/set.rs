@@ -10,7 +10,7 @@ use super::{
     load::Load,
     measure, plain,
 };
-use crate::{context::Context, failure::Result};
+use crate::{command_env::CommandEnv, failure::Result};
 use embergrid_client::Map;
 
 /// Benchmark writes of opaque values to the plain map `bench`. The map is created if needed, and is not
@@ -26,10 +26,10 @@ pub(super) struct Set {
 }
 
 impl Set {
-    pub(super) async fn run(self, context: &Context) -> Result {
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let value = plain::value(self.value_size)?;
-        let map = plain::open(context, &self.load).await?;
-        measure(context, &self.load, Writes { map, value, keys: plain::keys(&self.load) }).await
+        let map = plain::open(env, &self.load).await?;
+        measure(env, &self.load, Writes { map, value, keys: plain::keys(&self.load) }).await
     }
 }
 

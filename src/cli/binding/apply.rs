@@ -7,7 +7,7 @@ use clap::Args;
 use serde_json::json;
 
 use crate::{
-    context::{Context, read_text},
+    command_env::{CommandEnv, read_text},
     failure::Result,
     figures::count,
 };
@@ -24,9 +24,9 @@ pub(super) struct Apply {
 }
 
 impl Apply {
-    pub(super) async fn run(self, context: &Context) -> Result {
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let definition = read_text(&self.file)?;
-        let (applied, unscored) = context.connect().await?.apply_binding(&definition).await?;
+        let (applied, unscored) = env.connect().await?.apply_binding(&definition).await?;
         let binding = applied.resource.typed::<BindingSpec>()?;
         let Resource { name, spec, status, .. } = &binding;
         let job = format!("job score {} --binding {name}", spec.map);
@@ -43,10 +43,10 @@ impl Apply {
             )
         });
         let text = scores.into_iter().chain(decides).collect::<Vec<_>>().join("\n");
-        context.output.answer(&object, text)?;
-        applied.changes.iter().for_each(|change| context.output.note(change));
+        env.output.answer(&object, text)?;
+        applied.changes.iter().for_each(|change| env.output.note(change));
         if unscored > 0 {
-            context.output.note(format_args!(
+            env.output.note(format_args!(
                 "this counts rows that were refused, or scored by a former definition, too; `embergrid {job}` scores all of them"
             ));
         }

@@ -6,7 +6,7 @@ use clap::Args;
 
 use super::comparison_text;
 use crate::{
-    context::{Context, read_text},
+    command_env::{CommandEnv, read_text},
     failure::Result,
 };
 use embergrid_base::report::comparison::{BacktestOptions, Baseline, Comparison};
@@ -56,22 +56,22 @@ pub(super) struct Backtest {
 }
 
 impl Compare {
-    pub(super) async fn run(self, context: &Context) -> Result {
-        print(context, &context.connect().await?.compare(&self.name, self.since.as_deref()).await?)
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
+        print(env, &env.connect().await?.compare(&self.name, self.since.as_deref()).await?)
     }
 }
 
 impl Backtest {
-    pub(super) async fn run(self, context: &Context) -> Result {
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let Backtest { name, model, file, baseline, condition, label, score, threshold } = self;
         let file = file.as_deref().map(read_text).transpose()?;
         let options = BacktestOptions { model, file, baseline, condition, label, score, threshold };
-        print(context, &context.connect().await?.backtest(&name, options).await?)
+        print(env, &env.connect().await?.backtest(&name, options).await?)
     }
 }
 
-fn print(context: &Context, report: &Comparison) -> Result {
-    context.output.answer(report, comparison_text::text(report))?;
-    report.warnings.iter().for_each(|warning| context.output.note(format_args!("warning: {warning}")));
+fn print(env: &CommandEnv, report: &Comparison) -> Result {
+    env.output.answer(report, comparison_text::text(report))?;
+    report.warnings.iter().for_each(|warning| env.output.note(format_args!("warning: {warning}")));
     Ok(())
 }

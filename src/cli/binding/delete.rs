@@ -4,7 +4,7 @@ use clap::Args;
 
 use serde_json::json;
 
-use crate::{context::Context, failure::Result};
+use crate::{command_env::CommandEnv, failure::Result};
 
 /// Delete a binding; a stored score stays until its row is written or scored again.
 #[derive(Debug, Args)]
@@ -15,9 +15,9 @@ pub(super) struct Delete {
 }
 
 impl Delete {
-    pub(super) async fn run(self, context: &Context) -> Result {
-        context.connect().await?.delete_binding(&self.name).await?;
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
+        env.connect().await?.delete_binding(&self.name).await?;
         let text = format!("deleted the binding {}; the scores it stored stay", self.name);
-        Ok(context.output.answer(&json!({ "binding": self.name }), text)?)
+        Ok(env.output.answer(&json!({ "binding": self.name }), text)?)
     }
 }

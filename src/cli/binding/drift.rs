@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use crate::{context::Context, failure::Result, figures::count, table::Table};
+use crate::{command_env::CommandEnv, failure::Result, figures::count, table::Table};
 use embergrid_base::report::drift::{DriftOptions, DriftReport};
 
 /// Compare the features and scores of the last 24 hours with the model's reference data.
@@ -23,8 +23,8 @@ pub(super) struct Drift {
 }
 
 impl Drift {
-    pub(super) async fn run(self, context: &Context) -> Result {
-        let client = context.connect().await?;
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
+        let client = env.connect().await?;
         let options = DriftOptions { condition: self.condition, candidate: self.candidate };
         if self.set_reference {
             let set = client.set_drift_reference(&self.name, &options).await?;
@@ -34,7 +34,7 @@ impl Drift {
                 set.model,
                 count(set.rows)
             );
-            return Ok(context.output.answer(&set, text)?);
+            return Ok(env.output.answer(&set, text)?);
         }
         let report = client.drift(&self.name, &options).await?;
         let text = format!(
@@ -46,8 +46,8 @@ impl Drift {
             count(report.reference_rows),
             table(&report)
         );
-        context.output.answer(&report, text)?;
-        report.warnings.iter().for_each(|warning| context.output.note(format_args!("warning: {warning}")));
+        env.output.answer(&report, text)?;
+        report.warnings.iter().for_each(|warning| env.output.note(format_args!("warning: {warning}")));
         Ok(())
     }
 }

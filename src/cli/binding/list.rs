@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 
-use crate::{context::Context, failure::Result, table::Table};
+use crate::{command_env::CommandEnv, failure::Result, table::Table};
 use embergrid_base::resource::Resource;
 
 /// List the bindings.
@@ -13,10 +13,10 @@ use embergrid_base::resource::Resource;
 pub(super) struct List {}
 
 impl List {
-    pub(super) async fn run(self, context: &Context) -> Result {
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let mut table =
             Table::new(["BINDING", "REVISION", "MAP", "MODEL", "VERSION", "MODE", "COLUMNS", "CANDIDATE"]);
-        let bindings = context.connect().await?.bindings().await?;
+        let bindings = env.connect().await?.bindings().await?;
         for Resource { name, spec, status, .. } in &bindings {
             table.row([
                 name.clone(),
@@ -29,6 +29,6 @@ impl List {
                 status.candidate.as_ref().map_or("-".to_owned(), ToString::to_string),
             ]);
         }
-        Ok(context.output.answer(&BTreeMap::from([("bindings", bindings)]), table)?)
+        Ok(env.output.answer(&BTreeMap::from([("bindings", bindings)]), table)?)
     }
 }

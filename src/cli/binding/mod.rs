@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 
-use super::{context::Context, failure::Result};
+use super::{command_env::CommandEnv, failure::Result};
 
 mod apply;
 mod compare;
@@ -37,19 +37,19 @@ enum Command {
 }
 
 impl Binding {
-    pub(super) async fn run(self, context: &Context) -> Result {
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
         match self.command {
-            Command::Apply(command) => command.run(context).await,
-            Command::List(command) => command.run(context).await,
-            Command::Revisions(command) => command.run(context).await,
-            Command::Shadow(command) => command.run(context).await,
-            Command::Compare(command) => command.run(context).await,
-            Command::Backtest(command) => command.run(context).await,
-            Command::Canary(command) => command.run(context).await,
-            Command::Promote(command) => command.run(context).await,
-            Command::Rollback(command) => command.run(context).await,
-            Command::Drift(command) => command.run(context).await,
-            Command::Delete(command) => command.run(context).await,
+            Command::Apply(command) => command.run(env).await,
+            Command::List(command) => command.run(env).await,
+            Command::Revisions(command) => command.run(env).await,
+            Command::Shadow(command) => command.run(env).await,
+            Command::Compare(command) => command.run(env).await,
+            Command::Backtest(command) => command.run(env).await,
+            Command::Canary(command) => command.run(env).await,
+            Command::Promote(command) => command.run(env).await,
+            Command::Rollback(command) => command.run(env).await,
+            Command::Drift(command) => command.run(env).await,
+            Command::Delete(command) => command.run(env).await,
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use crate::{context::Context, failure::Result, table::Table};
+use crate::{command_env::CommandEnv, failure::Result, table::Table};
 use embergrid_base::{
     report::revisions::RevisionReport,
     resource::{Json, binding::BindingSpec, toml_section},
@@ -21,10 +21,10 @@ pub(super) struct Revisions {
 }
 
 impl Revisions {
-    pub(super) async fn run(self, context: &Context) -> Result {
-        let log = context.connect().await?.binding_revisions(&self.name).await?;
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
+        let log = env.connect().await?.binding_revisions(&self.name).await?;
         let Some(number) = self.revision else {
-            return Ok(context.output.answer(&log, table(&log.revisions))?);
+            return Ok(env.output.answer(&log, table(&log.revisions))?);
         };
         let revision = log.revisions.iter().find(|one| one.revision == number).ok_or_else(|| {
             Error::not_found(format!("the binding `{}` has no revision {number}", self.name))
@@ -33,7 +33,7 @@ impl Revisions {
         let model = revision.model.as_deref().map(str::parse).transpose()?;
         let spec = Json::of(&BindingSpec { model, ..revision.spec.parse()? });
         let section = toml_section(&format!("binding.{}", self.name), &spec)?;
-        Ok(context.output.answer(revision, format!("format = 1\n\n{}", section.trim()))?)
+        Ok(env.output.answer(revision, format!("format = 1\n\n{}", section.trim()))?)
     }
 }
 

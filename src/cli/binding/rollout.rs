@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::{ArgGroup, Args};
 
 use crate::{
-    context::{Context, read_text},
+    command_env::{CommandEnv, read_text},
     failure::Result,
 };
 use embergrid_base::resource::{
@@ -74,34 +74,34 @@ struct Target {
 }
 
 impl Shadow {
-    pub(super) async fn run(self, context: &Context) -> Result {
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let action =
             RolloutAction::shadow(self.model.as_deref(), self.file.as_deref().map(read_text).transpose()?)?;
-        Target { name: self.name, revision: None }.run(context, action).await
+        Target { name: self.name, revision: None }.run(env, action).await
     }
 }
 
 impl Canary {
-    pub(super) async fn run(self, context: &Context) -> Result {
-        self.target.run(context, RolloutAction::Canary { percent: self.percent, by: self.by }).await
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
+        self.target.run(env, RolloutAction::Canary { percent: self.percent, by: self.by }).await
     }
 }
 
 impl Promote {
-    pub(super) async fn run(self, context: &Context) -> Result {
-        self.target.run(context, RolloutAction::Promote { guarded: self.guarded }).await
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
+        self.target.run(env, RolloutAction::Promote { guarded: self.guarded }).await
     }
 }
 
 impl Rollback {
-    pub(super) async fn run(self, context: &Context) -> Result {
-        self.target.run(context, RolloutAction::Rollback { only_candidate: self.only_candidate }).await
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
+        self.target.run(env, RolloutAction::Rollback { only_candidate: self.only_candidate }).await
     }
 }
 
 impl Target {
-    async fn run(self, context: &Context, action: RolloutAction) -> Result {
-        let applied = context.connect().await?.control_rollout(&self.name, action, self.revision).await?;
+    async fn run(self, env: &CommandEnv, action: RolloutAction) -> Result {
+        let applied = env.connect().await?.control_rollout(&self.name, action, self.revision).await?;
         let status: BindingStatus = applied.resource.status.parse()?;
         let candidate = status.candidate.map_or("none".to_owned(), |candidate| candidate.to_string());
         let head = format!(
@@ -111,6 +111,6 @@ impl Target {
             status.revision
         );
         let changes: String = applied.changes.iter().map(|change| format!("\n  {change}")).collect();
-        Ok(context.output.answer(&applied, head + &changes)?)
+        Ok(env.output.answer(&applied, head + &changes)?)
     }
 }

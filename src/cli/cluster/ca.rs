@@ -3,7 +3,7 @@
 use clap::Args;
 use serde_json::json;
 
-use crate::{context::Context, failure::Result};
+use crate::{command_env::CommandEnv, failure::Result};
 use embergrid_base::types::Error;
 
 /// Print the certificate of the cluster's CA, with which clients verify its nodes.
@@ -23,20 +23,20 @@ pub(super) struct Ca {
 }
 
 impl Ca {
-    pub(super) async fn run(self, context: &Context) -> Result {
-        if !context.is_verified()? {
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
+        if !env.is_verified()? {
             return Err(Error::invalid(
                 "refusing to fetch the CA certificate from another machine over an unverified connection",
             )
             .hint("run this on a node's own machine, for example: docker exec NODE embergrid cluster ca")
             .into());
         }
-        let client = context.connect().await?;
+        let client = env.connect().await?;
         let certificates = match self {
             Ca { renew: true, .. } => client.renew_authority().await?,
             Ca { switch: true, .. } => client.switch_authority().await?,
             Ca { .. } => client.authorities().await?,
         };
-        Ok(context.output.answer(&json!({ "certificates": certificates }), certificates.trim_end())?)
+        Ok(env.output.answer(&json!({ "certificates": certificates }), certificates.trim_end())?)
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::json;
 
-use crate::{context::Context, failure::Result, interrupt::Interrupt};
+use crate::{command_env::CommandEnv, failure::Result, interrupt::Interrupt};
 use embergrid_base::types::Error;
 use embergrid_client::{Client, wire::v1::NodeStatus};
 
@@ -26,12 +26,12 @@ pub(super) struct Drain {
 }
 
 impl Drain {
-    pub(super) async fn run(self, context: &Context) -> Result {
-        let client = context.connect().await?;
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
+        let client = env.connect().await?;
         let mut interrupt = Interrupt::listen()?;
         let id = client.drain_node(&self.node).await?;
         let node = tokio::select! {
-            node = wait(context, &client, &id) => node?,
+            node = wait(env, &client, &id) => node?,
             () = interrupt.wait() => node_status(&client, &id).await?,
         };
         let text = match node.state.as_str() {
@@ -41,15 +41,15 @@ impl Drain {
                 node.name, node.primaries, node.backups
             ),
         };
-        Ok(context.output.answer(&json!({ "id": node.id, "name": node.name, "state": node.state }), text)?)
+        Ok(env.output.answer(&json!({ "id": node.id, "name": node.name, "state": node.state }), text)?)
     }
 }
 
 /// Waits until the node is drained, with a progress bar.
-async fn wait(context: &Context, client: &Client, id: &str) -> Result<NodeStatus> {
+async fn wait(env: &CommandEnv, client: &Client, id: &str) -> Result<NodeStatus> {
     let roles = |node: &NodeStatus| u64::from(node.primaries) * 2 + u64::from(node.backups);
     let first = node_status(client, id).await?;
-    let progress = context.output.progress(Some(roles(&first)), "roles moved");
+    let progress = env.output.progress(Some(roles(&first)), "roles moved");
     loop {
         let node = node_status(client, id).await?;
         if node.state != "draining" {

@@ -6,7 +6,7 @@ use clap::Args;
 use serde_json::json;
 
 use crate::{
-    context::Context,
+    command_env::CommandEnv,
     failure::{Failure, Result},
 };
 use embergrid_base::types::Error;
@@ -29,7 +29,7 @@ pub(super) struct ForceNew {
 }
 
 impl ForceNew {
-    pub(super) async fn run(self, context: &Context) -> Result {
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let survivor = Survivor::open(&self.data_dir).await?;
         let (old, new) = (survivor.old_catalog(), survivor.new_catalog());
         let (old_id, new_id) = (format!("{:016x}", old.cluster), format!("{:016x}", new.cluster));
@@ -60,6 +60,6 @@ impl ForceNew {
             text += "; the other partitions are lost until `embergrid cluster reset-lost`";
         }
         let object = json!({ "cluster": new_id, "partitions": { "total": total, "lost": lost } });
-        Ok(context.output.answer(&object, text)?)
+        Ok(env.output.answer(&object, text)?)
     }
 }

@@ -3,7 +3,7 @@
 use clap::Args;
 use serde_json::json;
 
-use crate::{context::Context, failure::Result};
+use crate::{command_env::CommandEnv, failure::Result};
 
 /// Remove a node that is permanently down from the cluster, its status and its alerts.
 ///
@@ -21,8 +21,8 @@ pub(super) struct Forget {
 }
 
 impl Forget {
-    pub(super) async fn run(self, context: &Context) -> Result {
-        let id = context.connect().await?.forget_node(&self.node, self.force).await?;
-        Ok(context.output.answer(&json!({ "id": id }), format!("the node {id} is no longer a member"))?)
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
+        let id = env.connect().await?.forget_node(&self.node, self.force).await?;
+        Ok(env.output.answer(&json!({ "id": id }), format!("the node {id} is no longer a member"))?)
     }
 }

@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 
-use super::{context::Context, failure::Result};
+use super::{command_env::CommandEnv, failure::Result};
 
 mod ca;
 mod clock;
@@ -35,16 +35,16 @@ enum Command {
 }
 
 impl Cluster {
-    pub(super) async fn run(self, context: &Context) -> Result {
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
         match self.command {
-            Command::Status(command) => command.run(context).await,
-            Command::Drain(command) => command.run(context).await,
-            Command::Forget(command) => command.run(context).await,
-            Command::Ca(command) => command.run(context).await,
-            Command::ResetLost(command) => command.run(context).await,
-            Command::Resolve(command) => command.run(context).await,
-            Command::ForceNew(command) => command.run(context).await,
-            Command::ResetTime(command) => command.run(context).await,
+            Command::Status(command) => command.run(env).await,
+            Command::Drain(command) => command.run(env).await,
+            Command::Forget(command) => command.run(env).await,
+            Command::Ca(command) => command.run(env).await,
+            Command::ResetLost(command) => command.run(env).await,
+            Command::Resolve(command) => command.run(env).await,
+            Command::ForceNew(command) => command.run(env).await,
+            Command::ResetTime(command) => command.run(env).await,
         }
     }
 }

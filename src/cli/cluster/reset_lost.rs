@@ -3,7 +3,7 @@
 use clap::Args;
 use serde_json::json;
 
-use crate::{confirm::confirm, context::Context, failure::Result};
+use crate::{command_env::CommandEnv, confirm::confirm, failure::Result};
 use embergrid_base::types::Error;
 
 /// Reset lost partitions to the newest copy on the disk of a running node, or to empty.
@@ -26,9 +26,9 @@ pub(super) struct ResetLost {
 }
 
 impl ResetLost {
-    pub(super) async fn run(self, context: &Context) -> Result {
-        confirm(context.output, self.yes, "this permanently discards the missing rows of lost partitions")?;
-        let client = context.connect().await?;
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
+        confirm(env.output, self.yes, "this permanently discards the missing rows of lost partitions")?;
+        let client = env.connect().await?;
         if let Some(map) = &self.map {
             client.map(map).await?;
             let others = client.maps().await?.into_iter().filter(|other| other.name != *map).count();
@@ -46,6 +46,6 @@ impl ResetLost {
             1 => "reset 1 partition to the rows that remain on disk".to_owned(),
             many => format!("reset {many} partitions to the rows that remain on disk"),
         };
-        Ok(context.output.answer(&json!({ "partitions": partitions }), text)?)
+        Ok(env.output.answer(&json!({ "partitions": partitions }), text)?)
     }
 }

@@ -3,7 +3,7 @@
 use clap::Args;
 use serde_json::json;
 
-use crate::{confirm::confirm, context::Context, failure::Result};
+use crate::{command_env::CommandEnv, confirm::confirm, failure::Result};
 
 /// Set partition time back to the present, after clocks ran ahead.
 ///
@@ -20,9 +20,9 @@ pub(super) struct ResetTime {
 }
 
 impl ResetTime {
-    pub(super) async fn run(self, context: &Context) -> Result {
-        confirm(context.output, self.yes, "rows will expire by the clock of the contacted node")?;
-        let time = context.connect().await?.reset_time().await?.to_string();
-        Ok(context.output.answer(&json!({ "time": time }), format!("partition time was reset to {time}"))?)
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
+        confirm(env.output, self.yes, "rows will expire by the clock of the contacted node")?;
+        let time = env.connect().await?.reset_time().await?.to_string();
+        Ok(env.output.answer(&json!({ "time": time }), format!("partition time was reset to {time}"))?)
     }
 }

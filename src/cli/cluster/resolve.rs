@@ -3,7 +3,7 @@
 use clap::{Args, ValueEnum};
 use serde_json::json;
 
-use crate::{confirm::confirm, context::Context, failure::Result};
+use crate::{command_env::CommandEnv, confirm::confirm, failure::Result};
 
 /// Resolve diverged partitions: keep either their current rows or the copies of a node that has returned.
 ///
@@ -30,7 +30,7 @@ enum Keep {
 }
 
 impl Resolve {
-    pub(super) async fn run(self, context: &Context) -> Result {
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let (loss, kept) = match self.keep {
             Keep::Current => {
                 ("this discards the writes that only the returned copies have", "their current rows")
@@ -39,12 +39,12 @@ impl Resolve {
                 ("this discards the writes to these partitions since they diverged", "the returned copies")
             }
         };
-        confirm(context.output, self.yes, loss)?;
-        let partitions = context.connect().await?.resolve(self.keep == Keep::Returned).await?;
+        confirm(env.output, self.yes, loss)?;
+        let partitions = env.connect().await?.resolve(self.keep == Keep::Returned).await?;
         let text = match partitions {
             0 => "no partition has diverged".to_owned(),
             _ => format!("resolved {partitions} diverged partitions, keeping {kept}"),
         };
-        Ok(context.output.answer(&json!({ "partitions": partitions }), text)?)
+        Ok(env.output.answer(&json!({ "partitions": partitions }), text)?)
     }
 }

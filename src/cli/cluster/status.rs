@@ -4,7 +4,7 @@ use clap::Args;
 
 use super::clock;
 use crate::{
-    context::Context,
+    command_env::CommandEnv,
     failure::Result,
     figures::{bytes, count, duration},
     table::Table,
@@ -24,11 +24,11 @@ pub(super) struct Status {
 }
 
 impl Status {
-    pub(super) async fn run(self, context: &Context) -> Result {
-        let status = context.connect().await?.status(self.partitions).await?;
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
+        let status = env.connect().await?.status(self.partitions).await?;
         let totals = status.totals.unwrap_or_default();
         let text = text(&status, &totals);
-        Ok(context.output.answer(&ClusterStatus::from(status), text)?)
+        Ok(env.output.answer(&ClusterStatus::from(status), text)?)
     }
 }
 

@@ -4,7 +4,7 @@ mod text;
 
 use clap::{Args, Subcommand};
 
-use crate::{context::Context, failure::Result};
+use crate::{command_env::CommandEnv, failure::Result};
 use embergrid_base::resource::{connector::ConnectorAction, source::Start};
 
 /// Watch and control sources and sinks. `embergrid apply` creates them.
@@ -56,22 +56,22 @@ enum Command {
 }
 
 impl Connector {
-    pub(super) async fn run(self, context: &Context) -> Result {
-        let client = context.connect().await?;
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
+        let client = env.connect().await?;
         let (name, action) = match self.command {
             Command::List => {
                 let connectors = client.connectors().await?;
-                return Ok(context.output.answer(&connectors, text::list(&connectors))?);
+                return Ok(env.output.answer(&connectors, text::list(&connectors))?);
             }
             Command::Show { name } => {
                 let connector = client.connector(&name).await?;
-                return Ok(context.output.answer(&connector, text::details(&connector))?);
+                return Ok(env.output.answer(&connector, text::details(&connector))?);
             }
             Command::Pause { name } => (name, ConnectorAction::Pause),
             Command::Resume { name, skip } => (name, ConnectorAction::Resume { skip }),
             Command::Reset { name, to, force } => (name, ConnectorAction::Reset { to, force }),
         };
         let connector = client.control_connector(&name, action).await?;
-        Ok(context.output.answer(&connector, text::summary(&connector))?)
+        Ok(env.output.answer(&connector, text::summary(&connector))?)
     }
 }

@@ -26,7 +26,7 @@ use clap::Args;
 use serde_json::json;
 
 use super::{
-    context::Context,
+    command_env::CommandEnv,
     failure::Result,
     figures::count,
     interrupt::Interrupt,
@@ -98,16 +98,16 @@ pub(super) struct Demo {
 }
 
 impl Demo {
-    pub(super) fn run(self, context: &Context) -> Result {
+    pub(super) fn run(self, env: &CommandEnv) -> Result {
         let Demo { nodes, port, rate, seed, .. } = self;
         match &self.write_payments {
-            Some(file) => self.write(context, file),
-            None if self.serve => context.block_on(Serve { nodes, port, rate, seed }.run(context)),
-            None => context.block_on(self.play(context)),
+            Some(file) => self.write(env, file),
+            None if self.serve => env.block_on(Serve { nodes, port, rate, seed }.run(env)),
+            None => env.block_on(self.play(env)),
         }
     }
 
-    fn write(&self, context: &Context, file: &Path) -> Result {
+    fn write(&self, env: &CommandEnv, file: &Path) -> Result {
         let shown = file.display();
         OutputFile::create(file)
             .and_then(|output| {
@@ -129,12 +129,12 @@ impl Demo {
             format!("Next, with a node running (`embergrid node`):\n{}", next::load(file, self.precomputed))
         };
         let text = format!("{} simulated payments written to {shown}\n\n{next}", count(self.rows));
-        Ok(context.output.answer(&object, text)?)
+        Ok(env.output.answer(&object, text)?)
     }
 
-    async fn play(self, context: &Context) -> Result {
+    async fn play(self, env: &CommandEnv) -> Result {
         let interrupt = Interrupt::listen()?;
-        let live = Live::new(context.output);
+        let live = Live::new(env.output);
         let mut nodes = Nodes::start(self.nodes, 0).await?;
         nodes.replicated().await;
         live.say(
@@ -157,11 +157,11 @@ impl Demo {
         let fresh = Client::connect(&nodes.addresses()).await?.map(bundle::MAP).await?;
         let proof = check::prove(&fresh, self.seed, &stream.acknowledged, &alerts).await?;
         let report = Report::new(&measured, &proof);
-        context.output.answer(&report, format_args!("\n{report}"))?;
+        env.output.answer(&report, format_args!("\n{report}"))?;
         proof.verdict()?;
         measured.verdict()?;
-        if !context.output.json() {
-            context.output.note(next::steps());
+        if !env.output.json() {
+            env.output.note(next::steps());
         }
         Ok(())
     }

@@ -10,7 +10,7 @@ use super::{
     nodes::Nodes,
     stream::{Arrivals, MAX_PAYMENTS, Stream},
 };
-use crate::{context::Context, failure::Result, figures::count, interrupt::Interrupt};
+use crate::{command_env::CommandEnv, failure::Result, figures::count, interrupt::Interrupt};
 use embergrid_base::report::drift::DriftOptions;
 use embergrid_client::{Client, Map};
 use embergrid_core::drift;
@@ -33,16 +33,16 @@ pub(super) struct Serve {
 
 impl Serve {
     /// Runs until a signal arrives.
-    pub(super) async fn run(self, context: &Context) -> Result {
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let mut interrupt = Interrupt::listen()?;
         tokio::select! {
-            failed = self.serve(context) => failed,
+            failed = self.serve(env) => failed,
             () = interrupt.wait() => Ok(()),
         }
     }
 
-    async fn serve(&self, context: &Context) -> Result {
-        let live = Live::new(context.output);
+    async fn serve(&self, env: &CommandEnv) -> Result {
+        let live = Live::new(env.output);
         let nodes = Nodes::start(self.nodes, self.port).await?;
         nodes.replicated().await;
         let client = Client::connect(&nodes.addresses()).await?;
@@ -57,11 +57,11 @@ impl Serve {
         let stored = DriftOptions { condition: Some("true".to_owned()), candidate: false };
         client.set_drift_reference(bundle::BINDING_NAME, &stored).await?;
         bundle::shadow_stricter_rules(&client).await?;
-        self.announce(context, nodes.first_address(), ttl)?;
+        self.announce(env, nodes.first_address(), ttl)?;
         self.pay(&map, stream, &live).await
     }
 
-    fn announce(&self, context: &Context, address: &str, ttl: Duration) -> Result {
+    fn announce(&self, env: &CommandEnv, address: &str, ttl: Duration) -> Result {
         let console = format!("http://{address}/ui");
         let text = format!(
             "\nThe console is at {console}\n\n\
@@ -70,7 +70,7 @@ impl Serve {
             count(self.rate),
             count(ttl.as_secs()),
         );
-        Ok(context.output.answer(&json!({ "console": console, "addr": address }), text)?)
+        Ok(env.output.answer(&json!({ "console": console, "addr": address }), text)?)
     }
 
     /// Writes payments without end. Simulated time runs faster than real time, and the grid refuses payments from the future, so the

@@ -8,7 +8,7 @@ use std::{
 };
 
 use super::output_dir::ALIAS;
-use crate::context::{Context, read_text};
+use crate::command_env::{CommandEnv, read_text};
 use embergrid_base::{
     resource::{binding::BindingSpec, map::MapSpec, model::OutputStatus},
     row::{
@@ -88,16 +88,16 @@ impl Existing {
     }
 
     /// Adds the cluster's definitions. Those that are unreachable or hidden from this user are ignored.
-    pub(super) fn ask_cluster(&mut self, context: &Context, map: &str, model: &str) {
+    pub(super) fn ask_cluster(&mut self, env: &CommandEnv, map: &str, model: &str) {
         let alias = format!("{model}@{ALIAS}");
         let asking = async {
-            let client = context.connect().await.ok()?;
+            let client = env.connect().await.ok()?;
             let described = async {
                 Ok::<_, Error>((client.describe(map).await?, client.get::<MapSpec>(map).await?.spec))
             };
             Some((described.await, client.model(model).await, client.bindings().await))
         };
-        let answer = context.block_on(async { Ok(tokio::time::timeout(CLUSTER_TIMEOUT, asking).await) });
+        let answer = env.block_on(async { Ok(tokio::time::timeout(CLUSTER_TIMEOUT, asking).await) });
         let Ok(Ok(Some((described, versions, bindings)))) = answer else { return };
         let bindings = bindings.unwrap_or_default();
         let of_map = bindings.iter().filter(|binding| binding.spec.map == map);
@@ -128,13 +128,13 @@ impl Existing {
     }
 
     /// Finds the maps that the context looks up, in the cluster or else in the output directory. The trial needs their types.
-    pub(super) fn find_looked_up(&mut self, context: &Context, out: &Path, map: &str) -> Result<()> {
+    pub(super) fn find_looked_up(&mut self, env: &CommandEnv, out: &Path, map: &str) -> Result<()> {
         let lookups = self.spec.iter().flat_map(|spec| &spec.context).flat_map(|section| &section.lookups);
         let names: BTreeSet<&str> =
             lookups.map(|lookup| lookup.map.as_str()).filter(|name| *name != map).collect();
         for name in names {
-            let asking = async { context.connect().await.ok()?.describe(name).await.ok() };
-            let answer = context.block_on(async { Ok(tokio::time::timeout(CLUSTER_TIMEOUT, asking).await) });
+            let asking = async { env.connect().await.ok()?.describe(name).await.ok() };
+            let answer = env.block_on(async { Ok(tokio::time::timeout(CLUSTER_TIMEOUT, asking).await) });
             let found = match answer {
                 Ok(Ok(Some(description))) => Some(described_map(description)),
                 _ => Existing::of_map(out, name)?.map,

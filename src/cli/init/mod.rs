@@ -27,7 +27,7 @@ use self::{
     trial::{Outcome, Trial},
 };
 use super::{
-    context::Context,
+    command_env::CommandEnv,
     failure::Result,
     figures::count,
     mlflow::MlflowModel,
@@ -79,12 +79,12 @@ pub(super) struct Init {
 }
 
 impl Init {
-    pub(super) fn run(mut self, context: &Context) -> Result {
+    pub(super) fn run(mut self, env: &CommandEnv) -> Result {
         check_name("map", &self.map)?;
         let (bytes, format, training) = self.read_model()?;
         let model = Model::load(&bytes, format, &Options::default())
             .map_err(|error| Error::from(error).within(self.model.display()))?;
-        let (name, existing) = self.existing(context)?;
+        let (name, existing) = self.existing(env)?;
         let mut table = self.table(&existing)?;
         if let Some(schema) = existing.map.as_ref().and_then(|map| map.schema.as_ref()) {
             table.set_scores_aside(schema);
@@ -118,7 +118,7 @@ impl Init {
             dir.pin()?;
         }
         let outcome = Trial::new(&dir, &model)?.run(&dir, model, &self.expect);
-        finish(context, &dir, &outcome.map_err(|error| error.within(self.rows.display()))?)
+        finish(env, &dir, &outcome.map_err(|error| error.within(self.rows.display()))?)
     }
 
     /// Reads the model file. The signature of an MLflow directory becomes the default of `--features`.
@@ -135,13 +135,13 @@ impl Init {
     }
 
     /// Resolves the model's name, and looks up its earlier versions and its map.
-    fn existing(&self, context: &Context) -> types::Result<(String, Existing)> {
+    fn existing(&self, env: &CommandEnv) -> types::Result<(String, Existing)> {
         let mut existing = Existing::of_map(&self.out, &self.map)?;
         let name = self.name.clone().or(existing.bound_model()?).unwrap_or_else(|| self.model_name());
         check_name("model", &name)?;
         existing.read_versions(&self.out.join(&name))?;
-        existing.ask_cluster(context, &self.map, &name);
-        existing.find_looked_up(context, &self.out, &self.map)?;
+        existing.ask_cluster(env, &self.map, &name);
+        existing.find_looked_up(env, &self.out, &self.map)?;
         Ok((name, existing))
     }
 
@@ -183,7 +183,7 @@ impl Init {
 }
 
 /// Writes the files and prints the next commands. A failed `--expect` is reported last, so that the manifest exists and can be corrected.
-fn finish(context: &Context, dir: &OutputDir<'_>, outcome: &Outcome) -> Result {
+fn finish(env: &CommandEnv, dir: &OutputDir<'_>, outcome: &Outcome) -> Result {
     let (written, commands) = (dir.write()?, dir.commands(outcome));
     let mut text = String::new();
     for path in &written {
@@ -198,8 +198,8 @@ fn finish(context: &Context, dir: &OutputDir<'_>, outcome: &Outcome) -> Result {
         "comparison": outcome.report,
         "refused": { "rows": outcome.refused.rows, "reasons": outcome.refused.reasons },
     });
-    context.output.answer(&object, text)?;
-    notes(dir, outcome).iter().for_each(|note| context.output.note(note));
+    env.output.answer(&object, text)?;
+    notes(dir, outcome).iter().for_each(|note| env.output.note(note));
     Ok(outcome.report.iter().try_for_each(|report| report.check())?)
 }
 

@@ -3,7 +3,7 @@
 use clap::Args;
 
 use super::progress::watch;
-use crate::{confirm::confirm, context::Context, failure::Result, interrupt::Interrupt};
+use crate::{command_env::CommandEnv, confirm::confirm, failure::Result, interrupt::Interrupt};
 
 /// Compute added features from the stored rows of a map and replay loaded history, without blocking writes.
 ///
@@ -30,17 +30,17 @@ pub(super) struct Backfill {
 }
 
 impl Backfill {
-    pub(super) async fn run(self, context: &Context) -> Result {
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
         if self.recompute {
             let loss = format!("this replaces the windows that were served for all rows of {}", self.map);
-            confirm(context.output, self.yes, &loss)?;
+            confirm(env.output, self.yes, &loss)?;
         }
         let interrupt = Interrupt::listen()?;
-        let client = context.connect().await?;
+        let client = env.connect().await?;
         let job = match self.recompute {
             true => client.start_recompute(&self.map).await?,
             false => client.start_backfill(&self.map).await?,
         };
-        watch(context, client, job, (!self.detach).then_some(interrupt)).await
+        watch(env, client, job, (!self.detach).then_some(interrupt)).await
     }
 }

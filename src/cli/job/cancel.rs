@@ -3,7 +3,7 @@
 use clap::Args;
 
 use super::answer;
-use crate::{context::Context, failure::Result};
+use crate::{command_env::CommandEnv, failure::Result};
 
 /// Cancel a job. The scores and updates that it has stored are kept.
 #[derive(Debug, Args)]
@@ -14,8 +14,8 @@ pub(super) struct Cancel {
 }
 
 impl Cancel {
-    pub(super) async fn run(self, context: &Context) -> Result {
-        let job = context.connect().await?.cancel_job(self.job).await?;
-        answer(context, &job)
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
+        let job = env.connect().await?.cancel_job(self.job).await?;
+        answer(env, &job)
     }
 }

@@ -3,7 +3,7 @@
 use clap::Args;
 
 use crate::{
-    context::Context,
+    command_env::CommandEnv,
     failure::Result,
     figures::{count, duration},
     table::Table,
@@ -16,10 +16,10 @@ use embergrid_service::report::JobList;
 pub(super) struct List {}
 
 impl List {
-    pub(super) async fn run(self, context: &Context) -> Result {
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let mut table =
             Table::new(["JOB", "MAP", "TASK", "WHERE", "STATE", "DONE", "TOTAL", "REFUSED", "TOOK"]);
-        let jobs = context.connect().await?.jobs().await?;
+        let jobs = env.connect().await?.jobs().await?;
         for job in jobs.iter().cloned() {
             let shown = |rows: u64| if job.counts_withheld { String::new() } else { count(rows) };
             table.row([
@@ -41,6 +41,6 @@ impl List {
                 duration(job.seconds),
             ]);
         }
-        Ok(context.output.answer(&JobList::from(jobs), table)?)
+        Ok(env.output.answer(&JobList::from(jobs), table)?)
     }
 }

@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 
 use super::{
-    context::Context,
+    command_env::CommandEnv,
     failure::Result,
     figures::{count, duration},
 };
@@ -43,16 +43,16 @@ enum Command {
 }
 
 impl Job {
-    pub(super) async fn run(self, context: &Context) -> Result {
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
         match self.command {
-            Command::Score(command) => command.run(context).await,
-            Command::Backfill(command) => command.run(context).await,
-            Command::Update(command) => command.run(context).await,
-            Command::List(command) => command.run(context).await,
-            Command::Show(command) => command.run(context).await,
-            Command::Pause(command) => command.run(context).await,
-            Command::Resume(command) => command.run(context).await,
-            Command::Cancel(command) => command.run(context).await,
+            Command::Score(command) => command.run(env).await,
+            Command::Backfill(command) => command.run(env).await,
+            Command::Update(command) => command.run(env).await,
+            Command::List(command) => command.run(env).await,
+            Command::Show(command) => command.run(env).await,
+            Command::Pause(command) => command.run(env).await,
+            Command::Resume(command) => command.run(env).await,
+            Command::Cancel(command) => command.run(env).await,
         }
     }
 }
@@ -89,15 +89,15 @@ pub(super) fn text(job: &JobDescription) -> String {
 }
 
 /// Prints a job to stdout, and the error of its first refused row to stderr.
-fn answer(context: &Context, job: &JobDescription) -> Result {
-    context.output.answer(&report::Job::from(job.clone()), text(job))?;
-    note_refusal(context, job);
+fn answer(env: &CommandEnv, job: &JobDescription) -> Result {
+    env.output.answer(&report::Job::from(job.clone()), text(job))?;
+    note_refusal(env, job);
     Ok(())
 }
 
 /// Prints the error of a job's first refused row to stderr.
-pub(super) fn note_refusal(context: &Context, job: &JobDescription) {
+pub(super) fn note_refusal(env: &CommandEnv, job: &JobDescription) {
     if let Some(refusal) = &job.refusal {
-        context.output.note(format_args!("some rows were refused; the first error was: {refusal}"));
+        env.output.note(format_args!("some rows were refused; the first error was: {refusal}"));
     }
 }

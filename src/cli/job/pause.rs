@@ -3,7 +3,7 @@
 use clap::Args;
 
 use super::answer;
-use crate::{context::Context, failure::Result};
+use crate::{command_env::CommandEnv, failure::Result};
 
 /// Pause a job.
 #[derive(Debug, Args)]
@@ -14,8 +14,8 @@ pub(super) struct Pause {
 }
 
 impl Pause {
-    pub(super) async fn run(self, context: &Context) -> Result {
-        let job = context.connect().await?.pause_job(self.job).await?;
-        answer(context, &job)
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
+        let job = env.connect().await?.pause_job(self.job).await?;
+        answer(env, &job)
     }
 }

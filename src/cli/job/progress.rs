@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::answer;
-use crate::{context::Context, failure::Result, figures::count, interrupt::Interrupt};
+use crate::{command_env::CommandEnv, failure::Result, figures::count, interrupt::Interrupt};
 use embergrid_base::types::Error;
 use embergrid_client::{
     Client,
@@ -19,17 +19,17 @@ const STALLED_POLLS: u32 = 25;
 
 /// Follows a job until it ends or the user interrupts. Without `interrupt`, prints it and returns at once.
 pub(super) async fn watch(
-    context: &Context,
+    env: &CommandEnv,
     client: Client,
     job: JobDescription,
     interrupt: Option<Interrupt>,
 ) -> Result {
     let Some(interrupt) = interrupt else {
-        note_detached(context, &job);
-        return answer(context, &job);
+        note_detached(env, &job);
+        return answer(env, &job);
     };
-    let job = follow(context, client, job, interrupt).await?;
-    answer(context, &job)?;
+    let job = follow(env, client, job, interrupt).await?;
+    answer(env, &job)?;
     check_outcome(&job)
 }
 
@@ -62,12 +62,12 @@ pub(crate) fn check_outcome(job: &JobDescription) -> Result {
 
 /// Shows a progress bar until the job ends or the user interrupts.
 pub(crate) async fn follow(
-    context: &Context,
+    env: &CommandEnv,
     mut client: Client,
     mut job: JobDescription,
     mut interrupt: Interrupt,
 ) -> Result<JobDescription> {
-    let progress = context.output.progress(Some(job.total), "rows");
+    let progress = env.output.progress(Some(job.total), "rows");
     let (mut failed_polls, mut stalled_polls, mut reported) = (0, 0, None::<String>);
     while is_active(&job) {
         let is_stalled = job.state == "running" && progress.position() == job.done + job.refused;
@@ -77,7 +77,7 @@ pub(crate) async fn follow(
             // The status only explains the wait, so a failure to get it is ignored.
             let note = client.status(false).await.ok().and_then(|status| memory_note(&status.nodes));
             if let Some(note) = note.filter(|note| reported.as_ref() != Some(note)) {
-                progress.suspend(|| context.output.note(&note));
+                progress.suspend(|| env.output.note(&note));
                 reported = Some(note);
             }
         }
@@ -88,7 +88,7 @@ pub(crate) async fn follow(
         tokio::select! {
             () = interrupt.wait() => {
                 progress.finish_and_clear();
-                note_detached(context, &job);
+                note_detached(env, &job);
                 return Ok(job);
             }
             () = tokio::time::sleep(POLL_INTERVAL) => {}
@@ -98,13 +98,13 @@ pub(crate) async fn follow(
             Err(error) if error.is_transient() && failed_polls < MAX_FAILED_POLLS => {
                 failed_polls += 1;
                 // Reconnect, in case the node has failed.
-                if let Ok(other) = context.connect().await {
+                if let Ok(other) = env.connect().await {
                     client = other;
                 }
             }
             Err(error) => {
                 progress.finish_and_clear();
-                note_detached(context, &job);
+                note_detached(env, &job);
                 return Err(error.into());
             }
         }
@@ -128,9 +128,9 @@ fn is_active(job: &JobDescription) -> bool {
 }
 
 /// Tells the user how to manage a job that the command no longer follows.
-fn note_detached(context: &Context, job: &JobDescription) {
+fn note_detached(env: &CommandEnv, job: &JobDescription) {
     let id = job.job;
-    context.output.note(format_args!(
+    env.output.note(format_args!(
         "job {id} continues in the background; manage it with `embergrid job show {id}`, `embergrid job pause {id}`, \
          `embergrid job resume {id}` or `embergrid job cancel {id}`"
     ));

@@ -3,7 +3,7 @@
 use clap::Args;
 
 use super::answer;
-use crate::{context::Context, failure::Result};
+use crate::{command_env::CommandEnv, failure::Result};
 
 /// Resume a paused job. Rows that it has already scored are skipped.
 #[derive(Debug, Args)]
@@ -14,8 +14,8 @@ pub(super) struct Resume {
 }
 
 impl Resume {
-    pub(super) async fn run(self, context: &Context) -> Result {
-        let job = context.connect().await?.resume_job(self.job).await?;
-        answer(context, &job)
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
+        let job = env.connect().await?.resume_job(self.job).await?;
+        answer(env, &job)
     }
 }

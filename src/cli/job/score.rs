@@ -3,7 +3,7 @@
 use clap::Args;
 
 use super::progress::watch;
-use crate::{context::Context, failure::Result, interrupt::Interrupt};
+use crate::{command_env::CommandEnv, failure::Result, interrupt::Interrupt};
 
 /// Score the stored rows of a map. A row that is written meanwhile keeps the score of that write.
 ///
@@ -27,10 +27,10 @@ pub(super) struct Score {
 }
 
 impl Score {
-    pub(super) async fn run(self, context: &Context) -> Result {
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let interrupt = Interrupt::listen()?;
-        let client = context.connect().await?;
+        let client = env.connect().await?;
         let job = client.start_job(&self.map, &self.binding, self.condition.as_deref()).await?;
-        watch(context, client, job, (!self.detach).then_some(interrupt)).await
+        watch(env, client, job, (!self.detach).then_some(interrupt)).await
     }
 }

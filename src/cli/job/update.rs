@@ -3,7 +3,7 @@
 use clap::{ArgGroup, Args};
 
 use super::progress::watch;
-use crate::{context::Context, failure::Result, interrupt::Interrupt};
+use crate::{command_env::CommandEnv, failure::Result, interrupt::Interrupt};
 use embergrid_client::Invocation;
 
 /// Run a SQL update or an entry processor on the stored rows of a map: exactly once on each row that exists and matches throughout.
@@ -40,8 +40,8 @@ pub(super) struct Update {
 }
 
 impl Update {
-    pub(super) async fn run(self, context: &Context) -> Result {
-        let client = context.connect().await?;
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
+        let client = env.connect().await?;
         let (map, condition) = (client.map(&self.map).await?, self.condition.as_deref());
         let interrupt = Interrupt::listen()?;
         let job = match &self.processor {
@@ -51,6 +51,6 @@ impl Update {
             }
             None => map.execute_where(condition, &self.update.unwrap_or_default()).await?,
         };
-        watch(context, client, job, (!self.detach).then_some(interrupt)).await
+        watch(env, client, job, (!self.detach).then_some(interrupt)).await
     }
 }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::{ArgGroup, Args};
 
 use crate::{
-    context::{Context, read_text},
+    command_env::{CommandEnv, read_text},
     failure::Result,
 };
 use embergrid_base::{
@@ -47,16 +47,16 @@ pub(super) struct Create {
 }
 
 impl Create {
-    pub(super) async fn run(self, context: &Context) -> Result {
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let schema = self.schema.as_deref().map(read_text).transpose()?.or_else(|| self.plain_schema());
-        let client = context.connect().await?;
+        let client = env.connect().await?;
         let applied = client.create_map(&self.map, schema.as_deref()).await?;
         let map = applied.resource.clone().typed::<MapSpec>()?;
         let jobs = client.jobs().await.unwrap_or_default();
         if let Some(job) =
             jobs.iter().find(|job| job.map == map.name && !job.features.is_empty() && job.state == "running")
         {
-            context.output.note(format_args!(
+            env.output.note(format_args!(
                 "job {0} computes {1} for the stored rows; `embergrid job show {0}` shows its progress",
                 job.job,
                 job.features.join(", ")
@@ -73,7 +73,7 @@ impl Create {
             Outcome::Unchanged => format!("the {kind} map {} is unchanged", map.name),
         };
         text.extend(applied.changes.iter().map(|change| format!("\n  {change}")));
-        Ok(context.output.answer(&applied, text)?)
+        Ok(env.output.answer(&applied, text)?)
     }
 
     /// The schema file of a plain map, which says what its flags say; none without any.

@@ -4,7 +4,7 @@ use clap::Args;
 
 use serde_json::json;
 
-use crate::{confirm::confirm, context::Context, failure::Result, figures::count};
+use crate::{command_env::CommandEnv, confirm::confirm, failure::Result, figures::count};
 
 /// Drop a map and every row in it. Asks first, if it has rows.
 #[derive(Debug, Args)]
@@ -18,16 +18,16 @@ pub(super) struct Drop {
 }
 
 impl Drop {
-    pub(super) async fn run(self, context: &Context) -> Result {
-        let client = context.connect().await?;
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
+        let client = env.connect().await?;
         // A user who may drop a map might not be allowed to count its rows.
         let rows = client.map(&self.map).await?.size().await.ok();
         if rows != Some(0) {
             let rows = rows.map_or("its rows".to_owned(), |rows| format!("its {} rows", count(rows)));
-            confirm(context.output, self.yes, &format!("this drops the map {} and {rows}", self.map))?;
+            confirm(env.output, self.yes, &format!("this drops the map {} and {rows}", self.map))?;
         }
         client.drop_map(&self.map).await?;
-        Ok(context.output.answer(
+        Ok(env.output.answer(
             &json!({ "map": self.map, "rows": rows }),
             format_args!("dropped the map {}", self.map),
         )?)

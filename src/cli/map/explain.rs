@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use crate::{context::Context, explanation, failure::Result};
+use crate::{command_env::CommandEnv, explanation, failure::Result};
 use embergrid_base::types::Key;
 
 /// Show each feature's contribution to the score of a stored row, by the revision that scored it.
@@ -23,9 +23,9 @@ pub(super) struct Explain {
 }
 
 impl Explain {
-    pub(super) async fn run(self, context: &Context) -> Result {
-        let map = context.map(&self.map).await?;
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
+        let map = env.map(&self.map).await?;
         let key = Key::parse(&self.key, map.description().key_kind, self.affinity.as_deref())?;
-        explanation::print(context.output, &map.explain(key, self.score.as_deref()).await?)
+        explanation::print(env.output, &map.explain(key, self.score.as_deref()).await?)
     }
 }

@@ -10,7 +10,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use crate::{
-    context::Context,
+    command_env::CommandEnv,
     failure::Result,
     figures::count,
     interrupt::Interrupt,
@@ -48,31 +48,31 @@ pub(super) struct Export {
 }
 
 impl Export {
-    pub(super) async fn run(self, context: &Context) -> Result {
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let is_stdout = output_file::is_stdout(&self.file);
         let format = match self.format {
             Some(format) => format.into(),
             None if !is_stdout => Format::of(&self.file)?,
-            None if context.output.json() => Format::Jsonl,
+            None if env.output.json() => Format::Jsonl,
             None => Format::Csv,
         };
         if is_stdout && format == Format::Parquet && io::stdout().is_terminal() {
             let error = Error::invalid("Parquet is binary, and stdout is a terminal");
             return Err(error.hint("give a file, or redirect the output").into());
         }
-        let map = context.map(&self.map).await?;
+        let map = env.map(&self.map).await?;
         let exporter = Exporter::new(&map.description(), format)?;
         let rows = map.query(self.predicate.as_deref().unwrap_or_default(), None).await?;
         if is_stdout {
-            write(rows, exporter, io::stdout(), io::stdout().is_terminal()).await?.note(context);
+            write(rows, exporter, io::stdout(), io::stdout().is_terminal()).await?.note(env);
             return Ok(());
         }
         let written = self.write_file(rows, exporter).await?;
-        written.note(context);
+        written.note(env);
         let shown = self.file.display().to_string();
         let text = format!("wrote {} rows to {shown}", count(written.rows));
         let object = json!({ "rows": written.rows, "file": shown, "unscored": written.unscored });
-        Ok(context.output.answer(&object, text)?)
+        Ok(env.output.answer(&object, text)?)
     }
 
     async fn write_file(&self, rows: Rows, exporter: Exporter) -> Result<Summary> {
@@ -126,11 +126,10 @@ impl Summary {
         }
     }
 
-    fn note(&self, context: &Context) {
+    fn note(&self, env: &CommandEnv) {
         for NullScores { rows, first: Unscored { binding, cause, reason, .. } } in &self.unscored {
             let which = if *cause == Cause::Refused { ", the first refused with" } else { "" };
-            context
-                .output
+            env.output
                 .note(format_args!("{} rows have null scores ({binding}){which}: {reason}", count(*rows)));
         }
     }

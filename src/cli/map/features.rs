@@ -3,7 +3,7 @@
 use clap::Args;
 use serde_json::json;
 
-use crate::{context::Context, failure::Result};
+use crate::{command_env::CommandEnv, failure::Result};
 use embergrid_base::{row::features_to_json, types::Timestamp};
 
 /// Read the rolling features, or the context windows, that an entity's next event would get.
@@ -24,18 +24,18 @@ pub(super) struct Features {
 }
 
 impl Features {
-    pub(super) async fn run(self, context: &Context) -> Result {
-        let map = context.map(&self.map).await?;
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
+        let map = env.map(&self.map).await?;
         let row = match &self.entity {
             Some(entity) => map.get_features_of(entity, &self.value, self.at).await?,
             None => map.get_features_at(&self.value, self.at).await?,
         };
         let row = row.columns()?;
         if self.at.is_some() && row.features().all(|(_, value)| value.is_null()) {
-            context.output.note("features are null if `--at` precedes the entity's newest event by more than the map's lateness");
+            env.output.note("features are null if `--at` precedes the entity's newest event by more than the map's lateness");
         }
         let features = features_to_json(row);
         let lines: Vec<String> = row.features().map(|(name, value)| format!("{name} = {value}")).collect();
-        Ok(context.output.answer(&json!({ "entity": self.value, "features": features }), lines.join("\n"))?)
+        Ok(env.output.answer(&json!({ "entity": self.value, "features": features }), lines.join("\n"))?)
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::json;
 
-use crate::{confirm::confirm, context::Context, failure::Result, figures::count};
+use crate::{command_env::CommandEnv, confirm::confirm, failure::Result, figures::count};
 use embergrid_base::{row::Expiry, types};
 
 /// Delete the window states of one entity, or of all idle entities. Rows are not removed.
@@ -36,20 +36,20 @@ fn parse_age(text: &str) -> types::Result<Duration> {
 }
 
 impl Forget {
-    pub(super) async fn run(self, context: &Context) -> Result {
-        let map = context.map(&self.map).await?;
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
+        let map = env.map(&self.map).await?;
         let value = self.value.unwrap_or_default();
         let forgotten = match (self.idle, &self.entity) {
             (Some(idle), _) => {
                 let loss =
                     format!("this drops the window states of the idle entities of the map {}", self.map);
-                confirm(context.output, self.yes, &loss)?;
+                confirm(env.output, self.yes, &loss)?;
                 map.forget_idle(idle).await?
             }
             (None, Some(entity)) => map.forget_of(entity, value).await?.into(),
             (None, None) => map.forget(value).await?.into(),
         };
         let text = format!("entities of {} that were forgotten: {}", self.map, count(forgotten));
-        Ok(context.output.answer(&json!({ "map": self.map, "forgotten": forgotten }), text)?)
+        Ok(env.output.answer(&json!({ "map": self.map, "forgotten": forgotten }), text)?)
     }
 }

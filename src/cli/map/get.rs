@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use crate::{context::Context, failure::Result, row_text};
+use crate::{command_env::CommandEnv, failure::Result, row_text};
 use embergrid_base::types::{Error, Key};
 
 /// Read one row with its version and the lineage of its scores.
@@ -20,8 +20,8 @@ pub(super) struct Get {
 }
 
 impl Get {
-    pub(super) async fn run(self, context: &Context) -> Result {
-        let map = context.map(&self.map).await?;
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
+        let map = env.map(&self.map).await?;
         let key = Key::parse(&self.key, map.description().key_kind, self.affinity.as_deref())?;
         let row = map.get_raw(&key).await?.ok_or_else(|| {
             let error = Error::not_found(format!("the map {} has no row {key}", self.map));
@@ -32,6 +32,6 @@ impl Get {
                 Some(_) => error,
             }
         })?;
-        row_text::print(context.output, &key, &row)
+        row_text::print(env.output, &key, &row)
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::Args;
 
 use crate::{
-    context::Context,
+    command_env::CommandEnv,
     failure::Result,
     figures::count,
     interrupt::Interrupt,
@@ -67,26 +67,26 @@ pub(super) fn apply_plan(lines: Lines, plan: &LoadPlan, check: Check, mut checke
 }
 
 /// Starts the backfill that replays and scores the loaded rows, and follows it until it ends or the user interrupts.
-pub(super) async fn replay(context: &Context, map: &str, interrupt: Interrupt) -> Result<JobDescription> {
-    let client = context.connect().await?;
+pub(super) async fn replay(env: &CommandEnv, map: &str, interrupt: Interrupt) -> Result<JobDescription> {
+    let client = env.connect().await?;
     let started = client.start_backfill(map).await?;
-    context.output.note(format_args!("the rows are stored; job {} replays and scores them", started.job));
-    job::follow(context, client, started, interrupt).await
+    env.output.note(format_args!("the rows are stored; job {} replays and scores them", started.job));
+    job::follow(env, client, started, interrupt).await
 }
 
 /// Reports the rows that lack a score after a replay. The job does not count those that a model refuses, for example for the
 /// nulls of a lookup that is not static.
-pub(super) async fn note_unscored(context: &Context, map: &Map) {
+pub(super) async fn note_unscored(env: &CommandEnv, map: &Map) {
     let description = map.description();
     for binding in &description.bindings {
         let rows = format!("rows of {} without a score of the binding {}", description.name, binding.name);
         match map.unscored(&binding.name).await {
             Ok(0) => {}
-            Ok(unscored) => context.output.note(format_args!(
+            Ok(unscored) => env.output.note(format_args!(
                 "{rows}: {}; `embergrid map get` gives the reason for a row",
                 count(unscored)
             )),
-            Err(error) => context.output.note(format_args!("failed to count the {rows}: {error}")),
+            Err(error) => env.output.note(format_args!("failed to count the {rows}: {error}")),
         }
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 
-use crate::{context::Context, failure::Result, figures::count, table::Table};
+use crate::{command_env::CommandEnv, failure::Result, figures::count, table::Table};
 use embergrid_base::types::Error;
 
 /// List the maps with their kind and size.
@@ -13,12 +13,12 @@ use embergrid_base::types::Error;
 pub(super) struct List {}
 
 impl List {
-    pub(super) async fn run(self, context: &Context) -> Result {
-        let client = context.connect().await?;
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
+        let client = env.connect().await?;
         let mut table = Table::new(["MAP", "KIND", "KEY", "COLUMNS", "BINDINGS", "EXPIRY", "ROWS"]);
         let maps = client.maps().await?;
         // The JSON has no sizes: counting takes the grant `read`, and every partition.
-        for map in maps.iter().filter(|_| !context.output.json()) {
+        for map in maps.iter().filter(|_| !env.output.json()) {
             table.row([
                 map.name.clone(),
                 map.spec.kind.name().to_owned(),
@@ -29,6 +29,6 @@ impl List {
                 count(client.map(&map.name).await?.size().await?),
             ]);
         }
-        Ok(context.output.answer(&BTreeMap::from([("maps", maps)]), table)?)
+        Ok(env.output.answer(&BTreeMap::from([("maps", maps)]), table)?)
     }
 }

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     clock::now,
-    context::Context,
+    command_env::CommandEnv,
     failure::Result,
     figures::{count, duration},
     interrupt::Interrupt,
@@ -155,9 +155,9 @@ impl fmt::Display for Loaded {
 }
 
 impl Load {
-    pub(super) async fn run(self, context: &Context) -> Result {
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let interrupt = Interrupt::listen()?;
-        let map = context.map(&self.map).await?;
+        let map = env.map(&self.map).await?;
         let description = map.description();
         let plan = description.plan_load(self.history.options())?;
         let (lines, total) = self.open(&description, &plan, &interrupt).await?;
@@ -170,8 +170,8 @@ impl Load {
             is_rolling: description.event_order.is_some(),
             has_scores: description.require_schema()?.columns().iter().any(|column| column.is_score),
             needs_replay,
-            output: context.output,
-            progress: context.output.progress(total, "rows"),
+            output: env.output,
+            progress: env.output.progress(total, "rows"),
             loaded: Loaded::default(),
             past: description.past_events(plan.mode()),
             started: now(),
@@ -180,25 +180,25 @@ impl Load {
         sending.loaded.recompute_note = map.check_past_events(&sending.past).await;
         let loaded = sending.finish();
         if let Some(note) = &loaded.recompute_note {
-            context.output.note(format_args!("warning: {note}"));
+            env.output.note(format_args!("warning: {note}"));
         }
         // Replayed windows are final, so a load that has stopped is not replayed: they would lack the rest of its rows.
         let replayed = match ended {
             Ok(()) if needs_replay && !self.history.no_replay => {
-                history::replay(context, &self.map, interrupt).await.map(Some)
+                history::replay(env, &self.map, interrupt).await.map(Some)
             }
             ended => ended.map(|()| None),
         };
         let replay = replayed.as_ref().ok().and_then(Option::as_ref);
         if needs_replay && replay.is_none() && loaded.acknowledged > 0 {
-            context.output.note(format_args!(
+            env.output.note(format_args!(
                 "new rows have no context and no scores yet: when all history is loaded, run `embergrid job backfill {}`",
                 self.map
             ));
         }
-        print(context, &loaded, replay)?;
+        print(env, &loaded, replay)?;
         if replay.is_some_and(|job| job.state == "done") {
-            history::note_unscored(context, &map).await;
+            history::note_unscored(env, &map).await;
         }
         replayed?.as_ref().map_or(Ok(()), job::check_outcome)?;
         Ok(if self.allow_late { Ok(()) } else { loaded.check_late() }?)
@@ -234,17 +234,17 @@ impl Load {
 }
 
 /// Prints the counters of a load, with the job that has replayed it.
-fn print(context: &Context, loaded: &Loaded, replay: Option<&JobDescription>) -> io::Result<()> {
+fn print(env: &CommandEnv, loaded: &Loaded, replay: Option<&JobDescription>) -> io::Result<()> {
     #[derive(Serialize)]
     struct Replayed<'a> {
         #[serde(flatten)]
         loaded: &'a Loaded,
         replay: report::Job,
     }
-    let Some(replay) = replay else { return context.output.answer(loaded, loaded) };
+    let Some(replay) = replay else { return env.output.answer(loaded, loaded) };
     let object = Replayed { loaded, replay: replay.clone().into() };
-    context.output.answer(&object, format_args!("{loaded}\n{}", job::text(replay)))?;
-    job::note_refusal(context, replay);
+    env.output.answer(&object, format_args!("{loaded}\n{}", job::text(replay)))?;
+    job::note_refusal(env, replay);
     Ok(())
 }
 

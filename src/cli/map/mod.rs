@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 
-use super::{context::Context, failure::Result};
+use super::{command_env::CommandEnv, failure::Result};
 use embergrid_base::{
     resource::{Typed, map::MapSpec},
     row::Kind,
@@ -52,22 +52,22 @@ enum Command {
 }
 
 impl Map {
-    pub(super) async fn run(self, context: &Context) -> Result {
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
         match self.command {
-            Command::Create(command) => command.run(context).await,
-            Command::List(command) => command.run(context).await,
-            Command::Drop(command) => command.run(context).await,
-            Command::Size(command) => command.run(context).await,
-            Command::Put(command) => command.run(context).await,
-            Command::Features(command) => command.run(context).await,
-            Command::Forget(command) => command.run(context).await,
-            Command::Get(command) => command.run(context).await,
-            Command::Explain(command) => command.run(context).await,
-            Command::Remove(command) => command.run(context).await,
-            Command::Load(command) => command.run(context).await,
-            Command::Update(command) => command.run(context).await,
-            Command::Export(command) => command.run(context).await,
-            Command::Query(command) => command.run(context).await,
+            Command::Create(command) => command.run(env).await,
+            Command::List(command) => command.run(env).await,
+            Command::Drop(command) => command.run(env).await,
+            Command::Size(command) => command.run(env).await,
+            Command::Put(command) => command.run(env).await,
+            Command::Features(command) => command.run(env).await,
+            Command::Forget(command) => command.run(env).await,
+            Command::Get(command) => command.run(env).await,
+            Command::Explain(command) => command.run(env).await,
+            Command::Remove(command) => command.run(env).await,
+            Command::Load(command) => command.run(env).await,
+            Command::Update(command) => command.run(env).await,
+            Command::Export(command) => command.run(env).await,
+            Command::Query(command) => command.run(env).await,
         }
     }
 }

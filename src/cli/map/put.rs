@@ -4,7 +4,7 @@ use clap::Args;
 use serde_json::Value;
 
 use crate::{
-    context::Context,
+    command_env::CommandEnv,
     failure::{Failure, Result},
     row_text,
 };
@@ -39,26 +39,26 @@ pub(super) struct Put {
 }
 
 impl Put {
-    pub(super) async fn run(self, context: &Context) -> Result {
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let Shallow(value) = parse_json(self.row.as_bytes()).map_err(|error| {
             Failure::Usage(
                 Error::invalid(format!("the row is not JSON: {error}"))
                     .hint("quote it for the shell: '{..}'"),
             )
         })?;
-        let map = context.map(&self.map).await?;
+        let map = env.map(&self.map).await?;
         let key = Key::parse(&self.key, map.description().key_kind, self.affinity.as_deref())?;
         let row = self.pack(&map, &value)?.into();
         if self.dry_run {
             let row = map.predict_raw(&key, row).await?;
-            return row_text::print(context.output, &key, &row);
+            return row_text::print(env.output, &key, &row);
         }
         let put = map.put_raw(&key, row).await?;
-        row_text::note_gaps(context.output, &put);
+        row_text::note_gaps(env.output, &put);
         let object =
             keyed(&key, Replaced { written: Written::of_put(&put), old: Old::of_row(put.old.as_ref())? });
         let scores = row_text::scores(&put);
-        Ok(context.output.answer(&object, format_args!("{key}: version {}{scores}", put.version))?)
+        Ok(env.output.answer(&object, format_args!("{key}: version {}{scores}", put.version))?)
     }
 
     fn pack(&self, map: &Map, value: &Value) -> Result<Vec<u8>> {

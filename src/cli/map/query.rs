@@ -6,7 +6,7 @@ use clap::Args;
 use rustix::termios::tcgetwinsize;
 
 use crate::{
-    context::Context,
+    command_env::CommandEnv,
     failure::Result,
     output::Output,
     row_table::{Cell, RowTable, print},
@@ -56,15 +56,15 @@ enum Field {
 }
 
 impl Query {
-    pub(super) async fn run(self, context: &Context) -> Result {
-        let map = context.map(&self.map).await?;
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
+        let map = env.map(&self.map).await?;
         let description = map.description();
         let selected = match self.columns.as_slice() {
             [] => None,
             names => Some(select(description.require_schema()?, key_name(&description), names)?),
         };
         let rows = map.query(&self.predicate, self.limit).await?;
-        if context.output.json() || !io::stdout().is_terminal() {
+        if env.output.json() || !io::stdout().is_terminal() {
             return print_json(rows, selected.as_deref()).await;
         }
         let terminal_width =
@@ -74,7 +74,7 @@ impl Query {
         let schema = description.schema.as_deref();
         let fields = key_first(schema, selected.unwrap_or_else(|| default_fields(schema)));
         let heading = fields.iter().map(|field| field.heading(key_name(&description))).collect();
-        print_table(context.output, rows, &fields, RowTable::new(heading, max_width)).await
+        print_table(env.output, rows, &fields, RowTable::new(heading, max_width)).await
     }
 }
 

@@ -4,7 +4,7 @@ use clap::Args;
 
 use serde_json::json;
 
-use crate::{confirm::confirm, context::Context, failure::Result, figures::count};
+use crate::{command_env::CommandEnv, confirm::confirm, failure::Result, figures::count};
 use embergrid_base::types::Key;
 use embergrid_client::{Map, Removal};
 use embergrid_service::row_json::{Old, keyed};
@@ -33,28 +33,26 @@ pub(super) struct Remove {
 }
 
 impl Remove {
-    pub(super) async fn run(self, context: &Context) -> Result {
-        let map = context.map(&self.map).await?;
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
+        let map = env.map(&self.map).await?;
         match &self.key {
-            Some(key) => self.remove_one(context, &map, key).await,
-            None => self.remove_where(context, &map, self.predicate.as_deref().unwrap_or_default()).await,
+            Some(key) => self.remove_one(env, &map, key).await,
+            None => self.remove_where(env, &map, self.predicate.as_deref().unwrap_or_default()).await,
         }
     }
 
-    async fn remove_where(&self, context: &Context, map: &Map, predicate: &str) -> Result {
-        let goes_on = self.yes || ask(context, map, predicate).await?;
+    async fn remove_where(&self, env: &CommandEnv, map: &Map, predicate: &str) -> Result {
+        let goes_on = self.yes || ask(env, map, predicate).await?;
         let Removal { removed, skipped } =
             if goes_on { map.remove_where(predicate).await? } else { Removal::default() };
         let mut text = format!("removed {} rows of {}", count(removed), self.map);
         if skipped > 0 {
             text += &format!("; skipped {} that changed after they matched", count(skipped));
         }
-        Ok(context
-            .output
-            .answer(&json!({ "map": self.map, "removed": removed, "skipped": skipped }), text)?)
+        Ok(env.output.answer(&json!({ "map": self.map, "removed": removed, "skipped": skipped }), text)?)
     }
 
-    async fn remove_one(&self, context: &Context, map: &Map, key: &str) -> Result {
+    async fn remove_one(&self, env: &CommandEnv, map: &Map, key: &str) -> Result {
         let key = Key::parse(key, map.description().key_kind, self.affinity.as_deref())?;
         let old = map.remove(&key).await?;
         let object = keyed(&key, Old::of_row(old.as_ref())?);
@@ -62,19 +60,19 @@ impl Remove {
             Some(old) => format!("removed {key}, version {}", old.version),
             None => format!("there was no {key}"),
         };
-        Ok(context.output.answer(&object, text)?)
+        Ok(env.output.answer(&object, text)?)
     }
 }
 
 /// Counts the matching rows and asks the user to confirm their removal. Returns false if there are none.
-async fn ask(context: &Context, map: &Map, predicate: &str) -> Result<bool> {
+async fn ask(env: &CommandEnv, map: &Map, predicate: &str) -> Result<bool> {
     let (mut rows, mut matching) = (map.query(predicate, None).await?, 0_u64);
     while rows.next().await?.is_some() {
         matching += 1;
     }
     if matching > 0 {
         let loss = format!("this removes {} rows of the map {}", count(matching), map.name());
-        confirm(context.output, false, &loss)?;
+        confirm(env.output, false, &loss)?;
     }
     Ok(matching > 0)
 }

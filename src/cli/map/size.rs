@@ -4,7 +4,7 @@ use clap::Args;
 
 use serde_json::json;
 
-use crate::{context::Context, failure::Result};
+use crate::{command_env::CommandEnv, failure::Result};
 
 /// Count a map's rows.
 #[derive(Debug, Args)]
@@ -15,8 +15,8 @@ pub(super) struct Size {
 }
 
 impl Size {
-    pub(super) async fn run(self, context: &Context) -> Result {
-        let size = context.map(&self.map).await?.size().await?;
-        Ok(context.output.answer(&json!({ "size": size }), size)?)
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
+        let size = env.map(&self.map).await?.size().await?;
+        Ok(env.output.answer(&json!({ "size": size }), size)?)
     }
 }

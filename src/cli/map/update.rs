@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::{input::Input, load::Batches};
 use crate::{
-    context::Context,
+    command_env::CommandEnv,
     failure::Result,
     figures::count,
     interrupt::Interrupt,
@@ -86,9 +86,9 @@ impl fmt::Display for Report {
 }
 
 impl Update {
-    pub(super) async fn run(self, context: &Context) -> Result {
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let interrupt = Interrupt::listen()?;
-        let map = context.map(&self.map).await?;
+        let map = env.map(&self.map).await?;
         let description = map.description();
         let total = match is_stream(&self.input.file) {
             true => None,
@@ -106,20 +106,20 @@ impl Update {
             ),
             interrupt,
             skip_errors: self.skip_errors,
-            output: context.output,
-            progress: context.output.progress(total, "rows"),
+            output: env.output,
+            progress: env.output.progress(total, "rows"),
             report: Report::default(),
         };
         let ended = sending.all(batches).await;
         sending.progress.finish_and_clear();
         sending.report.recompute_note = map.check_past_events(sending.updater.past_events()).await;
         if let Some(note) = &sending.report.recompute_note {
-            context.output.note(format_args!("warning: {note}"));
+            env.output.note(format_args!("warning: {note}"));
         }
         if sending.report.absent > 0 && !description.labels.is_empty() {
-            context.output.note(LABEL_WITHOUT_ROW);
+            env.output.note(LABEL_WITHOUT_ROW);
         }
-        context.output.answer(&sending.report, &sending.report)?;
+        env.output.answer(&sending.report, &sending.report)?;
         ended
     }
 

@@ -4,7 +4,7 @@ use clap::Args;
 
 use serde_json::json;
 
-use crate::{context::Context, failure::Result};
+use crate::{command_env::CommandEnv, failure::Result};
 
 /// Name a deployed version by an alias; bindings that use the alias follow.
 #[derive(Debug, Args)]
@@ -19,12 +19,12 @@ pub(super) struct Alias {
 }
 
 impl Alias {
-    pub(super) async fn run(self, context: &Context) -> Result {
-        let applied = context.connect().await?.set_alias(&self.name, &self.alias, self.version).await?;
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
+        let applied = env.connect().await?.set_alias(&self.name, &self.alias, self.version).await?;
         let object = json!({ "name": self.name, "alias": self.alias, "version": self.version, "changes": applied.changes });
         let text = format!("{}@{} is version {}", self.name, self.alias, self.version);
         // The first one is the move itself.
-        applied.changes.iter().skip(1).for_each(|change| context.output.note(change));
-        Ok(context.output.answer(&object, text)?)
+        applied.changes.iter().skip(1).for_each(|change| env.output.note(change));
+        Ok(env.output.answer(&object, text)?)
     }
 }

@@ -11,7 +11,7 @@ use super::{
     repeat::repeated,
 };
 use crate::{
-    context::Context,
+    command_env::CommandEnv,
     failure::Result,
     figures::{count, significant, whole},
     table::Table,
@@ -45,7 +45,7 @@ struct Cell {
 }
 
 impl Bench {
-    pub(super) fn run(self, context: &Context) -> Result {
+    pub(super) fn run(self, env: &CommandEnv) -> Result {
         let local = Local::load(&self.file, self.backend)?;
         let cell = |batch: &u32| {
             let rows = repeated(&local, *batch as usize, &Limits::default())?;
@@ -58,6 +58,6 @@ impl Bench {
         for cell in &cells {
             table.row([count(cell.batch), significant(cell.us_per_call), whole(cell.rows_per_s)]);
         }
-        Ok(context.output.answer(&cells, format_args!("execution: {}\n{table}", local.model.execution()))?)
+        Ok(env.output.answer(&cells, format_args!("execution: {}\n{table}", local.model.execution()))?)
     }
 }

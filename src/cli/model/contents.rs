@@ -11,7 +11,7 @@ use super::{
     repeat::repeated,
 };
 use crate::{
-    context::Context,
+    command_env::CommandEnv,
     failure::Result,
     figures::{count, significant},
     table::Table,
@@ -43,7 +43,7 @@ struct Shown {
 }
 
 /// Shows a model file, given directly or by its version directory.
-pub(super) fn show(path: &Path, backend: BackendFlag, context: &Context) -> Result {
+pub(super) fn show(path: &Path, backend: BackendFlag, env: &CommandEnv) -> Result {
     let file = ModelFile::read(path)?;
     let limits = Limits::default();
     let contents = Contents::read(&file.bytes, file.format, &limits).map_err(|error| file.fault(error))?;
@@ -68,7 +68,7 @@ pub(super) fn show(path: &Path, backend: BackendFlag, context: &Context) -> Resu
         Err(embergrid_engine::Error::Unsupported { reasons, .. }) => shown.refused = reasons,
         Err(error) => return Err(file.fault(error).into()),
     }
-    Ok(context.output.answer(&shown.object(), shown.text())?)
+    Ok(env.output.answer(&shown.object(), shown.text())?)
 }
 
 fn port(port: &Port) -> String {

@@ -7,7 +7,7 @@ use clap::Args;
 use serde_json::json;
 
 use super::package;
-use crate::{context::Context, failure::Result, mlflow::MlflowModel};
+use crate::{command_env::CommandEnv, failure::Result, mlflow::MlflowModel};
 use embergrid_client::{Deployment, Timestamp};
 
 /// Upload a model to the running cluster: loaded, warmed up and checked against its golden samples on every node,
@@ -38,11 +38,9 @@ pub(super) struct Deploy {
 }
 
 impl Deploy {
-    pub(super) async fn run(self, context: &Context) -> Result {
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let files = match MlflowModel::read(&self.path)? {
-            Some(model) => {
-                package::of_mlflow(model, &context.connect().await?, &self.name, self.version).await?
-            }
+            Some(model) => package::of_mlflow(model, &env.connect().await?, &self.name, self.version).await?,
             None => package::read(&self.path)?,
         };
         let mut deployment = Deployment {
@@ -55,7 +53,7 @@ impl Deploy {
         if let Some(path) = &self.reference {
             package::add_reference(&mut deployment, path)?;
         }
-        let deployed = context.connect().await?.deploy(deployment).await?;
+        let deployed = env.connect().await?.deploy(deployment).await?;
         let object = json!({
             "name": deployed.name,
             "version": deployed.version,
@@ -69,14 +67,14 @@ impl Deploy {
         let alias = deployed.alias.map(|alias| format!(" as {alias}")).unwrap_or_default();
         let text =
             format!("deployed {}@{}{alias} on {} node(s)", deployed.name, deployed.version, deployed.nodes);
-        context.output.answer(&object, text)?;
+        env.output.answer(&object, text)?;
         if let Some(before) = deployed.inherited_from {
-            context.output.note(format_args!(
+            env.output.note(format_args!(
                 "The backend, and the features and nulls that the file does not name, are inherited from version {before}."
             ));
         }
-        deployed.changes.iter().for_each(|change| context.output.note(format_args!("changed: {change}")));
-        deployed.drift.iter().for_each(|drift| context.output.note(drift));
+        deployed.changes.iter().for_each(|change| env.output.note(format_args!("changed: {change}")));
+        deployed.drift.iter().for_each(|drift| env.output.note(drift));
         Ok(())
     }
 }

@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use crate::{context::Context, explanation, failure::Result};
+use crate::{command_env::CommandEnv, explanation, failure::Result};
 use embergrid_base::{row::parse_json, types::Error};
 
 /// Show each feature's contribution to a deployed model's score for a row that is not stored.
@@ -21,15 +21,12 @@ pub(super) struct Explain {
 }
 
 impl Explain {
-    pub(super) async fn run(self, context: &Context) -> Result {
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let row = parse_json(self.row.as_bytes()).map_err(|error| {
             Error::invalid(format!("the row is not a JSON object: {error}"))
                 .hint(r#"write it as '{"amount": 120.0}'"#)
         })?;
-        let client = context.connect().await?;
-        explanation::print(
-            context.output,
-            &client.explain_json(&self.model, self.score.as_deref(), &row).await?,
-        )
+        let client = env.connect().await?;
+        explanation::print(env.output, &client.explain_json(&self.model, self.score.as_deref(), &row).await?)
     }
 }

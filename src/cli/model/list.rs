@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 
-use crate::{context::Context, failure::Result, table::Table};
+use crate::{command_env::CommandEnv, failure::Result, table::Table};
 
 /// List the models with their versions and aliases.
 #[derive(Debug, Args)]
@@ -12,14 +12,14 @@ use crate::{context::Context, failure::Result, table::Table};
 pub(super) struct List {}
 
 impl List {
-    pub(super) async fn run(self, context: &Context) -> Result {
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let mut table = Table::new(["MODEL", "VERSIONS", "ALIASES"]);
-        let models = context.connect().await?.models().await?;
+        let models = env.connect().await?.models().await?;
         for model in &models {
             let versions: Vec<String> =
                 model.status.versions.iter().map(|one| one.version.to_string()).collect();
             table.row([model.name.clone(), versions.join(", "), super::aliases(&model.spec).join(", ")]);
         }
-        Ok(context.output.answer(&BTreeMap::from([("models", models)]), table)?)
+        Ok(env.output.answer(&BTreeMap::from([("models", models)]), table)?)
     }
 }

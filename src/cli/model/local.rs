@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
-use crate::{context::read_text, mlflow::MlflowModel, model::package::bare_model};
+use crate::{command_env::read_text, mlflow::MlflowModel, model::package::bare_model};
 use embergrid_base::types::{Error, Result};
 use embergrid_core::catalog::Manifest;
 use embergrid_engine::{Backend, Format, Limits, Model, Options, golden};

@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 
-use super::{context::Context, failure::Result};
+use super::{command_env::CommandEnv, failure::Result};
 use embergrid_base::resource::model::ModelSpec;
 
 mod alias;
@@ -49,20 +49,20 @@ enum Command {
 }
 
 impl Model {
-    pub(super) fn run(self, context: &Context) -> Result {
+    pub(super) fn run(self, env: &CommandEnv) -> Result {
         match self.command {
-            Command::Deploy(command) => context.block_on(command.run(context)),
-            Command::List(command) => context.block_on(command.run(context)),
+            Command::Deploy(command) => env.block_on(command.run(env)),
+            Command::List(command) => env.block_on(command.run(env)),
             Command::Show(command) => match command.file() {
-                Some(file) => contents::show(file, command.backend, context),
-                None => context.block_on(command.run(context)),
+                Some(file) => contents::show(file, command.backend, env),
+                None => env.block_on(command.run(env)),
             },
-            Command::Alias(command) => context.block_on(command.run(context)),
-            Command::Remove(command) => context.block_on(command.run(context)),
-            Command::Explain(command) => context.block_on(command.run(context)),
-            Command::Verify(command) => command.run(context),
-            Command::Run(command) => command.run(context),
-            Command::Bench(command) => command.run(context),
+            Command::Alias(command) => env.block_on(command.run(env)),
+            Command::Remove(command) => env.block_on(command.run(env)),
+            Command::Explain(command) => env.block_on(command.run(env)),
+            Command::Verify(command) => command.run(env),
+            Command::Run(command) => command.run(env),
+            Command::Bench(command) => command.run(env),
         }
     }
 }

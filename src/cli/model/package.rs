@@ -7,7 +7,7 @@ use std::{
 
 use bytes::Bytes;
 
-use crate::{context::read_text, mlflow::MlflowModel, rows::unreadable};
+use crate::{command_env::read_text, mlflow::MlflowModel, rows::unreadable};
 use embergrid_base::{
     resource::Json,
     types::{Class, Error, Result},

@@ -4,7 +4,7 @@ use clap::Args;
 use serde_json::json;
 
 use crate::{
-    context::Context,
+    command_env::CommandEnv,
     failure::{Failure, Result},
 };
 use embergrid_base::types::Error;
@@ -21,11 +21,11 @@ pub(super) struct Remove {
 }
 
 impl Remove {
-    pub(super) async fn run(self, context: &Context) -> Result {
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let (name, version) = split_version("model", &self.model)?;
-        context.connect().await?.remove_model(name, version).await?;
+        env.connect().await?.remove_model(name, version).await?;
         let object = json!({ "name": name, "version": version });
-        Ok(context.output.answer(&object, format_args!("removed the model {}", self.model))?)
+        Ok(env.output.answer(&object, format_args!("removed the model {}", self.model))?)
     }
 }
 

@@ -9,7 +9,7 @@ use super::{
     input::{self, Batch},
     local::{BackendFlag, Local},
 };
-use crate::{context::Context, failure::Result, rows::DialectArgs};
+use crate::{command_env::CommandEnv, failure::Result, rows::DialectArgs};
 use embergrid_base::{
     row::{Scalar, scalar_to_json},
     types::Error,
@@ -37,7 +37,7 @@ pub(super) struct Run {
 }
 
 impl Run {
-    pub(super) fn run(self, context: &Context) -> Result {
+    pub(super) fn run(self, env: &CommandEnv) -> Result {
         let local = Local::load(&self.file, self.backend)?;
         let mut row = 0_u64;
         for batch in input::read(&self.input, &local, &self.dialect.dialect(), &[])? {
@@ -49,7 +49,7 @@ impl Run {
                 let values: Map<String, Value> =
                     values.map(|(port, tensor)| (port.name.clone(), element(tensor, at, rows))).collect();
                 let text = values.iter().map(|(name, value)| format!("{name} = {value}")).collect::<Vec<_>>();
-                context.output.answer(
+                env.output.answer(
                     &json!({ "row": row, "outputs": values }),
                     format_args!("{row}: {}", text.join(", ")),
                 )?;

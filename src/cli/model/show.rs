@@ -6,7 +6,7 @@ use clap::Args;
 
 use super::local::BackendFlag;
 use crate::{
-    context::Context,
+    command_env::CommandEnv,
     failure::{Failure, Result},
     figures::count,
 };
@@ -41,7 +41,7 @@ impl Show {
         self.model.contains(['/', '\\', '.']).then(|| Path::new(&self.model))
     }
 
-    pub(super) async fn run(self, context: &Context) -> Result {
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
         if self.backend.backend.is_some() {
             let error = Error::invalid("`--backend` applies to a model file, not to a deployed model");
             return Err(Failure::Usage(
@@ -50,11 +50,11 @@ impl Show {
         }
         let reference = self.model.contains('@').then(|| self.model.parse::<ModelReference>()).transpose()?;
         let name = reference.as_ref().map_or(&self.model, |reference| &reference.name);
-        let mut model = context.connect().await?.model(name).await?;
+        let mut model = env.connect().await?.model(name).await?;
         if let Some(reference) = &reference {
             retain_version(&mut model, reference)?;
         }
-        Ok(context.output.answer(&model, text(&model))?)
+        Ok(env.output.answer(&model, text(&model))?)
     }
 }
 

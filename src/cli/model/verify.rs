@@ -11,7 +11,7 @@ use super::{
     run::elements,
 };
 use crate::{
-    context::Context,
+    command_env::CommandEnv,
     expect::{self, Comparison},
     failure::{Failure, Result},
     rows::DialectArgs,
@@ -60,11 +60,11 @@ struct Compared {
 }
 
 impl Verify {
-    pub(super) fn run(self, context: &Context) -> Result {
+    pub(super) fn run(self, env: &CommandEnv) -> Result {
         if let Some(rows) = &self.rows {
             let compared = self.compare(rows)?;
             let Compared { backend, report } = &compared;
-            context.output.answer(&compared, format_args!("backend: {backend}\n{}", report.text()))?;
+            env.output.answer(&compared, format_args!("backend: {backend}\n{}", report.text()))?;
             return Ok(report.check()?);
         }
         let tolerance = Tolerance { rtol: self.rtol.unwrap_or(Tolerance::default().rtol), atol: self.atol };
@@ -72,7 +72,7 @@ impl Verify {
         self.backend.options(None, Limits::attended())?;
         let options = |file: &Path| self.backend.options_at(file, Limits::attended());
         let report = verify_dirs_with(&self.dirs, tolerance, &options)?;
-        context.output.answer(&report, text(&report))?;
+        env.output.answer(&report, text(&report))?;
         if report.all_ok() { Ok(()) } else { Err(Failure::Told) }
     }
 

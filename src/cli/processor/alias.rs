@@ -3,7 +3,7 @@
 use clap::Args;
 use serde_json::json;
 
-use crate::{context::Context, failure::Result};
+use crate::{command_env::CommandEnv, failure::Result};
 use embergrid_base::resource::processor::ProcessorSpec;
 
 /// Name a deployed version by an alias. Calls that use the alias follow; jobs keep their version.
@@ -19,14 +19,13 @@ pub(super) struct Alias {
 }
 
 impl Alias {
-    pub(super) async fn run(self, context: &Context) -> Result {
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let Alias { name, alias, version } = self;
-        context
-            .connect()
+        env.connect()
             .await?
             .apply_spec(&name, &ProcessorSpec { aliases: [(alias.clone(), version)].into() })
             .await?;
         let object = json!({ "name": name, "alias": alias, "version": version });
-        Ok(context.output.answer(&object, format_args!("{name}@{alias} is version {version}"))?)
+        Ok(env.output.answer(&object, format_args!("{name}@{alias} is version {version}"))?)
     }
 }

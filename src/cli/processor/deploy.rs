@@ -5,7 +5,7 @@ use std::{fs::File, io::Read, path::PathBuf};
 use clap::Args;
 use serde_json::json;
 
-use crate::{context::Context, failure::Result, rows::unreadable};
+use crate::{command_env::CommandEnv, failure::Result, rows::unreadable};
 use embergrid_base::resource::processor::MAX_MODULE_BYTES;
 
 /// Deploy a module as the next version of a processor. Calls that name no version or alias run it from now on.
@@ -25,13 +25,12 @@ pub(super) struct Deploy {
 }
 
 impl Deploy {
-    pub(super) async fn run(self, context: &Context) -> Result {
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let (Deploy { name, file, alias }, mut module) = (self, Vec::new());
         File::open(&file)
             .and_then(|opened| opened.take(MAX_MODULE_BYTES as u64 + 1).read_to_end(&mut module))
             .map_err(|error| unreadable(&file, &error))?;
-        let deployed =
-            context.connect().await?.deploy_processor(&name, module.into(), alias.as_deref()).await?;
+        let deployed = env.connect().await?.deploy_processor(&name, module.into(), alias.as_deref()).await?;
         let (version, created) = (deployed.version, deployed.created);
         let text = match created {
             true => format!("deployed {name}@{version}"),
@@ -39,6 +38,6 @@ impl Deploy {
         };
         let named = alias.as_ref().map(|alias| format!("; {name}@{alias} names it")).unwrap_or_default();
         let object = json!({ "name": name, "version": version, "created": created, "alias": alias });
-        Ok(context.output.answer(&object, text + &named)?)
+        Ok(env.output.answer(&object, text + &named)?)
     }
 }

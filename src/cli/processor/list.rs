@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 
-use crate::{context::Context, failure::Result, figures::count, table::Table};
+use crate::{command_env::CommandEnv, failure::Result, figures::count, table::Table};
 use embergrid_base::resource::processor::ProcessorSpec;
 
 /// List the versions of all processors.
@@ -13,9 +13,9 @@ use embergrid_base::resource::processor::ProcessorSpec;
 pub(super) struct List {}
 
 impl List {
-    pub(super) async fn run(self, context: &Context) -> Result {
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let mut table = Table::new(["PROCESSOR", "VERSION", "ALIASES", "BYTES", "DIGEST"]);
-        let processors = context.connect().await?.list::<ProcessorSpec>().await?;
+        let processors = env.connect().await?.list::<ProcessorSpec>().await?;
         for processor in &processors {
             for module in &processor.status.versions {
                 let aliases =
@@ -29,6 +29,6 @@ impl List {
                 ]);
             }
         }
-        Ok(context.output.answer(&BTreeMap::from([("processors", processors)]), table)?)
+        Ok(env.output.answer(&BTreeMap::from([("processors", processors)]), table)?)
     }
 }

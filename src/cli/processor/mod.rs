@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 
-use super::{context::Context, failure::Result};
+use super::{command_env::CommandEnv, failure::Result};
 
 mod alias;
 mod deploy;
@@ -28,12 +28,12 @@ enum Command {
 }
 
 impl Processor {
-    pub(super) async fn run(self, context: &Context) -> Result {
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
         match self.command {
-            Command::Deploy(command) => command.run(context).await,
-            Command::List(command) => command.run(context).await,
-            Command::Alias(command) => command.run(context).await,
-            Command::Remove(command) => command.run(context).await,
+            Command::Deploy(command) => command.run(env).await,
+            Command::List(command) => command.run(env).await,
+            Command::Alias(command) => command.run(env).await,
+            Command::Remove(command) => command.run(env).await,
         }
     }
 }

@@ -3,7 +3,7 @@
 use clap::Args;
 use serde_json::json;
 
-use crate::{context::Context, failure::Result, model::split_version};
+use crate::{command_env::CommandEnv, failure::Result, model::split_version};
 
 /// Remove a version of a processor, or the whole processor.
 ///
@@ -17,10 +17,10 @@ pub(super) struct Remove {
 }
 
 impl Remove {
-    pub(super) async fn run(self, context: &Context) -> Result {
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let (name, version) = split_version("processor", &self.processor)?;
-        context.connect().await?.remove_processor(name, version).await?;
+        env.connect().await?.remove_processor(name, version).await?;
         let object = json!({ "name": name, "version": version });
-        Ok(context.output.answer(&object, format_args!("removed the processor {}", self.processor))?)
+        Ok(env.output.answer(&object, format_args!("removed the processor {}", self.processor))?)
     }
 }

@@ -7,7 +7,7 @@ use std::io::{self, BufWriter, IsTerminal, Write};
 use clap::Args;
 
 use crate::{
-    context::Context,
+    command_env::CommandEnv,
     failure::Result,
     figures,
     output::Output,
@@ -34,12 +34,12 @@ pub(super) struct Sql {
 }
 
 impl Sql {
-    pub(super) async fn run(self, context: &Context) -> Result {
-        let client = context.connect().await?;
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
+        let client = env.connect().await?;
         match self.statement {
-            Some(statement) => execute(&client, context.output, &statement).await,
-            None if io::stdin().is_terminal() => prompt::interact(&client, context.output).await,
-            None => prompt::run_script(&client, context.output).await,
+            Some(statement) => execute(&client, env.output, &statement).await,
+            None if io::stdin().is_terminal() => prompt::interact(&client, env.output).await,
+            None => prompt::run_script(&client, env.output).await,
         }
     }
 }

@@ -3,7 +3,7 @@
 use clap::Args;
 
 use super::show;
-use crate::{context::Context, failure::Result};
+use crate::{command_env::CommandEnv, failure::Result};
 
 /// Add a user, and print its access token.
 ///
@@ -21,8 +21,8 @@ pub(super) struct Add {
 }
 
 impl Add {
-    pub(super) async fn run(self, context: &Context) -> Result {
-        let token = context.connect().await?.add_user(&self.name, self.grants).await?;
-        show(context, &self.name, &token)
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
+        let token = env.connect().await?.add_user(&self.name, self.grants).await?;
+        show(env, &self.name, &token)
     }
 }

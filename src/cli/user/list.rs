@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 
-use crate::{context::Context, failure::Result, table::Table};
+use crate::{command_env::CommandEnv, failure::Result, table::Table};
 
 /// List the users and their grants.
 #[derive(Debug, Args)]
@@ -12,14 +12,14 @@ use crate::{context::Context, failure::Result, table::Table};
 pub(super) struct List {}
 
 impl List {
-    pub(super) async fn run(self, context: &Context) -> Result {
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let mut table = Table::new(["USER", "CAN", "FORMER TOKEN UNTIL"]);
-        let users = context.connect().await?.users().await?;
+        let users = env.connect().await?.users().await?;
         for user in &users {
             let grants: Vec<String> = user.spec.grants.iter().map(ToString::to_string).collect();
             let expires_at = user.status.previous_token_expires_at.clone();
             table.row([user.name.clone(), grants.join(", "), expires_at.unwrap_or_default()]);
         }
-        Ok(context.output.answer(&BTreeMap::from([("users", users)]), table)?)
+        Ok(env.output.answer(&BTreeMap::from([("users", users)]), table)?)
     }
 }

@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use super::{context::Context, failure::Result};
+use super::{command_env::CommandEnv, failure::Result};
 use embergrid_client::AccessToken;
 
 mod add;
@@ -30,21 +30,21 @@ enum Command {
 }
 
 impl User {
-    pub(super) async fn run(self, context: &Context) -> Result {
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
         match self.command {
-            Command::Add(command) => command.run(context).await,
-            Command::List(command) => command.run(context).await,
-            Command::Rotate(command) => command.run(context).await,
-            Command::Remove(command) => command.run(context).await,
-            Command::Recover(command) => command.run(context).await,
+            Command::Add(command) => command.run(env).await,
+            Command::List(command) => command.run(env).await,
+            Command::Rotate(command) => command.run(env).await,
+            Command::Remove(command) => command.run(env).await,
+            Command::Recover(command) => command.run(env).await,
         }
     }
 }
 
 /// Prints a new token, alone on stdout: `TOKEN=$(embergrid user add ..)`.
-fn show(context: &Context, user: &str, token: &AccessToken) -> Result {
-    context.output.answer(&json!({ "user": user, "token": token.reveal() }), token.reveal())?;
-    context.output.note(format_args!(
+fn show(env: &CommandEnv, user: &str, token: &AccessToken) -> Result {
+    env.output.answer(&json!({ "user": user, "token": token.reveal() }), token.reveal())?;
+    env.output.note(format_args!(
         "This is the access token of `{user}`. It is shown once; clients take it from EMBERGRID_TOKEN."
     ));
     Ok(())

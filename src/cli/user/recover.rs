@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 
 use super::show;
-use crate::{context::Context, failure::Result};
+use crate::{command_env::CommandEnv, failure::Result};
 use embergrid_core::catalog::FIRST_ADMINISTRATOR;
 use embergrid_node::runtime::TokenRequest;
 
@@ -25,7 +25,7 @@ pub(super) struct Recover {
 }
 
 impl Recover {
-    pub(super) async fn run(self, context: &Context) -> Result {
-        show(context, &self.name, &TokenRequest::send(&self.data_dir, &self.name).await?)
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
+        show(env, &self.name, &TokenRequest::send(&self.data_dir, &self.name).await?)
     }
 }

@@ -3,7 +3,7 @@
 use clap::Args;
 use serde_json::json;
 
-use crate::{context::Context, failure::Result};
+use crate::{command_env::CommandEnv, failure::Result};
 
 /// Remove a user; its sessions and subscriptions end within a second.
 #[derive(Debug, Args)]
@@ -14,9 +14,9 @@ pub(super) struct Remove {
 }
 
 impl Remove {
-    pub(super) async fn run(self, context: &Context) -> Result {
-        context.connect().await?.remove_user(&self.name).await?;
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
+        env.connect().await?.remove_user(&self.name).await?;
         let text = format!("removed the user {}; its access tokens are no longer valid", self.name);
-        Ok(context.output.answer(&json!({ "user": self.name }), text)?)
+        Ok(env.output.answer(&json!({ "user": self.name }), text)?)
     }
 }

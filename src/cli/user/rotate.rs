@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::Args;
 
 use super::show;
-use crate::{context::Context, failure::Result};
+use crate::{command_env::CommandEnv, failure::Result};
 
 /// Give a user a new access token, and print it.
 ///
@@ -22,9 +22,9 @@ pub(super) struct Rotate {
 }
 
 impl Rotate {
-    pub(super) async fn run(self, context: &Context) -> Result {
-        let client = context.connect().await?;
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
+        let client = env.connect().await?;
         let token = client.rotate_token(&self.name, Duration::from_secs(self.overlap)).await?;
-        show(context, &self.name, &token)
+        show(env, &self.name, &token)
     }
 }

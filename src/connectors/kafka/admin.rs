@@ -9,7 +9,7 @@ use rdkafka::{
 };
 
 use super::{
-    client::{Client, Context, Endpoint, POLL},
+    client::{Callbacks, Client, Endpoint, POLL},
     errors::{Failure, missing_topic},
     ffi::{self, Topic},
 };
@@ -27,7 +27,7 @@ pub(super) enum End {
 
 /// A client for the metadata of one topic.
 pub(super) struct Admin {
-    client: Client<BaseConsumer<Context>>,
+    client: Client<BaseConsumer<Callbacks>>,
     topic: String,
 }
 
@@ -46,7 +46,7 @@ impl Admin {
             End::Stable => "read_committed",
             End::HighWatermark => "read_uncommitted",
         };
-        let poll = |client: &BaseConsumer<Context>| drop(client.poll(POLL));
+        let poll = |client: &BaseConsumer<Callbacks>| drop(client.poll(POLL));
         Ok(Admin {
             client: endpoint.client(&[("isolation.level", isolation)], poll, |_| {})?,
             topic: topic.to_owned(),
@@ -56,7 +56,7 @@ impl Admin {
     async fn call<T: Send + 'static>(
         &self,
         verb: &str,
-        call: impl FnOnce(&BaseConsumer<Context>, &str) -> std::result::Result<T, Failure> + Send + 'static,
+        call: impl FnOnce(&BaseConsumer<Callbacks>, &str) -> std::result::Result<T, Failure> + Send + 'static,
     ) -> Result<T> {
         let topic = self.topic.clone();
         self.client
@@ -108,7 +108,7 @@ impl Admin {
 
 /// ListOffsets, in which a timestamp stands in the place of an offset.
 fn list_offsets(
-    client: &BaseConsumer<Context>,
+    client: &BaseConsumer<Callbacks>,
     topic: &str,
     partitions: usize,
     at: Offset,

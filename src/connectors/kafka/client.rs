@@ -55,7 +55,7 @@ impl Endpoint {
 
     /// Creates a client with further settings. Its thread calls `poll`, which waits for about [`POLL`], until the client is
     /// dropped, and then `close`.
-    pub(super) fn client<C: FromClientConfigAndContext<Context> + Send + Sync + 'static>(
+    pub(super) fn client<C: FromClientConfigAndContext<Callbacks> + Send + Sync + 'static>(
         &self,
         settings: &[(&str, &str)],
         mut poll: impl FnMut(&C) + Send + 'static,
@@ -66,8 +66,8 @@ impl Endpoint {
             config.set(*name, *value);
         }
         let events = Arc::new(Events::default());
-        let context = Context { events: events.clone(), tokens: self.tokens.clone() };
-        let native: Arc<C> = Arc::new(config.create_with_context(context).map_err(bad_settings)?);
+        let callbacks = Callbacks { events: events.clone(), tokens: self.tokens.clone() };
+        let native: Arc<C> = Arc::new(config.create_with_context(callbacks).map_err(bad_settings)?);
         let ((alive, dropped), polled) = (mpsc::channel(), native.clone());
         let serve = move || {
             while dropped.try_recv() == Err(TryRecvError::Empty) {
@@ -137,12 +137,12 @@ impl Events {
 }
 
 /// The callbacks of a client.
-pub(super) struct Context {
+pub(super) struct Callbacks {
     events: Arc<Events>,
     tokens: Option<Arc<TokenSource>>,
 }
 
-impl ClientContext for Context {
+impl ClientContext for Callbacks {
     const ENABLE_REFRESH_OAUTH_TOKEN: bool = true;
 
     fn log(&self, _: RDKafkaLogLevel, facility: &str, message: &str) {
@@ -162,9 +162,9 @@ impl ClientContext for Context {
     }
 }
 
-impl ConsumerContext for Context {}
+impl ConsumerContext for Callbacks {}
 
-impl ProducerContext for Context {
+impl ProducerContext for Callbacks {
     type DeliveryOpaque = ();
 
     fn delivery(&self, result: &DeliveryResult<'_>, (): ()) {

@@ -14,7 +14,7 @@ use rdkafka::{
     message::BorrowedMessage,
 };
 
-use super::{client::Context, errors::Failure};
+use super::{client::Callbacks, errors::Failure};
 
 type Result<T> = std::result::Result<T, Failure>;
 
@@ -76,7 +76,7 @@ unsafe fn array<'a, T>(get: impl FnOnce(*mut usize) -> *mut *const T) -> &'a [*c
 
 /// Sends an admin request, and waits for the event with its result.
 fn request(
-    client: &BaseConsumer<Context>,
+    client: &BaseConsumer<Callbacks>,
     send: impl FnOnce(*mut sys::rd_kafka_t, *mut sys::rd_kafka_AdminOptions_t, *mut sys::rd_kafka_queue_t),
 ) -> Result<Owned<sys::rd_kafka_event_t>> {
     let (native, mut reason) = (client.client().native_ptr(), [0; 128]);
@@ -103,7 +103,7 @@ fn request(
 }
 
 /// Describes a topic; none if it does not exist.
-pub(super) fn describe_topic(client: &BaseConsumer<Context>, topic: &str) -> Result<Option<Topic>> {
+pub(super) fn describe_topic(client: &BaseConsumer<Callbacks>, topic: &str) -> Result<Option<Topic>> {
     let name = c_string(topic)?;
     // SAFETY: librdkafka copies its arguments. The result and its parts belong to `event`, which outlives their use.
     unsafe {
@@ -135,7 +135,7 @@ pub(super) fn describe_topic(client: &BaseConsumer<Context>, topic: &str) -> Res
 
 /// Creates a compacted topic of one partition, with the brokers' default replication factor, unless it exists.
 pub(super) fn create_compacted_topic(
-    client: &BaseConsumer<Context>,
+    client: &BaseConsumer<Callbacks>,
     topic: &str,
     validate_only: bool,
 ) -> Result<()> {
@@ -173,7 +173,7 @@ pub(super) fn create_compacted_topic(
 }
 
 /// The `max.message.bytes` of a topic; none if the broker does not tell, as to a user without DescribeConfigs.
-pub(super) fn max_message_bytes(client: &BaseConsumer<Context>, topic: &str) -> Result<Option<usize>> {
+pub(super) fn max_message_bytes(client: &BaseConsumer<Callbacks>, topic: &str) -> Result<Option<usize>> {
     let name = c_string(topic)?;
     // SAFETY: as in `describe_topic`. The name of an entry is never null.
     unsafe {
@@ -199,7 +199,7 @@ pub(super) fn max_message_bytes(client: &BaseConsumer<Context>, topic: &str) -> 
 
 /// The high watermark of a partition as of the consumer's last fetch. It does not block.
 pub(super) fn cached_high_watermark(
-    client: &BaseConsumer<Context>,
+    client: &BaseConsumer<Callbacks>,
     topic: &str,
     partition: i32,
 ) -> Option<u64> {

@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 
 use super::{
     admin::absolute,
-    client::{Client, Context, Endpoint, POLL},
+    client::{Callbacks, Client, Endpoint, POLL},
     errors::Failure,
     ffi,
 };
@@ -91,7 +91,7 @@ impl Batches {
 
 /// A consumer of one topic. It never joins its group.
 pub(super) struct Reader {
-    client: Client<BaseConsumer<Context>>,
+    client: Client<BaseConsumer<Callbacks>>,
     topic: String,
 }
 
@@ -150,7 +150,7 @@ struct Poller {
 
 impl Poller {
     /// Waits for one record, and takes those that have come with it.
-    fn poll(&mut self, consumer: &BaseConsumer<Context>) {
+    fn poll(&mut self, consumer: &BaseConsumer<Callbacks>) {
         let (mut batch, mut bytes, mut wait) = (Batch::default(), 0, POLL);
         while bytes < BATCH_BYTES
             && batch.failure.is_none()
@@ -179,7 +179,7 @@ impl Poller {
         }
     }
 
-    fn changed_positions(&mut self, consumer: &BaseConsumer<Context>) -> Vec<(i32, u64)> {
+    fn changed_positions(&mut self, consumer: &BaseConsumer<Callbacks>) -> Vec<(i32, u64)> {
         let Ok(list) = consumer.position() else { return Vec::new() };
         let positions: Vec<_> =
             list.elements().iter().filter_map(|at| Some((at.partition(), absolute(at.offset())?))).collect();

@@ -14,7 +14,7 @@ use rdkafka::{
 use super::{
     admin::{Admin, End},
     checkpoints::{self, Checkpoints},
-    client::{Client, Context, Endpoint, POLL},
+    client::{Callbacks, Client, Endpoint, POLL},
     message::{Encoder, Message},
 };
 use crate::{
@@ -88,7 +88,7 @@ impl Target for KafkaTarget {
     fn fence(&mut self) -> BoxFuture<'_, Fallible<()>> {
         async move {
             if self.checkpoints.is_some() {
-                let init = |producer: &BaseProducer<Context>| {
+                let init = |producer: &BaseProducer<Callbacks>| {
                     producer.init_transactions(TIMEOUT)?;
                     Ok(producer.begin_transaction()?)
                 };
@@ -160,7 +160,7 @@ fn too_large(bytes: usize, max_bytes: usize) -> Error {
 
 /// An idempotent producer that counts its acknowledgements.
 struct Producer {
-    client: Client<BaseProducer<Context>>,
+    client: Client<BaseProducer<Callbacks>>,
     status: Arc<TaskStatus>,
     sent: usize,
 }
@@ -188,7 +188,7 @@ impl Producer {
             transactional_id.map_or(("message.timeout.ms", "0"), |id| ("transactional.id", id)),
         ];
         let client =
-            endpoint.client(&settings, |producer: &BaseProducer<Context>| producer.poll(POLL), abort)?;
+            endpoint.client(&settings, |producer: &BaseProducer<Callbacks>| producer.poll(POLL), abort)?;
         Ok(Producer { client, status: status.clone(), sent: 0 })
     }
 
@@ -246,7 +246,7 @@ impl Producer {
 
     /// Commits the transaction, whose records are acknowledged, and begins the next. Brokers learn of that with its first record.
     async fn commit(&self) -> Result<()> {
-        let commit = |producer: &BaseProducer<Context>| {
+        let commit = |producer: &BaseProducer<Callbacks>| {
             // `commit_transaction` sleeps for 100 ms unless the polling thread has freed the last delivery reports.
             for _ in 0..1_000 {
                 if producer.flush(Duration::ZERO).is_ok() {
@@ -262,7 +262,7 @@ impl Producer {
 }
 
 /// Aborts the open transaction, if any: it would hold back `read_committed` consumers until its timeout.
-fn abort(producer: &BaseProducer<Context>) {
+fn abort(producer: &BaseProducer<Callbacks>) {
     producer.purge(PurgeConfig::default().queue().inflight());
     if let Err(error) = producer.flush(STALL).and_then(|()| producer.abort_transaction(STALL)) {
         tracing::debug!(%error, "no Kafka transaction was aborted");

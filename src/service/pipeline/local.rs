@@ -13,7 +13,7 @@ use slab::Slab;
 
 use super::{
     answer::{Answer, AnswerSink},
-    operation::{BatchContext, Checked, LastUpdate, Operation, no_map},
+    operation::{BatchEnv, Checked, LastUpdate, Operation, no_map},
 };
 use crate::throttle::Throttle;
 use embergrid_base::types::{Error, Key, MapId, PartitionId};
@@ -112,16 +112,15 @@ impl LocalExecutor {
     /// Queues an operation on a partition that this node leads.
     pub(super) fn push(
         &mut self,
-        context: &BatchContext<'_>,
+        env: &BatchEnv<'_>,
         partition: PartitionId,
         operation: Operation<'_>,
         answers: &mut impl AnswerSink,
     ) {
-        let (tag, kind, bytes, since_us) =
-            (operation.tag, operation.kind(), operation.size(), context.now_us);
+        let (tag, kind, bytes, since_us) = (operation.tag, operation.kind(), operation.size(), env.now_us);
         let id = operation.map;
         let redact = matches!(&operation.verb, Verb::Put(put) if put.redact);
-        match context.check(operation, self.under_way.vacant_key(), &mut self.last_update) {
+        match env.check(operation, self.under_way.vacant_key(), &mut self.last_update) {
             Ok(Checked::Read { map, key, only_version }) => {
                 self.reads.push_back(Read { tag, partition, map, key, only_version, since_us });
             }

@@ -35,7 +35,7 @@ pub use self::{
     single::{Done, WriteOptions},
 };
 
-use self::{forward::Forwarder, local::LocalExecutor, operation::BatchContext, permissions::Permissions};
+use self::{forward::Forwarder, local::LocalExecutor, operation::BatchEnv, permissions::Permissions};
 use super::{Limits, access::Caller, peers::CALL_TIMEOUT};
 use embergrid_base::types::{Error, SessionId};
 use embergrid_core::partition::View;
@@ -188,14 +188,14 @@ impl<S: AnswerSink> Batch<'_, S> {
         let partition = grid.partition_of(&operation.key);
         match primaries.node(partition) {
             Some(node) if node == grid.me() => {
-                let context = BatchContext {
+                let env = BatchEnv {
                     grid,
                     view,
                     session: *session,
                     acknowledged_below: *acknowledged_below,
                     now_us: self.now_us,
                 };
-                local.push(&context, partition, operation, answers);
+                local.push(&env, partition, operation, answers);
                 if local.has_full_group() {
                     local.read(view, ANSWER_BYTES, answers);
                 }

@@ -111,9 +111,9 @@ impl<'a> Operation<'a> {
     }
 }
 
-/// The context that the operations of one batch share.
+/// The environment that the operations of one batch share.
 #[derive(Clone, Copy)]
-pub(super) struct BatchContext<'a> {
+pub(super) struct BatchEnv<'a> {
     pub(super) grid: &'a Grid,
     pub(super) view: &'a View,
     pub(super) session: SessionId,
@@ -129,7 +129,7 @@ pub(super) enum Checked<'a> {
     Write { map: &'a Arc<MapView>, request: Box<Request> },
 }
 
-impl<'a> BatchContext<'a> {
+impl<'a> BatchEnv<'a> {
     /// Checks an operation against its map. `slot` is returned with the answer to a write.
     pub(super) fn check(
         &self,

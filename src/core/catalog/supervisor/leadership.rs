@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{
-    Context, Effect, ProposalId, Settings, disks, fills,
+    Effect, LeaderEnv, ProposalId, Settings, disks, fills,
     lease_table::LeaseTable,
     moves, promotions,
     proposals::{Kind, Proposals},
@@ -45,8 +45,8 @@ struct OwnTerm {
 
 impl OwnTerm {
     /// Whether all leases of earlier terms have run out.
-    fn is_free_to_move(self, context: &Context<'_>) -> bool {
-        self.since_us.saturating_add(context.settings.grant_us) <= context.now_us
+    fn is_free_to_move(self, env: &LeaderEnv<'_>) -> bool {
+        self.since_us.saturating_add(env.settings.grant_us) <= env.now_us
             || Mutant::LeadsWithoutWaiting.is_on()
     }
 }
@@ -106,106 +106,104 @@ impl Leadership {
 
     pub(super) fn handle_confirmed(
         &mut self,
-        context: &Context<'_>,
+        env: &LeaderEnv<'_>,
         round: u64,
         confirmed: bool,
         effects: &mut Vec<Effect>,
     ) {
-        let beacons = self.leases.confirmed(context, round, confirmed);
-        if self.present_term(context).is_none() {
+        let beacons = self.leases.confirmed(env, round, confirmed);
+        if self.present_term(env).is_none() {
             return;
         }
         for received in beacons {
             let from = received.beacon.from;
-            let stands = context.placement.catalog().member(from).is_some_and(|member| {
-                member.incarnation == received.beacon.incarnation && context.placement.sole.contains(&from)
+            let stands = env.placement.catalog().member(from).is_some_and(|member| {
+                member.incarnation == received.beacon.incarnation && env.placement.sole.contains(&from)
             });
             if stands && (!self.moving.contains(&from) || Mutant::GrantsWhileMoving.is_on()) {
-                self.leases.grant(context, &received, effects);
+                self.leases.grant(env, &received, effects);
             }
         }
     }
 
     /// This leader's term, if no other has begun since.
-    fn present_term(&self, context: &Context<'_>) -> Option<OwnTerm> {
-        self.term.filter(|held| held.term == context.placement.catalog().term)
+    fn present_term(&self, env: &LeaderEnv<'_>) -> Option<OwnTerm> {
+        self.term.filter(|held| held.term == env.placement.catalog().term)
     }
 
     /// Makes all proposals that are due.
-    pub(super) fn act(&mut self, context: &Context<'_>, next: &mut u64, effects: &mut Vec<Effect>) {
-        for kind in self.proposals.give_up(context.now_us) {
+    pub(super) fn act(&mut self, env: &LeaderEnv<'_>, next: &mut u64, effects: &mut Vec<Effect>) {
+        for kind in self.proposals.give_up(env.now_us) {
             self.handle_unknown_outcome(kind);
         }
-        self.begin_term(context, next, effects);
-        self.fail_one(context, next, effects);
-        self.restore_one(context, next, effects);
-        self.end_restart(context, next, effects);
-        self.propose(Kind::Disk, context, next, effects, |_| disks::due(context));
-        self.configure(context, next, effects);
-        self.upgrade(context, next, effects);
-        if self.present_term(context).is_some() {
-            self.leases.ask(context, &self.moving, next, effects);
+        self.begin_term(env, next, effects);
+        self.fail_one(env, next, effects);
+        self.restore_one(env, next, effects);
+        self.end_restart(env, next, effects);
+        self.propose(Kind::Disk, env, next, effects, |_| disks::due(env));
+        self.configure(env, next, effects);
+        self.upgrade(env, next, effects);
+        if self.present_term(env).is_some() {
+            self.leases.ask(env, &self.moving, next, effects);
         }
     }
 
-    fn begin_term(&mut self, context: &Context<'_>, next: &mut u64, effects: &mut Vec<Effect>) {
-        if self.present_term(context).is_none() {
-            self.propose(Kind::Lead, context, next, effects, |_| Some(Command::Lead));
+    fn begin_term(&mut self, env: &LeaderEnv<'_>, next: &mut u64, effects: &mut Vec<Effect>) {
+        if self.present_term(env).is_none() {
+            self.propose(Kind::Lead, env, next, effects, |_| Some(Command::Lead));
         }
     }
 
-    fn fail_one(&mut self, context: &Context<'_>, next: &mut u64, effects: &mut Vec<Effect>) {
-        self.propose(Kind::Fail, context, next, effects, |_| {
-            let mut others = context.placement.others_up(context.me);
-            let silent = others.find(|member| !context.present.contains(&member.node.id))?;
+    fn fail_one(&mut self, env: &LeaderEnv<'_>, next: &mut u64, effects: &mut Vec<Effect>) {
+        self.propose(Kind::Fail, env, next, effects, |_| {
+            let mut others = env.placement.others_up(env.me);
+            let silent = others.find(|member| !env.present.contains(&member.node.id))?;
             Some(Command::FailNode { node: silent.node.id, incarnation: silent.incarnation })
         });
     }
 
-    fn restore_one(&mut self, context: &Context<'_>, next: &mut u64, effects: &mut Vec<Effect>) {
+    fn restore_one(&mut self, env: &LeaderEnv<'_>, next: &mut u64, effects: &mut Vec<Effect>) {
         let is_back = |member: &&Member| {
-            !member.is_up()
-                && (member.node.id == context.me || context.detector.is_steady(context.now_us, member))
+            !member.is_up() && (member.node.id == env.me || env.detector.is_steady(env.now_us, member))
         };
-        self.propose(Kind::Return, context, next, effects, |_| {
-            let back = context.placement.catalog().members().find(is_back)?;
+        self.propose(Kind::Return, env, next, effects, |_| {
+            let back = env.placement.catalog().members().find(is_back)?;
             Some(Command::ReturnNode { node: back.node.id, incarnation: back.incarnation })
         });
     }
 
-    fn end_restart(&mut self, context: &Context<'_>, next: &mut u64, effects: &mut Vec<Effect>) {
-        self.propose(Kind::EndRestart, context, next, effects, |_| {
-            context.restart_timer.over(context).map(Command::EndRestart)
+    fn end_restart(&mut self, env: &LeaderEnv<'_>, next: &mut u64, effects: &mut Vec<Effect>) {
+        self.propose(Kind::EndRestart, env, next, effects, |_| {
+            env.restart_timer.over(env).map(Command::EndRestart)
         });
     }
 
-    fn configure(&mut self, context: &Context<'_>, next: &mut u64, effects: &mut Vec<Effect>) {
-        let held = self.present_term(context);
-        self.propose(Kind::Configure, context, next, effects, |leadership| {
+    fn configure(&mut self, env: &LeaderEnv<'_>, next: &mut u64, effects: &mut Vec<Effect>) {
+        let held = self.present_term(env);
+        self.propose(Kind::Configure, env, next, effects, |leadership| {
             let mut changes = match held {
-                Some(held) if held.is_free_to_move(context) => {
-                    promotions::due(context, held.term, &leadership.leases, &mut leadership.moving)
+                Some(held) if held.is_free_to_move(env) => {
+                    promotions::due(env, held.term, &leadership.leases, &mut leadership.moving)
                 }
                 _ => Vec::new(),
             };
-            let mut budget = TransferBudget::of(context);
-            changes.extend(returns::due(context, &mut budget));
-            changes.extend(fills::due(context, &mut budget));
+            let mut budget = TransferBudget::of(env);
+            changes.extend(returns::due(env, &mut budget));
+            changes.extend(fills::due(env, &mut budget));
             let changed: BTreeSet<PartitionId> = changes.iter().map(|change| change.partition).collect();
-            let moves = moves::due(context, &mut budget);
+            let moves = moves::due(env, &mut budget);
             changes.extend(moves.into_iter().filter(|change| !changed.contains(&change.partition)));
             (!changes.is_empty()).then_some(Command::Configure(changes))
         });
     }
 
     /// Puts the next format in force once every node knows it (rule 44).
-    fn upgrade(&mut self, context: &Context<'_>, next: &mut u64, effects: &mut Vec<Effect>) {
-        let catalog = context.placement.catalog();
-        if catalog.outdated().any(|member| member.is_up() || member.node.id == context.me) {
-            self.outdated_us = context.now_us;
-        } else if catalog.outdated().next().is_none() || self.outdated_us + UPGRADE_WAIT_US <= context.now_us
-        {
-            self.propose(Kind::Upgrade, context, next, effects, |_| {
+    fn upgrade(&mut self, env: &LeaderEnv<'_>, next: &mut u64, effects: &mut Vec<Effect>) {
+        let catalog = env.placement.catalog();
+        if catalog.outdated().any(|member| member.is_up() || member.node.id == env.me) {
+            self.outdated_us = env.now_us;
+        } else if catalog.outdated().next().is_none() || self.outdated_us + UPGRADE_WAIT_US <= env.now_us {
+            self.propose(Kind::Upgrade, env, next, effects, |_| {
                 Some(Command::Upgrade(Format(catalog.format.0 + 1)))
             });
         }
@@ -214,15 +212,15 @@ impl Leadership {
     fn propose(
         &mut self,
         kind: Kind,
-        context: &Context<'_>,
+        env: &LeaderEnv<'_>,
         next: &mut u64,
         effects: &mut Vec<Effect>,
         command: impl FnOnce(&mut Self) -> Option<Command>,
     ) {
-        if self.proposals.is_free(kind, context.now_us)
+        if self.proposals.is_free(kind, env.now_us)
             && let Some(command) = command(self)
         {
-            self.proposals.propose(kind, command, (context.now_us, context.settings, next), effects);
+            self.proposals.propose(kind, command, (env.now_us, env.settings, next), effects);
         }
     }
 }

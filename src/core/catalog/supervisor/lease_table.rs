@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Context, Effect, Grant, failure_detector::ReceivedHeartbeat};
+use super::{Effect, Grant, LeaderEnv, failure_detector::ReceivedHeartbeat};
 use embergrid_base::{mutant::Mutant, types::NodeId};
 
 /// The leases that were granted, and the quorum confirmation that the next ones wait for.
@@ -28,46 +28,46 @@ impl LeaseTable {
     /// Requests a confirmation if a heartbeat waits for one.
     pub(super) fn ask(
         &mut self,
-        context: &Context<'_>,
+        env: &LeaderEnv<'_>,
         moving: &BTreeSet<NodeId>,
         next: &mut u64,
         effects: &mut Vec<Effect>,
     ) {
-        if self.confirmation.as_ref().is_some_and(|confirmation| confirmation.until_us <= context.now_us) {
+        if self.confirmation.as_ref().is_some_and(|confirmation| confirmation.until_us <= env.now_us) {
             self.confirmation = None;
         }
-        if self.confirmation.is_some() || context.now_us < self.paused_until_us {
+        if self.confirmation.is_some() || env.now_us < self.paused_until_us {
             return;
         }
-        let beacons: Vec<ReceivedHeartbeat> = context
+        let beacons: Vec<ReceivedHeartbeat> = env
             .placement
             .sole
             .iter()
             .filter(|node| !moving.contains(node) || Mutant::GrantsWhileMoving.is_on())
-            .filter_map(|node| context.detector.last_beacon(context.placement.catalog().member(*node)?))
-            .filter(|received| self.is_worth_a_grant(context, received))
+            .filter_map(|node| env.detector.last_beacon(env.placement.catalog().member(*node)?))
+            .filter(|received| self.is_worth_a_grant(env, received))
             .collect();
         if beacons.is_empty() {
             return;
         }
         let round = *next;
         *next += 1;
-        let until_us = context.now_us.saturating_add(context.settings.answer_timeout_us);
+        let until_us = env.now_us.saturating_add(env.settings.answer_timeout_us);
         self.confirmation = Some(Confirmation { round, until_us, beacons });
         effects.push(Effect::Confirm { round });
     }
 
     /// Whether a heartbeat is not answered yet, and its lease would not have run out already.
-    fn is_worth_a_grant(&self, context: &Context<'_>, received: &ReceivedHeartbeat) -> bool {
+    fn is_worth_a_grant(&self, env: &LeaderEnv<'_>, received: &ReceivedHeartbeat) -> bool {
         let granted_us = self.granted_us.get(&received.beacon.from);
         granted_us.is_none_or(|granted_us| *granted_us < received.at_us)
-            && context.now_us < received.at_us.saturating_add(context.settings.lease_us)
+            && env.now_us < received.at_us.saturating_add(env.settings.lease_us)
     }
 
     /// Ends a confirmation. Returns the heartbeats that it covers, if it succeeded.
     pub(super) fn confirmed(
         &mut self,
-        context: &Context<'_>,
+        env: &LeaderEnv<'_>,
         round: u64,
         confirmed: bool,
     ) -> Vec<ReceivedHeartbeat> {
@@ -75,7 +75,7 @@ impl LeaseTable {
             return Vec::new();
         };
         if !confirmed && !Mutant::GrantsUnconfirmed.is_on() {
-            self.paused_until_us = context.now_us.saturating_add(context.settings.retry_us);
+            self.paused_until_us = env.now_us.saturating_add(env.settings.retry_us);
             return Vec::new();
         }
         confirmation.beacons
@@ -84,7 +84,7 @@ impl LeaseTable {
     /// Answers a heartbeat with a lease.
     pub(super) fn grant(
         &mut self,
-        context: &Context<'_>,
+        env: &LeaderEnv<'_>,
         received: &ReceivedHeartbeat,
         effects: &mut Vec<Effect>,
     ) {
@@ -94,14 +94,13 @@ impl LeaseTable {
             to: beacon.from,
             incarnation: beacon.incarnation,
             sent_us: beacon.sent_us,
-            placement: context.placement.catalog().placement,
+            placement: env.placement.catalog().placement,
         }));
     }
 
     /// Whether the last lease of a node has run out.
-    pub(super) fn is_over(&self, context: &Context<'_>, node: NodeId) -> bool {
+    pub(super) fn is_over(&self, env: &LeaderEnv<'_>, node: NodeId) -> bool {
         let granted_us = self.granted_us.get(&node).filter(|_| !Mutant::MovesBeforeGrantEnds.is_on());
-        granted_us
-            .is_none_or(|granted_us| granted_us.saturating_add(context.settings.grant_us) <= context.now_us)
+        granted_us.is_none_or(|granted_us| granted_us.saturating_add(env.settings.grant_us) <= env.now_us)
     }
 }

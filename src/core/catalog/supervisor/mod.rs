@@ -57,7 +57,7 @@ pub struct Supervisor {
 }
 
 /// The control leader's view of the cluster.
-struct Context<'a> {
+struct LeaderEnv<'a> {
     settings: &'a Settings,
     detector: &'a FailureDetector,
     placement: &'a PlacementIndex,
@@ -106,15 +106,13 @@ impl Supervisor {
             }
             Input::Confirmed { round, confirmed, catalog } => {
                 self.learn(now_us, catalog);
-                self.as_leader(now_us, effects, |leadership, context, _, effects| {
-                    leadership.handle_confirmed(context, round, confirmed, effects);
+                self.as_leader(now_us, effects, |leadership, env, _, effects| {
+                    leadership.handle_confirmed(env, round, confirmed, effects);
                 });
             }
             Input::Tick => {}
         }
-        self.as_leader(now_us, effects, |leadership, context, next, effects| {
-            leadership.act(context, next, effects)
-        });
+        self.as_leader(now_us, effects, |leadership, env, next, effects| leadership.act(env, next, effects));
     }
 
     /// Whether this node receives heartbeats from another one. Its own heartbeats to that node say so.
@@ -158,7 +156,7 @@ impl Supervisor {
         &mut self,
         now_us: u64,
         effects: &mut Vec<Effect>,
-        act: impl FnOnce(&mut Leadership, &Context<'_>, &mut u64, &mut Vec<Effect>),
+        act: impl FnOnce(&mut Leadership, &LeaderEnv<'_>, &mut u64, &mut Vec<Effect>),
     ) {
         let Some(leadership) = &mut self.leadership else { return };
         if !self.placement.catalog().is_founded() {
@@ -172,7 +170,7 @@ impl Supervisor {
         if placement.catalog().is_up(self.me) {
             present.insert(self.me);
         }
-        let context = Context {
+        let env = LeaderEnv {
             settings: &self.settings,
             detector,
             placement,
@@ -181,6 +179,6 @@ impl Supervisor {
             now_us,
             present: &present,
         };
-        act(leadership, &context, &mut self.next, effects);
+        act(leadership, &env, &mut self.next, effects);
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Context, lease_table::LeaseTable};
+use super::{LeaderEnv, lease_table::LeaseTable};
 use crate::catalog::{Configuration, ConfigurationChange, Step};
 use embergrid_base::{
     topology::share,
@@ -11,15 +11,15 @@ use embergrid_base::{
 
 /// The promotions that are safe now. Adds the nodes that lose a partition by them to `moving`.
 pub(super) fn due(
-    context: &Context<'_>,
+    env: &LeaderEnv<'_>,
     term: SupervisorTerm,
     leases: &LeaseTable,
     moving: &mut BTreeSet<NodeId>,
 ) -> Vec<ConfigurationChange> {
-    let catalog = context.placement.catalog();
-    let held = context.placement.orphaned.iter().filter_map(|partition| {
+    let catalog = env.placement.catalog();
+    let held = env.placement.orphaned.iter().filter_map(|partition| {
         let configuration = catalog.configuration(*partition)?;
-        is_free(context, leases, configuration).then_some((*partition, configuration))
+        is_free(env, leases, configuration).then_some((*partition, configuration))
     });
     let held: Vec<(PartitionId, &Configuration)> = held.collect();
     if held.is_empty() {
@@ -27,10 +27,10 @@ pub(super) fn due(
     }
     let mut primaries: BTreeMap<NodeId, usize> = BTreeMap::new();
     let present = catalog.configurations().iter().filter_map(Configuration::primary_node);
-    for node in present.filter(|node| context.present.contains(node)) {
+    for node in present.filter(|node| env.present.contains(node)) {
         *primaries.entry(node).or_default() += 1;
     }
-    let choices: Vec<Vec<NodeId>> = held.iter().map(|(_, held)| candidates(context, held)).collect();
+    let choices: Vec<Vec<NodeId>> = held.iter().map(|(_, held)| candidates(env, held)).collect();
     let chosen = share(&mut primaries, &choices);
     let mut changes = Vec::new();
     for ((partition, configuration), candidate) in held.into_iter().zip(chosen) {
@@ -42,15 +42,15 @@ pub(super) fn due(
 }
 
 /// Whether all holders are still silent, and their leases have run out.
-fn is_free(context: &Context<'_>, leases: &LeaseTable, configuration: &Configuration) -> bool {
+fn is_free(env: &LeaderEnv<'_>, leases: &LeaseTable, configuration: &Configuration) -> bool {
     configuration.in_sync.iter().all(|replica| {
-        let member = context.placement.catalog().member(replica.node);
-        let is_heard = member.is_some_and(|member| context.detector.is_heard(context.now_us, member));
-        !is_heard && leases.is_over(context, replica.node)
+        let member = env.placement.catalog().member(replica.node);
+        let is_heard = member.is_some_and(|member| env.detector.is_heard(env.now_us, member));
+        !is_heard && leases.is_over(env, replica.node)
     })
 }
 
-fn candidates(context: &Context<'_>, configuration: &Configuration) -> Vec<NodeId> {
+fn candidates(env: &LeaderEnv<'_>, configuration: &Configuration) -> Vec<NodeId> {
     let nodes = configuration.eligible.iter().map(|replica| replica.node);
-    nodes.filter(|node| context.present.contains(node)).collect()
+    nodes.filter(|node| env.present.contains(node)).collect()
 }

@@ -1,7 +1,7 @@
 //! Former holders return to their partitions (protocol rule 40). They are sent only what they have missed, so they come before
 //! every copy and every move.
 
-use super::{Context, transfer_budget::TransferBudget};
+use super::{LeaderEnv, transfer_budget::TransferBudget};
 use crate::catalog::{Catalog, Configuration, ConfigurationChange, Step};
 use embergrid_base::types::NodeId;
 
@@ -15,12 +15,12 @@ pub(super) fn candidate(catalog: &Catalog, held: &Configuration) -> Option<NodeI
 }
 
 /// The learners to add now. One at a time for each partition: an admission would dismiss the others.
-pub(super) fn due(context: &Context<'_>, budget: &mut TransferBudget) -> Vec<ConfigurationChange> {
-    let catalog = context.placement.catalog();
-    let changes = context.placement.returning.iter().filter_map(|(partition, node)| {
+pub(super) fn due(env: &LeaderEnv<'_>, budget: &mut TransferBudget) -> Vec<ConfigurationChange> {
+    let catalog = env.placement.catalog();
+    let changes = env.placement.returning.iter().filter_map(|(partition, node)| {
         let held = catalog.configuration(*partition).filter(|held| held.learners.is_empty())?;
-        let primary = held.primary_node().filter(|primary| context.present.contains(primary))?;
-        let is_due = context.present.contains(node) && budget.take(primary, *node);
+        let primary = held.primary_node().filter(|primary| env.present.contains(primary))?;
+        let is_due = env.present.contains(node) && budget.take(primary, *node);
         is_due.then(|| held.change(*partition, Step::AddLearner { node: *node }))
     });
     changes.collect()

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Context, placement_index::is_being_handed_over};
+use super::{LeaderEnv, placement_index::is_being_handed_over};
 use embergrid_base::types::NodeId;
 
 /// The fills and hand-overs of each node.
@@ -15,12 +15,12 @@ pub(super) struct TransferBudget {
 impl TransferBudget {
     /// The budget after the transfers of the present placement. A hand-over that waits until replicas are
     /// filled does not count, or it could block those fills. Neither does a fill whose primary is down.
-    pub(super) fn of(context: &Context<'_>) -> Self {
-        let catalog = context.placement.catalog();
+    pub(super) fn of(env: &LeaderEnv<'_>) -> Self {
+        let catalog = env.placement.catalog();
         let mut budget = TransferBudget {
             outgoing: BTreeMap::new(),
             incoming: BTreeMap::new(),
-            max: context.settings.fills_per_node,
+            max: env.settings.fills_per_node,
         };
         for configuration in catalog.configurations() {
             let Some(primary) = configuration.primary_node().filter(|node| catalog.is_up(*node)) else {

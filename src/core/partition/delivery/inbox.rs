@@ -64,7 +64,7 @@ impl Exchanges<'_> {
     pub(crate) fn handle_delivery(&mut self, from: PartitionId, delivery: Delivery) {
         let is_refused = Mutant::RefusesDeliveriesWhenFull.is_on() && self.log.full_node(None, &[]).is_some();
         let is_informed =
-            delivery.catalog <= self.log.head.catalog && self.log.context.now.wall != Timestamp::UNKNOWN;
+            delivery.catalog <= self.log.head.catalog && self.log.env.now.wall != Timestamp::UNKNOWN;
         if !is_informed || self.log.check_disks().is_err() || is_refused {
             return;
         }

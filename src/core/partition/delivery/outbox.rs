@@ -23,7 +23,7 @@ use crate::{
             log_writer::{NewEntry, memory_limit_error},
             pending::PendingReply,
         },
-        replica::env::Context,
+        replica::env::ReplicaEnv,
         replication::Phase,
     },
     store::Writer,
@@ -96,13 +96,13 @@ struct Undelivered {
 
 impl Outbox {
     /// Indexes the committed events. Some may have been delivered: their targets skip them.
-    pub(crate) fn rebuild(store: &Writer, context: &Context) -> Self {
-        let (mut outbox, now_us) = (Outbox::default(), context.now.mono_us);
+    pub(crate) fn rebuild(store: &Writer, env: &ReplicaEnv) -> Self {
+        let (mut outbox, now_us) = (Outbox::default(), env.now.mono_us);
         for table in store.tables().filter(|table| table.is_outbox()) {
             let mut records: Vec<_> = (0..).map_while(|shard| store.shard(table, shard)).flatten().collect();
             cold_sort_by_key(&mut records, |record| record.key().to_vec());
             for record in records {
-                outbox.push(table.owner(), OutboxEvent(record), context);
+                outbox.push(table.owner(), OutboxEvent(record), env);
             }
         }
         for (&(map, to), queue) in &mut outbox.queues {
@@ -113,9 +113,9 @@ impl Outbox {
     }
 
     /// Queues a committed event. Returns its target.
-    fn push(&mut self, map: MapId, event: OutboxEvent, context: &Context) -> Option<PartitionId> {
-        let to = partition_of_packed(event.parts()?.1, context.partitions);
-        let since_us = context.now.mono_us;
+    fn push(&mut self, map: MapId, event: OutboxEvent, env: &ReplicaEnv) -> Option<PartitionId> {
+        let to = partition_of_packed(event.parts()?.1, env.partitions);
+        let since_us = env.now.mono_us;
         let entry = || Undelivered { map, events: 0, since_us, replies: SmallVec::new(), until_us: 0 };
         self.entries.entry(event.number().seq).or_insert_with(entry).events += 1;
         if Mutant::TrimsEarly.is_on() {
@@ -226,14 +226,14 @@ impl Outbox {
         &mut self,
         entry: &Entry,
         catalog: CatalogVersion,
-        context: &Context,
+        env: &ReplicaEnv,
         effects: &mut Vec<Effect>,
     ) {
         let mut targets: SmallVec<[(MapId, PartitionId); 4]> = SmallVec::new();
         for change in &entry.changes {
             match change {
                 Change::Put { map, new, .. } if map.is_outbox() => {
-                    let to = self.push(map.owner(), OutboxEvent(new.clone()), context);
+                    let to = self.push(map.owner(), OutboxEvent(new.clone()), env);
                     targets.extend(to.map(|to| (map.owner(), to)));
                 }
                 Change::Catalog(cutover) if !cutover.dropped.is_empty() => {
@@ -244,7 +244,7 @@ impl Outbox {
         }
         for target in targets {
             if self.queues.get(&target).is_some_and(|queue| queue.retry_us.is_none()) {
-                self.send(target, catalog, context.now.mono_us, effects);
+                self.send(target, catalog, env.now.mono_us, effects);
             } else if Mutant::DeliveriesOvertake.is_on() {
                 let events = self.queues[&target].events.back().cloned().into_iter().collect();
                 let delivery = Delivery { map: target.0, catalog, events };
@@ -254,13 +254,13 @@ impl Outbox {
     }
 
     /// The known fault that delivers the events of an entry that is only appended. They overtake no others.
-    pub(crate) fn deliver_uncommitted(&self, entry: &Entry, context: &Context, effects: &mut Vec<Effect>) {
+    pub(crate) fn deliver_uncommitted(&self, entry: &Entry, env: &ReplicaEnv, effects: &mut Vec<Effect>) {
         let mut deliveries: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (table, _, new) in entry.changes.iter().filter_map(Change::row) {
             if let Some(event) = new.filter(|_| table.is_outbox()).cloned().map(OutboxEvent)
                 && let Some((_, entity, _)) = event.parts()
             {
-                let to = partition_of_packed(entity, context.partitions);
+                let to = partition_of_packed(entity, env.partitions);
                 deliveries.entry((table.owner(), to)).or_default().push(event);
             }
         }
@@ -282,7 +282,7 @@ impl Exchanges<'_> {
         upto: Position,
         effects: &mut Vec<Effect>,
     ) {
-        let (outbox, now_us) = (&mut self.log.maintenance.outbox, self.log.context.now.mono_us);
+        let (outbox, now_us) = (&mut self.log.maintenance.outbox, self.log.env.now.mono_us);
         let btree_map::Entry::Occupied(mut queue) = outbox.queues.entry((map, from)) else { return };
         let count = queue.get().events.iter().take_while(|event| event.number() <= upto).count();
         if count == 0 {
@@ -304,7 +304,7 @@ impl Exchanges<'_> {
 
     /// Repeats the deliveries and sends the replies that are due. A primary that serves also removes delivered events.
     pub(crate) fn tend_outbox(&mut self, effects: &mut Vec<Effect>) {
-        let (outbox, now_us) = (&mut self.log.maintenance.outbox, self.log.context.now.mono_us);
+        let (outbox, now_us) = (&mut self.log.maintenance.outbox, self.log.env.now.mono_us);
         while let Some(&(retry_us, map, to)) = outbox.retries.first()
             && retry_us <= now_us
         {
@@ -357,12 +357,12 @@ pub(crate) fn outbox_puts(
 }
 
 /// Refuses events for a partition on a node that is full. Once admitted, they are folded there in any case (rule 65).
-pub(crate) fn check_targets(context: &Context, events: &[SectionEvent]) -> Result<()> {
-    let full = &context.full_partitions;
+pub(crate) fn check_targets(env: &ReplicaEnv, events: &[SectionEvent]) -> Result<()> {
+    let full = &env.full_partitions;
     if full.is_empty() {
         return Ok(());
     }
-    let targets = events.iter().map(|event| partition_of(&event.entity, context.partitions));
+    let targets = events.iter().map(|event| partition_of(&event.entity, env.partitions));
     match targets.filter_map(|target| full.get_key_value(&target)).next() {
         Some((partition, node)) => Err(memory_limit_error(*node, *partition)),
         None => Ok(()),

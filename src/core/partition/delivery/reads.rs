@@ -17,7 +17,7 @@ impl Exchanges<'_> {
     /// Answers a read from the committed state, under the lease. It waits for no lock and appends no entry.
     pub(crate) fn answer_read(&self, from: PartitionId, read: &Read, effects: &mut Vec<Effect>) {
         let store = &self.log.state.store;
-        if matches!(self.log.phase, Phase::TakingOver { .. }) || !store.leased(self.log.context.now.mono_us) {
+        if matches!(self.log.phase, Phase::TakingOver { .. }) || !store.leased(self.log.env.now.mono_us) {
             return;
         }
         let enricher = self.view.maps.get(&read.map).and_then(|map| map.enricher.as_ref());

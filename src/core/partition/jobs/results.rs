@@ -67,7 +67,7 @@ impl JobResults<'_> {
         log.check_disks()?;
         if let JobWork::RestoreWindowStates(..) = work {
             // A window state with a stale time would soon be dropped as idle.
-            log.context.now.wall.known()?;
+            log.env.now.wall.known()?;
         }
         let is_current = self.path.view.maps.get(&map.map.id).is_some_and(|view| match work {
             JobWork::Scores { binding, .. } => view.scores_like(map) && view.binding(*binding).is_some(),
@@ -84,10 +84,10 @@ impl JobResults<'_> {
             return Ok(());
         }
         if let JobWork::Amend(AmendStep::Rows(amendments)) = work {
-            amendments.iter().try_for_each(|amendment| check_targets(log.context, &amendment.events))?;
+            amendments.iter().try_for_each(|amendment| check_targets(log.env, &amendment.events))?;
         }
         // Each row grows, and moves to other memory.
-        log.full_node(None, &[]).map_or(Ok(()), |node| Err(memory_limit_error(node, log.context.partition)))
+        log.full_node(None, &[]).map_or(Ok(()), |node| Err(memory_limit_error(node, log.env.partition)))
     }
 
     fn resolve(&mut self, view: &MapView, work: JobWork) -> Result<Stored> {

@@ -21,13 +21,13 @@ impl Primary<'_> {
     /// or model that changes are scored again: an entry after the cut-over never holds a score from before
     /// it. A new primary cuts over when it begins to serve.
     pub(crate) fn cut_over(&mut self, effects: &mut Vec<Effect>) {
-        let view = self.context.latest.clone();
+        let view = self.env.latest.clone();
         let is_behind = view.version < self.primary.head.catalog && !Mutant::CutsBack.is_on();
         if !self.is_serving() || is_behind {
             return;
         }
         let before = std::mem::replace(&mut self.primary.view, view.clone());
-        self.primary.maintenance.idle_rows.cut_over(&view, self.context, &self.state.store);
+        self.primary.maintenance.idle_rows.cut_over(&view, self.env, &self.state.store);
         if view.version == self.primary.head.catalog {
             // A previous primary has cut over to this version.
             return;
@@ -59,7 +59,7 @@ impl Primary<'_> {
             _ => true,
         };
         let rescoring = &mut self.primary.maintenance.rescoring;
-        for scores in rescoring.invalidate(self.context.now.mono_us, is_kept, is_changed) {
+        for scores in rescoring.invalidate(self.env.now.mono_us, is_kept, is_changed) {
             self.primary.score_requests.cancel(&scores);
         }
         let is_computed_otherwise = |map: MapId| {
@@ -73,9 +73,9 @@ impl Primary<'_> {
 
     /// Sets partition time back to cluster time, from the next entry on (rule 56).
     fn reset_time(&mut self) {
-        self.primary.head.time = self.context.now.wall;
+        self.primary.head.time = self.env.now.wall;
         // The queue has rows that were postponed to a moment after the old time.
-        self.primary.maintenance.expiry = Maintenance::rebuild(self.state, self.context).expiry;
+        self.primary.maintenance.expiry = Maintenance::rebuild(self.state, self.env).expiry;
     }
 
     /// The changes that give window states the series of a catalog version. Those of a new map need no backfill, unless its

@@ -69,7 +69,7 @@ impl Primary<'_> {
 
     /// Refuses the deferred requests whose deadlines have passed.
     fn time_out_deferred(&mut self, effects: &mut Vec<Effect>) {
-        let now_us = self.context.now.mono_us;
+        let now_us = self.env.now.mono_us;
         let is_late = |input: &Input| deadline_us(input).is_some_and(|deadline_us| deadline_us <= now_us);
         let inputs = &mut self.primary.deferred.inputs;
         if !inputs.iter().any(is_late) {

@@ -17,7 +17,7 @@ use crate::{
     catalog::{Configuration, WhenFull},
     partition::{
         Answered, Change, Definition, Definitions, Effect, Entry, Ttl, View, WindowChange,
-        replica::{env::Context, sessions::EvictionGoal, state::ReplicaState},
+        replica::{env::ReplicaEnv, sessions::EvictionGoal, state::ReplicaState},
         replication::{Lease, Peers, Phase},
         scores::requests::ScoreRequests,
         upkeep::queues::Maintenance,
@@ -28,7 +28,7 @@ use crate::{
 
 /// Appends entries to the partition's log and commits them once every replica that counts has acknowledged.
 pub(crate) struct LogWriter<'a> {
-    pub(crate) context: &'a Context,
+    pub(crate) env: &'a ReplicaEnv,
     pub(crate) state: &'a mut ReplicaState,
     pub(crate) phase: &'a Phase,
     pub(crate) peers: &'a mut Peers,
@@ -94,16 +94,16 @@ impl LogWriter<'_> {
 
     /// The position of the next entry.
     pub(crate) fn next_position(&self) -> Position {
-        let Configuration { generation, epoch, .. } = *self.context.configuration;
+        let Configuration { generation, epoch, .. } = *self.env.configuration;
         Position { generation, epoch, seq: self.next_seq() }
     }
 
     /// Partition time if an entry were appended now.
     pub(crate) fn partition_time(&self) -> Timestamp {
         if Mutant::TimeGoesBack.is_on() {
-            return self.context.now.wall;
+            return self.env.now.wall;
         }
-        self.head.time.max(self.context.now.wall)
+        self.head.time.max(self.env.now.wall)
     }
 
     /// When a row expires that is written now.
@@ -123,7 +123,7 @@ impl LogWriter<'_> {
             return appended.cloned();
         }
         let stored = self.state.store.find(map, hash, key);
-        let is_hidden = |row: &Record| row.expires_at().is_some_and(|at| at <= self.context.now.wall);
+        let is_hidden = |row: &Record| row.expires_at().is_some_and(|at| at <= self.env.now.wall);
         stored.filter(|row| !(Mutant::HidesByClock.is_on() && is_hidden(row)))
     }
 
@@ -134,7 +134,7 @@ impl LogWriter<'_> {
 
     /// Refuses work while this replica does not serve, or holds no lease.
     pub(crate) fn check_serving(&self) -> Result<(), Error> {
-        let partition = self.context.partition;
+        let partition = self.env.partition;
         if *self.phase != Phase::Serving && !self.state.is_verified {
             let message =
                 format!("partition {partition} has restarted, and is being compared with its other copies");
@@ -146,7 +146,7 @@ impl LogWriter<'_> {
             let message = format!("partition {partition} has a new primary that does not serve yet");
             return Err(Error::unavailable(message).hint("retry in a moment"));
         }
-        if !self.state.store.leased(self.context.now.mono_us) {
+        if !self.state.store.leased(self.env.now.mono_us) {
             return Err(
                 Error::unavailable(format!("partition {partition} has no lease")).hint("retry in a moment")
             );
@@ -157,7 +157,7 @@ impl LogWriter<'_> {
     /// A node that would have to store the bytes that a write adds, and has reached its memory limit (rule 12). An
     /// expiry or a missing score, which add only a few bytes, are always accepted.
     pub(crate) fn full_node(&self, before: Option<&Record>, value: &[u8]) -> Option<NodeId> {
-        if self.context.full.is_empty() || before.is_some_and(|before| value.len() <= before.value().len()) {
+        if self.env.full.is_empty() || before.is_some_and(|before| value.len() <= before.value().len()) {
             return None;
         }
         self.refusing_node()
@@ -165,18 +165,18 @@ impl LogWriter<'_> {
 
     /// A node that a commit needs, and that refuses further bytes.
     pub(crate) fn refusing_node(&self) -> Option<NodeId> {
-        self.needed_among(|node| self.context.full.get(node) == Some(&WhenFull::Refuse))
+        self.needed_among(|node| self.env.full.get(node) == Some(&WhenFull::Refuse))
     }
 
     /// A node that a commit needs, and that is one of those meant.
     fn needed_among(&self, is_meant: impl Fn(&NodeId) -> bool) -> Option<NodeId> {
         let others = self.peers.needed_to_commit().map(|peer| peer.replica.node);
-        self.context.configuration.primary_node().into_iter().chain(others).find(is_meant)
+        self.env.configuration.primary_node().into_iter().chain(others).find(is_meant)
     }
 
     /// Refuses to write rows while a disk that has to log them is full.
     pub(crate) fn check_disks(&self) -> Result<(), Error> {
-        let Context { full_disks, partition, .. } = self.context;
+        let ReplicaEnv { full_disks, partition, .. } = self.env;
         if !full_disks.is_empty()
             && let Some(node) = self.needed_among(|node| full_disks.contains(node))
         {
@@ -193,7 +193,7 @@ impl LogWriter<'_> {
         self.check_serving()?;
         self.check_disks()?;
         view.check_not_restoring()?;
-        self.context.now.wall.known().map(drop)
+        self.env.now.wall.known().map(drop)
     }
 
     /// Sends a reply once the last entry is committed and its events are delivered, for which it waits `wait_us` at most.
@@ -206,9 +206,7 @@ impl LogWriter<'_> {
         let (last, committed) = (self.head.seq, self.state.committed().seq);
         match usize::try_from(last.0 - committed.0).ok().and_then(|pending| pending.checked_sub(1)) {
             Some(index) => drop(self.head.pending.add_retry(index, reply)),
-            None => {
-                self.maintenance.outbox.reply_after(last, reply, self.context.now.mono_us + wait_us, effects)
-            }
+            None => self.maintenance.outbox.reply_after(last, reply, self.env.now.mono_us + wait_us, effects),
         }
     }
 
@@ -235,7 +233,7 @@ impl LogWriter<'_> {
             );
         }
         if Mutant::DeliversBeforeCommit.is_on() && self.state.tail.is_empty() {
-            self.maintenance.outbox.deliver_uncommitted(&entry, self.context, effects);
+            self.maintenance.outbox.deliver_uncommitted(&entry, self.env, effects);
         }
         if let Some(answered) = &entry.answered {
             self.state.sessions.append(answered.id, seq);
@@ -280,7 +278,7 @@ impl LogWriter<'_> {
             Phase::TakingOver { .. } if !self.state.is_verified => None,
             // The previous primary may serve reads until its lease has run out.
             Phase::TakingOver { from_us, .. }
-                if self.context.now.mono_us < from_us && !Mutant::CommitsBeforeLeaseEnds.is_on() =>
+                if self.env.now.mono_us < from_us && !Mutant::CommitsBeforeLeaseEnds.is_on() =>
             {
                 None
             }
@@ -307,8 +305,8 @@ impl LogWriter<'_> {
         }
         let seq = entry.position.seq;
         if concerns_outbox {
-            self.maintenance.outbox.deliver_committed(entry, self.head.catalog, self.context, effects);
-            let until_us = self.context.now.mono_us + on_commit.delivery_wait_us;
+            self.maintenance.outbox.deliver_committed(entry, self.head.catalog, self.env, effects);
+            let until_us = self.env.now.mono_us + on_commit.delivery_wait_us;
             for reply in on_commit.replies {
                 self.maintenance.outbox.reply_after(seq, reply, until_us, effects);
             }
@@ -344,7 +342,7 @@ impl LogWriter<'_> {
             }
             Change::Define { map, definition } => {
                 self.head.definitions.insert(*map, definition.clone());
-                self.maintenance.sweeps.begin(*map, definition, self.context);
+                self.maintenance.sweeps.begin(*map, definition, self.env);
                 self.maintenance.journals.end(*map);
             }
             Change::Catalog(cutover) if !cutover.dropped.is_empty() => {
@@ -356,7 +354,7 @@ impl LogWriter<'_> {
             }
             _ => {
                 if let Some((map, old, new)) = change.row() {
-                    self.maintenance.reasons.note(map, old, new, self.context.now.mono_us);
+                    self.maintenance.reasons.note(map, old, new, self.env.now.mono_us);
                 }
                 self.note_missing_scores(change);
             }
@@ -364,14 +362,14 @@ impl LogWriter<'_> {
     }
 
     fn note_missing_scores(&mut self, change: &Change) {
-        if let Some(obsolete) = self.maintenance.note_missing_scores(change, self.context.now.mono_us) {
+        if let Some(obsolete) = self.maintenance.note_missing_scores(change, self.env.now.mono_us) {
             self.score_requests.cancel(&obsolete);
         }
     }
 
     /// The lease that allows this primary to serve.
     pub(crate) fn lease(&mut self) -> Lease<'_> {
-        Lease { context: self.context, phase: self.phase, peers: self.peers, store: &mut self.state.store }
+        Lease { env: self.env, phase: self.phase, peers: self.peers, store: &mut self.state.store }
     }
 }
 

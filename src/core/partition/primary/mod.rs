@@ -32,7 +32,7 @@ use super::{
     Backlog, Body, Effect, Evicted, Eviction, Exchange, Input, View,
     delivery::Exchanges,
     jobs::results::JobResults,
-    replica::{env::Context, sessions::EvictionGoal, state::ReplicaState},
+    replica::{env::ReplicaEnv, sessions::EvictionGoal, state::ReplicaState},
     replication::{AntiEntropy, Comparison, Lease, Membership, Peers, Phase, Replication, Survey},
     scores::requests::{Requester, ScoreRequests},
     upkeep::{
@@ -65,21 +65,21 @@ pub(crate) struct PrimaryState {
 
 impl PrimaryState {
     /// The state of a replica that is promoted now.
-    pub(crate) fn begin(context: &Context, state: &mut ReplicaState) -> Self {
-        let (epoch, committed) = (context.configuration.epoch, state.committed().seq);
+    pub(crate) fn begin(env: &ReplicaEnv, state: &mut ReplicaState) -> Self {
+        let (epoch, committed) = (env.configuration.epoch, state.committed().seq);
         if Mutant::DropsTail.is_on() {
             state.tail.truncate(committed);
         }
         let upto = state.end().seq;
         state.store.begin_tenure(epoch);
         // The previous primary has released its lease, or may hold it for as long as this replica granted it.
-        let is_released = context.configuration.handed_over || Mutant::ServesBeforeLeaseEnds.is_on();
-        let from_us = if is_released { 0 } else { context.granted_until_us };
+        let is_released = env.configuration.handed_over || Mutant::ServesBeforeLeaseEnds.is_on();
+        let from_us = if is_released { 0 } else { env.granted_until_us };
         let mut primary = PrimaryState {
             phase: Phase::TakingOver { from_us, upto },
-            peers: Peers::new(context, committed),
-            comparison: Comparison::new(context),
-            survey: Survey::new(context),
+            peers: Peers::new(env, committed),
+            comparison: Comparison::new(env),
+            survey: Survey::new(env),
             no_hand_over_until_us: 0,
             view: Arc::default(),
             head: LogHead {
@@ -90,13 +90,13 @@ impl PrimaryState {
                 definitions: state.window_states.definitions.clone(),
                 entities: PendingEntities::default(),
             },
-            admission: Admission::new(&context.limits),
+            admission: Admission::new(&env.limits),
             operations: OperationTable::default(),
             deferred: DeferredInputs::default(),
             score_requests: ScoreRequests::new(epoch),
-            maintenance: Maintenance::rebuild(state, context),
+            maintenance: Maintenance::rebuild(state, env),
         };
-        Primary { context, state, primary: &mut primary }.log().adopt_tail();
+        Primary { env, state, primary: &mut primary }.log().adopt_tail();
         primary
     }
 
@@ -126,10 +126,10 @@ impl PrimaryState {
     }
 
     /// When the primary needs a tick at the latest.
-    pub(crate) fn next_deadline(&self, context: &Context, state: &ReplicaState) -> Option<u64> {
-        let now_us = context.now.mono_us;
+    pub(crate) fn next_deadline(&self, env: &ReplicaEnv, state: &ReplicaState) -> Option<u64> {
+        let now_us = env.now.mono_us;
         let own = match self.phase {
-            Phase::Serving => self.next_due_us(context, state),
+            Phase::Serving => self.next_due_us(env, state),
             Phase::TakingOver { .. } if !state.is_verified => Some(self.survey.due_us),
             Phase::TakingOver { from_us, .. } => Some(from_us).filter(|from_us| *from_us > now_us),
             Phase::HandingOver(hand_over) => {
@@ -138,25 +138,25 @@ impl PrimaryState {
         };
         let peers = &self.peers.all;
         let heartbeat = (!peers.is_empty()).then_some(self.peers.heartbeat_at_us);
-        let peers = peers.iter().filter_map(|peer| peer.next_us(now_us, &context.timing)).min();
+        let peers = peers.iter().filter_map(|peer| peer.next_us(now_us, &env.timing)).min();
         earliest([own, heartbeat, peers, self.deferred.next_deadline_us()])
     }
 
-    fn next_due_us(&self, context: &Context, state: &ReplicaState) -> Option<u64> {
+    fn next_due_us(&self, env: &ReplicaEnv, state: &ReplicaState) -> Option<u64> {
         let sleep_until = |at: Timestamp| {
-            let ms = u64::try_from(at.0.saturating_sub(context.now.wall.0)).unwrap_or(0);
-            context.now.mono_us.saturating_add(ms.saturating_mul(1_000).min(MAX_EXPIRY_SLEEP_US))
+            let ms = u64::try_from(at.0.saturating_sub(env.now.wall.0)).unwrap_or(0);
+            env.now.mono_us.saturating_add(ms.saturating_mul(1_000).min(MAX_EXPIRY_SLEEP_US))
         };
         let Maintenance { rescoring, reasons, sweeps, outbox, idle_rows, .. } = &self.maintenance;
         earliest([
             self.maintenance.expiry.next().map(sleep_until),
-            idempotency_keys::next_expiry(&state.sessions, &context.limits).map(sleep_until),
+            idempotency_keys::next_expiry(&state.sessions, &env.limits).map(sleep_until),
             self.operations.next_deadline_us(),
             rescoring.next_due_us(),
             reasons.next_due_us(),
             sweeps.next_due_us(),
             outbox.next_due_us(&self.phase),
-            idle_rows.next_due_us(context.now.mono_us),
+            idle_rows.next_due_us(env.now.mono_us),
         ])
     }
 }
@@ -169,7 +169,7 @@ fn earliest<const N: usize>(times_us: [Option<u64>; N]) -> Option<u64> {
 
 /// A primary at work: dispatches inputs to its concerns.
 pub(crate) struct Primary<'a> {
-    pub(crate) context: &'a Context,
+    pub(crate) env: &'a ReplicaEnv,
     pub(crate) state: &'a mut ReplicaState,
     pub(crate) primary: &'a mut PrimaryState,
 }
@@ -289,10 +289,10 @@ impl Primary<'_> {
 
     /// One copy of a proposal that was made in `epoch` will never take effect.
     fn handle_refusal(&mut self, epoch: Epoch, join: JoinId, effects: &mut Vec<Effect>) {
-        if epoch != self.context.configuration.epoch {
+        if epoch != self.env.configuration.epoch {
             return;
         }
-        if self.context.configuration.successor == Some(join) {
+        if self.env.configuration.successor == Some(join) {
             self.handle_refused_hand_over(effects);
         } else {
             self.membership().handle_refusal(join, effects);
@@ -330,7 +330,7 @@ impl Primary<'_> {
     fn is_deferring(&self) -> bool {
         match self.primary.phase {
             Phase::Serving => false,
-            Phase::TakingOver { .. } => self.context.configuration.handed_over,
+            Phase::TakingOver { .. } => self.env.configuration.handed_over,
             Phase::HandingOver(_) => true,
         }
     }
@@ -346,8 +346,8 @@ impl Primary<'_> {
         let PrimaryState {
             phase, peers, head, admission, score_requests, maintenance, operations, view, ..
         } = &mut *self.primary;
-        let (context, state) = (self.context, &mut *self.state);
-        let log = LogWriter { context, state, phase, peers, head, admission, score_requests, maintenance };
+        let (env, state) = (self.env, &mut *self.state);
+        let log = LogWriter { env, state, phase, peers, head, admission, score_requests, maintenance };
         WritePath { log, table: operations, view }
     }
 
@@ -372,7 +372,7 @@ impl Primary<'_> {
 
     pub(crate) fn lease(&mut self) -> Lease<'_> {
         let PrimaryState { phase, peers, .. } = &*self.primary;
-        Lease { context: self.context, phase, peers, store: &mut self.state.store }
+        Lease { env: self.env, phase, peers, store: &mut self.state.store }
     }
 
     fn replication(&mut self) -> Replication<'_> {
@@ -385,7 +385,7 @@ impl Primary<'_> {
 
     fn anti_entropy(&mut self) -> AntiEntropy<'_> {
         let PrimaryState { phase, peers, comparison, .. } = &mut *self.primary;
-        AntiEntropy { context: self.context, state: self.state, phase, peers, comparison }
+        AntiEntropy { env: self.env, state: self.state, phase, peers, comparison }
     }
 
     fn expiration(&mut self) -> Expiration<'_> {

@@ -97,7 +97,7 @@ impl WritePath<'_> {
         let version = reply.answer.as_ref().ok().and_then(|outcome| outcome.version);
         let Some((enricher, version)) = enricher.zip(version) else { return reply.send(effects) };
         let log = &mut self.log;
-        let until_us = log.context.now.mono_us + enricher.deadline_us;
+        let until_us = log.env.now.mono_us + enricher.deadline_us;
         log.maintenance.outbox.reply_after(Seq(version.0), reply, until_us, effects);
     }
 
@@ -115,8 +115,8 @@ impl WritePath<'_> {
     fn check_limits(&self, request: &Request) -> Result<(), Error> {
         let log = &self.log;
         self.view.check_not_restoring()?;
-        if log.context.now.wall == Timestamp::UNKNOWN && self.needs_time(request) {
-            log.context.now.wall.known().map_err(|error| not_done(request, error))?;
+        if log.env.now.wall == Timestamp::UNKNOWN && self.needs_time(request) {
+            log.env.now.wall.known().map_err(|error| not_done(request, error))?;
         }
         log.admission.check(Cost::of(request))?;
         if !request.op.is_read() {
@@ -129,7 +129,7 @@ impl WritePath<'_> {
             }
         }
         match request.deadline_us {
-            Some(deadline_us) if deadline_us <= log.context.now.mono_us => {
+            Some(deadline_us) if deadline_us <= log.env.now.mono_us => {
                 Err(Error::deadline("the request's deadline had passed when it arrived"))
             }
             _ => Ok(()),
@@ -155,7 +155,7 @@ impl WritePath<'_> {
             Some(node) if !self.log.state.sessions.fits_when_full(id, acknowledged_below) => {
                 Err(Error::overloaded(format!(
                     "node {node}, which keeps partition {}, has reached its memory limit, and takes no new idempotency key",
-                    self.log.context.partition
+                    self.log.env.partition
                 ))
                 .hint("retry later, remove rows in requests without a key, add a node or raise `node.memory_limit`"))
             }

@@ -294,7 +294,7 @@ fn check_batch(log: &LogWriter<'_>, view: &View, batch: &SourceBatch) -> Result<
             .get(&range.split)
             .filter(|split| split.resource_version == Some(batch.resource_version));
         split.copied().ok_or_else(|| {
-            let partition = log.context.partition;
+            let partition = log.env.partition;
             Error::unavailable(format!("partition {partition} has another definition of the source"))
         })
     };

@@ -1,4 +1,4 @@
-//! The context of a replica in any role: identity, configuration, settings and the time.
+//! The environment of a replica in any role: identity, configuration, settings and the time.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,9 +18,9 @@ use crate::{
     },
 };
 
-/// The context in which a replica handles an input.
+/// The environment in which a replica handles an input.
 #[derive(Debug)]
-pub(crate) struct Context {
+pub(crate) struct ReplicaEnv {
     pub(crate) partition: PartitionId,
     /// The number of partitions of the cluster.
     pub(crate) partitions: u16,
@@ -46,7 +46,7 @@ pub(crate) struct Context {
     pub(crate) now: Now,
 }
 
-impl Context {
+impl ReplicaEnv {
     /// Sends a frame to another replica.
     pub(crate) fn send(&self, to: Replica, body: Body, effects: &mut Vec<Effect>) {
         let Configuration { generation, epoch, .. } = *self.configuration;

@@ -12,7 +12,7 @@ use smallvec::SmallVec;
 use super::{Body, Peers, Phase, Proposal, lease::next_multiple_us};
 use crate::partition::{
     Difference, Effect,
-    replica::{env::Context, state::ReplicaState},
+    replica::{env::ReplicaEnv, state::ReplicaState},
 };
 
 /// The state of the comparison.
@@ -35,15 +35,15 @@ struct Round {
 }
 
 impl Comparison {
-    pub(crate) fn new(context: &Context) -> Self {
-        let next_us = next_multiple_us(context.now.mono_us, context.timing.compare_us);
+    pub(crate) fn new(env: &ReplicaEnv) -> Self {
+        let next_us = next_multiple_us(env.now.mono_us, env.timing.compare_us);
         Comparison { next_us, round: None, is_inconclusive: false }
     }
 }
 
 /// Compares the replicas.
 pub(crate) struct AntiEntropy<'a> {
-    pub(crate) context: &'a Context,
+    pub(crate) env: &'a ReplicaEnv,
     pub(crate) state: &'a ReplicaState,
     pub(crate) phase: &'a Phase,
     pub(crate) peers: &'a Peers,
@@ -53,15 +53,15 @@ pub(crate) struct AntiEntropy<'a> {
 impl AntiEntropy<'_> {
     /// Begins a round if one is due.
     pub(crate) fn compare(&mut self, effects: &mut Vec<Effect>) {
-        let (now_us, at) = (self.context.now.mono_us, self.state.committed());
+        let (now_us, at) = (self.env.now.mono_us, self.state.committed());
         if self.comparison.next_us > now_us || *self.phase != Phase::Serving {
             return;
         }
-        self.comparison.next_us = next_multiple_us(now_us, self.context.timing.compare_us);
+        self.comparison.next_us = next_multiple_us(now_us, self.env.timing.compare_us);
         let checksum = self.state.store.checksum();
         self.comparison.round = Some(Round { at, checksum, answers: SmallVec::new() });
         for peer in self.peers.in_sync() {
-            self.context.send(peer.replica, Body::Compare { at }, effects);
+            self.env.send(peer.replica, Body::Compare { at }, effects);
         }
     }
 
@@ -92,18 +92,18 @@ impl AntiEntropy<'_> {
         self.comparison.is_inconclusive = differing >= agreeing;
         if differing < agreeing {
             for (join, _) in answers.iter().filter(|(_, other)| *other != checksum) {
-                self.context.propose(Proposal::Expel { join: *join }, effects);
+                self.env.propose(Proposal::Expel { join: *join }, effects);
             }
         } else if !was_inconclusive {
-            let (partition, others) = (self.context.partition, answers.into_vec());
+            let (partition, others) = (self.env.partition, answers.into_vec());
             effects.push(Effect::Differ(Difference { partition, at, checksum, others }));
         }
     }
 }
 
 /// Answers with the checksum as of a committed entry, if it is the last one that this replica has applied.
-pub(super) fn answer(at: Position, state: &ReplicaState, context: &Context, effects: &mut Vec<Effect>) {
+pub(super) fn answer(at: Position, state: &ReplicaState, env: &ReplicaEnv, effects: &mut Vec<Effect>) {
     if at == state.committed() {
-        context.tell_primary(Body::Checksum { at, checksum: state.store.checksum() }, effects);
+        env.tell_primary(Body::Checksum { at, checksum: state.store.checksum() }, effects);
     }
 }

@@ -11,7 +11,7 @@ use embergrid_base::{
 use super::{Body, FillKind, Part, Receiver, Verdict, anti_entropy, fill::Shipment};
 use crate::partition::{
     Effect, Entry,
-    replica::{env::Context, log::is_unbroken, state::ReplicaState},
+    replica::{env::ReplicaEnv, log::is_unbroken, state::ReplicaState},
 };
 
 /// Follows the primary's log.
@@ -47,7 +47,7 @@ impl Follower {
     pub(crate) fn handle(
         &mut self,
         body: Body,
-        context: &Context,
+        env: &ReplicaEnv,
         state: &mut ReplicaState,
         effects: &mut Vec<Effect>,
     ) {
@@ -60,7 +60,7 @@ impl Follower {
             // The primary continues from all that this replica has acknowledged, before its restart too.
             state.is_verified = has(state, *prev);
             if !state.is_verified {
-                context.tell_primary(Body::Lacks { seq: prev.seq }, effects);
+                env.tell_primary(Body::Lacks { seq: prev.seq }, effects);
             }
         }
         self.take(body, state);
@@ -69,7 +69,7 @@ impl Follower {
             state.persistence.note_committed(state.committed().seq);
         }
         if let Some(at) = compared {
-            anti_entropy::answer(at, state, context, effects);
+            anti_entropy::answer(at, state, env, effects);
         }
     }
 
@@ -157,7 +157,7 @@ impl Follower {
     }
 
     /// Sends what is due to the primary, once a tick.
-    pub(crate) fn flush(&mut self, context: &Context, state: &ReplicaState, effects: &mut Vec<Effect>) {
+    pub(crate) fn flush(&mut self, env: &ReplicaEnv, state: &ReplicaState, effects: &mut Vec<Effect>) {
         let upto = if Mutant::AcknowledgesUnlogged.is_on() {
             self.matched
         } else {
@@ -166,10 +166,10 @@ impl Follower {
         if self.is_ack_due && (upto == self.matched || upto > self.acked) {
             debug_assert!(upto <= state.end().seq, "an entry is acknowledged that the log lacks");
             (self.acked, self.is_ack_due) = (upto, upto < self.matched);
-            context.tell_primary(Body::Prepared { upto }, effects);
+            env.tell_primary(Body::Prepared { upto }, effects);
         }
         if std::mem::take(&mut self.has_gap) {
-            context.tell_primary(Body::Behind { has: self.matched }, effects);
+            env.tell_primary(Body::Behind { has: self.matched }, effects);
         }
     }
 
@@ -216,7 +216,7 @@ impl Learner {
         fill: Epoch,
         number: u32,
         part: Part,
-        context: &Context,
+        env: &ReplicaEnv,
         state: &mut ReplicaState,
         effects: &mut Vec<Effect>,
     ) {
@@ -226,7 +226,7 @@ impl Learner {
         } else if number == 0 && state.persistence.has_disk() {
             Verdict::WantsLog
         } else if let Part::Shipped { after, entries } = part {
-            if !self.shipment.take((fill, number), (after, entries), &context.configuration, state) {
+            if !self.shipment.take((fill, number), (after, entries), &env.configuration, state) {
                 return;
             }
             // Flow control: pages would pile up in memory before a disk that is full.
@@ -237,20 +237,20 @@ impl Learner {
             }
         } else {
             let kind = if matches!(part, Part::Resume { .. }) { FillKind::CatchUp } else { FillKind::Copy };
-            let Some(receiver) = Receiver::begin(fill, number, part, state, &context.limits) else { return };
+            let Some(receiver) = Receiver::begin(fill, number, part, state, &env.limits) else { return };
             self.receiver = Some(receiver);
             effects.push(Effect::Fill(kind));
             Verdict::Taken
         };
         self.follower = Follower { has_gap: false, ..Follower::new(state.committed().seq) };
-        context.tell_primary(Body::Filled { fill, number, verdict }, effects);
+        env.tell_primary(Body::Filled { fill, number, verdict }, effects);
     }
 
     /// Sends what is due to the primary, once a tick.
-    pub(crate) fn flush(&mut self, context: &Context, state: &ReplicaState, effects: &mut Vec<Effect>) {
-        self.follower.flush(context, state, effects);
+    pub(crate) fn flush(&mut self, env: &ReplicaEnv, state: &ReplicaState, effects: &mut Vec<Effect>) {
+        self.follower.flush(env, state, effects);
         if let Some(answer) = self.withheld.take_if(|_| !state.persistence.is_saving()) {
-            context.tell_primary(answer, effects);
+            env.tell_primary(answer, effects);
         }
     }
 
@@ -262,14 +262,14 @@ impl Learner {
     pub(crate) fn handle(
         &mut self,
         body: Body,
-        context: &Context,
+        env: &ReplicaEnv,
         state: &mut ReplicaState,
         effects: &mut Vec<Effect>,
     ) {
         match body {
             Body::Fill { fill, number, part } => {
                 if self.receiver.as_ref().is_none_or(|receiver| receiver.fill() < fill) {
-                    return self.begin(fill, number, part, context, state, effects);
+                    return self.begin(fill, number, part, env, state, effects);
                 }
                 let Some(receiver) = self.receiver.as_mut().filter(|receiver| receiver.fill() == fill) else {
                     return;
@@ -287,7 +287,7 @@ impl Learner {
                         self.withheld = Some(Body::Filled { fill, number, verdict });
                         verdict = Verdict::Saving;
                     }
-                    context.tell_primary(Body::Filled { fill, number, verdict }, effects);
+                    env.tell_primary(Body::Filled { fill, number, verdict }, effects);
                 }
             }
             // Without a copy there is nothing that entries could follow.

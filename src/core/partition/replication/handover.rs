@@ -46,18 +46,16 @@ impl HandOver {
 impl Primary<'_> {
     /// Takes a hand-over as far as it can go now, if a successor is appointed.
     pub(crate) fn hand_over(&mut self, effects: &mut Vec<Effect>) {
-        let Some(to) = self.context.configuration.successor else { return };
+        let Some(to) = self.env.configuration.successor else { return };
         if self.may_hand_over(to) {
-            let until_us = self.context.now.mono_us.saturating_add(self.context.timing.failure_us);
+            let until_us = self.env.now.mono_us.saturating_add(self.env.timing.failure_us);
             self.primary.phase = Phase::HandingOver(HandOver::Committing { until_us });
         }
         match self.primary.phase {
             Phase::HandingOver(HandOver::Committing { until_us }) => {
                 self.propose_once_committed(to, until_us, effects);
             }
-            Phase::HandingOver(HandOver::Proposed { open, again_us })
-                if again_us <= self.context.now.mono_us =>
-            {
+            Phase::HandingOver(HandOver::Proposed { open, again_us }) if again_us <= self.env.now.mono_us => {
                 if Mutant::TakesSilenceForRefusal.is_on() {
                     return self.abort_hand_over(effects);
                 }
@@ -69,7 +67,7 @@ impl Primary<'_> {
 
     /// Whether a hand-over is likely to succeed: all in-sync replicas respond, and none is joining.
     fn may_hand_over(&self, to: JoinId) -> bool {
-        let now_us = self.context.now.mono_us;
+        let now_us = self.env.now.mono_us;
         let peers = &self.primary.peers;
         self.is_serving()
             && self.primary.no_hand_over_until_us <= now_us
@@ -84,17 +82,17 @@ impl Primary<'_> {
         let has_all = self.primary.peers.find(to).is_some_and(|peer| peer.acked >= end);
         if self.state.tail.is_empty() && has_all || Mutant::HandsOverEarly.is_on() {
             self.propose_hand_over(to, 1, effects);
-        } else if until_us <= self.context.now.mono_us {
+        } else if until_us <= self.env.now.mono_us {
             self.abort_hand_over(effects);
         }
     }
 
     fn propose_hand_over(&mut self, to: JoinId, open: u32, effects: &mut Vec<Effect>) {
-        let again_us = self.context.now.mono_us.saturating_add(self.context.timing.proposal_us);
+        let again_us = self.env.now.mono_us.saturating_add(self.env.timing.proposal_us);
         self.primary.phase = Phase::HandingOver(HandOver::Proposed { open, again_us });
         // Renewed in this phase, the lease ends.
         self.lease().renew();
-        self.context.propose(Proposal::HandOver { join: to }, effects);
+        self.env.propose(Proposal::HandOver { join: to }, effects);
     }
 
     /// One copy of the proposal will never take effect.
@@ -108,7 +106,7 @@ impl Primary<'_> {
 
     /// Gives up the hand-over and goes on as the primary.
     pub(crate) fn abort_hand_over(&mut self, effects: &mut Vec<Effect>) {
-        let (now_us, pause_us) = (self.context.now.mono_us, self.context.timing.failure_us);
+        let (now_us, pause_us) = (self.env.now.mono_us, self.env.timing.failure_us);
         self.primary.no_hand_over_until_us = now_us.saturating_add(pause_us);
         self.serve(effects);
     }

@@ -5,7 +5,7 @@ use embergrid_base::mutant::Mutant;
 
 use super::{Body, Peers, Phase, handover::HandOver};
 use crate::{
-    partition::{Effect, replica::env::Context},
+    partition::{Effect, replica::env::ReplicaEnv},
     store::Writer,
 };
 
@@ -16,7 +16,7 @@ pub(super) fn next_multiple_us(now_us: u64, period_us: u64) -> u64 {
     (now_us / period_us).saturating_add(1).saturating_mul(period_us)
 }
 
-impl Context {
+impl ReplicaEnv {
     /// Grants the sender of a heartbeat a lease: this replica will not be promoted before it has run out.
     pub(crate) fn grant(&mut self, sent_us: u64, effects: &mut Vec<Effect>) {
         let until_us = self.now.mono_us.saturating_add(self.timing.grant_us());
@@ -27,7 +27,7 @@ impl Context {
 
 /// The primary's lease: the earliest end of those that the other replicas, or the control leader, have granted.
 pub(crate) struct Lease<'a> {
-    pub(crate) context: &'a Context,
+    pub(crate) env: &'a ReplicaEnv,
     pub(crate) phase: &'a Phase,
     pub(crate) peers: &'a Peers,
     pub(crate) store: &'a mut Writer,
@@ -39,7 +39,7 @@ impl Lease<'_> {
     pub(crate) fn renew(&mut self) {
         let until_us = match self.phase {
             Phase::Serving | Phase::HandingOver(HandOver::Committing { .. }) => {
-                self.peers.lease_until_us(self.context.control_lease_us)
+                self.peers.lease_until_us(self.env.control_lease_us)
             }
             Phase::HandingOver(_) if Mutant::KeepsLease.is_on() => return,
             Phase::TakingOver { .. } | Phase::HandingOver(HandOver::Proposed { .. }) => 0,

@@ -17,7 +17,7 @@ use embergrid_base::{
 use super::{PeerState, Phase, peers::Peer};
 use crate::{
     catalog::{Offer, Step},
-    partition::{Effect, primary::log_writer::LogWriter, replica::env::Context},
+    partition::{Effect, primary::log_writer::LogWriter, replica::env::ReplicaEnv},
 };
 
 /// Entries that a learner may lack when it begins to join: commits wait until it has them.
@@ -112,8 +112,8 @@ impl Membership<'_> {
 
     /// Takes a replica one step further on its way into the in-sync set.
     fn join(&mut self, index: usize, effects: &mut Vec<Effect>) {
-        let context = self.log.context;
-        let (now_us, timing) = (context.now.mono_us, &context.timing);
+        let env = self.log.env;
+        let (now_us, timing) = (env.now.mono_us, &env.timing);
         let (committed, end) = (self.log.state.committed().seq, self.log.state.end().seq);
         let is_busy = self.log.peers.is_one_joining() || matches!(self.log.phase, Phase::HandingOver(_));
         let peer = &mut self.log.peers.all[index];
@@ -132,7 +132,7 @@ impl Membership<'_> {
                     let again_us = now_us.saturating_add(timing.proposal_us);
                     let join = peer.replica.join;
                     peer.state = PeerState::Proposed { open: 1, again_us };
-                    context.propose(Proposal::Admit { join }, effects);
+                    env.propose(Proposal::Admit { join }, effects);
                     self.log.lease().renew();
                 } else if since_us.saturating_add(timing.failure_us) <= now_us {
                     // Nothing is proposed, so commits need not wait for it.
@@ -145,7 +145,7 @@ impl Membership<'_> {
                 } else if *again_us <= now_us {
                     *open += 1;
                     *again_us = now_us.saturating_add(timing.proposal_us);
-                    context.propose(Proposal::Admit { join: peer.replica.join }, effects);
+                    env.propose(Proposal::Admit { join: peer.replica.join }, effects);
                 }
             }
             PeerState::InSync | PeerState::Filling(_) => {}
@@ -154,9 +154,9 @@ impl Membership<'_> {
 
     /// Lets a replica that could not join wait before the next attempt. Commits and leases no longer need it.
     fn back_off(&mut self, index: usize, effects: &mut Vec<Effect>) {
-        let context = self.log.context;
-        let backoff_us = context.timing.failure_us.saturating_mul(JOIN_BACKOFF);
-        let rest_until_us = context.now.mono_us.saturating_add(backoff_us);
+        let env = self.log.env;
+        let backoff_us = env.timing.failure_us.saturating_mul(JOIN_BACKOFF);
+        let rest_until_us = env.now.mono_us.saturating_add(backoff_us);
         self.log.peers.all[index].state = PeerState::Filled { rest_until_us };
         self.log.lease().renew();
         self.log.advance(effects);
@@ -165,19 +165,19 @@ impl Membership<'_> {
     /// Proposes to remove a replica that has not responded for the failure timeout, and a learner whose node has no
     /// capacity for the rest of its copy.
     fn report(&mut self, index: usize, effects: &mut Vec<Effect>) {
-        let context = self.log.context;
+        let env = self.log.env;
         let peer = &mut self.log.peers.all[index];
         let is_full =
-            context.full.contains_key(&peer.replica.node) || context.full_disks.contains(&peer.replica.node);
+            env.full.contains_key(&peer.replica.node) || env.full_disks.contains(&peer.replica.node);
         // A learner that is given up discards its copy, which an unverified primary may need.
         if matches!(peer.state, PeerState::Filling(_)) && is_full && self.log.state.is_verified {
-            return give_up(peer, context, effects);
+            return give_up(peer, env, effects);
         }
-        if peer.has_failed(context.now.mono_us, &context.timing) {
+        if peer.has_failed(env.now.mono_us, &env.timing) {
             if Mutant::RemovesAtProposal.is_on() {
                 peer.state = PeerState::Filled { rest_until_us: u64::MAX };
             }
-            context.propose(Proposal::Remove { join: peer.replica.join }, effects);
+            env.propose(Proposal::Remove { join: peer.replica.join }, effects);
         }
     }
 
@@ -195,8 +195,8 @@ impl Membership<'_> {
 }
 
 /// Proposes to remove a learner that cannot go on. Its successor has another join id and starts empty.
-pub(super) fn give_up(peer: &mut Peer, context: &Context, effects: &mut Vec<Effect>) {
-    if peer.may_report(context.now.mono_us, &context.timing) {
-        context.propose(Proposal::Remove { join: peer.replica.join }, effects);
+pub(super) fn give_up(peer: &mut Peer, env: &ReplicaEnv, effects: &mut Vec<Effect>) {
+    if peer.may_report(env.now.mono_us, &env.timing) {
+        env.propose(Proposal::Remove { join: peer.replica.join }, effects);
     }
 }

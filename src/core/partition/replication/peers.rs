@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 use super::{Sender, Timing};
 use crate::{
     catalog::{AdaptiveTimeout, Replica},
-    partition::replica::env::Context,
+    partition::replica::env::ReplicaEnv,
 };
 
 /// The retransmission timeout grows linearly, up to this many times the first one.
@@ -282,9 +282,9 @@ pub(crate) struct Peers {
 
 impl Peers {
     /// The replicas of the present configuration. In-sync and eligible replicas have all that is committed.
-    pub(crate) fn new(context: &Context, committed: Seq) -> Self {
-        let configuration = &context.configuration;
-        let others = configuration.in_sync.iter().filter(|replica| replica.join != context.me);
+    pub(crate) fn new(env: &ReplicaEnv, committed: Seq) -> Self {
+        let configuration = &env.configuration;
+        let others = configuration.in_sync.iter().filter(|replica| replica.join != env.me);
         let in_sync = others.map(|replica| Peer::in_sync(*replica, committed));
         let eligible = configuration.eligible.iter().map(|replica| Peer::eligible(*replica, committed));
         let learners = configuration.learners.iter();
@@ -292,21 +292,21 @@ impl Peers {
         Peers {
             // Eligible replicas come before learners: they need no copy, so they are admitted first.
             all: in_sync.chain(eligible).chain(learners).collect(),
-            heartbeat_at_us: context.now.mono_us,
+            heartbeat_at_us: env.now.mono_us,
             in_sync_count: configuration.in_sync.len(),
-            min_in_sync: context.limits.min_in_sync,
+            min_in_sync: env.limits.min_in_sync,
         }
     }
 
     /// Adopts the next configuration of the same primary. What is known of replicas that stay remains valid.
-    pub(crate) fn reconfigure(&mut self, context: &Context, committed: Seq) {
-        let before = std::mem::replace(self, Peers::new(context, committed));
+    pub(crate) fn reconfigure(&mut self, env: &ReplicaEnv, committed: Seq) {
+        let before = std::mem::replace(self, Peers::new(env, committed));
         for mut peer in before.all {
             let Some(next) = self.find(peer.replica.join) else { continue };
             peer.state = match (next.is_in_sync(), peer.state) {
                 (true, _) => PeerState::InSync,
                 (false, PeerState::Filling(mut sender)) => {
-                    sender.retransmit(context.now.mono_us);
+                    sender.retransmit(env.now.mono_us);
                     PeerState::Filling(sender)
                 }
                 // A proposal from the previous epoch can no longer take effect.

@@ -56,7 +56,7 @@ impl Core {
     /// if the same primary went on all the time. The configuration's tenure tells that, even if this replica
     /// has missed configurations in between.
     pub(crate) fn configure(&mut self, configuration: Arc<Configuration>, effects: &mut Vec<Effect>) {
-        let before = &self.context.configuration;
+        let before = &self.env.configuration;
         if (configuration.generation, configuration.epoch) <= (before.generation, before.epoch) {
             return;
         }
@@ -65,15 +65,12 @@ impl Core {
             && configuration.primary == before.primary;
         // The rows of an earlier generation were given up.
         let is_same_generation = configuration.generation == before.generation;
-        let role_kind = if is_same_generation {
-            RoleKind::of(&configuration, self.context.me)
-        } else {
-            RoleKind::Outside
-        };
+        let role_kind =
+            if is_same_generation { RoleKind::of(&configuration, self.env.me) } else { RoleKind::Outside };
         if !(is_same_primary && role_kind == RoleKind::Primary) {
             self.step_down(&configuration, effects);
         }
-        self.context.configuration = configuration;
+        self.env.configuration = configuration;
         self.assume(role_kind, is_same_primary, effects);
     }
 
@@ -86,7 +83,7 @@ impl Core {
         self.state.store.lease(0);
         let follower = Role::Backup(Follower::new(self.state.committed().seq));
         if let Role::Primary(primary) = std::mem::replace(&mut self.role, follower) {
-            primary.step_down(next, not_primary(self.context.partition, next), effects);
+            primary.step_down(next, not_primary(self.env.partition, next), effects);
             self.state.sessions.forget_in_progress();
         }
     }
@@ -107,7 +104,7 @@ impl Core {
             }
             (RoleKind::Primary, Role::Primary(primary)) => Role::Primary(primary),
             (RoleKind::Primary, Role::Backup(_)) => {
-                Role::Primary(Box::new(PrimaryState::begin(&self.context, &mut self.state)))
+                Role::Primary(Box::new(PrimaryState::begin(&self.env, &mut self.state)))
             }
             (RoleKind::Backup, Role::Backup(follower)) => {
                 Role::Backup(follower.reconfigured(is_same_primary, committed))

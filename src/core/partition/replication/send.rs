@@ -27,7 +27,7 @@ impl Replication<'_> {
     pub(crate) fn send_due(&mut self, effects: &mut Vec<Effect>) {
         let followers = if self.log.state.is_verified { self.log.peers.all.len() } else { 0 };
         for index in 0..followers {
-            self.log.peers.all[index].retransmit(self.log.context.now.mono_us);
+            self.log.peers.all[index].retransmit(self.log.env.now.mono_us);
             self.send_entries(index, effects);
             self.send_chunk(index, effects);
         }
@@ -35,7 +35,7 @@ impl Replication<'_> {
     }
 
     fn send_entries(&mut self, index: usize, effects: &mut Vec<Effect>) {
-        let (context, state) = (self.log.context, &*self.log.state);
+        let (env, state) = (self.log.env, &*self.log.state);
         let (committed, end) = (state.committed().seq, state.end().seq);
         let peer = &mut self.log.peers.all[index];
         while peer.follows()
@@ -44,22 +44,22 @@ impl Replication<'_> {
         {
             let Some((prev, entries)) = next_entries(state, peer.sent) else {
                 // The log does not reach back that far, which happens to learners alone.
-                return give_up(peer, context, effects);
+                return give_up(peer, env, effects);
             };
             let upto = Seq(prev.seq.0 + entries.len() as u64);
-            peer.note_sent(upto, context.now.mono_us, &context.timing);
-            context.send(peer.replica, Body::Prepare { prev, entries, committed }, effects);
+            peer.note_sent(upto, env.now.mono_us, &env.timing);
+            env.send(peer.replica, Body::Prepare { prev, entries, committed }, effects);
         }
     }
 
     fn send_chunk(&mut self, index: usize, effects: &mut Vec<Effect>) {
-        let context = self.log.context;
+        let env = self.log.env;
         let peer = &mut self.log.peers.all[index];
         let PeerState::Filling(sender) = &mut peer.state else { return };
-        let (now_us, retry_us) = (context.now.mono_us, context.timing.retry_us);
+        let (now_us, retry_us) = (env.now.mono_us, env.timing.retry_us);
         if let Some(part) = sender.poll(self.log.state, peer.sent, now_us, retry_us) {
             let body = Body::Fill { fill: sender.fill(), number: sender.number(), part };
-            context.send(peer.replica, body, effects);
+            env.send(peer.replica, body, effects);
         }
         effects
             .extend(sender.take_wanted().map(|range| Effect::ReadLog { learner: peer.replica.join, range }));
@@ -67,25 +67,25 @@ impl Replication<'_> {
 
     /// Sends a heartbeat to every replica, which asks it to extend the lease.
     fn send_heartbeats(&mut self, effects: &mut Vec<Effect>) {
-        let context = self.log.context;
-        let now_us = context.now.mono_us;
+        let env = self.log.env;
+        let now_us = env.now.mono_us;
         if self.log.peers.heartbeat_at_us > now_us {
             return;
         }
-        self.log.peers.heartbeat_at_us = next_multiple_us(now_us, context.timing.beacon_us);
+        self.log.peers.heartbeat_at_us = next_multiple_us(now_us, env.timing.beacon_us);
         let committed = self.log.state.committed().seq;
         self.log.state.persistence.note_committed(committed);
         let body = Body::Beacon { sent_us: now_us, committed };
         for peer in self.log.peers.all.iter_mut().filter(|peer| peer.follows()) {
             peer.note_heartbeat(now_us);
-            context.send(peer.replica, body.clone(), effects);
+            env.send(peer.replica, body.clone(), effects);
         }
     }
 
     /// Takes a replica's answer.
     pub(crate) fn handle_answer(&mut self, from: JoinId, body: Body, effects: &mut Vec<Effect>) {
-        let context = self.log.context;
-        let now_us = context.now.mono_us;
+        let env = self.log.env;
+        let now_us = env.now.mono_us;
         let end = self.log.state.end().seq;
         let Some(peer) = self.log.peers.find(from) else { return };
         match body {
@@ -101,11 +101,11 @@ impl Replication<'_> {
                 }
             }
             Body::Lacks { seq } if peer.should_have(seq) && !Mutant::KeepsStaleBackup.is_on() => {
-                context.propose(Proposal::RemoveStale { join: from }, effects);
+                env.propose(Proposal::RemoveStale { join: from }, effects);
             }
             Body::Lease { sent_us } if sent_us <= now_us => {
                 let from_us = if Mutant::LeasesFromAnswer.is_on() { now_us } else { sent_us };
-                peer.grant(from_us, now_us, &context.timing);
+                peer.grant(from_us, now_us, &env.timing);
                 self.log.lease().renew();
             }
             Body::Filled { fill, number, verdict } => {
@@ -123,7 +123,7 @@ impl Replication<'_> {
         verdict: Verdict,
         effects: &mut Vec<Effect>,
     ) {
-        let context = self.log.context;
+        let env = self.log.env;
         let Some(peer) = self.log.peers.find(from) else { return };
         let PeerState::Filling(sender) = &mut peer.state else { return };
         if sender.fill() != fill || sender.number() != number {
@@ -132,8 +132,7 @@ impl Replication<'_> {
         match verdict {
             Verdict::Taken => {
                 let was_pinned = sender.pinned.is_some();
-                let is_last =
-                    sender.taken(self.log.state, context.now.mono_us) || Mutant::AdmitsUnfilled.is_on();
+                let is_last = sender.taken(self.log.state, env.now.mono_us) || Mutant::AdmitsUnfilled.is_on();
                 let pinned = sender.pinned.filter(|_| !was_pinned);
                 if is_last {
                     peer.state = PeerState::Filled { rest_until_us: 0 };
@@ -143,11 +142,11 @@ impl Replication<'_> {
                 }
             }
             Verdict::Missed => sender.missed(),
-            Verdict::Differs => give_up(peer, context, effects),
-            Verdict::Saving => sender.keep_waiting(context.now.mono_us),
+            Verdict::Differs => give_up(peer, env, effects),
+            Verdict::Saving => sender.keep_waiting(env.now.mono_us),
             Verdict::WantsLog => sender.ship_log(self.log.state),
             Verdict::Has(has) => {
-                let range = sender.resume(has, self.log.state, context.limits.held_bytes);
+                let range = sender.resume(has, self.log.state, env.limits.held_bytes);
                 effects.extend(range.map(|range| Effect::ReadLog { learner: from, range }));
                 self.log.state.log.hold(self.log.peers.learners_need_after());
             }

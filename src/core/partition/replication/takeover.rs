@@ -41,14 +41,14 @@ impl Primary<'_> {
     pub(crate) fn take_over(&mut self, effects: &mut Vec<Effect>) {
         let Phase::TakingOver { from_us, upto } = self.primary.phase else { return };
         if !self.state.is_verified {
-            self.primary.survey.advance(self.context, self.state, effects);
+            self.primary.survey.advance(self.env, self.state, effects);
         }
-        if !self.state.is_verified || self.context.now.mono_us < from_us {
+        if !self.state.is_verified || self.env.now.mono_us < from_us {
             return;
         }
         self.log().advance(effects);
         // While the node's catalog is older than the log's, it does not know what it would serve (rule 9).
-        let is_informed = self.context.latest.version >= self.primary.head.catalog
+        let is_informed = self.env.latest.version >= self.primary.head.catalog
             || Mutant::ServesUninformed.is_on()
             || Mutant::CutsBack.is_on();
         let has_committed = self.state.committed().seq >= upto || Mutant::ServesBeforeTail.is_on();
@@ -70,13 +70,13 @@ impl Primary<'_> {
     /// After a hand-over, requests wait until the new primary has a lease: without one it would have to
     /// refuse them.
     fn has_lease_after_hand_over(&self) -> bool {
-        let until_us = self.primary.peers.lease_until_us(self.context.control_lease_us);
-        !self.context.configuration.handed_over || self.context.now.mono_us < until_us
+        let until_us = self.primary.peers.lease_until_us(self.env.control_lease_us);
+        !self.env.configuration.handed_over || self.env.now.mono_us < until_us
     }
 
     /// Adopts the next configuration, in which this replica is still the primary.
     pub(crate) fn reconfigure(&mut self, effects: &mut Vec<Effect>) {
-        self.primary.peers.reconfigure(self.context, self.state.committed().seq);
+        self.primary.peers.reconfigure(self.env, self.state.committed().seq);
         self.primary.survey.reconfigure();
         if let Phase::HandingOver(_) = self.primary.phase {
             // A proposal from the previous epoch can no longer take effect.

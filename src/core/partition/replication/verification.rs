@@ -17,7 +17,7 @@ use crate::{
     catalog::Replica,
     partition::{
         Effect,
-        replica::{env::Context, state::ReplicaState},
+        replica::{env::ReplicaEnv, state::ReplicaState},
     },
 };
 
@@ -58,8 +58,8 @@ pub(crate) struct Survey {
 }
 
 impl Survey {
-    pub(crate) fn new(context: &Context) -> Self {
-        let until_us = context.now.mono_us.saturating_add(context.timing.survey_us);
+    pub(crate) fn new(env: &ReplicaEnv) -> Self {
+        let until_us = env.now.mono_us.saturating_add(env.timing.survey_us);
         Survey { answered: BTreeSet::new(), ahead: BTreeSet::new(), is_waiving: false, until_us, due_us: 0 }
     }
 
@@ -95,26 +95,26 @@ impl Survey {
 
     /// Verifies the state once all have answered; until then sends what is due. The successor does not know of the leases that
     /// this replica has granted, so it is proposed only after they end.
-    pub(crate) fn advance(&mut self, context: &Context, state: &mut ReplicaState, effects: &mut Vec<Effect>) {
-        let (now_us, end) = (context.now.mono_us, state.end());
-        let silent = self.silent(context);
+    pub(crate) fn advance(&mut self, env: &ReplicaEnv, state: &mut ReplicaState, effects: &mut Vec<Effect>) {
+        let (now_us, end) = (env.now.mono_us, state.end());
+        let silent = self.silent(env);
         state.is_verified = !self.awaits_next_epoch() && silent.is_empty();
         if state.is_verified || now_us < self.due_us {
             return;
         }
-        self.due_us = now_us.saturating_add(context.timing.retry_us);
-        if let Some(node) = self.successor(context, &silent) {
-            if context.granted_until_us <= now_us {
-                context.propose(Proposal::Yield { node }, effects);
+        self.due_us = now_us.saturating_add(env.timing.retry_us);
+        if let Some(node) = self.successor(env, &silent) {
+            if env.granted_until_us <= now_us {
+                env.propose(Proposal::Yield { node }, effects);
             }
             return;
         }
-        silent.iter().for_each(|copy| context.send(*copy, Body::Survey { end }, effects));
+        silent.iter().for_each(|copy| env.send(*copy, Body::Survey { end }, effects));
         // A silent backup is removed first, like any other (rule 3).
-        let is_in_sync = |copy: &Replica| context.configuration.in_sync.contains(copy);
+        let is_in_sync = |copy: &Replica| env.configuration.in_sync.contains(copy);
         if self.until_us <= now_us && !silent.iter().any(is_in_sync) {
             self.is_waiving = true;
-            context.propose(Proposal::Waive { end }, effects);
+            env.propose(Proposal::Waive { end }, effects);
         }
     }
 
@@ -125,13 +125,12 @@ impl Survey {
 
     /// The node to yield to. Of the former holders it is the last to have left, for which the others wait: the uncommitted entries
     /// of an earlier one may have been replaced, which a comparison of the logs cannot tell.
-    fn successor(&self, context: &Context, silent: &BTreeSet<Replica>) -> Option<NodeId> {
-        let held = &context.configuration;
+    fn successor(&self, env: &ReplicaEnv, silent: &BTreeSet<Replica>) -> Option<NodeId> {
+        let held = &env.configuration;
         let holders = || held.in_sync.iter().chain(&held.eligible).map(|replica| replica.node);
         let is_ahead = |node: &NodeId| self.ahead.contains(node);
-        let is_awaited = |node: &NodeId| {
-            context.now.mono_us < self.until_us && silent.iter().any(|copy| copy.node == *node)
-        };
+        let is_awaited =
+            |node: &NodeId| env.now.mono_us < self.until_us && silent.iter().any(|copy| copy.node == *node);
         let mut newest_first = holders().chain(held.former.iter().rev().map(|former| former.node));
         holders()
             .find(is_ahead)
@@ -139,8 +138,8 @@ impl Survey {
     }
 
     /// The copies that may be the newest and have not answered. A former holder without a replica has no join id.
-    fn silent(&self, context: &Context) -> BTreeSet<Replica> {
-        let held = &context.configuration;
+    fn silent(&self, env: &ReplicaEnv) -> BTreeSet<Replica> {
+        let held = &env.configuration;
         let is_awaited = !Mutant::VerifiesWithoutSilent.is_on();
         let former = held
             .former
@@ -151,6 +150,6 @@ impl Survey {
         });
         let copies = held.in_sync.iter().chain(&held.eligible).copied().chain(former);
         let has_answered = |node| self.answered.contains(&node) || self.ahead.contains(&node);
-        copies.filter(|copy| copy.join != context.me && !has_answered(copy.node)).collect()
+        copies.filter(|copy| copy.join != env.me && !has_answered(copy.node)).collect()
     }
 }

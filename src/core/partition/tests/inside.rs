@@ -17,7 +17,7 @@ pub(crate) fn admit_at_most(core: &mut Core, ops: usize) {
 
 /// Until when a replica has promised not to be promoted.
 pub(crate) fn granted_until_us(core: &Core) -> u64 {
-    core.context.granted_until_us
+    core.env.granted_until_us
 }
 
 /// Whether a retry is known to be of a session that is over.

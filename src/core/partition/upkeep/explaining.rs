@@ -27,7 +27,7 @@ pub(crate) struct Explaining<'a> {
 impl Explaining<'_> {
     /// Makes the requests that are due. They wait while a replica's memory or disk is full.
     pub(crate) fn request_due(&mut self, effects: &mut Vec<Effect>) {
-        let now_us = self.log.context.now.mono_us;
+        let now_us = self.log.env.now.mono_us;
         for _ in 0..MAX_STEPS {
             let Some((map, owed)) = self.log.maintenance.reasons.begin(now_us) else { return };
             let has_capacity = self.log.full_node(None, &[]).is_none() && self.log.check_disks().is_ok();
@@ -45,7 +45,7 @@ impl Explaining<'_> {
     pub(crate) fn handle_result(&mut self, map: MapId, result: Result<String>, effects: &mut Vec<Effect>) {
         match result {
             Ok(reasons) => self.store(map, Some(&reasons), effects),
-            Err(_) => self.log.maintenance.reasons.retry(map, self.log.context.now.mono_us),
+            Err(_) => self.log.maintenance.reasons.retry(map, self.log.env.now.mono_us),
         }
     }
 
@@ -64,7 +64,7 @@ impl Explaining<'_> {
 
     /// Ends a map's request with an entry that clears its mark. The row version stays (rule 10).
     fn store(&mut self, map: MapId, reasons: Option<&str>, effects: &mut Vec<Effect>) {
-        let Some(owed) = self.log.maintenance.reasons.end(map, self.log.context.now.mono_us) else { return };
+        let Some(owed) = self.log.maintenance.reasons.end(map, self.log.env.now.mono_us) else { return };
         let Some((view, old)) = self.view.maps.get(&map).zip(self.record(map, &owed)) else { return };
         let new = view.with_reasons(&old, owed.binding, reasons);
         self.log.append(NewEntry::of(Change::Scored { map, old, new }), effects);

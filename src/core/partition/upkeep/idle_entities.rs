@@ -15,7 +15,7 @@ use crate::{
             entities::committed,
             log_writer::{LogWriter, NewEntry},
         },
-        replica::env::Context,
+        replica::env::ReplicaEnv,
     },
     rolling::WindowState,
     store::{Parts, Record},
@@ -46,10 +46,10 @@ struct Sweep {
 
 impl Sweeps {
     /// Begins to sweep a map. Partitions begin at different times.
-    pub(crate) fn begin(&mut self, map: MapId, definition: &Definition, context: &Context) {
+    pub(crate) fn begin(&mut self, map: MapId, definition: &Definition, env: &ReplicaEnv) {
         let pause_us = definition.layout.retention_ms().unsigned_abs() * 1_000 / SHARDS_PER_RETENTION;
         let pause_us = pause_us.min(MAX_PAUSE_US);
-        let next_us = context.now.mono_us + pause_us / 256 * u64::from(context.partition.0 % 256 + 1);
+        let next_us = env.now.mono_us + pause_us / 256 * u64::from(env.partition.0 % 256 + 1);
         self.keep_maps(|other| other != map);
         self.0.push(Sweep { map, next_us, pause_us, shard: 0, idle: Vec::new() });
     }
@@ -65,7 +65,7 @@ impl Sweeps {
 
 /// Takes the next step of a sweep that is due.
 pub(crate) fn sweep(log: &mut LogWriter<'_>, effects: &mut Vec<Effect>) {
-    let (now_us, now) = (log.context.now.mono_us, log.partition_time());
+    let (now_us, now) = (log.env.now.mono_us, log.partition_time());
     let Some(sweep) = log.maintenance.sweeps.0.iter_mut().find(|sweep| sweep.next_us <= now_us) else {
         return;
     };

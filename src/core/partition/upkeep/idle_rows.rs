@@ -9,7 +9,7 @@ use embergrid_base::types::MapId;
 
 use crate::{
     partition::{
-        Change, Effect, View, primary::log_writer::NewEntry, replica::env::Context, write::WritePath,
+        Change, Effect, View, primary::log_writer::NewEntry, replica::env::ReplicaEnv, write::WritePath,
     },
     store::{Record, SHARDS, Writer},
 };
@@ -40,11 +40,11 @@ struct RowSweep {
 impl IdleRows {
     /// Begins the sweeps of new maps, and ends those of dropped ones. With another `max_idle` a sweep restarts: ages
     /// count steps of another length.
-    pub(crate) fn cut_over(&mut self, view: &View, context: &Context, store: &Writer) {
+    pub(crate) fn cut_over(&mut self, view: &View, env: &ReplicaEnv, store: &Writer) {
         let ended = self.0.extract_if(.., |map, sweep| view.max_idle_ms.get(map) != Some(&sweep.max_idle_ms));
         ended.for_each(|(map, _)| store.reset_ages(map));
         for (map, max_idle_ms) in &view.max_idle_ms {
-            self.0.entry(*map).or_insert_with(|| RowSweep::new(*max_idle_ms, context));
+            self.0.entry(*map).or_insert_with(|| RowSweep::new(*max_idle_ms, env));
         }
     }
 
@@ -64,19 +64,19 @@ impl IdleRows {
 }
 
 impl RowSweep {
-    fn new(max_idle_ms: u64, context: &Context) -> Self {
+    fn new(max_idle_ms: u64, env: &ReplicaEnv) -> Self {
         let max_idle_us = max_idle_ms.saturating_mul(1_000);
         let pause_us = max_idle_us.div_ceil(STEPS).max(MIN_PAUSE_US);
         // The first pause does not count: the row may have been read after the clock was, during that step.
         let steps = max_idle_us.div_ceil(pause_us) + 1;
         let max_age = steps.div_ceil(SHARDS as u64) as u8;
         // Partitions begin at different times.
-        let next_step_us = context.now.mono_us + pause_us / 256 * u64::from(context.partition.0 % 256 + 1);
+        let next_step_us = env.now.mono_us + pause_us / 256 * u64::from(env.partition.0 % 256 + 1);
         RowSweep { max_idle_ms, pause_us, max_age, next_step_us, shard: 0, idle: Vec::new() }
     }
 
     fn step(&mut self, map: MapId, path: &WritePath<'_>) {
-        let now_us = path.log.context.now.mono_us;
+        let now_us = path.log.env.now.mono_us;
         if self.idle.is_empty() && self.next_step_us <= now_us {
             self.idle = path.log.state.store.age_shard(map, self.shard, self.max_age);
             self.shard = (self.shard + 1) % SHARDS;

@@ -21,7 +21,7 @@ use crate::{
         Change,
         delivery::{inbox::Inbox, outbox::Outbox},
         jobs::backfill_steps::Journals,
-        replica::{env::Context, state::ReplicaState},
+        replica::{env::ReplicaEnv, state::ReplicaState},
         scores::requests::ScoreSet,
     },
     store::{Record, Writer},
@@ -42,20 +42,20 @@ pub(crate) struct Maintenance {
 
 impl Maintenance {
     /// Fills the queues from the committed rows.
-    pub(crate) fn rebuild(state: &ReplicaState, context: &Context) -> Self {
-        let now_us = context.now.mono_us;
+    pub(crate) fn rebuild(state: &ReplicaState, env: &ReplicaEnv) -> Self {
+        let now_us = env.now.mono_us;
         let mut queues = Maintenance {
-            rescoring: RescoreQueue::new(context.limits.rescoring),
+            rescoring: RescoreQueue::new(env.limits.rescoring),
             reasons: ReasonsQueue::default(),
             expiry: ExpiryQueue::default(),
             idle_rows: IdleRows::default(),
             sweeps: Sweeps::default(),
             journals: Journals::default(),
-            outbox: Outbox::rebuild(&state.store, context),
+            outbox: Outbox::rebuild(&state.store, env),
             inbox: Inbox::default(),
         };
         for (map, definition) in &state.window_states.definitions {
-            queues.sweeps.begin(*map, definition, context);
+            queues.sweeps.begin(*map, definition, env);
         }
         state.store.for_each(|map, record| {
             if !Mutant::ForgetsOwedReasons.is_on() {

@@ -31,7 +31,7 @@ pub(crate) struct Rescoring<'a> {
 impl Rescoring<'_> {
     /// Requests the scores that are due, for a limited number of rows at a time.
     pub(crate) fn request_due(&mut self, effects: &mut Vec<Effect>) {
-        let now_us = self.log.context.now.mono_us;
+        let now_us = self.log.env.now.mono_us;
         while let Some((row, row_version)) = self.log.maintenance.rescoring.next(now_us) {
             let obsolete = match self.unscored(&row, row_version) {
                 Some(record) => self.request(&row, &record, effects),
@@ -55,7 +55,7 @@ impl Rescoring<'_> {
         let Some(map) = self.view.maps.get(&row.0).cloned() else {
             return self.log.maintenance.rescoring.remove(row);
         };
-        let canary = map.canary_for(&row.1, record.value(), self.log.context.me);
+        let canary = map.canary_for(&row.1, record.value(), self.log.env.me);
         let serving = canary.filter(|_| !map.has_stable_refusal(record.lineage())).unwrap_or(&map);
         let mut scores = ScoreSet::default();
         for binding in serving.bindings.iter().filter(|binding| !is_settled(binding, record)) {
@@ -66,7 +66,7 @@ impl Rescoring<'_> {
             self.add_scores(row, record, scores, effects);
             return self.log.maintenance.rescoring.remove(row);
         }
-        self.log.maintenance.rescoring.requested(row, scores, self.log.context.now.mono_us)
+        self.log.maintenance.rescoring.requested(row, scores, self.log.env.now.mono_us)
     }
 
     /// Requests the scores of one binding.
@@ -121,7 +121,7 @@ impl Rescoring<'_> {
         if self.fall_back(row, ticket, &result, effects).is_some() {
             return;
         }
-        let now_us = self.log.context.now.mono_us;
+        let now_us = self.log.env.now.mono_us;
         let queue = &mut self.log.maintenance.rescoring;
         let Some(scores) = queue.scores_mut(row) else { return };
         match result {

@@ -21,7 +21,7 @@ impl WritePath<'_> {
         if let Some(value) = map.with_computed(key, &write.value, report) {
             write.value = value.into();
         }
-        let canary = map.canary_for(key, &write.value, self.log.context.me).filter(|_| {
+        let canary = map.canary_for(key, &write.value, self.log.env.me).filter(|_| {
             !map.has_stable_refusal(op.kept_scores(map, write.old.as_ref(), &write.value).lineage)
         });
         let by = if canary.is_some() { ServedBy::Candidate } else { ServedBy::Stable };

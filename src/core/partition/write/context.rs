@@ -51,16 +51,16 @@ impl Reads {
         log: &LogWriter<'_>,
         deadline_us: Option<u64>,
     ) -> Result<Option<Box<Self>>> {
-        let (context, mut open) = (log.context, SmallVec::new());
+        let (env, mut open) = (log.env, SmallVec::new());
         for section in enricher.active() {
             open.extend(section.key(row)?.map(|key| (section.number, key)));
         }
-        let until_us = context.now.mono_us.saturating_add(enricher.deadline_us);
+        let until_us = env.now.mono_us.saturating_add(enricher.deadline_us);
         Ok((!open.is_empty()).then(|| {
             Box::new(Reads {
                 open,
                 missed: SmallVec::new(),
-                began: (context.configuration.generation, context.configuration.epoch),
+                began: (env.configuration.generation, env.configuration.epoch),
                 catalog: log.head.catalog,
                 at: at.unwrap_or(Timestamp(0)),
                 ready: enricher.progress.filled,
@@ -112,7 +112,7 @@ impl WritePath<'_> {
         mut reads: Box<Reads>,
         effects: &mut Vec<Effect>,
     ) -> Next {
-        let now_us = self.log.context.now.mono_us;
+        let now_us = self.log.env.now.mono_us;
         if let Some(enricher) = &write.map.enricher {
             // A cut-over may have retired a lookup, which nobody answers any more.
             reads.open.retain(|(number, _)| enricher.section(*number).is_some());

@@ -69,7 +69,7 @@ impl<'a, 'b> Enrichment<'a, 'b> {
         if !op.policy.stores {
             events.clear();
         }
-        check_targets(self.log.context, &events)?;
+        check_targets(self.log.env, &events)?;
         let is_pending = enricher.status(row) == Some(ContextStatus::Pending);
         let reads = match kept.is_none() && !is_pending {
             true => Reads::of(enricher, &source, rewrite.time, self.log, request.deadline_us)?,
@@ -91,7 +91,7 @@ impl<'a, 'b> Enrichment<'a, 'b> {
     where
         'a: 'r,
     {
-        let (schema, now) = (&*self.enricher.schema, self.log.context.now.wall);
+        let (schema, now) = (&*self.enricher.schema, self.log.env.now.wall);
         let now = if now == Timestamp::UNKNOWN { now } else { self.log.partition_time() };
         let new = RowRef::trusted(schema, value)?;
         let old = replaced.map(|old| RowRef::trusted(schema, old.value())).transpose()?;

@@ -61,7 +61,7 @@ impl<'a, 'b> Events<'a, 'b> {
         features.push((plan.created, Scalar::I64(created(plan, old))));
         let (stored, stated) = (plan.stated_time(row), plan.stated_time(RowRef::trusted(&plan.schema, new)?));
         if stated != stored && !self.view.plans().all(|(_, plan)| plan.is_retired()) {
-            self.log.context.now.wall.known()?;
+            self.log.env.now.wall.known()?;
             if plan.event_time(stated, self.log.partition_time())? != stated {
                 features.push((plan.time, Scalar::Timestamp(stored)));
             }

@@ -67,11 +67,7 @@ impl WritePath<'_> {
     #[inline]
     pub(crate) fn start(&mut self, request: Box<Request>, issuer: Issuer, effects: &mut Vec<Effect>) {
         let hash = self.log.state.store.hash(request.key.packed());
-        self.advance(
-            Operation::new(request, hash, issuer, self.log.context.now.mono_us),
-            Stage::Lock,
-            effects,
-        );
+        self.advance(Operation::new(request, hash, issuer, self.log.env.now.mono_us), Stage::Lock, effects);
     }
 }
 

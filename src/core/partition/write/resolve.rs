@@ -38,7 +38,7 @@ impl WritePath<'_> {
     fn take_action(&self, op: &Operation) -> Result<Stage> {
         let (log, request, map) = (&self.log, &*op.request, op.request.map);
         let view = self.view.maps.get(&map).ok_or_else(|| {
-            let (partition, version) = (log.context.partition, self.view.version);
+            let (partition, version) = (log.env.partition, self.view.version);
             Error::not_found(format!("partition {partition} has no map {map} at catalog version {version}"))
         })?;
         let current = op.latest_row(log);
@@ -96,7 +96,7 @@ impl WritePath<'_> {
         lifetime: Lifetime,
     ) -> Result<Stage> {
         if let Some(node) = self.log.full_node(old.as_ref(), value).filter(|_| op.policy.stores) {
-            return Err(memory_limit_error(node, self.log.context.partition));
+            return Err(memory_limit_error(node, self.log.env.partition));
         }
         if adds_values(view) || !op.policy.stores {
             return Ok(Stage::Prepare(Write::new(value.clone(), lifetime, view.clone(), old)));

@@ -44,7 +44,7 @@ impl WritePath<'_> {
             let assembly = Assembly { log: &self.log, op, write: &write, kept: &kept };
             return Next::Go(Stage::Append(assembly.complete(&mut ScoreSet::default(), effects)));
         };
-        if until_us <= self.log.context.now.mono_us {
+        if until_us <= self.log.env.now.mono_us {
             awaited().for_each(|binding| write.scores.add_missing(binding.clone()));
             return Next::Go(Stage::Order(write));
         }

@@ -41,7 +41,7 @@ impl WritePath<'_> {
     /// Resumes a parked operation. One that has ended meanwhile is ignored.
     pub(crate) fn wake(&mut self, id: OpId, wake: Wake, effects: &mut Vec<Effect>) {
         let Some((mut op, stage)) = self.unpark(id) else { return };
-        let now_us = self.log.context.now.mono_us;
+        let now_us = self.log.env.now.mono_us;
         let next = match (stage, wake) {
             (Stage::Lock, Wake::Key) => Stage::Resolve,
             (Stage::Process(_), Wake::Output(output)) => {
@@ -114,7 +114,7 @@ impl WritePath<'_> {
     /// Resumes the operations whose timers have expired.
     pub(crate) fn wake_expired(&mut self, effects: &mut Vec<Effect>) {
         while let Some(&(until_us, id)) = self.table.deadlines.first()
-            && until_us <= self.log.context.now.mono_us
+            && until_us <= self.log.env.now.mono_us
         {
             self.wake(id, Wake::Deadline, effects);
             // The next in line gets its key first, even if its own deadline has passed too.

@@ -6,7 +6,7 @@ use super::{ForwardedBatch, ForwardedReplies, NewerCatalog, REPLY_BYTES};
 use crate::pipeline::{
     answer::{Answer, AnswerSink, EncodedReplies},
     local::LocalExecutor,
-    operation::{BatchContext, Operation},
+    operation::{BatchEnv, Operation},
 };
 use embergrid_base::types::{Error, MapId, Result};
 use embergrid_client::wire::Elements;
@@ -45,7 +45,7 @@ fn push_all(
 ) -> Result<BTreeSet<MapId>> {
     let mut maps = BTreeSet::new();
     let (view, primaries) = (grid.view(), grid.primaries());
-    let context = BatchContext {
+    let env = BatchEnv {
         grid,
         view: &view,
         session: batch.session,
@@ -72,7 +72,7 @@ fn push_all(
         match accepted {
             Ok((partition, operation)) => {
                 maps.extend(batch.needs_rows.then_some(operation.map));
-                executor.push(&context, partition, operation, replies);
+                executor.push(&env, partition, operation, replies);
             }
             Err(error) => replies.push(tag, Answer::Refused(error)),
         }

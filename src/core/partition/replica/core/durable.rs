@@ -45,8 +45,7 @@ impl Core {
     }
 
     pub(super) fn answer_survey(&self, end: Position, effects: &mut Vec<Effect>) {
-        let Some(me) = self.context.configuration.replicas().find(|replica| replica.join == self.context.me)
-        else {
+        let Some(me) = self.env.configuration.replicas().find(|replica| replica.join == self.env.me) else {
             return;
         };
         let is_backup = self.role_kind() == RoleKind::Backup;
@@ -57,7 +56,7 @@ impl Core {
             Standing::NotAhead if is_backup && self.state.is_verified => Standing::Vouches,
             standing => standing,
         };
-        self.context.tell_primary(Body::Surveyed { node: me.node, committed, standing }, effects);
+        self.env.tell_primary(Body::Surveyed { node: me.node, committed, standing }, effects);
     }
 
     /// Whether its log on disk belongs to a copy that is unfinished, of which no snapshot may be saved.

@@ -27,15 +27,15 @@ impl Core {
         assert!(seqs.eq(self.position().seq.0 + 1..=self.end().seq.0), "the log has a gap");
         match self.primary() {
             Some(mut primary) => primary.assert_invariants(),
-            None => assert!(!self.state.store.leased(self.context.now.mono_us), "only a primary can be read"),
+            None => assert!(!self.state.store.leased(self.env.now.mono_us), "only a primary can be read"),
         }
     }
 }
 
 impl Primary<'_> {
     fn assert_invariants(&mut self) {
-        let (head, now_us) = (&self.primary.head, self.context.now.mono_us);
-        assert_eq!(self.context.configuration.primary, self.context.me, "a primary has outlived its role");
+        let (head, now_us) = (&self.primary.head, self.env.now.mono_us);
+        assert_eq!(self.env.configuration.primary, self.env.me, "a primary has outlived its role");
         assert_eq!(head.seq, self.state.end().seq, "the head is not at the end of the log");
         assert_eq!(head.pending.len(), self.state.tail.iter().count(), "an uncommitted entry is not pending");
         match self.primary.phase {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use embergrid_base::types::{JoinId, Now, PartitionId, Position};
 
-use super::{env::Context, state::ReplicaState};
+use super::{env::ReplicaEnv, state::ReplicaState};
 use crate::{
     catalog::Configuration,
     partition::{
@@ -53,7 +53,7 @@ impl Setup {
 /// replica is the only one in sync. After the inputs of a tick, call [`Core::flush`]. At
 /// [`Core::next_deadline`], hand in [`Input::Tick`].
 pub struct Core {
-    pub(crate) context: Context,
+    pub(crate) env: ReplicaEnv,
     pub(crate) state: ReplicaState,
     pub(crate) role: Role,
 }
@@ -73,7 +73,7 @@ impl Core {
     fn with_state(setup: Setup, mut state: ReplicaState, granted_until_us: u64) -> Self {
         let Setup { partition, partitions, configuration, me, limits, timing, .. } = setup;
         let role_kind = RoleKind::of(&configuration, me);
-        let context = Context {
+        let env = ReplicaEnv {
             partition,
             partitions,
             me,
@@ -90,17 +90,17 @@ impl Core {
             now: Now::default(),
         };
         let role = match role_kind {
-            RoleKind::Primary => Role::Primary(Box::new(PrimaryState::begin(&context, &mut state))),
+            RoleKind::Primary => Role::Primary(Box::new(PrimaryState::begin(&env, &mut state))),
             RoleKind::Backup => Role::Backup(Follower::new(state.committed().seq)),
             RoleKind::Learner => Role::Learner(Learner::new()),
             RoleKind::Outside => Role::Outside,
         };
-        Core { context, state, role }
+        Core { env, state, role }
     }
 
     /// Handles one input. Appends the effects, in order.
     pub fn handle(&mut self, now: Now, input: Input, effects: &mut Vec<Effect>) {
-        self.context.now = now;
+        self.env.now = now;
         self.checked(|core| core.dispatch(input, effects));
     }
 
@@ -110,15 +110,15 @@ impl Core {
             Input::Frame(frame) => return self.handle_frame(frame, effects),
             Input::Configuration(configuration) => return self.configure(configuration, effects),
             Input::Full(nodes) => {
-                self.context.full = nodes;
+                self.env.full = nodes;
                 return;
             }
             Input::FullPartitions(partitions) => {
-                self.context.full_partitions = partitions;
+                self.env.full_partitions = partitions;
                 return;
             }
             Input::FullDisks(nodes) => {
-                self.context.full_disks = nodes;
+                self.env.full_disks = nodes;
                 return;
             }
             Input::Written(receipt) => {
@@ -126,14 +126,14 @@ impl Core {
                 Input::Written(receipt)
             }
             Input::View(view) => {
-                if view.version <= self.context.latest.version {
+                if view.version <= self.env.latest.version {
                     return;
                 }
-                self.context.latest = view.clone();
+                self.env.latest = view.clone();
                 Input::View(view)
             }
             Input::Lease { until_us } => {
-                self.context.control_lease_us = until_us;
+                self.env.control_lease_us = until_us;
                 Input::Lease { until_us }
             }
             input => input,
@@ -146,17 +146,17 @@ impl Core {
 
     /// Has a primary that serves remove rows of a cache, in one entry. Other replicas remove none.
     pub fn evict(&mut self, now: Now, eviction: Eviction, effects: &mut Vec<Effect>) -> Evicted {
-        self.context.now = now;
+        self.env.now = now;
         self.primary().map(|mut primary| primary.evict(eviction, effects)).unwrap_or_default()
     }
 
     /// Ends a tick: appends the frames and proposals that are due. Call it once after many [`Core::handle`].
     pub fn flush(&mut self, now: Now, effects: &mut Vec<Effect>) {
-        self.context.now = now;
-        self.checked(|Core { context, state, role }| match role {
-            Role::Primary(primary) => Primary { context, state, primary }.flush(effects),
-            Role::Backup(follower) => follower.flush(context, state, effects),
-            Role::Learner(learner) => learner.flush(context, state, effects),
+        self.env.now = now;
+        self.checked(|Core { env, state, role }| match role {
+            Role::Primary(primary) => Primary { env, state, primary }.flush(effects),
+            Role::Backup(follower) => follower.flush(env, state, effects),
+            Role::Learner(learner) => learner.flush(env, state, effects),
             Role::Outside => {}
         });
     }
@@ -175,28 +175,28 @@ impl Core {
     pub fn next_deadline(&self) -> Option<u64> {
         match &self.role {
             _ if self.state.persistence.has_writes() => Some(0),
-            Role::Primary(primary) => primary.next_deadline(&self.context, &self.state),
+            Role::Primary(primary) => primary.next_deadline(&self.env, &self.state),
             _ => None,
         }
     }
 
     fn handle_frame(&mut self, frame: Frame, effects: &mut Vec<Effect>) {
-        if !self.context.admits(&frame) {
-            self.context.fenced += 1;
+        if !self.env.admits(&frame) {
+            self.env.fenced += 1;
             return;
         }
         match frame.body {
-            Body::Beacon { sent_us, .. } => self.context.grant(sent_us, effects),
+            Body::Beacon { sent_us, .. } => self.env.grant(sent_us, effects),
             Body::Survey { end } => return self.answer_survey(end, effects),
             _ => {}
         }
-        let Core { context, state, role } = self;
+        let Core { env, state, role } = self;
         match role {
             Role::Primary(primary) => {
-                Primary { context, state, primary }.handle_frame(frame.from, frame.body, effects);
+                Primary { env, state, primary }.handle_frame(frame.from, frame.body, effects);
             }
-            Role::Backup(follower) => follower.handle(frame.body, context, state, effects),
-            Role::Learner(learner) => learner.handle(frame.body, context, state, effects),
+            Role::Backup(follower) => follower.handle(frame.body, env, state, effects),
+            Role::Learner(learner) => learner.handle(frame.body, env, state, effects),
             Role::Outside => {}
         }
     }
@@ -211,26 +211,26 @@ impl Core {
             Input::EndSession(session) => return self.state.leave_session(*session),
             _ => return,
         };
-        let error = not_primary(self.context.partition, &self.context.configuration);
+        let error = not_primary(self.env.partition, &self.env.configuration);
         effects.push(Effect::Reply { origin, answer: Err(error) });
     }
 
     pub(crate) fn primary(&mut self) -> Option<Primary<'_>> {
-        let Core { context, state, role } = self;
+        let Core { env, state, role } = self;
         match role {
-            Role::Primary(primary) => Some(Primary { context, state, primary }),
+            Role::Primary(primary) => Some(Primary { env, state, primary }),
             _ => None,
         }
     }
 
     /// The partition.
     pub fn partition(&self) -> PartitionId {
-        self.context.partition
+        self.env.partition
     }
 
     /// The configuration that the replica has adopted.
     pub fn configuration(&self) -> &Arc<Configuration> {
-        &self.context.configuration
+        &self.env.configuration
     }
 
     /// The replica's role.
@@ -273,7 +273,7 @@ impl Core {
     pub fn view(&self) -> &Arc<View> {
         match &self.role {
             Role::Primary(primary) => &primary.view,
-            _ => &self.context.latest,
+            _ => &self.env.latest,
         }
     }
 
@@ -311,7 +311,7 @@ impl Core {
     /// The committed events that wait for their delivery to other partitions. None unless this replica is the primary.
     pub fn backlog(&self) -> Backlog {
         match &self.role {
-            Role::Primary(primary) => primary.backlog(self.context.now.mono_us),
+            Role::Primary(primary) => primary.backlog(self.env.now.mono_us),
             _ => Backlog::default(),
         }
     }
@@ -333,6 +333,6 @@ impl Core {
 
     /// Frames that were dropped because they were of another epoch, or of an unknown replica.
     pub fn fenced(&self) -> u64 {
-        self.context.fenced
+        self.env.fenced
     }
 }

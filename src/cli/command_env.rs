@@ -1,4 +1,4 @@
-//! The context that all commands share: output settings and cluster addresses.
+//! The environment that all commands share: output settings and cluster addresses.
 
 use std::{
     fs,
@@ -11,9 +11,9 @@ use crate::config::is_loopback;
 use embergrid_base::types::{self, Error};
 use embergrid_client::{Client, Map, Tls};
 
-/// The context passed to every command.
+/// The environment passed to every command.
 #[derive(Clone, Debug)]
-pub(super) struct Context {
+pub(super) struct CommandEnv {
     /// The destination of data, hints and progress.
     pub(super) output: Output,
     /// The addresses to connect to, in the order of preference.
@@ -22,9 +22,9 @@ pub(super) struct Context {
     ca: Option<PathBuf>,
 }
 
-impl Context {
+impl CommandEnv {
     pub(super) fn new(output: Output, addresses: Vec<String>, ca: Option<PathBuf>) -> Self {
-        Context { output, addresses: addresses.into(), ca }
+        CommandEnv { output, addresses: addresses.into(), ca }
     }
 
     /// Connects to the first address that responds.
