@@ -237,7 +237,7 @@ impl Task {
             .ok()
     }
 
-    /// Runs until it is aborted, which a failure leads to by way of the catalog.
+    /// Restart loop. A permanent failure is recorded in the catalog, which cancels this task.
     async fn keep_running(&self) {
         let (connector, mut backoff, mut logged) = (&self.assignment.name, RETRY, None);
         loop {

@@ -45,7 +45,7 @@ pub struct Batch {
     memory: ReceiveShare,
     /// The number of operations whose results were taken.
     answered: usize,
-    /// The results of the next ones.
+    /// Results that are computed but not yet returned.
     results: VecDeque<Result<Done>>,
     past: PastEvents,
 }

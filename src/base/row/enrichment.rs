@@ -76,7 +76,7 @@ pub struct Lookup {
     pub is_static: bool,
     /// Whether it is no longer read. Its columns stay.
     pub is_retired: bool,
-    /// When it last returned or became static, in the order of schemas.
+    /// The schema version that last re-added this lookup or made it static.
     pub revived_at: Option<SchemaId>,
 }
 

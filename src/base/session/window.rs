@@ -24,7 +24,7 @@ const MAX_HOLD_US: u64 = 2_000;
 pub(super) struct Window {
     /// When the last frame was sent.
     sent_us: u64,
-    /// The number of its operations that the next frame waits for.
+    /// Replies to the last frame that are awaited before the next is sent.
     awaited: usize,
     /// The lowest latency of a write in the previous period, and in this one. If other writes are slower by nature, the node
     /// counts as busy.

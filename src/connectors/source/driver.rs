@@ -38,7 +38,7 @@ const BUFFER_BYTES: usize = 4 << 20;
 const LETTER_BYTES: usize = 256 << 10;
 /// The most calls in flight. They share the streams to a peer with the cluster's own calls.
 const MAX_CALLS: usize = 12;
-/// The records, and their bytes, at which the calls of one round are full. A worker takes a call in one tick.
+/// Maximum records and bytes per round. A worker takes a call in one tick.
 const ROUND_RECORDS: usize = 1024;
 const ROUND_BYTES: usize = 1 << 20;
 /// A partition counts as stalled after so many failures in a row, which take longer than a failover.

@@ -58,7 +58,7 @@ pub struct Lookup {
     pub columns: Vec<(usize, usize)>,
     /// Whether old rows may take its values.
     pub is_static: bool,
-    /// When it was added, last returned or became static, in the order of schemas.
+    /// The schema version that added this lookup, re-added it or made it static.
     pub level: SchemaId,
 }
 

@@ -148,7 +148,7 @@ impl Plan {
         self.pack_event(row, time, is_replaced, 0..self.series.len())
     }
 
-    /// Packs an event that the series outside of `series` skip; none if all skip it. The errors are those of [`Plan::event`].
+    /// Packs an event for `series` only. `None` if it affects none of them. The errors are those of [`Plan::event`].
     pub fn partial_event(
         &self,
         row: &Source<'_>,

@@ -104,7 +104,7 @@ impl<'a> Timeline<'a> {
         &items[..last.map_or(0, |last| (last + 1) * stride)]
     }
 
-    /// Appends items of `stride` bytes that begin with so many `times`, packed as `next` packs them.
+    /// Appends items of `stride` bytes, each starting with `times` timestamps, re-encoded for `next`.
     #[inline]
     pub(super) fn copy(
         &self,

@@ -32,7 +32,7 @@ pub struct RecoveredState {
     pub(super) damage: Option<Damage>,
 }
 
-/// One of them.
+/// The recovered replica of one partition.
 #[derive(Default)]
 pub(super) struct Replica {
     pub(super) state: Option<Dormant>,

@@ -13,7 +13,7 @@ use super::{
     table::{Shard, ShardGuard},
 };
 
-/// The best size of a batch: a CPU has no more reads in flight.
+/// The best size of a batch: about as many cache misses as a CPU can have outstanding.
 pub const PREFETCH_BATCH: usize = 16;
 
 /// Holds the shard of a row that is being prefetched. Drop it before anything is written.

@@ -21,7 +21,7 @@ pub(super) struct FullNodes {
     nodes: Arc<BTreeMap<NodeId, WhenFull>>,
     /// Whether the cores were last told of any partition on a node that refuses writes.
     has_partitions: bool,
-    /// Those whose disks are full.
+    /// Nodes with a full disk.
     pub(super) disks: Arc<BTreeSet<NodeId>>,
 }
 

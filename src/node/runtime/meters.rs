@@ -17,7 +17,7 @@ use embergrid_net::telemetry::{BindingMetrics, Counter, Metrics, ModelMetrics, O
 pub(super) struct Meters {
     metrics: Arc<Metrics>,
     known: RwLock<HashMap<(BindingId, LoadKey), Arc<Meter>>>,
-    /// For the revision of each binding that has decided last.
+    /// Decision counters by binding, for its most recently used revision.
     decisions: RwLock<HashMap<BindingId, DecisionCounters>>,
 }
 

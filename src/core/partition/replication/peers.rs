@@ -56,7 +56,7 @@ pub(crate) enum PeerState {
     Filling(Box<Sender>),
     /// A filled learner, or an eligible replica. It gets every entry, and no commit waits for it.
     Filled {
-        /// Its admission is not tried before.
+        /// Backoff: the earliest time to propose this learner for the in-sync set.
         rest_until_us: u64,
     },
     /// A filled replica that every commit needs from now on, so that its admission can be proposed.
@@ -260,7 +260,7 @@ impl Peer {
         let own = match &self.state {
             PeerState::InSync => None,
             PeerState::Filling(sender) => sender.next_us(now_us),
-            // After the pause, the next step depends on frames alone.
+            // No timer is needed once the backoff has ended.
             PeerState::Filled { rest_until_us } => Some(*rest_until_us).filter(|until_us| *until_us > now_us),
             PeerState::Joining { since_us } => Some(since_us.saturating_add(timing.failure_us)),
             PeerState::Proposed { again_us, .. } => Some(*again_us),

@@ -21,7 +21,7 @@ const MAX_BACKOFF_US: u64 = 64_000_000;
 #[derive(Debug)]
 struct Item {
     row_version: RowVersion,
-    /// The scores that are requested, while they are.
+    /// In-flight score requests, if any.
     scores: Option<ScoreSet>,
     failures: u32,
     due_us: u64,

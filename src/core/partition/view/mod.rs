@@ -212,7 +212,7 @@ impl View {
         self.cutover_with(created, dropped)
     }
 
-    /// The same for maps that need not be those of an earlier version: the catalog of a forced cluster may be older than the rows.
+    /// Like `cutover`, but diffs against the maps in the store: the catalog of a forced cluster may be older than the rows.
     pub fn first_cutover(&self, stored: impl Iterator<Item = MapId>) -> Cutover {
         let stored: BTreeSet<MapId> = stored.collect();
         let created = self.maps.keys().copied().filter(|map| !stored.contains(map)).collect();

@@ -49,7 +49,7 @@ impl Core {
             return;
         };
         let is_backup = self.role_kind() == RoleKind::Backup;
-        // An unfinished copy has a position, and not the rows up to there.
+        // A partial snapshot has a log position but lacks rows, so it reports no commit point.
         let committed = (is_backup || self.state.persistence.is_consistent()).then(|| self.state.committed());
         let standing = match Standing::of(&self.state, end) {
             _ if committed.is_none() => Standing::NotAhead,
