@@ -8,6 +8,22 @@ use super::{report, root};
 /// "Floor" (for a layer) is not listed, because it cannot be told from the rounding function.
 const BANNED: &[&str] = &["house", "houses", "room", "rooms", "folder", "folders", "anew", "dear"];
 
+/// Phrases that give a term of the glossary a second meaning, each with its replacement.
+const RETIRED: &[(&str, &str)] = &[
+    ("histories", "window states"),
+    ("entity's history", "entity's window state"),
+    ("rolling history", "window state"),
+    ("history_bytes", "window_state_bytes"),
+    ("binding history", "binding revisions"),
+    ("binding's history", "binding's revision log"),
+    ("revise", "amend"),
+    ("log replay", "recovery"),
+    ("replay the log", "recover from the log"),
+    ("replays the log", "recovers from the log"),
+    ("processor time", "CPU time"),
+    ("processor seconds", "CPU seconds"),
+];
+
 /// A comment that opens with one of these paraphrases its subject instead of naming it.
 const QUESTION_WORDS: &[&str] = &["What", "Who", "Where", "How", "Which", "Why"];
 
@@ -104,6 +120,22 @@ fn banned_words_are_not_used() {
         let prose = if is_rust(&path) { comments_and_strings(&text) } else { text };
         let lines = (1..).zip(prose.lines()).filter(|(_, line)| words(line).any(is_banned));
         findings.extend(lines.map(|(number, _)| location(&path, number)));
+    }
+    report(&findings);
+}
+
+#[test]
+fn retired_phrases_are_not_used() {
+    let mut paths = text_files(&root().join("src"));
+    paths.extend(["README.md", "CHANGELOG.md", "benches/README.md"].map(|page| root().join(page)));
+    let mut findings = Vec::new();
+    for path in paths {
+        let text = std::fs::read_to_string(&path).unwrap().to_lowercase();
+        for (number, line) in (1..).zip(text.lines()) {
+            for (phrase, replacement) in RETIRED.iter().filter(|(phrase, _)| line.contains(phrase)) {
+                findings.push(format!("{}: write `{replacement}`, not `{phrase}`", location(&path, number)));
+            }
+        }
     }
     report(&findings);
 }
