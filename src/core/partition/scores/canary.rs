@@ -83,7 +83,7 @@ impl Assignment {
     pub(crate) fn outcome(
         &self,
         serving: &MapView,
-        kept: &KeptScores<'_>,
+        kept: &KeptScores,
         scores: &ScoreSet,
     ) -> Option<ServedBy> {
         let name = &self.stable.candidate.as_ref()?.name;

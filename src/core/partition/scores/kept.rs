@@ -18,20 +18,21 @@ use crate::{
 
 /// The scores and decisions that a write takes over from the row that it replaces.
 #[derive(Debug, Default)]
-pub(crate) struct KeptScores<'a> {
-    /// By score column.
-    pub(crate) values: Vec<(usize, Scalar<'a>)>,
-    pub(crate) lineage: Vec<Lineage<'a>>,
+pub(crate) struct KeptScores {
+    /// The columns whose values are kept.
+    columns: SmallVec<[usize; 4]>,
+    /// The ids in the old row's lineage that are kept. Some may be those of former definitions.
+    lineage: SmallVec<[BindingId; 2]>,
     /// The bindings that are not to score the row.
     pub(crate) bindings: SmallVec<[BindingId; 2]>,
     /// The bindings that are not to decide it.
     pub(crate) decided: SmallVec<[BindingId; 2]>,
 }
 
-impl<'a> KeptScores<'a> {
+impl KeptScores {
     /// The scores of `old` whose inputs are the same in the packed row `new`. A refusal is kept like a score, and so are the
     /// nulls of a row that is older than a binding. But the client of a put expects the scores that the row lacks.
-    pub(crate) fn find(map: &'a MapView, old: &'a Record, new: &[u8], op: &Op) -> Self {
+    pub(crate) fn find(map: &MapView, old: &Record, new: &[u8], op: &Op) -> Self {
         let (mut kept, is_put) = (KeptScores::default(), matches!(op, Op::Put { .. }));
         let Some(schema) = map.map.schema().filter(|_| !Mutant::RescoresEveryWrite.is_on()) else {
             return kept;
@@ -47,10 +48,8 @@ impl<'a> KeptScores<'a> {
                 continue;
             }
             if still_holds(binding, from, before, after) || Mutant::KeepsStaleScores.is_on() {
-                let columns = binding.columns_under(from.binding);
-                kept.values.extend(columns.map(|column| (column, before.value(column))));
-                let kept_from = from.kept_from.or(Some(old.row_version())).filter(|_| !from.is_refused());
-                kept.lineage.push(Lineage { kept_from, ..from });
+                kept.columns.extend(binding.columns_under(from.binding));
+                kept.lineage.push(from.binding);
                 kept.bindings.push(binding.id);
             }
         }
@@ -62,15 +61,15 @@ impl<'a> KeptScores<'a> {
                 && binding.reads_same(|versions| versions.contains(&binding.model.version), before, after)
         });
         kept.bindings.extend(stay_null.map(|binding| binding.id));
-        kept.keep_reasons(map, before);
+        kept.keep_reasons(map);
         kept
     }
 
     /// Keeps the reasons of the bindings whose scores or decisions are kept (rule 79).
-    fn keep_reasons(&mut self, map: &MapView, before: RowRef<'a>) {
+    fn keep_reasons(&mut self, map: &MapView) {
         let kept = self.bindings.iter().chain(self.decided.iter().filter(|id| !self.bindings.contains(id)));
         let columns = kept.filter_map(|binding| map.reasons_column(*binding));
-        self.values.extend(columns.map(|column| (column, before.value(column))));
+        self.columns.extend(columns);
     }
 
     /// Keeps the decisions whose inputs are unchanged, and their nulls unless a live put expects a decision. Returns the bindings
@@ -79,7 +78,7 @@ impl<'a> KeptScores<'a> {
         &mut self,
         map: &MapView,
         old: &Record,
-        before: RowRef<'a>,
+        before: RowRef<'_>,
         after: RowRef<'_>,
         op: &Op,
     ) -> SmallVec<[BindingId; 2]> {
@@ -89,7 +88,7 @@ impl<'a> KeptScores<'a> {
             let is_expected = matches!(op, Op::Put { .. }) && !is_history && before.is_null(decider.column);
             if !is_expected && has_same_inputs(map, decider, old, before, after) {
                 if !Mutant::DecidesEveryWrite.is_on() {
-                    self.values.extend(decider.columns().map(|column| (column, before.value(column))));
+                    self.columns.extend(decider.columns());
                     self.decided.push(decider.binding);
                 }
             } else if !is_history {
@@ -97,6 +96,29 @@ impl<'a> KeptScores<'a> {
             }
         }
         redecided
+    }
+
+    /// The kept values of the old row, by column.
+    pub(crate) fn values<'a>(
+        &self,
+        map: &'a MapView,
+        old: Option<&'a Record>,
+    ) -> Result<Vec<(usize, Scalar<'a>)>> {
+        let Some((old, schema)) = old.filter(|_| !self.columns.is_empty()).zip(map.map.schema()) else {
+            return Ok(Vec::new());
+        };
+        let row = RowRef::trusted(schema, old.value())?;
+        Ok(self.columns.iter().map(|column| (*column, row.value(*column))).collect())
+    }
+
+    /// The kept lineage of the old row. A score names the version of the row that it was computed for.
+    pub(crate) fn lineage<'a>(&self, old: Option<&'a Record>) -> SmallVec<[Lineage<'a>; 2]> {
+        let Some(old) = old.filter(|_| !self.lineage.is_empty()) else { return SmallVec::new() };
+        let keep = |from: Lineage<'a>| {
+            let kept_from = from.kept_from.or(Some(old.row_version())).filter(|_| !from.is_refused());
+            Lineage { kept_from, ..from }
+        };
+        old.lineage().filter(|from| self.lineage.contains(&from.binding)).map(keep).collect()
     }
 
     /// Whether the scores of this binding are kept.

@@ -17,7 +17,7 @@ use crate::{
         Change, Effect, Op, Outcome, Served, WindowChange,
         delivery::outbox::outbox_puts,
         primary::log_writer::LogWriter,
-        scores::{decisions::Undecided, kept::KeptScores, requests::ScoreSet},
+        scores::{decisions::Undecided, requests::ScoreSet},
     },
     store::{Parts, Record},
 };
@@ -26,29 +26,28 @@ impl WritePath<'_> {
     #[inline]
     pub(super) fn assemble(&self, op: &Operation, mut write: Box<Write>, effects: &mut Vec<Effect>) -> Next {
         let mut scores = std::mem::take(&mut write.scores);
-        let kept = op.kept_scores(&write.map, write.old.as_ref(), &write.value);
         // A missing score of the old row may have arrived while the write waited.
-        scores.remove(|binding| kept.contains(binding));
-        let assembly = Assembly { log: &self.log, op, write: &write, kept: &kept };
+        scores.remove(|binding| write.kept.contains(binding));
+        let assembly = Assembly { log: &self.log, op, write: &write };
         Next::Go(Stage::Append(assembly.complete(&mut scores, effects)))
     }
 }
 
 /// The inputs of a stored row, besides its new scores. Assembling changes no state.
-pub(super) struct Assembly<'a> {
-    pub(super) log: &'a LogWriter<'a>,
-    pub(super) op: &'a Operation,
-    pub(super) write: &'a Write,
-    pub(super) kept: &'a KeptScores<'a>,
+struct Assembly<'a> {
+    log: &'a LogWriter<'a>,
+    op: &'a Operation,
+    write: &'a Write,
 }
 
 impl Assembly<'_> {
     /// The answer and the changes of the write, or its refusal if a required score is missing.
-    pub(super) fn complete(&self, scores: &mut ScoreSet, effects: &mut Vec<Effect>) -> Completion {
-        let Assembly { op, write, kept, .. } = *self;
+    fn complete(&self, scores: &mut ScoreSet, effects: &mut Vec<Effect>) -> Completion {
+        let Assembly { op, write, .. } = *self;
         let assignment = write.assignment.as_ref().filter(|_| op.policy.is_sampled && !write.is_pending);
-        let served = assignment
-            .and_then(|assignment| Some((&assignment.stable, assignment.outcome(&write.map, kept, scores)?)));
+        let served = assignment.and_then(|assignment| {
+            Some((&assignment.stable, assignment.outcome(&write.map, &write.kept, scores)?))
+        });
         let sample = |record: &Record| {
             let (stable, by) = served?;
             let known_series = self.known_series();
@@ -80,20 +79,20 @@ impl Assembly<'_> {
 
     /// The row with its scores, decisions and lineage. That of a dry run has no version.
     fn record(&self, scores: &mut ScoreSet, effects: &mut Vec<Effect>) -> Result<Record> {
-        let Assembly { log, op, write, kept } = *self;
+        let Assembly { log, op, write } = *self;
         let (map, key) = (&*write.map, op.request.key.packed());
         let scored = match map.rolling.as_ref().filter(|_| write.event.is_some()) {
             Some(plan) => {
                 let created = (plan.created, Scalar::I64(log.next_seq().0 as i64));
                 scores.fill_row_or_refuse(map, &write.value, &[created])
             }
-            None => scores.fill_row(map, &write.value, &kept.values)?,
+            None => scores.fill_row(map, &write.value, &write.kept.values(map, write.old.as_ref())?)?,
         };
         let value = self.with_decisions(scored, effects)?;
-        let mut parts = Parts::of(key, &value);
-        parts.lineage.extend(kept.lineage.iter().copied().chain(scores.marked_lineage(map, key, &value)));
+        let mut parts = Parts { lineage: write.kept.lineage(write.old.as_ref()), ..Parts::of(key, &value) };
+        parts.lineage.extend(scores.marked_lineage(map, key, &value));
         if op.policy.stores {
-            let settled = kept.bindings.len() + scores.lineage().count();
+            let settled = write.kept.bindings.len() + scores.lineage().count();
             parts.unscored =
                 settled < map.bindings.len() && !write.is_pending && !Mutant::StoresUnmarked.is_on();
             parts = write.lifetime.stamp(parts, log);
@@ -103,13 +102,13 @@ impl Assembly<'_> {
 
     /// The scored row with the decisions that it does not keep.
     fn with_decisions(&self, scored: Vec<u8>, effects: &mut Vec<Effect>) -> Result<Vec<u8>> {
-        let Assembly { op, write, kept, .. } = *self;
-        if !op.policy.gets_decisions || write.map.deciders.len() == kept.decided.len() {
+        let Assembly { op, write, .. } = *self;
+        if !op.policy.gets_decisions || write.map.deciders.len() == write.kept.decided.len() {
             return Ok(scored);
         }
         let mixed = write.assignment.as_ref().filter(|_| Mutant::MixesRevisions.is_on());
         let map = mixed.map_or(&write.map, |assignment| &assignment.stable);
-        let deciders = map.deciders.iter().filter(|decider| !kept.decided.contains(&decider.binding));
+        let deciders = map.deciders.iter().filter(|decider| !write.kept.decided.contains(&decider.binding));
         let row =
             Undecided { key: op.request.key.payload(), row: &scored, known_series: self.known_series() };
         match map.decide(deciders, row) {

@@ -21,9 +21,9 @@ impl WritePath<'_> {
         if let Some(value) = map.with_computed(key, &write.value, report) {
             write.value = value.into();
         }
-        let canary = map.canary_for(key, &write.value, self.log.env.me).filter(|_| {
-            !map.has_stable_refusal(op.kept_scores(map, write.old.as_ref(), &write.value).lineage)
-        });
+        let canary = map
+            .canary_for(key, &write.value, self.log.env.me)
+            .filter(|_| !map.has_stable_refusal(op.kept_scores(&write).lineage(write.old.as_ref())));
         let by = if canary.is_some() { ServedBy::Candidate } else { ServedBy::Stable };
         write.assignment = map.candidate.is_some().then(|| Assignment { stable: map.clone(), by });
         if let Some(canary) = canary {

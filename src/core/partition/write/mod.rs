@@ -2,7 +2,8 @@
 //!
 //! An operation passes the [`Stage`]s from top to bottom, and skips those that its map does not need. A stage is the function and
 //! the file of its name. It returns [`Next`], and never calls another stage. Only [`WritePath::advance`] parks an operation, and
-//! only [`WritePath::wake`] resumes it. A parked write holds the lock of its key.
+//! only [`WritePath::wake`] resumes it, after a cut-over in an earlier stage. An operation that waits after `Lock` holds its key,
+//! unless it is a dry run.
 
 use self::{
     append::Completion,
@@ -17,21 +18,21 @@ use super::{Effect, Request, View, primary::log_writer::LogWriter};
 /// The position of an operation on the path, with the data that it has there.
 #[derive(Debug)]
 enum Stage {
-    /// **Waits for its key**, behind earlier operations on it.
+    /// **Waits for its key**, behind earlier operations on it. The request's deadline refuses it.
     Lock,
     /// Chooses the action, given the latest version of the row. A refusal, a removal and a plain put go on to `Append`.
     Resolve,
-    /// **Waits for its entry processor**, and returns to `Resolve` with the output.
+    /// **Waits for its entry processor**, and returns to `Resolve` with the output. The request's deadline refuses it.
     Process(Box<ProcessorCall>),
     /// Adds labels and rolling features. An event is admitted here, and cannot be refused afterwards (rule 29).
     Prepare(Box<Write>),
-    /// **Waits for its context** from other partitions.
+    /// **Waits for its context** from other partitions. At its deadline, it goes on without the missed values.
     Context(Box<Write>, Box<Reads>),
     /// Evaluates computed columns, and assigns the row to the stable revision or to the canary.
     Compute(Box<Write>),
-    /// **Waits for its scores.**
+    /// **Waits for its scores.** At its deadline, it goes on, and `Assemble` marks or refuses the row.
     Score(Box<Write>),
-    /// **Waits for the earlier events of its entity** (rule 30) **and the earlier records of its batch** (rule 71).
+    /// **Waits for the earlier events of its entity** (rule 30) **and the earlier records of its batch** (rule 71), without a deadline.
     Order(Box<Write>),
     /// Builds the stored row: scores, decisions and lineage.
     Assemble(Box<Write>),

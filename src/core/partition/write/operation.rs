@@ -72,15 +72,11 @@ impl Operation {
         displaced
     }
 
-    /// The scores that it keeps when it replaces `old` by the packed row `new`.
-    pub(super) fn kept_scores<'a>(
-        &self,
-        map: &'a MapView,
-        old: Option<&'a Record>,
-        new: &[u8],
-    ) -> KeptScores<'a> {
-        match old.filter(|_| self.policy.keeps_scores) {
-            Some(old) => KeptScores::find(map, old, new, &self.request.op),
+    /// The scores that its write can keep of the old row.
+    #[inline]
+    pub(super) fn kept_scores(&self, write: &Write) -> KeptScores {
+        match write.old.as_ref().filter(|_| self.policy.keeps_scores) {
+            Some(old) => KeptScores::find(&write.map, old, &write.value, &self.request.op),
             None => KeptScores::default(),
         }
     }
@@ -94,7 +90,7 @@ pub(crate) struct Write {
     pub(super) lifetime: Lifetime,
     /// The view that serves the row: its map's, or that of the candidate.
     pub(crate) map: Arc<MapView>,
-    /// The row that it replaces. It is read again after each wait, in which a late score may have been added.
+    /// The row that it replaces.
     pub(super) old: Option<Record>,
     /// The event, if it creates a row in a map with rolling features.
     pub(crate) event: Option<AdmittedEvent>,
@@ -106,6 +102,8 @@ pub(crate) struct Write {
     pub(super) is_pending: bool,
     /// The revision that serves the row, in a map with a candidate.
     pub(super) assignment: Option<Assignment>,
+    /// The scores and decisions that it keeps of `old`, from the stage `Score` on.
+    pub(super) kept: KeptScores,
     /// The scores that were requested for it.
     pub(super) scores: ScoreSet,
 }
@@ -122,7 +120,21 @@ impl Write {
             outgoing: Outgoing::default(),
             is_pending: false,
             assignment: None,
+            kept: KeptScores::default(),
             scores: ScoreSet::default(),
         })
+    }
+
+    /// Reads the old row again after a wait. A score that it lacked may have been added, and is then kept.
+    pub(super) fn refresh_old(&mut self, op: &Operation, log: &LogWriter<'_>) {
+        // An event replaces no row.
+        if self.event.is_some() {
+            return;
+        }
+        let latest = op.latest_row(log);
+        if !self.old.as_ref().zip(latest.as_ref()).is_some_and(|(old, latest)| old.same(latest)) {
+            self.old = latest;
+            self.kept = op.kept_scores(self);
+        }
     }
 }

@@ -142,9 +142,7 @@ impl WritePath<'_> {
         self.log.admission.leave(Cost::of(&op.request));
         if let Some(write) = stage.write_mut() {
             self.log.score_requests.cancel(&write.scores);
-            if write.event.is_none() {
-                write.old = op.latest_row(&self.log);
-            }
+            write.refresh_old(&op, &self.log);
         }
         Some((op, stage))
     }

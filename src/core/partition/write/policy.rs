@@ -20,7 +20,7 @@ pub(crate) enum Issuer {
 
 /// The treatment of one operation, resolved at its admission.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Policy {
+pub(super) struct Policy {
     /// Its row and its events are stored, so it needs memory, and its key while it waits.
     pub(super) stores: bool,
     /// Its incidents and decisions count in the metrics.

@@ -10,11 +10,11 @@ const MAX_TOKENS: usize = 4096;
 /// The tokens of the writes that this primary has resolved, until their successors come. They are soft state: the loss of one
 /// costs its client a retry.
 #[derive(Debug, Default)]
-pub(crate) struct Predecessors(BTreeSet<NonZeroU64>);
+pub(super) struct Predecessors(BTreeSet<NonZeroU64>);
 
 impl Predecessors {
     /// Refuses a write whose predecessor has not been resolved.
-    pub(crate) fn check(&mut self, precedence: Precedence) -> Result<()> {
+    pub(super) fn check(&mut self, precedence: Precedence) -> Result<()> {
         if precedence.after.is_none_or(|token| self.0.remove(&token)) {
             return Ok(());
         }
@@ -23,7 +23,7 @@ impl Predecessors {
     }
 
     /// Lets the successor of a write follow.
-    pub(crate) fn resolved(&mut self, precedence: Precedence) {
+    pub(super) fn resolved(&mut self, precedence: Precedence) {
         let Some(token) = precedence.token else { return };
         if self.0.len() == MAX_TOKENS {
             self.0.clear();

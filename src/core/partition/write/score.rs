@@ -9,7 +9,6 @@ use embergrid_base::{
 
 use super::{
     Next, Stage, WritePath,
-    assemble::Assembly,
     key_locks::OpId,
     operation::{Operation, Write},
     parking::Parked,
@@ -19,30 +18,22 @@ use crate::{
     binding::{Compiled, Mode, Scores},
     partition::{
         Effect, ScoreTask, ServedBy, Ticket,
-        scores::{
-            canary::Assignment,
-            requests::{Requester, ScoreSet},
-        },
+        scores::{canary::Assignment, requests::Requester},
     },
 };
 
 impl WritePath<'_> {
     /// Requests the scores that a write does not keep of the row that it replaces.
     pub(super) fn score(&mut self, op: &Operation, mut write: Box<Write>, effects: &mut Vec<Effect>) -> Next {
-        let kept = op.kept_scores(&write.map, write.old.as_ref(), &write.value);
+        write.kept = op.kept_scores(&write);
         let is_awaited = |binding: &&Arc<Compiled>| {
             (binding.mode == Mode::Sync || op.policy.needs_all_scores)
-                && !kept.contains(binding.id)
+                && !write.kept.contains(binding.id)
                 && !write.is_pending
         };
         let awaited = || write.map.bindings.iter().filter(is_awaited);
         let Some(until_us) = awaited().map(|binding| deadline_us(op, binding)).min() else {
-            if write.event.is_some() || !self.has_turn(op, &write) {
-                return Next::Go(Stage::Order(write));
-            }
-            // Shortcut for a write that waits for nothing, such as a label: `Assemble` would compare the rows once more.
-            let assembly = Assembly { log: &self.log, op, write: &write, kept: &kept };
-            return Next::Go(Stage::Append(assembly.complete(&mut ScoreSet::default(), effects)));
+            return Next::Go(Stage::Order(write));
         };
         if until_us <= self.log.env.now.mono_us {
             awaited().for_each(|binding| write.scores.add_missing(binding.clone()));

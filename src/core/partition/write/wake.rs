@@ -72,7 +72,20 @@ impl WritePath<'_> {
                 );
                 Stage::refusal(*error)
             }
-            (stage, wake) => unreachable!(
+            // The stages are listed, so that the compiler asks what wakes a new one.
+            (
+                stage @ (Stage::Lock
+                | Stage::Resolve
+                | Stage::Process(_)
+                | Stage::Prepare(_)
+                | Stage::Context(..)
+                | Stage::Compute(_)
+                | Stage::Score(_)
+                | Stage::Order(_)
+                | Stage::Assemble(_)
+                | Stage::Append(_)),
+                wake,
+            ) => unreachable!(
                 "{wake:?} cannot end the wait of operation {id:?} in {:?}",
                 std::mem::discriminant(&stage)
             ),
