@@ -69,7 +69,8 @@ impl Assembly<'_> {
 
     fn check_required(&self, scores: &ScoreSet) -> Result<()> {
         let requires_all = Mutant::RefusesAdmittedEvents.is_on() && self.write.event.is_some();
-        let Some(late) = scores.missing().find(|binding| !self.op.policy.may_lack(binding) || requires_all)
+        let Some(late) =
+            scores.missing().find(|binding| !self.op.may_lack(self.write, binding) || requires_all)
         else {
             return Ok(());
         };

@@ -10,6 +10,7 @@ use super::{
     policy::{Issuer, Policy},
 };
 use crate::{
+    binding::{Compiled, Mode, OnDeadline},
     partition::{
         MapView, Origin, ProcessorOutput, Request,
         delivery::outbox::Outgoing,
@@ -70,6 +71,13 @@ impl Operation {
         let displaced = (self.retries.len() == MAX_RETRIES).then(|| self.retries.remove(0));
         self.retries.push(origin);
         displaced
+    }
+
+    /// Whether its write may be stored without the score of this binding. An admitted event always may (rule 29), also if the
+    /// features were retired and the binding has changed since.
+    pub(super) fn may_lack(&self, write: &Write, binding: &Compiled) -> bool {
+        let is_optional = binding.mode == Mode::Async || binding.on_deadline == OnDeadline::StoreUnscored;
+        write.event.is_some() || (is_optional && !self.policy.needs_all_scores)
     }
 
     /// The scores that its write can keep of the old row.

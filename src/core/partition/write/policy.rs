@@ -3,10 +3,7 @@
 
 use embergrid_base::types::JobId;
 
-use crate::{
-    binding::{Compiled, Mode, OnDeadline},
-    partition::{Op, PutMode},
-};
+use crate::partition::{Op, PutMode};
 
 /// The producer of an operation. Only a client's has a reply of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,11 +67,5 @@ impl Policy {
             },
             _ => live,
         }
-    }
-
-    /// Whether the operation may end without the score of this binding.
-    pub(super) fn may_lack(self, binding: &Compiled) -> bool {
-        (binding.mode == Mode::Async || binding.on_deadline == OnDeadline::StoreUnscored)
-            && !self.needs_all_scores
     }
 }

@@ -87,7 +87,7 @@ fn take_score(op: &Operation, write: &mut Write, ticket: Ticket, result: Result<
     {
         return Some(Wake::CandidateFailed(stable.clone()));
     }
-    let is_optional = binding.is_some_and(|binding| op.policy.may_lack(binding));
+    let is_optional = binding.is_some_and(|binding| op.may_lack(write, binding));
     match result {
         Ok(computed) => write.scores.resolve(ticket, Some(computed)),
         Err(error) if is_optional && error.is_transient() => write.scores.resolve(ticket, None),

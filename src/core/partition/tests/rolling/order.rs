@@ -89,3 +89,15 @@ fn queued_events_end_with_their_map() {
     assert_eq!(map.apply(Command::delete("map", "payments")), ["not_found"; 2]);
     assert_eq!((map.bench.core.under_way(), map.bench.core.next_deadline()), (0, None));
 }
+
+#[test]
+fn an_admitted_event_is_stored_although_its_binding_has_become_required() {
+    for is_late in [false, true] {
+        let mut map = queued();
+        map.bench.apply(payments(""));
+        assert_eq!(map.apply(binding("on_deadline = 'reject'")), ["score 3: a1 n=0", "score 4: a2 n=1"]);
+        assert_eq!(map.score(4, Ok(0.4)), NOTHING);
+        let effects = if is_late { map.pass_until(5) } else { map.score(3, Err(Error::overloaded("full"))) };
+        assert_eq!(effects[..2], ["a1 n=0 unscored", "a2 n=1 by 1"]);
+    }
+}
