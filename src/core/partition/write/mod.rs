@@ -48,7 +48,7 @@ impl WritePath<'_> {
                 Stage::Lock => self.lock(&op),
                 Stage::Resolve => self.resolve(&mut op, effects),
                 Stage::Process(call) => self.process(&op, call, effects),
-                Stage::Prepare(write) => self.prepare(&op, write, effects),
+                Stage::Prepare(write) => self.prepare(&mut op, write, effects),
                 Stage::Context(write, reads) => self.context(&mut op, write, reads, effects),
                 Stage::Compute(write) => self.compute(&op, write, effects),
                 Stage::Score(write) => self.score(&op, write, effects),

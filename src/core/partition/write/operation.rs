@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use embergrid_base::types::Precedence;
 
 use super::{
     action::Lifetime,
@@ -34,6 +35,8 @@ pub(crate) struct Operation {
     pub(crate) id: Option<OpId>,
     /// The origins of the request's retries, which get the same answer.
     pub(crate) retries: Vec<Origin>,
+    /// The tokens of the request that are yet to be checked and recorded. An operation that starts over has used them.
+    pub(super) precedence: Precedence,
     /// The start of its score deadlines: its admission, or the end of its wait for a processor, context or a failed candidate.
     pub(super) score_from_us: u64,
     /// The output of its processor, once that has run.
@@ -45,6 +48,7 @@ impl Operation {
     pub(super) fn new(request: Box<Request>, hash: KeyHash, issuer: Issuer, now_us: u64) -> Self {
         let policy = Policy::of(&request.op, issuer);
         Operation {
+            precedence: request.precedence,
             request,
             hash,
             issuer,

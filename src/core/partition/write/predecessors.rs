@@ -14,8 +14,8 @@ pub(super) struct Predecessors(BTreeSet<NonZeroU64>);
 
 impl Predecessors {
     /// Refuses a write whose predecessor has not been resolved.
-    pub(super) fn check(&mut self, precedence: Precedence) -> Result<()> {
-        if precedence.after.is_none_or(|token| self.0.remove(&token)) {
+    pub(super) fn check(&mut self, precedence: &mut Precedence) -> Result<()> {
+        if precedence.after.take().is_none_or(|token| self.0.remove(&token)) {
             return Ok(());
         }
         Err(Error::conflict("the write has overtaken the one that it must follow")
@@ -23,8 +23,8 @@ impl Predecessors {
     }
 
     /// Lets the successor of a write follow.
-    pub(super) fn resolved(&mut self, precedence: Precedence) {
-        let Some(token) = precedence.token else { return };
+    pub(super) fn resolved(&mut self, precedence: &mut Precedence) {
+        let Some(token) = precedence.token.take() else { return };
         if self.0.len() == MAX_TOKENS {
             self.0.clear();
         }

@@ -22,13 +22,13 @@ impl WritePath<'_> {
     #[inline]
     pub(super) fn prepare(
         &mut self,
-        op: &Operation,
+        op: &mut Operation,
         mut write: Box<Write>,
         effects: &mut Vec<Effect>,
     ) -> Next {
         let prepared = self.add_labels_and_features(op, &mut write, effects);
         if !prepared.as_ref().is_err_and(Error::is_transient) {
-            self.table.predecessors.resolved(op.request.precedence);
+            self.table.predecessors.resolved(&mut op.precedence);
         }
         Next::Go(match prepared {
             Ok(Some(reads)) => Stage::Context(write, reads),

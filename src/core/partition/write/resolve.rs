@@ -24,13 +24,13 @@ use crate::{
 impl WritePath<'_> {
     #[inline]
     pub(super) fn resolve(&mut self, op: &mut Operation, effects: &mut Vec<Effect>) -> Next {
-        if let Err(error) = self.table.predecessors.check(op.request.precedence) {
+        if let Err(error) = self.table.predecessors.check(&mut op.precedence) {
             self.detach_idempotency_key(op, effects);
             return Next::Go(Stage::refusal(error));
         }
         let next = self.take_action(op).unwrap_or_else(Stage::refusal);
         if matches!(&next, Stage::Append(completion) if !completion.is_transient()) {
-            self.table.predecessors.resolved(op.request.precedence);
+            self.table.predecessors.resolved(&mut op.precedence);
         }
         Next::Go(next)
     }
