@@ -144,6 +144,7 @@ impl WritePath<'_> {
         for id in outdated {
             self.wake(id, Wake::Cutover, effects);
         }
+        self.wake_ready(effects);
     }
 }
 
