@@ -146,7 +146,7 @@ pub(crate) struct Process {
     /// Its worker has been told that the rows are at their limit.
     is_full: bool,
     effects: Vec<Effect>,
-    /// The hash of all effects of its worker.
+    /// The hash of all effects of its worker and its supervision.
     pub(crate) trace: Trace,
 }
 
@@ -462,6 +462,7 @@ impl Process {
     fn follow(&mut self, effects: Vec<supervision::Effect>, out: &mut Vec<Out>) {
         let (node, incarnation) = (self.setup.node, self.setup.incarnation);
         for effect in effects {
+            self.trace.supervision_effect(&effect);
             match effect {
                 supervision::Effect::Placement(catalog) => {
                     self.primaries = Primaries::of(&catalog);

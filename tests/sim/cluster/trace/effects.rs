@@ -3,7 +3,7 @@
 use embergrid_base::types::NodeId;
 use embergrid_core::feed;
 use embergrid_core::partition::{Decided, MapView, ProcessorTask, ReasonsTask, ScoreTask, Served};
-use embergrid_core::worker::{Effect, Forward};
+use embergrid_core::worker::{Effect, Forward, supervision};
 
 use super::Trace;
 use crate::cluster::process::Out;
@@ -73,6 +73,20 @@ impl Trace {
         }
     }
 
+    /// Hashes an effect of a node's supervision.
+    pub(crate) fn supervision_effect(&mut self, effect: &supervision::Effect) {
+        use supervision::Effect;
+        self.add_kind(effect);
+        match effect {
+            Effect::Placement(catalog) => self.add((catalog.version, catalog.placement)),
+            Effect::Lease { until_us } => self.add(until_us),
+            Effect::Full(nodes) | Effect::FullDisks(nodes) => self.add(nodes),
+            Effect::ClockStepped { .. } => self.add_text(effect),
+            // These are hashed as outputs of the node.
+            Effect::Send { .. } | Effect::Propose { .. } | Effect::Confirm { .. } => {}
+        }
+    }
+
     fn add_view(&mut self, view: &MapView) {
         self.add((view.map.id, view.map.schema().map(|schema| schema.id())));
         view.bindings.iter().for_each(|binding| self.add((binding.id, binding.revision)));
@@ -90,7 +104,7 @@ impl Trace {
                 self.add_encoded(command);
             }
             Out::Confirm { round } => self.add(round),
-            Out::Offered(partition, log) => self.add((partition, log.committed)),
+            Out::Offered(partition, log) => self.add_encoded((partition, log.committed, &log.tail)),
             // These are made from effects of the worker.
             Out::Reply { .. }
             | Out::Forward(_)

@@ -1,8 +1,8 @@
-//! The trace of a run: a hash of every event with its time, every effect of a worker, every frame, disk write, command of the
+//! The trace of a run: a hash of every event with its time, every effect of a node, every frame, disk write, command of the
 //! control group and reply.
 //!
-//! Two runs of one seed have the same trace, and so do two builds that behave alike: `.ci/same-traces` relies on that. Values are
-//! hashed by their serialization, or by an exhaustive pattern, so that a new field or variant cannot be left out.
+//! Two runs of one seed have the same trace, and so do two builds that behave alike: `.ci/same-traces` relies on that. Entries, frames
+//! and replies are hashed by their serialization, and effects by exhaustive matches, so that new ones are not left out.
 
 mod content;
 mod effects;
@@ -16,19 +16,25 @@ use serde::Serialize;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// A running hash.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) struct Trace {
     hash: u64,
     /// The number of words that were hashed.
     length: u64,
     /// The length from which further words are ignored.
-    limit: Option<u64>,
+    limit: u64,
+}
+
+impl Default for Trace {
+    fn default() -> Self {
+        Trace::with_limit(None)
+    }
 }
 
 impl Trace {
     /// A trace of the first `limit` words only, to compare with that of a run which has failed there.
     pub(crate) fn with_limit(limit: Option<u64>) -> Self {
-        Trace { limit, ..Trace::default() }
+        Trace { hash: 1, length: 0, limit: limit.unwrap_or(u64::MAX) }
     }
 
     pub(crate) fn value(&self) -> u64 {
@@ -65,11 +71,18 @@ impl Hasher for Trace {
     }
 
     fn write(&mut self, bytes: &[u8]) {
-        self.write_u64(xxh3_64(bytes));
+        // Most values are single numbers.
+        self.write_u64(match *bytes {
+            [byte] => byte.into(),
+            [a, b] => u16::from_le_bytes([a, b]).into(),
+            [a, b, c, d] => u32::from_le_bytes([a, b, c, d]).into(),
+            [a, b, c, d, e, f, g, h] => u64::from_le_bytes([a, b, c, d, e, f, g, h]),
+            _ => xxh3_64(bytes),
+        });
     }
 
     fn write_u64(&mut self, word: u64) {
-        if self.limit != Some(self.length) {
+        if self.length < self.limit {
             self.length += 1;
             self.hash = (self.hash.rotate_left(5) ^ word).wrapping_mul(0x9E37_79B9_7F4A_7C15);
         }
