@@ -156,8 +156,11 @@ pub(super) fn fail_disk(catalog: &mut Catalog, node: NodeId, incarnation: Incarn
     if changed {
         restarts::stop_waiting(catalog);
     }
+    let before = catalog.configurations.clone();
     fail_over(catalog, node, Cause::Unresponsive);
-    bump_placement(catalog);
+    if changed || catalog.configurations != before {
+        bump_placement(catalog);
+    }
     Ok((Response::Node { changed }, false))
 }
 

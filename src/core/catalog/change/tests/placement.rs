@@ -286,3 +286,13 @@ fn a_full_cluster_forgets_a_silent_node_that_holds_nothing() {
     assert_eq!(catalog.member(NodeId(7)), None);
     assert_eq!(catalog.members().count(), MAX_NODES);
 }
+
+#[test]
+fn a_repeated_disk_failure_is_no_new_placement() {
+    let mut catalog = cluster(3, 4, 2, 1);
+    let command = Command::FailDisk { node: NodeId(1), incarnation: Incarnation(1) };
+    applied(&mut catalog, &command);
+    let placement = catalog.placement;
+    applied(&mut catalog, &command);
+    assert_eq!(catalog.placement, placement);
+}
