@@ -126,6 +126,7 @@ impl World {
         self.trace.add(index);
         self.trace.add_encoded((&asked.command, &answer));
         let (before, after) = (self.control.state(index - 1).clone(), self.control.state(index).clone());
+        self.trace.add_encoded(after.configurations());
         self.account(&asked.command, &answer, &before, &after)?;
         self.check_generations(&asked.command, &before, &after)?;
         if after.version > before.version {
