@@ -1,6 +1,7 @@
 //! One start of a node: the machines of the module `worker`, driven as a node drives them, with the scheduler in place of threads,
 //! sockets and timers.
 
+mod control;
 mod overruns;
 mod sessions;
 mod shadows;
@@ -10,7 +11,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use embergrid_base::types::{Error, Incarnation, NodeId, Now, PartitionId, SessionId};
-use embergrid_core::catalog::supervisor::{self, Headroom, MemoryUse, Settings};
+use embergrid_core::catalog::supervisor::Settings;
 use embergrid_core::catalog::{Catalog, Command};
 use embergrid_core::enrich::Incident;
 use embergrid_core::feed::{self, SubscriberId};
@@ -20,11 +21,11 @@ use embergrid_core::partition::{
 };
 use embergrid_core::store::Reader;
 use embergrid_core::worker::supervision::{self, Supervision};
-use embergrid_core::worker::{self, BatchId, Effect, Forward, Input, Primaries, Proposals, Worker};
+use embergrid_core::worker::{self, Effect, Forward, Input, Primaries, Proposals, Worker};
 
 use self::storage::DiskWork;
 use super::clock::Clock;
-use super::control::{Answer, Asker};
+use super::control::Asker;
 use super::models::{self, Scored};
 use super::oracle::recoveries::OfferedLog;
 use super::oracle::silence::Vigil;
@@ -411,96 +412,10 @@ impl Process {
         Ok(feed::Input::Subscribe { id, filter, kinds: feed::EventKinds::ALL, start, credits })
     }
 
-    /// The supervision takes something in: the node's catalog moves on, say.
-    pub(crate) fn supervise(
-        &mut self,
-        clock: &Clock,
-        now_us: u64,
-        input: supervisor::Input,
-        out: &mut Vec<Out>,
-    ) {
-        self.vigil.note(now_us, self.setup.settings.failure_timeout_us);
-        let mut effects = Vec::new();
-        self.supervision.handle(clock.now(now_us), input, &mut effects);
-        self.follow(effects, out);
-    }
-
-    pub(crate) fn hear(
-        &mut self,
-        clock: &Clock,
-        now_us: u64,
-        message: supervision::Message,
-        out: &mut Vec<Out>,
-    ) {
-        if let supervision::Message::Beacon(..) = message {
-            self.vigil.note(now_us, self.setup.settings.failure_timeout_us);
-        }
-        let mut effects = Vec::new();
-        self.supervision.handle_message(clock.now(now_us), message, &mut effects);
-        self.follow(effects, out);
-    }
-
     /// Puts the rows at their memory limit, or lifts it.
     pub(crate) fn limit_rows(&mut self, is_full: bool) {
         if std::mem::replace(&mut self.is_full, is_full) != is_full {
             self.post(Input::RowLimit(if is_full { 0 } else { u64::MAX }));
         }
-    }
-
-    pub(crate) fn beacon(&mut self, clock: &Clock, now_us: u64, headroom: Headroom, out: &mut Vec<Out>) {
-        self.vigil.note(now_us, self.setup.settings.failure_timeout_us);
-        let mut effects = Vec::new();
-        let disk = self.disk.as_ref().map(|disk| disk.used).unwrap_or_default();
-        self.supervision.beacon(
-            clock.now(now_us),
-            MemoryUse { disk, headroom, ..MemoryUse::default() },
-            &mut effects,
-        );
-        self.follow(effects, out);
-    }
-
-    fn follow(&mut self, effects: Vec<supervision::Effect>, out: &mut Vec<Out>) {
-        let (node, incarnation) = (self.setup.node, self.setup.incarnation);
-        for effect in effects {
-            self.trace.supervision_effect(&effect);
-            match effect {
-                supervision::Effect::Placement(catalog) => {
-                    self.primaries = Primaries::of(&catalog);
-                    self.post(Input::Placement(catalog));
-                }
-                supervision::Effect::Lease { until_us } => {
-                    self.post(Input::Lease { until_us });
-                }
-                supervision::Effect::Full(nodes) => self.post(Input::Full(nodes)),
-                supervision::Effect::FullDisks(nodes) => self.post(Input::FullDisks(nodes)),
-                supervision::Effect::ClockStepped { .. } => {}
-                supervision::Effect::Send { to, message } => out.push(Out::Send { to, message }),
-                supervision::Effect::Propose { proposal, command } => {
-                    out.push(Out::Propose { by: Asker::Supervisor(node, incarnation, proposal), command });
-                }
-                supervision::Effect::Confirm { round } => out.push(Out::Confirm { round }),
-            }
-        }
-    }
-
-    /// Proposes what the primaries ask for.
-    fn propose(&mut self, out: &mut Vec<Out>) {
-        while let Some((batch, command)) = self.proposals.next_command(self.supervision.catalog()) {
-            let by = Asker::Primaries(self.setup.node, self.setup.incarnation, batch);
-            out.push(Out::Propose { by, command: Box::new(command) });
-        }
-    }
-
-    /// What became of it.
-    pub(crate) fn answered(&mut self, batch: BatchId, answer: Answer, out: &mut Vec<Out>) {
-        let outcome = match answer {
-            Answer::Applied(Ok(response)) => worker::Outcome::Applied(response),
-            Answer::Applied(Err(_)) | Answer::NotTaken => worker::Outcome::NotTaken,
-            Answer::Unknown => worker::Outcome::Unknown,
-        };
-        let settled = self.proposals.settle(batch, outcome);
-        let refused = settled.refused.into_iter().map(|refused| Message::Input(Input::Refused(refused)));
-        self.mailbox.extend(refused);
-        self.propose(out);
     }
 }
