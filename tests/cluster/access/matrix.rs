@@ -173,7 +173,7 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
             "reader both definer",
         ),
         ("Admin/Drift", drift.encode_to_vec(), "reader both"),
-        // It takes both `admin` and `read`, which no role has.
+        // The call needs both `admin` and `read`, which no role has.
         ("Admin/SetDriftReference", drift.encode_to_vec(), ""),
         ("Admin/ListJobs", v1::ListJobsRequest {}.encode_to_vec(), "users"),
         ("Admin/DescribeJob", v1::DescribeJobRequest { job: 1 }.encode_to_vec(), "definer"),

@@ -12,7 +12,7 @@ use std::{
 
 use embergrid_base::{
     row::Kind,
-    types::{BindingId, CatalogVersion, Error, JobId, MapId, Result, SplitId, cold_sort_by_key},
+    types::{BindingId, CatalogVersion, Error, JobId, Key, MapId, Result, SplitId, cold_sort_by_key},
 };
 use serde::{Deserialize, Serialize};
 
@@ -20,7 +20,7 @@ use super::{CandidateView, SplitView, UpdateJob, UpdatePlan};
 use crate::{
     binding::{Compiled, Decider, compile_all},
     catalog::{Catalog, Connector, Map, Processors, RESTORING, RunState, Source, WHILE_RESTORING, WhenFull},
-    enrich::{Enricher, Section},
+    enrich::{Enricher, Incident, Section},
     rolling::{Layout, Plan},
 };
 
@@ -127,6 +127,13 @@ impl MapView {
         let sections = self.enricher.iter().flat_map(|enricher| &enricher.sections);
         let others = sections.filter_map(Section::windows).map(|windows| (windows.id, &windows.plan));
         self.rolling.iter().map(|plan| (self.map.id, plan)).chain(others)
+    }
+
+    /// The packed row with its computed columns, which follow all of its other columns; none if the map has none.
+    pub fn with_computed(&self, key: &Key, row: &[u8], mut report: impl FnMut(Incident)) -> Option<Vec<u8>> {
+        let Enricher { schema, computed, .. } = &**self.enricher.as_ref()?;
+        let failed = |column: usize| report(Incident::ComputeError(schema.columns()[column].name.clone()));
+        (!computed.is_empty()).then(|| computed.apply(schema, key.payload(), row, failed).ok())?
     }
 
     /// The columns that clients write and models or rules read, directly or through derived columns, in ascending order. None is a label.

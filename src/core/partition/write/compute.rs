@@ -1,15 +1,10 @@
 //! The stage `Compute`: computed columns, and then the choice of the revision that serves the complete row (protocol rule 80).
 
-use embergrid_base::types::Key;
-
 use super::{
     Next, Stage, WritePath,
     operation::{Operation, Write},
 };
-use crate::{
-    enrich::{Enricher, Incident},
-    partition::{Effect, MapView, ServedBy, scores::canary::Assignment},
-};
+use crate::partition::{Effect, ServedBy, scores::canary::Assignment};
 
 impl WritePath<'_> {
     #[inline]
@@ -30,14 +25,5 @@ impl WritePath<'_> {
             write.map = canary.clone();
         }
         Next::Go(Stage::Score(write))
-    }
-}
-
-impl MapView {
-    /// The packed row with its computed columns, which follow all of its other columns; none if the map has none.
-    pub fn with_computed(&self, key: &Key, row: &[u8], mut report: impl FnMut(Incident)) -> Option<Vec<u8>> {
-        let Enricher { schema, computed, .. } = &**self.enricher.as_ref()?;
-        let failed = |column: usize| report(Incident::ComputeError(schema.columns()[column].name.clone()));
-        (!computed.is_empty()).then(|| computed.apply(schema, key.payload(), row, failed).ok())?
     }
 }

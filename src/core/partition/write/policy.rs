@@ -18,19 +18,19 @@ pub(crate) enum Issuer {
 /// The treatment of one operation, resolved at its admission.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Policy {
-    /// Its row and its events are stored, so it needs memory, and its key while it waits.
+    /// The row and its events are stored, so the operation needs memory, and its key while it waits.
     pub(super) stores: bool,
-    /// Its incidents and decisions count in the metrics.
+    /// Incidents and decisions count in the metrics.
     pub(super) is_counted: bool,
-    /// Drift monitoring and the comparison of revisions sample it.
+    /// Drift monitoring and the comparison of revisions sample the row.
     pub(super) is_sampled: bool,
-    /// A row that it creates gets its context from a replay.
+    /// A new row gets its context from a replay.
     pub(super) defers_context: bool,
-    /// The rules of its bindings decide it.
+    /// The rules of the bindings decide the row.
     pub(super) gets_decisions: bool,
     /// Scores of the old row are kept if their inputs are the same (rule 57).
     pub(super) keeps_scores: bool,
-    /// Asynchronous bindings score it too, and any missing score refuses it.
+    /// Asynchronous bindings score the row too, and any missing score refuses it.
     pub(super) needs_all_scores: bool,
     /// The deadlines of bindings apply. For sources and jobs they would store a backlog unscored.
     pub(super) has_score_deadline: bool,

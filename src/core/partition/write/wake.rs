@@ -17,23 +17,23 @@ use crate::partition::{
 /// The reason why an operation is resumed.
 #[derive(Debug)]
 pub(crate) enum Wake {
-    /// The lock of its key was passed to it.
+    /// The lock of the key was passed on.
     Key,
-    /// Its processor has returned.
+    /// The entry processor has returned.
     Output(Box<ProcessorOutput>),
-    /// The last of its context reads was answered.
+    /// The last context read was answered.
     Values,
-    /// The last of its score requests was answered.
+    /// The last score request was answered.
     Scores,
     /// The candidate has failed on the row, which falls back to this stable view (rule 80).
     CandidateFailed(Arc<MapView>),
-    /// The write before it in its entity or its batch was appended.
+    /// The previous write of the entity or the batch was appended.
     Turn,
-    /// Its timer has expired.
+    /// The stage's timer has expired.
     Deadline,
-    /// Its map, a binding or a model has changed (rule 9).
+    /// The map, a binding or a model has changed (rule 9).
     Cutover,
-    /// Its processor, a model or an earlier record of its batch has failed.
+    /// The entry processor, a model or an earlier record of the batch has failed.
     Failed(Box<Error>),
 }
 

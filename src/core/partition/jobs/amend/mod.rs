@@ -78,7 +78,7 @@ pub enum ReplayMode {
 }
 
 impl Amendment {
-    /// The same amendment of a later state of the row; none if that needs none, or is another event.
+    /// This amendment, applied to a later state of the row; none if that state needs none, or is another event.
     pub(crate) fn rebase(
         &self,
         view: &MapView,
