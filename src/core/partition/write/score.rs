@@ -92,7 +92,9 @@ fn take_score(op: &Operation, write: &mut Write, ticket: Ticket, result: Result<
         Ok(computed) => write.scores.resolve(ticket, Some(computed)),
         Err(error) if is_optional && error.is_transient() => write.scores.resolve(ticket, None),
         // Later events may have counted this one (rule 29), and its label has to be stored too.
-        Err(error) if is_optional && write.map.rolling.is_some() => write.scores.refuse(ticket, &error),
+        Err(error) if write.event.is_some() || (is_optional && write.map.rolling.is_some()) => {
+            write.scores.refuse(ticket, &error)
+        }
         Err(mut error) => {
             // A source would send a record on which the model fails for ever, instead of storing a dead letter.
             if op.policy.is_batched && error.class == Class::Internal {

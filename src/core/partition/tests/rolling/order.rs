@@ -92,12 +92,18 @@ fn queued_events_end_with_their_map() {
 
 #[test]
 fn an_admitted_event_is_stored_although_its_binding_has_become_required() {
-    for is_late in [false, true] {
+    let (transient, permanent) = (Error::overloaded("full"), Error::invalid("null"));
+    for (error, stored) in
+        [(None, "a1 n=0 unscored"), (Some(transient), "a1 n=0 unscored"), (Some(permanent), "a1 n=0 by 0")]
+    {
         let mut map = queued();
         map.bench.apply(payments(""));
         assert_eq!(map.apply(binding("on_deadline = 'reject'")), ["score 3: a1 n=0", "score 4: a2 n=1"]);
         assert_eq!(map.score(4, Ok(0.4)), NOTHING);
-        let effects = if is_late { map.pass_until(5) } else { map.score(3, Err(Error::overloaded("full"))) };
-        assert_eq!(effects[..2], ["a1 n=0 unscored", "a2 n=1 by 1"]);
+        let effects = match error {
+            None => map.pass_until(5),
+            Some(error) => map.score(3, Err(error)),
+        };
+        assert_eq!(effects[..2], [stored, "a2 n=1 by 1"]);
     }
 }
