@@ -1,11 +1,16 @@
-//! The final check: a new client reads back every acknowledged payment, and its features and score are
+//! The final check: a new client reads back every payment, and its features and score are
 //! recomputed offline.
 
 use std::{collections::BTreeMap, sync::atomic::Ordering::Relaxed, time::Duration};
 
 use serde::Serialize;
 
-use super::{alerts::Alerts, bundle, marks::Marks, stream::MAX_PAYMENTS};
+use super::{
+    alerts::Alerts,
+    bundle,
+    marks::Marks,
+    stream::{MAX_PAYMENTS, Stream},
+};
 use crate::{
     clock::now,
     payments::{Inputs, Ledger, Payment, Simulator},
@@ -28,7 +33,7 @@ const SCORE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The result of the check.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Proof {
-    /// Rows that are missing or differ from the payment sent.
+    /// Acknowledged payments without a row, and rows that differ from the payment sent.
     pub(super) lost: u64,
     /// Rows with a rolling feature that does not match the card's earlier payments.
     pub(super) wrong_features: u64,
@@ -78,14 +83,16 @@ impl Proof {
         &mut self,
         sent: &[Payment],
         rows: &[Option<Row>],
+        acknowledged: &Marks,
         scorer: &Scorer,
         alerts: &Marks,
     ) -> Result<()> {
         let mut stored = Vec::new();
         for (payment, row) in sent.iter().zip(rows) {
+            self.lost += u64::from(row.is_none() && acknowledged.has(payment.id));
             stored.extend(row.as_ref().map(Row::columns).transpose()?.map(|row| Stored { payment, row }));
         }
-        self.lost += (sent.len() - stored.iter().filter(|one| one.is_as_sent()).count()) as u64;
+        self.lost += stored.iter().filter(|one| !one.is_as_sent()).count() as u64;
         let cards = stored.chunk_by_mut(|a, b| a.payment.card == b.payment.card);
         self.wrong_features += cards.map(wrong_features).sum::<u64>();
         let inputs: Vec<_> =
@@ -127,19 +134,19 @@ impl Proof {
     }
 }
 
-/// Reads back every acknowledged payment, and checks the received alerts against the decisions.
-pub(super) async fn prove(map: &Map, seed: u64, acknowledged: &Marks, alerts: &Alerts) -> Result<Proof> {
+/// Reads back every payment, and checks the received alerts against the decisions.
+pub(super) async fn prove(map: &Map, seed: u64, stream: &Stream, alerts: &Alerts) -> Result<Proof> {
     let mut proof = Proof::default();
     let expected = Marks::below(MAX_PAYMENTS + 1);
     let scorer = Scorer::load()?;
-    let (mut cards, mut batch) = (by_card(seed, acknowledged), Vec::new());
+    let (mut cards, mut batch) = (by_card(seed, &stream.sent), Vec::new());
     while let Some((_, payments)) = cards.pop_first() {
         batch.extend(payments);
         if batch.len() >= BATCH || cards.is_empty() {
             // Stop waiting once the check has failed.
             let timeout = if proof.verdict().is_ok() { SCORE_TIMEOUT } else { Duration::ZERO };
             let rows = read_back(map, &batch, timeout).await?;
-            proof.compare(&batch, &rows, &scorer, &expected)?;
+            proof.compare(&batch, &rows, &stream.acknowledged, &scorer, &expected)?;
             batch.clear();
         }
     }
@@ -156,11 +163,11 @@ pub(super) async fn prove(map: &Map, seed: u64, acknowledged: &Marks, alerts: &A
     Ok(proof)
 }
 
-/// Regenerates the acknowledged payments from the seed, grouped by card.
-fn by_card(seed: u64, acknowledged: &Marks) -> BTreeMap<String, Vec<Payment>> {
+/// Regenerates the sent payments from the seed, grouped by card.
+fn by_card(seed: u64, sent: &Marks) -> BTreeMap<String, Vec<Payment>> {
     let mut cards: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    let payments = Simulator::new(seed).filter(|payment| acknowledged.has(payment.id));
-    for payment in payments.take(acknowledged.count() as usize) {
+    let payments = Simulator::new(seed).filter(|payment| sent.has(payment.id));
+    for payment in payments.take(sent.count() as usize) {
         cards.entry(payment.card.clone()).or_default().push(payment);
     }
     cards
@@ -245,5 +252,39 @@ impl Scorer {
             Some(Data::F32(data)) => Ok(data.to_vec()),
             _ => Err(Error::internal("the payments model gives no f32 probabilities")),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use embergrid_client::Client;
+
+    use super::*;
+    use crate::{
+        demo::{live::Live, nodes::Nodes},
+        output::Output,
+    };
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_payment_without_an_acknowledgement_may_be_stored_or_not() {
+        const SEED: u64 = 1;
+        let nodes = Nodes::start(1, 0).await.unwrap();
+        let map = bundle::deploy(&Client::connect(&nodes.addresses()).await.unwrap(), None).await.unwrap();
+        let alerts = Alerts::listen(&map, Live::new(Output::new(true))).await.unwrap();
+        let (stream, description) = (Stream::new(map.clone(), SEED), map.description());
+        let card = Simulator::new(SEED).next().unwrap().card;
+        let payments: Vec<_> = Simulator::new(SEED).filter(|payment| payment.card == card).take(3).collect();
+        for payment in &payments {
+            stream.sent.mark(payment.id);
+        }
+        for payment in &payments[..2] {
+            let row = payment.pack(description.require_schema().unwrap()).unwrap();
+            map.put_raw(payment.key().unwrap(), row.into()).await.unwrap();
+        }
+        stream.acknowledged.mark(payments[1].id);
+        prove(&map, SEED, &stream, &alerts).await.unwrap().verdict().unwrap();
+
+        stream.acknowledged.mark(payments[2].id);
+        assert_eq!(prove(&map, SEED, &stream, &alerts).await.unwrap().lost, 1);
     }
 }

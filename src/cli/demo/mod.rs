@@ -155,7 +155,7 @@ impl Demo {
         live.finish();
         live.say("check", "a new client reads all back, and recomputes features and scores");
         let fresh = Client::connect(&nodes.addresses()).await?.map(bundle::MAP).await?;
-        let proof = check::prove(&fresh, self.seed, &stream.acknowledged, &alerts).await?;
+        let proof = check::prove(&fresh, self.seed, &stream, &alerts).await?;
         let report = Report::new(&measured, &proof);
         env.output.answer(&report, format_args!("\n{report}"))?;
         proof.verdict()?;

@@ -56,6 +56,8 @@ impl Arrivals {
 pub(super) struct Stream {
     map: Map,
     simulator: Arc<Mutex<Simulator>>,
+    /// The payments that were sent. One that was not acknowledged may still be stored.
+    pub(super) sent: Marks,
     /// The payments that were acknowledged.
     pub(super) acknowledged: Marks,
     /// Set when a node is killed.
@@ -75,6 +77,7 @@ impl Stream {
         Stream {
             map,
             simulator: Arc::new(Mutex::new(Simulator::new(seed))),
+            sent: Marks::below(MAX_PAYMENTS + 1),
             acknowledged: Marks::below(MAX_PAYMENTS + 1),
             outage: OnceLock::new(),
         }
@@ -108,6 +111,7 @@ impl Stream {
     }
 
     async fn put(&self, payment: Payment) -> Answer {
+        self.sent.mark(payment.id);
         let entry = [(payment.key, payment.row)];
         let put = RetryingWriter::new(self.map.clone(), 1).put(&entry).await;
         let put = put.and_then(|mut answers| answers.remove(0));
