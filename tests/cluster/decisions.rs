@@ -7,13 +7,9 @@ use embergrid_client::{
 };
 use futures_util::future::join_all;
 use serde_json::{Value, json};
-use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
-    net::TcpStream,
-};
 
 use crate::{
-    http::json_of,
+    http::{BegunRequest, json_of},
     nodes::{Cluster, soon},
     raw::channel,
 };
@@ -79,19 +75,6 @@ async fn every_node_replies_with_the_decision_which_outlives_its_primary() {
     }
 }
 
-/// Sends the head of a put, and waits until the node has looked the map up and asks for the body.
-async fn begin_put(address: &str) -> TcpStream {
-    let mut stream = TcpStream::connect(address).await.unwrap();
-    let head = format!(
-        "PUT /v1/maps/orders/rows/0 HTTP/1.1\r\nhost: {address}\r\nexpect: 100-continue\r\nconnection: close\r\n\
-         content-length: {}\r\n\r\n",
-        LARGE.len()
-    );
-    stream.write_all(head.as_bytes()).await.unwrap();
-    soon(stream.read_exact(&mut [0; "HTTP/1.1 100 Continue\r\n\r\n".len()])).await.unwrap();
-    stream
-}
-
 /// Puts rows until a reply has a decision, and returns the ids of those before it.
 async fn put_until_decided(address: &str, first: i64) -> std::ops::Range<i64> {
     let mut id = first;
@@ -107,17 +90,40 @@ async fn a_reply_that_races_with_the_first_rules_has_the_decision_of_its_row() {
     let client = cluster.client(0).await;
     apply(&client, &[ORDERS]).await;
     let addresses = || cluster.nodes.iter().map(|node| node.address.as_str());
-    let begun = join_all(addresses().map(begin_put)).await;
+    let begun =
+        join_all(addresses().map(|address| BegunRequest::post(address, "/v1/maps/orders/rows/0", LARGE)))
+            .await;
     let writers = addresses().cycle().zip(1..=9).map(|(address, at)| put_until_decided(address, at << 32));
     let (undecided, ()) = tokio::join!(soon(join_all(writers)), apply(&client, &[ORDERS, RULES]));
     cluster.wait_until("all decide", |grid| grid.adopted() >= cluster.grid(0).adopted()).await;
-    for mut stream in begun {
-        stream.write_all(LARGE.as_bytes()).await.unwrap();
-        let mut reply = String::new();
-        soon(stream.read_to_string(&mut reply)).await.unwrap();
+    for request in begun {
+        let reply = request.finish().await;
         assert!(reply.contains(r#""decisions":{"decision":"decline","rule":"large@1"}"#), "{reply}");
     }
     for id in undecided.into_iter().flatten() {
         assert_eq!(stored_rule(&cluster.nodes[0].address, id).await, Value::Null, "{id}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_column_that_is_added_during_a_request_is_null_unless_a_rule_reads_it() {
+    let cluster = Cluster::found(3).await;
+    let (client, address) = (cluster.client(0).await, &cluster.nodes[0].address);
+    let rows = Value::from_iter((0..20).map(|id| json!({"key": id, "row": {"amount": 2500}}))).to_string();
+    let mut orders = ORDERS.to_owned();
+    apply(&client, &[&orders, RULES]).await;
+    for (column, rules, expected) in [
+        ("tip", RULES.to_owned(), r#""decision":"decline""#),
+        ("fee", RULES.replace("amount >", "fee >"), "the column `fee` was added"),
+    ] {
+        let single = BegunRequest::post(address, "/v1/maps/orders/rows/20", LARGE).await;
+        let batch = BegunRequest::post(address, "/v1/maps/orders/rows", &rows).await;
+        orders =
+            orders.replace("}]", &format!("}}, {{ name = '{column}', type = 'f64', nullable = true }}]"));
+        apply(&client, &[&orders, &rules]).await;
+        cluster.wait_until("all have the column", |grid| grid.adopted() >= cluster.grid(0).adopted()).await;
+        for (reply, count) in [(single.finish().await, 1), (batch.finish().await, 20)] {
+            assert_eq!(reply.matches(expected).count(), count, "{reply}");
+        }
     }
 }

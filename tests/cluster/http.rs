@@ -47,6 +47,34 @@ pub(crate) async fn request_with(
     (status, if is_chunked { body.split("\r\n").skip(1).step_by(2).collect() } else { body.to_string() })
 }
 
+/// A request whose body is held back.
+pub(crate) struct BegunRequest<'a> {
+    stream: TcpStream,
+    body: &'a str,
+}
+
+impl<'a> BegunRequest<'a> {
+    /// Sends the head, and waits until the node has looked the map up and asks for the body.
+    pub(crate) async fn post(address: &str, path: &str, body: &'a str) -> Self {
+        let mut stream = TcpStream::connect(address).await.unwrap();
+        let head = format!(
+            "POST {path} HTTP/1.1\r\nhost: {address}\r\nexpect: 100-continue\r\nconnection: close\r\ncontent-length: {}\r\n\r\n",
+            body.len()
+        );
+        stream.write_all(head.as_bytes()).await.unwrap();
+        soon(stream.read_exact(&mut [0; "HTTP/1.1 100 Continue\r\n\r\n".len()])).await.unwrap();
+        BegunRequest { stream, body }
+    }
+
+    /// Sends the body, and returns the whole response.
+    pub(crate) async fn finish(mut self) -> String {
+        self.stream.write_all(self.body.as_bytes()).await.unwrap();
+        let mut response = String::new();
+        soon(self.stream.read_to_string(&mut response)).await.unwrap();
+        response
+    }
+}
+
 pub(crate) async fn json_of(address: &str, method: &str, path: &str, body: &str) -> (u16, Value) {
     let (status, body) = request(address, method, path, body).await;
     (status, serde_json::from_str(&body).unwrap())

@@ -1,7 +1,9 @@
 //! Validation of a row before it is written to a map.
 
 use super::{Column, RowRef, Schema, convert};
-use crate::types::{Error, Result};
+use crate::types::{Error, Result, SchemaId};
+
+const OUTDATED_HINT: &str = "write the row again under the map's new schema";
 
 /// The origin of a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,15 +20,8 @@ pub enum Writer {
 /// nothing. NaN passes; whether it may be scored is up to the binding.
 pub fn check(schema: &Schema, row: RowRef<'_>, writer: Writer) -> Result<()> {
     let is_older = row.schema_id() != schema.id();
-    if is_older
-        && schema.columns().iter().any(|column| column.since > row.schema_id() && !column.is_generated())
-    {
-        return Err(Error::invalid(format!(
-            "the row is for schema {}; the map has schema {}",
-            row.schema_id(),
-            schema.id()
-        ))
-        .hint("fetch the map's schema again"));
+    if is_older && let Some(added) = added_since(schema, row.schema_id()).next() {
+        return Err(outdated_row(&schema.columns()[added]));
     }
     if schema.required().meets(row.nulls()) {
         return Err(first(schema, |i| row.is_null(i) && !schema.columns()[i].nullable, convert::missing));
@@ -54,6 +49,25 @@ pub fn check_history(schema: &Schema, row: RowRef<'_>, writable: &[usize]) -> Re
         Some(forged) => Err(convert::generated_written(&schema.columns()[forged])),
         None => Ok(()),
     }
+}
+
+/// The columns that clients write, and that the schema `older` did not have yet.
+pub fn added_since(schema: &Schema, older: SchemaId) -> impl Iterator<Item = usize> {
+    (0..schema.data_columns()).filter(move |at| schema.columns()[*at].since > older)
+}
+
+/// The refusal of a row that was packed before this column was added.
+pub fn outdated_row(added: &Column) -> Error {
+    Error::invalid(format!(
+        "the column `{}` was added to the map, and the row is packed without it",
+        added.name
+    ))
+    .hint(OUTDATED_HINT)
+}
+
+/// Whether an error, of this node or another, is an [`outdated_row`].
+pub fn is_outdated_row(error: &Error) -> bool {
+    error.hint.as_deref() == Some(OUTDATED_HINT)
 }
 
 /// The refusal of the first column at fault.

@@ -40,7 +40,7 @@ mod shallow;
 pub mod text;
 pub mod tuple;
 
-pub use admission::{Writer, check, check_history};
+pub use admission::{Writer, added_since, check, check_history, is_outdated_row, outdated_row};
 pub use affinity::{check_entity, require_affinity, with_affinity};
 pub use builder::Builder;
 pub use bulk::{EmptyKeys, require_inputs};

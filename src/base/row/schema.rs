@@ -418,7 +418,10 @@ mod tests {
         }
         assert_eq!(after.value(new.column("note").unwrap()), Scalar::Str("zwölf"));
         let error = crate::row::check(&new, after, Writer::Client).unwrap_err();
-        assert_eq!(error.message, "the row is for schema 7; the map has schema 9");
+        assert_eq!(
+            error.message,
+            "the column `count` was added to the map, and the row is packed without it"
+        );
         assert_eq!(
             RowRef::new(&old, &9u32.to_le_bytes()).unwrap_err().message,
             "the row was written under schema 9; the map has schema 7"

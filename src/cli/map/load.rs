@@ -22,7 +22,10 @@ use crate::{
     output::Output,
     rows::{self, Fault, Line, OrderCheck, Parsed, Shape},
 };
-use embergrid_base::types::{self, Error, Key, SchemaId};
+use embergrid_base::{
+    row::is_outdated_row,
+    types::{self, Error, Key},
+};
 use embergrid_client::{
     Description, LoadMode, LoadPlan, Map, PastEvents, RetryingWriter, wire::v1::JobDescription,
 };
@@ -163,8 +166,6 @@ impl Load {
         let (lines, total) = self.open(&description, &plan, &interrupt).await?;
         let needs_replay = plan.mode() == LoadMode::History && description.has_context;
         let mut sending = Sending {
-            map: map.clone(),
-            schema: description.require_schema()?.id(),
             writer: RetryingWriter::new(map.clone(), BATCH).with_mode(plan.mode()),
             skip_errors: self.skip_errors,
             is_rolling: description.event_order.is_some(),
@@ -317,9 +318,6 @@ impl<T: Send + 'static> Batches<T> {
 
 /// A load in progress.
 struct Sending {
-    map: Map,
-    /// The schema by which the rows are packed.
-    schema: SchemaId,
     writer: RetryingWriter,
     skip_errors: bool,
     is_rolling: bool,
@@ -401,24 +399,13 @@ impl Sending {
             }
         }
         self.progress.set_position(self.loaded.acknowledged);
-        if refusals.iter().any(Error::concerns_row) {
-            self.check_schema().await?;
+        // The map would refuse all further rows too.
+        if let Some(outdated) = refusals.iter().find(|refusal| is_outdated_row(refusal)) {
+            let hint = "acknowledged rows are stored; run the command again to write the rest";
+            return Err(Error::conflict(outdated.message.clone()).hint(hint).into());
         }
         // Count every reply before the first refusal stops the load.
         refusals.into_iter().try_for_each(|refusal| self.skip(refusal))
-    }
-
-    /// Fails if the map has gained a column that clients write. It then refuses all further rows, which would erase that column.
-    async fn check_schema(&self) -> Result {
-        let description = self.map.refresh().await?;
-        let mut columns = description.require_schema()?.columns().iter();
-        let Some(added) = columns.find(|column| column.since() > self.schema && !column.is_generated())
-        else {
-            return Ok(());
-        };
-        Err(Error::conflict(format!("the column `{}` was added to the map during the load", added.name))
-            .hint("acknowledged rows are stored; run the command again to write the rest")
-            .into())
     }
 
     /// Counts a skipped row, or returns its error to stop the load.

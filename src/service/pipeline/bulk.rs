@@ -10,6 +10,7 @@ use tokio::{task::yield_now, time::sleep};
 
 use super::{
     Answer, AnswerSink, Operation, Pipeline,
+    repack::repack,
     single::{Done, Failure, RETRY_FOR, SingleAnswer, unexpected, unknown_outcome},
 };
 use crate::{
@@ -196,7 +197,14 @@ async fn attempt(
     let mut batch = pipeline.begin();
     for (tag, BulkOperation { key, verb, keyed }) in (0..).zip(window) {
         if matches!(batch.pipeline.answers[tag as usize].result, None | Some(Err(Failure::Transient(_)))) {
-            let (map, key, verb, keyed) = (map.map.id, key.clone(), verb.clone(), keyed.as_ref());
+            let verb = match repack(verb, map, &batch.pipeline.view) {
+                Ok(verb) => verb,
+                Err(error) => {
+                    batch.refuse(tag, error);
+                    continue;
+                }
+            };
+            let (map, key, keyed) = (map.map.id, key.clone(), keyed.as_ref());
             batch.push(Operation {
                 tag,
                 number: 0,

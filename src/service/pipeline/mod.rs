@@ -15,6 +15,7 @@ mod forward;
 mod local;
 mod operation;
 mod permissions;
+mod repack;
 mod single;
 
 use std::{

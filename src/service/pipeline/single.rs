@@ -2,9 +2,12 @@
 
 use std::{future::poll_fn, task::Poll, time::Duration};
 
-use super::{Answer, AnswerSink, Operation, Pipeline, encoding};
+use super::{Answer, AnswerSink, Operation, Pipeline, encoding, repack::repack};
 use crate::{Limits, access::Caller, idempotency::IdempotencyKey, peers::CALL_TIMEOUT};
-use embergrid_base::types::{CallError, Class, Error, Key, Result, SessionId};
+use embergrid_base::{
+    row::is_outdated_row,
+    types::{CallError, Class, Error, Key, Result, SessionId},
+};
 use embergrid_client::wire::v1::{self, op::Verb, reply};
 use embergrid_core::{
     partition::{MapView, Outcome, View},
@@ -111,7 +114,7 @@ async fn execute(
             map: map.map.id,
             key: key.clone(),
             deadline_ms: if deadline_ms > 0 { left_ms } else { 0 },
-            verb: verb.clone(),
+            verb: repack(&verb, map, &pipeline.view)?,
             has_final_key: false,
             encoded: None,
         };
@@ -237,6 +240,8 @@ impl<'a> SingleAnswer<'a> {
     fn failure(&self, error: Error) -> Failure {
         match error.class {
             Class::NotPrimary => Failure::Transient(error),
+            // The primary's node has a newer schema, for which a later attempt packs the row.
+            Class::Invalid if is_outdated_row(&error) => Failure::Transient(error),
             Class::Unavailable if self.safety != Safety::Unsafe => Failure::Transient(error),
             _ => Failure::Final(error),
         }
