@@ -5,23 +5,24 @@
 //! # Layers
 //!
 //! Each layer is a crate under `src/`, and uses only those listed before it. A PURE module performs no I/O and reads no clock.
+//! `base` re-exports `types`, and `core` the modules of `definitions`.
 //!
 //! | layer | module | what it is | may import |
 //! |---|---|---|---|
-//! | `types` | `types` | keys, ids, positions, time, error classes; `base` re-exports it | |
+//! | `types` | `types` | keys, ids, positions, time, error classes | |
 //! | `base` | `row` | schema and packed row | types |
 //! | | `resource` | specs and statuses of maps, models, bindings and users; their files | types, row |
 //! | | `report` | reports about models in production: revisions, comparisons, reasons, drift | types, row, resource |
 //! | | `topology` | PURE: key to partition to replicas | types, mutant |
 //! | | `session` | PURE: a client's session: what leaves for which node, and what is tried again | types, topology, mutant |
 //! | | `mutant` | faults that can be switched on, for the simulator to catch | |
-//! | `core` | `expr` | SQL scalar expressions over rows | types, row |
-//! | | `store` | a partition's rows: one writer, many readers | types, row, mutant |
+//! | `definitions` | `expr` | SQL scalar expressions over rows | types, row |
 //! | | `rolling` | PURE: aggregates over the earlier events of an entity | types, row, expr |
 //! | | `enrich` | PURE: labels, context from other partitions, computed columns | types, row, topology, mutant, expr, rolling |
 //! | | `catalog` | PURE: the cluster's metadata as a state machine | types, row, resource, report, topology, mutant, expr, rolling, enrich |
 //! | | `binding` | PURE: a binding's model inputs and rules, compiled for one catalog version | types, row, resource, report, mutant, expr, catalog |
 //! | | `drift` | PURE: reference histograms, summaries of rows, and their distances | base, catalog, binding |
+//! | `core` | `store` | a partition's rows: one writer, many readers | types, row, mutant |
 //! | | `filter` | PURE: the rows of a map that satisfy a SQL condition | types, row, expr, store, catalog |
 //! | | `query` | PURE: a `SELECT`: access paths, scan order, partial results and their merge | types, row, topology, expr, store, catalog, filter |
 //! | | `partition` | PURE: one replica of one partition | base, expr, store, rolling, enrich, catalog, binding, filter |
@@ -38,12 +39,12 @@
 //! | `control` | `control` | consensus around catalog, its durable log | base, catalog, net, telemetry |
 //! | `node` | `scoring` | batches, pools and deadlines over models; explanations | base, catalog, binding, drift, engine |
 //! | | `sandbox` | WebAssembly for entry processors: imports, fuel and memory | base, store, catalog, binding, partition |
-//! | | `runtime` | the only owner of a node's threads and tasks | base, core, engine, telemetry, net, control, node |
-//! | `service` | `service` | what a client can ask of a node, with access checks and audit; no protocol | base, core, engine, wire, telemetry, net, control, node |
+//! | | `runtime` | the only owner of a node's threads and tasks | base, definitions, core, engine, telemetry, net, control, node |
+//! | `service` | `service` | what a client can ask of a node, with access checks and audit; no protocol | base, definitions, core, engine, wire, telemetry, net, control, node |
 //! | | `row_files` | readers and writers of CSV, JSONL and Parquet | types, row, client, runtime |
 //! | | `row_json` | the JSON form of rows, scores and lineage | types, row, store, partition, client, service |
-//! | `connectors` | `connectors` | sources and sinks: the I/O with files, Kafka, PostgreSQL, Parquet and MQTT | base, core, wire, client, telemetry, net, node, service, row_files, row_json |
-//! | `server` | `server` | adapters: gRPC and HTTP; the files of the web console | base, core, engine, wire, telemetry, net, node, service, row_files, row_json |
+//! | `connectors` | `connectors` | sources and sinks: the I/O with files, Kafka, PostgreSQL, Parquet and MQTT | base, definitions, core, wire, client, telemetry, net, node, service, row_files, row_json |
+//! | `server` | `server` | adapters: gRPC and HTTP; the files of the web console | base, definitions, core, engine, wire, telemetry, net, node, service, row_files, row_json |
 //! | `cli` | `config` | one Options per component, composed | base, control, node, service, connectors, server |
 //! | | `cli` | one file a subcommand | all |
 //! | `guest` | `guest` | the library that entry processors are written with; no node links it | |

@@ -56,6 +56,9 @@ const FENCED: &[(&str, &[&str])] = &[
     ("wasmi::", &["sandbox"]),
 ];
 
+/// Crates, each with the one whose modules it re-exports.
+const RE_EXPORTS: &[(&str, &str)] = &[("base", "types"), ("core", "definitions")];
+
 /// Names that say nothing about what is inside.
 const EMPTY_NAMES: &[&str] = &["utils", "util", "common", "manager", "helper", "helpers", "misc"];
 
@@ -118,7 +121,9 @@ fn allowed(modules: &BTreeMap<String, Module>, name: &str) -> BTreeSet<String> {
 /// The module of `name` in the crate `layer`: a module, or what the crate has at its root.
 fn module_of(modules: &BTreeMap<String, Module>, layer: &str, name: &str) -> String {
     match modules.get(name) {
-        Some(module) if module.layer == layer => name.to_owned(),
+        Some(module) if module.layer == layer || RE_EXPORTS.contains(&(layer, &module.layer)) => {
+            name.to_owned()
+        }
         _ => layer.to_owned(),
     }
 }

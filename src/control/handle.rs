@@ -40,8 +40,8 @@ use super::{
     voter_reconciler, voters,
 };
 use embergrid_base::types::{CallError, Digest, Error, Incarnation, NodeId, Result};
-use embergrid_core::catalog::{Catalog, Command, Node, Response};
-use embergrid_core::catalog::{ConnectorSupport, Durability, Format, Inventory};
+use embergrid_definitions::catalog::{Catalog, Command, Node, Response};
+use embergrid_definitions::catalog::{ConnectorSupport, Durability, Format, Inventory};
 use embergrid_net::Net;
 
 /// The options of the control group on one node.

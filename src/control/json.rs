@@ -42,7 +42,7 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use embergrid_core::catalog::{Command, MapFile};
+    use embergrid_definitions::catalog::{Command, MapFile};
     use embergrid_net::{Raw, codec};
 
     #[test]

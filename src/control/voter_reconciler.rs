@@ -14,7 +14,7 @@ use super::{
     voters::{self, Change, Standing},
 };
 use embergrid_base::types::NodeId;
-use embergrid_core::catalog::{Catalog, Member};
+use embergrid_definitions::catalog::{Catalog, Member};
 
 /// The interval of the loop.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

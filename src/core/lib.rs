@@ -3,18 +3,14 @@
 //! Every module but [`store`], which readers share, is a pure state machine: messages and the time in, effects out.
 //! That makes the protocol testable at a million steps a second. `embergrid-node` runs the machines.
 
-pub mod binding;
-pub mod catalog;
 pub mod comparison;
-pub mod drift;
-pub mod enrich;
-pub mod expr;
 pub mod feed;
 pub mod filter;
 pub mod ingest;
 pub mod partition;
 pub mod query;
-pub mod rolling;
 pub mod storage;
 pub mod store;
 pub mod worker;
+
+pub use embergrid_definitions::{binding, catalog, drift, enrich, expr, rolling};

@@ -15,7 +15,7 @@ use super::{
 };
 use embergrid_base::resource::Outcome;
 use embergrid_base::types::{AccessToken, Class, Digest, Incarnation, MapId, Result};
-use embergrid_core::catalog::{Command, MapFile, Response};
+use embergrid_definitions::catalog::{Command, MapFile, Response};
 
 struct OnDisk;
 

@@ -109,34 +109,8 @@ impl Bench {
 
     /// The same with another feature.
     pub(crate) fn deploy_reading(&mut self, version: u32, feature: &str) {
-        let version = ModelVersion {
-            name: "fraud".into(),
-            version,
-            digest: Digest::of(&version.to_le_bytes()),
-            kind: ModelKind::Xgboost,
-            backend: None,
-            bytes: 4,
-            reference: None,
-            has_tree_shap: true,
-            inputs: vec![InputSignature {
-                name: "X".into(),
-                kind: ElementKind::F32,
-                width: 1,
-                features: vec![feature.into()],
-                null: NullPolicy::Reject,
-                missing: None,
-                categories: Vec::new(),
-            }],
-            outputs: vec![OutputSignature::new(
-                "p",
-                ElementKind::F32,
-                OutputRole::Prediction,
-                vec!["0".into()],
-            )],
-            training: Default::default(),
-        };
         self.apply(Command::AddModel {
-            version,
+            version: model(version, feature),
             alias: Some("champion".into()),
             at: Default::default(),
             by: None,
@@ -490,4 +464,29 @@ fn card_text(record: &Record) -> String {
     let Ok(row) = RowRef::new(&schema, record.value()) else { return "a later schema".into() };
     let score = |column| row.f32(column).map_or("-".into(), |score| score.to_string());
     format!("{}/{}/{}", row.f64(0).unwrap(), score(1), score(2))
+}
+
+/// A version of the model `fraud`, which has one feature and the output `p`.
+pub(crate) fn model(version: u32, feature: &str) -> ModelVersion {
+    ModelVersion {
+        name: "fraud".into(),
+        version,
+        digest: Digest::of(&version.to_le_bytes()),
+        kind: ModelKind::Xgboost,
+        backend: None,
+        bytes: 4,
+        reference: None,
+        has_tree_shap: true,
+        inputs: vec![InputSignature {
+            name: "X".into(),
+            kind: ElementKind::F32,
+            width: 1,
+            features: vec![feature.into()],
+            null: NullPolicy::Reject,
+            missing: None,
+            categories: Vec::new(),
+        }],
+        outputs: vec![OutputSignature::new("p", ElementKind::F32, OutputRole::Prediction, vec!["0".into()])],
+        training: Default::default(),
+    }
 }

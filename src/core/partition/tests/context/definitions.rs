@@ -4,10 +4,8 @@ use std::cell::RefCell;
 
 use crate::{
     binding::admit,
-    catalog::{
-        Action, Catalog, ChangeSet, Command, Founding, Map, Need, Node, kind_named, sample_version as version,
-    },
-    partition::MapView,
+    catalog::{Action, Catalog, ChangeSet, Command, Founding, Map, Need, Node, kind_named},
+    partition::{MapView, tests::bench::model},
 };
 use embergrid_base::{
     resource::{Resource, Source, map::MapStatus, toml_file},
@@ -70,7 +68,12 @@ fn empty() -> Catalog {
     let mut catalog = Catalog::default();
     catalog.apply(&Command::Found(Founding::alone(5, 1, node))).unwrap();
     catalog
-        .apply(&Command::AddModel { version: version(1), alias: None, at: Default::default(), by: None })
+        .apply(&Command::AddModel {
+            version: model(1, "radius"),
+            alias: None,
+            at: Default::default(),
+            by: None,
+        })
         .unwrap();
     catalog
 }
@@ -125,8 +128,8 @@ fn maps(catalog: &Catalog) -> Vec<Resource> {
 /// A binding whose model has the one feature `radius`.
 fn binding(radius: &str) -> String {
     format!(
-        "[binding.b]\nmap = 'payments'\nmodel = 'cancer@1'\non_deadline = 'store_unscored'\n\
-         outputs = {{ malignant = 'p.malignant' }}\nfeatures = {{ radius = '{radius}' }}\n"
+        "[binding.b]\nmap = 'payments'\nmodel = 'fraud@1'\non_deadline = 'store_unscored'\n\
+         outputs = {{ malignant = 'p' }}\nfeatures = {{ radius = '{radius}' }}\n"
     )
 }
 
@@ -260,9 +263,8 @@ fn nothing_reads_a_label() {
 fn an_alias_does_not_move_to_a_model_that_reads_a_label_by_its_name() {
     let mut catalog = defined();
     let text = binding("").replace("@1", "@live").replace("features = { radius = '' }", "");
-    apply(&mut catalog, &format!("{text}[model.cancer]\naliases = {{ live = 1 }}")).unwrap();
-    let mut leaky = version(2);
-    leaky.inputs[0].features = vec!["fraud".into()];
+    apply(&mut catalog, &format!("{text}[model.fraud]\naliases = {{ live = 1 }}")).unwrap();
+    let leaky = model(2, "fraud");
     let error = admit(
         &catalog,
         &Command::AddModel { version: leaky, alias: Some("live".into()), at: Default::default(), by: None },

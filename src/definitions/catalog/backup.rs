@@ -76,9 +76,9 @@ pub enum RestoreStep {
 }
 
 /// The reason why a request is refused while a restore is open.
-pub(crate) const RESTORING: &str = "a backup is being restored";
+pub const RESTORING: &str = "a backup is being restored";
 /// The ways to end an open restore.
-pub(crate) const WHILE_RESTORING: &str = "wait for `embergrid restore`; if it was interrupted, run it again, or give it up \
+pub const WHILE_RESTORING: &str = "wait for `embergrid restore`; if it was interrupted, run it again, or give it up \
     with `embergrid restore --abort`";
 
 impl Catalog {

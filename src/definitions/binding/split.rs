@@ -13,7 +13,7 @@ use embergrid_base::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TrafficSplit {
     /// Differs between candidates, so that each one is tried on other entities.
-    pub(crate) seed: u64,
+    pub seed: u64,
     percent: Percent,
     entity: Entity,
 }

@@ -77,12 +77,12 @@ impl<'a> Source<'a> {
     }
 
     /// A group of a query: the values of its keys, then those of its aggregates.
-    pub(crate) fn group(values: &'a [Scalar<'a>], steps: &'a StepBudget) -> Self {
+    pub fn group(values: &'a [Scalar<'a>], steps: &'a StepBudget) -> Self {
         Source { value: Stored::Group(values), key: KeyRef::I64(0), steps, nan_is_null: false }
     }
 
     /// The budget that its expressions spend.
-    pub(crate) fn steps(&self) -> &StepBudget {
+    pub fn steps(&self) -> &StepBudget {
         self.steps
     }
 

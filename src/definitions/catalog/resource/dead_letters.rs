@@ -1,4 +1,4 @@
-//! The map `NAME-dead` of a connector, whose rows are [dead letters](crate::ingest::DeadLetter).
+//! The map `NAME-dead` of a connector, whose rows are dead letters.
 
 use super::{kind::Kind, kinds};
 use crate::catalog::{Catalog, Connector, MAX_NAME_CHARS, Map, change::maps};

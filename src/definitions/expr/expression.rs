@@ -83,11 +83,7 @@ impl Expr {
     /// Passes its value to `take`. A column or a constant skips the interpreter, whose results go through memory: for an aggregate,
     /// that takes longer than all else.
     #[inline(always)]
-    pub(crate) fn with_scalar<T>(
-        &self,
-        source: &Source<'_>,
-        take: impl FnOnce(Scalar<'_>) -> T,
-    ) -> Result<T> {
+    pub fn with_scalar<T>(&self, source: &Source<'_>, take: impl FnOnce(Scalar<'_>) -> T) -> Result<T> {
         let evaluated;
         let value = match (self.admit(source).map_err(|fault| fault.explain(&self.text))?, &source.value) {
             (Node::Column(at), Stored::Row(row)) if !source.nan_is_null => match row.value(*at) {

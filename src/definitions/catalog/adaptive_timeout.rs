@@ -13,24 +13,24 @@ const DECAY: u64 = 128;
 /// A node that is starved of CPU time becomes slow before it misses a fixed timeout. Failing it would slow it further, since its
 /// replicas would have to be filled again.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct AdaptiveTimeout {
+pub struct AdaptiveTimeout {
     us: u64,
 }
 
 impl AdaptiveTimeout {
     /// The upper bound of the timeout.
-    pub(crate) fn max_us(configured_us: u64) -> u64 {
+    pub fn max_us(configured_us: u64) -> u64 {
         configured_us.saturating_mul(MAX_FACTOR)
     }
 
     /// Records a heartbeat and the gap before it.
-    pub(crate) fn record(&mut self, gap_us: u64, configured_us: u64) {
+    pub fn record(&mut self, gap_us: u64, configured_us: u64) {
         let decayed_us = self.us - self.us / DECAY;
         self.us = gap_us.saturating_mul(GAP_FACTOR).max(decayed_us).min(Self::max_us(configured_us));
     }
 
     /// The time after the last heartbeat at which its sender counts as failed.
-    pub(crate) fn timeout_us(self, configured_us: u64) -> u64 {
+    pub fn timeout_us(self, configured_us: u64) -> u64 {
         self.us.max(configured_us)
     }
 }

@@ -45,11 +45,10 @@ mod submission;
 pub mod supervisor;
 mod user;
 
-pub(crate) use adaptive_timeout::AdaptiveTimeout;
+pub use adaptive_timeout::AdaptiveTimeout;
 pub use authority::Authority;
 pub use backend::BackendKind;
-pub use backup::{Metadata, RestoreStep};
-pub(crate) use backup::{RESTORING, WHILE_RESTORING};
+pub use backup::{Metadata, RESTORING, RestoreStep, WHILE_RESTORING};
 pub use binding::{Binding, FormerBinding};
 pub use blob::Blob;
 #[cfg(test)]

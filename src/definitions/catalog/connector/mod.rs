@@ -107,7 +107,7 @@ pub struct Connector {
     pub name: String,
     /// The map that it writes or follows.
     pub map: MapId,
-    /// The map of its dead letters, with the columns of [`crate::ingest::DeadLetter`].
+    /// The map of its dead letters, with the columns of `ingest::DeadLetter`.
     pub dead_letters: MapId,
     /// Rises when its spec, its connection or its state changes, and with a reset. The work of earlier resource versions is refused.
     pub resource_version: u64,

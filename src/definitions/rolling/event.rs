@@ -19,7 +19,8 @@ const REPLACED: usize = size_of::<i64>();
 pub struct Event<'a>(pub &'a [u8]);
 
 impl<'a> Event<'a> {
-    pub(crate) fn time(self) -> i64 {
+    /// The time of the event, in milliseconds since the Unix epoch.
+    pub fn time(self) -> i64 {
         self.0.first_chunk().map_or(0, |time| i64::from_le_bytes(*time))
     }
 

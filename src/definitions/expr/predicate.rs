@@ -56,12 +56,12 @@ impl Predicate {
     }
 
     /// Constants of which the key equals one in every matching row. `None` if it finds none, or the key has no declared type.
-    pub(crate) fn key_values(&self) -> Option<Vec<&Value<'static>>> {
+    pub fn key_values(&self) -> Option<Vec<&Value<'static>>> {
         required_values(self.0.node(), &Node::Key { declared: true })
     }
 
     /// The same for a column.
-    pub(crate) fn column_values(&self, column: usize) -> Option<Vec<&Value<'static>>> {
+    pub fn column_values(&self, column: usize) -> Option<Vec<&Value<'static>>> {
         required_values(self.0.node(), &Node::Column(column))
     }
 

@@ -240,12 +240,9 @@ impl Catalog {
     pub fn bindings_of(&self, map: MapId) -> impl Iterator<Item = &Arc<Binding>> {
         self.stored.bindings.values().filter(move |binding| binding.map == map)
     }
-}
 
-#[cfg(test)]
-impl Catalog {
-    /// A catalog that contains only the placement of partitions.
-    pub(crate) fn placed(placement: PlacementVersion, configurations: Vec<Configuration>) -> Self {
+    /// A catalog that contains only the placement of partitions, for tests of the code that follows it.
+    pub fn placed(placement: PlacementVersion, configurations: Vec<Configuration>) -> Self {
         Catalog { placement, configurations: Arc::new(configurations), ..Catalog::default() }
     }
 }
