@@ -49,11 +49,13 @@ impl Former {
 
 impl Compiled {
     /// Its former definition with this id.
+    #[inline]
     pub fn former(&self, id: BindingId) -> Option<&Former> {
         self.former.iter().find(|former| former.id == id)
     }
 
     /// Whether the id is its own, or that of one of its former definitions.
+    #[inline]
     pub fn has_had(&self, id: BindingId) -> bool {
         self.id == id || self.former(id).is_some()
     }

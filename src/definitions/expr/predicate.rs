@@ -48,6 +48,7 @@ impl Predicate {
 
     /// Whether it is true. What is unknown (null) or an error, such as a division by zero, is not. A condition that exhausts the
     /// step budget is refused: other rows would take as long.
+    #[inline]
     pub fn matches(&self, source: &Source<'_>) -> Result<bool> {
         match self.truth(source) {
             Err(Fault::Steps) => Err(Fault::Steps.explain(self.text())),

@@ -87,6 +87,7 @@ impl<'a> Source<'a> {
     }
 
     /// Takes steps for work that is about to be done.
+    #[inline]
     pub(super) fn spend(&self, steps: usize) -> Result<(), Fault> {
         if self.steps.spend(steps as u64) { Ok(()) } else { Err(Fault::Steps) }
     }

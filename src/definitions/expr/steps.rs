@@ -26,6 +26,7 @@ impl StepBudget {
     }
 
     /// Takes steps; false if fewer are left, which are then gone too.
+    #[inline]
     pub fn spend(&self, steps: u64) -> bool {
         let left = self.left.get().checked_sub(steps);
         self.left.set(left.unwrap_or_default());
