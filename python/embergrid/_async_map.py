@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from datetime import datetime, timedelta
 from numbers import Integral
-from typing import Any
+from typing import Any, TypeVar
 
 from . import _label_columns, _loads, _native, _processors, _updates
 from ._columns import to_table
@@ -17,6 +17,8 @@ from ._session import Session
 from ._subscription import AsyncSubscription
 from ._values import Key, Row, Seconds, TimeUnit, Zone, duration, normalize, to_tzinfo
 from .errors import InvalidError
+
+T = TypeVar("T")
 
 
 class AsyncMap:
@@ -45,15 +47,18 @@ class AsyncMap:
         native = await self._open()
         lifetime = None if ttl is None else duration("ttl", ttl)
         arguments = (key, affinity), dict(row), lifetime, timezone or self._timezone, time_unit
+        return Put(*await self._send_row(native, lambda: self._session.run(native.put(*arguments))))
+
+    async def _send_row(self, native: _native.Map, send: Callable[[], Awaitable[T]]) -> T:
+        """Sends a row, and once more if it is refused and the map has gained columns since it was opened."""
         schema = native.schema_id()
         try:
-            return Put(*await self._session.run(native.put(*arguments)))
+            return await send()
         except InvalidError:
-            # The map may have gained columns since it was opened.
             await self._session.run(native.refresh())
             if native.schema_id() == schema:
                 raise
-        return Put(*await self._session.run(native.put(*arguments)))
+        return await send()
 
     async def put_all(
         self,
@@ -162,7 +167,8 @@ class AsyncMap:
     ) -> StoredRow:
         """See `Map.predict`."""
         native = await self._open()
-        return await self._session.run(native.predict((key, None), dict(row), timezone or self._timezone, time_unit))
+        arguments = (key, None), dict(row), timezone or self._timezone, time_unit
+        return await self._send_row(native, lambda: self._session.run(native.predict(*arguments)))
 
     async def get_features(self, value: str | int, *, entity: str | None = None, at: datetime | None = None) -> Row:
         """See `Map.get_features`."""

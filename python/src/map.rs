@@ -37,7 +37,7 @@ pub(crate) struct Map {
 #[pymethods]
 impl Map {
     fn schema_id(&self) -> Option<u32> {
-        self.map.description().schema.as_ref().map(|schema| schema.id().0)
+        self.map.description().schema_id().map(|id| id.0)
     }
 
     fn refresh(&self) -> Call {

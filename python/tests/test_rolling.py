@@ -135,6 +135,15 @@ def test_python_and_http_say_when_they_alter_a_map(grid, address, name):
     assert "`keep`" in requests.put(url, json=schema | {"rolling": rolling | {"keep": 100_000, "features": texts}}).text
 
 
+def test_a_dry_run_works_after_another_client_has_added_a_column(grid, address, name):
+    key, columns = {"name": "id", "type": "i64"}, [{"name": "a", "type": "i64"}]
+    opened = grid.create_map(name, key=key, columns=columns)
+    assert opened.predict(1, {"a": 1})["a"] == 1
+    columns.append({"name": "b", "type": "i64", "nullable": True})
+    requests.put(f"http://{address}/v1/maps/{name}", json={"key": key, "columns": columns}).raise_for_status()
+    assert opened.predict(1, {"a": 1})["b"] is None
+
+
 def test_put_all_warns_of_rows_that_keep_their_features(grid, name):
     logins = create(grid, name)
     rows = [{"id": at, "who": "ada", "time": NOW} for at in range(3)]

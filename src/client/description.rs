@@ -6,7 +6,7 @@ use super::score::Binding;
 use crate::wire::{key_kind, present_schema, v1};
 use embergrid_base::{
     row::{EventOrder, Schema, enrichment::label_time},
-    types::{Error, KeyKind, MapId, Result},
+    types::{Error, KeyKind, MapId, Result, SchemaId},
 };
 
 /// The description of a map.
@@ -76,6 +76,11 @@ impl Description {
             window_times: indices(&wire.window_times),
             entities: wire.entities,
         })
+    }
+
+    /// The id of the schema; none for a plain map.
+    pub fn schema_id(&self) -> Option<SchemaId> {
+        self.schema.as_ref().map(|schema| schema.id())
     }
 
     /// The schema. Fails for a plain map.

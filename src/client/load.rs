@@ -9,7 +9,7 @@ use super::{Description, IntoKey, Map, Put, RetryingWriter, wire::v1, writer::pu
 use embergrid_base::{
     row::{
         Builder, EmptyKeys, EventOrder, LoadMode, LoadOptions, LoadPlan, LoadTarget, PastEvents, RowRef,
-        require_inputs, to_row_into,
+        is_outdated_row, require_inputs, to_row_into,
     },
     types::{Key, Result, Timestamp},
 };
@@ -50,23 +50,59 @@ impl Map {
         K: IntoKey,
         T: Serialize,
     {
-        let (description, mut empty_keys) = (self.description(), EmptyKeys::default());
-        let (plan, mut omitted) = (description.plan_load(options)?, BTreeSet::new());
-        let packed = entries.into_iter().map(|(key, value)| {
+        let mut empty_keys = EmptyKeys::default();
+        let entries = entries.into_iter().map(|(key, value)| {
             let key = key.into_key()?;
             empty_keys.check(&key)?;
-            Ok((key, pack_whole(&description, &plan, &value, &mut omitted)?))
+            Ok((key, value))
         });
-        let packed: Vec<_> = packed.collect::<Result<_>>()?;
-        if !omitted.is_empty() {
-            // Bindings and aliases may have changed since the description was fetched.
-            let present = self.refresh().await?;
-            let schema = description.require_schema()?;
-            require_inputs(present.require_schema()?, &present.model_inputs, |_, name| {
-                schema.column(name).is_some_and(|at| !omitted.contains(&at))
-            })?;
+        let entries: Vec<_> = entries.collect::<Result<_>>()?;
+        let mut results = self.load_once(&Vec::from_iter(&entries), options).await?;
+        let outdated: Vec<_> =
+            (0..results.len()).filter(|at| results[*at].as_ref().is_err_and(is_outdated_row)).collect();
+        if !outdated.is_empty() {
+            let rest: Vec<_> = outdated.iter().map(|at| &entries[*at]).collect();
+            let repeated = async {
+                self.refresh().await?;
+                self.load_once(&rest, options).await
+            };
+            // Other rows may be stored, so the call as a whole must not fail.
+            let repeated =
+                repeated.await.unwrap_or_else(|error| rest.iter().map(|_| Err(error.clone())).collect());
+            outdated.into_iter().zip(repeated).for_each(|(at, result)| results[at] = result);
         }
-        self.send_load(&plan, packed).await
+        Ok(results)
+    }
+
+    /// Packs all rows under one schema, and sends them.
+    async fn load_once<T: Serialize>(
+        &self,
+        entries: &[&(Key, T)],
+        options: LoadOptions,
+    ) -> Result<Vec<Result<Put>>> {
+        let pack_all = |description: &Description| -> Result<_> {
+            let (plan, mut omitted) = (description.plan_load(options)?, BTreeSet::new());
+            let rows = entries
+                .iter()
+                .map(|(key, value)| Ok((key.clone(), pack_whole(description, &plan, value, &mut omitted)?)));
+            let rows: Vec<_> = rows.collect::<Result<_>>()?;
+            Ok((plan, rows, omitted))
+        };
+        let cached = self.description();
+        let (plan, rows) = match pack_all(&cached) {
+            Ok((plan, rows, omitted)) if omitted.is_empty() => (plan, rows),
+            packed => {
+                // Columns, bindings and aliases may have changed since the description was fetched.
+                let present = self.refresh().await?;
+                let (plan, rows, omitted) =
+                    if present.schema_id() == cached.schema_id() { packed? } else { pack_all(&present)? };
+                require_inputs(present.require_schema()?, &present.model_inputs, |at, _| {
+                    !omitted.contains(&at)
+                })?;
+                (plan, rows)
+            }
+        };
+        self.send_load(&plan, rows).await
     }
 
     /// Stores packed rows, or a plain map's bytes, as [`load`](Self::load) does.

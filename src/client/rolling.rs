@@ -125,7 +125,8 @@ impl Map {
     /// # Ok(()) }
     /// ```
     pub async fn predict<T: Serialize + ?Sized>(&self, key: impl IntoKey, value: &T) -> Result<Row> {
-        self.predict_raw(key, self.pack(value)?).await
+        let key = key.into_key()?;
+        self.send_packed(value, |packed| self.predict_raw(&key, packed)).await
     }
 
     /// As [`predict`](Self::predict), for a packed row.

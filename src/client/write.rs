@@ -285,7 +285,7 @@ impl Map {
         self.row(new_row(self.call(key, verb).await)?).await
     }
 
-    /// Packs and stores a row. If the map's schema has changed meanwhile, tries once more with the new one.
+    /// Packs and stores a row.
     async fn put_packing<T: Serialize + ?Sized>(
         &self,
         key: impl IntoKey,
@@ -293,18 +293,24 @@ impl Map {
         put: v1::PutOp,
     ) -> Result<Put> {
         let key = key.into_key()?;
-        let before = self.description();
-        let packed = self.pack(value)?;
-        let refusal = match self.put_op(&key, v1::PutOp { value: packed, ..put.clone() }).await {
+        self.send_packed(value, |value| self.put_op(&key, v1::PutOp { value, ..put.clone() })).await
+    }
+
+    /// Packs a row and sends it. If it is refused and the map's schema has changed meanwhile, tries once more with the new one.
+    pub(super) async fn send_packed<T: Serialize + ?Sized, R, F: Future<Output = Result<R>>>(
+        &self,
+        value: &T,
+        send: impl Fn(Bytes) -> F,
+    ) -> Result<R> {
+        let before = self.description().schema_id();
+        let refusal = match async { send(self.pack(value)?).await }.await {
             Err(refusal) if refusal.class == Class::Invalid => refusal,
             done => return done,
         };
-        let id = |schema: &Arc<embergrid_base::row::Schema>| schema.id();
-        if self.refresh().await?.schema.as_ref().map(id) == before.schema.as_ref().map(id) {
+        if self.refresh().await?.schema_id() == before {
             return Err(refusal);
         }
-        let packed = self.pack(value)?;
-        self.put_op(&key, v1::PutOp { value: packed, ..put }).await
+        send(self.pack(value)?).await
     }
 
     async fn put_op(&self, key: impl IntoKey, put: v1::PutOp) -> Result<Put> {

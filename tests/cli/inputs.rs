@@ -102,7 +102,7 @@ fn no_line_is_skipped_for_a_change_of_its_map() {
     for (verb, change, message) in [
         ("update", "map drop pay --yes", "line 3: "),
         ("load", "map drop pay --yes", "line 3: "),
-        ("load", "map create pay --schema DIR/wider.toml", "the column `note` was added"),
+        ("load", "map create pay --schema DIR/wider.toml", "line 3: the column `note` was added"),
     ] {
         desk.run("map create pay --schema DIR/schema.toml").json();
         desk.run("map load pay DIR/rows.csv --time-unit s").json();

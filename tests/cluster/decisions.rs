@@ -90,9 +90,10 @@ async fn a_reply_that_races_with_the_first_rules_has_the_decision_of_its_row() {
     let client = cluster.client(0).await;
     apply(&client, &[ORDERS]).await;
     let addresses = || cluster.nodes.iter().map(|node| node.address.as_str());
-    let begun =
-        join_all(addresses().map(|address| BegunRequest::post(address, "/v1/maps/orders/rows/0", LARGE)))
-            .await;
+    let begun = join_all(
+        addresses().map(|address| BegunRequest::send(address, "POST /v1/maps/orders/rows/0", LARGE)),
+    )
+    .await;
     let writers = addresses().cycle().zip(1..=9).map(|(address, at)| put_until_decided(address, at << 32));
     let (undecided, ()) = tokio::join!(soon(join_all(writers)), apply(&client, &[ORDERS, RULES]));
     cluster.wait_until("all decide", |grid| grid.adopted() >= cluster.grid(0).adopted()).await;
@@ -116,8 +117,8 @@ async fn a_column_that_is_added_during_a_request_is_null_unless_a_rule_reads_it(
         ("tip", RULES.to_owned(), r#""decision":"decline""#),
         ("fee", RULES.replace("amount >", "fee >"), "the column `fee` was added"),
     ] {
-        let single = BegunRequest::post(address, "/v1/maps/orders/rows/20", LARGE).await;
-        let batch = BegunRequest::post(address, "/v1/maps/orders/rows", &rows).await;
+        let single = BegunRequest::send(address, "POST /v1/maps/orders/rows/20", LARGE).await;
+        let batch = BegunRequest::send(address, "POST /v1/maps/orders/rows", &rows).await;
         orders =
             orders.replace("}]", &format!("}}, {{ name = '{column}', type = 'f64', nullable = true }}]"));
         apply(&client, &[&orders, &rules]).await;

@@ -54,11 +54,11 @@ pub(crate) struct BegunRequest<'a> {
 }
 
 impl<'a> BegunRequest<'a> {
-    /// Sends the head, and waits until the node has looked the map up and asks for the body.
-    pub(crate) async fn post(address: &str, path: &str, body: &'a str) -> Self {
+    /// Sends the head of `METHOD PATH`, and waits until the node has looked the map up and asks for the body.
+    pub(crate) async fn send(address: &str, call: &str, body: &'a str) -> Self {
         let mut stream = TcpStream::connect(address).await.unwrap();
         let head = format!(
-            "POST {path} HTTP/1.1\r\nhost: {address}\r\nexpect: 100-continue\r\nconnection: close\r\ncontent-length: {}\r\n\r\n",
+            "{call} HTTP/1.1\r\nhost: {address}\r\nexpect: 100-continue\r\nconnection: close\r\ncontent-length: {}\r\n\r\n",
             body.len()
         );
         stream.write_all(head.as_bytes()).await.unwrap();

@@ -175,3 +175,30 @@ async fn a_schema_that_grew_is_taken_up_by_clients_that_knew_the_old_one() {
     assert_eq!(map.get_all([1, 2]).await.unwrap(), [Some(payment(1.0)), Some(payment(2.0))]);
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_handle_goes_on_writing_after_its_map_has_gained_a_column() {
+    let node = node::start().await;
+    let (map, other) = (node.payments().await, node.client().await);
+    let (mut schema, mut row) =
+        (node::PAYMENTS.to_owned(), serde_json::json!({"amount": 1, "country": "DE", "attempts": 1}));
+    for (call, is_given) in
+        ["put", "put_all", "predict"].into_iter().flat_map(|call| [(call, false), (call, true)])
+    {
+        let column = format!("{call}_{is_given}");
+        schema =
+            schema.replace("\n]", &format!("{{ name = '{column}', type = 'i32', nullable = true }},\n]"));
+        other.create_map("payments", Some(&schema)).await.unwrap();
+        if is_given {
+            row[&column] = 1.into();
+        }
+        let result = match call {
+            "put" => map.put(1, &row).await.map(drop),
+            "put_all" => map.put_all([(1, &row)]).await.and_then(|mut puts| puts.remove(0)).map(drop),
+            _ => map.predict(1, &row).await.map(drop),
+        };
+        assert_eq!(result, Ok(()), "{column}");
+        row[&column] = 1.into();
+    }
+    node.stop().await;
+}

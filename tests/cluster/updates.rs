@@ -5,13 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use embergrid_base::row::to_row;
 use embergrid_client::{IntoKey, Map, Patcher, Updater};
 use serde_json::json;
-use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
-    net::TcpStream,
-};
 
 use crate::{
-    http::json_of,
+    http::{BegunRequest, json_of},
     nodes::{Cluster, soon},
     rolling::number,
 };
@@ -88,21 +84,11 @@ async fn updates_that_arrive_together_keep_their_own_text_and_map() {
 /// The answer to a call on the row `a`, which is rewritten under the schema `wider` while the node waits for the body.
 async fn answer_across_a_schema_change(call: &str, body: &str, wider: &str) -> String {
     let (cluster, map) = notes().await;
-    let mut socket = TcpStream::connect(&cluster.nodes[0].address).await.unwrap();
-    let head = format!(
-        "{call} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\nexpect: 100-continue\r\ncontent-length: {}\r\n\r\n",
-        body.len()
-    );
-    socket.write_all(head.as_bytes()).await.unwrap();
-    socket.read_exact(&mut [0; "HTTP/1.1 100 Continue\r\n\r\n".len()]).await.unwrap();
-
+    let request = BegunRequest::send(&cluster.nodes[0].address, call, body).await;
     cluster.client(0).await.create_map("notes", Some(wider)).await.unwrap();
     map.refresh().await.unwrap();
     map.set("a", &json!({ "x": 0 })).await.unwrap();
-    socket.write_all(body.as_bytes()).await.unwrap();
-    let mut answer = String::new();
-    socket.read_to_string(&mut answer).await.unwrap();
-    answer
+    request.finish().await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -3,7 +3,7 @@
 use super::{Column, RowRef, Schema, convert};
 use crate::types::{Error, Result, SchemaId};
 
-const OUTDATED_HINT: &str = "write the row again under the map's new schema";
+const OUTDATED_HINT: &str = "write the row again; a client that packs rows must fetch the map's schema first";
 
 /// The origin of a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

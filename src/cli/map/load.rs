@@ -27,7 +27,7 @@ use embergrid_base::{
     types::{self, Error, Key},
 };
 use embergrid_client::{
-    Description, LoadMode, LoadPlan, Map, PastEvents, RetryingWriter, wire::v1::JobDescription,
+    Description, LoadMode, LoadPlan, PastEvents, RetryingWriter, wire::v1::JobDescription,
 };
 use embergrid_service::report;
 

@@ -8,7 +8,7 @@ use embergrid_client::wire::v1::{PutOp, op::Verb};
 use embergrid_core::partition::{MapView, View};
 
 /// The verb for an attempt under `view`, of a request that began under `opened`. Columns that were added in between are null, as
-/// if the row had been written just before.
+/// if the request had arrived now and left them out.
 ///
 /// # Errors
 /// `invalid` if the row was outdated from the start, or a model or a rule would read such a null.

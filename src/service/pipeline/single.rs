@@ -241,7 +241,9 @@ impl<'a> SingleAnswer<'a> {
         match error.class {
             Class::NotPrimary => Failure::Transient(error),
             // The primary's node has a newer schema, for which a later attempt packs the row.
-            Class::Invalid if is_outdated_row(&error) => Failure::Transient(error),
+            Class::Invalid if is_outdated_row(&error) => {
+                Failure::Transient(Error::unavailable(error.message).hint("retry in a moment"))
+            }
             Class::Unavailable if self.safety != Safety::Unsafe => Failure::Transient(error),
             _ => Failure::Final(error),
         }
@@ -264,6 +266,7 @@ pub(super) fn unexpected() -> Error {
 mod tests {
     use super::*;
     use crate::fixtures::view_of;
+    use embergrid_base::row::{Column, Kind, outdated_row};
     use embergrid_core::catalog::MapFile;
 
     #[test]
@@ -295,6 +298,9 @@ mod tests {
             failure(Safety::Unsafe, written(Class::Unavailable)),
             Failure::Final(error(Class::Unavailable))
         );
+        let outdated = Err(outdated_row(&Column::new("new", Kind::I64)));
+        let outdated = failure(Safety::Unsafe, Answer::Written { outcome: outdated, map, has_row: false });
+        assert!(matches!(outdated, Failure::Transient(Error { class: Class::Unavailable, .. })));
         assert_eq!(failure(Safety::Keyed, unanswered()), Failure::Transient(error(Class::Deadline)));
         assert_eq!(
             failure(Safety::Keyed, written(Class::Unavailable)),
