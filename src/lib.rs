@@ -39,12 +39,12 @@
 //! | `control` | `control` | consensus around catalog, its durable log | base, catalog, net, telemetry |
 //! | `node` | `scoring` | batches, pools and deadlines over models; explanations | base, catalog, binding, drift, engine |
 //! | | `sandbox` | WebAssembly for entry processors: imports, fuel and memory | base, store, catalog, binding, partition |
-//! | | `runtime` | the only owner of a node's threads and tasks | base, definitions, core, engine, telemetry, net, control, node |
-//! | `service` | `service` | what a client can ask of a node, with access checks and audit; no protocol | base, definitions, core, engine, wire, telemetry, net, control, node |
+//! | | `runtime` | the only owner of a node's threads and tasks | base, core, engine, telemetry, net, control, node |
+//! | `service` | `service` | what a client can ask of a node, with access checks and audit; no protocol | base, core, engine, wire, telemetry, net, control, node |
 //! | | `row_files` | readers and writers of CSV, JSONL and Parquet | types, row, client, runtime |
 //! | | `row_json` | the JSON form of rows, scores and lineage | types, row, store, partition, client, service |
-//! | `connectors` | `connectors` | sources and sinks: the I/O with files, Kafka, PostgreSQL, Parquet and MQTT | base, definitions, core, wire, client, telemetry, net, node, service, row_files, row_json |
-//! | `server` | `server` | adapters: gRPC and HTTP; the files of the web console | base, definitions, core, engine, wire, telemetry, net, node, service, row_files, row_json |
+//! | `connectors` | `connectors` | sources and sinks: the I/O with files, Kafka, PostgreSQL, Parquet and MQTT | base, core, wire, client, telemetry, net, node, service, row_files, row_json |
+//! | `server` | `server` | adapters: gRPC and HTTP; the files of the web console | base, core, engine, wire, telemetry, net, node, service, row_files, row_json |
 //! | `cli` | `config` | one Options per component, composed | base, control, node, service, connectors, server |
 //! | | `cli` | one file a subcommand | all |
 //! | `guest` | `guest` | the library that entry processors are written with; no node links it | |

@@ -70,6 +70,13 @@ struct Module {
     imports: String,
 }
 
+impl Module {
+    /// Whether this crate has the module, or re-exports it.
+    fn is_in(&self, layer: &str) -> bool {
+        self.layer == layer || RE_EXPORTS.contains(&(layer, &self.layer))
+    }
+}
+
 /// One source file, its comments removed.
 struct Source {
     path: String,
@@ -110,7 +117,7 @@ fn allowed(modules: &BTreeMap<String, Module>, name: &str) -> BTreeSet<String> {
         if modules.contains_key(word) {
             allowed.insert(word.to_owned());
         } else {
-            let named = modules.iter().filter(|(_, module)| word == "all" || module.layer == word);
+            let named = modules.iter().filter(|(_, module)| word == "all" || module.is_in(word));
             allowed.extend(named.map(|(module, _)| module.clone()));
         }
         assert!(allowed.len() > before, "the table lets {name} import {word}, which names no other module");
@@ -121,9 +128,7 @@ fn allowed(modules: &BTreeMap<String, Module>, name: &str) -> BTreeSet<String> {
 /// The module of `name` in the crate `layer`: a module, or what the crate has at its root.
 fn module_of(modules: &BTreeMap<String, Module>, layer: &str, name: &str) -> String {
     match modules.get(name) {
-        Some(module) if module.layer == layer || RE_EXPORTS.contains(&(layer, &module.layer)) => {
-            name.to_owned()
-        }
+        Some(module) if module.is_in(layer) => name.to_owned(),
         _ => layer.to_owned(),
     }
 }
