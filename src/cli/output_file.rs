@@ -90,7 +90,8 @@ fn follow_links(path: &Path) -> Option<PathBuf> {
     None
 }
 
-fn parent_of(path: &Path) -> &Path {
+/// The directory of a file; `.` for a bare name.
+pub(super) fn parent_of(path: &Path) -> &Path {
     path.parent().filter(|directory| !directory.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 

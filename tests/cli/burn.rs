@@ -4,7 +4,7 @@ use std::{fs, path::Path};
 
 use serde_json::{Value, json};
 
-use crate::process::{Node, run};
+use crate::process::{Ended, Node, embergrid, run};
 
 const MODEL: &str = "models/digits-burn/1";
 const DATA: &str = "models/digits/data.csv";
@@ -55,6 +55,13 @@ fn a_burn_model_is_run_and_measured_without_a_node() {
     let report = run(&["--json", "model", "verify", MODEL, "--rtol", "1e-5"]).json();
     assert_eq!((&report["ok"], &report["cases"][0]["name"]), (&json!(1), &Value::from(".")));
     assert_eq!(report["cases"][0]["backend"], "ndarray");
+}
+
+#[test]
+fn a_model_in_the_working_directory_is_measured_by_its_bare_name() {
+    let mut command = embergrid(&["--json", "model", "bench", "model.onnx", "--batch", "1"]);
+    command.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("models/breast-cancer/1"));
+    assert_eq!(Ended::from(command.output().unwrap()).json()[0]["batch"], 1);
 }
 
 #[test]

@@ -4,7 +4,9 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
-use crate::{command_env::read_text, mlflow::MlflowModel, model::package::bare_model};
+use crate::{
+    command_env::read_text, mlflow::MlflowModel, model::package::bare_model, output_file::parent_of,
+};
 use embergrid_base::types::{Error, Result};
 use embergrid_core::catalog::Manifest;
 use embergrid_engine::{Backend, Format, Limits, Model, Options, golden};
@@ -56,7 +58,7 @@ impl ModelFile {
                 folder: path.to_owned(),
             });
         }
-        let folder = if path.is_dir() { path } else { path.parent().unwrap_or(Path::new("")) };
+        let folder = if path.is_dir() { path } else { parent_of(path) };
         let (path, manifest) = if path.is_dir() {
             let manifest = manifest(folder)?;
             let file = match &manifest {
@@ -112,7 +114,7 @@ impl Local {
 
 /// The manifest beside a model file, if it describes that file.
 fn manifest_of(file: &Path) -> Result<Option<Manifest>> {
-    let beside = manifest(file.parent().unwrap_or(Path::new("")))?;
+    let beside = manifest(parent_of(file))?;
     Ok(beside.filter(|manifest| file.ends_with(&manifest.file)))
 }
 
