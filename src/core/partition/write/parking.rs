@@ -135,14 +135,13 @@ impl WritePath<'_> {
     /// Takes out a parked operation, and cancels its timer and its score requests. It keeps its lock and its places in the queues.
     /// The only caller is [`wake`](Self::wake).
     pub(super) fn unpark(&mut self, id: OpId) -> Option<(Operation, Stage)> {
-        let Parked { op, mut stage, until_us } = self.table.parked.remove(&id)?;
+        let Parked { op, stage, until_us } = self.table.parked.remove(&id)?;
         if let Some(until_us) = until_us {
             self.table.deadlines.remove(&(until_us, id));
         }
         self.log.admission.leave(Cost::of(&op.request));
-        if let Some(write) = stage.write_mut() {
+        if let Some(write) = stage.write() {
             self.log.score_requests.cancel(&write.scores);
-            write.refresh_old(&op, &self.log);
         }
         Some((op, stage))
     }

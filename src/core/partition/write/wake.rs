@@ -42,7 +42,7 @@ impl WritePath<'_> {
     pub(crate) fn wake(&mut self, id: OpId, wake: Wake, effects: &mut Vec<Effect>) {
         let Some((mut op, stage)) = self.unpark(id) else { return };
         let now_us = self.log.env.now.mono_us;
-        let next = match (stage, wake) {
+        let mut next = match (stage, wake) {
             (Stage::Lock, Wake::Key) => Stage::Resolve,
             (Stage::Process(_), Wake::Output(output)) => {
                 (op.output, op.score_from_us) = (Some(output), now_us);
@@ -90,6 +90,9 @@ impl WritePath<'_> {
                 std::mem::discriminant(&stage)
             ),
         };
+        if let Some(write) = next.write_mut() {
+            write.refresh_old(&op, &self.log);
+        }
         self.advance(op, next, effects);
     }
 
