@@ -3,10 +3,17 @@
 # shellcheck shell=bash
 
 # Prints the id and the name of each node that has to leave and is not drained yet. A pod that never joined has no node.
+# The image has no jq. A node's object begins with its id; its other fields may have any order.
 undrained() {
-  embergrid --json cluster status | grep -Eo '"id":"[0-9a-f]+","name":"[^"]+","incarnation":[0-9]+,"state":"[a-z_]+"' |
-    awk -F'"' -v prefix="$STATEFUL_SET-" -v replicas="$REPLICAS" '
-      index($8, prefix) == 1 && substr($8, length(prefix) + 1) + 0 >= replicas && $14 != "drained" && $14 != "left" { print $4, $8 }'
+  embergrid --json cluster status | sed 's/{"id":/\n&/g' | grep '^{"id":' |
+    awk -v prefix="$STATEFUL_SET-" -v replicas="$REPLICAS" '
+      function text(key) {
+        if (match($0, "\"" key "\":\"[^\"]*")) return substr($0, RSTART + length(key) + 4, RLENGTH - length(key) - 4)
+        print "a node in `embergrid cluster status` has no " key > "/dev/stderr"
+        exit 1
+      }
+      { name = text("name"); state = text("state") }
+      index(name, prefix) == 1 && substr(name, length(prefix) + 1) + 0 >= replicas && state != "drained" && state != "left" { print text("id"), name }'
 }
 
 # All at once, so that no replica moves to a node that leaves next. The next status tells whether it has worked.
