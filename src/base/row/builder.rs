@@ -166,7 +166,7 @@ impl<'s> Builder<'s> {
     }
 }
 
-fn too_long(bytes: usize) -> Error {
+pub(super) fn too_long(bytes: usize) -> Error {
     Error::invalid(format!("the row has {bytes} bytes, more than the limit of {MAX_ROW_BYTES}"))
 }
 

@@ -6,7 +6,11 @@
 //! fixed section    in slot order, little-endian, unaligned; a null's bytes are 0
 //! offsets          u32 LE an element of the variable section: where it ends, from that section's start
 //! variable section the bytes of `str` and `bytes` columns in slot order; a null takes none
+//! marks            one bit a column, in slot order, without trailing zero bytes; most rows have none
 //! ```
+//!
+//! A *mark* says that the value of a column is [missing](super::RowRef::is_missing), or in a score column, that it is
+//! [stale](super::RowRef::is_stale).
 //!
 //! A column's *slot* is its rank by (schema that introduced it, index in the schema). An evolved schema only appends
 //! slots, so the sections of an older row are prefixes of the newer layout's: a row is read with nothing but the

@@ -66,6 +66,33 @@ impl<'a> RowRef<'a> {
         self.schema.slot(i).is_none_or(|slot| self.is_null_at(slot))
     }
 
+    /// Whether the value of column `i` is missing: the row [lacks](Self::lacks) it, or it is NaN.
+    pub fn is_missing(&self, i: usize) -> bool {
+        self.lacks(i) || self.float(i).is_some_and(f64::is_nan)
+    }
+
+    /// Whether column `i` should have a value that could not be had: it is marked, newer than the row, or a score that is absent.
+    ///
+    /// Such a column reads as null, or as a substitute, such as the result of `coalesce` in a computed column.
+    #[inline]
+    pub fn lacks(&self, i: usize) -> bool {
+        let Some((column, slot)) = self.schema.columns().get(i).zip(self.schema.slot(i)) else { return true };
+        if column.is_score {
+            self.is_null_at(slot)
+        } else {
+            slot.rank() >= self.layout.slots || self.is_marked(slot)
+        }
+    }
+
+    /// Whether column `i` holds a score or a decision that was kept although its inputs have changed.
+    pub fn is_stale(&self, i: usize) -> bool {
+        self.schema
+            .columns()
+            .get(i)
+            .zip(self.schema.slot(i))
+            .is_some_and(|(column, slot)| column.is_score && self.is_marked(slot))
+    }
+
     /// The value of column `i`.
     #[inline]
     pub fn value(&self, i: usize) -> Scalar<'a> {
@@ -176,6 +203,18 @@ impl<'a> RowRef<'a> {
         self.bytes.get(HEADER_BYTES..self.layout.fixed_at).unwrap_or_default()
     }
 
+    /// The bitmap of marks, which follows the variable section.
+    #[inline]
+    pub(super) fn marks(&self) -> &'a [u8] {
+        let variable = self.layout.variables().checked_sub(1).and_then(|last| self.end_of(last));
+        self.bytes.get(self.layout.variable_at + variable.unwrap_or(0)..).unwrap_or_default()
+    }
+
+    #[inline]
+    fn is_marked(&self, slot: Slot) -> bool {
+        slot_bit(self.marks(), slot).unwrap_or(false)
+    }
+
     /// The end offset of an element of the variable section.
     fn end_of(&self, index: usize) -> Option<usize> {
         let raw = self.bytes.get(self.layout.offsets_at + 4 * index..)?.first_chunk()?;
@@ -201,7 +240,9 @@ impl<'a> RowRef<'a> {
             }
             start = end;
         }
-        if start != variable {
+        if start != variable
+            && (self.bytes.last() == Some(&0) || set_bits(self.marks()).any(|rank| rank >= layout.slots))
+        {
             return Err(malformed("it has bytes that belong to no column"));
         }
         set_bits(self.nulls())

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Builder, Column, MAX_COLUMNS, RowRef, Schema, convert,
+    Builder, Column, MAX_COLUMNS, RowRef, Schema, convert, keep_missing,
     layout::{SlotSet, set_bits, slot_bit},
     with_affinity,
 };
@@ -57,7 +57,7 @@ impl Patch {
         for at in 0..schema.data_columns() {
             builder.set(at, if self.assigns(schema, at) { values.value(at) } else { row.value(at) })?;
         }
-        builder.finish()
+        keep_missing(row, builder.finish()?, |at| self.assigns(schema, at))
     }
 
     /// Whether it sets the column with this index in the schema.

@@ -8,7 +8,7 @@ use super::{
     value::{Type, Value},
 };
 use embergrid_base::{
-    row::{Builder, Column, Kind, RowRef},
+    row::{Builder, Column, Kind, RowRef, keep_missing},
     types::{Error, KeyRef, Result, SchemaId},
 };
 
@@ -85,7 +85,7 @@ impl Update {
                 .set(assignment.column, value.scalar())
                 .map_err(|error| error.within(format_args!("SET {}", assignment.name)))?;
         }
-        builder.finish()
+        keep_missing(row, builder.finish()?, |at| self.assigned[at])
     }
 }
 

@@ -139,7 +139,13 @@ impl Entry {
                 builder.set(at, kept)?;
             }
         }
-        builder.finish_partial()
+        // A processor reads a missing value as null, and may write that back.
+        let is_known: Vec<bool> = (0..is_set.len()).map(|at| !builder.is_null(at)).collect();
+        let after = builder.finish_partial()?;
+        match before {
+            Some(before) => row::keep_missing(before, after, |at| is_known[at]),
+            None => Ok(after),
+        }
     }
 
     fn initial_value(&self, schema: &Schema, column: usize) -> Scalar<'_> {

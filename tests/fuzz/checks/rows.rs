@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 
 use embergrid_base::{
-    row::{Builder, Column, Kind, RowRef, Schema, Writer, check, read_json},
+    row::{Builder, Column, Editor, Kind, RowRef, Schema, Writer, check, read_json},
     types::{Key, SchemaId, placement_hash},
 };
 use embergrid_core::store::Record;
@@ -43,13 +43,17 @@ pub fn read(bytes: &[u8]) {
         let _ = (row.f64(i), row.f32(i), row.i64(i), value.as_str());
     }
     let _ = serde_json::to_vec(&row).map(|text| read_json(&SCHEMA, None, &text, |_, _| false));
-    // A row has one form: its values, packed again, are it.
+    // A row has one form: its values and marks, packed again, are it.
     let mut again = Builder::of(&SCHEMA, Writer::Grid);
     let fits = row.values().enumerate().all(|(i, value)| value.is_null() || again.set(i, value).is_ok());
     if fits
         && row.schema_id() == SCHEMA.id()
         && let Ok(again) = again.finish()
+        && let Ok(mut marked) = Editor::new(&SCHEMA, &again)
     {
-        assert_eq!(again, bytes);
+        let is_marked =
+            |at: &usize| if SCHEMA.columns()[*at].is_score { row.is_stale(*at) } else { row.lacks(*at) };
+        marked.mark((0..SCHEMA.columns().len()).filter(is_marked));
+        assert_eq!(marked.finish().as_deref(), Ok(bytes));
     }
 }
