@@ -358,6 +358,12 @@ mutants! {
     DecidesEveryWrite,
     /// Rule 78: a score that comes later changes the decision.
     LateScoreDecides,
+    /// Rule 68: a computed column that reads a missing value is not missing.
+    ComputedHidesMissing,
+    /// Rule 59: a write that is decided again keeps the context of the row that it replaces.
+    DecidesOnOldContext,
+    /// Rule 78: every update job decides its rows again.
+    JobDecidesAgain,
 
     // Rollouts.
     /// Rule 80: the score of the candidate is decided by the rules of the stable revision.

@@ -22,6 +22,15 @@ pub struct StoredReasons {
     pub error: Option<String>,
 }
 
+impl StoredReasons {
+    /// The JSON of stored reasons without the values of the features; none if it is no such JSON.
+    pub fn without_values(json: &str) -> Option<String> {
+        let mut stored: StoredReasons = serde_json::from_str(json).ok()?;
+        stored.reasons.iter_mut().for_each(|reason| reason.values.clear());
+        serde_json::to_string(&stored).ok()
+    }
+}
+
 /// A feature, or a group of features, that has raised a score.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Reason {
@@ -29,6 +38,6 @@ pub struct Reason {
     pub name: String,
     /// The sum of its features' contributions.
     pub contribution: f64,
-    /// The values of its features, by name.
+    /// The values of its features, by name. Empty once the inputs of the score have changed.
     pub values: BTreeMap<String, Value>,
 }

@@ -132,6 +132,19 @@ pub fn with_scores(schema: &Schema, row: &[u8], scores: &[(usize, Scalar<'_>)]) 
     editor.finish()
 }
 
+/// A copy of `row` in which the `known` values are [set](Editor::set), and the rest of `columns` are missing.
+pub fn with_known(
+    schema: &Schema,
+    row: &[u8],
+    columns: impl Iterator<Item = usize>,
+    known: &[(usize, Scalar<'_>)],
+) -> Result<Vec<u8>> {
+    let mut editor = Editor::new(schema, row)?;
+    editor.mark(columns);
+    editor.set_all(known)?;
+    editor.finish()
+}
+
 /// The packed result of an update of `before`. The written columns that `before` lacks stay missing, unless they are assigned.
 ///
 /// # Errors

@@ -46,7 +46,7 @@ pub use builder::Builder;
 pub use bulk::{EmptyKeys, require_inputs};
 pub use column::Column;
 pub use de::{from_row, from_values};
-pub use editor::{Editor, keep_missing, with_scores};
+pub use editor::{Editor, keep_missing, with_known, with_scores};
 pub use event_order::{EventOrder, SortKey, event_order};
 pub use expiry::Expiry;
 pub use inference::Observed;

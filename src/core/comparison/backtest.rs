@@ -142,9 +142,7 @@ impl Backtest {
             .as_ref()
             .map_or(Ok(None), |label| label.is_positive.test(&Source::row(row, key, &steps)));
         let label = label.map_err(|error| error.within(format_args!("the label of row {key}")))?;
-        let timely =
-            self.stable.view.rolling.as_ref().filter(|plan| !plan.was_too_late(row, plan.layout.series()));
-        Ok(Some(Case { known_series: timely.map_or(0, |plan| plan.layout.series()), label, record }))
+        Ok(Some(Case { label, record }))
     }
 
     fn exclusion(&self, record: &Record, row: RowRef<'_>) -> Option<Exclusion> {

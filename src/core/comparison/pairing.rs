@@ -24,8 +24,6 @@ const NOT_STORED: &str = "(not stored)";
 pub struct Case {
     /// The row.
     pub record: Record,
-    /// The number of series of rolling features whose values it has.
-    pub known_series: usize,
     /// Whether it is of the positive class, if that is known.
     pub label: Option<bool>,
 }
@@ -104,7 +102,7 @@ impl Pairing {
         let row = with_scores(&self.schema, case.record.value(), &values)?;
         self.check_finite(&row)?;
         let (key, scored) = (KeyRef::from_packed(case.record.key())?, RowRef::trusted(&self.schema, &row)?);
-        let decided = side.view.apply_rules(side.deciders.iter(), key, scored, case.known_series);
+        let decided = Decided::all(side.deciders.iter(), key, scored);
         Ok(Evaluated { row: row.into(), decided })
     }
 

@@ -210,11 +210,6 @@ pub enum Op {
 }
 
 impl Op {
-    /// Whether it loads a row as history.
-    pub(super) fn is_history(&self) -> bool {
-        matches!(self, Op::Put { mode: PutMode::History, .. })
-    }
-
     /// Whether it changes nothing, whatever its result.
     pub fn is_read(&self) -> bool {
         matches!(self, Op::Features { .. } | Op::Put { mode: PutMode::DryRun, .. })

@@ -1,8 +1,8 @@
-//! The rules of a binding, compiled: a decision list with SQL's three-valued logic (protocol rule 78).
+//! The rules of a binding, compiled: a decision list in which missing values propagate (protocol rule 78).
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use super::compile::check_readable;
+use super::{Compiled, compile::check_readable};
 use crate::{
     catalog::{Binding, Catalog, Map, Mode},
     expr::{Predicate, Source},
@@ -58,19 +58,30 @@ impl Decider {
         compiled.transpose().map_err(|error| error.within(format_args!("binding `{}`", binding.name)))
     }
 
-    /// The index in [`decisions`](Self::decisions) for a row. `is_missing` says whether a column is null because its value could
-    /// not be had. NaN reads as null: it compares as false, so a rule would take it for a harmless value.
-    pub fn decide(&self, row: &Source<'_>, is_missing: impl Fn(usize) -> bool) -> usize {
-        let row = &row.with_nan_as_null();
+    /// The index in [`decisions`](Self::decisions) for a row.
+    pub fn decide(&self, row: &Source<'_>) -> usize {
         for (at, condition) in self.conditions.iter().enumerate() {
-            match condition.test(row) {
-                Ok(Some(true)) => return 2 * at,
-                Ok(Some(false)) => {}
-                Ok(None) if !condition.columns().any(&is_missing) || Mutant::MissingIsFalse.is_on() => {}
-                Ok(None) | Err(_) => return 2 * at + 1,
+            match condition.test_rule(row) {
+                Some(true) => return 2 * at,
+                None if !Mutant::MissingIsFalse.is_on() => return 2 * at + 1,
+                Some(false) | None => {}
             }
         }
         2 * self.conditions.len()
+    }
+
+    /// The columns whose being missing can have led to the decision with this index: those of the rule that has fallen back, and
+    /// those of the evaluated rules that call `MISSING`.
+    pub fn causes(&self, decision: usize) -> impl Iterator<Item = usize> {
+        let evaluated = self.conditions.iter().enumerate().take(decision / 2 + 1);
+        evaluated
+            .filter(move |(at, rule)| decision == 2 * at + 1 || rule.tests_missing())
+            .flat_map(|(_, rule)| rule.columns())
+    }
+
+    /// Whether its rules read a score of this binding.
+    pub fn reads_scores_of(&self, binding: &Compiled) -> bool {
+        binding.outputs.iter().any(|output| self.scores.contains(&output.column))
     }
 
     /// The columns that it writes.

@@ -6,7 +6,7 @@ use crate::{
     expr::{Expr, Scope},
 };
 use embergrid_base::{
-    row::{RowRef, Schema},
+    row::Schema,
     types::{BindingId, KeyKind},
 };
 
@@ -41,9 +41,9 @@ impl Former {
         present.outputs.iter().all(|output| self.columns.contains(&output.column))
     }
 
-    /// Whether two rows are identical in every column that this version of its model has read.
-    pub fn reads_same(&self, version: u32, a: RowRef<'_>, b: RowRef<'_>) -> bool {
-        self.reads.is_same(|versions| versions.contains(&version), a, b)
+    /// Whether this version of its model has read one of some columns.
+    pub fn reads_any(&self, version: u32, is_among: impl Fn(usize) -> bool) -> bool {
+        self.reads.has_any(|versions| versions.contains(&version), is_among)
     }
 }
 

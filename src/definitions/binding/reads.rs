@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use super::{Compiled, compiled::InputPlan};
 use crate::catalog::Binding;
-use embergrid_base::row::{RowRef, Schema};
+use embergrid_base::row::Schema;
 
 /// The columns that a binding reads, each with the versions of the model that read it.
 #[derive(Clone, Debug, Default)]
@@ -16,15 +16,13 @@ impl ReadSet {
         self.0.extend(columns.into_iter().map(|column| (column, versions.clone())));
     }
 
-    /// Whether two rows are identical in every column whose versions `counts` accepts.
-    pub(super) fn is_same(
+    /// Whether it has one of some columns, with versions that `counts` accepts.
+    pub(super) fn has_any(
         &self,
         counts: impl Fn(&RangeInclusive<u32>) -> bool,
-        a: RowRef<'_>,
-        b: RowRef<'_>,
+        is_among: impl Fn(usize) -> bool,
     ) -> bool {
-        let mut reads = self.0.iter().filter(|(_, versions)| counts(versions));
-        reads.all(|(column, _)| a.value(*column).is_identical(b.value(*column)))
+        self.0.iter().any(|(column, versions)| counts(versions) && is_among(*column))
     }
 }
 
@@ -44,14 +42,12 @@ pub(super) fn plan(binding: &Binding, inputs: &[InputPlan], schema: &Schema) -> 
 }
 
 impl Compiled {
-    /// Whether two rows are identical in every column that counts, which is decided by the model versions that read it. Both
-    /// rows must be read through the schema that the binding was compiled for.
-    pub fn reads_same(
+    /// Whether one of some columns is read by model versions that `counts` accepts.
+    pub fn reads_any(
         &self,
         counts: impl Fn(&RangeInclusive<u32>) -> bool,
-        a: RowRef<'_>,
-        b: RowRef<'_>,
+        is_among: impl Fn(usize) -> bool,
     ) -> bool {
-        self.reads.is_same(counts, a, b)
+        self.reads.has_any(counts, is_among)
     }
 }

@@ -1,7 +1,8 @@
 //! Computed columns: expressions over the other columns of a row (protocol rule 68).
 
 use embergrid_base::{
-    row::{RowRef, Scalar, Schema, with_scores},
+    mutant::Mutant,
+    row::{Editor, RowRef, Schema},
     types::{KeyRef, Result},
 };
 use smallvec::SmallVec;
@@ -27,7 +28,7 @@ impl ComputedColumns {
     }
 
     /// The packed row with the values of all computed columns. A column whose expression fails, or whose value the row cannot
-    /// hold, is null, and is passed to `failed`.
+    /// hold, is null and missing, and is passed to `failed`. One that reads a missing value is missing too, whatever its result.
     ///
     /// # Errors
     /// `internal` if `schema` does not read the row.
@@ -41,11 +42,15 @@ impl ComputedColumns {
         let (mut computed, steps) = (None::<Vec<u8>>, StepBudget::for_row());
         for layer in &self.layers {
             let before = computed.as_deref().unwrap_or(row);
-            let source = Source::row(RowRef::trusted(schema, before)?, key, &steps);
-            let mut values: SmallVec<[(usize, Value<'_>); 16]> = SmallVec::new();
+            let row = RowRef::trusted(schema, before)?;
+            let source = Source::row(row, key, &steps);
+            let mut values: SmallVec<[Cell<'_>; 16]> = SmallVec::new();
             for (column, expression) in layer {
                 let value = expression.eval(&source).inspect_err(|_| failed(*column));
-                values.push((*column, value.unwrap_or(Value::Null)));
+                let is_missing = value.is_err()
+                    || (expression.columns().any(|at| row.is_missing(at))
+                        && !Mutant::ComputedHidesMissing.is_on());
+                values.push(Cell { column: *column, value: value.unwrap_or(Value::Null), is_missing });
             }
             let after = store(schema, before, &values, &mut failed)?;
             drop(values);
@@ -55,21 +60,34 @@ impl ComputedColumns {
     }
 }
 
-/// The row with these values. If it cannot hold them all, they are stored one by one, and the rest are null.
-fn store(
-    schema: &Schema,
-    row: &[u8],
-    values: &[(usize, Value<'_>)],
-    failed: &mut impl FnMut(usize),
-) -> Result<Vec<u8>> {
-    let scalars: SmallVec<[(usize, Scalar<'_>); 16]> =
-        values.iter().map(|(column, value)| (*column, value.scalar())).collect();
-    with_scores(schema, row, &scalars).or_else(|_| {
-        scalars.iter().try_fold(row.to_vec(), |row, &(column, value)| {
-            with_scores(schema, &row, &[(column, value)]).or_else(|_| {
-                failed(column);
-                with_scores(schema, &row, &[(column, Scalar::Null)])
+/// The result for one column.
+struct Cell<'a> {
+    column: usize,
+    value: Value<'a>,
+    is_missing: bool,
+}
+
+/// The row with these values. If it cannot hold them all, they are stored one by one, and the rest are missing.
+fn store(schema: &Schema, row: &[u8], cells: &[Cell<'_>], failed: &mut impl FnMut(usize)) -> Result<Vec<u8>> {
+    with_cells(schema, row, cells).or_else(|_| {
+        cells.iter().try_fold(row.to_vec(), |row, cell| {
+            with_cells(schema, &row, std::slice::from_ref(cell)).or_else(|_| {
+                failed(cell.column);
+                with_cells(
+                    schema,
+                    &row,
+                    &[Cell { column: cell.column, value: Value::Null, is_missing: true }],
+                )
             })
         })
     })
+}
+
+fn with_cells(schema: &Schema, row: &[u8], cells: &[Cell<'_>]) -> Result<Vec<u8>> {
+    let mut editor = Editor::new(schema, row)?;
+    for cell in cells {
+        editor.set(cell.column, cell.value.scalar())?;
+        editor.mark(cell.is_missing.then_some(cell.column));
+    }
+    editor.finish()
 }

@@ -123,8 +123,24 @@ impl Section {
         key.map(Some).map_err(|error| within(error.into()))
     }
 
-    /// The values that are not null for an event at time `at`, given the value of the record under its key. Window features that
-    /// were added after `ready` are left out, and `unseen` needs the row.
+    /// The columns that its key is computed from.
+    pub fn key_columns(&self) -> impl Iterator<Item = usize> {
+        self.key.columns()
+    }
+
+    /// Whether a row lacks a column that the key is computed from. The section cannot be read then.
+    pub fn lacks_key(&self, row: RowRef<'_>) -> bool {
+        self.key.columns().any(|at| row.lacks(at))
+    }
+
+    /// The values of a row whose key is null: a lookup finds nothing, and all other columns are null.
+    pub fn without_key(&self) -> Features<'_> {
+        let is_found = |at| matches!(&self.kind, SectionKind::Lookup(lookup) if lookup.found == at);
+        self.columns().map(|at| (at, if is_found(at) { Scalar::Bool(false) } else { Scalar::Null })).collect()
+    }
+
+    /// The values for an event at time `at`, given the value of the record under its key. Missing values are left out: window
+    /// features that were added after `ready`, `unseen` without the row, and columns that a looked-up row lacks.
     ///
     /// None if the event is too late for the entity (protocol rule 31), or the record cannot be read.
     pub fn read<'a>(
@@ -140,19 +156,21 @@ impl Section {
                 let is_in_time = plan.untimely(window_state, at, at) != Some(Untimely::TooLate);
                 is_in_time.then(|| plan.features(window_state, plan.series_upto(ready), at, row))
             }
-            SectionKind::Lookup(lookup) => lookup.read(record),
+            SectionKind::Lookup(lookup) => {
+                record.map_or_else(|| Some(self.without_key()), |record| lookup.read(record))
+            }
         }
     }
 }
 
 impl Lookup {
-    fn read<'a>(&'a self, record: Option<&'a [u8]>) -> Option<Features<'a>> {
+    fn read<'a>(&'a self, record: &'a [u8]) -> Option<Features<'a>> {
         let mut values = Features::new();
-        values.push((self.found, Scalar::Bool(record.is_some())));
-        if let Some((schema, record)) = self.schema.as_ref().zip(record) {
+        values.push((self.found, Scalar::Bool(true)));
+        if let Some(schema) = &self.schema {
             let row = RowRef::trusted(schema, record).ok()?;
-            let copies = self.columns.iter().map(|&(column, copy)| (copy, row.value(column)));
-            values.extend(copies.filter(|(_, value)| !value.is_null()));
+            let known = self.columns.iter().filter(|(column, _)| !row.lacks(*column));
+            values.extend(known.map(|&(column, copy)| (copy, row.value(column))));
         }
         Some(values)
     }

@@ -3,6 +3,7 @@
 use std::{borrow::Cow, cmp::Ordering};
 
 use super::{
+    missing,
     node::{Comparand, Comparison, Node, Operator},
     scope::{Source, Stored, check_length},
     steps::MAX_ROW_STEPS,
@@ -24,6 +25,8 @@ pub(super) enum Fault {
     Unit(WrongUnit),
     /// A text or bytes would be longer than a row.
     TooLong,
+    /// A rule depends on a [`missing`] value.
+    Missing,
     /// The row's step budget is exhausted.
     Steps,
     /// The row is read with another schema than the expression was parsed for.
@@ -40,6 +43,7 @@ impl Fault {
             Fault::Cast(target) => format!("a value is not {target}"),
             Fault::Unit(wrong) => format!("a number {wrong}"),
             Fault::TooLong => format!("a text is longer than a row may be, {MAX_ROW_BYTES} bytes"),
+            Fault::Missing => "a value is missing".to_owned(),
             Fault::Steps => format!("the work for one row exceeds the limit of {MAX_ROW_STEPS} steps"),
             Fault::Schema => {
                 return Error::internal(format!("`{text}` was parsed for another schema than the row's"));
@@ -51,7 +55,7 @@ impl Fault {
             Fault::Cast(_) => error.hint("TRY_CAST makes the result null instead"),
             Fault::Unit(_) => error.hint("convert it first, as in CAST(seconds * 1000 AS TIMESTAMP)"),
             Fault::Steps => error.hint("use fewer operations on long texts: most steps are taken by LIKE, ILIKE, LOWER, UPPER and CAST"),
-            Fault::Overflow | Fault::TooLong | Fault::Schema => error,
+            Fault::Overflow | Fault::TooLong | Fault::Missing | Fault::Schema => error,
         }
     }
 }
@@ -61,14 +65,17 @@ type Result<'v> = std::result::Result<Value<'v>, Fault>;
 pub(super) type Truth = std::result::Result<Option<bool>, Fault>;
 
 /// The value of `node` for `source`.
+#[inline(always)]
 pub(super) fn eval<'v>(node: &'v Node, source: &Source<'v>) -> Result<'v> {
+    if source.is_strict { missing::eval_strictly(node, source) } else { apply(node, source) }
+}
+
+/// Applies the operation of `node` to its operands.
+pub(super) fn apply<'v>(node: &'v Node, source: &Source<'v>) -> Result<'v> {
     match node {
         Node::Constant(value) => Ok(value.borrowed()),
         Node::Column(at) => Ok(match source.value {
-            Stored::Row(row) => match row.value(*at).into() {
-                Value::Float(number) if source.nan_is_null && number.is_nan() => Value::Null,
-                value => value,
-            },
+            Stored::Row(row) => row.value(*at).into(),
             Stored::Plain(_) | Stored::Group(_) => Value::Null,
         }),
         Node::Key { declared } => {
@@ -89,7 +96,8 @@ pub(super) fn eval<'v>(node: &'v Node, source: &Source<'v>) -> Result<'v> {
         Node::Not(_) | Node::And(_) | Node::Or(_) | Node::Compare { .. } => {
             Ok(test(node, source)?.map_or(Value::Null, Value::Bool))
         }
-        Node::IsNull { of, negated } => Ok(Value::Bool(is_missing(&eval(of, source)?) != *negated)),
+        Node::IsNull { of, negated } => Ok(Value::Bool(is_null(&eval(of, source)?) != *negated)),
+        Node::IsMissing(of) => missing::is_missing(of, source).map(Value::Bool),
         Node::Is { of, value, negated } => Ok(Value::Bool((test(of, source)? == Some(*value)) != *negated)),
         Node::In { of, list, negated } => contained(of, list, *negated, source),
         Node::Between { of, bounds, negated } => {
@@ -116,7 +124,7 @@ pub(super) fn eval<'v>(node: &'v Node, source: &Source<'v>) -> Result<'v> {
         },
         Node::Case { branches, otherwise } => {
             for (condition, result) in branches {
-                if test(condition, source)? == Some(true) {
+                if missing::is_true(condition, source)? {
                     return eval(result, source);
                 }
             }
@@ -180,7 +188,7 @@ fn test_general(node: &Node, source: &Source<'_>) -> Truth {
 }
 
 /// Fast path for a numeric column against a constant, the usual comparison of rules and filters. `None` for anything else, null
-/// and NaN.
+/// and missing values.
 #[inline(always)]
 fn test_threshold(node: &Node, source: &Source<'_>) -> Option<bool> {
     let (Node::Compare { op, left, right }, Stored::Row(row)) = (node, &source.value) else { return None };
@@ -193,28 +201,29 @@ fn test_threshold(node: &Node, source: &Source<'_>) -> Option<bool> {
         (None, Value::Int(limit)) if let Scalar::I64(number) = row.value(*at) => number.cmp(limit),
         _ => return None,
     };
-    Some(op.holds(Some(order)))
+    (!(source.is_strict && row.lacks(*at))).then(|| op.holds(Some(order)))
 }
 
 /// `AND` (decided by the first false) or `OR` (decided by the first true).
 fn junction(of: &[Node], source: &Source<'_>, decisive: bool) -> Truth {
     let mut known = true;
-    for node in of {
-        match test(node, source)? {
-            Some(truth) if truth == decisive => return Ok(Some(decisive)),
-            Some(_) => {}
-            None => known = false,
-        }
-    }
-    Ok(known.then_some(!decisive))
+    let is_decided = missing::any(of, source, |node| {
+        let truth = test(node, source)?;
+        known &= truth.is_some();
+        Ok(truth == Some(decisive))
+    })?;
+    Ok(if is_decided { Some(decisive) } else { known.then_some(!decisive) })
 }
 
 fn contained<'v>(of: &'v Node, list: &'v [Comparand], negated: bool, source: &Source<'v>) -> Result<'v> {
     let value = eval(of, source)?;
     let mut known = true;
-    for comparand in list {
+    for (at, comparand) in list.iter().enumerate() {
         match comparand.compared(Comparison::Equal, &value, source)? {
-            Some(true) => return Ok(Value::Bool(!negated)),
+            Some(true) => {
+                missing::check_skipped(list[at + 1..].iter().map(|rest| &rest.node), source)?;
+                return Ok(Value::Bool(!negated));
+            }
             Some(false) => {}
             None => known = false,
         }
@@ -226,7 +235,7 @@ fn contained<'v>(of: &'v Node, list: &'v [Comparand], negated: bool, source: &So
 fn between(value: &Value<'_>, [low, high]: &[Comparand; 2], source: &Source<'_>) -> Truth {
     let above = low.compared(Comparison::GreaterOrEqual, value, source)?;
     if above == Some(false) {
-        return Ok(above);
+        return missing::check_skipped([&high.node], source).map(|()| above);
     }
     let below = high.compared(Comparison::LessOrEqual, value, source)?;
     Ok(if below == Some(false) { below } else { above.and(below) })
@@ -241,15 +250,15 @@ impl Comparand {
 }
 
 /// Null, or NaN, which data frames write for a missing number.
-fn is_missing(value: &Value<'_>) -> bool {
+fn is_null(value: &Value<'_>) -> bool {
     matches!(value, Value::Null) || matches!(value, Value::Float(number) if number.is_nan())
 }
 
 fn first_value<'v>(of: &'v [Node], source: &Source<'v>) -> Result<'v> {
-    for node in of {
+    for (at, node) in of.iter().enumerate() {
         match eval(node, source)? {
-            value if is_missing(&value) => {}
-            value => return Ok(value),
+            value if is_null(&value) => {}
+            value => return missing::check_skipped(&of[at + 1..], source).map(|()| value),
         }
     }
     Ok(Value::Null)

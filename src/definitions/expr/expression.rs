@@ -86,7 +86,7 @@ impl Expr {
     pub fn with_scalar<T>(&self, source: &Source<'_>, take: impl FnOnce(Scalar<'_>) -> T) -> Result<T> {
         let evaluated;
         let value = match (self.admit(source).map_err(|fault| fault.explain(&self.text))?, &source.value) {
-            (Node::Column(at), Stored::Row(row)) if !source.nan_is_null => match row.value(*at) {
+            (Node::Column(at), Stored::Row(row)) => match row.value(*at) {
                 Scalar::I32(number) => Scalar::I64(number.into()),
                 Scalar::F32(number) => Scalar::F64(number.into()),
                 value => value,

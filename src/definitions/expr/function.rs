@@ -17,6 +17,8 @@ pub(super) enum Callee {
     DateTrunc,
     /// The greatest or the least argument that is not null.
     Extreme { greatest: bool },
+    /// Whether the argument is missing.
+    Missing,
     /// The time of the query or operation.
     Now,
     /// Null if two arguments are equal.
@@ -78,6 +80,12 @@ pub(super) const TABLE: &[Entry] = &[
     entry(&["log10"], Callee::Strict(Function::Log10), "LOG10(x)", "the logarithm to base 10"),
     entry(&["log2"], Callee::Strict(Function::Log2), "LOG2(x)", "the logarithm to base 2"),
     entry(&["lower"], Callee::Strict(Function::Lower), "LOWER(text)", "the text in lower case"),
+    entry(
+        &["missing"],
+        Callee::Missing,
+        "MISSING(x)",
+        "whether x should have a value that could not be had, such as a late score; false for an ordinary null",
+    ),
     entry(&["now"], Callee::Now, "NOW()", "the time at which the query, update or job began"),
     entry(&["nullif"], Callee::NullIf, "NULLIF(x, y)", "null if x equals y, otherwise x"),
     entry(&["power", "pow"], Callee::Strict(Function::Power), "POWER(x, y)", "x to the power of y"),

@@ -13,6 +13,7 @@ mod eval;
 mod expression;
 mod function;
 mod like;
+mod missing;
 mod node;
 mod parse;
 mod predicate;

@@ -3,6 +3,7 @@
 use super::{
     Expr, Scope, Source,
     eval::{Fault, Truth, test},
+    missing,
     node::{Comparison, Node},
     value::{Type, Value},
 };
@@ -54,6 +55,19 @@ impl Predicate {
             Err(Fault::Steps) => Err(Fault::Steps.explain(self.text())),
             truth => Ok(truth == Ok(Some(true))),
         }
+    }
+
+    /// Whether it is true as a rule. None if it fails, or depends on a [missing](embergrid_base::row::RowRef::is_missing) value.
+    #[inline]
+    pub fn test_rule(&self, source: &Source<'_>) -> Option<bool> {
+        self.0.admit(source).and_then(|node| missing::is_true(node, &source.strict())).ok()
+    }
+
+    /// Whether it calls `MISSING`.
+    pub fn tests_missing(&self) -> bool {
+        let mut is_found = false;
+        self.0.node().walk(&mut |node| is_found |= matches!(node, Node::IsMissing(_)));
+        is_found
     }
 
     /// Constants of which the key equals one in every matching row. `None` if it finds none, or the key has no declared type.

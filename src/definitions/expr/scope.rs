@@ -50,7 +50,8 @@ pub struct Source<'a> {
     pub(super) value: Stored<'a>,
     pub(super) key: KeyRef<'a>,
     steps: &'a StepBudget,
-    pub(super) nan_is_null: bool,
+    /// Whether a missing value is a [`Fault::Missing`], as in rules. Otherwise it reads as it is stored.
+    pub(super) is_strict: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -63,22 +64,22 @@ pub(super) enum Stored<'a> {
 impl<'a> Source<'a> {
     /// A row of a feature map, read with the schema that the expression was parsed for.
     pub fn row(row: RowRef<'a>, key: KeyRef<'a>, steps: &'a StepBudget) -> Self {
-        Source { value: Stored::Row(row), key, steps, nan_is_null: false }
+        Source { value: Stored::Row(row), key, steps, is_strict: false }
     }
 
-    /// Reads a column that holds NaN as null.
-    pub fn with_nan_as_null(self) -> Self {
-        Source { nan_is_null: true, ..self }
+    /// The same row, on which missing values propagate.
+    pub(super) fn strict(self) -> Self {
+        Source { is_strict: true, ..self }
     }
 
     /// A value of a plain map.
     pub fn plain(value: &'a [u8], key: KeyRef<'a>, steps: &'a StepBudget) -> Self {
-        Source { value: Stored::Plain(value), key, steps, nan_is_null: false }
+        Source { value: Stored::Plain(value), key, steps, is_strict: false }
     }
 
     /// A group of a query: the values of its keys, then those of its aggregates.
     pub fn group(values: &'a [Scalar<'a>], steps: &'a StepBudget) -> Self {
-        Source { value: Stored::Group(values), key: KeyRef::I64(0), steps, nan_is_null: false }
+        Source { value: Stored::Group(values), key: KeyRef::I64(0), steps, is_strict: false }
     }
 
     /// The budget that its expressions spend.

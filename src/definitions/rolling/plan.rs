@@ -181,7 +181,8 @@ impl Plan {
         Ok(event)
     }
 
-    /// The features that are not null at an [event time](Plan::event_time), of the first `ready` series. `unseen` needs a row.
+    /// The features at an [event time](Plan::event_time), of the first `ready` series. Those that are missing are left out: all for
+    /// an event that is too late, `unseen` without a row, and those that a sketch cannot tell.
     pub fn features<'a>(
         &'a self,
         state: WindowState<'a>,
@@ -198,14 +199,12 @@ impl Plan {
         features
     }
 
-    /// Whether a stored row shows that it was too late: it is an event without any feature, although one of the first `ready`
-    /// series has a count or a sum. Only those are never null in time, so without one the answer is false.
+    /// Whether a stored row is an event that lacks all features of the first `ready` series.
     pub fn was_too_late(&self, row: RowRef<'_>, ready: usize) -> bool {
-        let mut features = self.series.iter().take(ready).flat_map(|series| &series.features);
-        self.columns().all(|column| row.is_null(column))
-            && !row.is_null(self.created)
-            && features
-                .any(|feature| matches!(feature.aggregate, None | Some(Aggregate::Count | Aggregate::Sum)))
+        let mut columns = self.columns_of(0..ready).peekable();
+        !row.is_null(self.created)
+            && columns.peek().is_some()
+            && columns.all(|at| row.is_null(at) && row.lacks(at))
     }
 
     /// The columns of all features, retired ones included.
@@ -253,8 +252,16 @@ impl Plan {
 
     /// Whether [`Plan::features`] compares the values of a row with those of the window state.
     pub fn needs_row(&self) -> bool {
-        let mut features = self.series.iter().flat_map(|series| &series.features);
-        features.any(|feature| feature.aggregate == Some(Aggregate::Unseen))
+        self.unseen().next().is_some()
+    }
+
+    /// The columns of the `unseen` features, each with the expression for the row's own value.
+    pub fn unseen(&self) -> impl Iterator<Item = (usize, &Expr)> {
+        self.series.iter().flat_map(|series| {
+            let unseen =
+                series.features.iter().filter(|feature| feature.aggregate == Some(Aggregate::Unseen));
+            unseen.filter_map(|feature| Some((feature.column, series.of.as_ref()?)))
+        })
     }
 
     /// Whether all features are retired: then a write is no event.
@@ -316,23 +323,26 @@ impl SeriesPlan {
                 Some(Aggregate::Min) => extreme(summary().count, summary().min),
                 Some(Aggregate::Max) => extreme(summary().count, summary().max),
                 Some(Aggregate::Distinct) => set::distinct(timeline, window).map(Scalar::I64),
-                Some(Aggregate::Unseen) => {
-                    row.and_then(|row| self.is_unseen(timeline, window, row)).map(Scalar::Bool)
-                }
+                Some(Aggregate::Unseen) => row.and_then(|row| self.is_unseen(timeline, window, row)),
                 Some(Aggregate::First) => {
                     samples.last().and_then(|value| values::unpack(value, feature.kind))
                 }
                 Some(Aggregate::Last) => samples.next().and_then(|value| values::unpack(value, feature.kind)),
             };
-            if let Some(value) = value {
-                out.push((feature.column, value));
+            // Other aggregates are null over no values.
+            if value.is_some() || !matches!(feature.aggregate, Some(Aggregate::Distinct | Aggregate::Unseen))
+            {
+                out.push((feature.column, value.unwrap_or(Scalar::Null)));
             }
         }
     }
 
-    fn is_unseen(&self, timeline: Timeline<'_>, window: Window, row: &Source<'_>) -> Option<bool> {
+    fn is_unseen(&self, timeline: Timeline<'_>, window: Window, row: &Source<'_>) -> Option<Scalar<'static>> {
         let value = self.of.as_ref()?.eval(row).ok()?;
-        values::pack(&value, |packed| set::is_unseen(timeline, window, &set::sample(packed?)))
+        values::pack(&value, |packed| match packed {
+            Some(packed) => set::is_unseen(timeline, window, &set::sample(packed)).map(Scalar::Bool),
+            None => Some(Scalar::Null),
+        })
     }
 }
 

@@ -138,6 +138,9 @@ impl Revision {
 
     fn explain(&self, ReasonsTask { record, revision, .. }: &ReasonsTask) -> Result<StoredReasons> {
         let (row, key) = (RowRef::trusted(&self.schema, record.value())?, Key::from_packed(record.key())?);
+        if row.is_stale(self.plan.score.column) {
+            return Err(Error::conflict("the inputs have changed since the row was scored"));
+        }
         let reasons = self.plan.top_reasons(&self.explainer.explain(&row, &key)?);
         Ok(StoredReasons { revision: *revision, method: Some(self.explainer.method()), reasons, error: None })
     }

@@ -52,7 +52,7 @@ pub(crate) fn created(plan: &Plan, row: &Record) -> i64 {
     stated.unwrap_or(row.row_version().0 as i64)
 }
 
-/// The packed row with those of the features that are null in it; none if it has them all.
+/// The packed row with those of the features that are null or missing in it; none if it has them all.
 pub(crate) fn with_missing(
     plan: &Plan,
     record: &Record,
@@ -60,7 +60,7 @@ pub(crate) fn with_missing(
 ) -> Result<Option<Vec<u8>>> {
     let row = RowRef::trusted(&plan.schema, record.value())?;
     features.push((plan.created, Scalar::I64(created(plan, record))));
-    features.retain(|(column, value)| row.is_null(*column) && !value.is_null());
+    features.retain(|(column, value)| row.is_null(*column) && (!value.is_null() || row.lacks(*column)));
     if features.is_empty() {
         return Ok(None);
     }

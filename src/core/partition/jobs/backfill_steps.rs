@@ -131,7 +131,11 @@ impl Backfill<'_, '_> {
                 .latest(map, hash, filled.key())
                 .filter(|old| created(plan, old) == created(plan, filled))?;
             let row = RowRef::trusted(&plan.schema, filled.value()).ok()?;
-            let features = plan.columns().map(|column| (column, row.value(column))).collect();
+            let features = plan
+                .columns()
+                .filter(|column| !row.lacks(*column))
+                .map(|column| (column, row.value(column)))
+                .collect();
             let filled = with_missing(plan, &old, features).ok()??;
             let new = with_features(self.view, &old, &filled, &mut incidents).ok()?;
             // A write that holds the key has taken the row's features already, and would store them again.

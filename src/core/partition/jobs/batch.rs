@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use embergrid_base::{
-    row::{RowRef, Scalar, with_scores},
+    row::{Editor, RowRef, Scalar, with_scores},
     types::{BindingId, Error, JobId, Key, MapId, Result, Timestamp},
 };
 use smallvec::SmallVec;
@@ -93,7 +93,10 @@ impl ScoredRow {
         let void = void_columns(&before, map, binding);
         let void = void.filter(|column| scores.iter().all(|score| score.column != *column));
         values.extend(void.map(|column| (column, Scalar::Null)));
-        let value = with_scores(schema, before.value(), &values)?;
+        let mut editor = Editor::new(schema, before.value())?;
+        editor.set_all(&values)?;
+        editor.mark(map.decisions_on(binding, &before).map(|decider| decider.column));
+        let value = editor.finish()?;
         let mut lineage = lineage_of_others(&before, map, binding);
         let from = Lineage {
             job: Some(job),
@@ -146,7 +149,8 @@ impl ScoredRow {
         }
         let schema = map.map.schema().filter(|_| stored.row_version() != self.before.row_version())?;
         let [read, written] = [&self.before, stored].map(|row| RowRef::trusted(schema, row.value()).ok());
-        if !binding.reads_same(|versions| versions.contains(&binding.model.version), read?, written?) {
+        let (read, written) = read.zip(written)?;
+        if binding.input_columns().any(|at| !read.value(at).is_identical(written.value(at))) {
             return None;
         }
         ScoredRow::new(stored.clone(), map, binding, job, self.scores.as_ref()?).ok().map(|row| row.after)

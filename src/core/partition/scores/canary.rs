@@ -52,8 +52,6 @@ pub struct Served {
     pub map: Arc<MapView>,
     /// The row. It has no scores if the write was refused because they were late.
     pub record: Record,
-    /// The number of series of rolling features whose values the row has.
-    pub known_series: usize,
     /// The revision that has served it.
     pub by: ServedBy,
 }

@@ -1,18 +1,20 @@
-//! A score stays for as long as the values that it was computed from (protocol rule 57), and so does a decision (rule 78).
+//! A score stays for as long as the values that it was computed from (protocol rule 57), or the decision that rests on it (rule 78).
 
-use std::ops::RangeInclusive;
+use std::borrow::Cow;
 
 use embergrid_base::{
     mutant::Mutant,
-    row::{RowRef, Scalar, with_scores},
+    report::reasons::StoredReasons,
+    row::{Editor, RowRef, Scalar},
     types::{BindingId, Key, Result},
 };
 use smallvec::SmallVec;
 
+use super::overwrite::{Overwrite, score_reads, was_read};
 use crate::{
-    binding::{Compiled, Decider, Mode},
+    binding::{Compiled, Mode},
     enrich::Incident,
-    partition::{MapView, Op},
+    partition::MapView,
     store::{Lineage, Parts, Record},
 };
 
@@ -21,6 +23,8 @@ use crate::{
 pub(crate) struct KeptScores {
     /// The columns whose values are kept.
     columns: SmallVec<[usize; 4]>,
+    /// Those of them whose inputs the write changes.
+    stale: SmallVec<[usize; 2]>,
     /// The ids in the old row's lineage that are kept. Some may be those of former definitions.
     lineage: SmallVec<[BindingId; 2]>,
     /// The bindings that are not to score the row.
@@ -30,85 +34,114 @@ pub(crate) struct KeptScores {
 }
 
 impl KeptScores {
-    /// The scores of `old` whose inputs are the same in the packed row `new`. A refusal is kept like a score, and so are the
-    /// nulls of a row that is older than a binding. But the client of a put expects the scores that the row lacks.
-    pub(crate) fn find(map: &MapView, old: &Record, new: &[u8], op: &Op) -> Self {
-        let (mut kept, is_put) = (KeptScores::default(), matches!(op, Op::Put { .. }));
-        let Some(schema) = map.map.schema().filter(|_| !Mutant::RescoresEveryWrite.is_on()) else {
+    /// The decisions that a write does not make again, the scores behind them, and the other scores whose inputs are the same.
+    pub(crate) fn find(write: &Overwrite<'_>) -> Self {
+        let (mut kept, map) = (KeptScores::default(), write.map);
+        if Mutant::RescoresEveryWrite.is_on() {
             return kept;
-        };
-        let (Ok(before), Ok(after)) = (RowRef::trusted(schema, old.value()), RowRef::trusted(schema, new))
-        else {
-            return kept;
-        };
-        let redecided = kept.keep_decisions(map, old, before, after, op);
-        for from in old.lineage() {
-            let Some(binding) = map.bindings.iter().find(|binding| settles(binding, from)) else { continue };
-            if redecided.contains(&binding.id) || (is_put && is_lacking(map, binding, from)) {
-                continue;
-            }
-            if still_holds(binding, from, before, after) || Mutant::KeepsStaleScores.is_on() {
-                kept.columns.extend(binding.columns_under(from.binding));
-                kept.lineage.push(from.binding);
-                kept.bindings.push(binding.id);
-            }
         }
-        let stay_null = map.bindings.iter().filter(|binding| {
-            !is_put
-                && !redecided.contains(&binding.id)
-                && is_blank(binding, old, before)
-                && !is_settled(binding, old)
-                && binding.reads_same(|versions| versions.contains(&binding.model.version), before, after)
-        });
-        kept.bindings.extend(stay_null.map(|binding| binding.id));
-        kept.keep_reasons(map);
+        let redecided: SmallVec<[_; 2]> =
+            map.deciders.iter().filter(|decider| write.decides_again(decider)).collect();
+        let is_redecided = |id: BindingId| redecided.iter().any(|decider| decider.binding == id);
+        for decider in map
+            .deciders
+            .iter()
+            .filter(|decider| !is_redecided(decider.binding) && !Mutant::DecidesEveryWrite.is_on())
+        {
+            // The context is read again for another binding's decision.
+            let is_changed = |at| write.changes(at) || (!redecided.is_empty() && write.differs(at));
+            let is_stale = write.was_decided(decider) && write.decision_reads(decider, is_changed);
+            kept.columns.extend(decider.columns());
+            kept.stale.extend(is_stale.then_some(decider.column));
+            kept.decided.push(decider.binding);
+        }
+        // A binding that decides again also scores again, so that one revision makes both.
+        for binding in map.bindings.iter().filter(|binding| !is_redecided(binding.id)) {
+            if map.is_behind_decision(binding, write.old)
+                && !redecided.iter().any(|decider| decider.reads_scores_of(binding))
+            {
+                kept.keep_decided_scores(write, binding);
+            } else {
+                kept.keep_valid_scores(write, binding);
+            }
+            kept.keep_reasons(write, binding);
+        }
         kept
     }
 
-    /// Keeps the reasons of the bindings whose scores or decisions are kept (rule 79).
-    fn keep_reasons(&mut self, map: &MapView) {
-        let kept = self.bindings.iter().chain(self.decided.iter().filter(|id| !self.bindings.contains(id)));
-        let columns = kept.filter_map(|binding| map.reasons_column(*binding));
-        self.columns.extend(columns);
-    }
-
-    /// Keeps the decisions whose inputs are unchanged, and their nulls unless a live put expects a decision. Returns the bindings
-    /// that decide again: they also score again, so that one revision makes both.
-    fn keep_decisions(
-        &mut self,
-        map: &MapView,
-        old: &Record,
-        before: RowRef<'_>,
-        after: RowRef<'_>,
-        op: &Op,
-    ) -> SmallVec<[BindingId; 2]> {
-        let is_history = op.is_history();
-        let mut redecided = SmallVec::new();
-        for decider in &map.deciders {
-            let is_expected = matches!(op, Op::Put { .. }) && !is_history && before.is_null(decider.column);
-            if !is_expected && has_same_inputs(map, decider, old, before, after) {
-                if !Mutant::DecidesEveryWrite.is_on() {
-                    self.columns.extend(decider.columns());
-                    self.decided.push(decider.binding);
-                }
-            } else if !is_history {
-                redecided.push(decider.binding);
-            }
+    /// Keeps the scores behind a decision, also those of a binding that was deleted and made again.
+    fn keep_decided_scores(&mut self, write: &Overwrite<'_>, binding: &Compiled) {
+        let from = write.score_of(binding);
+        let columns = || binding.columns_under(from.map_or(binding.id, |from| from.binding));
+        self.columns.extend(columns());
+        if was_read(binding, from, |at| write.differs(at)) {
+            self.stale.extend(columns());
         }
-        redecided
+        match from {
+            Some(from) => self.lineage.push(from.binding),
+            None => self.lineage.extend(
+                write.old.lineage().map(|from| from.binding).filter(|id| write.map.owner(*id).is_none()),
+            ),
+        }
+        self.bindings.push(binding.id);
     }
 
-    /// The kept values of the old row, by column.
-    pub(crate) fn values<'a>(
-        &self,
-        map: &'a MapView,
-        old: Option<&'a Record>,
-    ) -> Result<Vec<(usize, Scalar<'a>)>> {
-        let Some((old, schema)) = old.filter(|_| !self.columns.is_empty()).zip(map.map.schema()) else {
-            return Ok(Vec::new());
+    /// Keeps scores whose inputs are the same. A refusal is kept like a score, and so are the nulls of a row that is older than the
+    /// binding. But the client of a put expects the scores that the row lacks.
+    fn keep_valid_scores(&mut self, write: &Overwrite<'_>, binding: &Compiled) {
+        let from = write.old.lineage().find(|from| settles(binding, *from));
+        if score_reads(binding, from, |at| write.differs(at)) && !Mutant::KeepsStaleScores.is_on() {
+            return;
+        }
+        match from {
+            Some(from) if write.is_put && is_lacking(write.map, binding, from) => {}
+            Some(from) if binding.columns_under(from.binding).any(|at| write.before.is_stale(at)) => {}
+            Some(from) => {
+                self.columns.extend(binding.columns_under(from.binding));
+                self.lineage.push(from.binding);
+                self.bindings.push(binding.id);
+            }
+            None if !write.is_put && is_blank(binding, write.old, write.before) => {
+                self.bindings.push(binding.id)
+            }
+            None => {}
+        }
+    }
+
+    /// Keeps the reasons of a binding with its scores, or with its decision while their inputs are the same (rule 79).
+    fn keep_reasons(&mut self, write: &Overwrite<'_>, binding: &Compiled) {
+        let Some(column) =
+            binding.reasons.as_ref().map(|plan| plan.column).filter(|at| !write.before.is_null(*at))
+        else {
+            return;
         };
-        let row = RowRef::trusted(schema, old.value())?;
-        Ok(self.columns.iter().map(|column| (*column, row.value(*column))).collect())
+        let is_stale =
+            was_read(binding, write.score_of(binding), |at| write.changes(at) && write.differs(at));
+        if self.contains(binding.id) || (self.decided.contains(&binding.id) && !is_stale) {
+            self.columns.push(column);
+            self.stale.extend(is_stale.then_some(column));
+        }
+    }
+
+    /// The packed row with the kept values of the old one. Stale reasons lose the inputs that they quote, which may have been erased.
+    pub(crate) fn fill_row<'a>(
+        &self,
+        map: &MapView,
+        row: &'a [u8],
+        old: Option<&Record>,
+    ) -> Result<Cow<'a, [u8]>> {
+        let Some((old, schema)) = old.filter(|_| !self.columns.is_empty()).zip(map.map.schema()) else {
+            return Ok(row.into());
+        };
+        let (old, mut editor) = (RowRef::trusted(schema, old.value())?, Editor::new(schema, row)?);
+        editor.copy(old, self.columns.iter().copied())?;
+        editor.mark(self.stale.iter().copied());
+        let reasons = map.bindings.iter().filter_map(|binding| Some(binding.reasons.as_ref()?.column));
+        for column in reasons.filter(|column| self.stale.contains(column)) {
+            let stripped = old.value(column).as_str().and_then(StoredReasons::without_values);
+            editor.set(column, stripped.as_deref().map_or(Scalar::Null, Scalar::Str))?;
+        }
+        editor.finish().map(Cow::Owned)
     }
 
     /// The kept lineage of the old row. A score names the version of the row that it was computed for.
@@ -125,30 +158,6 @@ impl KeptScores {
     pub(crate) fn contains(&self, binding: BindingId) -> bool {
         self.bindings.contains(&binding)
     }
-}
-
-/// Whether the rows are the same in what the rules read, and in the inputs of the binding's own scores and of those that the
-/// rules read. It does not matter whether these scores have come since.
-fn has_same_inputs(
-    map: &MapView,
-    decider: &Decider,
-    old: &Record,
-    before: RowRef<'_>,
-    after: RowRef<'_>,
-) -> bool {
-    let mut read = map.bindings.iter().filter(|binding| {
-        binding.id == decider.binding
-            || binding.outputs.iter().any(|output| decider.scores.contains(&output.column))
-    });
-    decider.inputs.iter().all(|column| before.value(*column).is_identical(after.value(*column)))
-        && read.all(|binding| {
-            match old.lineage().find(|from| binding.has_had(from.binding) && !from.is_refused()) {
-                Some(from) => still_holds(binding, from, before, after),
-                None => {
-                    binding.reads_same(|versions| versions.contains(&binding.model.version), before, after)
-                }
-            }
-        })
 }
 
 /// Whether this lineage says that the row is owed no score of the binding. The refusal of a former definition says nothing.
@@ -175,21 +184,8 @@ fn is_lacking(map: &MapView, binding: &Compiled, from: Lineage<'_>) -> bool {
     binding.former(from.binding).is_some_and(|former| !former.covers(binding))
 }
 
-/// Whether the rows are the same in what the binding reads now, and in what was read for the score with this lineage.
-fn still_holds(binding: &Compiled, from: Lineage<'_>, before: RowRef<'_>, after: RowRef<'_>) -> bool {
-    let former = binding.former(from.binding);
-    // A refusal does not say which version has refused.
-    let is_reader = |versions: &RangeInclusive<u32>| {
-        from.is_refused()
-            || versions.contains(&binding.model.version)
-            || (former.is_none() && versions.contains(&from.model_version))
-    };
-    binding.reads_same(is_reader, before, after)
-        && former.is_none_or(|former| former.reads_same(from.model_version, before, after))
-}
-
 /// The record with features that a backfill has computed. Computed columns follow them, and their errors go to `incidents`.
-/// Scores that were computed from other values are void, and owed again.
+/// Scores that were computed from other values are void, and owed again. Those behind a decision stay, as stale.
 pub(crate) fn with_features(
     map: &MapView,
     old: &Record,
@@ -201,21 +197,24 @@ pub(crate) fn with_features(
         map.with_computed(&Key::from_packed(old.key())?, filled, |incident| incidents.push(incident));
     let filled = computed.as_deref().unwrap_or(filled);
     let (before, after) = (RowRef::trusted(schema, old.value())?, RowRef::trusted(schema, filled)?);
-    let is_void = |from: &Lineage<'_>| {
-        let Some(binding) = map.owner(from.binding) else { return false };
-        let version = if from.is_refused() { binding.model.version } else { from.model_version };
-        match binding.former(from.binding) {
-            Some(former) => !former.reads_same(from.model_version, before, after),
-            None => !binding.reads_same(|versions| versions.contains(&version), before, after),
+    let (mut editor, mut voided) = (Editor::new(schema, filled)?, SmallVec::<[BindingId; 2]>::new());
+    for (from, binding) in old.lineage().filter_map(|from| Some((from, map.owner(from.binding)?))) {
+        if !was_read(binding, Some(from), |at| !before.value(at).is_identical(after.value(at))) {
+            continue;
         }
-    };
-    let voided: SmallVec<[BindingId; 2]> = old.lineage().filter(is_void).map(|from| from.binding).collect();
-    if voided.is_empty() {
-        return Ok(Record::new(&Parts { value: filled, ..old.parts() }));
+        if map.is_behind_decision(binding, old) {
+            editor.mark(binding.columns_under(from.binding));
+        } else {
+            binding.columns_under(from.binding).try_for_each(|column| editor.set(column, Scalar::Null))?;
+            voided.push(from.binding);
+        }
     }
-    let columns = voided.iter().filter_map(|id| Some(map.owner(*id)?.columns_under(*id))).flatten();
-    let nulls: Vec<_> = columns.map(|column| (column, Scalar::Null)).collect();
-    let value = with_scores(schema, filled, &nulls)?;
+    let value = editor.finish()?;
     let lineage = old.lineage().filter(|from| !voided.contains(&from.binding)).collect();
-    Ok(Record::new(&Parts { value: &value, lineage, unscored: true, ..old.parts() }))
+    Ok(Record::new(&Parts {
+        value: &value,
+        lineage,
+        unscored: old.unscored() || !voided.is_empty(),
+        ..old.parts()
+    }))
 }

@@ -3,6 +3,7 @@
 pub(super) mod canary;
 pub(super) mod decisions;
 pub(super) mod kept;
+pub(super) mod overwrite;
 pub(super) mod reasons;
 pub(super) mod requests;
 pub(super) mod unscored;

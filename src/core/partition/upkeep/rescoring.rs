@@ -15,7 +15,6 @@ use crate::{
         Change, Effect, MapView, ScoreTask, Ticket, View,
         primary::log_writer::{LogWriter, NewEntry},
         scores::{
-            decisions::Undecided,
             kept::is_settled,
             requests::{Requester, ScoreSet},
         },
@@ -155,8 +154,9 @@ impl Rescoring<'_> {
         let Some(map) = self.view.maps.get(&row.0) else { return };
         let mut value = scores.fill_row_or_refuse(map, record.value(), &[]);
         if Mutant::LateScoreDecides.is_on() {
-            let undecided = Undecided { key: row.1.payload(), row: &value, known_series: usize::MAX };
-            value = map.decide(map.deciders.iter(), undecided).map_or(value, |(decided, _)| decided);
+            value = map
+                .decide(map.deciders.iter(), row.1.payload(), &value)
+                .map_or(value, |(decided, _)| decided);
         }
         let owner = |from: Lineage<'_>| map.owner(from.binding).map_or(from.binding, |owner| owner.id);
         let kept = record.lineage().filter(|kept| scores.lineage().all(|added| owner(added) != owner(*kept)));

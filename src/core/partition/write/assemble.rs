@@ -14,10 +14,8 @@ use super::{
 };
 use crate::{
     partition::{
-        Change, Effect, Op, Outcome, Served, WindowChange,
-        delivery::outbox::outbox_puts,
-        primary::log_writer::LogWriter,
-        scores::{decisions::Undecided, requests::ScoreSet},
+        Change, Effect, Op, Outcome, Served, WindowChange, delivery::outbox::outbox_puts,
+        primary::log_writer::LogWriter, scores::requests::ScoreSet,
     },
     store::{Parts, Record},
 };
@@ -50,8 +48,7 @@ impl Assembly<'_> {
         });
         let sample = |record: &Record| {
             let (stable, by) = served?;
-            let known_series = self.known_series();
-            Some(Effect::Served(Served { map: stable.clone(), record: record.clone(), known_series, by }))
+            Some(Effect::Served(Served { map: stable.clone(), record: record.clone(), by }))
         };
         if let Err(error) = self.check_required(scores) {
             effects.extend(sample(&Record::new(&Parts::of(op.request.key.packed(), &write.value))));
@@ -87,7 +84,9 @@ impl Assembly<'_> {
                 let created = (plan.created, Scalar::I64(log.next_seq().0 as i64));
                 scores.fill_row_or_refuse(map, &write.value, &[created])
             }
-            None => scores.fill_row(map, &write.value, &write.kept.values(map, write.old.as_ref())?)?,
+            None => {
+                scores.fill_row(map, &write.kept.fill_row(map, &write.value, write.old.as_ref())?, &[])?
+            }
         };
         let value = self.with_decisions(scored, effects)?;
         let mut parts = Parts { lineage: write.kept.lineage(write.old.as_ref()), ..Parts::of(key, &value) };
@@ -110,9 +109,7 @@ impl Assembly<'_> {
         let mixed = write.assignment.as_ref().filter(|_| Mutant::MixesRevisions.is_on());
         let map = mixed.map_or(&write.map, |assignment| &assignment.stable);
         let deciders = map.deciders.iter().filter(|decider| !write.kept.decided.contains(&decider.binding));
-        let row =
-            Undecided { key: op.request.key.payload(), row: &scored, known_series: self.known_series() };
-        match map.decide(deciders, row) {
+        match map.decide(deciders, op.request.key.payload(), &scored) {
             Ok((value, decided)) => {
                 effects.extend(decided.into_iter().filter(|_| op.policy.is_counted).map(Effect::Decided));
                 Ok(value)
@@ -142,15 +139,6 @@ impl Assembly<'_> {
             changes.extend(outbox_puts(log.next_position(), map, &write.outgoing.events));
         }
         Completion { answer: Ok(outcome), changes, delivery_wait_us: write.outgoing.wait_us }
-    }
-
-    /// See [`Undecided::known_series`].
-    fn known_series(&self) -> usize {
-        if self.write.is_too_late || self.old_was_too_late() {
-            0
-        } else {
-            self.log.head.ready_series(self.op.request.map)
-        }
     }
 
     /// Whether the replaced row came too late to get its rolling features.

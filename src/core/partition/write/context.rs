@@ -2,8 +2,8 @@
 
 use embergrid_base::{
     mutant::Mutant,
-    row::{RowRef, Scalar, enrichment::ContextStatus, with_scores},
-    types::{CatalogVersion, Epoch, Generation, Key, Result, SchemaId, Timestamp},
+    row::{Editor, RowRef, Scalar, enrichment::ContextStatus, with_scores},
+    types::{CatalogVersion, Epoch, Generation, Key, SchemaId, Timestamp},
 };
 use smallvec::SmallVec;
 
@@ -16,7 +16,6 @@ use super::{
 };
 use crate::{
     enrich::{Enricher, Incident, Section},
-    expr::Source,
     partition::{Effect, Exchange, Read, ReadId, primary::log_writer::LogWriter},
     rolling::Features,
     store::{Parts, Record},
@@ -28,11 +27,14 @@ const ATTEMPTS: u64 = 4;
 const MIN_PAUSE_US: u64 = 1_000;
 const MAX_PAUSE_US: u64 = 250_000;
 
+/// The numbers of sections, with the keys to read.
+pub(super) type SectionKeys = SmallVec<[(u8, Key); 3]>;
+
 /// The reads of one write.
 #[derive(Debug)]
 pub(super) struct Reads {
-    /// The numbers of the sections that have not answered, with their keys.
-    open: SmallVec<[(u8, Key); 3]>,
+    /// The sections that have not answered.
+    open: SectionKeys,
     /// The sections that have answered without values.
     missed: SmallVec<[u8; 4]>,
     began: (Generation, Epoch),
@@ -43,20 +45,17 @@ pub(super) struct Reads {
 }
 
 impl Reads {
-    /// The reads of a row whose event time is `at`; none if no section has a key for it.
+    /// The reads of a row whose event time is `at`; none without keys.
     pub(super) fn of(
         enricher: &Enricher,
-        row: &Source<'_>,
+        open: SectionKeys,
         at: Option<Timestamp>,
         log: &LogWriter<'_>,
         deadline_us: Option<u64>,
-    ) -> Result<Option<Box<Self>>> {
-        let (env, mut open) = (log.env, SmallVec::new());
-        for section in enricher.active() {
-            open.extend(section.key(row)?.map(|key| (section.number, key)));
-        }
+    ) -> Option<Box<Self>> {
+        let env = log.env;
         let until_us = env.now.mono_us.saturating_add(enricher.deadline_us);
-        Ok((!open.is_empty()).then(|| {
+        (!open.is_empty()).then(|| {
             Box::new(Reads {
                 open,
                 missed: SmallVec::new(),
@@ -66,7 +65,7 @@ impl Reads {
                 ready: enricher.progress.filled,
                 until_us: deadline_us.map_or(until_us, |deadline_us| deadline_us.min(until_us)),
             })
-        }))
+        })
     }
 
     /// Sends the open reads for the packed row of the operation `id`.
@@ -87,18 +86,9 @@ impl Reads {
         }));
     }
 
-    /// The names of the sections that are unanswered or missed, each once.
-    fn missed<'a>(&self, enricher: &'a Enricher) -> Vec<&'a str> {
-        let is_missed = |section: &&Section| {
-            self.missed.contains(&section.number) || self.open.iter().any(|(open, _)| *open == section.number)
-        };
-        let mut names = Vec::new();
-        for section in enricher.active().filter(is_missed) {
-            if !names.contains(&section.name.as_str()) {
-                names.push(&section.name);
-            }
-        }
-        names
+    /// Whether a section is unanswered, or has answered without values.
+    fn has_missed(&self, section: &Section) -> bool {
+        self.missed.contains(&section.number) || self.open.iter().any(|(open, _)| *open == section.number)
     }
 }
 
@@ -122,7 +112,7 @@ impl WritePath<'_> {
                 let until_us = Some(reads.until_us.min(now_us + pause_us));
                 return Next::Wait { stage: Stage::Context(write, reads), until_us };
             }
-            let missed = reads.missed(enricher);
+            let missed = section_names(enricher, |section| reads.has_missed(section));
             if op.policy.is_counted {
                 let incidents = missed.iter().map(|name| Incident::MissedRead((*name).to_owned()));
                 effects.extend(incidents.map(|incident| Effect::Incident(write.map.map.clone(), incident)));
@@ -146,10 +136,25 @@ impl WritePath<'_> {
     }
 }
 
-/// The packed row with a status that names the missed sections; none if there are none.
+/// The names of some sections, each once.
+pub(super) fn section_names(enricher: &Enricher, is_among: impl Fn(&Section) -> bool) -> Vec<&str> {
+    let mut names = Vec::new();
+    for section in enricher.active().filter(|section| is_among(section)) {
+        if !names.contains(&section.name.as_str()) {
+            names.push(&section.name);
+        }
+    }
+    names
+}
+
+/// The packed row with a status that also names these missed sections; none if there are none.
 fn mark_missed(enricher: &Enricher, row: &[u8], missed: &[&str]) -> Option<Vec<u8>> {
     let column = enricher.context.filter(|_| !missed.is_empty())?.status;
-    let status = ContextStatus::Missed(&missed.join(",")).text();
+    let inherited = enricher.status(RowRef::trusted(&enricher.schema, row).ok()?);
+    let is_missed = |Section { name, .. }: &Section| {
+        missed.contains(&name.as_str()) || inherited.is_some_and(|status| status.has_missed(name))
+    };
+    let status = ContextStatus::Missed(&section_names(enricher, is_missed).join(",")).text();
     let mut values = zeros(enricher, row);
     values.push((column, Scalar::Str(&status)));
     // A row that is too long for the names must at least not say that it was served.
@@ -179,8 +184,9 @@ fn take_values(write: &mut Write, reads: &mut Reads, id: ReadId, values: Option<
         return false;
     };
     let row = values.zip(enricher.section(id.section)).and_then(|(values, section)| {
-        let values: Features<'_> = section.columns().map(|column| (column, values.value(column))).collect();
-        with_scores(&enricher.schema, &write.value, &values).ok()
+        let mut editor = Editor::new(&enricher.schema, &write.value).ok()?;
+        editor.copy(values, section.columns()).ok()?;
+        editor.finish().ok()
     });
     match row {
         Some(row) => write.value = row.into(),

@@ -2,23 +2,24 @@
 //! 66).
 
 use embergrid_base::{
-    row::{RowRef, Scalar, enrichment::ContextStatus, with_scores},
+    row::{Editor, RowRef, Scalar, enrichment::ContextStatus},
     types::{Error, Key, Result, SchemaId, Timestamp},
 };
+use smallvec::SmallVec;
 
 use super::{
-    context::Reads,
+    context::{Reads, SectionKeys, section_names},
     operation::{Operation, Write},
+    refresh::Refresh,
 };
 use crate::{
-    enrich::{Enricher, Progress, Rewrite, Windows},
+    enrich::{Enricher, Progress, Rewrite, Section, Windows},
     expr::{Source, StepBudget},
     partition::{
         MapView, Op,
         delivery::outbox::{Outgoing, check_targets},
         primary::log_writer::LogWriter,
     },
-    rolling::Features,
     store::Record,
 };
 
@@ -39,25 +40,33 @@ impl<'a, 'b> Enrichment<'a, 'b> {
         Some(Enrichment { log, view, enricher: view.enricher.as_ref()? })
     }
 
-    /// Settles the labels of a write, and finds its reads and its events. The partition does not change yet.
-    pub(super) fn prepare(&self, op: &Operation, write: &mut Write) -> Result<Option<Box<Reads>>> {
+    /// Settles the labels of a write, and finds its reads and its events. The partition does not change yet. `refresh` is none for
+    /// a new row.
+    pub(super) fn prepare(
+        &self,
+        op: &Operation,
+        write: &mut Write,
+        refresh: Option<&Refresh>,
+    ) -> Result<Option<Box<Reads>>> {
         let (request, replaced) = (&*op.request, write.old.as_ref());
         let (enricher, schema) = (self.enricher, &*self.enricher.schema);
         let rewrite = self.rewrite(op, &write.value, replaced)?;
         let labelled = enricher.labels.apply(&rewrite)?;
-        let kept = rewrite.old.filter(|old| self.keeps_context(*old, &rewrite));
-        let status = self.first_status(&rewrite).text();
-        let mut values: Features<'_> = labelled.values.iter().copied().collect();
-        match (kept, enricher.context) {
-            (Some(old), _) => values.extend(derived_values(old, rewrite.new)),
-            (None, Some(context)) if enricher.active().next().is_some() => values.extend([
-                (context.status, Scalar::Str(&status)),
-                (context.progress, self.first_progress(&rewrite).scalar()),
-            ]),
-            (None, _) => {}
-        }
-        let value = with_scores(schema, &write.value, &values)?;
-        let (row, steps) = (RowRef::trusted(schema, &value)?, StepBudget::for_row());
+        let mut editor = Editor::new(schema, &write.value)?;
+        editor.set_all(&labelled.values)?;
+        let unread = match rewrite.old.zip(refresh.filter(|refresh| !refresh.is_total)) {
+            Some((old, refresh)) => self.inherit_context(&mut editor, old, refresh)?,
+            None => self.begin_context(&mut editor, &rewrite)?,
+        };
+        let steps = StepBudget::for_row();
+        let keys = find_keys(
+            &mut editor,
+            &unread,
+            &rewrite,
+            &Source::row(rewrite.new, request.key.payload(), &steps),
+        )?;
+        let value = editor.finish()?;
+        let row = RowRef::trusted(schema, &value)?;
         let source = Source::row(row, request.key.payload(), &steps);
         self.check_sent_events(&request.key, &rewrite, row)?;
         let time_of = |windows: &Windows| match windows.on {
@@ -71,12 +80,9 @@ impl<'a, 'b> Enrichment<'a, 'b> {
         }
         check_targets(self.log.env, &events)?;
         let is_pending = enricher.status(row) == Some(ContextStatus::Pending);
-        let reads = match kept.is_none() && !is_pending {
-            true => Reads::of(enricher, &source, rewrite.time, self.log, request.deadline_us)?,
-            false => None,
-        };
+        let reads = Reads::of(enricher, keys, rewrite.time, self.log, request.deadline_us);
         let wait_us = enricher.deadline_us.max(if rewrite.is_history { HISTORY_WAIT_US } else { 0 });
-        drop((values, labelled));
+        drop(labelled);
         (write.value, write.outgoing, write.is_pending) =
             (value.into(), Outgoing { events, wait_us }, is_pending);
         Ok(reads)
@@ -130,34 +136,75 @@ impl<'a, 'b> Enrichment<'a, 'b> {
         .hint("the live windows cannot be corrected: load the corrected history into a new map"))
     }
 
-    /// Whether a write keeps the context of the row that it replaces. Without events, only a label does, and history that
-    /// has nothing new: unlike a live write, it could not look up again.
-    fn keeps_context(&self, old: RowRef<'_>, rewrite: &Rewrite<'_>) -> bool {
-        let (labels, new) = (&self.enricher.labels, rewrite.new);
-        let is_omitted = |at: usize| at >= new.schema().data_columns() && new.is_null(at);
-        let is_known =
-            |at: usize| labels.contains(at) || is_omitted(at) || old.value(at).is_identical(new.value(at));
-        self.view.rolling.is_some()
-            || labels.is_labelling(old, new, rewrite.is_put)
-            || (rewrite.is_history && (0..new.schema().columns().len()).all(is_known))
+    /// Marks the derived values of a new row as missing, until they are filled. Returns the sections that the row does not bring,
+    /// as history may.
+    fn begin_context(&self, editor: &mut Editor<'_>, rewrite: &Rewrite<'_>) -> Result<Sections<'a>> {
+        let (enricher, row) = (self.enricher, rewrite.new);
+        editor.mark(derived_columns(row).filter(|at| !row.schema().columns()[*at].is_hidden()));
+        let is_brought =
+            |section: &&Section| rewrite.is_history && section.columns().any(|at| !row.is_null(at));
+        for at in enricher.active().filter(is_brought).flat_map(Section::columns) {
+            editor.set(at, row.value(at))?;
+        }
+        if let Some(context) = enricher.context.filter(|_| enricher.active().next().is_some()) {
+            let (status, progress) = match rewrite.is_history {
+                true => (ContextStatus::Pending, Progress { filled: SchemaId(0), ..enricher.progress }),
+                false => (ContextStatus::Served, enricher.progress),
+            };
+            editor.set_all(&[
+                (context.status, Scalar::Str(&status.text())),
+                (context.progress, progress.scalar()),
+            ])?;
+        }
+        Ok(enricher.active().filter(|section| !is_brought(section)).collect())
     }
 
-    fn first_status(&self, rewrite: &Rewrite<'_>) -> ContextStatus<'static> {
-        if rewrite.is_history { ContextStatus::Pending } else { ContextStatus::Served }
-    }
-
-    fn first_progress(&self, rewrite: &Rewrite<'_>) -> Progress {
-        let progress = self.enricher.progress;
-        if rewrite.is_history { Progress { filled: SchemaId(0), ..progress } } else { progress }
+    /// Copies the derived values of the replaced row, also over those that history brings. Returns the sections to read again.
+    fn inherit_context(
+        &self,
+        editor: &mut Editor<'_>,
+        old: RowRef<'_>,
+        refresh: &Refresh,
+    ) -> Result<Sections<'a>> {
+        let (enricher, created) = (self.enricher, self.view.rolling.as_ref().map(|plan| plan.created));
+        editor.copy(old, derived_columns(old).filter(|at| Some(*at) != created))?;
+        let is_read = |section: &Section| refresh.sections.contains(&section.number);
+        let unread: Sections<'a> = enricher.active().filter(|section| is_read(section)).collect();
+        editor.unset(unread.iter().flat_map(|section| section.columns()))?;
+        if let Some((context, status @ ContextStatus::Missed(_))) = enricher.context.zip(enricher.status(old))
+            && !unread.is_empty()
+        {
+            let missed =
+                section_names(enricher, |section| !is_read(section) && status.has_missed(&section.name))
+                    .join(",");
+            let status =
+                if missed.is_empty() { ContextStatus::Served } else { ContextStatus::Missed(&missed) };
+            editor.set(context.status, Scalar::Str(&status.text()))?;
+        }
+        Ok(unread)
     }
 }
 
-/// The values that the grid has derived for a row, which `new` replaces. They include a null where `new` is a row of history that
-/// brings a value: only the write that creates a row may do so.
-fn derived_values<'a>(row: RowRef<'a>, new: RowRef<'_>) -> Features<'a> {
-    let columns = row.schema().columns().iter().enumerate().filter(|(_, column)| column.is_derived);
-    columns
-        .map(|(at, _)| (at, row.value(at)))
-        .filter(|(at, value)| !value.is_null() || !new.is_null(*at))
-        .collect()
+type Sections<'a> = SmallVec<[&'a Section; 4]>;
+
+fn derived_columns(row: RowRef<'_>) -> impl Iterator<Item = usize> {
+    row.schema().columns().iter().enumerate().filter(|(_, column)| column.is_derived).map(|(at, _)| at)
+}
+
+/// The keys to read for these sections; none for history. A section whose key is null gets its values at once.
+fn find_keys(
+    editor: &mut Editor<'_>,
+    sections: &[&Section],
+    rewrite: &Rewrite<'_>,
+    row: &Source<'_>,
+) -> Result<SectionKeys> {
+    let mut keys = SectionKeys::new();
+    for section in sections.iter().filter(|section| !section.lacks_key(rewrite.new)) {
+        match section.key(row).transpose() {
+            None => editor.set_all(&section.without_key())?,
+            Some(_) if rewrite.is_history => {}
+            Some(key) => keys.push((section.number, key?)),
+        }
+    }
+    Ok(keys)
 }

@@ -3,7 +3,7 @@
 
 use embergrid_base::{
     mutant::Mutant,
-    row::{RowRef, Scalar, with_scores},
+    row::{Editor, RowRef, Scalar, with_known, with_scores},
     types::Result,
 };
 
@@ -19,7 +19,7 @@ use crate::{
         },
         replica::window_states::{entity_of, window_state_in},
     },
-    rolling::{Features, Plan, Untimely},
+    rolling::{Plan, Untimely},
     store::{Parts, Record},
 };
 
@@ -36,37 +36,36 @@ impl<'a, 'b> Events<'a, 'b> {
         Some(Events { log, view, plan: view.rolling.as_ref()? })
     }
 
-    /// Puts the features into the row of a write. If it replaces no row and is no dry run, its event is admitted, and the write
-    /// must be committed from here on.
+    /// Puts the features into a new row. Unless it is a dry run, its event is admitted, and the write must be committed from here on.
     pub(super) fn add_features(
         &mut self,
         op: &Operation,
         write: &mut Write,
         effects: &mut Vec<Effect>,
     ) -> Result<()> {
-        match write.old.as_ref().filter(|_| !Mutant::CountsOverwrites.is_on()) {
-            Some(old) => write.value = self.inherit(&write.value, old)?.into(),
-            None if self.view.plans().all(|(_, plan)| plan.is_retired()) => {}
-            None => self.admit(op, write, false, effects)?,
+        if self.view.plans().all(|(_, plan)| plan.is_retired()) {
+            write.value = with_known(&self.plan.schema, &write.value, self.plan.columns(), &[])?.into();
+            return Ok(());
         }
-        Ok(())
+        self.admit(op, write, false, effects)
     }
 
     /// An overwrite keeps the features of the first write. A time that it changes is checked as that of an event; where that
     /// would take the present time, the row keeps its own, so that a repeated write changes nothing.
-    fn inherit(&self, new: &[u8], old: &Record) -> Result<Vec<u8>> {
+    pub(super) fn inherit(&self, new: &[u8], old: &Record) -> Result<Vec<u8>> {
         let plan = self.plan;
         let row = RowRef::trusted(&plan.schema, old.value())?;
-        let mut features: Features<'_> = plan.columns().map(|column| (column, row.value(column))).collect();
-        features.push((plan.created, Scalar::I64(created(plan, old))));
+        let mut editor = Editor::new(&plan.schema, new)?;
+        editor.copy(row, plan.columns())?;
+        editor.set(plan.created, Scalar::I64(created(plan, old)))?;
         let (stored, stated) = (plan.stated_time(row), plan.stated_time(RowRef::trusted(&plan.schema, new)?));
         if stated != stored && !self.view.plans().all(|(_, plan)| plan.is_retired()) {
             self.log.env.now.wall.known()?;
             if plan.event_time(stated, self.log.partition_time())? != stated {
-                features.push((plan.time, Scalar::Timestamp(stored)));
+                editor.set(plan.time, Scalar::Timestamp(stored))?;
             }
         }
-        with_scores(&plan.schema, new, &features)
+        editor.finish()
     }
 
     /// Reads the features of a new row, and admits its event. `is_replaced` says that the row's time was in the future, and is the present by now.
@@ -106,9 +105,10 @@ impl<'a, 'b> Events<'a, 'b> {
         let source = Source::row(row, request.key.payload(), &steps);
         let event = Record::new(&Parts::of(entity.packed(), &plan.event(&source, time, is_replaced)?));
         let ready = if Mutant::ReadsBeforeBackfill.is_on() { usize::MAX } else { definition.ready };
-        let value = with_scores(
+        let value = with_known(
             &plan.schema,
             &write.value,
+            plan.columns(),
             &plan.features(window_state, ready, time, Some(&source)),
         )?
         .into();

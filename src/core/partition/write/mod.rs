@@ -68,7 +68,8 @@ impl WritePath<'_> {
     #[inline]
     pub(crate) fn start(&mut self, request: Box<Request>, issuer: Issuer, effects: &mut Vec<Effect>) {
         let hash = self.log.state.store.hash(request.key.packed());
-        self.advance(Operation::new(request, hash, issuer, self.log.env.now.mono_us), Stage::Lock, effects);
+        let op = Operation::new(request, hash, issuer, self.view, self.log.env.now.mono_us);
+        self.advance(op, Stage::Lock, effects);
     }
 }
 
@@ -144,3 +145,4 @@ pub(super) mod key_locks;
 pub(super) mod operation;
 pub(super) mod policy;
 mod predecessors;
+mod refresh;

@@ -1,9 +1,12 @@
 //! An operation, and the row that it is about to write.
 
-use std::sync::Arc;
+use std::{cell::OnceCell, sync::Arc};
 
 use bytes::Bytes;
-use embergrid_base::types::Precedence;
+use embergrid_base::{
+    row::RowRef,
+    types::{Error, Precedence, Result},
+};
 
 use super::{
     action::Lifetime,
@@ -13,10 +16,10 @@ use super::{
 use crate::{
     binding::{Compiled, Mode, OnDeadline},
     partition::{
-        MapView, Origin, ProcessorOutput, Request,
+        MapView, Op, Origin, ProcessorOutput, Request, View,
         delivery::outbox::Outgoing,
         primary::{entities::AdmittedEvent, log_writer::LogWriter},
-        scores::{canary::Assignment, kept::KeptScores, requests::ScoreSet},
+        scores::{canary::Assignment, kept::KeptScores, overwrite::Overwrite, requests::ScoreSet},
     },
     store::{KeyHash, Record},
 };
@@ -45,8 +48,14 @@ pub(crate) struct Operation {
 
 impl Operation {
     #[inline]
-    pub(super) fn new(request: Box<Request>, hash: KeyHash, issuer: Issuer, now_us: u64) -> Self {
-        let policy = Policy::of(&request.op, issuer);
+    pub(super) fn new(
+        request: Box<Request>,
+        hash: KeyHash,
+        issuer: Issuer,
+        view: &View,
+        now_us: u64,
+    ) -> Self {
+        let policy = Policy::of(&request.op, issuer, view);
         Operation {
             precedence: request.precedence,
             request,
@@ -87,10 +96,31 @@ impl Operation {
     /// The scores that its write can keep of the old row.
     #[inline]
     pub(super) fn kept_scores(&self, write: &Write) -> KeptScores {
-        match write.old.as_ref().filter(|_| self.policy.keeps_scores) {
-            Some(old) => KeptScores::find(&write.map, old, &write.value, &self.request.op),
+        let old = write.old.as_ref().filter(|_| self.policy.keeps_scores);
+        match old.and_then(|old| self.overwrite(&write.map, old, &write.value).ok()) {
+            Some(overwrite) => KeptScores::find(&overwrite),
             None => KeptScores::default(),
         }
+    }
+
+    /// Compares its packed row with the one that it replaces.
+    #[inline]
+    pub(super) fn overwrite<'a>(
+        &self,
+        map: &'a MapView,
+        old: &'a Record,
+        new: &'a [u8],
+    ) -> Result<Overwrite<'a>> {
+        let schema = map.map.schema().ok_or_else(|| Error::internal("a plain map has no columns"))?;
+        Ok(Overwrite {
+            map,
+            old,
+            before: RowRef::trusted(schema, old.value())?,
+            after: RowRef::trusted(schema, new)?,
+            is_put: matches!(self.request.op, Op::Put { .. }),
+            may_decide: self.policy.gets_decisions,
+            affected: OnceCell::new(),
+        })
     }
 }
 

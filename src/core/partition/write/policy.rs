@@ -1,9 +1,9 @@
 //! The differences between live writes, history and dry runs, and between their producers. Stages read the [`Policy`], and never
 //! the mode of a request.
 
-use embergrid_base::types::JobId;
+use embergrid_base::{mutant::Mutant, types::JobId};
 
-use crate::partition::{Op, PutMode};
+use crate::partition::{Op, PutMode, View};
 
 /// The producer of an operation. Only a client's has a reply of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,7 +26,7 @@ pub(super) struct Policy {
     pub(super) is_sampled: bool,
     /// A new row gets its context from a replay.
     pub(super) defers_context: bool,
-    /// The rules of the bindings decide the row.
+    /// The rules of the bindings decide the row. Otherwise it keeps its decisions, whatever changes (rule 78).
     pub(super) gets_decisions: bool,
     /// Scores of the old row are kept if their inputs are the same (rule 57).
     pub(super) keeps_scores: bool,
@@ -40,13 +40,19 @@ pub(super) struct Policy {
 
 impl Policy {
     #[inline]
-    pub(super) fn of(op: &Op, issuer: Issuer) -> Self {
+    pub(super) fn of(op: &Op, issuer: Issuer, view: &View) -> Self {
+        let gets_decisions = match issuer {
+            Issuer::Client | Issuer::Source(_) => true,
+            Issuer::Job(job) => {
+                view.update_plan(job).is_ok_and(|plan| plan.decides_again) || Mutant::JobDecidesAgain.is_on()
+            }
+        };
         let live = Policy {
             stores: true,
             is_counted: true,
             is_sampled: true,
             defers_context: false,
-            gets_decisions: true,
+            gets_decisions,
             keeps_scores: true,
             needs_all_scores: false,
             has_score_deadline: issuer == Issuer::Client,

@@ -1,6 +1,7 @@
 //! The stage `Prepare`: labels and rolling features. An event is admitted last, when nothing can refuse it any more (protocol rule 29).
 
 use embergrid_base::{
+    mutant::Mutant,
     row::RowRef,
     types::{Error, Result},
 };
@@ -11,6 +12,7 @@ use super::{
     enrichment::Enrichment,
     events::Events,
     operation::{Operation, Write},
+    refresh::Refresh,
 };
 use crate::{
     enrich::Incident,
@@ -48,14 +50,26 @@ impl WritePath<'_> {
             return Ok(None);
         }
         let map = write.map.clone();
+        if let Some((old, events)) = write.old.as_ref().zip(Events::of(&mut self.log, &map)) {
+            write.value = events.inherit(&write.value, old)?.into();
+        }
+        let refresh = write
+            .old
+            .as_ref()
+            .map(|old| Refresh::of(op, &map, old, &write.value, self.log.env.me))
+            .transpose()?;
         let reads = match Enrichment::of(&self.log, &map) {
-            Some(enrichment) => enrichment.prepare(op, write)?,
+            Some(enrichment) => enrichment.prepare(op, write, refresh.as_ref())?,
             None => None,
         };
+        if let Some(refresh) = &refresh {
+            refresh.invalidate(write)?;
+        }
         if let Some(old) = write.old.as_ref().filter(|_| op.policy.is_counted) {
             report_late_inputs(&map, old, &write.value, effects)?;
         }
-        if let Some(mut events) = Events::of(&mut self.log, &map) {
+        let is_event = write.old.is_none() || Mutant::CountsOverwrites.is_on();
+        if let Some(mut events) = Events::of(&mut self.log, &map).filter(|_| is_event) {
             events.add_features(op, write, effects)?;
         }
         Ok(reads)

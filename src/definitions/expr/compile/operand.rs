@@ -195,6 +195,10 @@ impl Compiler<'_> {
             (Callee::DateTrunc, _) => {
                 time::truncation(typed).ok_or_else(|| wrong("a unit in quotes and a timestamp"))
             }
+            (Callee::Missing, _) => {
+                let [((of, _), _)] = <[_; 1]>::try_from(typed).map_err(|_| wrong("one value"))?;
+                Ok((Node::IsMissing(of.boxed()), Type::Bool))
+            }
             (Callee::Now, 0) => self.now(position),
             (Callee::Now, _) => Err(wrong("no arguments")),
             (Callee::NullIf, _) => {

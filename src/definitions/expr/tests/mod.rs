@@ -2,6 +2,7 @@
 
 mod bounds;
 mod hostile;
+mod missing;
 mod reference;
 mod refusals;
 mod time;

@@ -165,11 +165,11 @@ impl Shadow {
 impl Backlog {
     fn offer(&mut self, write: &Served) {
         self.traffic.count(write.by);
-        self.sample(&write.record, write.known_series);
+        self.sample(&write.record);
     }
 
     /// Reservoir sampling into the free slots. Otherwise a shadow that cannot keep up would see only the first rows of each burst.
-    fn sample(&mut self, record: &Record, known_series: usize) {
+    fn sample(&mut self, record: &Record) {
         self.offered += 1;
         if self.is_full() {
             let slot = fastrand::usize(..self.offered);
@@ -184,7 +184,7 @@ impl Backlog {
         if !self.is_full() {
             self.bytes += record.size();
             self.sampled += 1;
-            self.cases.push(Case { record: record.clone(), known_series, label: None });
+            self.cases.push(Case { record: record.clone(), label: None });
         }
     }
 
@@ -230,9 +230,9 @@ mod tests {
         fastrand::seed(1);
         let (mut backlog, key) = (Backlog::default(), Key::from(0_i64));
         let [head, tail] = [b"head", b"tail"].map(|value| Record::new(&Parts::of(key.packed(), value)));
-        (0..BACKLOG_ROWS).for_each(|_| backlog.sample(&head, 0));
+        (0..BACKLOG_ROWS).for_each(|_| backlog.sample(&head));
         backlog.take(200);
-        (0..2_000).for_each(|row| backlog.sample(if row < 1_000 { &head } else { &tail }, 0));
+        (0..2_000).for_each(|row| backlog.sample(if row < 1_000 { &head } else { &tail }));
         assert_eq!((backlog.cases.len(), backlog.bytes), (BACKLOG_ROWS, BACKLOG_ROWS * head.size()));
         let tails = backlog.take(200).1.iter().filter(|case| case.record.value() == tail.value()).count();
         assert!((60..140).contains(&tails), "{tails}");

@@ -65,8 +65,8 @@ impl Trace {
             Effect::Decided(Decided { decider, index }) => {
                 self.add((decider.binding, decider.revision, index))
             }
-            Effect::Served(Served { map, record, known_series, by }) => {
-                self.add((record.digest(0), known_series));
+            Effect::Served(Served { map, record, by }) => {
+                self.add(record.digest(0));
                 self.add_kind(by);
                 self.add_view(map);
             }

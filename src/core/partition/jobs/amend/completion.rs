@@ -4,9 +4,8 @@ use std::ops::Range;
 
 use embergrid_base::{
     row::{
-        RowRef, Scalar,
+        Editor, RowRef, Scalar,
         enrichment::{self, ContextStatus},
-        with_scores,
     },
     types::{Error, Key, KeyRef, Result, SchemaId},
 };
@@ -16,7 +15,6 @@ use crate::{
     enrich::{Enricher, Lookup, Progress, Section, SectionKind, Windows},
     expr::{Source, StepBudget},
     partition::{MapView, jobs::backfill::created, scores::kept::with_features},
-    rolling::Features,
     store::{Parts, Record},
 };
 
@@ -61,19 +59,19 @@ impl<'a> Gaps<'a> {
             let windows = section.windows()?;
             let series =
                 windows.plan.series_upto(filled)..windows.plan.series_upto(self.view.map.enrichment.ready);
-            (!series.is_empty()).then_some((section, windows, series))
+            (!series.is_empty() && !section.lacks_key(self.row)).then_some((section, windows, series))
         })
     }
 
-    /// The static lookups that it reads. One that has found nothing, had no key or was missed stays so.
+    /// The static lookups of which it lacks columns. One that was missed stays so.
     pub(super) fn lookups(self) -> impl Iterator<Item = (&'a Section, &'a Lookup)> {
         self.sections().filter_map(move |section| {
             let SectionKind::Lookup(lookup) = &section.kind else { return None };
             let is_open = match self.row.value(lookup.found) {
-                Scalar::Bool(is_found) => is_found && section.columns().any(|column| self.lacks(column)),
+                Scalar::Bool(_) => section.columns().any(|column| self.lacks(column)),
                 _ => lookup.level > self.filled && !self.has_missed(&section.name),
             };
-            (lookup.is_static && is_open).then_some((section, lookup))
+            (lookup.is_static && is_open && !section.lacks_key(self.row)).then_some((section, lookup))
         })
     }
 
@@ -128,15 +126,16 @@ pub(super) fn amend(
 ) -> Result<Option<Amendment>> {
     let Some(gaps) = Gaps::of(view, mode, record)? else { return Ok(None) };
     let (values, status) = (read(view, values)?, gaps.next_status());
-    let mut taken: Features<'_> = gaps.columns().map(|column| (column, values.value(column))).collect();
+    let mut editor = Editor::new(gaps.row.schema(), record.value())?;
+    editor.copy(values, gaps.columns())?;
     if let Some(enricher) = &view.enricher
         && let Some(context) = enricher.context
     {
         let progress = Progress { filled: view.map.enrichment.ready, ..enricher.progress_of(gaps.row) };
-        taken.push((context.progress, progress.scalar()));
-        taken.extend(status.as_deref().map(|status| (context.status, Scalar::Str(status))));
+        editor.set(context.progress, progress.scalar())?;
+        status.iter().try_for_each(|status| editor.set(context.status, Scalar::Str(status)))?;
     }
-    let (filled, mut incidents) = (with_scores(gaps.row.schema(), record.value(), &taken)?, Vec::new());
+    let (filled, mut incidents) = (editor.finish()?, Vec::new());
     let after = if gaps.is_pending() || mode == ReplayMode::Recompute {
         let key = Key::from_packed(record.key())?;
         let value = view.with_computed(&key, &filled, |incident| incidents.push(incident)).unwrap_or(filled);
@@ -149,19 +148,18 @@ pub(super) fn amend(
     Ok(Amendment { origin, before, after, events: Vec::new(), incidents }.if_effective())
 }
 
-/// Whether values that were computed for `before` hold for `latest`. An overwrite keeps the context of its event. A map without
-/// events has only lookups, which hold while their keys do.
+/// Whether values that were computed for `before` hold for `latest`: it is the same event, with the same entities and keys.
 pub(super) fn is_same_event(view: &MapView, before: &Record, latest: &Record) -> Result<bool> {
-    if let Some(plan) = &view.rolling {
-        return Ok(created(plan, before) == created(plan, latest));
+    if view.rolling.as_ref().is_some_and(|plan| created(plan, before) != created(plan, latest)) {
+        return Ok(false);
     }
     let keys = |record: &Record| -> Result<Vec<Option<Key>>> {
         let steps = StepBudget::for_row();
         let source = Source::row(read(view, record.value())?, KeyRef::from_packed(record.key())?, &steps);
         let sections = view.enricher.as_deref().into_iter().flat_map(Enricher::active);
-        let is_static =
-            |section: &&Section| matches!(&section.kind, SectionKind::Lookup(lookup) if lookup.is_static);
-        sections.filter(is_static).map(|section| section.key(&source)).collect()
+        let is_replayed =
+            |section: &&Section| !matches!(&section.kind, SectionKind::Lookup(lookup) if !lookup.is_static);
+        sections.filter(is_replayed).map(|section| section.key(&source)).collect()
     };
     Ok(keys(before)? == keys(latest)?)
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use embergrid_base::{
-    row::{Builder, RowRef, Schema, Writer, with_scores},
+    row::{Builder, RowRef, Schema, Writer, with_known, with_scores},
     types::{Error, Key, KeyRef, Result, RowVersion, SchemaId, Timestamp},
 };
 
@@ -14,6 +14,7 @@ use super::{
     streams::{Action, Stream, Streams},
 };
 use crate::{
+    enrich::Section,
     expr::{Source, StepBudget, TURN_STEPS},
     partition::{MapView, jobs::backfill::created, replica::window_states::entity_of},
     rolling::{Plan, WindowState},
@@ -35,7 +36,7 @@ pub struct WindowReplay {
     /// Cluster time when the last partition was read.
     now: Timestamp,
     budget: usize,
-    /// A packed row of nulls.
+    /// A packed row with the values of sections whose keys are null.
     blank: Vec<u8>,
     rows: Vec<ReplayedRow>,
     /// The index of the first row of each partition.
@@ -83,7 +84,9 @@ impl WindowReplay {
     /// `internal` for a plain map.
     pub fn new(view: Arc<MapView>, mode: ReplayMode, budget: usize) -> Result<Self> {
         let schema = view.map.schema().ok_or_else(|| Error::internal("cannot replay a plain map"))?.clone();
-        let blank = Builder::of(&schema, Writer::Grid).finish_partial()?;
+        let sections = view.enricher.iter().flat_map(|enricher| enricher.active());
+        let values: Vec<_> = sections.flat_map(Section::without_key).collect();
+        let blank = with_scores(&schema, &Builder::of(&schema, Writer::Grid).finish_partial()?, &values)?;
         let (rows, starts, streams) = (Vec::new(), Vec::new(), Streams::new(0, budget));
         let (now, phase) = (Timestamp(0), Phase::Reads(0));
         Ok(WindowReplay { view, schema, mode, now, budget, blank, rows, starts, streams, phase })
@@ -273,8 +276,12 @@ impl ReplayedRow {
             let row = RowRef::trusted(&plan.schema, self.record.value())?;
             source = Some(Source::row(row, KeyRef::from_packed(self.record.key())?, &steps));
         }
-        *values =
-            with_scores(&plan.schema, values, &plan.features(window_state, series, at, source.as_ref()))?;
+        *values = with_known(
+            &plan.schema,
+            values,
+            plan.columns(),
+            &plan.features(window_state, series, at, source.as_ref()),
+        )?;
         Ok(())
     }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use embergrid_base::{
-    row::with_scores,
+    row::{Scalar, with_known},
     types::{Error, Key, KeyRef, MapId, Result, SchemaId, Timestamp},
 };
 
@@ -60,7 +60,10 @@ impl ReplayResults {
         let Some(gaps) = Gaps::of(&self.view, self.mode, record)? else { return Ok(()) };
         let steps = StepBudget::for_row();
         let source = Source::row(gaps.row, KeyRef::from_packed(record.key())?, &steps);
-        for (section, lookup) in gaps.lookups() {
+        // A lookup that has found nothing stays so.
+        for (section, lookup) in
+            gaps.lookups().filter(|(_, lookup)| gaps.row.value(lookup.found) != Scalar::Bool(false))
+        {
             if let Some(key) = section.key(&source)? {
                 wanted.push((lookup.map, key));
                 self.lookups.push((self.batch.len(), section.number));
@@ -81,7 +84,8 @@ impl ReplayResults {
                 (enricher.section(number).ok_or_else(changed)?, record.as_ref().map(Record::value));
             let copies = section.read(record, Timestamp(0), SchemaId(0), None).ok_or_else(changed)?;
             if let Some(Ok(values)) = &row.values {
-                row.values = Some(with_scores(&enricher.schema, values, &copies).map_err(Box::new));
+                row.values =
+                    Some(with_known(&enricher.schema, values, section.columns(), &copies).map_err(Box::new));
             }
         }
         let amendments = self.batch.drain(..).filter_map(|ReplayedRow { record, values }| {
