@@ -56,7 +56,7 @@ pub struct Comparison {
     pub binding: String,
     /// The live writes, or the stored rows that were selected: `skipped + baseline.failed + compared`.
     pub rows: u64,
-    /// The rows that the shadow has had no time for, or that a backtest leaves out.
+    /// The rows that the shadow has had no time for, and those that cannot be judged, for the reasons in `warnings`.
     pub skipped: u64,
     /// The rows on which the baseline works.
     pub compared: u64,

@@ -70,6 +70,7 @@ impl Backtest {
             baseline: (options.baseline == Baseline::Stable).then(|| stable.clone()),
             candidate,
             name: name.to_owned(),
+            is_live: false,
         };
         let filter = RowFilter::compile_at(map, options.condition.as_deref(), now)
             .map_err(|error| error.within("where"))?;
@@ -154,6 +155,8 @@ impl Backtest {
             None
         } else if !self.was_served(record, row) {
             Some(Exclusion::Unserved)
+        } else if self.stable.deciders.iter().any(|decider| row.is_stale(decider.column)) {
+            Some(Exclusion::Stale)
         } else {
             self.was_served_by_candidate(record, row).then_some(Exclusion::Canary)
         }
@@ -192,10 +195,8 @@ impl Backtest {
     /// # Errors
     /// `invalid` if no row was left to compare, or the label is null in all of them.
     pub fn report(&self, summary: &Summary, sample: Sample) -> Result<Comparison> {
-        let mut report =
-            Comparison { canary: None, warnings: self.warnings.clone(), ..self.pairing.report(summary) };
-        let excluded: Vec<String> =
-            summary.excluded.iter().map(|(cause, rows)| cause.describe(*rows)).collect();
+        let mut report = Comparison { canary: None, ..self.pairing.report(summary) };
+        let excluded = std::mem::replace(&mut report.warnings, self.warnings.clone());
         if report.skipped == report.rows {
             let hint = if excluded.is_empty() {
                 "the map is empty, or `where` selects no row".to_owned()
@@ -224,20 +225,6 @@ impl Backtest {
         let quality = quality::quality(summary, sample, score, label.threshold);
         report.warnings.extend(quality::warnings(&quality));
         Ok(Comparison { quality: Some(quality), ..report })
-    }
-}
-
-impl Exclusion {
-    fn describe(self, rows: u64) -> String {
-        let cause = match self {
-            Exclusion::Trained => "their time is null or before a model's `trained_until`",
-            Exclusion::Pending => "they await a backfill",
-            Exclusion::Canary => "the candidate itself has served them: the baseline `stable` includes them",
-            Exclusion::Unserved => {
-                "they were not served, or a job has scored them: the baseline `stable` includes them"
-            }
-        };
-        format!("{rows} row(s) are left out, because {cause}")
     }
 }
 

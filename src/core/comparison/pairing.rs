@@ -78,6 +78,8 @@ pub struct Pairing {
     pub candidate: Contender,
     /// The binding's name.
     pub(super) name: String,
+    /// Whether the rows are live writes, and not stored rows.
+    pub(super) is_live: bool,
 }
 
 impl Pairing {
@@ -89,6 +91,7 @@ impl Pairing {
             baseline: Some(Contender::new(map, &candidate.name)),
             candidate: Contender::new(&candidate.view, &candidate.name),
             name: candidate.name.to_string(),
+            is_live: true,
         })
     }
 
@@ -140,10 +143,14 @@ impl Pairing {
 pub struct Evaluated<'a> {
     row: Cow<'a, [u8]>,
     /// Empty for a served row, which has them in its columns.
-    decided: SmallVec<[Decided; 1]>,
+    pub(super) decided: SmallVec<[Decided; 1]>,
 }
 
 impl Evaluated<'_> {
+    pub(super) fn has_fallback(&self) -> bool {
+        self.decided.iter().any(|made| made.decider.decisions[made.index].is_fallback)
+    }
+
     pub(super) fn score(&self, schema: &Schema, column: usize) -> Option<f64> {
         RowRef::trusted(schema, &self.row).ok()?.f64(column)
     }

@@ -4,14 +4,14 @@ use super::{
     Contender, Pairing, Summary,
     histogram::Histogram,
     mean,
-    summary::{DecisionCounts, SideCounts},
+    summary::{DecisionCounts, Exclusion, SideCounts},
 };
 use embergrid_base::report::comparison::{ComparedSide, Comparison, DecisionPair, RuleHits, ScoreQuantile};
 
 const QUANTILES: [f64; 5] = [0.1, 0.5, 0.9, 0.99, 0.999];
 
 impl Pairing {
-    /// The report of live writes, without warnings.
+    /// The report of live writes. Its warnings say why rows were left out.
     pub fn report(&self, summary: &Summary) -> Comparison {
         let evaluated = summary.sides[0].failed + summary.compared();
         // A row may have been counted before a window of time, and compared within it.
@@ -36,7 +36,7 @@ impl Pairing {
             decisions: summary.decisions.iter().flat_map(|(column, counts)| pairs(column, counts)).collect(),
             rules: summary.decisions.iter().flat_map(|(column, counts)| hits(column, counts)).collect(),
             quality: None,
-            warnings: Vec::new(),
+            warnings: summary.excluded.iter().map(|(cause, rows)| cause.describe(*rows)).collect(),
         }
     }
 }
@@ -68,4 +68,24 @@ fn hits(column: &str, counts: &DecisionCounts) -> impl Iterator<Item = RuleHits>
         baseline,
         candidate,
     })
+}
+
+impl Exclusion {
+    fn describe(&self, rows: u64) -> String {
+        let cause = match self {
+            Exclusion::Trained => "their time is null or before a model's `trained_until`",
+            Exclusion::Missing(column) => &format!(
+                "`{column}` is missing in them: it is newer than they are, or could not be had in time"
+            ),
+            Exclusion::Stale => {
+                "their inputs have changed since their decision: the baseline `stable` includes them"
+            }
+            Exclusion::Pending => "they await a backfill",
+            Exclusion::Canary => "the candidate itself has served them: the baseline `stable` includes them",
+            Exclusion::Unserved => {
+                "they were not served, or a job has scored them: the baseline `stable` includes them"
+            }
+        };
+        format!("{rows} row(s) are left out, because {cause}")
+    }
 }

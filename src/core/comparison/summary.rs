@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, ops::AddAssign, time::Duration};
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
-use super::{Evaluated, Pairing, histogram::Histogram};
+use super::{Case, Evaluated, Pairing, histogram::Histogram};
 use crate::{catalog::GuardCounts, partition::ServedBy};
 use embergrid_base::{
     report::comparison::CanaryTraffic,
@@ -17,7 +17,7 @@ use embergrid_base::{
 pub struct Summary {
     /// All rows, compared or not.
     pub(super) traffic: Traffic,
-    /// The rows that a backtest has left out, by cause.
+    /// The rows that were left out, by cause.
     pub(super) excluded: BTreeMap<Exclusion, u64>,
     pub(super) sides: [SideCounts; 2],
     /// The rows on which both sides work. The fields below describe these.
@@ -38,8 +38,8 @@ pub struct Traffic {
     pub(super) canary: CanaryTraffic,
 }
 
-/// The cause for which a backtest leaves out a row.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+/// The cause for which a row is left out.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum Exclusion {
     /// A model may have been trained on it.
     Trained,
@@ -49,6 +49,10 @@ pub(super) enum Exclusion {
     Unserved,
     /// The candidate has served it, and would be compared with itself.
     Canary,
+    /// Its inputs have changed since its decision.
+    Stale,
+    /// It lacks the value of this column.
+    Missing(String),
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -76,8 +80,14 @@ pub(super) struct DecisionCounts {
 }
 
 impl Summary {
-    /// Adds the results of the baseline and the candidate for one row.
-    pub fn add(&mut self, pairing: &Pairing, results: &[Result<Evaluated<'_>>; 2], label: Option<bool>) {
+    /// Adds the results of the baseline and the candidate for one row. Returns false if the row is left out.
+    pub fn add(&mut self, pairing: &Pairing, case: &Case, results: &[Result<Evaluated<'_>>; 2]) -> bool {
+        if let Some(column) = pairing.lacking_input(case, results) {
+            *self.excluded.entry(Exclusion::Missing(pairing.column_name(column).to_owned())).or_default() +=
+                1;
+            return false;
+        }
+        let label = case.label;
         match results {
             [Err(error), _] => self.sides[0].fail(error),
             [_, Err(error)] => self.sides[1].fail(error),
@@ -87,6 +97,7 @@ impl Summary {
                 self.add_decisions(pairing, [baseline, candidate], LabelCounts::of(label));
             }
         }
+        true
     }
 
     /// Adds the CPU time of the baseline and the candidate.
@@ -135,7 +146,7 @@ impl Summary {
         self.undecided += other.undecided;
         self.sides.iter_mut().zip(&other.sides).for_each(|(side, other)| side.merge(other));
         for (cause, rows) in &other.excluded {
-            *self.excluded.entry(*cause).or_default() += rows;
+            *self.excluded.entry(cause.clone()).or_default() += rows;
         }
         for (outcome, rows) in &other.added {
             update(&mut self.added, outcome, |sum| *sum += rows);

@@ -65,7 +65,9 @@ impl Service {
             self.grid.gather(&request, CALL_TIMEOUT, async { request.answer(&self.grid) }).await;
         let mut sum = Summary::default();
         parts.iter().for_each(|(_, part)| sum.merge(part));
-        Ok(Comparison { warnings, ..pairing.report(&sum) })
+        let mut report = pairing.report(&sum);
+        report.warnings.extend(warnings);
+        Ok(report)
     }
 }
 

@@ -44,7 +44,7 @@ pub(super) fn measured<T>(work: impl FnOnce() -> T) -> (T, Duration) {
     (work(), thread_cpu_time().saturating_sub(start))
 }
 
-/// Runs both sides on the cases and adds them to the summary. `observe` also gets the results of each.
+/// Runs both sides on the cases and adds them to the summary. `observe` also gets the results of each that is not left out.
 pub(super) fn compare(
     models: &Models,
     pairing: &Pairing,
@@ -65,8 +65,9 @@ pub(super) fn compare(
     let [(baseline, baseline_cost), (candidate, candidate_cost)] = runs;
     summary.add_cost([baseline_cost, candidate_cost]);
     for (case, results) in cases.iter().zip(baseline.into_iter().zip(candidate).map(<[_; 2]>::from)) {
-        summary.add(pairing, &results, case.label);
-        observe(case, &results);
+        if summary.add(pairing, case, &results) {
+            observe(case, &results);
+        }
     }
 }
 
