@@ -142,9 +142,12 @@ class AsyncMap:
         call = (await self._open()).execute_all(_processors.with_affinities(keys), update)
         return _processors.conclude(await self._session.run(call), lambda row: row)
 
-    async def execute_where(self, where: str | None, update: str, *, wait: bool = True) -> Job:
+    async def execute_where(
+        self, where: str | None, update: str, *, decide_again: bool = False, wait: bool = True
+    ) -> Job:
         """See `Map.execute_where`."""
-        return await _processors.run_job(self._session, (await self._open()).execute_where(where, update), wait)
+        call = (await self._open()).execute_where(where, update, decide_again)
+        return await _processors.run_job(self._session, call, wait)
 
     async def invoke(self, key: Key, processor: str, argument: Any = None, *, affinity: Key | None = None) -> Invoked:
         """See `Map.invoke`."""
@@ -157,9 +160,11 @@ class AsyncMap:
         call = native.invoke_all(_processors.with_affinities(keys), processor, _processors.to_json(argument))
         return _processors.conclude(await self._session.run(call), _processors.invoked)
 
-    async def invoke_where(self, where: str | None, processor: str, argument: Any = None, *, wait: bool = True) -> Job:
+    async def invoke_where(
+        self, where: str | None, processor: str, argument: Any = None, *, decide_again: bool = False, wait: bool = True
+    ) -> Job:
         """See `Map.invoke_where`."""
-        call = (await self._open()).invoke_where(where, processor, _processors.to_json(argument))
+        call = (await self._open()).invoke_where(where, processor, _processors.to_json(argument), decide_again)
         return await _processors.run_job(self._session, call, wait)
 
     async def predict(

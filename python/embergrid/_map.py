@@ -186,10 +186,14 @@ class Map:
         """
         return complete(self._rows.execute_all(keys, update))
 
-    def execute_where(self, where: str | None, update: str, *, wait: bool = True) -> Job:
+    def execute_where(self, where: str | None, update: str, *, decide_again: bool = False, wait: bool = True) -> Job:
         """Runs an update exactly once on each row that exists and satisfies `where` throughout; with None, on all.
 
         It is a job, which continues if this call is interrupted. It needs the grants `admin`, `read` and `write`.
+
+        Args:
+            decide_again: Decides a row again if the update changes one of its inputs. Otherwise it keeps its decision,
+                with the scores and the context behind it.
 
         Raises:
             JobError: With `wait`, if the job has refused rows, or is not done.
@@ -198,7 +202,7 @@ class Map:
 
             payments.execute_where("country = 'UK'", "SET country = 'GB'").done
         """
-        return complete(self._rows.execute_where(where, update, wait=wait))
+        return complete(self._rows.execute_where(where, update, decide_again=decide_again, wait=wait))
 
     def invoke(self, key: Key, processor: str, argument: Any = None, *, affinity: Key | None = None) -> Invoked:
         """Runs an entry processor on a key, atomically and at most once. The key need not have a row.
@@ -220,9 +224,11 @@ class Map:
         """Runs an entry processor on many keys. See `invoke` and `execute_all`."""
         return complete(self._rows.invoke_all(keys, processor, argument))
 
-    def invoke_where(self, where: str | None, processor: str, argument: Any = None, *, wait: bool = True) -> Job:
+    def invoke_where(
+        self, where: str | None, processor: str, argument: Any = None, *, decide_again: bool = False, wait: bool = True
+    ) -> Job:
         """Runs an entry processor on the rows that satisfy `where`, and drops its values. See `execute_where`."""
-        return complete(self._rows.invoke_where(where, processor, argument, wait=wait))
+        return complete(self._rows.invoke_where(where, processor, argument, decide_again=decide_again, wait=wait))
 
     def predict(
         self, key: Key, row: Mapping[str, Any], *, timezone: Zone = None, time_unit: TimeUnit = None

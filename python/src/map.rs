@@ -6,7 +6,7 @@ use bytes::Bytes;
 use embergrid_base::{resource::Json, row::Builder};
 use embergrid_client::{
     Description, Error, Invocation, Key, Kind, Put, Result, Row, RowRef, Scalar, Score, Subscribe, TimeUnit,
-    Timestamp,
+    Timestamp, UpdateJobOptions,
 };
 use pyo3::{
     IntoPyObjectExt,
@@ -148,9 +148,11 @@ impl Map {
         Call::new(async move { Ok(by_key(map.execute_on_keys(keys, &update).await?, PyRow)) })
     }
 
-    fn execute_where(&self, condition: Option<String>, update: String) -> Call {
-        let map = self.map.clone();
-        Call::new(async move { map.execute_where(condition.as_deref(), &update).await.map(JobInfo::from) })
+    fn execute_where(&self, condition: Option<String>, update: String, decide_again: bool) -> Call {
+        let (map, options) = (self.map.clone(), UpdateJobOptions { decide_again });
+        Call::new(async move {
+            map.execute_where_with(condition.as_deref(), &update, options).await.map(JobInfo::from)
+        })
     }
 
     fn invoke(&self, key: PyKey, processor: &str, argument: String) -> Call {
@@ -164,9 +166,18 @@ impl Map {
         Call::new(async move { Ok(by_key(map.invoke_all(keys, &call?).await?, invoked)) })
     }
 
-    fn invoke_where(&self, condition: Option<String>, processor: &str, argument: String) -> Call {
+    fn invoke_where(
+        &self,
+        condition: Option<String>,
+        processor: &str,
+        argument: String,
+        decide_again: bool,
+    ) -> Call {
+        let options = UpdateJobOptions { decide_again };
         let (map, call) = (self.map.clone(), Invocation::from_json(processor, argument));
-        Call::new(async move { map.invoke_where(condition.as_deref(), &call?).await.map(JobInfo::from) })
+        Call::new(async move {
+            map.invoke_where_with(condition.as_deref(), &call?, options).await.map(JobInfo::from)
+        })
     }
 
     fn size(&self) -> Call {

@@ -97,7 +97,7 @@ pub use key::IntoKey;
 pub use map::Map;
 pub use options::Options;
 pub use predict::{Output, Prediction, Values};
-pub use processor::{Invocation, Invoked};
+pub use processor::{Invocation, Invoked, UpdateJobOptions};
 pub use read::Rows;
 pub use remove_where::Removal;
 pub use row::{Lineage, Row};

@@ -36,6 +36,14 @@ impl Invocation {
     }
 }
 
+/// The options of a job that updates stored rows.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct UpdateJobOptions {
+    /// Decides a row again if the update changes one of its inputs. Otherwise it keeps its decision, with the scores and the
+    /// context behind it.
+    pub decide_again: bool,
+}
+
 /// The result of a processor.
 #[derive(Clone, Debug)]
 pub struct Invoked {
@@ -103,7 +111,7 @@ impl Map {
     }
 
     /// Starts a job that runs a processor on the rows that satisfy a SQL condition, or on all: exactly once on each row that
-    /// exists and matches throughout. Its values are dropped. [`Client::job`] reports its progress.
+    /// exists and matches throughout. Its values are dropped. [`Client::job`] reports its progress. Rows keep their decisions.
     ///
     /// # Errors
     /// `conflict` while the same job is running or paused.
@@ -112,22 +120,45 @@ impl Map {
         condition: Option<&str>,
         invocation: &Invocation,
     ) -> Result<v1::JobDescription> {
-        let v1::InvokeOp { processor, argument, .. } = invocation.0.clone();
-        self.start_update(condition, v1::RowUpdate { processor, argument, ..Default::default() }).await
+        self.invoke_where_with(condition, invocation, UpdateJobOptions::default()).await
     }
 
-    /// The same for an update such as `SET visits = visits + 1`.
+    /// [`invoke_where`](Self::invoke_where) with options.
+    pub async fn invoke_where_with(
+        &self,
+        condition: Option<&str>,
+        invocation: &Invocation,
+        options: UpdateJobOptions,
+    ) -> Result<v1::JobDescription> {
+        let v1::InvokeOp { processor, argument, .. } = invocation.0.clone();
+        self.start_update(condition, v1::RowUpdate { processor, argument, ..Default::default() }, options)
+            .await
+    }
+
+    /// Like [`invoke_where`](Self::invoke_where), for an update such as `SET visits = visits + 1`.
     pub async fn execute_where(&self, condition: Option<&str>, update: &str) -> Result<v1::JobDescription> {
-        self.start_update(condition, v1::RowUpdate { update: update.to_owned(), ..Default::default() }).await
+        self.execute_where_with(condition, update, UpdateJobOptions::default()).await
+    }
+
+    /// [`execute_where`](Self::execute_where) with options.
+    pub async fn execute_where_with(
+        &self,
+        condition: Option<&str>,
+        update: &str,
+        options: UpdateJobOptions,
+    ) -> Result<v1::JobDescription> {
+        let update = v1::RowUpdate { update: update.to_owned(), ..Default::default() };
+        self.start_update(condition, update, options).await
     }
 
     async fn start_update(
         &self,
         condition: Option<&str>,
         update: v1::RowUpdate,
+        UpdateJobOptions { decide_again }: UpdateJobOptions,
     ) -> Result<v1::JobDescription> {
         let (map, r#where) = (self.name(), condition.map(str::to_owned));
-        let (update, request_id) = (Some(update), Some(unique_id()));
+        let (update, request_id) = (Some(v1::RowUpdate { decide_again, ..update }), Some(unique_id()));
         let request = v1::StartJobRequest {
             map,
             r#where,

@@ -74,6 +74,19 @@ fn the_example_decides_counts_and_keeps_its_decisions() {
 }
 
 #[test]
+fn an_update_job_decides_again_only_if_it_is_told_to() {
+    let node = Node::start(&[]);
+    apply(&node, "", "").json();
+    put(&node, "1");
+    let rule = || node.run(&["map", "get", "orders", "1"]).json()["row"]["rule"].clone();
+    node.run(&["job", "update", "orders", "SET amount = 2", "--all"]).json();
+    assert_eq!(rule(), "large@1");
+    let job = node.run(&["job", "update", "orders", "SET amount = 1", "--all", "--decide-again"]).json();
+    assert_eq!(job["decide_again"], true);
+    assert_eq!(rule(), "otherwise@1");
+}
+
+#[test]
 fn a_backtest_of_rules_prints_tables() {
     let node = Node::start(&[]);
     apply(&node, "", "").json();

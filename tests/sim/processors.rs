@@ -54,6 +54,7 @@ pub(crate) fn start_job(map: &str, step: i64, is_sql: bool) -> Command {
     Command::StartUpdate {
         map: map.into(),
         update,
+        decides_again: false,
         condition,
         rows: 0,
         at: Default::default(),

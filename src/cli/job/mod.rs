@@ -66,7 +66,8 @@ pub(super) fn text(job: &JobDescription) -> String {
     } else if let Some(update) = &job.update {
         let texts = [&update.update, &update.processor].into_iter().filter(|text| !text.is_empty());
         let with: String = texts.map(|text| format!(" with {text}")).collect();
-        (format!("updates {}{with}{condition}", job.map), "done")
+        let again = if update.decide_again { ", and decides again" } else { "" };
+        (format!("updates {}{with}{condition}{again}", job.map), "done")
     } else if job.recompute {
         (format!("recomputes the windows of {}", job.map), "done")
     } else if job.features.is_empty() {

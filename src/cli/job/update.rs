@@ -4,7 +4,7 @@ use clap::{ArgGroup, Args};
 
 use super::progress::watch;
 use crate::{command_env::CommandEnv, failure::Result, interrupt::Interrupt};
-use embergrid_client::Invocation;
+use embergrid_client::{Invocation, UpdateJobOptions};
 
 /// Run a SQL update or an entry processor on the stored rows of a map: exactly once on each row that exists and matches throughout.
 ///
@@ -34,6 +34,10 @@ pub(super) struct Update {
     /// All rows.
     #[arg(long, group = "rows")]
     all: bool,
+    /// Decide a row again if the update changes one of its inputs. Otherwise it keeps its decision, with the scores and the context
+    /// behind it.
+    #[arg(long)]
+    decide_again: bool,
     /// Start the job and return without waiting for it.
     #[arg(long)]
     detach: bool,
@@ -44,12 +48,13 @@ impl Update {
         let client = env.connect().await?;
         let (map, condition) = (client.map(&self.map).await?, self.condition.as_deref());
         let interrupt = Interrupt::listen()?;
+        let options = UpdateJobOptions { decide_again: self.decide_again };
         let job = match &self.processor {
             Some(name) => {
-                map.invoke_where(condition, &Invocation::from_json(name, self.argument.unwrap_or_default())?)
-                    .await?
+                let invocation = Invocation::from_json(name, self.argument.unwrap_or_default())?;
+                map.invoke_where_with(condition, &invocation, options).await?
             }
-            None => map.execute_where(condition, &self.update.unwrap_or_default()).await?,
+            None => map.execute_where_with(condition, &self.update.unwrap_or_default(), options).await?,
         };
         watch(env, client, job, (!self.detach).then_some(interrupt)).await
     }

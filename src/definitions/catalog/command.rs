@@ -194,6 +194,8 @@ pub enum Command {
         map: String,
         /// The update of each row.
         update: RowUpdate,
+        /// Whether a row whose inputs change is decided again.
+        decides_again: bool,
         /// A SQL condition that selects rows; all rows if none.
         condition: Option<String>,
         /// The number of rows in the map.

@@ -77,6 +77,8 @@ pub enum JobTask {
     Update {
         /// The update.
         update: RowUpdate,
+        /// Whether a row whose inputs change is decided again.
+        decides_again: bool,
         /// A SQL condition that selects rows; all rows if none.
         condition: Option<String>,
     },

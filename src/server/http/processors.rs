@@ -117,16 +117,17 @@ async fn start_update(call: Call) -> Result<Response> {
         argument: Option<Box<RawValue>>,
         r#where: Option<String>,
         all: bool,
+        decide_again: bool,
     }
     call.check(Need::Update)?;
-    let UpdateJob { update, processor, argument, r#where, all } =
+    let UpdateJob { update, processor, argument, r#where, all, decide_again } =
         call.json(r#"{"update": "SET n = n + 1", "where": "n < 100"}"#).await?;
     if all == r#where.is_some() {
         return Err(Error::invalid(r#"an update job takes either `"where": "CONDITION"` or `"all": true`"#));
     }
     let (map, update) = (
         call.segment("map").to_owned(),
-        Some(v1::RowUpdate { update, processor, argument: text(argument)? }),
+        Some(v1::RowUpdate { update, processor, argument: text(argument)?, decide_again }),
     );
     start_job(&call, v1::StartJobRequest { map, update, r#where, ..Default::default() }).await
 }

@@ -46,10 +46,9 @@ impl Service {
                 ));
             }
             let rows = size::size(&self.grid, self.map(&map)?.map.id).await?;
-            return self
-                .grid
-                .start_update(&map, row_update(caller, update)?, r#where, rows, request_id, caller.id())
-                .await;
+            let decides_again = update.decide_again;
+            let update = (row_update(caller, update)?, decides_again);
+            return self.grid.start_update(&map, update, r#where, rows, request_id, caller.id()).await;
         }
         if r#where.is_some() || recompute {
             caller.check("Admin/StartJob", Action::Read(&map))?;
@@ -132,7 +131,7 @@ impl Service {
 
 fn row_update(
     caller: &Caller,
-    v1::RowUpdate { update, processor, argument }: v1::RowUpdate,
+    v1::RowUpdate { update, processor, argument, .. }: v1::RowUpdate,
 ) -> Result<RowUpdate> {
     match (update.is_empty(), processor.is_empty()) {
         (false, true) if argument.is_empty() => Ok(RowUpdate::Set(update)),
@@ -149,8 +148,8 @@ fn row_update(
 }
 
 fn describe_update(job: &Job, may_read: bool) -> Option<v1::RowUpdate> {
-    let JobTask::Update { update, .. } = &job.task else { return None };
-    Some(match update {
+    let JobTask::Update { update, decides_again, .. } = &job.task else { return None };
+    let texts = match update {
         _ if !may_read => v1::RowUpdate::default(),
         RowUpdate::Set(update) => v1::RowUpdate { update: update.clone(), ..Default::default() },
         RowUpdate::Invoke(call) => v1::RowUpdate {
@@ -158,7 +157,8 @@ fn describe_update(job: &Job, may_read: bool) -> Option<v1::RowUpdate> {
             argument: call.argument.clone(),
             ..Default::default()
         },
-    })
+    };
+    Some(v1::RowUpdate { decide_again: *decides_again, ..texts })
 }
 
 /// Omits information about rows for a caller who may not read them.

@@ -110,7 +110,12 @@ pub(crate) fn job_request(catalog: &Catalog, request: &v1::StartJobRequest, now:
     });
     let (condition, scope) = (request.r#where.as_deref(), map.scope().with_now(Some(now)));
     let compiles = condition.is_none_or(|text| Predicate::parse(text, &scope).is_ok());
-    update.into_iter().chain(compiles.then(|| rows(condition))).collect()
+    let decides_again = request.update.as_ref().is_some_and(|update| update.decide_again);
+    update
+        .into_iter()
+        .chain(compiles.then(|| rows(condition)))
+        .chain(decides_again.then(|| "decides again".to_owned()))
+        .collect()
 }
 
 /// The id of a job, and the processor or the revision that it runs.

@@ -35,6 +35,9 @@ pub struct Job {
     /// The argument of that processor; absent if it has none.
     #[serde(skip_serializing_if = "Option::is_none")]
     argument: Option<serde_json::Value>,
+    /// Whether an update decides the rows again whose inputs it changes; absent if not.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    decide_again: bool,
     /// The SQL condition that selects the rows; null for all rows.
     #[serde(rename = "where")]
     condition: Option<String>,
@@ -73,6 +76,7 @@ impl From<v1::JobDescription> for Job {
             features: job.features,
             stage: job.stage,
             recompute: job.recompute,
+            decide_again: job.update.as_ref().is_some_and(|update| update.decide_again),
             update: job.update.filter(|_| call.is_none()).map(|update| update.update),
             argument: call.as_ref().and_then(|call| call.argument.parse().ok()),
             processor: call.map(|call| call.processor),

@@ -44,18 +44,21 @@ pub enum UpdateJob {
 pub struct UpdatePlan {
     /// Selects the rows.
     pub filter: RowFilter,
+    /// Whether a row whose inputs change is decided again. Otherwise it keeps its decision, with the scores and the context behind it.
+    pub decides_again: bool,
     pub(crate) op: Op,
 }
 
 impl UpdateJob {
     /// None for a job that is over, or is no update.
     pub(crate) fn compile(catalog: &Catalog, job: &Job) -> Option<UpdateJob> {
-        let JobTask::Update { update, condition } = &job.task else { return None };
+        let JobTask::Update { update, decides_again, condition } = &job.task else { return None };
         let map = catalog.map_by_id(job.map)?;
         match job.state {
             JobState::Running => Some(UpdateJob::Running(UpdatePlan::compile(
                 map,
                 update,
+                *decides_again,
                 condition.as_deref(),
                 job.started_at,
             ))),
@@ -73,6 +76,7 @@ impl UpdatePlan {
     pub fn compile(
         map: &Map,
         update: &RowUpdate,
+        decides_again: bool,
         condition: Option<&str>,
         now: Timestamp,
     ) -> Result<UpdatePlan> {
@@ -80,7 +84,7 @@ impl UpdatePlan {
             RowUpdate::Set(text) => Op::Update(Arc::new(map.parse_update(text, now)?)),
             RowUpdate::Invoke(invocation) => Op::Invoke(invocation.clone()),
         };
-        Ok(UpdatePlan { filter: RowFilter::compile_at(map, condition, now)?, op })
+        Ok(UpdatePlan { filter: RowFilter::compile_at(map, condition, now)?, decides_again, op })
     }
 
     /// A measure of the work to update a row: its bytes, times the operations that a SQL update may do on each.

@@ -40,6 +40,7 @@ impl Bench {
         bench.change(Command::StartUpdate {
             map: "plain".into(),
             update,
+            decides_again: false,
             condition: None,
             rows: 2,
             at: AT,

@@ -74,6 +74,7 @@ pub(super) fn start_update(
     catalog: &mut Catalog,
     map: &str,
     mut update: RowUpdate,
+    decides_again: bool,
     condition: Option<String>,
     start: Start,
     request_id: Option<u64>,
@@ -92,7 +93,7 @@ pub(super) fn start_update(
             Arc::make_mut(call).processor = catalog.processors().select(&call.processor)?.to_string();
         }
     }
-    let task = JobTask::Update { update, condition };
+    let task = JobTask::Update { update, decides_again, condition };
     if let Some(other) = active(catalog).find(|job| job.map == map.id && is_same_update(&job.task, &task)) {
         let message =
             format!("job {} makes this update of `{}` already: it is {}", other.id, map.name, other.state);
@@ -101,11 +102,11 @@ pub(super) fn start_update(
     add(catalog, &map, task, start, request_id)
 }
 
-/// Compares two updates, apart from their users, the versions of their processor and the spelling of their SQL.
+/// Compares two updates, apart from their users, `decides_again`, the versions of their processor and the spelling of their SQL.
 fn is_same_update(one: &JobTask, other: &JobTask) -> bool {
     let (
-        JobTask::Update { update, condition },
-        JobTask::Update { update: other, condition: other_condition },
+        JobTask::Update { update, condition, .. },
+        JobTask::Update { update: other, condition: other_condition, .. },
     ) = (one, other)
     else {
         return false;

@@ -101,9 +101,17 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
             let start = jobs::Start { rows: *rows, at: *at, by: *by };
             jobs::start_backfill(catalog, map, features, *recompute, start)
         }
-        Command::StartUpdate { map, update, condition, rows, at, request_id, by } => {
+        Command::StartUpdate { map, update, decides_again, condition, rows, at, request_id, by } => {
             let start = jobs::Start { rows: *rows, at: *at, by: *by };
-            jobs::start_update(catalog, map, update.clone(), condition.clone(), start, *request_id)
+            jobs::start_update(
+                catalog,
+                map,
+                update.clone(),
+                *decides_again,
+                condition.clone(),
+                start,
+                *request_id,
+            )
         }
         Command::PauseJobOnError { job, reason, at } => jobs::pause_on_error(catalog, *job, reason, *at),
         Command::PauseJob { job, at } => jobs::pause(catalog, *job, *at),

@@ -28,6 +28,7 @@ fn start(number: u32, by: Option<UserId>) -> Command {
     Command::StartUpdate {
         map: "m".into(),
         update,
+        decides_again: false,
         condition: None,
         rows: 9,
         at: Timestamp(0),

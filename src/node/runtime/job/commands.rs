@@ -58,17 +58,18 @@ impl Grid {
     pub async fn start_update(
         &self,
         map: &str,
-        update: RowUpdate,
+        (update, decides_again): (RowUpdate, bool),
         condition: Option<String>,
         rows: u64,
         request_id: Option<u64>,
         by: Option<UserId>,
     ) -> Result<JobId> {
         let at = self.cluster_time().known()?;
-        UpdatePlan::compile(self.catalog().map(map)?, &update, condition.as_deref(), at)?;
+        UpdatePlan::compile(self.catalog().map(map)?, &update, decides_again, condition.as_deref(), at)?;
         self.propose_job(Command::StartUpdate {
             map: map.to_owned(),
             update,
+            decides_again,
             condition,
             rows,
             at,

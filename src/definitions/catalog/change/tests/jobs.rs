@@ -251,8 +251,16 @@ fn with_update() -> Catalog {
     let mut catalog = cluster(1, 2, 0, 1);
     catalog.apply(&Command::apply_map(&MapFile::plain("m"))).unwrap();
     let (map, update, at) = ("m".into(), RowUpdate::Set("SET n = 1".into()), Timestamp(0));
-    let start =
-        Command::StartUpdate { map, update, condition: None, rows: 9, at, request_id: None, by: None };
+    let start = Command::StartUpdate {
+        map,
+        update,
+        decides_again: false,
+        condition: None,
+        rows: 9,
+        at,
+        request_id: None,
+        by: None,
+    };
     catalog.apply(&start).unwrap();
     catalog
 }

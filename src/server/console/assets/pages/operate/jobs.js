@@ -34,9 +34,9 @@ export function Jobs() {
     <//>`;
 }
 
-function task({ binding, update, processor, where, reason, refusal }) {
+function task({ binding, update, processor, where, decide_again, reason, refusal }) {
   const what = binding ? `score by ${binding}` : processor ? `run ${processor}` : update != null ? html`update <code>${update}</code>` : "backfill";
-  return html`${what}${where && html` where <code>${where}</code>`}${[reason, refusal].map((text) => text && html`<div class="muted">${text}</div>`)}`;
+  return html`${what}${where && html` where <code>${where}</code>`}${decide_again && ", and decide again"}${[reason, refusal].map((text) => text && html`<div class="muted">${text}</div>`)}`;
 }
 
 function progress({ map, state, done, total, refused }) {
