@@ -4,8 +4,16 @@ use super::{Client, Map, unary::Effect};
 use crate::wire::v1;
 use embergrid_base::types::Result;
 
+/// The options of a job that scores stored rows.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ScoreJobOptions {
+    /// Also replaces the scores behind decisions, which are then lost. It requires the grant `read` on the map.
+    pub include_decided: bool,
+}
+
 impl Client {
-    /// Starts a job that scores the stored rows of a map with a binding: those that satisfy the condition, or all.
+    /// Starts a job that scores the stored rows of a map with a binding: those that satisfy the condition, or all. The scores behind
+    /// decisions stay.
     ///
     /// # Examples
     /// ```no_run
@@ -24,10 +32,22 @@ impl Client {
         binding: &str,
         condition: Option<&str>,
     ) -> Result<v1::JobDescription> {
+        self.start_job_with(map, binding, condition, ScoreJobOptions::default()).await
+    }
+
+    /// [`start_job`](Self::start_job) with options.
+    pub async fn start_job_with(
+        &self,
+        map: &str,
+        binding: &str,
+        condition: Option<&str>,
+        options: ScoreJobOptions,
+    ) -> Result<v1::JobDescription> {
         let request = v1::StartJobRequest {
             map: map.to_string(),
             binding: binding.to_string(),
             r#where: condition.map(ToString::to_string),
+            include_decided: options.include_decided,
             ..Default::default()
         };
         self.request_job(request).await

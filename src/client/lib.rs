@@ -93,6 +93,7 @@ pub use embergrid_base::{
     },
     types::{AccessToken, Backoff, Class, Error, Key, KeyKind, Result, RowVersion, TimeUnit, Timestamp},
 };
+pub use jobs::ScoreJobOptions;
 pub use key::IntoKey;
 pub use map::Map;
 pub use options::Options;

@@ -19,7 +19,10 @@ impl PartitionRequest for TallyOf {
     async fn answer(&self, grid: &Grid, partitions: Vec<PartitionId>) -> Parts<JobTally> {
         let tally = |partition| async move {
             let position = grid.job_position(self.0, partition).await;
-            (partition, position.map(|at| JobTally { done: at.done, refused: at.refused, passed: 0 }))
+            (
+                partition,
+                position.map(|at| JobTally { done: at.done, refused: at.refused, ..JobTally::default() }),
+            )
         };
         join_all(partitions.into_iter().map(tally)).await
     }

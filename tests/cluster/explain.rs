@@ -1,11 +1,12 @@
 //! Explanations of stored rows at every node of a cluster, also after the binding has changed.
 
 use embergrid_base::{report::explanation::Explanation, types::Class};
-use embergrid_client::Deployment;
+use embergrid_client::{Client, Deployment, Map, ScoreJobOptions};
 use serde_json::json;
 
 use crate::{
     http::json_of,
+    jobs_failover::over,
     nodes::Cluster,
     scoring::{patients, screening},
 };
@@ -110,4 +111,47 @@ async fn reasons_are_refused_for_a_booster_without_node_counts() {
     let with_reasons = binding(1, "x") + "\nreasons = { column = 'why', when = 'true' }";
     let error = client.apply_binding(&with_reasons).await.unwrap_err();
     assert!(error.message.contains("without reference rows"), "{error}");
+}
+
+const DECIDED_SCHEMA: &str = "format = 1
+key = { name = 'id', type = 'i64' }
+columns = [{ name = 'pair', type = 'vector<f32,2>' }, { name = 'x', type = 'f64' }, { name = 'z', type = 'f64' }]
+scores = [{ name = 'y', type = 'f64' }, { name = 'decision', type = 'str' }, { name = 'rule', type = 'str' }]
+";
+const TWICE: &str = "computed = [{ name = 'twice', expr = '2 * x' }]";
+const RULES: &str = "
+[decision]
+column = 'decision'
+rule_column = 'rule'
+rules = [{ name = 'high', when = 'y > 12 and z > 0', then = 'decline' }]
+otherwise = 'approve'
+fallback = 'review'";
+
+fn point() -> serde_json::Value {
+    json!({ "pair": [1, -1], "x": 3, "z": 1 })
+}
+
+/// Row 0 is older than the binding. Row 1 is declined by revision 1, which reads `twice` and scores 14. Revision 2 would score 10.
+async fn decided(client: &Client) -> Map {
+    client.create_map("points", Some(&format!("{DECIDED_SCHEMA}{TWICE}"))).await.unwrap();
+    client.deploy(stumps()).await.unwrap();
+    let map = client.map("points").await.unwrap();
+    map.set(0, &point()).await.unwrap();
+    client.apply_binding(&(binding(1, "twice") + RULES)).await.unwrap();
+    map.set(1, &point()).await.unwrap();
+    client.apply_binding(&(binding(1, "x - 5") + RULES)).await.unwrap();
+    map
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_job_replaces_the_score_behind_a_decision_only_if_it_is_told_to() {
+    let cluster = Cluster::found(1).await;
+    let client = cluster.client(0).await;
+    let map = decided(&client).await;
+    for (include_decided, counts, score) in [(false, (1, 1), 14.0), (true, (2, 0), 10.0)] {
+        let job = client.start_job_with("points", "sum", None, ScoreJobOptions { include_decided }).await;
+        let job = over(&client, job.unwrap().job).await;
+        assert_eq!((job.done, job.kept_for_decisions), counts);
+        assert_eq!(map.explain(1, None).await.unwrap().rows[0].score, score);
+    }
 }

@@ -47,7 +47,7 @@ impl Apply {
         applied.changes.iter().for_each(|change| env.output.note(change));
         if unscored > 0 {
             env.output.note(format_args!(
-                "this counts rows that were refused, or scored by a former definition, too; `embergrid {job}` scores all of them"
+                "this counts rows that were refused, or scored by a former definition, too; `embergrid {job}` scores them, but keeps the scores behind decisions"
             ));
         }
         Ok(())

@@ -224,7 +224,7 @@ fn notes(dir: &OutputDir<'_>, outcome: &Outcome) -> Vec<String> {
         notes.push("The binding has `[reasons]`: add `--reference FILE` to `model deploy`.".to_owned());
     }
     if let Some(command) = dir.rescore_command() {
-        notes.push(format!("Stored rows may keep their earlier scores. To overwrite them all: `{command}`."));
+        notes.push(format!("Stored rows may keep their earlier scores. To replace those that no decision rests on: `{command}`."));
     }
     for scored in &existing.scored_maps {
         if scored != map {

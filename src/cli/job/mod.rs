@@ -62,7 +62,8 @@ pub(super) fn text(job: &JobDescription) -> String {
     let condition = job.r#where.as_ref().map(|condition| format!(" where {condition}")).unwrap_or_default();
     let reason = job.reason.as_ref().map(|reason| format!(" ({reason})")).unwrap_or_default();
     let (task, done) = if !job.binding.is_empty() {
-        (format!("scores {} under {}{condition}", job.map, job.binding), "scored")
+        let decided = if job.include_decided { ", decided rows too" } else { "" };
+        (format!("scores {} under {}{condition}{decided}", job.map, job.binding), "scored")
     } else if let Some(update) = &job.update {
         let texts = [&update.update, &update.processor].into_iter().filter(|text| !text.is_empty());
         let with: String = texts.map(|text| format!(" with {text}")).collect();
@@ -86,9 +87,13 @@ pub(super) fn text(job: &JobDescription) -> String {
             count(job.refused)
         ),
     };
+    let kept = match job.kept_for_decisions {
+        0 => String::new(),
+        rows => format!(", {} left with the scores behind their decisions", count(rows)),
+    };
     let user = job.user.as_ref().map(|user| format!(" of {user}")).unwrap_or_default();
     format!(
-        "job {}{user} {task}: {}{stage}{reason}{counts}, in {}",
+        "job {}{user} {task}: {}{stage}{reason}{counts}{kept}, in {}",
         job.job,
         job.state,
         duration(job.seconds)

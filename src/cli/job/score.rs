@@ -4,8 +4,9 @@ use clap::Args;
 
 use super::progress::watch;
 use crate::{command_env::CommandEnv, failure::Result, interrupt::Interrupt};
+use embergrid_client::ScoreJobOptions;
 
-/// Score the stored rows of a map. A row that is written meanwhile keeps the score of that write.
+/// Score the stored rows of a map. The scores behind decisions stay, and a row that is written meanwhile keeps the score of that write.
 ///
 /// The job runs on each partition's primary. It continues if this command ends or a node fails, and does not score a row again.
 #[derive(Debug, Args)]
@@ -21,6 +22,9 @@ pub(super) struct Score {
     /// Only the rows that satisfy a SQL condition.
     #[arg(long = "where", value_name = "EXPR")]
     condition: Option<String>,
+    /// Also replace the scores behind decisions. The decisions stay, but can no longer be explained or serve as a backtest's baseline.
+    #[arg(long)]
+    include_decided: bool,
     /// Start the job and return without waiting for it.
     #[arg(long)]
     detach: bool,
@@ -30,7 +34,8 @@ impl Score {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let interrupt = Interrupt::listen()?;
         let client = env.connect().await?;
-        let job = client.start_job(&self.map, &self.binding, self.condition.as_deref()).await?;
+        let options = ScoreJobOptions { include_decided: self.include_decided };
+        let job = client.start_job_with(&self.map, &self.binding, self.condition.as_deref(), options).await?;
         watch(env, client, job, (!self.detach).then_some(interrupt)).await
     }
 }

@@ -163,6 +163,8 @@ pub enum Command {
         map: String,
         /// The binding's name.
         binding: String,
+        /// Whether it also replaces the scores behind decisions.
+        includes_decided: bool,
         /// A SQL condition that selects rows, checked before it is proposed; all rows if none.
         condition: Option<String>,
         /// The number of rows in the map.

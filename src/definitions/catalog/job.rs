@@ -63,6 +63,8 @@ pub enum JobTask {
         binding: BindingId,
         /// The binding's name.
         binding_name: String,
+        /// Whether it also replaces the scores behind decisions.
+        includes_decided: bool,
         /// A SQL condition that selects rows; all rows if none.
         condition: Option<String>,
     },
@@ -151,6 +153,8 @@ pub struct JobTally {
     pub refused: u64,
     /// Rows that do not meet the condition, or were removed meanwhile.
     pub passed: u64,
+    /// Rows that keep their scores, because a decision rests on them.
+    pub kept: u64,
 }
 
 /// The result of a finished partition.
@@ -181,7 +185,9 @@ impl Job {
     pub fn actions(&self) -> impl Iterator<Item = Action<'_>> {
         let map = self.map_name.as_str();
         let on_rows = match &self.task {
-            JobTask::Score { condition, .. } => condition.is_some().then_some(Action::Read(map)),
+            JobTask::Score { condition, includes_decided, .. } => {
+                (condition.is_some() || *includes_decided).then_some(Action::Read(map))
+            }
             JobTask::Backfill { replay, .. } => {
                 replay.is_some_and(|replay| replay.recompute).then_some(Action::Read(map))
             }
@@ -240,7 +246,7 @@ impl Job {
         if self.state == JobState::Done {
             return seen;
         }
-        self.rows.saturating_sub(self.tally.passed).max(seen)
+        self.rows.saturating_sub(self.tally.passed).saturating_sub(self.tally.kept).max(seen)
     }
 
     /// The number of refused rows. Both stages of a backfill visit the same rows, so it is the larger of their counts.
@@ -285,5 +291,6 @@ impl std::ops::AddAssign for JobTally {
         self.done = self.done.saturating_add(other.done);
         self.refused = self.refused.saturating_add(other.refused);
         self.passed = self.passed.saturating_add(other.passed);
+        self.kept = self.kept.saturating_add(other.kept);
     }
 }

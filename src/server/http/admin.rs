@@ -38,6 +38,9 @@ struct ScoreJob {
     /// A SQL condition that selects the rows; all rows by default. It requires the grant `read` on the map.
     #[serde(rename = "where")]
     condition: Option<String>,
+    /// Also replaces the scores behind decisions, which are then lost. It requires the grant `read` on the map.
+    #[serde(default)]
+    include_decided: bool,
 }
 
 /// A request to backfill the stored rows of a map.
@@ -224,10 +227,12 @@ fn authentication(service: &Service) -> Response {
 }
 
 async fn score(call: Call) -> Result<Response> {
-    let ScoreJob { binding, condition } =
+    let ScoreJob { binding, condition, include_decided } =
         call.json(r#"{"binding": "fraud", "where": "fraud IS NULL"}"#).await?;
     let map = call.segment("map").to_owned();
-    start_job(&call, v1::StartJobRequest { map, binding, r#where: condition, ..Default::default() }).await
+    let request =
+        v1::StartJobRequest { map, binding, r#where: condition, include_decided, ..Default::default() };
+    start_job(&call, request).await
 }
 
 async fn backfill(call: Call) -> Result<Response> {

@@ -13,7 +13,7 @@ use embergrid_core::catalog::{Action, Invocation, Job, JobTask, RowUpdate};
 
 impl Service {
     /// Starts a job over the map's current rows. A condition requires `read`, because the progress reveals how many rows match
-    /// it. So does a recompute, which replaces values that were served. An update requires `read` and `write`.
+    /// it. So do `recompute` and `include_decided`, which replace values that were served. An update requires `read` and `write`.
     pub async fn start_job(
         &self,
         caller: &Caller,
@@ -33,8 +33,20 @@ impl Service {
     }
 
     async fn launch(&self, caller: &Caller, request: v1::StartJobRequest) -> Result<JobId> {
-        let v1::StartJobRequest { map, binding, r#where, backfill, recompute, update, request_id, expected } =
-            request;
+        let v1::StartJobRequest {
+            map,
+            binding,
+            r#where,
+            backfill,
+            recompute,
+            update,
+            request_id,
+            expected,
+            include_decided,
+        } = request;
+        if include_decided && (update.is_some() || backfill || recompute) {
+            return Err(Error::invalid("only a job that scores takes `include_decided`"));
+        }
         if expected.is_some() {
             self.check_identity(&*self.map(&map)?, expected)?;
         }
@@ -50,14 +62,14 @@ impl Service {
             let update = (row_update(caller, update)?, decides_again);
             return self.grid.start_update(&map, update, r#where, rows, request_id, caller.id()).await;
         }
-        if r#where.is_some() || recompute {
+        if r#where.is_some() || recompute || include_decided {
             caller.check("Admin/StartJob", Action::Read(&map))?;
         }
         if backfill || recompute {
             return self.start_backfill(caller, &map, recompute).await;
         }
         let rows = size::size(&self.grid, self.map(&map)?.map.id).await?;
-        self.grid.start_job(&map, &binding, r#where.as_deref(), rows, caller.id()).await
+        self.grid.start_job(&map, &binding, include_decided, r#where.as_deref(), rows, caller.id()).await
     }
 
     /// The jobs that the cluster remembers, on maps that the caller may define.
@@ -183,6 +195,8 @@ fn description(caller: &Caller, job: &Job, user: Option<String>, now: Timestamp)
         total: count(job.total()),
         done: count((job.tally.done + job.tally.refused).saturating_sub(job.refused())),
         refused: count(job.refused()),
+        kept_for_decisions: count(job.tally.kept),
+        include_decided: matches!(job.task, JobTask::Score { includes_decided: true, .. }),
         counts_withheld: !may_read,
         seconds: job.ran_ms(now) as f64 / 1e3,
         update: describe_update(job, may_read),

@@ -115,6 +115,7 @@ pub(crate) fn job_request(catalog: &Catalog, request: &v1::StartJobRequest, now:
         .into_iter()
         .chain(compiles.then(|| rows(condition)))
         .chain(decides_again.then(|| "decides again".to_owned()))
+        .chain(request.include_decided.then(|| "includes decided rows".to_owned()))
         .collect()
 }
 

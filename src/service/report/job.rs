@@ -17,6 +17,9 @@ pub struct Job {
     user: Option<String>,
     /// The binding that scores the rows; empty for a backfill or an update.
     binding: String,
+    /// Whether it also replaces the scores behind decisions; absent if not.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    include_decided: bool,
     /// The added columns that a backfill computes; absent if there are none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     features: Vec<String>,
@@ -49,6 +52,10 @@ pub struct Job {
     done: Option<u64>,
     /// Rows that could not be processed.
     refused: Option<u64>,
+    /// Selected rows that keep their scores, because a decision rests on them. They are not in `total`. Absent if there are none, and
+    /// without the grant `read`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    kept_for_decisions: Option<u64>,
     /// Running time, excluding pauses.
     seconds: f64,
     /// The reason for the state `failed`, the error that has paused an update, or why the counts of a cancelled one are incomplete.
@@ -73,6 +80,7 @@ impl From<v1::JobDescription> for Job {
             map: job.map,
             user: job.user,
             binding: job.binding,
+            include_decided: job.include_decided,
             features: job.features,
             stage: job.stage,
             recompute: job.recompute,
@@ -85,6 +93,7 @@ impl From<v1::JobDescription> for Job {
             total: disclosed(job.total),
             done: disclosed(job.done),
             refused: disclosed(job.refused),
+            kept_for_decisions: Some(job.kept_for_decisions).filter(|rows| *rows > 0),
             seconds: job.seconds,
             reason: job.reason,
             refusal: job.refusal,

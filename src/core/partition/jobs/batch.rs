@@ -44,6 +44,8 @@ pub enum JobWork {
         job: JobId,
         /// The binding.
         binding: BindingId,
+        /// Whether the job also replaces the scores behind decisions.
+        includes_decided: bool,
         /// The rows. A batch without rows is a barrier: the reply says that the partition has cut over to the
         /// binding, and that all earlier entries are committed.
         rows: Vec<ScoredRow>,

@@ -93,10 +93,12 @@ impl JobResults<'_> {
     fn resolve(&mut self, view: &MapView, work: JobWork) -> Result<Stored> {
         let map = view.map.id;
         match work {
-            JobWork::Scores { job, binding, rows } => {
+            JobWork::Scores { job, binding, includes_decided, rows } => {
                 let row_count = rows.len();
-                let changes: SmallVec<_> =
-                    rows.into_iter().filter_map(|row| self.scored(job, binding, view, row)).collect();
+                let changes: SmallVec<_> = rows
+                    .into_iter()
+                    .filter_map(|row| self.scored(job, binding, includes_decided, view, row))
+                    .collect();
                 let is_complete = changes.len() == row_count;
                 Ok(Stored::new(changes, is_complete))
             }
@@ -134,7 +136,14 @@ impl JobResults<'_> {
 
     /// The change that stores a row's scores; none if they no longer fit the row, or an operation holds its key.
     /// That operation was resolved over the row already, and may write the score itself.
-    fn scored(&self, job: JobId, binding: BindingId, view: &MapView, row: ScoredRow) -> Option<Change> {
+    fn scored(
+        &self,
+        job: JobId,
+        binding: BindingId,
+        includes_decided: bool,
+        view: &MapView,
+        row: ScoredRow,
+    ) -> Option<Change> {
         let (WritePath { log, table, .. }, map, key) = (&self.path, view.map.id, row.before().key());
         let hash = log.state.store.hash(key);
         if !table.locks.is_free(MapKeyHash::of(map, hash)) {
@@ -143,7 +152,12 @@ impl JobResults<'_> {
         let old = log
             .latest(map, hash, key)
             .filter(|old| !old.is_scored_by(job, binding) && !view.is_pending(old))?;
-        let new = row.apply_to(&old, view, view.binding(binding)?, job)?;
+        let binding = view.binding(binding)?;
+        // A write may have decided the row since the job has read it.
+        if !includes_decided && view.is_behind_decision(binding, &old) {
+            return None;
+        }
+        let new = row.apply_to(&old, view, binding, job)?;
         Some(Change::Scored { map, old, new })
     }
 }

@@ -231,6 +231,7 @@ pub(crate) fn job_batch(
         work: JobWork::Scores {
             job: JobId(job),
             binding: binding.id,
+            includes_decided: false,
             rows: rows.into_iter().map(scored).collect(),
         },
     }

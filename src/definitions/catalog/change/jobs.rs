@@ -25,6 +25,7 @@ pub(super) fn start_scoring(
     catalog: &mut Catalog,
     map: &str,
     binding: &str,
+    includes_decided: bool,
     condition: Option<&str>,
     start: Start,
 ) -> Change {
@@ -49,7 +50,8 @@ pub(super) fn start_scoring(
         .hint(remedy(other)));
     }
     let (binding_name, condition) = (binding.name.clone(), condition.map(str::to_owned));
-    add(catalog, &map, JobTask::Score { binding: binding.id, binding_name, condition }, start, None)
+    let task = JobTask::Score { binding: binding.id, binding_name, includes_decided, condition };
+    add(catalog, &map, task, start, None)
 }
 
 fn check_length(what: &str, text: &str) -> Result<()> {

@@ -93,9 +93,9 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
             models::set_reference(catalog, (binding, *map), (model, *version), *reference)
         }
         Command::Rollout(command) => rollouts::apply(catalog, command),
-        Command::StartJob { map, binding, condition, rows, at, by } => {
+        Command::StartJob { map, binding, includes_decided, condition, rows, at, by } => {
             let start = jobs::Start { rows: *rows, at: *at, by: *by };
-            jobs::start_scoring(catalog, map, binding, condition.as_deref(), start)
+            jobs::start_scoring(catalog, map, binding, *includes_decided, condition.as_deref(), start)
         }
         Command::StartBackfill { map, features, recompute, rows, at, by } => {
             let start = jobs::Start { rows: *rows, at: *at, by: *by };

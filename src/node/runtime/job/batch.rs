@@ -62,6 +62,7 @@ pub(super) fn score(work: &Work, rows: Vec<Record>) -> Result<Batch> {
         let is_selected = work.filter.matches(&row, &steps);
         turn.spend(steps.spent());
         match is_selected {
+            Ok(true) if work.keeps(&row) => batch.tally.kept += 1,
             Ok(true) => {
                 let key = Key::from_packed(row.key())?;
                 let added = selected.add(schema, &key, row.value(), row.clone());

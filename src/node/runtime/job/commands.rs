@@ -15,6 +15,7 @@ impl Grid {
         &self,
         map: &str,
         binding: &str,
+        includes_decided: bool,
         condition: Option<&str>,
         rows: u64,
         by: Option<UserId>,
@@ -24,6 +25,7 @@ impl Grid {
         let command = Command::StartJob {
             map: map.to_owned(),
             binding: binding.to_owned(),
+            includes_decided,
             condition: condition.map(str::to_owned),
             rows,
             at: self.time_of_day(),

@@ -37,8 +37,8 @@ pub(super) async fn pass(grid: Grid, job: Arc<Job>, partition: PartitionId) -> R
     grid.adopt(grid.catalog().version).await?;
     let target = Target::new(&grid, job.map, partition)?;
     match &job.task {
-        JobTask::Score { binding, condition, .. } => {
-            score(Work::prepare(target, &job, *binding, condition.as_deref())?).await
+        JobTask::Score { binding, includes_decided, condition, .. } => {
+            score(Work::prepare(target, &job, *binding, *includes_decided, condition.as_deref())?).await
         }
         JobTask::Backfill { features, replay } => seed(target, features, *replay).await,
         JobTask::Update { .. } => update(&grid, target, job.id).await,

@@ -43,7 +43,7 @@ async fn visit_rows(grid: &Grid, target: &Target, job: JobId) -> Result<JobPart>
         }
     }
     let JobPosition { done, refused, refusal, .. } = position;
-    let tally = JobTally { done, refused, passed: row_count.saturating_sub(done + refused) };
+    let tally = JobTally { done, refused, passed: row_count.saturating_sub(done + refused), kept: 0 };
     Ok(JobPart { partition: target.partition, tally, refusal, failure: None })
 }
 

@@ -121,6 +121,7 @@ pub(super) struct Work {
     pub(super) job: JobId,
     pub(super) binding: Arc<Compiled>,
     pub(super) filter: RowFilter,
+    includes_decided: bool,
 }
 
 impl Work {
@@ -128,18 +129,25 @@ impl Work {
         target: Target,
         job: &Job,
         binding: BindingId,
+        includes_decided: bool,
         condition: Option<&str>,
     ) -> Result<Self> {
         let behind = || Error::unavailable("this node does not know the binding yet");
         let binding =
             target.map.bindings.iter().find(|bound| bound.id == binding).ok_or_else(behind)?.clone();
         let filter = RowFilter::compile_at(&target.map.map, condition, job.started_at)?;
-        Ok(Work { filter, target, job: job.id, binding })
+        Ok(Work { filter, target, job: job.id, binding, includes_decided })
+    }
+
+    /// Whether a row keeps its scores, because a decision rests on them.
+    pub(super) fn keeps(&self, row: &Record) -> bool {
+        !self.includes_decided && self.target.map.is_behind_decision(&self.binding, row)
     }
 
     /// Submits scored rows to the partition.
     pub(super) fn submit(&self, rows: Vec<ScoredRow>) -> oneshot::Receiver<Result<Outcome>> {
-        self.target.submit(JobWork::Scores { job: self.job, binding: self.binding.id, rows })
+        let (job, binding, includes_decided) = (self.job, self.binding.id, self.includes_decided);
+        self.target.submit(JobWork::Scores { job, binding, includes_decided, rows })
     }
 
     /// A barrier: waits until all writes that the partition has prepared so far are committed. Later writes

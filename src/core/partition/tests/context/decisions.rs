@@ -6,7 +6,7 @@ use super::*;
 use crate::{
     binding::{Score, ScoreValue, admit},
     catalog::BindingFile,
-    partition::{Outcome, Ticket},
+    partition::{Outcome, Ticket, tests::bench::job_batch},
 };
 
 const MODEL: &str = "model = 'fraud@champion'\non_deadline = 'store_unscored'\noutputs = { risk = 'p[0]' }";
@@ -150,6 +150,20 @@ fn a_decision_is_kept_until_an_input_changes_and_is_then_scored_by_the_same_revi
     assert_eq!(map.update("a1", "SET shop = 't'"), ["score 2"]);
     map.score(2, Ok(0.96));
     assert_eq!((map.risk("a1"), &*map.decision("a1")), (Some(0.96), "approve otherwise@3"));
+}
+
+#[test]
+fn a_job_keeps_the_score_of_a_row_that_was_decided_since_it_was_read() {
+    let mut map = Payments::deciding(&[], MODEL, &[]);
+    map.begin("a1");
+    map.score(1, Ok(0.95));
+    map.apply(binding("policy", "", &["risk > 0.9"]));
+    let view = map.bench.core.view().maps[&PAYMENTS].clone();
+    let batch = job_batch(1, &view, "fraud", [(map.record("a1").unwrap(), 0.1)]);
+    map.begin("a1");
+    map.score(2, Ok(0.95));
+    map.input(Input::Job(batch));
+    assert_eq!((map.risk("a1"), &*map.decision("a1")), (Some(0.95), "decline r0@1"));
 }
 
 #[test]

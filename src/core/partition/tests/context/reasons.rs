@@ -51,7 +51,7 @@ impl Payments {
         let binding = map.bindings[0].clone();
         let scores = [Score { column: binding.outputs[0].column, value: ScoreValue::F32(0.7) }];
         let rows = vec![ScoredRow::new(self.record(row).unwrap(), &map, &binding, job, &scores).unwrap()];
-        let work = JobWork::Scores { job, binding: binding.id, rows };
+        let work = JobWork::Scores { job, binding: binding.id, includes_decided: false, rows };
         self.input(Input::Job(JobBatch { origin: Origin::default(), map, work }))
     }
 }

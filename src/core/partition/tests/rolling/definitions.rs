@@ -110,7 +110,7 @@ fn a_backfill_fails_if_it_refuses_every_row_or_its_features_are_retired() {
     bench.apply(payments(&rolling(&[COUNT, SUM])));
     for (id, done, expected) in [(1, 0, JobState::Failed), (2, 1, JobState::Done)] {
         bench.apply(backfill("sum"));
-        let tally = JobTally { done, refused: 5, passed: 0 };
+        let tally = JobTally { done, refused: 5, ..JobTally::default() };
         let part =
             |partition| JobPart { partition: PartitionId(partition), tally, refusal: None, failure: None };
         let finished = (0..bench.catalog.partition_count).map(part).collect();

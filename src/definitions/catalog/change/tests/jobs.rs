@@ -16,6 +16,7 @@ fn score(binding: &str, at: i64) -> Command {
     Command::StartJob {
         map: "screening".into(),
         binding: binding.into(),
+        includes_decided: false,
         condition: None,
         rows: 100,
         at: Timestamp(at),
@@ -27,7 +28,7 @@ fn part(partition: u16, done: u64, refused: u64, passed: u64) -> JobPart {
     let refusal = (refused > 0).then(|| format!("{partition}").repeat(JobPart::MAX_REFUSAL_CHARS + 1));
     JobPart {
         partition: PartitionId(partition),
-        tally: JobTally { done, refused, passed },
+        tally: JobTally { done, refused, passed, kept: 0 },
         refusal,
         failure: None,
     }
@@ -136,7 +137,15 @@ fn what_cannot_be_scored_is_not_started() {
     let wrong = |change: &dyn Fn(&mut String, &mut String, &mut Option<String>)| {
         let (mut map, mut binding, mut condition) = ("screening".into(), "screen".into(), None);
         change(&mut map, &mut binding, &mut condition);
-        Command::StartJob { map, binding, condition, rows: 0, at: Timestamp(0), by: None }
+        Command::StartJob {
+            map,
+            binding,
+            includes_decided: false,
+            condition,
+            rows: 0,
+            at: Timestamp(0),
+            by: None,
+        }
     };
     assert_eq!(
         refused(&mut catalog, &wrong(&|map, _, _| *map = "screning".into())),
@@ -225,6 +234,7 @@ fn only_so_many_jobs_are_under_way() {
     let start = |map: &String| Command::StartJob {
         map: map.clone(),
         binding: map.clone(),
+        includes_decided: false,
         condition: None,
         rows: 0,
         at: Timestamp(0),

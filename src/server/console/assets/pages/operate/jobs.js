@@ -34,14 +34,14 @@ export function Jobs() {
     <//>`;
 }
 
-function task({ binding, update, processor, where, decide_again, reason, refusal }) {
+function task({ binding, update, processor, where, decide_again, include_decided, reason, refusal }) {
   const what = binding ? `score by ${binding}` : processor ? `run ${processor}` : update != null ? html`update <code>${update}</code>` : "backfill";
-  return html`${what}${where && html` where <code>${where}</code>`}${decide_again && ", and decide again"}${[reason, refusal].map((text) => text && html`<div class="muted">${text}</div>`)}`;
+  return html`${what}${where && html` where <code>${where}</code>`}${decide_again && ", and decide again"}${include_decided && ", decided rows too"}${[reason, refusal].map((text) => text && html`<div class="muted">${text}</div>`)}`;
 }
 
-function progress({ map, state, done, total, refused }) {
+function progress({ map, state, done, total, refused, kept_for_decisions: kept }) {
   if (done == null) return html`<span class="null">needs read:${map}</span>`;
-  return html`<${Meter} share=${state === "done" ? 1 : done / (total || 1)} />${count(done)} of ${count(total)}${refused > 0 && `, ${count(refused)} refused`}`;
+  return html`<${Meter} share=${state === "done" ? 1 : done / (total || 1)} />${count(done)} of ${count(total)}${refused > 0 && `, ${count(refused)} refused`}${kept > 0 && `, ${count(kept)} left with the scores behind their decisions`}`;
 }
 
 function actions({ job, map, state }) {
