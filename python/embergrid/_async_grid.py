@@ -200,13 +200,20 @@ class AsyncGrid:
             return None
 
     async def create_map(
-        self, name: str, *, sample: Any = None, labels: str | Sequence[str] = (), timezone: Zone = None, **schema: Any
+        self,
+        name: str,
+        *,
+        sample: Any = None,
+        labels: str | Sequence[str] = (),
+        timezone: Zone = None,
+        force: bool = False,
+        **schema: Any,
     ) -> AsyncMap:
         """See `Grid.create_map`."""
         rows = None if sample is None else wrap(sample)
         schema = _schema.define(schema, rows, [labels] if isinstance(labels, str) else labels)
         client = await self._session.client()
-        defined = Defined(*await self._session.run(client.create_map(name, to_json(schema))))
+        defined = Defined(*await self._session.run(client.create_map(name, to_json(schema), force)))
         if defined.outcome == "changed":
             warnings.warn("\n  ".join([f"altered the map `{name}`", *defined.changes]), stacklevel=2)
         opened = await self.map(name, timezone=timezone)

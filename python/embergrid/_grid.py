@@ -234,7 +234,14 @@ class Grid:
         )
 
     def create_map(
-        self, name: str, *, sample: Any = None, labels: str | Sequence[str] = (), timezone: Zone = None, **schema: Any
+        self,
+        name: str,
+        *,
+        sample: Any = None,
+        labels: str | Sequence[str] = (),
+        timezone: Zone = None,
+        force: bool = False,
+        **schema: Any,
     ) -> Map:
         """Creates or alters a map. The arguments are the entries of a schema file.
 
@@ -249,6 +256,7 @@ class Grid:
             labels: The columns whose values become known after a row was scored. No model or feature may read them.
                 A `bool` label gets the column `LABEL_at`, the time at which it became true.
             timezone: The zone of times that have none, in all writes through the returned map.
+            force: Accepts a change after which a binding cannot be rolled back, which is otherwise a `ConflictError`.
             schema: Among others `computed`, a list of `{"name": .., "expr": ..}`; and `context`, with `windows` of
                 other entities, `lookups` in other maps, and the `deadline_ms` of their reads.
 
@@ -277,7 +285,8 @@ class Grid:
                 computed=[{"name": "is_suspect", "expr": "merchant_frauds > 2"}],
             )
         """
-        return Map(complete(self._grid.create_map(name, sample=sample, labels=labels, timezone=timezone, **schema)))
+        call = self._grid.create_map(name, sample=sample, labels=labels, timezone=timezone, force=force, **schema)
+        return Map(complete(call))
 
     def sql(self, statement: str) -> Query:
         """Checks a `SELECT` over one map. It runs when the result is read, without a time limit.
@@ -316,7 +325,8 @@ class Grid:
             resources: Specs by kind and name; a resource or a list of them, as `get` and `resources` return them; or
                 the path of a file, or of a directory of `*.toml` and `*.json` files, of which hidden ones are skipped.
             dry_run: Checks everything and reports the outcomes, but changes nothing.
-            force: Accepts a source that reads records again although they may then count twice in rolling features.
+            force: Accepts a change after which a binding cannot be rolled back, and a source that reads records again
+                although they may then count twice in rolling features.
 
         Returns:
             The result for each resource, in the order of their dependencies.

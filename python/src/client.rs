@@ -176,10 +176,11 @@ impl Client {
         Call::new(async move { Ok(Vec::from_iter(client.maps().await?.into_iter().map(|map| map.name))) })
     }
 
-    fn create_map(&self, name: String, schema: String) -> Call {
+    #[pyo3(signature = (name, schema, force = false))]
+    fn create_map(&self, name: String, schema: String, force: bool) -> Call {
         let client = self.0.clone();
         Call::new(async move {
-            let applied = client.create_map(&name, Some(&schema)).await?;
+            let applied = client.create_map_with(&name, Some(&schema), force).await?;
             Ok((applied.outcome.name(), applied.changes))
         })
     }

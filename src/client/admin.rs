@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::{Client, Description, channel, resources::targeting, unary::Effect};
 use crate::wire::v1::{self, deploy_request::Part};
 use embergrid_base::{
-    resource::{Applied, Spec, Typed, binding::BindingSpec, map::MapSpec, model::ModelSpec},
+    resource::{Applied, ApplyOptions, Spec, Typed, binding::BindingSpec, map::MapSpec, model::ModelSpec},
     types::{Class, Result, Timestamp},
 };
 
@@ -44,8 +44,14 @@ impl Client {
     /// difference is a conflict. The same definition again changes nothing, so the call is repeated if its connection breaks; it may
     /// then report its own change as [`Unchanged`](crate::resource::Outcome::Unchanged).
     pub async fn create_map(&self, name: &str, schema: Option<&str>) -> Result<Applied> {
+        self.create_map_with(name, schema, false).await
+    }
+
+    /// Like [`create_map`](Self::create_map). With `force`, it accepts a change after which a binding cannot be rolled back.
+    pub async fn create_map_with(&self, name: &str, schema: Option<&str>, force: bool) -> Result<Applied> {
+        let options = ApplyOptions { force, ..targeting(MapSpec::KIND, Some(name)) };
         let text = schema.unwrap_or(r#"kind = "plain""#).to_owned();
-        self.apply_one("schema", text, targeting(MapSpec::KIND, Some(name)), true).await
+        self.apply_one("schema", text, options, true).await
     }
 
     /// Drops a map and its rows.
@@ -115,9 +121,13 @@ impl Client {
     /// Applies the text of a binding file. Returns the result and the number of stored rows without its score, which is 0 for a
     /// caller who may not read the map.
     pub async fn apply_binding(&self, definition: &str) -> Result<(Applied, u64)> {
-        let applied = self
-            .apply_one("binding", definition.to_owned(), targeting(BindingSpec::KIND, None), false)
-            .await?;
+        self.apply_binding_with(definition, false).await
+    }
+
+    /// Like [`apply_binding`](Self::apply_binding). With `force`, it accepts a change after which a binding cannot be rolled back.
+    pub async fn apply_binding_with(&self, definition: &str, force: bool) -> Result<(Applied, u64)> {
+        let options = ApplyOptions { force, ..targeting(BindingSpec::KIND, None) };
+        let applied = self.apply_one("binding", definition.to_owned(), options, false).await?;
         let binding = applied.resource.clone().typed::<BindingSpec>()?;
         let counted = async { self.map(&binding.spec.map).await?.unscored(&binding.name).await };
         match counted.await {

@@ -13,7 +13,8 @@ pub struct ApplyOptions {
     pub dry_run: bool,
     /// Fails with a conflict if one of the resources exists.
     pub create_only: bool,
-    /// Accepts a source that reads records again although they may then count twice in rolling features.
+    /// Accepts a change after which a binding cannot be rolled back, and a source that reads records again
+    /// although they may then count twice in rolling features.
     pub force: bool,
     /// The one resource that the documents must define.
     pub target: Option<Target>,

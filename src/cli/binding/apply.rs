@@ -21,12 +21,15 @@ use embergrid_base::resource::{Resource, binding::BindingSpec};
 pub(super) struct Apply {
     /// The binding file (TOML).
     file: PathBuf,
+    /// Accept a change after which a binding cannot be rolled back.
+    #[arg(long)]
+    force: bool,
 }
 
 impl Apply {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let definition = read_text(&self.file)?;
-        let (applied, unscored) = env.connect().await?.apply_binding(&definition).await?;
+        let (applied, unscored) = env.connect().await?.apply_binding_with(&definition, self.force).await?;
         let binding = applied.resource.typed::<BindingSpec>()?;
         let Resource { name, spec, status, .. } = &binding;
         let job = format!("job score {} --binding {name}", spec.map);

@@ -44,13 +44,16 @@ pub(super) struct Create {
     /// Rows of a plain map expire if they are neither read nor written for so long, such as `30m`.
     #[arg(long, value_name = "TIME", conflicts_with = "schema", value_parser = Expiry::parse_ms)]
     max_idle: Option<u64>,
+    /// Accept a change after which a binding cannot be rolled back.
+    #[arg(long)]
+    force: bool,
 }
 
 impl Create {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let schema = self.schema.as_deref().map(read_text).transpose()?.or_else(|| self.plain_schema());
         let client = env.connect().await?;
-        let applied = client.create_map(&self.map, schema.as_deref()).await?;
+        let applied = client.create_map_with(&self.map, schema.as_deref(), self.force).await?;
         let map = applied.resource.clone().typed::<MapSpec>()?;
         let jobs = client.jobs().await.unwrap_or_default();
         if let Some(job) =

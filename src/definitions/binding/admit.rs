@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Compiled, Decider, TrafficSplit, compile, reasons};
+use super::{Compiled, Decider, TrafficSplit, compile, reasons, rollback};
 use crate::catalog::{Binding, Catalog, Command, Map};
 use embergrid_base::{
     resource::rollout::CandidateSource,
@@ -34,6 +34,9 @@ pub fn admit(catalog: &Catalog, command: &Command) -> Result<Catalog> {
             ..error
         })?;
         TrafficSplit::compile(candidate, after.map(&stable.spec.map)?)?;
+    }
+    if matches!(command, Command::Apply(set) if !set.force) {
+        rollback::check_kept(catalog, &after)?;
     }
     Ok(after)
 }

@@ -19,6 +19,7 @@ mod observe;
 mod outputs;
 mod reads;
 mod reasons;
+mod rollback;
 #[cfg(test)]
 mod rollout_tests;
 mod scores;
@@ -38,6 +39,7 @@ pub use features::{Features, Matrix};
 pub use former::Former;
 pub use observe::Observation;
 pub use reasons::ReasonsPlan;
+pub use rollback::{LostRollback, lost_rollbacks};
 pub use scores::{Score, ScoreValue, Scores};
 pub use split::TrafficSplit;
 

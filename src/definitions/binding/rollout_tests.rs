@@ -158,6 +158,34 @@ fn a_rollback_drops_the_candidate_then_returns_once() {
 }
 
 #[test]
+fn an_apply_that_ends_a_rollback_needs_force_once() {
+    let with_twice = format!("{MAP}\ncomputed = [{{ name = 'twice', expr = '2 * radius' }}]");
+    let reads_twice = BINDING.replace("risk > 0.9", "twice > 1");
+    let takes_other =
+        "[binding.second]\nmap = 'screening'\nmodel = 'cancer@1'\noutputs = { other = 'p.malignant' }";
+    for (previous, change, has_candidate) in [
+        (reads_twice.clone(), MAP, false),
+        (reads_twice.clone(), MAP, true),
+        (BINDING.replace("risk", "other"), takes_other, false),
+    ] {
+        let mut cluster = Cluster::after([]);
+        for text in [with_twice.as_str(), previous.as_str(), BINDING] {
+            cluster.run(&apply(text));
+        }
+        if has_candidate {
+            cluster.act(shadow("cancer@2"));
+        }
+        cluster.refuses(&apply(change), "`screen` cannot be rolled back to revision 2");
+        let Command::Apply(set) = apply(change) else { unreachable!() };
+        cluster.run(&Command::Apply(ChangeSet { force: true, ..set }));
+        cluster.run(&apply(&format!("{MAP}\nttl = '1d'")));
+    }
+    let mut cluster = Cluster::after([]);
+    cluster.run(&apply(&format!("{with_twice}\n{reads_twice}")));
+    cluster.refuses(&apply(&format!("{MAP}\n{BINDING}")), "cannot be rolled back to revision 2");
+}
+
+#[test]
 fn dropping_a_candidate_that_was_promoted_meanwhile_changes_nothing() {
     let mut cluster = Cluster::after([shadow("cancer@2")]);
     let late = cluster.command(RolloutAction::Rollback { only_candidate: true });

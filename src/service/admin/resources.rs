@@ -7,13 +7,14 @@ use futures_util::FutureExt;
 use crate::{Caller, Service, access::Act, audit::detail, offload::offload};
 use embergrid_base::{
     resource::{
-        Applied, ApplyOptions, Json, Outcome, Resource, Source, Spec, model::ModelSpec, source::SourceSpec,
+        Applied, ApplyOptions, Json, Outcome, Resource, Source, Spec, binding::BindingSpec, map::MapSpec,
+        model::ModelSpec, source::SourceSpec,
     },
     types::{AccessToken, Error, Result, shown_name},
 };
 use embergrid_control::random_token;
 use embergrid_core::{
-    binding::admit,
+    binding::{admit, lost_rollbacks},
     catalog::{Action, Catalog, ChangeSet, Command, Need, ResourceKind, Response, kind_named, kinds},
 };
 
@@ -98,7 +99,11 @@ impl Service {
         set.at = now;
         let preview = offload(bytes, move || {
             let after = admit(&catalog, &Command::Apply(set.clone()))?;
-            Ok((set.report(&catalog, &after, now)?, after, set))
+            let mut report = set.report(&catalog, &after, now)?;
+            if set.force {
+                warn_of_lost_rollbacks(&catalog, &after, &mut report);
+            }
+            Ok((report, after, set))
         });
         let (mut report, after, mut set) = preview.await?;
         self.check_footprint(&before, &after)?;
@@ -215,6 +220,24 @@ impl Caller {
                      a sink needs `admin`, and a source `read`",
                 )
             }),
+        }
+    }
+}
+
+/// Adds each warning to the first changed resource that may have caused it: the binding's map, or a binding of that map.
+fn warn_of_lost_rollbacks(before: &Catalog, after: &Catalog, report: &mut [Applied]) {
+    for lost in lost_rollbacks(before, after) {
+        let map = &lost.binding.spec.map;
+        let is_bound =
+            |catalog: &Catalog, name: &str| catalog.binding(name).is_ok_and(|peer| peer.spec.map == *map);
+        let is_cause = |Resource { kind, name, .. }: &Resource| match kind.as_str() {
+            MapSpec::KIND => name == map,
+            BindingSpec::KIND => is_bound(before, name) || is_bound(after, name),
+            _ => false,
+        };
+        let mut changed = report.iter_mut().filter(|applied| applied.outcome != Outcome::Unchanged);
+        if let Some(applied) = changed.find(|applied| is_cause(&applied.resource)) {
+            applied.changes.push(format!("warning: {lost}"));
         }
     }
 }

@@ -27,7 +27,7 @@ pub struct ChangeSet {
     pub definitions: Vec<Definition>,
     /// Whether a resource that exists is a conflict.
     pub create_only: bool,
-    /// Whether a new source may read records that could count twice in rolling features.
+    /// Whether a binding may lose its rollback, and a new source may read records that could count twice in rolling features.
     pub force: bool,
     /// The row count of each map in which added rolling features start a backfill. The job starts in the same step, so that no
     /// failure can leave the features without one.
