@@ -49,6 +49,7 @@ class RowExplanation(_Explained):
         revision: Its revision at that time.
         column: The score column.
         score: Its value.
+        inputs_changed: Whether the inputs have changed since the row was decided. They still give this score.
         features: Indexed by feature, with `value` and `contribution`. The largest magnitude comes first.
     """
 
@@ -56,6 +57,7 @@ class RowExplanation(_Explained):
     revision: int
     column: str
     score: float
+    inputs_changed: bool
     features: pd.DataFrame
 
 

@@ -155,3 +155,29 @@ async fn a_job_replaces_the_score_behind_a_decision_only_if_it_is_told_to() {
         assert_eq!(map.explain(1, None).await.unwrap().rows[0].score, score);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_row_is_explained_by_a_retired_input() {
+    let cluster = Cluster::found(1).await;
+    let client = cluster.client(0).await;
+    let map = decided(&client).await;
+    let error = client.create_map("points", Some(DECIDED_SCHEMA)).await.unwrap_err();
+    assert!(error.class == Class::Conflict && error.to_string().contains("--force"), "{error}");
+    let changes =
+        client.create_map_with("points", Some(DECIDED_SCHEMA), true).await.unwrap().changes.concat();
+    assert!(changes.contains("cannot be rolled back to revision 1"), "{changes}");
+    assert_eq!(map.explain(1, None).await.unwrap().rows[0].values[1], json!(6.0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_explanation_says_that_a_job_has_changed_the_inputs() {
+    let cluster = Cluster::found(1).await;
+    let client = cluster.client(0).await;
+    let map = decided(&client).await;
+    assert!(!map.explain(1, None).await.unwrap().scored_by.unwrap().inputs_changed);
+    over(&client, map.execute_where(None, "SET z = 0").await.unwrap().job).await;
+    assert!(map.explain(1, None).await.unwrap().scored_by.unwrap().inputs_changed);
+    over(&client, map.execute_where(None, "SET x = -1").await.unwrap().job).await;
+    let error = map.explain(1, None).await.unwrap_err();
+    assert!(error.class == Class::Conflict && error.message.contains("inputs have changed"), "{error}");
+}

@@ -38,6 +38,8 @@ pub struct ScoredBy {
     pub revision: u32,
     /// The score column.
     pub column: String,
+    /// Whether inputs of the row's decision have changed since it was made, as by an update job. The row still gives this score.
+    pub inputs_changed: bool,
 }
 
 /// The explanation of one row. `base` and `contributions` add up to its margin or to its score, depending on the unit.

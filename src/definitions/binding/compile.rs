@@ -18,24 +18,36 @@ use embergrid_base::{
 /// Errors: unknown names, with the nearest known one; features that do not add up to the width of an input;
 /// types that do not match.
 pub fn compile(binding: &Binding, map: &Map, model: &ModelVersion) -> Result<Compiled> {
-    compile_binding(binding, map, model)
+    compile_binding(binding, map, model, Purpose::Score)
         .map_err(|error| error.within(format_args!("binding `{}`", binding.name)))
 }
 
-fn compile_binding(binding: &Binding, map: &Map, model: &ModelVersion) -> Result<Compiled> {
+/// Compiles a revision to explain the rows that it has scored. They keep their inputs, so it may read columns that have since been
+/// retired or made labels.
+pub fn compile_to_explain(binding: &Binding, map: &Map, model: &ModelVersion) -> Result<Compiled> {
+    let mut binding = binding.clone();
+    if let Some(reasons) = &mut binding.spec.reasons {
+        // The rows are selected already, and the condition may read such columns too.
+        reasons.when = "true".to_owned();
+    }
+    compile_binding(&binding, map, model, Purpose::Explain)
+        .map_err(|error| error.within(format_args!("binding `{}`", binding.name)))
+}
+
+/// The use of a compiled binding. Only one that scores must suit the map's future writes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Score,
+    Explain,
+}
+
+fn compile_binding(binding: &Binding, map: &Map, model: &ModelVersion, purpose: Purpose) -> Result<Compiled> {
     let spec = &binding.spec;
     let schema = map.schema().ok_or_else(|| {
         Error::invalid(format!("the map `{}` is plain: it has no columns to score", map.name))
     })?;
-    if map.features().next().is_some()
-        && spec.mode == Mode::Sync
-        && spec.on_deadline != OnDeadline::StoreUnscored
-    {
-        return Err(Error::invalid(format!(
-            "the map `{}` has rolling features or context windows, so a late score cannot refuse a row that others have counted",
-            map.name
-        ))
-        .hint("write `on_deadline = \"store_unscored\"` in the binding"));
+    if purpose == Purpose::Score {
+        check_on_deadline(spec, map)?;
     }
     check_features(spec, model)?;
     let inputs: Vec<InputPlan> = model
@@ -43,7 +55,9 @@ fn compile_binding(binding: &Binding, map: &Map, model: &ModelVersion) -> Result
         .iter()
         .map(|input| plan_input(input, &spec.features, (map.key_kind, schema)))
         .collect::<Result<_>>()?;
-    check_inputs(&inputs, map, schema)?;
+    if purpose == Purpose::Score {
+        check_inputs(&inputs, map, schema)?;
+    }
     let compiled = Compiled {
         id: binding.id,
         revision: binding.revision,
@@ -68,6 +82,20 @@ fn compile_binding(binding: &Binding, map: &Map, model: &ModelVersion) -> Result
     let reasons =
         spec.reasons.as_ref().map(|spec| ReasonsPlan::compile(spec, &compiled, (map, schema), model));
     Ok(Compiled { reasons: reasons.transpose().map_err(|error| error.within("[reasons]"))?, ..compiled })
+}
+
+fn check_on_deadline(spec: &BindingSpec, map: &Map) -> Result<()> {
+    if map.features().next().is_some()
+        && spec.mode == Mode::Sync
+        && spec.on_deadline != OnDeadline::StoreUnscored
+    {
+        return Err(Error::invalid(format!(
+            "the map `{}` has rolling features or context windows, so a late score cannot refuse a row that others have counted",
+            map.name
+        ))
+        .hint("write `on_deadline = \"store_unscored\"` in the binding"));
+    }
+    Ok(())
 }
 
 fn check_inputs(inputs: &[InputPlan], map: &Map, schema: &Schema) -> Result<()> {

@@ -31,7 +31,7 @@ mod unbound;
 
 pub use admit::{admit, compile_all, preview};
 pub use codes::Codes;
-pub use compile::compile;
+pub use compile::{compile, compile_to_explain};
 pub use compiled::{Compiled, ModelKey, OutputPlan};
 pub use decider::{Decider, Decision};
 pub use explained::{explained_column, lacks_reference};

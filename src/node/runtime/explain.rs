@@ -8,11 +8,11 @@ use super::grid::Grid;
 use crate::scoring::{Explainer, Models};
 use embergrid_base::{
     report::explanation::{Explanation, ScoredBy},
-    row::{RowRef, Schema},
+    row::{Kind, RowRef, Schema},
     types::{Error, Key, Result},
 };
 use embergrid_core::{
-    binding::{Compiled, OutputPlan, compile, explained_column},
+    binding::{Compiled, OutputPlan, compile_to_explain, explained_column},
     catalog::{Binding, Catalog, ModelVersion, OutputRole},
     partition::MapView,
     store::{Lineage, Record},
@@ -23,6 +23,9 @@ const RUN_US: u64 = 250_000;
 const RUN_ELEMENTS: usize = 1 << 14;
 /// The longest expected time for one row, which cannot be interrupted.
 const MAX_ROW_US: u64 = 120_000_000;
+/// The hint for a stored score that cannot be explained.
+const EXPLAIN_VALUES: &str =
+    "`embergrid model explain` explains what a deployed version makes of given values";
 
 /// Rows that are not stored, and the score to explain for them.
 #[derive(Debug)]
@@ -67,8 +70,8 @@ impl Grid {
     /// Explains the score in a column of a stored row, by default its only one, with the revision that computed it.
     ///
     /// # Errors
-    /// `not_found` if the row lacks the score, or if that revision or its model version is gone. `conflict` if the row's inputs no
-    /// longer give the stored score.
+    /// `not_found` if the row lacks the score, or if that revision or its model version is gone. `conflict` if the row's inputs have
+    /// changed since it was scored.
     pub async fn explain_record(
         &self,
         map: Arc<MapView>,
@@ -91,31 +94,47 @@ fn explain_record(
     let schema = map.map.schema();
     let schema = schema
         .ok_or_else(|| Error::invalid(format!("the map `{}` is plain: it has no scores", map.map.name)))?;
+    let row = RowRef::trusted(schema, record.value())?;
+    let inputs_changed = map.deciders.iter().any(|decider| row.is_stale(decider.column));
+    let mut outputs = map.bindings.iter().flat_map(|binding| &binding.outputs);
+    if inputs_changed && !outputs.any(|output| matches!(output.kind, Kind::F32 | Kind::F64)) {
+        return Err(changed_inputs("decided, and it has no score to explain"));
+    }
     let (present, score) = explained_column(map.bindings.iter().map(Arc::as_ref), schema, column)?;
-    let (row, column) = (RowRef::trusted(schema, record.value())?, &schema.columns()[score.column].name);
-    let rescore = format!(
-        "`embergrid job score {} --binding {}` scores rows with the present revision",
-        map.map.name, present.name
-    );
+    let column = &schema.columns()[score.column].name;
+    if row.is_stale(score.column) {
+        return Err(changed_inputs(&format!("scored and decided, so they do not explain `{column}`")));
+    }
     let stored = row.value(score.column).as_f64().ok_or_else(|| {
         Error::not_found(format!("the score `{column}` of this row is null"))
             .hint("`embergrid map get` says why")
     })?;
     let binding = scoring_revision(catalog, present, record).map_err(|error| {
-        error.within(format_args!("the revision that scored `{column}` is gone")).hint(rescore.clone())
+        error.within(format_args!("the revision that scored `{column}` is gone")).hint(EXPLAIN_VALUES)
     })?;
     let version = catalog.model_of(&binding)?.ok_or_else(|| Error::internal("a score has no model"))?;
-    let compiled = compile(&binding, &map.map, version)?;
+    let compiled = compile_to_explain(&binding, &map.map, version)?;
     let score = compiled.explained_score(schema, Some(column))?;
     let (explainer, report) = begin(models, version, &compiled, score)?;
     let explained = explainer.explain(&row, &Key::from_packed(record.key())?)?;
     if (explained.score - stored).abs() > tolerance(version.outputs[score.output].role, stored) {
-        let message = format!("the row's inputs now give {}, but `{column}` is {stored}", explained.score);
-        return Err(Error::conflict(message).hint(rescore));
+        let now = explained.score;
+        return Err(changed_inputs(&format!("scored: they now give {now}, but `{column}` is {stored}")));
     }
-    let scored_by =
-        ScoredBy { binding: binding.name.clone(), revision: binding.revision, column: column.clone() };
+    let scored_by = ScoredBy {
+        binding: binding.name.clone(),
+        revision: binding.revision,
+        column: column.clone(),
+        inputs_changed,
+    };
     Ok(Explanation { scored_by: Some(scored_by), rows: vec![explained], ..report })
+}
+
+/// The error for a row that no longer holds the inputs of its score or its decision.
+fn changed_inputs(detail: &str) -> Error {
+    Error::conflict(format!("the inputs have changed since the row was {detail}")).hint(
+        "`embergrid map get` shows what was served, with the rule and the reasons if the binding stores them",
+    )
 }
 
 /// The difference between a stored score and its recomputation that rounding explains. Unlike a small probability, a prediction

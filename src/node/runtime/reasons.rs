@@ -17,7 +17,7 @@ use embergrid_base::{
     types::{Error, Key, MapId, PartitionId, Result},
 };
 use embergrid_core::{
-    binding::{ReasonsPlan, compile},
+    binding::{ReasonsPlan, compile_to_explain},
     catalog::Catalog,
     partition::ReasonsTask,
     worker::Input,
@@ -94,7 +94,7 @@ fn reasons_json(shared: &Shared, task: &ReasonsTask) -> Result<String> {
     serde_json::to_string(&stored).map_err(|error| Error::internal(error.to_string()))
 }
 
-/// The revisions of one catalog, compiled on first use: a binding has up to a hundred, and few of them owe reasons.
+/// The revisions of one catalog, compiled on first use: a binding may have hundreds, and few of them owe reasons.
 #[derive(Default)]
 struct Revisions {
     catalog: Catalog,
@@ -131,7 +131,7 @@ impl Revision {
         let (map, model) =
             (catalog.map(&binding.spec.map)?, catalog.model_of(&binding)?.ok_or_else(deleted)?);
         let schema = map.schema().filter(|_| map.id == task.map).ok_or_else(deleted)?.clone();
-        let compiled = compile(&binding, map, model)?;
+        let compiled = compile_to_explain(&binding, map, model)?;
         let plan = compiled.reasons.clone().ok_or_else(deleted)?;
         Ok(Revision { explainer: Explainer::new(models, model, &compiled, plan.score)?, schema, plan })
     }

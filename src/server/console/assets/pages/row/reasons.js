@@ -53,7 +53,8 @@ function Contributions({ map, stored: { key, affinity, version, row }, score }) 
   const [showsAll, toggle] = useShowAll();
   return html`
     <${Card} title="Contribution of each feature" note=${poll.data && `Orange raises ${score}, and blue lowers it.`}>
-      <${Loaded} poll=${poll} tone="warn">${({ features, rows: [one], method, unit }) => html`
+      <${Loaded} poll=${poll} tone="warn">${({ features, rows: [one], method, unit, scored_by }) => html`
+        ${scored_by.inputs_changed && html`<${Notice} tone="warn">The inputs have changed since the row was decided.<//>`}
         <${Bars} bars=${largest(features, one, showsAll ? Infinity : SHOWN_FEATURES)} />
         <p class="muted">
           ${METHODS[method]}, added to a base of ${rounded(one.base)}${unit === "margin" && " on the model's margin (for a classifier, its log-odds)"}.${" "}
