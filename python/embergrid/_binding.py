@@ -112,7 +112,7 @@ class Binding:
         self._binding = binding
 
     def revisions(self) -> pd.DataFrame:
-        """The last 100 revisions by number, with `state`, `model`, `spec`, and their last `event` and its time `at`."""
+        """The kept revisions by number, with `state`, `model`, `spec`, and their last `event` and its time `at`."""
         return complete(self._binding.revisions())
 
     def shadow(self, model: str | None = None, *, file: BindingFile | None = None) -> Applied:

@@ -20,6 +20,8 @@ const KEEP_ALIVE: Duration = Duration::from_secs(2);
 const PING_TIMEOUT: Duration = Duration::from_secs(3);
 /// Nodes end a frame with the reply that exceeds the limit.
 const REPLY_FRAME_BYTES: usize = 2 * MAX_FRAME_BYTES;
+/// The longest reply to an administrative call. A revision log may have 16 MiB, beside the revisions that are in use.
+const ADMIN_REPLY_BYTES: usize = 32 << 20;
 
 /// A connection to a node. Every call over it carries the client's access token.
 pub(super) type Channel = InterceptedService<tonic::transport::Channel, Authorization>;
@@ -48,7 +50,7 @@ pub(super) async fn admin_unary(
 ) -> std::result::Result<Response<Bytes>, Status> {
     let path = format!("/embergrid.v1.Admin/{method}").try_into();
     let path = path.map_err(|_| Status::internal(format!("`{method}` is not a method name")))?;
-    let mut grpc = Grpc::new(channel).max_decoding_message_size(REPLY_FRAME_BYTES);
+    let mut grpc = Grpc::new(channel).max_decoding_message_size(ADMIN_REPLY_BYTES);
     grpc.ready().await.map_err(|error| Status::unknown(format!("the channel is not ready: {error}")))?;
     grpc.unary(Request::new(request), path, RawCodec).await
 }

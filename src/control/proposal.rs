@@ -314,6 +314,7 @@ fn is_metadata(command: &Command) -> bool {
         | Command::AddProcessor { .. }
         | Command::RemoveProcessor { .. }
         | Command::Rollout(_)
+        | Command::ForgetRevisions { .. }
         | Command::SetReference { .. }
         | Command::Restore(_) => true,
         #[cfg(feature = "next-release")]

@@ -118,7 +118,12 @@ fn limits() -> Vec<(&'static str, usize)> {
         ("bindings of a map", catalog::MAX_BINDINGS_OF_A_MAP),
         ("rules of a binding", embergrid_base::resource::decision::MAX_RULES),
         ("reasons of a row", embergrid_base::resource::reasons::MAX_REASONS),
-        ("revisions that are kept of a binding", catalog::MAX_REVISIONS),
+        ("revisions of a binding that are kept although no row names them", catalog::RECENT_REVISIONS),
+        ("bytes of those, over all bindings of a map", catalog::RECENT_REVISION_BYTES),
+        (
+            "bytes of all past revisions of a map; beyond, the oldest are forgotten",
+            catalog::MAX_REVISION_LOG_BYTES,
+        ),
         ("steps of a rollout", embergrid_base::resource::rollout::MAX_STEPS),
         ("versions of all entry processors", catalog::MAX_PROCESSOR_VERSIONS),
         ("bytes of all their modules", catalog::MAX_PROCESSOR_BYTES),

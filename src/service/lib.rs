@@ -57,6 +57,7 @@ mod query;
 mod rates;
 mod replication;
 pub mod report;
+mod revision_sweep;
 pub mod row_files;
 pub mod row_json;
 pub mod rows;

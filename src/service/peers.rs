@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{
     Service, audit, backup, comparison, forget, guards, job_tally, memory, pipeline, query, replication,
-    sample, size, trial,
+    revision_sweep, sample, size, trial,
 };
 
 /// Timeout for the reply of another node.
@@ -26,6 +26,7 @@ pub(super) fn serve(Service { grid, limits, scans, traffic, audit_file, .. }: &S
     trial::serve(grid, net);
     backup::serve(grid, net);
     replication::serve(grid, net);
+    revision_sweep::serve(grid, net);
     memory::serve(grid, net);
     sample::serve(grid, net);
     traffic.clone().serve(net);

@@ -13,6 +13,7 @@ use crate::{
     guards, peers,
     query::{Lookups, Scans},
     rates::RecentTraffic,
+    revision_sweep,
 };
 use embergrid_base::types::{Error, Result};
 use embergrid_node::runtime::Grid;
@@ -30,7 +31,8 @@ pub struct Options {
     pub connectors: Option<Arc<dyn ConnectorHost>>,
 }
 
-/// The background tasks of a [`Service`], which track users and rates, guard rollouts and write the audit log. Dropping this aborts them.
+/// The background tasks of a [`Service`], which track users and rates, guard rollouts, sweep revision logs and write the audit log.
+/// Dropping this aborts them.
 pub struct Background {
     tasks: JoinSet<()>,
     shutdown: CancellationToken,
@@ -55,6 +57,7 @@ impl Service {
         let note = move |request, error| auditor.clone().note_token_request(request, error);
         tasks.spawn(grid.clone().serve_token_requests(note));
         tasks.spawn(guards::run(grid.clone(), audit.clone()));
+        tasks.spawn(revision_sweep::run(grid.clone()));
         let access = Access::start(&grid, audit.clone(), shutdown.clone(), &mut tasks);
         let traffic = RecentTraffic::default();
         tasks.spawn(traffic.clone().record(grid.clone()));
@@ -82,7 +85,7 @@ impl Background {
     pub async fn failed(&mut self) -> Error {
         self.tasks.join_next().await;
         Error::internal(
-            "the task that tracks users or rates, guards rollouts or writes the audit log has ended",
+            "the task that tracks users or rates, guards rollouts, sweeps revision logs or writes the audit log has ended",
         )
     }
 

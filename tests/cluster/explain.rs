@@ -2,6 +2,7 @@
 
 use embergrid_base::{report::explanation::Explanation, types::Class};
 use embergrid_client::{Client, Deployment, Map, ScoreJobOptions};
+use embergrid_core::catalog::RECENT_REVISIONS;
 use serde_json::json;
 
 use crate::{
@@ -180,4 +181,26 @@ async fn an_explanation_says_that_a_job_has_changed_the_inputs() {
     over(&client, map.execute_where(None, "SET x = -1").await.unwrap().job).await;
     let error = map.explain(1, None).await.unwrap_err();
     assert!(error.class == Class::Conflict && error.message.contains("inputs have changed"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_old_revision_stays_while_a_row_names_it() {
+    let cluster = Cluster::found(2).await;
+    let client = cluster.client(0).await;
+    let map = decided(&client).await;
+    // Afterwards only a rule names revision 1, and only a score revision 2.
+    let job = client.start_job_with("points", "sum", None, ScoreJobOptions { include_decided: true }).await;
+    over(&client, job.unwrap().job).await;
+    let revision = |limit: usize| binding(1, "x - 5") + RULES.replace("12", &format!("{limit}.5")).as_str();
+    for limit in 0..=RECENT_REVISIONS {
+        client.apply_binding(&revision(limit)).await.unwrap();
+    }
+    cluster.wait_until("revision 3 is dropped", |grid| grid.catalog().binding_at("sum", 3).is_err()).await;
+    let log = client.binding_revisions("sum", None).await.unwrap();
+    assert_eq!(Vec::from_iter(log.revisions.iter().take(3).map(|one| one.revision)), [1, 2, 4]);
+
+    map.remove(1).await.unwrap();
+    client.apply_binding(&revision(0)).await.unwrap();
+    cluster.wait_until("revision 1 is dropped", |grid| grid.catalog().binding_at("sum", 1).is_err()).await;
+    assert_eq!(map.explain(0, None).await.unwrap().scored_by.unwrap().revision, 2);
 }

@@ -8,7 +8,7 @@ use crate::resource::Json;
 /// The last revisions of a binding.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct RevisionLog {
-    /// Up to 100 revisions, oldest first.
+    /// The last 100 revisions, and older ones that rows name; oldest first.
     pub revisions: Vec<RevisionReport>,
 }
 

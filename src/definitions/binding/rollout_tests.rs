@@ -2,8 +2,8 @@
 
 use super::admit;
 use crate::catalog::{
-    Binding, Catalog, ChangeSet, Command, Founding, GuardCounts, GuardVerdict, MAX_REVISION_LOG_BYTES,
-    MAX_REVISIONS, Node, Response, RestoreStep, kind_named, sample_version,
+    Binding, Catalog, ChangeSet, Command, Founding, GuardCounts, GuardVerdict, MAX_REVISION_LOG_BYTES, Node,
+    RECENT_REVISIONS, Response, RestoreStep, kind_named, sample_version,
 };
 use embergrid_base::{
     resource::{Json, Source, rollout::RolloutAction},
@@ -251,19 +251,25 @@ fn candidates_and_canaries_that_do_not_fit_are_refused() {
 #[test]
 fn the_revision_log_is_bounded_and_outlives_its_binding_but_not_its_map() {
     let mut cluster = Cluster::after([]);
-    for number in 0..MAX_REVISIONS {
+    for number in 0..RECENT_REVISIONS {
         cluster.run(&apply(&BINDING.replace("0.9", &number.to_string())));
     }
     cluster.run(&Command::delete("binding", "screen"));
     cluster.run(&apply(BINDING));
-    assert_eq!((cluster.binding().revision, cluster.revision_log().len()), (102, MAX_REVISIONS));
-    for number in 0..30 {
-        cluster
-            .0
-            .apply(&apply(&BINDING.replace("0.9", &format!("{}{number}", " ".repeat(100_000)))))
-            .unwrap();
+    assert_eq!((cluster.binding().revision, cluster.revision_log().len()), (102, 102));
+    let map = cluster.binding().map;
+    assert_eq!(Vec::from_iter(cluster.0.surplus_revisions()[&map].iter().map(|one| one.number)), [2, 1]);
+    let revisions = [2, 3, 102].map(|number| ("screen".to_owned(), number)).into();
+    cluster.run(&Command::ForgetRevisions { map, revisions });
+    let is_kept = [1, 2, 3, 102].map(|number| cluster.0.binding_at("screen", number).is_ok());
+    assert_eq!(is_kept, [true, false, true, true]);
+    assert_eq!(cluster.0.revision_log_warning(map), None);
+    for number in 0..MAX_REVISION_LOG_BYTES / 100_000 + 10 {
+        let limit = format!("{}{number}", " ".repeat(100_000));
+        cluster.0.apply(&apply(&BINDING.replace("0.9", &limit))).unwrap();
     }
-    assert!(Json::of(&cluster.0.metadata()).to_string().len() < MAX_REVISION_LOG_BYTES + 320_000);
+    assert!(cluster.0.revision_bytes() < MAX_REVISION_LOG_BYTES + 210_000);
+    assert!(cluster.0.revision_log_warning(map).is_some());
     cluster.run(&Command::delete("binding", "screen"));
     cluster.run(&Command::delete("map", "screening"));
     assert!(!Json::of(&cluster.0.metadata()).to_string().contains("screen"));
@@ -278,12 +284,13 @@ fn another_map_cannot_displace_revisions_and_a_restore_keeps_those_of_all_maps()
     cluster.run(&Command::delete("binding", "screen"));
     cluster.run(&apply(&MAP.replace("screening", "sandbox")));
     // The namesake exceeds both the number and the bytes.
-    for number in 0..=MAX_REVISIONS {
+    for number in 0..=RECENT_REVISIONS {
         let limit = format!("{}{number}", " ".repeat(25_000));
         cluster.0.apply(&apply(&BINDING.replace("screening", "sandbox").replace("0.9", &limit))).unwrap();
     }
     cluster.run(&apply(BINDING));
     assert_eq!(cluster.revision_log().len(), 5);
+    assert!(!cluster.0.surplus_revisions().contains_key(&cluster.binding().map));
 
     let (mut metadata, mut restored) = (Box::new(cluster.0.metadata()), Catalog::default());
     let steps = metadata.split_off_revisions(7);

@@ -1,5 +1,7 @@
 //! Commands that change the catalog, and its responses.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -156,6 +158,13 @@ pub enum Command {
     },
     /// Adds, advances, promotes or rolls back a revision of a binding.
     Rollout(RolloutCommand),
+    /// Forgets [surplus revisions](super::SurplusRevision) that a scan has found in no row.
+    ForgetRevisions {
+        /// The map that was scanned.
+        map: MapId,
+        /// The binding's name and the number of each.
+        revisions: BTreeSet<(String, u32)>,
+    },
     /// Starts a job that scores the stored rows of a map. Times of day come from the node that proposes the
     /// command.
     StartJob {

@@ -82,7 +82,8 @@ pub use resource::{
 };
 pub use restart::Restart;
 pub use rollout::{
-    Candidate, GuardCounts, GuardVerdict, RolloutChange, RolloutCommand, revision_log::RevisionBatch,
+    Candidate, GuardCounts, GuardVerdict, RolloutChange, RolloutCommand,
+    revision_log::{RevisionBatch, RevisionRef, SurplusRevision},
 };
 pub use startup::Holdup;
 pub use state::Catalog;
@@ -113,10 +114,12 @@ pub const MAX_PROCESSOR_VERSIONS: usize = 1024;
 pub const MAX_PROCESSOR_BYTES: usize = 64 << 20;
 /// The most bindings of one map, all of which run at every write.
 pub const MAX_BINDINGS_OF_A_MAP: usize = 16;
-/// The most revisions that are kept of a binding on one map.
-pub const MAX_REVISIONS: usize = 100;
-/// The most bytes of a map's revisions that only the revision logs keep.
-pub const MAX_REVISION_LOG_BYTES: usize = 2 << 20;
+/// The most revisions of a binding on one map that are kept although no row names them.
+pub const RECENT_REVISIONS: usize = 100;
+/// The most bytes of those, over all bindings of a map.
+pub const RECENT_REVISION_BYTES: usize = 2 << 20;
+/// The most bytes of a map's revisions that are no longer in use, even if rows name them.
+pub const MAX_REVISION_LOG_BYTES: usize = 16 << 20;
 /// The most connections of a cluster.
 pub const MAX_CONNECTIONS: usize = 256;
 /// The most sources and sinks of a cluster, together.

@@ -103,6 +103,11 @@ impl Service {
             if set.force {
                 warn_of_lost_rollbacks(&catalog, &after, &mut report);
             }
+            for applied in report.iter_mut().filter(|applied| applied.resource.kind == BindingSpec::KIND) {
+                applied
+                    .changes
+                    .extend(after.revision_log_warning(after.binding(&applied.resource.name)?.map));
+            }
             Ok((report, after, set))
         });
         let (mut report, after, mut set) = preview.await?;

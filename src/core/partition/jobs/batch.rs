@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use embergrid_base::{
-    row::{Editor, RowRef, Scalar, with_scores},
+    row::{Editor, RowRef, Scalar},
     types::{BindingId, Error, JobId, Key, MapId, Result, Timestamp},
 };
 use smallvec::SmallVec;
@@ -50,6 +50,8 @@ pub enum JobWork {
         /// binding, and that all earlier entries are committed.
         rows: Vec<ScoredRow>,
     },
+    /// No change: the reply says that all earlier entries are committed.
+    Barrier,
     /// A step of a backfill.
     Backfill(BackfillStep),
     /// A step of a seed or of a replay.

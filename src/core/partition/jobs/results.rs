@@ -75,12 +75,12 @@ impl JobResults<'_> {
             JobWork::RestoreRows(_) | JobWork::RestoreWindowStates(..) | JobWork::RestoreWatermarks(_) => {
                 self.path.view.is_restoring
             }
-            JobWork::Forget { .. } => true,
+            JobWork::Barrier | JobWork::Forget { .. } => true,
         });
         if !is_current {
             return Err(Error::conflict("the map or its bindings have changed since the rows were scored"));
         }
-        if let JobWork::Forget { .. } = work {
+        if let JobWork::Barrier | JobWork::Forget { .. } = work {
             return Ok(());
         }
         if let JobWork::Amend(AmendStep::Rows(amendments)) = work {
@@ -102,6 +102,7 @@ impl JobResults<'_> {
                 let is_complete = changes.len() == row_count;
                 Ok(Stored::new(changes, is_complete))
             }
+            JobWork::Barrier => Ok(Stored::new(SmallVec::new(), true)),
             JobWork::RestoreRows(rows) => self.restored(map, rows),
             JobWork::RestoreWatermarks(rows) => self.restored(MapId::WATERMARKS, rows),
             JobWork::RestoreWindowStates(id, window_states) => {

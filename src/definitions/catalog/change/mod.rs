@@ -93,6 +93,9 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
             models::set_reference(catalog, (binding, *map), (model, *version), *reference)
         }
         Command::Rollout(command) => rollouts::apply(catalog, command),
+        Command::ForgetRevisions { map, revisions } => {
+            Ok((Response::Done, revision_log::forget(catalog, *map, revisions)))
+        }
         Command::StartJob { map, binding, includes_decided, condition, rows, at, by } => {
             let start = jobs::Start { rows: *rows, at: *at, by: *by };
             jobs::start_scoring(catalog, map, binding, *includes_decided, condition.as_deref(), start)

@@ -99,6 +99,12 @@ impl Grid {
         }
     }
 
+    /// A barrier: waits until a partition that this node leads has committed all entries that it has appended so far.
+    pub async fn await_commits(&self, map: MapId, partition: PartitionId) -> Result<()> {
+        let answer = Target::new(self, map, partition)?.submit(JobWork::Barrier);
+        answered(answer).await.map(drop)
+    }
+
     /// Drops the window states of entities in a partition that this node leads, unless they have an event after
     /// `idle_since`. `ids` are the map or its sections that keep them. Returns whether any was dropped.
     pub async fn forget_entities(

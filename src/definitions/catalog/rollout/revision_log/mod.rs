@@ -1,15 +1,17 @@
-//! The last revisions of each binding. They outlive the binding, so that its map never has two revisions of one number.
+//! The revisions of each binding. They outlive the binding, so that its map never has two revisions of one number.
 //!
 //! A revision belongs to its map: the limits hold for each map, and nothing that happens on another map removes it. Only the numbers
 //! continue over all maps that a name has had, because rollouts and shadows identify a revision by name and number.
+
+mod retention;
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::{
-    Binding, BindingFile, BindingSpec, Catalog, MAX_REVISION_LOG_BYTES, MAX_REVISIONS, Map, Quantity,
-};
+pub use self::retention::{RevisionRef, SurplusRevision};
+pub(in crate::catalog) use self::retention::{forget, trim};
+use crate::catalog::{Binding, BindingFile, BindingSpec, Catalog, Map, Quantity, RECENT_REVISION_BYTES};
 use embergrid_base::{
     report::revisions::{RevisionLog, RevisionReport, RevisionState},
     resource::Json,
@@ -39,13 +41,13 @@ pub(in crate::catalog) struct Revision {
 pub struct RevisionBatch(Vec<(String, u32, Arc<Revision>)>);
 
 impl RevisionBatch {
-    /// Splits logs into batches of about [`MAX_REVISION_LOG_BYTES`].
+    /// Splits logs into batches of about [`RECENT_REVISION_BYTES`].
     pub(in crate::catalog) fn split(logs: &RevisionLogs) -> Vec<RevisionBatch> {
         let (mut batches, mut bytes) = (BTreeMap::<usize, RevisionBatch>::new(), 0_usize);
         for (name, revisions) in logs {
             for (number, revision) in revisions {
                 bytes = bytes.saturating_add(revision.bytes);
-                let batch = batches.entry(bytes / MAX_REVISION_LOG_BYTES).or_default();
+                let batch = batches.entry(bytes / RECENT_REVISION_BYTES).or_default();
                 batch.0.push((name.clone(), *number, revision.clone()));
             }
         }
@@ -111,43 +113,6 @@ pub(in crate::catalog) fn record_new(catalog: &mut Catalog, at: Timestamp) {
     }
 }
 
-/// Forgets the revisions of dropped maps, and the oldest ones beyond the limits of their map. Those in use stay, and so does the newest one
-/// of each binding.
-pub(in crate::catalog) fn trim(catalog: &mut Catalog) {
-    let stored = &mut catalog.stored;
-    let logs = Arc::make_mut(&mut stored.revision_logs);
-    let mut unused = Vec::new();
-    for (name, revisions) in logs.iter_mut() {
-        revisions.retain(|_, revision| stored.maps.contains_key(&revision.map));
-        let newest = revisions.keys().next_back().copied();
-        let kept = stored
-            .bindings
-            .get(name)
-            .map_or([None; 3], |binding| [Some(binding.revision), binding.previous, newest]);
-        // Revisions that are kept count first, then the others from the newest.
-        let (used, others): (Vec<_>, Vec<_>) =
-            revisions.iter().rev().partition(|(number, _)| kept.contains(&Some(**number)));
-        let mut counts = BTreeMap::<MapId, usize>::new();
-        used.iter().for_each(|(_, revision)| *counts.entry(revision.map).or_default() += 1);
-        for (number, revision) in others {
-            let rank = counts.entry(revision.map).or_default();
-            *rank += 1;
-            unused.push((*rank, name.clone(), *number, revision.map, revision.bytes));
-        }
-    }
-    // The longest logs of a map are shortened first.
-    unused.sort_unstable();
-    let mut totals = BTreeMap::<MapId, usize>::new();
-    for (rank, name, number, map, bytes) in unused {
-        let total = totals.entry(map).or_default();
-        *total = total.saturating_add(bytes);
-        if rank > MAX_REVISIONS || *total > MAX_REVISION_LOG_BYTES {
-            logs.entry(name).or_default().remove(&number);
-        }
-    }
-    logs.retain(|_, revisions| !revisions.is_empty());
-}
-
 /// Notes that a model was deleted.
 pub(in crate::catalog) fn orphan(catalog: &mut Catalog, model: &str) {
     let all = Arc::make_mut(&mut catalog.stored.revision_logs).values_mut().flat_map(BTreeMap::values_mut);
@@ -180,7 +145,7 @@ impl Catalog {
         [binding.model(), candidate, self.previous(binding).and_then(Revision::model)].into_iter().flatten()
     }
 
-    /// A binding as it was in one of its last revisions, without former definitions.
+    /// A binding as it was in one of its revisions, without former definitions.
     ///
     /// # Errors
     /// `not_found` if the revision is forgotten, or its model version was removed.
@@ -213,7 +178,7 @@ impl Catalog {
         all.filter_map(|revision| self.stored.maps.get(&revision.map))
     }
 
-    /// The last revisions of a map's binding, which may have been deleted.
+    /// The revisions of a map's binding, which may have been deleted.
     pub fn revision_log(&self, map: MapId, name: &str) -> RevisionLog {
         let live = self.stored.bindings.get(name).filter(|binding| binding.map == map);
         let report = |(&number, revision): (&u32, &Arc<Revision>)| RevisionReport {
