@@ -118,6 +118,9 @@ fn plans_for(mutant: Mutant) -> fn(u64) -> Plan {
     if mutant == Mutant::ShipsNoOlderLog {
         return |seed| Plan { only_moves: true, ..durable(seed) };
     }
+    if mutant == Mutant::JobDecidesAgain {
+        return processors;
+    }
     let breaks = |rule| mutant.rule().starts_with(&format!("Rule {rule}:"));
     match (27..=43).chain(45..=46).chain(48..=49).chain(59..=77).chain(80..=85).find(|rule| breaks(*rule)) {
         Some(..=36) => rolling,

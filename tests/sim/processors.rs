@@ -54,13 +54,18 @@ pub(crate) fn start_job(map: &str, step: i64, is_sql: bool) -> Command {
     Command::StartUpdate {
         map: map.into(),
         update,
-        decides_again: false,
+        decides_again: decides_again(step),
         condition,
         rows: 0,
         at: Default::default(),
         request_id: None,
         by: None,
     }
+}
+
+/// Whether the job with this step is told to decide its rows again.
+pub(crate) fn decides_again(step: i64) -> bool {
+    step % 2 == 0
 }
 
 pub(crate) fn step_of(job: &Job) -> i64 {

@@ -5,7 +5,7 @@
 
 use embergrid_base::row::{Builder, RowRef, Scalar, Schema, schema_file::MapFile};
 use embergrid_base::types::Timestamp;
-use embergrid_core::catalog::{Command, Map};
+use embergrid_core::catalog::{BindingFile, Command, Map};
 
 use crate::dice::Dice;
 use crate::grid;
@@ -90,7 +90,7 @@ impl Purchase {
     }
 }
 
-/// Both maps and, in half of the runs, a binding whose model reads the context.
+/// Both maps, rules over the context and, in half of the runs, a binding whose model reads the context.
 pub(crate) fn birth(dice: &mut Dice) -> Vec<Command> {
     let customers = format!(
         "format = 1
@@ -100,9 +100,20 @@ pub(crate) fn birth(dice: &mut Dice) -> Vec<Command> {
     );
     let mut binding = grid::binding(MAP, "store_unscored");
     binding.spec.features = [("amount".to_owned(), "amount + coalesce(sales_count, 100)".to_owned())].into();
+    let rules = format!(
+        "format = 1
+        name = 'policy'
+        map = '{MAP}'
+        [decision]
+        column = 'decision'
+        rules = [{{ name = 'odd', when = 'coalesce(excess, 0) > 300 or (frauds_count > 1) is true', then = 'decline' }}]
+        otherwise = 'approve'
+        fallback = 'review'"
+    );
     let mut commands = vec![
         Command::apply_map(&MapFile::parse("customers.toml", &customers).unwrap()),
         define(dice.one_of(&[10, 50, 50, 1_000]), false),
+        Command::apply_binding(&BindingFile::parse("policy.toml", &rules).unwrap()),
     ];
     commands.extend(dice.percent(50).then(|| Command::apply_binding(&binding)));
     commands
@@ -141,7 +152,7 @@ pub(crate) fn define(deadline_ms: u32, has_added: bool) -> Command {
             {{ name = 'customer_id', type = 'i64', nullable = true }},
             {{ name = 'is_fraud', type = 'bool', nullable = true, label = true }},
         ]
-        scores = [{{ name = 'risk', type = 'f32' }}]
+        scores = [{{ name = 'risk', type = 'f32' }}, {{ name = 'decision', type = 'str' }}]
         computed = [
             {{ name = 'fraud_rate', expr = '1.0 * frauds_count / nullif(sales_count, 0)' }},
             {{ name = 'excess', expr = 'amount - customer_amount' }},

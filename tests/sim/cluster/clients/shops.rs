@@ -86,13 +86,15 @@ impl Shop {
         Some((key, Op::Patch(patch)))
     }
 
-    /// A purchase without its label, perhaps with another amount. It is repeated once at most: where its row was lost it is a new
+    /// A purchase without its label, perhaps with another amount or customer. It is repeated once at most: where its row was lost it is a new
     /// event, and a digit holds no more than 3.
     fn repeat(&mut self, desk: &mut Desk<'_>) -> Option<(Key, Purchase)> {
         let (key, first, is_repeated) = self.any(desk)?;
         let amount = first.amount + desk.dice.below(2) as i64;
+        let customer =
+            if desk.dice.percent(30) { Some(desk.dice.below(CUSTOMERS) as i64) } else { first.customer };
         (!std::mem::replace(is_repeated, true))
-            .then(|| (key.clone(), Purchase { amount, is_fraud: false, ..*first }))
+            .then(|| (key.clone(), Purchase { amount, customer, is_fraud: false, ..*first }))
     }
 }
 

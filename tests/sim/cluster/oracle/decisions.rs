@@ -1,15 +1,25 @@
 //! A write is decided by the revision that is in force at its entry, over the score that commits with it. Neither a later score
-//! nor a write that changes no input changes the decision (protocol rule 78).
+//! nor a write that changes no input changes the decision, nor a job that is not told to (protocol rule 78).
 
-use embergrid_core::partition::Change;
+use embergrid_core::partition::{Change, Entry};
 use embergrid_core::store::Record;
 
-use super::{Timeline, Verdict, ensure, rollouts};
-use crate::grid;
+use super::{Timeline, Verdict, ensure, processors, rollouts, scores};
+use crate::{
+    asked::{is_scored, keeps_lineage},
+    grid,
+    processors::decides_again,
+};
+use embergrid_base::row::RowRef;
 
+/// The oracle of context judges the decisions of its own map.
 pub(super) fn check(of: &Timeline, change: &Change) -> Verdict {
     let Some((map, old, Some(new))) = change.row() else { return Ok(()) };
-    let Some(view) = of.view.maps.get(&map).filter(|view| !view.deciders.is_empty()) else { return Ok(()) };
+    let Some(view) =
+        of.view.maps.get(&map).filter(|view| !view.deciders.is_empty() && view.enricher.is_none())
+    else {
+        return Ok(());
+    };
     let stored = |row: &Record| view.decisions(row).map(|(_, text)| text.to_owned()).collect::<Vec<_>>();
     let (amount, score) = grid::read(&of.view, map, new.value());
     let expected = match old.filter(|old| grid::read(&of.view, map, old.value()).0 == amount) {
@@ -24,4 +34,21 @@ pub(super) fn check(of: &Timeline, change: &Change) -> Verdict {
         }
     };
     ensure(stored(new) == expected, || format!("the decision is {:?}, not {expected:?}", stored(new)))
+}
+
+/// Checks the write of a job that must keep the decision and its score, and mark them as stale; none for any other change.
+pub(super) fn check_job(of: &Timeline, change: &Change, entry: &Entry) -> Option<Verdict> {
+    let Change::Put { map, old: Some(old), new } = change else { return None };
+    let view = of.view.maps.get(map)?;
+    let decider = view.deciders.first()?;
+    processors::job_write(&of.view, entry).filter(|(step, _)| !decides_again(*step))?;
+    let [before, after] = [old, new].map(|row| RowRef::new(view.map.schema().unwrap(), row.value()).unwrap());
+    let is_kept = |at: usize| before.value(at) == after.value(at) && after.is_stale(at);
+    let has_decision = is_kept(decider.column) && view.decisions(old).eq(view.decisions(new));
+    Some(ensure(has_decision, || "a job changes the decision".into()).and_then(|()| match is_scored(old) {
+        true => ensure(is_kept(decider.scores[0]) && keeps_lineage(old, new), || {
+            "a job changes the score behind a decision".into()
+        }),
+        false => scores::check(of, *map, new),
+    }))
 }

@@ -213,24 +213,31 @@ impl Timeline {
                 *below = session.below.max(*below);
             }
         }
-        reasons::check(self, change).map_err(|broken| format!("{broken}: {entry:?}"))?;
         let may_score = !self.is_backfill(change) && !reasons::is_explanation(change);
-        if let Change::Put { map, new, .. } | Change::Scored { map, new, .. } = change
-            && *map < MapId::HIDDEN
-            && !self.is_letters(*map)
-            && may_score
-        {
-            let said = scores::check_kept(self, change).unwrap_or_else(|| {
-                scores::check(self, *map, new).and_then(|()| cutover::note(self, *map, new))
-            });
-            let said = said.and_then(|()| decisions::check(self, change));
-            said.map_err(|broken| format!("{broken}: {entry:?}"))?;
-        }
+        let said =
+            decisions::check_job(self, change, entry).unwrap_or_else(|| self.check_scores(change, may_score));
+        said.map_err(|broken| format!("{broken}: {entry:?}"))?;
         self.scored_late += u64::from(matches!(change, Change::Scored { .. }) && may_score);
         self.expired += u64::from(matches!(change, Change::Expire { .. }));
         let before = fold(&mut self.rows, change);
         let old = change.row().and_then(|(_, old, _)| old);
         ensure(before.as_ref() == old, || format!("the row was {before:?}, not as in {entry:?}"))
+    }
+
+    /// Checks the reasons, the score and the decision of a changed row.
+    fn check_scores(&mut self, change: &Change, may_score: bool) -> Verdict {
+        reasons::check(self, change)?;
+        if let Change::Put { map, new, .. } | Change::Scored { map, new, .. } = change
+            && *map < MapId::HIDDEN
+            && !self.is_letters(*map)
+            && may_score
+        {
+            scores::check_kept(self, change).unwrap_or_else(|| {
+                scores::check(self, *map, new).and_then(|()| cutover::note(self, *map, new))
+            })?;
+            decisions::check(self, change)?;
+        }
+        Ok(())
     }
 
     pub(super) fn is_payments(&self, map: MapId) -> bool {

@@ -39,7 +39,9 @@ impl Customers {
     ) -> Result<u64, String> {
         let (found, amount) = (value(row, "customer"), integer(row, "customer_amount"));
         let Some(id) = integer(row, "customer_id").filter(|_| !found.is_null()) else {
-            return ensure(found.is_null() && amount.is_none(), || {
+            let expected =
+                if integer(row, "customer_id").is_some() { Scalar::Null } else { Scalar::Bool(false) };
+            return ensure(found == expected && amount.is_none(), || {
                 "a customer that was not looked up".into()
             })
             .map(|()| 0);

@@ -176,7 +176,12 @@ impl Ledger {
     ) -> Verdict {
         rows::check_computed(new)?;
         rows::check_label(old, new)?;
+        rows::check_decision(new)?;
         if let Some(old) = old {
+            if rows::is_amended(old, new) {
+                rows::check_missed(&self.enricher, new)?;
+                self.customers.check_row(partitions, &self.enricher, new)?;
+            }
             return rows::check_kept(old, new);
         }
         self.seen.payments += 1;

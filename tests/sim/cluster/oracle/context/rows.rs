@@ -1,4 +1,5 @@
-//! What a purchase shows by itself: missed sections (rule 60), its label (rule 66) and its computed columns (rule 68).
+//! What a purchase shows by itself: missed sections (rule 60), its label (rule 66), its computed columns (rule 68) and its
+//! decision (rule 78).
 
 use std::collections::BTreeSet;
 
@@ -66,9 +67,27 @@ pub(super) fn check_label(old: Option<RowRef<'_>>, new: RowRef<'_>) -> Verdict {
     })
 }
 
-/// A later write keeps the context. Only `excess` reads a column that changes.
+/// A missed read gives the fallback, unless the other operand of the rule declines. Other nulls do not.
+pub(super) fn check_decision(row: RowRef<'_>) -> Verdict {
+    let is_excessive = (!value(row, "customer").is_null()).then(|| integer(row, "excess") > Some(300));
+    let expected = match [is_excessive, integer(row, "frauds_count").map(|frauds| frauds > 1)] {
+        [Some(true), _] | [_, Some(true)] => "decline",
+        [None, _] | [_, None] => "review",
+        _ => "approve",
+    };
+    ensure(value(row, "decision") == Scalar::Str(expected), || format!("the decision is not {expected}"))
+}
+
+/// Whether a write changes an input of the rule, and so looks its customer up again.
+pub(super) fn is_amended(old: RowRef<'_>, new: RowRef<'_>) -> bool {
+    ["amount", "customer_id"].iter().any(|input| value(old, input) != value(new, input))
+}
+
+/// A later write keeps the windows, and unless it is amended, all of its context.
 pub(super) fn check_kept(old: RowRef<'_>, new: RowRef<'_>) -> Verdict {
-    let is_kept = |(name, _): &(&str, Scalar<'_>)| *name != "excess";
+    let renewed: &[&str] =
+        if is_amended(old, new) { &["customer", "customer_amount", "excess", "__context"] } else { &[] };
+    let is_kept = |(name, _): &(&str, Scalar<'_>)| !renewed.contains(name);
     ensure(old.features().filter(is_kept).eq(new.features().filter(is_kept)), || {
         format!("a later write changes the context of {old:?}")
     })
