@@ -9,11 +9,12 @@ use crate::{
     partition::{Outcome, Ticket, tests::bench::job_batch},
 };
 
-const MODEL: &str = "model = 'fraud@champion'\non_deadline = 'store_unscored'\noutputs = { risk = 'p[0]' }";
-const TWICE: &str = "computed = [{ name = 'twice', expr = '2 * sales' }]\n";
+pub(super) const MODEL: &str =
+    "model = 'fraud@champion'\non_deadline = 'store_unscored'\noutputs = { risk = 'p[0]' }";
+const TWICE: &str = "computed = [{ name = 'twice', expr = '2 * coalesce(sales, 0)' }]\n";
 
 /// A binding whose rules `r0`, `r1`, .. decline.
-fn binding(name: &str, head: &str, conditions: &[&str]) -> Command {
+pub(super) fn binding(name: &str, head: &str, conditions: &[&str]) -> Command {
     let rule = |(at, when)| format!("{{ name = 'r{at}', when = \"{when}\", then = 'decline' }}");
     let rules = conditions.iter().enumerate().map(rule).collect::<Vec<_>>().join(", ");
     let decision = format!(
@@ -25,7 +26,7 @@ fn binding(name: &str, head: &str, conditions: &[&str]) -> Command {
 }
 
 impl Payments {
-    fn deciding(parts: &[&str], head: &str, conditions: &[&str]) -> Self {
+    pub(super) fn deciding(parts: &[&str], head: &str, conditions: &[&str]) -> Self {
         let mut map = Payments::new(parts);
         map.apply(binding("fraud", head, conditions));
         map
@@ -43,11 +44,11 @@ impl Payments {
     }
 
     /// The outcome and the rule of a stored row.
-    fn decision(&self, row: &str) -> String {
+    pub(super) fn decision(&self, row: &str) -> String {
         self.decided(&self.record(row).unwrap())
     }
 
-    fn risk(&self, row: &str) -> Option<f32> {
+    pub(super) fn risk(&self, row: &str) -> Option<f32> {
         let (record, schema) = (self.record(row).unwrap(), self.schema());
         RowRef::new(schema, record.value()).unwrap().f32(schema.require("risk").unwrap())
     }
@@ -88,7 +89,7 @@ fn a_score_that_is_refused_or_nan_is_missing() {
 
 #[test]
 fn a_late_score_gives_the_fallback_and_does_not_change_it() {
-    let mut map = Payments::deciding(&[], MODEL, &["risk is null and amount > 5", "risk > 0.9"]);
+    let mut map = Payments::deciding(&[], MODEL, &["missing(risk) and amount > 5", "risk > 0.9"]);
     map.pay("a1", &[]);
     map.wait_until(60);
     assert_eq!((map.risk("a1"), &*map.decision("a1")), (None, "review r1@1:fallback"));
@@ -108,6 +109,8 @@ fn a_missed_read_is_missing_and_so_is_what_is_computed_from_it() {
         ("blocked", "review r0@1:fallback"),
         ("sales > 5", "review r0@1:fallback"),
         ("twice > 5", "review r0@1:fallback"),
+        ("(sales > 5) is true", "review r0@1:fallback"),
+        ("missing(twice)", "decline r0@1"),
         ("amount > 5 and blocked", "approve otherwise@1"),
         ("__context <> 'served'", "decline r0@1"),
     ] {
@@ -135,6 +138,26 @@ fn features_of_an_event_that_is_too_late_or_that_await_a_backfill_are_missing() 
     map.apply(binding("fraud", "", &["most > 5"]));
     map.pay("a3", &[]);
     assert_eq!(map.decision("a3"), "review r0@2:fallback");
+}
+
+#[test]
+fn a_feature_over_no_values_is_null_and_that_of_a_late_event_stays_missing() {
+    let rolling = ROLLING.replace("agg = 'count'", "agg = 'max', of = 'amount'");
+    let mut map = Payments::deciding(&[&rolling], "", &["amount > 3 * n"]);
+    map.pay("a1", &[]);
+    map.pay("a2", &[("time", at(-2_001))]);
+    map.update("a2", "SET amount = 900");
+    assert_eq!([map.decision("a1"), map.decision("a2")], ["approve otherwise@1", "review r0@1:fallback"]);
+}
+
+#[test]
+fn a_computed_column_that_fails_is_missing_and_a_null_key_finds_nothing() {
+    let parts =
+        ["computed = [{ name = 'share', expr = '10 / amount' }]\n", &BLOCKED.replace("'card'", "'shop'")];
+    let mut map = Payments::deciding(&parts, "", &["share > 10", "not blocked"]);
+    map.pay("a1", &[("amount", Scalar::I64(0))]);
+    map.pay("a2", &[("amount", Scalar::Null), ("shop", Scalar::Null)]);
+    assert_eq!([map.decision("a1"), map.decision("a2")], ["review r0@1:fallback", "decline r1@1"]);
 }
 
 #[test]

@@ -1,6 +1,8 @@
 //! Labels, context and computed columns on the bench. The cluster has one partition, which exchanges messages with itself; the
 //! tests hold them back, repeat them and drop them.
 
+mod amendments;
+mod comparisons;
 mod computed;
 mod decisions;
 mod definitions;
@@ -21,7 +23,7 @@ use super::bench::{self, Bench, WALL};
 use crate::{
     catalog::Command,
     expr::{Scope, Update},
-    partition::{Body, Effect, Exchange, Input, Limits, Op, PutMode, Request, View},
+    partition::{Body, Effect, Exchange, Input, Limits, Op, Outcome, PutMode, Request, View},
     store::Record,
 };
 
@@ -199,6 +201,12 @@ impl Payments {
         match effect {
             Effect::Exchange { message, .. } => {
                 self.sent.push(message);
+                None
+            }
+            // The reply to a job has its position, whose key has no affinity.
+            Effect::Reply { answer: Ok(Outcome { record: Some(record), .. }), .. }
+                if Key::from_packed(record.key()).unwrap().affinity().is_none() =>
+            {
                 None
             }
             Effect::Reply { answer: Ok(outcome), .. } => {

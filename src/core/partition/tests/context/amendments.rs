@@ -1,0 +1,187 @@
+//! Rules 59 and 78: a write that changes an input is decided on fresh context, and any other keeps what was decided.
+
+use embergrid_base::types::{Epoch, JobId};
+
+use super::{
+    decisions::{MODEL, binding},
+    *,
+};
+use crate::{
+    catalog::RowUpdate,
+    partition::{Origin, Ticket, UpdateBatch},
+};
+
+pub(super) const LISTED: &str = "[[context.lookups]]\nname = 'listed'\nmap = 'plain'\nkey = 'shop'\n";
+
+impl Payments {
+    fn list(&mut self, shop: &str) {
+        self.request(bench::put(0, shop, ""));
+    }
+
+    /// Runs the first job of the bench on the row `a1`.
+    pub(super) fn run_job(&mut self, text: &str, decides_again: bool) -> Vec<String> {
+        let (map, update) = ("payments".into(), RowUpdate::Set(text.into()));
+        self.apply(Command::StartUpdate {
+            map,
+            update,
+            condition: None,
+            decides_again,
+            rows: 1,
+            at: Timestamp(0),
+            request_id: None,
+            by: None,
+        });
+        let keys = vec![about("a1", Op::SetTtl { ttl: None }).key];
+        [
+            self.input(Input::Update(UpdateBatch { origin: Origin::default(), job: JobId(1), keys })),
+            self.settle(),
+        ]
+        .concat()
+    }
+
+    fn is_stale(&self, column: &str) -> bool {
+        let (record, schema) = (self.record("a1").unwrap(), self.schema());
+        RowRef::new(schema, record.value()).unwrap().is_stale(schema.require(column).unwrap())
+    }
+
+    fn context(&self, row: &str) -> String {
+        self.shown(&self.record(row).unwrap()).unwrap()
+    }
+}
+
+#[test]
+fn only_a_write_that_changes_an_input_looks_up_again() {
+    for parts in [&[ROLLING, LISTED][..], &[LISTED]] {
+        let mut map = Payments::deciding(parts, "", &["listed and amount > 0"]);
+        map.pay("a1", &[]);
+        map.list("s");
+        let served = map.context("a1");
+        map.pay("a1", &[]);
+        map.pay("a1", &[("time", at(1))]);
+        assert_eq!((map.context("a1"), &*map.decision("a1")), (served, "approve otherwise@1"));
+        for (update, expected) in [
+            ("amount = 2", "decline r0@1"),
+            ("shop = 't'", "approve otherwise@1"),
+            ("shop = 's'", "decline r0@1"),
+        ] {
+            map.update("a1", &format!("SET {update}"));
+            assert_eq!(map.decision("a1"), expected, "{update}");
+        }
+    }
+}
+
+#[test]
+fn the_windows_of_another_entity_are_read_and_those_of_the_same_one_are_kept() {
+    let mut map = Payments::deciding(&[ROLLING, SALES, BLOCKED], "", &["sales > 0 and amount > 0"]);
+    map.pay("b1", &[("shop", Scalar::Str("t"))]);
+    map.begin("a1");
+    map.wait_until(50);
+    map.settle();
+    map.update("a1", "SET amount = 2");
+    assert_eq!(
+        [map.context("a1"), map.decision("a1")],
+        ["a1 blocked=false missed:shop n=0", "review r0@1:fallback"]
+    );
+    map.update("a1", "SET shop = 't'");
+    assert_eq!([map.context("a1"), map.decision("a1")], ["a1 blocked=false n=0 sales=1", "decline r0@1"]);
+}
+
+#[test]
+fn unseen_is_missing_once_the_row_has_another_value() {
+    let mut map =
+        Payments::deciding(&[&ROLLING.replace("agg = 'count'", "agg = 'unseen', of = 'shop'")], "", &["n"]);
+    map.pay("a1", &[]);
+    map.pay("a2", &[]);
+    assert_eq!(map.decision("a2"), "approve otherwise@1");
+    map.update("a2", "SET shop = 't'");
+    assert_eq!(map.decision("a2"), "review r0@1:fallback");
+}
+
+#[test]
+fn a_label_keeps_the_decision_although_it_fills_a_new_computed_column() {
+    let mut map = Payments::deciding(&[], "", &["amount > 1"]);
+    map.pay("a1", &[]);
+    map.apply(payments(&["computed = [{ name = 'twice', expr = '2 * amount' }]"]));
+    map.apply(binding("fraud", "", &["twice > 1"]));
+    map.update("a1", "SET loss = 1");
+    assert_eq!((&*map.decision("a1"), map.is_stale("decision")), ("approve otherwise@1", false));
+}
+
+#[test]
+fn a_job_keeps_the_decision_and_the_context_unless_it_is_told_otherwise() {
+    for (decides_again, expected) in
+        [(false, ["a1 listed=true", "decline r0@1"]), (true, ["a1 listed=false", "approve otherwise@1"])]
+    {
+        let mut map = Payments::deciding(&[LISTED], "", &["listed"]);
+        map.list("s");
+        map.pay("a1", &[]);
+        map.run_job("SET shop = NULL", decides_again);
+        assert_eq!([map.context("a1"), map.decision("a1")], expected);
+        assert_eq!(map.is_stale("decision"), !decides_again);
+    }
+}
+
+#[test]
+fn a_stale_score_stays_with_its_decision_and_is_not_used_for_another() {
+    let mut map = Payments::deciding(&[], MODEL, &[]);
+    map.apply(binding("policy", "", &["risk > 0.9 and shop <> 'x'"]));
+    map.begin("a1");
+    map.score(1, Ok(0.95));
+    map.run_job("SET amount = 2", false);
+    map.update("a1", "SET loss = 1");
+    map.write(map.payment("a1", PutMode::History, &[("amount", Scalar::I64(3))]));
+    assert_eq!(
+        (map.risk("a1"), &*map.decision("a1"), map.is_stale("risk")),
+        (Some(0.95), "decline r0@1", true)
+    );
+    assert_eq!(map.update("a1", "SET shop = 't'"), ["score 2"]);
+    map.score(2, Ok(0.5));
+    assert_eq!(
+        (&*map.decision("a1"), map.is_stale("risk"), map.is_stale("decision")),
+        ("approve otherwise@1", false, false)
+    );
+}
+
+#[test]
+fn a_score_that_no_rule_reads_follows_a_job() {
+    let mut map = Payments::deciding(&[], MODEL, &["amount > 1"]);
+    map.begin("a1");
+    map.score(1, Ok(0.25));
+    assert_eq!(map.run_job("SET amount = 2", false), ["score 2"]);
+    map.score(2, Ok(0.5));
+    assert_eq!((map.risk("a1"), &*map.decision("a1")), (Some(0.5), "approve otherwise@1"));
+}
+
+#[test]
+fn a_binding_that_is_made_again_keeps_the_scores_behind_decisions() {
+    let mut map = Payments::deciding(&[], MODEL, &["risk > 0.9"]);
+    map.begin("a1");
+    map.score(1, Ok(0.95));
+    map.apply(Command::delete("binding", "fraud"));
+    map.apply(binding("fraud", MODEL, &["risk > 0.99"]));
+    assert_eq!(map.update("a1", "SET loss = 1"), ["a1 loss=1"]);
+    assert_eq!((map.risk("a1"), &*map.decision("a1")), (Some(0.95), "decline r0@1"));
+}
+
+#[test]
+fn reasons_do_not_keep_an_erased_value() {
+    let head = format!("{MODEL}\nreasons = {{ column = 'why', when = 'true' }}");
+    let mut map = Payments::deciding(&[], &head, &["risk > 0.9"]);
+    map.begin("a1");
+    map.score(1, Ok(0.95));
+    let json = |values| {
+        format!(
+            r#"{{"revision":1,"reasons":[{{"name":"amount","contribution":2.0,"values":{{{values}}}}}]}}"#
+        )
+    };
+    map.input(Input::Explained {
+        ticket: Ticket { epoch: Epoch(1), nonce: 2 },
+        result: Ok(json(r#""amount":1"#)),
+    });
+    map.run_job("SET amount = NULL", false);
+    let (record, schema) = (map.record("a1").unwrap(), map.schema());
+    assert_eq!(
+        RowRef::new(schema, record.value()).unwrap().value(schema.require("why").unwrap()),
+        Scalar::Str(&json(""))
+    );
+}
