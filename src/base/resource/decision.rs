@@ -30,7 +30,7 @@ pub struct DecisionSpec {
     pub rules: Vec<RuleSpec>,
     /// The outcome if no rule is true.
     pub otherwise: String,
-    /// The outcome if a rule fails, or is null while it reads a missing value such as a late score.
+    /// The outcome if a rule fails, or depends on a missing value such as a late score.
     pub fallback: String,
 }
 

@@ -1,6 +1,6 @@
 //! Validation of a row before it is written to a map.
 
-use super::{Column, RowRef, Schema, convert};
+use super::{Column, RowRef, Schema, convert, layout::set_bits};
 use crate::types::{Error, Result, SchemaId};
 
 const OUTDATED_HINT: &str = "write the row again; a client that packs rows must fetch the map's schema first";
@@ -25,6 +25,15 @@ pub fn check(schema: &Schema, row: RowRef<'_>, writer: Writer) -> Result<()> {
     }
     if schema.required().meets(row.nulls()) {
         return Err(first(schema, |i| row.is_null(i) && !schema.columns()[i].nullable, convert::missing));
+    }
+    if let Some(at) =
+        set_bits(row.marks()).filter_map(|rank| schema.at_slot(rank)).find(|at| !row.is_null(*at))
+    {
+        return Err(Error::invalid(format!(
+            "the column `{}` has a value, and is marked as missing",
+            schema.columns()[at].name
+        ))
+        .hint("pack the row again from its values"));
     }
     let is_forged = |i: usize| !row.is_null(i) && schema.columns()[i].is_generated();
     if writer == Writer::Client

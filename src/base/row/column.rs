@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{BACKFILL, Kind};
+use super::{BACKFILL, COUNTED, Kind};
 use crate::types::SchemaId;
 
 /// A named, typed column.
@@ -62,7 +62,7 @@ impl Column {
 
     /// Whether it is the grid's bookkeeping, which exports, tables and JSON rows leave out.
     pub fn is_internal(&self) -> bool {
-        self.is_derived && self.name == BACKFILL
+        self.is_derived && (self.name == BACKFILL || self.name == COUNTED)
     }
 
     /// Lets it be null.

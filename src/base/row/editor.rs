@@ -145,20 +145,22 @@ pub fn with_known(
     editor.finish()
 }
 
-/// The packed result of an update of `before`. The written columns that `before` lacks stay missing, unless they are assigned.
+/// The packed result of an update of `before`. A written column that is null in it is missing if `takes_missing` says that it has
+/// come from a value which `before` lacks.
 ///
 /// # Errors
 /// `invalid` if the row gets too long.
 pub fn keep_missing(
     before: RowRef<'_>,
     after: Vec<u8>,
-    is_assigned: impl Fn(usize) -> bool,
+    takes_missing: impl Fn(usize) -> bool,
 ) -> Result<Vec<u8>> {
     if !has_marks(before) {
         return Ok(after);
     }
-    let mut editor = Editor::new(before.schema(), &after)?;
-    editor.mark((0..before.schema().data_columns()).filter(|at| before.lacks(*at) && !is_assigned(*at)));
+    let schema = before.schema();
+    let (row, mut editor) = (RowRef::trusted(schema, &after)?, Editor::new(schema, &after)?);
+    editor.mark((0..schema.data_columns()).filter(|at| row.is_null(*at) && takes_missing(*at)));
     editor.finish()
 }
 
@@ -196,7 +198,7 @@ fn splice(row: &mut Vec<u8>, layout: &Layout, index: usize, value: Scalar<'_>) -
 mod tests {
     use super::*;
     use crate::{
-        row::{Column, Kind, samples},
+        row::{Column, Kind, check, samples},
         types::SchemaId,
     };
 
@@ -242,6 +244,7 @@ mod tests {
             [0, 1, 10].map(|at| (row.lacks(at), row.is_stale(at))),
             [(true, false), (false, false), (false, true)]
         );
+        assert!(check(&schema, row, Writer::Grid).unwrap_err().message.contains("marked as missing"));
         let cleared = [(0, row.value(0)), (10, Scalar::Null), (11, Scalar::Null)];
         assert_eq!(with_scores(&schema, &marked, &cleared).unwrap(), bytes);
         for marks in [&[1, 0][..], &[0, 0x80], &[0, 0, 1]] {
@@ -260,7 +263,7 @@ mod tests {
             [missing(&old), missing(&with_scores(&schema, &old, &[]).unwrap())],
             [[false, true, true]; 2]
         );
-        let updated = keep_missing(RowRef::new(&schema, &old).unwrap(), new, |at| at == 1).unwrap();
+        let updated = keep_missing(RowRef::new(&schema, &old).unwrap(), new, |at| at == 2).unwrap();
         assert_eq!(missing(&updated), [false, false, true]);
     }
 }

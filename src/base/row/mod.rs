@@ -70,6 +70,8 @@ pub const CREATED: &str = "__created";
 pub const CONTEXT: &str = "__context";
 /// The column of a map with context that tells a backfill which sections a row has been counted in, and which it has read.
 pub const BACKFILL: &str = "__backfill";
+/// The column of a map with context windows that remembers the entities which have counted a row, once it has others.
+pub const COUNTED: &str = "__counted";
 /// The longest packed row, in bytes.
 pub const MAX_ROW_BYTES: usize = 1 << 20;
 /// The most columns of a schema, scores included.

@@ -5,7 +5,7 @@
 use std::fmt;
 
 use super::{
-    BACKFILL, CREATED, Kind, MAX_ROW_BYTES, Scalar, Schema, VectorRef,
+    CREATED, Kind, MAX_ROW_BYTES, Scalar, Schema, VectorRef,
     layout::{HEADER_BYTES, Layout, Slot, Span, set_bits, slot_bit},
 };
 use crate::types::{Error, Result, SchemaId, Timestamp};
@@ -153,7 +153,7 @@ impl<'a> RowRef<'a> {
     pub fn features(&self) -> impl Iterator<Item = (&'a str, Scalar<'a>)> + use<'a> {
         let columns = self.schema.columns().iter().zip(self.values());
         columns
-            .filter(|(column, _)| column.is_derived && column.name != CREATED && column.name != BACKFILL)
+            .filter(|(column, _)| column.is_derived && column.name != CREATED && !column.is_internal())
             .map(|(column, value)| (column.name.as_str(), value))
     }
 

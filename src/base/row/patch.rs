@@ -57,7 +57,7 @@ impl Patch {
         for at in 0..schema.data_columns() {
             builder.set(at, if self.assigns(schema, at) { values.value(at) } else { row.value(at) })?;
         }
-        keep_missing(row, builder.finish()?, |at| self.assigns(schema, at))
+        keep_missing(row, builder.finish()?, |at| row.lacks(at) && !self.assigns(schema, at))
     }
 
     /// Whether it sets the column with this index in the schema.

@@ -12,7 +12,7 @@ use crate::command_env::{CommandEnv, read_text};
 use embergrid_base::{
     resource::{binding::BindingSpec, map::MapSpec, model::OutputStatus},
     row::{
-        BACKFILL, CONTEXT, CREATED, Column, Kind, Schema,
+        BACKFILL, CONTEXT, COUNTED, CREATED, Column, Kind, Schema,
         enrichment::{Section, label_time},
         schema_file::MapFile,
     },
@@ -198,7 +198,7 @@ impl Existing {
 
 /// Whether a section of a context adds this column to its map.
 fn adds_column(section: &Section, name: &str) -> bool {
-    [CONTEXT, BACKFILL].contains(&name)
+    [CONTEXT, BACKFILL, COUNTED].contains(&name)
         || match section {
             Section::Windows(windows) => windows.features.iter().any(|feature| feature.name == name),
             Section::Lookup(lookup) => {

@@ -11,13 +11,15 @@ use crate::expr::{Source, StepBudget};
 impl Pairing {
     /// A column that a row lacks, and without which the results of the two sides cannot be compared.
     ///
-    /// A live write on which only the candidate fails or falls back is evidence: a canary would do the same.
+    /// A live write that the candidate fails on or decides otherwise is evidence in any case: a canary would do the same.
     pub(super) fn lacking_input(&self, case: &Case, results: &[Result<Evaluated<'_>>; 2]) -> Option<usize> {
         let row = RowRef::trusted(&self.schema, case.record.value()).ok()?;
         let lacking = self.lacking_columns(row, KeyRef::from_packed(case.record.key()).ok()?);
         let [baseline, candidate] = results.each_ref().map(|result| result.as_ref().ok());
-        let is_hurt = |side: Option<&Evaluated<'_>>| side.is_none_or(Evaluated::has_fallback);
-        if lacking.is_empty() || (self.is_live && is_hurt(candidate) && !is_hurt(baseline)) {
+        let differs = baseline.is_some_and(|baseline| {
+            candidate.is_none_or(|candidate| baseline.outcomes().ne(candidate.outcomes()))
+        });
+        if lacking.is_empty() || (self.is_live && differs) {
             return None;
         }
         let sides = [(&self.candidate, candidate)]
@@ -40,7 +42,7 @@ impl Pairing {
             let has_inputs = expression.columns().all(|at| !lacking.contains(&at));
             if has_inputs
                 && (expression.columns().any(|at| row.is_missing(at))
-                    || expression.eval(&Source::row(row, key, &steps)).is_err())
+                    || expression.eval_known(&Source::row(row, key, &steps)).is_none())
             {
                 lacking.retain(|at| *at != column);
             }

@@ -147,8 +147,8 @@ pub struct Evaluated<'a> {
 }
 
 impl Evaluated<'_> {
-    pub(super) fn has_fallback(&self) -> bool {
-        self.decided.iter().any(|made| made.decider.decisions[made.index].is_fallback)
+    pub(super) fn outcomes(&self) -> impl Iterator<Item = &str> {
+        self.decided.iter().map(|made| made.decider.decisions[made.index].outcome.as_str())
     }
 
     pub(super) fn score(&self, schema: &Schema, column: usize) -> Option<f64> {

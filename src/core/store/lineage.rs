@@ -20,12 +20,14 @@ const PLAIN_BYTES: usize = 12;
 const JOB_BYTES: usize = 16;
 
 const NOTES: u8 = 0b1000_0000;
+/// The bit of an entry's revision that stores [`Lineage::is_decisive`].
+const DECISIVE: u32 = 1 << 31;
 
 /// The most bindings whose scores one row can have.
 pub const MAX_LINEAGE: usize = !NOTES as usize;
 
 /// The origin of a score in the row. The score was computed from the values that the row has: a write that changes what the
-/// binding reads voids it (protocol rule 57).
+/// binding reads voids it (protocol rule 57), or marks it as stale.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lineage<'a> {
     /// The binding.
@@ -42,6 +44,8 @@ pub struct Lineage<'a> {
     pub refusal: Option<&'a str>,
     /// The revision of the binding that has yet to explain the row (protocol rule 79). A job's score takes it over.
     pub owed_reasons: Option<u32>,
+    /// Whether the rules that have decided the row read this score (protocol rule 78).
+    pub is_decisive: bool,
 }
 
 impl<'a> Lineage<'a> {
@@ -59,6 +63,7 @@ impl<'a> Lineage<'a> {
             kept_from: None,
             refusal: None,
             owed_reasons: None,
+            is_decisive: false,
         }
     }
 
@@ -93,7 +98,8 @@ impl<'a> Lineage<'a> {
     fn pack_entry(&self, with_job: bool, packed: &mut Vec<u8>) {
         packed.extend_from_slice(&self.binding.0.to_le_bytes());
         packed.extend_from_slice(&self.model_version.to_le_bytes());
-        packed.extend_from_slice(&self.revision.to_le_bytes());
+        packed
+            .extend_from_slice(&(self.revision | if self.is_decisive { DECISIVE } else { 0 }).to_le_bytes());
         if with_job {
             packed.extend_from_slice(&self.job.unwrap_or(JobId::NONE).0.to_le_bytes());
         }
@@ -104,7 +110,11 @@ impl<'a> Lineage<'a> {
             entry.get(at..).and_then(|rest| rest.first_chunk()).map_or(0, |bytes| u32::from_le_bytes(*bytes))
         };
         let job = Some(JobId(number(PLAIN_BYTES))).filter(|job| *job != JobId::NONE);
-        let lineage = Lineage { job, ..Lineage::scored(BindingId(number(0)), number(4), number(8)) };
+        let lineage = Lineage {
+            job,
+            is_decisive: number(8) & DECISIVE != 0,
+            ..Lineage::scored(BindingId(number(0)), number(4), number(8) & !DECISIVE)
+        };
         match lineage.is_refused() {
             true => Lineage { refusal: str::from_utf8(note).ok(), ..lineage },
             false => {

@@ -321,6 +321,7 @@ mod tests {
             expires_at in prop::option::of(any::<i64>()),
             unscored: bool,
             owed_reasons: Option<u32>,
+            is_decisive: bool,
             lineage in prop::collection::vec(
                 (any::<u32>(), 0..4_u32, prop::option::of(1..9_u32), any::<Option<u64>>(), ".{0,40}"),
                 0..4,
@@ -338,6 +339,7 @@ mod tests {
                         Lineage::REFUSED => Lineage::refused(BindingId(*binding), reason),
                         version => Lineage {
                             owed_reasons,
+                            is_decisive,
                             job: job.map(JobId),
                             kept_from: kept_from.map(RowVersion),
                             ..Lineage::scored(BindingId(*binding), version, version / 2)

@@ -2,7 +2,7 @@
 
 use embergrid_base::{
     row::{
-        BACKFILL, CONTEXT, Column, Kind, Schema,
+        BACKFILL, CONTEXT, COUNTED, Column, Kind, Schema,
         enrichment::{Computed, Enrichment, Lookup, Section},
     },
     types::{
@@ -41,6 +41,7 @@ pub fn with_columns(
     if !columns.is_empty() {
         columns.extend([Column::derived(CONTEXT, Kind::Str), Column::derived(BACKFILL, Kind::I64)]);
     }
+    columns.extend(enrichment.windows().next().map(|_| Column::derived(COUNTED, Kind::Bytes)));
     with_computed(extended(schema, columns)?, key, &enrichment.active_computed().collect::<Vec<_>>())
 }
 

@@ -28,7 +28,7 @@ impl ComputedColumns {
     }
 
     /// The packed row with the values of all computed columns. A column whose expression fails, or whose value the row cannot
-    /// hold, is null and missing, and is passed to `failed`. One that reads a missing value is missing too, whatever its result.
+    /// hold, is null and missing, and is passed to `failed`. One that reads a missing value or makes NaN is missing too, whatever its result.
     ///
     /// # Errors
     /// `internal` if `schema` does not read the row.
@@ -46,10 +46,10 @@ impl ComputedColumns {
             let source = Source::row(row, key, &steps);
             let mut values: SmallVec<[Cell<'_>; 16]> = SmallVec::new();
             for (column, expression) in layer {
-                let value = expression.eval(&source).inspect_err(|_| failed(*column));
-                let is_missing = value.is_err()
-                    || (expression.columns().any(|at| row.is_missing(at))
-                        && !Mutant::ComputedHidesMissing.is_on());
+                let known = expression.eval_known(&source);
+                let is_missing = (known.is_none() || expression.columns().any(|at| row.is_missing(at)))
+                    && !Mutant::ComputedHidesMissing.is_on();
+                let value = known.or_else(|| expression.eval(&source).inspect_err(|_| failed(*column)).ok());
                 values.push(Cell { column: *column, value: value.unwrap_or(Value::Null), is_missing });
             }
             let after = store(schema, before, &values, &mut failed)?;

@@ -80,6 +80,11 @@ impl Expr {
         self.admit(source).and_then(|node| eval(node, source)).map_err(|fault| fault.explain(&self.text))
     }
 
+    /// Its value as a rule computes it; none if it fails, or depends on a missing value.
+    pub fn eval_known<'v>(&'v self, source: &Source<'v>) -> Option<Value<'v>> {
+        self.admit(source).and_then(|node| eval(node, &source.strict())).ok()
+    }
+
     /// Passes its value to `take`. A column or a constant skips the interpreter, whose results go through memory: for an aggregate,
     /// that takes longer than all else.
     #[inline(always)]

@@ -85,7 +85,12 @@ impl Update {
                 .set(assignment.column, value.scalar())
                 .map_err(|error| error.within(format_args!("SET {}", assignment.name)))?;
         }
-        keep_missing(row, builder.finish()?, |at| self.assigned[at])
+        keep_missing(row, builder.finish()?, |at| {
+            match self.assignments.iter().find(|assignment| assignment.column == at) {
+                Some(assignment) => assignment.value.columns().any(|read| row.lacks(read)),
+                None => row.lacks(at),
+            }
+        })
     }
 }
 

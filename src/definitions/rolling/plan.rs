@@ -338,7 +338,7 @@ impl SeriesPlan {
     }
 
     fn is_unseen(&self, timeline: Timeline<'_>, window: Window, row: &Source<'_>) -> Option<Scalar<'static>> {
-        let value = self.of.as_ref()?.eval(row).ok()?;
+        let value = self.of.as_ref()?.eval_known(row)?;
         values::pack(&value, |packed| match packed {
             Some(packed) => set::is_unseen(timeline, window, &set::sample(packed)).map(Scalar::Bool),
             None => Some(Scalar::Null),

@@ -139,11 +139,10 @@ impl Entry {
                 builder.set(at, kept)?;
             }
         }
-        // A processor reads a missing value as null, and may write that back.
-        let is_known: Vec<bool> = (0..is_set.len()).map(|at| !builder.is_null(at)).collect();
         let after = builder.finish_partial()?;
         match before {
-            Some(before) => row::keep_missing(before, after, |at| is_known[at]),
+            // A processor reads a missing value as null, and may write that back.
+            Some(before) => row::keep_missing(before, after, |at| before.lacks(at)),
             None => Ok(after),
         }
     }

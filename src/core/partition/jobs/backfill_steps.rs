@@ -15,8 +15,8 @@ use super::{
 };
 use crate::{
     partition::{
-        BackfillStep, Change, Definition, MapView, Outcome, WindowChange,
-        scores::kept::with_features,
+        BackfillStep, Change, Definition, MapView, Outcome, ReplayMode, WindowChange,
+        scores::backfilled::with_features,
         write::{WritePath, key_locks::MapKeyHash},
     },
     rolling::{Event, Plan, WindowState},
@@ -137,7 +137,7 @@ impl Backfill<'_, '_> {
                 .map(|column| (column, row.value(column)))
                 .collect();
             let filled = with_missing(plan, &old, features).ok()??;
-            let new = with_features(self.view, &old, &filled, &mut incidents).ok()?;
+            let new = with_features(self.view, &old, &filled, ReplayMode::Fill, &mut incidents).ok()?;
             // A write that holds the key has taken the row's features already, and would store them again.
             let is_free = table.locks.is_free(MapKeyHash::of(map, hash));
             is_complete &= is_free;

@@ -65,7 +65,8 @@ impl MapView {
         self.decisions_on(binding, record).next().is_some()
     }
 
-    /// The deciders that have decided a row and read its scores of this binding. No decision rests on the scores of a job.
+    /// The deciders whose decisions of a row rest on its scores of this binding. The lineage says so, unless the score was late or
+    /// the binding was made again: then the present rules tell.
     pub(crate) fn decisions_on<'a>(
         &'a self,
         binding: &'a Compiled,
@@ -78,8 +79,10 @@ impl MapView {
             };
             let mut scores = binding.outputs.iter().map(|output| output.column);
             !row.is_null(decider.column)
-                && scores.any(|score| decider.scores.contains(&score) && !row.is_null(score))
-                && !record.lineage().any(|from| binding.has_had(from.binding) && from.job.is_some())
+                && match record.lineage().find(|from| binding.has_had(from.binding)) {
+                    Some(from) if from.is_decisive || from.job.is_some() => from.is_decisive,
+                    _ => scores.any(|score| decider.scores.contains(&score) && !row.is_null(score)),
+                }
         })
     }
 

@@ -1,21 +1,20 @@
 //! A score stays for as long as the values that it was computed from (protocol rule 57), or the decision that rests on it (rule 78).
 
-use std::borrow::Cow;
+use std::{borrow::Cow, sync::Arc};
 
 use embergrid_base::{
     mutant::Mutant,
     report::reasons::StoredReasons,
     row::{Editor, RowRef, Scalar},
-    types::{BindingId, Key, Result},
+    types::{BindingId, Result},
 };
 use smallvec::SmallVec;
 
 use super::overwrite::{Overwrite, score_reads, was_read};
 use crate::{
     binding::{Compiled, Mode},
-    enrich::Incident,
     partition::MapView,
-    store::{Lineage, Parts, Record},
+    store::{Lineage, Record},
 };
 
 /// The scores and decisions that a write takes over from the row that it replaces.
@@ -48,11 +47,7 @@ impl KeptScores {
             .iter()
             .filter(|decider| !is_redecided(decider.binding) && !Mutant::DecidesEveryWrite.is_on())
         {
-            // The context is read again for another binding's decision.
-            let is_changed = |at| write.changes(at) || (!redecided.is_empty() && write.differs(at));
-            let is_stale = write.was_decided(decider) && write.decision_reads(decider, is_changed);
             kept.columns.extend(decider.columns());
-            kept.stale.extend(is_stale.then_some(decider.column));
             kept.decided.push(decider.binding);
         }
         // A binding that decides again also scores again, so that one revision makes both.
@@ -66,7 +61,29 @@ impl KeptScores {
             }
             kept.keep_reasons(write, binding);
         }
+        kept.mark_stale_decisions(write);
         kept
+    }
+
+    /// Marks the kept decisions whose inputs or scores change: by a job, or for the new decision of another binding.
+    fn mark_stale_decisions(&mut self, write: &Overwrite<'_>) {
+        let is_changed =
+            |at| (write.differs(at) && !write.before.lacks(at)) || (!write.may_decide && write.changes(at));
+        for decider in write
+            .map
+            .deciders
+            .iter()
+            .filter(|decider| self.decided.contains(&decider.binding) && write.was_decided(decider))
+        {
+            let is_replaced = |binding: &Arc<Compiled>| {
+                decider.reads_scores_of(binding)
+                    && !self.contains(binding.id)
+                    && write.score_of(binding).is_some()
+            };
+            if write.decision_reads(decider, is_changed) || write.map.bindings.iter().any(is_replaced) {
+                self.stale.push(decider.column);
+            }
+        }
     }
 
     /// Keeps the scores behind a decision, also those of a binding that was deleted and made again.
@@ -182,39 +199,4 @@ fn is_lacking(map: &MapView, binding: &Compiled, from: Lineage<'_>) -> bool {
         return map.rolling.is_none() && binding.mode == Mode::Sync;
     }
     binding.former(from.binding).is_some_and(|former| !former.covers(binding))
-}
-
-/// The record with features that a backfill has computed. Computed columns follow them, and their errors go to `incidents`.
-/// Scores that were computed from other values are void, and owed again. Those behind a decision stay, as stale.
-pub(crate) fn with_features(
-    map: &MapView,
-    old: &Record,
-    filled: &[u8],
-    incidents: &mut Vec<Incident>,
-) -> Result<Record> {
-    let Some(schema) = map.map.schema() else { return Ok(old.clone()) };
-    let computed =
-        map.with_computed(&Key::from_packed(old.key())?, filled, |incident| incidents.push(incident));
-    let filled = computed.as_deref().unwrap_or(filled);
-    let (before, after) = (RowRef::trusted(schema, old.value())?, RowRef::trusted(schema, filled)?);
-    let (mut editor, mut voided) = (Editor::new(schema, filled)?, SmallVec::<[BindingId; 2]>::new());
-    for (from, binding) in old.lineage().filter_map(|from| Some((from, map.owner(from.binding)?))) {
-        if !was_read(binding, Some(from), |at| !before.value(at).is_identical(after.value(at))) {
-            continue;
-        }
-        if map.is_behind_decision(binding, old) {
-            editor.mark(binding.columns_under(from.binding));
-        } else {
-            binding.columns_under(from.binding).try_for_each(|column| editor.set(column, Scalar::Null))?;
-            voided.push(from.binding);
-        }
-    }
-    let value = editor.finish()?;
-    let lineage = old.lineage().filter(|from| !voided.contains(&from.binding)).collect();
-    Ok(Record::new(&Parts {
-        value: &value,
-        lineage,
-        unscored: old.unscored() || !voided.is_empty(),
-        ..old.parts()
-    }))
 }

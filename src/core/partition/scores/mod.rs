@@ -1,5 +1,6 @@
 //! The rules for the scores, decisions, reasons and lineage of a row. Writes, late scores and jobs share them.
 
+pub(super) mod backfilled;
 pub(super) mod canary;
 pub(super) mod decisions;
 pub(super) mod kept;

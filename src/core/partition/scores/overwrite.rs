@@ -2,7 +2,10 @@
 
 use std::{cell::OnceCell, ops::RangeInclusive};
 
-use embergrid_base::{row::RowRef, types::KeyRef};
+use embergrid_base::{
+    row::RowRef,
+    types::{Key, KeyRef},
+};
 
 use crate::{
     binding::{Compiled, Decider},
@@ -63,11 +66,17 @@ impl<'a> Overwrite<'a> {
     /// The sections whose key or entity changes.
     pub(crate) fn rekeyed(&self) -> impl Iterator<Item = &'a Section> {
         let sections = self.map.enricher.iter().flat_map(|enricher| enricher.active());
-        let steps = StepBudget::for_row();
-        sections.filter(move |section| {
+        sections.filter(|section| {
             section.key_columns().any(|at| self.differs(at))
-                && self.sources(&steps).is_none_or(|[old, new]| section.key(&old) != section.key(&new))
+                && self.keys(section).is_none_or(|[old, new]| old != new)
         })
+    }
+
+    /// The keys of a section before and after the write; none if its expression fails.
+    pub(crate) fn keys(&self, section: &Section) -> Option<[Option<Key>; 2]> {
+        let steps = StepBudget::for_row();
+        let [old, new] = self.sources(&steps)?.map(|row| section.key(&row).ok());
+        Some([old?, new?])
     }
 
     /// The `unseen` features that describe a value which the row no longer has.

@@ -1,6 +1,7 @@
 //! Reasons that a row is owed: a mark in its lineage, set with the score and cleared with the reasons (protocol rule 79).
 
 use embergrid_base::{
+    report::reasons::StoredReasons,
     row::{RowRef, Scalar, with_scores},
     types::{BindingId, KeyRef},
 };
@@ -28,16 +29,14 @@ impl MapView {
         Lineage { owed_reasons, ..from }
     }
 
-    /// The column for the reasons of the scores under this id; none if the binding is gone, or stores no reasons any more.
-    pub(crate) fn reasons_column(&self, binding: BindingId) -> Option<usize> {
-        Some(self.owner(binding)?.reasons.as_ref()?.column)
-    }
-
-    /// The record without the mark of a binding, and with its reasons unless they make the row too long.
+    /// The record without the mark of a binding, and with its reasons unless they make the row too long. If the inputs have
+    /// changed since the request, the reasons lose the values that they quote.
     pub(crate) fn with_reasons(&self, record: &Record, binding: BindingId, reasons: Option<&str>) -> Record {
         let value = reasons.and_then(|json| {
-            let stored = [(self.reasons_column(binding)?, Scalar::Str(json))];
-            with_scores(self.map.schema()?, record.value(), &stored).ok()
+            let (schema, plan) = (self.map.schema()?, self.owner(binding)?.reasons.as_ref()?);
+            let is_stale = RowRef::trusted(schema, record.value()).ok()?.is_stale(plan.score.column);
+            let json = if is_stale { &StoredReasons::without_values(json)? } else { json };
+            with_scores(schema, record.value(), &[(plan.column, Scalar::Str(json))]).ok()
         });
         let mut parts = Parts { value: value.as_deref().unwrap_or(record.value()), ..record.parts() };
         parts

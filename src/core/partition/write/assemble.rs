@@ -17,7 +17,7 @@ use crate::{
         Change, Effect, Op, Outcome, Served, WindowChange, delivery::outbox::outbox_puts,
         primary::log_writer::LogWriter, scores::requests::ScoreSet,
     },
-    store::{Parts, Record},
+    store::{Lineage, Parts, Record},
 };
 
 impl WritePath<'_> {
@@ -91,6 +91,7 @@ impl Assembly<'_> {
         let value = self.with_decisions(scored, effects)?;
         let mut parts = Parts { lineage: write.kept.lineage(write.old.as_ref()), ..Parts::of(key, &value) };
         parts.lineage.extend(scores.marked_lineage(map, key, &value));
+        self.flag_decisive(&mut parts.lineage);
         if op.policy.stores {
             let settled = write.kept.bindings.len() + scores.lineage().count();
             parts.unscored =
@@ -98,6 +99,22 @@ impl Assembly<'_> {
             parts = write.lifetime.stamp(parts, log);
         }
         Ok(Record::new(&parts))
+    }
+
+    /// Flags the scores that the new decisions have read, because later revisions may read others.
+    fn flag_decisive(&self, lineage: &mut [Lineage<'_>]) {
+        let Write { map, kept, .. } = self.write;
+        let new = || {
+            map.deciders
+                .iter()
+                .filter(|decider| self.op.policy.gets_decisions && !kept.decided.contains(&decider.binding))
+        };
+        for from in lineage.iter_mut().filter(|from| !from.is_refused()) {
+            from.is_decisive = (from.is_decisive && !kept.decided.is_empty())
+                || new().any(|decider| {
+                    map.owner(from.binding).is_some_and(|binding| decider.reads_scores_of(binding))
+                });
+        }
     }
 
     /// The scored row with the decisions that it does not keep.

@@ -54,7 +54,7 @@ impl<'a, 'b> Enrichment<'a, 'b> {
         let labelled = enricher.labels.apply(&rewrite)?;
         let mut editor = Editor::new(schema, &write.value)?;
         editor.set_all(&labelled.values)?;
-        let unread = match rewrite.old.zip(refresh.filter(|refresh| !refresh.is_total)) {
+        let unread = match rewrite.old.zip(refresh.filter(|refresh| !refresh.starts_over)) {
             Some((old, refresh)) => self.inherit_context(&mut editor, old, refresh)?,
             None => self.begin_context(&mut editor, &rewrite)?,
         };

@@ -137,6 +137,7 @@ pub(super) mod wake;
 
 // The data and the rules that the stages use.
 mod action;
+mod counted;
 mod enrichment;
 mod events;
 mod features;

@@ -2,12 +2,15 @@
 
 use embergrid_base::{
     mutant::Mutant,
-    row::Editor,
+    row::{COUNTED, Editor},
     types::{JoinId, Result},
 };
 use smallvec::SmallVec;
 
-use super::operation::{Operation, Write};
+use super::{
+    counted::FirstEntities,
+    operation::{Operation, Write},
+};
 use crate::{
     enrich::Section,
     partition::{
@@ -20,14 +23,15 @@ use crate::{
 /// The treatment of the derived values of a row that is overwritten.
 #[derive(Debug, Default)]
 pub(super) struct Refresh {
-    /// Whether the row keeps nothing, as if it were new. This needs a map without events.
-    pub(super) is_total: bool,
-    /// The numbers of the sections that are read again otherwise.
+    /// Whether the row keeps no context, as if it were new. This needs a map without events.
+    pub(super) starts_over: bool,
+    /// The numbers of the sections that are read again.
     pub(super) sections: SmallVec<[u8; 4]>,
     /// The columns that no longer fit the row, and are not read again. They are missing from now on.
     outdated: SmallVec<[usize; 4]>,
-    /// Whether the write is decided again, so that no model may read the values of those.
-    is_decided: bool,
+    /// Whether the outdated columns lose their values too, because a model would read them.
+    clears_outdated: bool,
+    first_entities: FirstEntities,
 }
 
 impl Refresh {
@@ -41,39 +45,72 @@ impl Refresh {
     ) -> Result<Self> {
         let serving = map.canary_for(&op.request.key, new, replica).map_or(map, |canary| canary);
         let write = op.overwrite(serving, old, new)?;
-        let is_decided =
+        let decides_again =
             serving.deciders.iter().any(|decider| !op.policy.keeps_scores || write.decides_again(decider));
-        let keeps_decision = !is_decided && serving.deciders.iter().any(|decider| write.was_decided(decider));
-        if map.rolling.is_none() && !keeps_decision && (is_decided || looks_up_again(op, &write)) {
-            return Ok(Refresh { is_total: true, ..Refresh::default() });
+        let keeps_decision =
+            !decides_again && serving.deciders.iter().any(|decider| write.was_decided(decider));
+        if map.rolling.is_none() && !keeps_decision && (decides_again || looks_up_again(op, &write)) {
+            return Ok(Refresh { starts_over: true, ..Refresh::default() });
         }
-        let rekeyed: SmallVec<[&Section; 4]> = write.rekeyed().collect();
-        let outdated = rekeyed.iter().flat_map(|section| section.columns()).chain(write.outdated_unseen());
-        let mut refresh = Refresh { outdated: outdated.collect(), is_decided, ..Refresh::default() };
-        let may_read = write.may_decide && !map.is_pending(old) && !Mutant::DecidesOnOldContext.is_on();
-        for section in map.enricher.iter().filter(|_| may_read).flat_map(|enricher| enricher.active()) {
-            // The windows of the same entity have counted the row since.
-            if (is_decided && section.windows().is_none())
-                || rekeyed.iter().any(|other| other.number == section.number)
-            {
+        // An earlier write, such as that of a job, has kept these values.
+        let was_outdated =
+            |at: &usize| decides_again && !write.before.is_null(*at) && write.before.lacks(*at);
+        let is_pending = map.is_pending(old);
+        let mut refresh = Refresh { clears_outdated: decides_again || is_pending, ..Refresh::default() };
+        refresh.outdated.extend(
+            write
+                .outdated_unseen()
+                .chain(map.plans().flat_map(|(_, plan)| plan.columns()).filter(was_outdated)),
+        );
+        let rekeyed: SmallVec<[u8; 4]> = write.rekeyed().map(|section| section.number).collect();
+        let may_read = write.may_decide && !is_pending && !Mutant::DecidesOnOldContext.is_on();
+        refresh.first_entities = FirstEntities::of(write.before);
+        for section in map.enricher.iter().flat_map(|enricher| enricher.active()) {
+            let is_rekeyed = rekeyed.contains(&section.number);
+            if is_rekeyed {
+                refresh.leave_key(&write, section);
+            }
+            let is_due = is_rekeyed
+                || (decides_again
+                    && (section.windows().is_none() || section.columns().any(|at| was_outdated(&at))));
+            if may_read && is_due && !refresh.has_counted(&write, section) {
                 refresh.sections.push(section.number);
                 refresh.outdated.retain(|column| section.columns().all(|read| read != *column));
+            } else if may_read && is_rekeyed {
+                refresh.clears_outdated = true;
             }
         }
         Ok(refresh)
     }
 
+    fn leave_key(&mut self, write: &Overwrite<'_>, section: &Section) {
+        self.outdated.extend(section.columns());
+        if let Some([old, _]) = section.windows().and_then(|_| write.keys(section)) {
+            self.first_entities.leave(section.number, old.as_ref());
+        }
+    }
+
+    /// Whether the windows that the new row would read hold its own event. That of its label is later than the row.
+    fn has_counted(&self, write: &Overwrite<'_>, section: &Section) -> bool {
+        section.windows().is_some_and(|windows| windows.on.is_none())
+            && matches!(write.keys(section), Some([_, Some(entity)]) if self.first_entities.is_first(section.number, &entity))
+    }
+
     /// Marks the outdated columns of a row that has inherited them.
     pub(super) fn invalidate(&self, write: &mut Write) -> Result<()> {
-        let Some(schema) = write.map.map.schema().filter(|_| !self.outdated.is_empty()) else {
+        let first_entities = self.first_entities.value();
+        let Some(schema) =
+            write.map.map.schema().filter(|_| !self.outdated.is_empty() || first_entities.is_some())
+        else {
             return Ok(());
         };
         let (mut editor, outdated) = (Editor::new(schema, &write.value)?, self.outdated.iter().copied());
-        if self.is_decided {
+        if self.clears_outdated {
             editor.unset(outdated)?
         } else {
             editor.mark(outdated)
         }
+        editor.set_all(schema.column(COUNTED).zip(first_entities).as_slice())?;
         write.value = editor.finish()?.into();
         Ok(())
     }

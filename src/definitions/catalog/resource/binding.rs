@@ -113,7 +113,7 @@ impl Kind for BindingSpec {
         }
         if model.is_some() && before.is_none_or(|before| before.id != after.id) {
             changes.push(format!(
-                "stored rows get its scores when they are written again, or from `embergrid job score {map} --binding {name}`, which keeps the scores behind decisions"
+                "stored rows get its scores when they are written again, or from `embergrid job score {map} --binding {name}`; the scores behind decisions stay"
             ));
         }
         changes.extend(decision_changes(before, after));

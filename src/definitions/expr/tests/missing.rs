@@ -4,6 +4,7 @@ use embergrid_base::row::Editor;
 use proptest::{prelude::*, sample::select};
 
 use super::*;
+use crate::expr::Update;
 
 /// The values that a column may have. They include the constants of the generated rules.
 const VALUES: [Option<i64>; 5] = [None, Some(-1), Some(0), Some(1), Some(2)];
@@ -172,4 +173,18 @@ fn missing_tells_a_missing_value_from_a_null() {
         assert_eq!(Rule::new(text).without_values([Some(1), None]), Some(expected), "{text}");
     }
     assert_eq!(["missing(nan)", "missing(absent)", "missing(score)"].map(value), ["true", "false", "false"]);
+}
+
+#[test]
+fn an_update_keeps_a_value_missing_until_it_states_one() {
+    let columns = ["a", "x", "y", "z"].map(|name| Column::new(name, Kind::I64).nullable());
+    let first = Schema::new(SchemaId(1), columns[..1].to_vec()).unwrap();
+    let (old, schema) =
+        (Builder::new(&first).finish().unwrap(), first.evolve(SchemaId(2), columns.to_vec()).unwrap());
+    let update = Update::parse("SET x = x + 1, y = NULL", &Scope::feature(&schema, None)).unwrap();
+    let new = update.apply(RowRef::new(&schema, &old).unwrap(), KeyRef::I64(0)).unwrap();
+    assert_eq!(
+        [0, 1, 2, 3].map(|at| RowRef::new(&schema, &new).unwrap().is_missing(at)),
+        [false, true, false, true]
+    );
 }

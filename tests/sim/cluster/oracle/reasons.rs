@@ -36,7 +36,10 @@ pub(super) fn check(of: &Timeline, change: &Change) -> Verdict {
                 && cleared.eq(new.lineage())
                 && view.decisions(old).eq(view.decisions(new));
             ensure(is_same, || "reasons change the score or the decision".into())?;
-            (None, revision.map(|revision| grid::reasons(amount, revision)))
+            // These reasons are nothing but a quoted input, which a job may have erased.
+            let is_stale =
+                RowRef::new(view.map.schema().unwrap(), new.value()).unwrap().is_stale(plan.score.column);
+            (None, revision.filter(|_| !is_stale).map(|revision| grid::reasons(amount, revision)))
         }
         Some(old) if is_scored(old) && read(old).0 == amount => mark_and_reasons(old),
         _ => (revision.filter(|_| is_scored(new) && amount < grid::EXPLAINED_BELOW), None),

@@ -14,7 +14,7 @@ use super::{Amendment, Origin, ReplayMode};
 use crate::{
     enrich::{Enricher, Lookup, Progress, Section, SectionKind, Windows},
     expr::{Source, StepBudget},
-    partition::{MapView, jobs::backfill::created, scores::kept::with_features},
+    partition::{MapView, jobs::backfill::created, scores::backfilled::with_features},
     store::{Parts, Record},
 };
 
@@ -68,7 +68,7 @@ impl<'a> Gaps<'a> {
         self.sections().filter_map(move |section| {
             let SectionKind::Lookup(lookup) = &section.kind else { return None };
             let is_open = match self.row.value(lookup.found) {
-                Scalar::Bool(_) => section.columns().any(|column| self.lacks(column)),
+                Scalar::Bool(_) => section.columns().any(|column| self.is_unfilled(column)),
                 _ => lookup.level > self.filled && !self.has_missed(&section.name),
             };
             (lookup.is_static && is_open && !section.lacks_key(self.row)).then_some((section, lookup))
@@ -76,7 +76,7 @@ impl<'a> Gaps<'a> {
     }
 
     /// Whether a column is null and was added after the row was filled.
-    fn lacks(self, column: usize) -> bool {
+    fn is_unfilled(self, column: usize) -> bool {
         self.row.is_null(column) && self.row.schema().columns()[column].since() > self.filled
     }
 
@@ -92,7 +92,7 @@ impl<'a> Gaps<'a> {
         let windows = self.windows().flat_map(|(_, windows, series)| windows.plan.columns_of(series));
         let lookups = self.lookups().flat_map(move |(section, lookup)| {
             let is_unread = self.row.is_null(lookup.found);
-            section.columns().filter(move |at| self.lacks(*at) || (is_unread && self.row.is_null(*at)))
+            section.columns().filter(move |at| self.is_unfilled(*at) || (is_unread && self.row.is_null(*at)))
         });
         own.chain(windows.filter(move |column| is_recompute || self.row.is_null(*column))).chain(lookups)
     }
@@ -136,14 +136,11 @@ pub(super) fn amend(
         status.iter().try_for_each(|status| editor.set(context.status, Scalar::Str(status)))?;
     }
     let (filled, mut incidents) = (editor.finish()?, Vec::new());
-    let after = if gaps.is_pending() || mode == ReplayMode::Recompute {
-        let key = Key::from_packed(record.key())?;
-        let value = view.with_computed(&key, &filled, |incident| incidents.push(incident)).unwrap_or(filled);
-        let unscored = record.unscored() || (gaps.is_pending() && !view.bindings.is_empty());
-        Record::new(&Parts { value: &value, unscored, ..record.parts() })
-    } else {
-        with_features(view, record, &filled, &mut incidents)?
-    };
+    let mut after = with_features(view, record, &filled, mode, &mut incidents)?;
+    if gaps.is_pending() && !view.bindings.is_empty() {
+        let owed = Record::new(&Parts { unscored: true, ..after.parts() });
+        after = owed;
+    }
     let (origin, before) = (Origin::Replay(mode), record.clone());
     Ok(Amendment { origin, before, after, events: Vec::new(), incidents }.if_effective())
 }

@@ -12,7 +12,7 @@ use super::{AmendStep, Amendment, Origin, RowCounts, STEP_BYTES, STEP_ROWS, even
 use crate::{
     enrich::{Enricher, Progress},
     expr::{Source, StepBudget},
-    partition::{MapView, scores::kept::with_features},
+    partition::{MapView, ReplayMode, scores::backfilled::with_features},
     store::Record,
 };
 
@@ -89,6 +89,12 @@ pub(super) fn amend(view: &MapView, record: &Record, now: Timestamp) -> Result<O
             marked = Some(with_scores(&enricher.schema, record.value(), &[mark])?);
         }
     }
-    let after = with_features(view, record, marked.as_deref().unwrap_or(record.value()), &mut incidents)?;
+    let after = with_features(
+        view,
+        record,
+        marked.as_deref().unwrap_or(record.value()),
+        ReplayMode::Fill,
+        &mut incidents,
+    )?;
     Ok(Amendment { origin: Origin::Seed, before: record.clone(), after, events, incidents }.if_effective())
 }

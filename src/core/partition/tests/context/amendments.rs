@@ -84,6 +84,38 @@ fn the_windows_of_another_entity_are_read_and_those_of_the_same_one_are_kept() {
     );
     map.update("a1", "SET shop = 't'");
     assert_eq!([map.context("a1"), map.decision("a1")], ["a1 blocked=false n=0 sales=1", "decline r0@1"]);
+    map.update("a1", "SET shop = 'u'");
+    assert_eq!(map.context("a1"), "a1 blocked=false n=0 sales=0");
+    map.update("a1", "SET shop = 's'");
+    assert_eq!(
+        [map.context("a1"), map.decision("a1")],
+        ["a1 blocked=false n=0", "review r0@1:fallback"],
+        "it would count itself"
+    );
+    map.run_job("SET shop = 't'", false);
+    map.update("a1", "SET amount = 3");
+    assert_eq!(map.decision("a1"), "review r0@1:fallback");
+}
+
+#[test]
+fn a_decision_after_a_job_reads_the_entity_that_the_job_has_set() {
+    let mut map = Payments::deciding(&[ROLLING, SALES], "", &["sales > 0 and amount > 0"]);
+    map.pay("b1", &[("shop", Scalar::Str("t"))]);
+    map.pay("a1", &[]);
+    map.run_job("SET shop = 't'", false);
+    assert_eq!(map.context("a1"), "a1 n=0 sales=0");
+    map.update("a1", "SET amount = 2");
+    assert_eq!([map.context("a1"), map.decision("a1")], ["a1 n=0 sales=1", "decline r0@1"]);
+}
+
+#[test]
+fn a_score_stays_behind_its_decision_when_the_rules_no_longer_read_it() {
+    let mut map = Payments::deciding(&[], MODEL, &["risk > 0.9"]);
+    map.begin("a1");
+    map.score(1, Ok(0.95));
+    map.apply(binding("fraud", MODEL, &["amount > 100"]));
+    assert_eq!(map.run_job("SET amount = 2", false), NOTHING);
+    assert_eq!((map.risk("a1"), map.is_stale("risk")), (Some(0.95), true));
 }
 
 #[test]

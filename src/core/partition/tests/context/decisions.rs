@@ -161,6 +161,15 @@ fn a_computed_column_that_fails_is_missing_and_a_null_key_finds_nothing() {
 }
 
 #[test]
+fn a_computed_column_does_not_hide_the_nan_that_it_makes() {
+    let points =
+        "computed = [{ name = 'points', expr = 'case when 1.0 * amount / amount > 0.9 then 50 else 0 end' }]";
+    let mut map = Payments::deciding(&[points], "", &["points > 10"]);
+    map.pay("a1", &[("amount", Scalar::I64(0))]);
+    assert_eq!(map.decision("a1"), "review r0@1:fallback");
+}
+
+#[test]
 fn a_decision_is_kept_until_an_input_changes_and_is_then_scored_by_the_same_revision() {
     let mut map = Payments::deciding(&[], MODEL, &["risk > 0.9 and shop <> 'x'"]);
     map.begin("a1");

@@ -141,7 +141,7 @@ fn derived_columns_get_their_types() {
     assert_eq!(
         derived.map(|column| format!("{} {}", column.name, column.kind)).collect::<Vec<_>>().join(", "),
         "n i64, __created i64, tips f64, frauds i64, user bool, user_age i32, stolen bool, __context str, \
-         __backfill i64, ratio f64, radius f64, hour i64"
+         __backfill i64, __counted bytes, ratio f64, radius f64, hour i64"
     );
     let time = schema.named("fraud_at").unwrap();
     assert_eq!((time.kind, time.nullable, time.is_generated()), (Kind::Timestamp, true, false));
@@ -405,6 +405,8 @@ fn a_column_becomes_a_label_once_nothing_reads_it() {
 
     apply(&mut catalog, &binding("note is null")).unwrap();
     assert_refused(&catalog, &labelled(GRID, note), "the column `note` is a label");
+    assert_refused(&catalog, &(labelled(GRID, note) + &binding("amount")), "cannot be rolled back");
+    apply(&mut catalog, &binding("2 * amount")).unwrap();
     let changes = apply(&mut catalog, &(labelled(GRID, note) + &binding("amount"))).unwrap();
     assert!(changes[0].starts_with("declared `note` as labels"), "{changes:?}");
 

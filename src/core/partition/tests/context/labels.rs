@@ -88,12 +88,13 @@ fn a_value_from_before_the_column_was_a_label_gets_no_time() {
 }
 
 #[test]
-fn without_events_every_write_but_a_label_looks_up_again() {
+fn without_events_and_models_every_change_but_a_label_looks_up_again() {
     let mut map = Payments::new(&[BLOCKED]);
     assert_eq!(map.pay("a1", &[]), ["a1 blocked=false"]);
     map.request(bench::put(0, "a", ""));
     assert_eq!(map.update("a1", "SET loss = 5"), ["a1 blocked=false loss=5"]);
-    assert_eq!(map.pay("a1", &[]), ["a1 blocked=true loss=5"]);
+    assert_eq!(map.pay("a1", &[]), ["a1 blocked=false loss=5"]);
+    assert_eq!(map.update("a1", "SET amount = 2"), ["a1 blocked=true loss=5"]);
 }
 
 #[test]

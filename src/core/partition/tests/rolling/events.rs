@@ -78,10 +78,9 @@ fn a_late_event_counts_at_its_own_time() {
 }
 
 #[test]
-fn an_overwrite_says_so_and_whether_its_row_shows_that_it_was_too_late() {
+fn an_overwrite_says_so_and_whether_its_row_was_too_late() {
     let mean = "{ name = 'mean', agg = 'mean', of = 'amount', over = '10s' },";
-    // A null mean does not tell a row that was too late from an entity's first.
-    for (features, is_shown) in [(&[mean, COUNT][..], true), (&[SUM][..], true), (&[mean][..], false)] {
+    for features in [&[mean, COUNT][..], &[SUM], &[mean]] {
         let mut map = Payments::of(1, &rolling(features));
         let mut put = |row: &str, ms: i64| {
             let effects = map.effects(Input::Request(Box::new(map.payment(row, ms, 1.0))));
@@ -91,7 +90,7 @@ fn an_overwrite_says_so_and_whether_its_row_shows_that_it_was_too_late() {
             })
         };
         assert_eq!([put("a1", 9_000), put("a2", 0)], [Some((false, false)), Some((false, true))]);
-        assert_eq!([put("a1", 0), put("a2", 9_000)], [Some((true, false)), Some((true, is_shown))]);
+        assert_eq!([put("a1", 0), put("a2", 9_000)], [Some((true, false)), Some((true, true))]);
     }
 }
 

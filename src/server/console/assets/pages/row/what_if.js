@@ -27,7 +27,7 @@ export function WhatIf({ map, stored, change }) {
     const isEdited = Object.hasOwn(edits, column.name);
     return html`<${Field} column=${column} text=${isEdited ? edits[column.name] : textOf(column.name)} isEdited=${isEdited} onEdit=${(text) => edit(column.name, text)} />`;
   };
-  const note = `Change a value and score again, by the present revision. Nothing is stored.${map.spec.rolling ? " Rolling features, windows and lookups keep the values that the row was scored with." : ""}`;
+  const note = `Change a value and score again, by the present revision. Nothing is stored.${map.spec.rolling ? " Windows keep the values that the row was scored with, unless you change their entity." : ""}`;
   return html`
     <${Card} title="What if?" note=${note}>
       <form class="stack" onSubmit=${submit}>
@@ -103,7 +103,7 @@ function Comparison({ map, stored, result, command }) {
   const frozen = changed.flatMap(({ name }) => frozenReaders(map.spec, name));
   return html`
     <${Table} stacks label="Stored and new result" columns=${columns} rows=${[stored, result]} />
-    ${frozen.length > 0 && html`<${Notice} tone="warn">A new row with these values would also differ in ${[...new Set(frozen)].join(", ")}. Here that stays as it was stored.<//>`}
+    ${frozen.length > 0 && html`<${Notice} tone="warn">A new row with these values would also differ in ${[...new Set(frozen)].join(", ")}. That is not computed again here.<//>`}
     <${Warnings} of=${(result.unscored ?? []).map(({ reason }) => reason)} />
     <${Command} text=${command} />`;
 }
@@ -114,9 +114,5 @@ function frozenReaders({ rolling, context }, column) {
   if (column === rolling.time) return ["all windows"];
   const isRead = (expression = "") => expression.split(/\W+/).includes(column) || expression.includes(`"${column}"`);
   const windows = context?.windows ?? [];
-  return [
-    ...[rolling, ...windows].flatMap(({ features }) => features).filter(({ agg, of }) => agg === "unseen" && isRead(of)).map(({ name }) => name),
-    ...windows.filter(({ entity }) => isRead(entity)).map(({ entity }) => `the windows of ${entity}`),
-    ...(context?.lookups ?? []).filter(({ key }) => isRead(key)).map(({ name }) => `the lookup ${name}`),
-  ];
+  return [rolling, ...windows].flatMap(({ features }) => features).filter(({ agg, of }) => agg === "unseen" && isRead(of)).map(({ name }) => name);
 }
