@@ -198,6 +198,29 @@ tests:
               summary: the disk of a is full or has failed
               description: Writes to its partitions are refused, unless other nodes have taken over. Free some space in its data directory, and see its log.
 
+  - name: conditions fail on rows
+    interval: 15s
+    input_series:
+      - { series: 'embergrid_window_errors_total{job="grid", instance="a", map="payments", feature="large"}', values: 0x4 1x40 }
+      - { series: 'embergrid_subscription_errors_total{job="grid", instance="a", map="payments"}', values: 0x4 1x40 }
+    alert_rule_test:
+      - { eval_time: 1m, alertname: EmbergridWindowConditionFails, exp_alerts: [] }
+      - eval_time: 2m
+        alertname: EmbergridWindowConditionFails
+        exp_alerts:
+          - exp_labels: { job: grid, map: payments, feature: large, severity: warning }
+            exp_annotations:
+              summary: the `where` of the feature large of payments fails
+              description: Its window skips those events. Guard the condition, as in `n <> 0 and 1 / n > 0`.
+      - { eval_time: 1m, alertname: EmbergridSubscriptionConditionFails, exp_alerts: [] }
+      - eval_time: 2m
+        alertname: EmbergridSubscriptionConditionFails
+        exp_alerts:
+          - exp_labels: { job: grid, map: payments, severity: warning }
+            exp_annotations:
+              summary: the condition of a subscription to payments fails
+              description: The subscriber does not get those rows. Guard the condition, as in `n <> 0 and 1 / n > 0`.
+
   - name: context, computed columns and labels go wrong
     interval: 15s
     input_series:

@@ -137,6 +137,20 @@ groups:
           summary: "{{ $labels.instance }} cannot deliver events"
           description: Windows of other entities lack them, and they take memory. Their target is lost, unavailable or has a full disk. See `embergrid cluster status`.
 
+      - alert: EmbergridWindowConditionFails
+        expr: sum by (job, map, feature) (increase(embergrid_window_errors_total[15m])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "the `where` of the feature {{ $labels.feature }} of {{ $labels.map }} fails"
+          description: Its window skips those events. Guard the condition, as in `n <> 0 and 1 / n > 0`.
+
+      - alert: EmbergridSubscriptionConditionFails
+        expr: sum by (job, map) (increase(embergrid_subscription_errors_total[15m])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "the condition of a subscription to {{ $labels.map }} fails"
+          description: The subscriber does not get those rows. Guard the condition, as in `n <> 0 and 1 / n > 0`.
+
       - alert: EmbergridComputedColumnFails
         expr: sum by (job, map, column) (increase(embergrid_computed_errors_total[15m])) > 0
         labels: { severity: warning }

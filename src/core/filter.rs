@@ -65,31 +65,24 @@ impl RowFilter {
         Ok(())
     }
 
-    /// Whether the filter selects the row. It does not if the condition is unknown in the sense of SQL, or fails on the row.
+    /// Whether the filter selects the row. It does not if the condition is null.
     ///
     /// # Errors
-    /// `invalid` if the condition exhausts the steps; `unavailable` if the row has a later schema than the filter.
+    /// `invalid`, with the row's key, if the condition fails on it; `unavailable` if the row has a later schema than the filter.
     pub fn matches(&self, record: &Record, steps: &StepBudget) -> Result<bool> {
-        self.evaluate(record, steps, |predicate, row, key| {
-            predicate.matches(row).map_err(|error| error.within(format_args!("row {key}")))
+        self.evaluate(record, steps)?.or_else(|error| {
+            let key = KeyRef::from_packed(record.key())?;
+            Err(error.within(format_args!("row {key}")))
         })
     }
 
-    /// Like [`matches`](Self::matches), but a condition that fails on the row is `invalid` too. The error does not name the row.
-    pub fn matches_strictly(&self, record: &Record, steps: &StepBudget) -> Result<bool> {
-        self.evaluate(record, steps, |predicate, row, _| Ok(predicate.test(row)? == Some(true)))
-    }
-
-    fn evaluate(
-        &self,
-        record: &Record,
-        steps: &StepBudget,
-        test: impl FnOnce(&Predicate, &Source<'_>, KeyRef<'_>) -> Result<bool>,
-    ) -> Result<bool> {
+    /// Like [`matches`](Self::matches), but the inner error is that of the condition, without the key.
+    #[inline]
+    pub(crate) fn evaluate(&self, record: &Record, steps: &StepBudget) -> Result<Result<bool>> {
         steps.spend(READ_STEPS);
-        let Some(predicate) = &self.predicate else { return Ok(true) };
+        let Some(predicate) = &self.predicate else { return Ok(Ok(true)) };
         let key = KeyRef::from_packed(record.key())?;
-        test(predicate, &scanned_source(self.schema.as_deref(), record, key, steps)?, key)
+        Ok(predicate.matches(&scanned_source(self.schema.as_deref(), record, key, steps)?))
     }
 }
 

@@ -60,6 +60,7 @@ struct Feed {
     subscription: Subscription,
     events: Arc<Counter>,
     overruns: Arc<Counter>,
+    errors: Arc<Counter>,
     _memory: Reservation,
 }
 
@@ -78,11 +79,12 @@ impl Feed {
             detail::rows(condition) + if snapshot { "; with a snapshot" } else { "" }
         });
         let (events, overruns) = (metrics.events(name), metrics.overruns(name));
-        Ok(Feed { service: service.clone(), map, subscription, events, overruns, _memory })
+        let errors = metrics.subscription_errors(name);
+        Ok(Feed { service: service.clone(), map, subscription, events, overruns, errors, _memory })
     }
 
     async fn next(&mut self) -> Result<Notice> {
-        let notice = self.subscription.next().await?;
+        let notice = self.next_without_failures().await?;
         // Schema and bindings change while a subscription lasts.
         self.map = self.service.latest(&self.map);
         match &notice {
@@ -91,6 +93,22 @@ impl Feed {
             Notice::SnapshotEnd | Notice::Bookmark => {}
         }
         Ok(notice)
+    }
+
+    /// Counts and drops the rows on which the condition has failed.
+    async fn next_without_failures(&mut self) -> Result<Notice> {
+        loop {
+            let mut notice = self.subscription.next().await?;
+            let Notice::Events { events, .. } = &mut notice else { return Ok(notice) };
+            self.errors.add(events.extract_if(.., |event| event.failure.is_some()).count() as u64);
+            if !events.is_empty() {
+                return Ok(notice);
+            }
+            // The subscriber's token must advance, or it falls out of the retained log.
+            if self.subscription.in_snapshot().next().is_none() {
+                return Ok(Notice::Bookmark);
+            }
+        }
     }
 }
 

@@ -164,7 +164,7 @@ impl Probe {
     /// Evaluates the expressions that a write of the row would evaluate.
     fn evaluate(&self, row: RowRef<'_>, source: &Source<'_>) -> Result<()> {
         if let Some(plan) = &self.plan {
-            plan.event(source, Timestamp(0), false)?;
+            plan.event(source, Timestamp(0), false, &mut drop)?;
         }
         let Some(enricher) = &self.enricher else { return Ok(()) };
         for section in enricher.active() {
@@ -172,6 +172,6 @@ impl Probe {
         }
         let time_of =
             |windows: &enrich::Windows| windows.on.map_or(Some(0), |time| row.i64(time)).map(Timestamp);
-        enricher.events(source, SchemaId(0)..enricher.progress.sent, time_of).map(drop)
+        enricher.events(source, SchemaId(0)..enricher.progress.sent, time_of, &mut drop).map(drop)
     }
 }

@@ -121,7 +121,7 @@ async fn an_operation_of_no_use_is_refused_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_condition_that_takes_too_long_on_a_row_ends_its_query_and_its_subscription() {
+async fn a_condition_that_takes_too_long_on_a_row_ends_its_query_and_skips_the_row_in_a_subscription() {
     let node = node::start().await;
     let map = node.blobs().await;
     map.put_raw(1, vec![b'a'; 1 << 20].into()).await.unwrap();
@@ -133,7 +133,7 @@ async fn a_condition_that_takes_too_long_on_a_row_ends_its_query_and_its_subscri
 
     let predicate = Some(condition);
     let mut events = map.subscribe(Subscribe { predicate, ..Default::default() }).await.unwrap();
-    while events.next().await.is_ok() {}
+    assert_eq!(events.next().await.unwrap().kind, embergrid_client::EventKind::SnapshotEnd);
     map.put_raw(2, Bytes::from_static(b"short")).await.unwrap();
     assert_eq!(map.size().await.unwrap(), 2);
     node.stop().await;

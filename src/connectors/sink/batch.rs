@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Change, Item, Op};
+use super::{Change, Item, Op, Rejected};
 use embergrid_base::types::PartitionId;
 use embergrid_core::feed::{Event, EventKind};
 
@@ -14,6 +14,9 @@ const MAX_BYTES: usize = 4 << 20;
 #[derive(Default)]
 pub(super) struct Batch {
     pub(super) items: Vec<Item>,
+    /// The changes on which the sink's `where` has failed. They are not among the items and their rows.
+    pub(super) failed: Vec<Rejected>,
+    failed_bytes: usize,
     pub(super) rows: u64,
     pub(super) bytes: usize,
     /// The credits that each partition has spent on it.
@@ -25,21 +28,28 @@ impl Batch {
         let cost = self.costs.entry(partition).or_default();
         for event in events {
             *cost = cost.saturating_add(event.cost());
-            self.rows += 1;
-            self.bytes += event.row.size();
-            let Event { kind, row, version, at: position, .. } = event;
+            let bytes = event.row_bytes();
+            let Event { kind, row, version, at: position, failure, .. } = event;
             let op = match kind {
                 EventKind::Snapshot => Op::Snapshot,
                 EventKind::Added => Op::Insert,
                 EventKind::Updated => Op::Update,
                 EventKind::Removed => Op::Delete,
             };
-            self.items.push(Item::Change(Change { op, row, version, partition, position }));
+            let change = Change { op, row, version, partition, position };
+            if let Some(error) = failure {
+                self.failed_bytes += bytes;
+                self.failed.push(Rejected { change, error: error.within("`where`") });
+                continue;
+            }
+            self.rows += 1;
+            self.bytes += change.row.size();
+            self.items.push(Item::Change(change));
         }
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.items.len() >= MAX_ITEMS || self.bytes >= MAX_BYTES
+        self.items.len() >= MAX_ITEMS || self.bytes + self.failed_bytes >= MAX_BYTES
     }
 
     /// Whether more changes are probably waiting: it is full, or a partition has used most of its flow control window.

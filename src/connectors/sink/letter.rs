@@ -1,4 +1,4 @@
-//! The dead letter of a change that a target has refused.
+//! The dead letter of a rejected change.
 
 use xxhash_rust::xxh3::xxh3_64;
 

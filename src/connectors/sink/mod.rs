@@ -11,7 +11,8 @@
 //!   follows. With `on_overrun = "fail"` the sink fails instead, until `connector resume --skip` or `connector reset`.
 //! - **Lost token.** The catalog hears of checkpoints about every 10 s. A target that is behind the catalog has lost data, and the
 //!   sink fails. `resume --skip` goes on from the catalog's checkpoint.
-//! - **Dead letters.** A change that the target refuses for good is stored in `NAME-dead` before the commit that passes it.
+//! - **Dead letters.** A change that the target refuses for good, or on which `where` fails, is stored in `NAME-dead`
+//!   before the commit that passes it.
 //! - **Fencing.** A task fences its predecessors and then reads the checkpoint, but only while its node holds its lease.
 //! - **Lag** is the time since the sink last had every change committed, less the target's `max_age`. It grows while the target is down.
 

@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use futures_util::FutureExt;
 use tokio::sync::watch;
 
-use super::{Item, Target, batch::Batch, letter::dead_letter};
+use super::{Item, Rejected, Target, batch::Batch, letter::dead_letter};
 use crate::{
     dead_letters::DeadLetters,
     definition::SinkDefinition,
@@ -127,16 +127,21 @@ impl Task<'_> {
         ))
     }
 
-    async fn write(&mut self, Batch { items, rows, bytes, .. }: Batch) -> Fallible<()> {
+    async fn write(&mut self, Batch { items, failed, rows, bytes, .. }: Batch) -> Fallible<()> {
+        self.store_dead_letters(&failed).await?;
         if items.is_empty() {
             return Ok(());
         }
         let read_us = self.grid.mono_us();
         let rejected = self.target.write(items).await.inspect_err(|fault| self.stall(fault))?;
-        let letters = rejected.iter().map(|one| dead_letter(&self.definition.map.map, one)).collect();
-        self.dead_letters.store(letters).await?;
+        self.store_dead_letters(&rejected).await?;
         self.writer.written(rows.saturating_sub(rejected.len() as u64), bytes, read_us);
         Ok(())
+    }
+
+    async fn store_dead_letters(&mut self, rejected: &[Rejected]) -> Fallible<()> {
+        let letters = rejected.iter().map(|one| dead_letter(&self.definition.map.map, one)).collect();
+        self.dead_letters.store(letters).await
     }
 
     async fn commit(&mut self) -> Fallible<()> {

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::store::Record;
-use embergrid_base::types::{Position, RowVersion};
+use embergrid_base::types::{Error, Position, RowVersion};
 
 /// The kind of change to a row, as seen through the subscription's predicate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,6 +54,8 @@ pub struct Event {
     pub version: RowVersion,
     /// The entry that changed it; none in a snapshot. To resume there is to miss nothing after this event.
     pub at: Option<Position>,
+    /// The error of the predicate on this row. Such an event is only a report, sent whatever its kind: the row is not selected.
+    pub failure: Option<Box<Error>>,
 }
 
 impl Event {
@@ -62,9 +64,10 @@ impl Event {
         u32::try_from(self.row_bytes().div_ceil(CREDIT_BYTES)).unwrap_or(u32::MAX)
     }
 
-    /// The bytes of its rows.
+    /// The bytes of its rows, and of its failure.
     pub fn row_bytes(&self) -> usize {
-        self.row.size() + self.old.as_ref().map_or(0, Record::size)
+        let failure = self.failure.as_ref().map_or(0, |error| size_of::<Error>() + error.to_string().len());
+        self.row.size() + self.old.as_ref().map_or(0, Record::size) + failure
     }
 }
 

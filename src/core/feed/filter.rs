@@ -36,46 +36,60 @@ impl RowFilter {
         view.maps.get(&self.map()).map_or(Ok(()), |map| self.upgrade(&map.map))
     }
 
-    /// The row as part of a snapshot.
-    pub(super) fn snapshot(&self, row: Record, steps: &StepBudget) -> Result<Option<Event>> {
-        Ok(self.matches(&row, steps)?.then(|| Event {
-            kind: EventKind::Snapshot,
-            version: row.row_version(),
-            row,
-            old: None,
-            at: None,
-        }))
+    /// Evaluates the condition within the budget of one row, and charges the steps to the turn.
+    fn select(&self, row: Option<&Record>, turn: &StepBudget) -> Result<Result<bool>> {
+        let steps = StepBudget::for_row();
+        let selected = row.map_or(Ok(Ok(false)), |row| self.evaluate(row, &steps));
+        turn.spend(steps.spent());
+        selected
     }
 
-    /// The event that a change in the entry at `at` causes for the subscription, if any.
-    pub(super) fn event(&self, change: &Change, at: Position, steps: &StepBudget) -> Result<Option<Event>> {
-        // A change of the expiry alone is no event.
-        if matches!(change, Change::Ttl { .. }) {
-            return Ok(None);
-        }
-        let Some((_, old, new)) = change.row().filter(|(map, _, _)| *map == self.map()) else {
-            return Ok(None);
-        };
-        let selected =
-            |record: Option<&Record>| record.map_or(Ok(false), |record| self.matches(record, steps));
-        let (was_in, is_in) = (selected(old)?, selected(new)?);
-        Ok(match (old.filter(|_| was_in), new) {
-            (old, Some(new)) if is_in => Some(Event {
-                kind: if old.is_some() { EventKind::Updated } else { EventKind::Added },
-                row: new.clone(),
-                old: old.cloned(),
-                version: new.row_version(),
-                at: Some(at),
-            }),
-            (Some(_), Some(_)) if Mutant::HidesLeaving.is_on() => None,
-            (Some(old), new) => Some(Event {
-                kind: EventKind::Removed,
-                row: old.clone(),
-                old: Some(old.clone()),
-                version: new.map_or(RowVersion(at.seq.0), Record::row_version),
-                at: Some(at),
-            }),
-            (None, _) => None,
+    /// The row as part of a snapshot.
+    pub(super) fn snapshot(&self, row: &Record, turn: &StepBudget) -> Result<Option<Event>> {
+        Ok(match self.select(Some(row), turn)? {
+            Ok(false) => None,
+            selected => {
+                Some(Event { failure: selected.err().map(Box::new), ..event(EventKind::Snapshot, row, None) })
+            }
         })
     }
+
+    /// Emits the events of a change in the entry at `at`. A row on which the condition begins to fail leaves the selection.
+    pub(super) fn events(
+        &self,
+        change: &Change,
+        at: Position,
+        turn: &StepBudget,
+        mut emit: impl FnMut(Event),
+    ) -> Result<()> {
+        // A change of the expiry alone is no event.
+        if matches!(change, Change::Ttl { .. }) {
+            return Ok(());
+        }
+        let Some((_, old, new)) = change.row().filter(|(map, _, _)| *map == self.map()) else {
+            return Ok(());
+        };
+        let (was_in, is_in) = (self.select(old, turn)?, self.select(new, turn)?);
+        match (old.filter(|_| was_in == Ok(true)), new) {
+            (old, Some(new)) if is_in == Ok(true) => {
+                let kind = if old.is_some() { EventKind::Updated } else { EventKind::Added };
+                emit(Event { old: old.cloned(), ..event(kind, new, Some(at)) });
+            }
+            (Some(_), Some(_)) if Mutant::HidesLeaving.is_on() => {}
+            (Some(old), new) => emit(Event {
+                old: Some(old.clone()),
+                version: new.map_or(RowVersion(at.seq.0), Record::row_version),
+                ..event(EventKind::Removed, old, Some(at))
+            }),
+            (None, _) => {}
+        }
+        if let (Some(new), Err(error)) = (new, is_in) {
+            emit(Event { failure: Some(Box::new(error)), ..event(EventKind::Added, new, Some(at)) });
+        }
+        Ok(())
+    }
+}
+
+fn event(kind: EventKind, row: &Record, at: Option<Position>) -> Event {
+    Event { kind, row: row.clone(), old: None, version: row.row_version(), at, failure: None }
 }

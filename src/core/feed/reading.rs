@@ -5,11 +5,7 @@ use std::mem;
 use smallvec::SmallVec;
 
 use super::{Event, EventKinds, Source, event::cost, subscriber::Rows};
-use crate::{
-    expr::{MAX_ROW_STEPS, StepBudget},
-    filter::RowFilter,
-    partition::Change,
-};
+use crate::{expr::StepBudget, filter::RowFilter, partition::Change};
 use embergrid_base::{
     mutant::Mutant,
     types::{Error, Position, Result},
@@ -19,8 +15,6 @@ use embergrid_base::{
 const EVENTS_A_MESSAGE: usize = 256;
 /// A message that holds this many bytes takes no further entry or row.
 const BYTES_A_MESSAGE: usize = 256 << 10;
-/// The steps that the condition may take on one change: on the row before it, and after it.
-const CHANGE_STEPS: u64 = 2 * MAX_ROW_STEPS;
 /// The steps to read a change of another map.
 const READ_STEPS: u64 = 20;
 
@@ -71,10 +65,7 @@ impl<'a> Batch<'a> {
         while !self.is_full()
             && let Some(row) = rows.as_slice().first()
         {
-            let steps = StepBudget::for_row();
-            let event = filter.snapshot(row.clone(), &steps);
-            self.steps.spend(steps.spent());
-            if !self.push(event?) {
+            if !self.push(filter.snapshot(row, self.steps)?) {
                 break;
             }
             rows.next();
@@ -108,16 +99,19 @@ impl<'a> Batch<'a> {
                     *partial = Partial { changes: number, events };
                     return Reading::UpTo(read);
                 }
-                let steps = StepBudget::new(CHANGE_STEPS);
-                let event = match change {
-                    Change::Catalog(catalog) => filter.follow(catalog, source.view).map(|()| None),
-                    change if is_unseen(change) => filter.event(change, entry.position, &steps),
-                    _ => Ok(None),
+                let emit = |event: Event| {
+                    if self.kinds.contains(event.kind) || event.failure.is_some() {
+                        events.push(event);
+                    }
                 };
-                self.steps.spend(READ_STEPS + steps.spent());
-                match event {
-                    Ok(event) => events.extend(event.filter(|event| self.kinds.contains(event.kind))),
-                    Err(error) => return Reading::Ended(read, error),
+                let result = match change {
+                    Change::Catalog(catalog) => filter.follow(catalog, source.view),
+                    change if is_unseen(change) => filter.events(change, entry.position, self.steps, emit),
+                    _ => Ok(()),
+                };
+                self.steps.spend(READ_STEPS);
+                if let Err(error) = result {
+                    return Reading::Ended(read, error);
                 }
             }
             if !self.push(mem::take(&mut events)) {

@@ -95,6 +95,9 @@ fn line(effect: &Effect) -> String {
 }
 
 fn event(event: &Event) -> String {
+    if let Some(error) = &event.failure {
+        return format!("failed {}", error.message);
+    }
     let map = if event.row.value().len() < 9 { PLAIN } else { SCORED };
     let show = |record: &Record| shown(map, record);
     let at = event.at.map_or(String::new(), |at| format!(" at {}", at.seq));
@@ -479,15 +482,27 @@ fn who_has_much_to_hear_lets_others_have_their_turn() {
 }
 
 #[test]
-fn a_condition_that_takes_too_many_steps_ends_the_subscription() {
+fn a_row_on_which_the_condition_fails_is_reported_and_not_selected() {
+    const FAILED: &str = "failed in `1 / LENGTH(this) = 1` an integer is divided by zero";
+    let mut stream = Stream::new();
+    stream.put("a", "");
+    let snapshot = stream.subscribe("plain", Some("1 / LENGTH(this) = 1"), Start::Snapshot, 100);
+    assert_eq!(snapshot, [&format!("snapshot {FAILED}"), "snapshot end 2"]);
+    assert_eq!(stream.put("a", "x"), ["(2, 3] added a=x@3 at 3"]);
+    assert_eq!(stream.put("a", ""), [format!("(3, 4] removed a=x@3 v4 at 4, {FAILED}")]);
+    assert_eq!(stream.put("a", "xx"), NOTHING);
+}
+
+#[test]
+fn a_condition_that_takes_too_many_steps_fails_on_that_row_alone() {
     let mut stream = Stream::new();
     let condition = format!("CAST(this AS VARCHAR) LIKE '%{}b%'", "a_".repeat(1_000));
-    stream.subscribe("plain", Some(&condition), Start::Now, 100);
+    stream.subscribe("plain", Some(&condition), Start::Now, 1_000);
     assert_eq!(stream.put("short", "aaa"), NOTHING);
     let told = stream.put("long", &"a".repeat(100_000));
     assert_eq!(told.len(), 1);
-    assert!(told[0].starts_with("end: row long: in `CAST") && told[0].contains("steps"), "{told:?}");
-    assert!(stream.feed.is_idle());
+    assert!(told[0].contains("failed in `CAST") && told[0].contains("steps"), "{told:?}");
+    assert!(!stream.feed.is_idle());
 }
 
 /// Cards that are bound, with a subscription to those that satisfy the condition; a job has scored all of them in one entry.

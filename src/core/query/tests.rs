@@ -107,7 +107,7 @@ fn results_do_not_depend_on_the_pages() {
         ("SELECT id / 4 AS q FROM m GROUP BY q ORDER BY max(id) DESC", "1; 0"),
         ("SELECT card FROM m GROUP BY 1 HAVING max(x) = 0.1", "'a'"),
         ("SELECT DISTINCT length(card) FROM m ORDER BY 1", "0; 1; 2"),
-        ("SELECT id FROM m WHERE 1 / (id - 1) = 1", "2"),
+        ("SELECT id FROM m WHERE id <> 1 AND 1 / (id - 1) = 1", "2"),
     ] {
         for page_rows in [1, 2, 6] {
             assert_eq!(run(text, page_rows).as_deref(), Ok(expected), "{text}");
@@ -158,6 +158,11 @@ fn unsupported_sql_is_refused() {
         ("SELECT id FROM m ORDER BY 'id'", "without single quotes"),
         ("SELECT id FROM m ORDER BY v", "vector"),
         ("SELECT *, x FROM m", "two columns `x`"),
+        (
+            "SELECT id FROM m WHERE 1 / (id - 2) = 1",
+            "row 2: in `1 / (id - 2) = 1` an integer is divided by zero",
+        ),
+        ("SELECT id FROM m GROUP BY id HAVING 1 / (id - 2) = 1", "divided by zero"),
         ("SELECT 1 / (id - 2) FROM m", "row 2: in `1 / (id - 2)` an integer is divided by zero"),
         ("SELECT sum(n) FROM m GROUP BY card", "in `sum(n)` a sum of integers overflows"),
         (&format!("SELECT id FROM m ORDER BY 1{}", ",1".repeat(64)), "more than 64 times"),

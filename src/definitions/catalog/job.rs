@@ -33,7 +33,7 @@ pub struct Job {
     /// The error that has paused it.
     pub pause_reason: Option<String>,
     /// The id of the request that has started an update, by which a retry is recognized.
-    pub(super) request_id: Option<u64>,
+    pub request_id: Option<u64>,
     /// The number of rows when the job began, as an estimate of the work.
     pub rows: u64,
     /// The results of the rows in finished partitions.

@@ -67,10 +67,19 @@ pub enum Incident {
     MissedRead(String),
     /// A write was acknowledged before its events were delivered.
     LateDelivery,
+    /// The `where` of this feature has failed on an event, which its window skips.
+    WindowError(String),
     /// The expression of this computed column has failed on a row.
     ComputeError(String),
     /// An overwrite has filled this column, which was null and which a window reads: it may be a label.
     UndeclaredLabel(String),
+}
+
+impl Incident {
+    /// The failure of the `where` of the feature in this column.
+    pub fn window_error(schema: &Schema, column: usize) -> Incident {
+        Incident::WindowError(schema.columns()[column].name.clone())
+    }
 }
 
 impl Enricher {
@@ -121,6 +130,7 @@ impl Enricher {
 
     /// The events of a row, with the series that were added after `added.start` and up to `added.end`. `time_of` gives the time
     /// of the row's event in a section, or none if it has none there. An event that no series takes is left out.
+    /// `failed` gets the column of each feature whose `where` fails.
     ///
     /// # Errors
     /// `invalid` if an expression fails on the row.
@@ -129,6 +139,7 @@ impl Enricher {
         row: &Source<'_>,
         added: Range<SchemaId>,
         time_of: impl Fn(&Windows) -> Option<Timestamp>,
+        failed: &mut dyn FnMut(usize),
     ) -> Result<Vec<SectionEvent>> {
         let mut events = Vec::new();
         for (section, windows) in self.windows() {
@@ -136,7 +147,7 @@ impl Enricher {
             let plan = &windows.plan;
             let series = plan.series_upto(added.start)..plan.series_upto(added.end);
             if let Some(entity) = section.key(row)?
-                && let Some(event) = plan.partial_event(row, time, series)?
+                && let Some(event) = plan.partial_event(row, time, series, failed)?
             {
                 events.push(SectionEvent { section: section.number, entity, event });
             }

@@ -2,7 +2,7 @@
 
 use super::{
     Expr, Scope, Source,
-    eval::{Fault, Truth, test},
+    eval::{Truth, test},
     missing,
     node::{Comparison, Node},
     value::{Type, Value},
@@ -47,14 +47,13 @@ impl Predicate {
         self.truth(source).map_err(|fault| fault.explain(self.text()))
     }
 
-    /// Whether it is true. What is unknown (null) or an error, such as a division by zero, is not. A condition that exhausts the
-    /// step budget is refused: other rows would take as long.
+    /// Whether it is true, and neither false nor null.
+    ///
+    /// # Errors
+    /// Those of [`Expr::eval`].
     #[inline]
     pub fn matches(&self, source: &Source<'_>) -> Result<bool> {
-        match self.truth(source) {
-            Err(Fault::Steps) => Err(Fault::Steps.explain(self.text())),
-            truth => Ok(truth == Ok(Some(true))),
-        }
+        self.truth(source).map(|truth| truth == Some(true)).map_err(|fault| fault.explain(self.text()))
     }
 
     /// Whether it is true as a rule. None if it fails, or depends on a [missing](embergrid_base::row::RowRef::is_missing) value.

@@ -140,12 +140,18 @@ impl Plan {
     }
 
     /// Packs the [`Event`] of a row, at its [event time](Plan::event_time). `is_replaced` says that
-    /// this is not the time that the writer stated.
+    /// this is not the time that the writer stated. A feature whose `where` fails skips the event, and `failed` gets its column.
     ///
     /// # Errors
-    /// `invalid` if an expression fails on the row, or a value for `first` or `last` is too long.
-    pub fn event(&self, row: &Source<'_>, time: Timestamp, is_replaced: bool) -> Result<Vec<u8>> {
-        self.pack_event(row, time, is_replaced, 0..self.series.len())
+    /// `invalid` if `of` fails on the row, the steps run out, or a value for `first` or `last` is too long.
+    pub fn event(
+        &self,
+        row: &Source<'_>,
+        time: Timestamp,
+        is_replaced: bool,
+        failed: &mut dyn FnMut(usize),
+    ) -> Result<Vec<u8>> {
+        self.pack_event(row, time, is_replaced, 0..self.series.len(), failed)
     }
 
     /// Packs an event for `series` only. `None` if it affects none of them. The errors are those of [`Plan::event`].
@@ -154,8 +160,9 @@ impl Plan {
         row: &Source<'_>,
         time: Timestamp,
         series: Range<usize>,
+        failed: &mut dyn FnMut(usize),
     ) -> Result<Option<Vec<u8>>> {
-        let event = self.pack_event(row, time, false, series.clone())?;
+        let event = self.pack_event(row, time, false, series.clone(), failed)?;
         let is_taken = Event(&event).samples().take(series.end).any(|sample| sample.is_some());
         Ok(is_taken.then_some(event))
     }
@@ -166,13 +173,14 @@ impl Plan {
         time: Timestamp,
         is_replaced: bool,
         taken: Range<usize>,
+        failed: &mut dyn FnMut(usize),
     ) -> Result<Vec<u8>> {
         let mut event = Vec::with_capacity(9 + 10 * self.series.len());
         event.extend_from_slice(&time.0.to_le_bytes());
         event.push(u8::from(is_replaced));
         (0..taken.start).for_each(|_| push_sample(&mut event, None));
         for series in self.series.get(taken).unwrap_or_default() {
-            series.sample(row, &mut event).map_err(|error| {
+            series.sample(row, &mut event, failed).map_err(|error| {
                 let of_values = series.features.iter().find(|feature| feature.aggregate.is_some());
                 let column = of_values.unwrap_or(&series.features[0]).column;
                 error.within(format_args!("rolling feature `{}`", self.schema.columns()[column].name))
@@ -211,6 +219,12 @@ impl Plan {
     pub fn columns(&self) -> impl Iterator<Item = usize> + '_ {
         let active = self.series.iter().flat_map(|series| &series.features).map(|feature| feature.column);
         active.chain(self.retired.iter().copied())
+    }
+
+    /// The columns of the features that have a `where`.
+    pub fn conditional_columns(&self) -> impl Iterator<Item = usize> + '_ {
+        let series = self.series.iter().filter(|series| series.condition.is_some());
+        series.flat_map(|series| &series.features).map(|feature| feature.column)
     }
 
     /// The columns of the features of these series, without retired ones.
@@ -271,10 +285,20 @@ impl Plan {
 }
 
 impl SeriesPlan {
+    /// Whether a row satisfies `where`. Exhausted steps are an error, because all series share them.
+    fn selects(&self, row: &Source<'_>, failed: &mut dyn FnMut(usize)) -> Result<bool> {
+        match self.condition.as_ref().map_or(Ok(true), |condition| condition.matches(row)) {
+            Err(_) if !row.steps().is_exhausted() => {
+                self.features.iter().for_each(|feature| failed(feature.column));
+                Ok(false)
+            }
+            selected => selected,
+        }
+    }
+
     /// Appends what this series takes from a row.
-    fn sample(&self, row: &Source<'_>, event: &mut Vec<u8>) -> Result<()> {
-        let is_selected = !self.features.is_empty()
-            && self.condition.as_ref().map_or(Ok(true), |condition| condition.matches(row))?;
+    fn sample(&self, row: &Source<'_>, event: &mut Vec<u8>, failed: &mut dyn FnMut(usize)) -> Result<()> {
+        let is_selected = !self.features.is_empty() && self.selects(row, failed)?;
         let Some(of) = self.of.as_ref().filter(|_| is_selected) else {
             // A series of numbers may go on counting events after the features of its values are retired.
             let null = f64::NAN.to_le_bytes();

@@ -71,7 +71,7 @@ impl Entity {
     }
 
     fn add(&mut self, time: i64, x: Option<f64>) {
-        let event = self.with_row(x, |row| self.plan.event(row, Timestamp(time), false).unwrap());
+        let event = self.with_row(x, |row| self.plan.event(row, Timestamp(time), false, &mut drop).unwrap());
         self.state = WindowState(&self.state).fold(&self.plan.layout, Event(&event));
         if let Some(x) = x {
             self.events.insert(self.events.partition_point(|event| event.0 <= time), (time, x));

@@ -14,6 +14,7 @@ pub(super) struct Clients {
     pub(super) subscriptions: Family<Gauge>,
     pub(super) events: Family<Counter>,
     pub(super) overruns: Family<Counter>,
+    pub(super) subscription_errors: Family<Counter>,
     pub(super) lost_audit_lines: Family<Counter>,
 }
 
@@ -26,6 +27,12 @@ impl Clients {
             events: Family::new(
                 "embergrid_events_total",
                 "Events sent to subscribers.",
+                &["map"],
+                Counter::default,
+            ),
+            subscription_errors: Family::new(
+                "embergrid_subscription_errors_total",
+                "Rows and changes that a subscriber did not get, because its condition failed on them.",
                 &["map"],
                 Counter::default,
             ),
@@ -49,6 +56,7 @@ impl Clients {
         self.subscriptions.write(out)?;
         self.events.write(out)?;
         self.overruns.write(out)?;
+        self.subscription_errors.write(out)?;
         self.lost_audit_lines.write(out)
     }
 }

@@ -16,6 +16,8 @@ pub struct EnrichedMap<'a> {
     pub sections: Vec<String>,
     /// Whether its writes deliver events to other partitions.
     pub has_deliveries: bool,
+    /// Its features that have a `where`.
+    pub conditional_features: Vec<&'a str>,
     /// Its computed columns.
     pub computed: Vec<&'a str>,
     /// The nullable columns that its windows read.
@@ -26,6 +28,7 @@ pub struct EnrichedMap<'a> {
 #[derive(Debug)]
 pub struct EnrichmentMetrics {
     missed_reads: Family<Counter>,
+    window_errors: Family<Counter>,
     late_deliveries: Family<Counter>,
     compute_errors: Family<Counter>,
     undeclared_labels: Family<Counter>,
@@ -41,6 +44,12 @@ impl EnrichmentMetrics {
                 "embergrid_context_missed_reads_total",
                 "Writes that got nulls for a section of their context, because it could not be read.",
                 &["map", "section"],
+                Counter::default,
+            ),
+            window_errors: Family::new(
+                "embergrid_window_errors_total",
+                "Events that a feature has skipped, because its `where` failed on them.",
+                &["map", "feature"],
                 Counter::default,
             ),
             late_deliveries: Family::new(
@@ -86,6 +95,11 @@ impl EnrichmentMetrics {
         self.late_deliveries.with(&[map])
     }
 
+    /// Events on which the `where` of this feature has failed.
+    pub fn window_errors(&self, map: &str, feature: &str) -> Arc<Counter> {
+        self.window_errors.with(&[map, feature])
+    }
+
     /// Failed evaluations of this computed column.
     pub fn compute_errors(&self, map: &str, column: &str) -> Arc<Counter> {
         self.compute_errors.with(&[map, column])
@@ -100,12 +114,15 @@ impl EnrichmentMetrics {
     /// Prometheus does not see the increase with which a series first appears.
     pub fn observe_maps(&self, maps: &[EnrichedMap<'_>]) {
         let (mut sections, mut delivering, mut computed, mut inputs) = (vec![], vec![], vec![], vec![]);
+        let mut conditional = vec![];
         for map in maps {
+            conditional.extend(map.conditional_features.iter().map(|feature| vec![map.name, *feature]));
             sections.extend(map.sections.iter().map(|section| vec![map.name, section.as_str()]));
             delivering.extend(map.has_deliveries.then(|| vec![map.name]));
             computed.extend(map.computed.iter().map(|column| vec![map.name, *column]));
             inputs.extend(map.window_inputs.iter().map(|column| vec![map.name, *column]));
         }
+        self.window_errors.set_series(&conditional);
         self.missed_reads.set_series(&sections);
         self.late_deliveries.set_series(&delivering);
         self.compute_errors.set_series(&computed);
@@ -119,6 +136,7 @@ impl EnrichmentMetrics {
     }
 
     pub(super) fn write(&self, out: &mut String) -> fmt::Result {
+        self.window_errors.write(out)?;
         self.missed_reads.write(out)?;
         self.late_deliveries.write(out)?;
         self.undelivered.write(out)?;
@@ -142,6 +160,7 @@ mod tests {
             name: "payments",
             sections: ["merchant", "customer", "merchant"].map(String::from).into(),
             has_deliveries: true,
+            conditional_features: vec!["large"],
             computed: vec!["ratio"],
             window_inputs: vec!["refund"],
         }]);
@@ -151,6 +170,7 @@ mod tests {
         assert_eq!(
             text.lines().filter(|line| !line.starts_with('#')).collect::<Vec<_>>(),
             [
+                r#"embergrid_window_errors_total{map="payments",feature="large"} 0"#,
                 r#"embergrid_context_missed_reads_total{map="payments",section="customer"} 0"#,
                 r#"embergrid_context_missed_reads_total{map="payments",section="merchant"} 2"#,
                 r#"embergrid_context_late_deliveries_total{map="payments"} 0"#,

@@ -153,6 +153,11 @@ impl Metrics {
         self.clients.overruns.with(&[map])
     }
 
+    /// Rows of a map on which the condition of a subscription has failed.
+    pub fn subscription_errors(&self, map: &str) -> Arc<Counter> {
+        self.clients.subscription_errors.with(&[map])
+    }
+
     /// Out-of-order events of this kind, in a map with rolling features.
     pub fn untimely_events(&self, map: &str, kind: &str) -> Arc<Counter> {
         self.maps.untimely_events.with(&[map, kind])

@@ -12,6 +12,7 @@ use embergrid_net::telemetry::{EnrichedMap, EnrichmentMetrics};
 pub(super) fn count(metrics: &EnrichmentMetrics, map: &str, incident: &Incident) {
     let counter = match incident {
         Incident::MissedRead(section) => metrics.missed_reads(map, &mask_literals(section)),
+        Incident::WindowError(feature) => metrics.window_errors(map, feature),
         Incident::LateDelivery => metrics.late_deliveries(map),
         Incident::ComputeError(column) => metrics.compute_errors(map, column),
         Incident::UndeclaredLabel(column) => metrics.undeclared_labels(map, column),
@@ -40,6 +41,8 @@ fn label_values(view: &MapView) -> Option<EnrichedMap<'_>> {
         window_inputs: view.window_inputs.iter().map(|at| columns[*at].name.as_str()).collect(),
         ..EnrichedMap::default()
     };
+    let conditional = view.plans().flat_map(|(_, plan)| plan.conditional_columns());
+    map.conditional_features = conditional.map(|at| columns[at].name.as_str()).collect();
     if let Some(enricher) = &view.enricher {
         // A section of windows is named by its entity, which may be an expression.
         map.sections = enricher.active().map(|section| mask_literals(&section.name)).collect();

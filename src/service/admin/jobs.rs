@@ -57,7 +57,13 @@ impl Service {
                     "an update job takes neither a binding nor `backfill` or `recompute`",
                 ));
             }
-            let rows = size::size(&self.grid, self.map(&map)?.map.id).await?;
+            let id = self.map(&map)?.map.id;
+            let is_repeated =
+                request_id.is_some() && self.grid.catalog().jobs().any(|job| job.request_id == request_id);
+            if let Some(condition) = r#where.as_deref().filter(|_| !is_repeated) {
+                self.try_condition(caller, id, condition).await?;
+            }
+            let rows = size::size(&self.grid, id).await?;
             let decides_again = update.decide_again;
             let update = (row_update(caller, update)?, decides_again);
             return self.grid.start_update(&map, update, r#where, rows, request_id, caller.id()).await;

@@ -1,6 +1,6 @@
 //! The scan that counts rows.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
@@ -10,7 +10,7 @@ use super::{
     task::within_time_limit,
 };
 use crate::{Caller, Service, audit::detail, size::size};
-use embergrid_base::types::{BindingId, Error, Result, Timestamp, shown_name};
+use embergrid_base::types::{BindingId, Class, Error, MapId, Result, Timestamp, shown_name};
 use embergrid_core::{
     catalog::{Action, Map},
     expr::{Predicate, StepBudget},
@@ -18,6 +18,9 @@ use embergrid_core::{
     partition::MapView,
     store::Record,
 };
+
+/// The longest time by which [`Service::try_condition`] delays the start of a job.
+const TRIAL_TIME: Duration = Duration::from_secs(2);
 
 impl Service {
     /// The number of rows of a map that satisfy a SQL condition, or of all. Each partition counts once, or the call fails.
@@ -40,6 +43,26 @@ impl Service {
             return Ok(0);
         }
         self.count_by_scan(caller, map, None, Some(found.id)).await
+    }
+
+    /// Dry run of an update job's condition, so that it fails before the job changes any row. Rows that cannot be read within
+    /// [`TRIAL_TIME`] are left to the job.
+    pub(crate) async fn try_condition(&self, caller: &Caller, map: MapId, condition: &str) -> Result<()> {
+        let spec = CountSpec {
+            condition: Some(condition.to_owned()),
+            now: self.grid.cluster_time(),
+            without_score: None,
+        };
+        let compiled = CompiledScan::<Count>::compile(&self.grid, map, spec)?;
+        let scanning = async {
+            let mut scan = DistributedScan::new(self, caller, compiled)?;
+            while scan.next(u64::MAX).await?.is_some() {}
+            Ok::<_, Error>(())
+        };
+        match tokio::time::timeout(TRIAL_TIME, scanning).await {
+            Ok(Err(error)) if error.class == Class::Invalid => Err(error.within("no row was updated")),
+            _ => Ok(()),
+        }
     }
 
     async fn count_by_scan(

@@ -103,8 +103,7 @@ async fn a_job_changes_only_matching_rows_and_counts_those_that_it_cannot() {
 
     let job = map.invoke_where(None, &Invocation::new("counter", "one").unwrap()).await.unwrap();
     assert_eq!(counts(&over(&client, job.job).await), ("failed", 0, 6));
-    let job = over(&client, map.execute_where(Some("n / 0 > 1"), "SET n = 1").await.unwrap().job).await;
-    assert!(counts(&job) == ("failed", 0, 6) && job.refusal().contains("divided by zero"), "{job:?}");
+    assert_fails(map.execute_where(Some("9 / (n - 3) <> 0"), "SET n = 1").await, "no row was updated: row 3");
     let job = map.execute_where(Some("n >= 2"), "SET n = CASE WHEN n <> 4 THEN n + 10 END").await.unwrap();
     let job = over(&client, job.job).await;
     assert_eq!(counts(&job), ("done", 3, 1));
@@ -169,6 +168,26 @@ async fn a_job_that_stops_within_a_partition_counts_its_rows() {
     assert_eq!(counts(&client.jobs().await.unwrap()[0]), ("paused", 2, 0));
     assert_fails(map.invoke_where(Some(" ABS(\"cents\")>0"), &fee).await, "already");
     assert_eq!(counts(&client.cancel_job(job.job).await.unwrap()), ("cancelled", 2, 0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_job_fails_at_a_later_row_on_which_its_condition_fails() {
+    let node = node::start().await;
+    let client = node.client().await;
+    deploy(&client, "balance-check").await;
+    let map = client.map("accounts").await.unwrap();
+    map.put_all([("a", json!({ "cents": 9 }))]).await.unwrap();
+    let fee = Invocation::new("balance-check", &json!({ "cents": 5 })).unwrap();
+    let job = over(&client, map.invoke_where(Some("9 / cents > 0"), &fee).await.unwrap().job).await;
+    assert_eq!(counts(&job), ("paused", 0, 0), "its model is missing");
+    map.put_all([("a", json!({ "cents": 0 }))]).await.unwrap();
+    client.resume_job(job.job).await.unwrap();
+    let job = over(&client, job.job).await;
+    assert_eq!(counts(&job), ("failed", 0, 1));
+    assert!(
+        job.reason().contains("its condition fails") && job.refusal().starts_with("row a: in"),
+        "{job:?}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

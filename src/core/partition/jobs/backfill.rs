@@ -101,6 +101,8 @@ pub struct Rebuild {
     pub tally: JobTally,
     /// The error of the first row that was skipped because a write of it would have been refused.
     pub refusal: Option<Error>,
+    /// The number of rows on which the `where` of an added feature has failed, by its column.
+    pub window_errors: BTreeMap<usize, u64>,
 }
 
 impl Rebuild {
@@ -138,6 +140,7 @@ impl Rebuild {
             window_state: Vec::new(),
             tally: JobTally::default(),
             refusal: None,
+            window_errors: BTreeMap::new(),
         }
     }
 
@@ -198,7 +201,12 @@ impl Rebuild {
         // An outlier is folded as one whose time was replaced, unless it would then share the fallback of unrelated ones.
         let is_replaced = (is_outlier && !WindowState(&self.window_state).is_far_beyond_replaced(time.0))
             || time != plan.stated_time(row);
-        let event = plan.event(&source, time, is_replaced).map_err(in_row)?;
+        let failed = &mut |column| {
+            if columns.contains(&column) {
+                *self.window_errors.entry(column).or_default() += 1;
+            }
+        };
+        let event = plan.event(&source, time, is_replaced, failed).map_err(in_row)?;
         let after = WindowState(&self.window_state).fold(&plan.layout, Event(&event));
         let before = std::mem::replace(&mut self.window_state, after);
         if columns.iter().all(|column| !row.is_null(*column)) {

@@ -31,7 +31,7 @@ pub(crate) struct JobResults<'a> {
 pub(crate) struct Stored {
     pub(crate) changes: SmallVec<[Change; 1]>,
     pub(crate) outcome: Outcome,
-    /// The computed columns that have failed on its rows.
+    /// The expressions that have failed on its rows.
     pub(crate) incidents: Vec<Incident>,
 }
 

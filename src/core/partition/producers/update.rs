@@ -126,7 +126,7 @@ impl WritePath<'_> {
         let plan =
             self.view.update_plan(job).map_err(|error| Error { class: Class::Unavailable, ..error })?;
         let is_selected =
-            row.map_or(Ok(false), |row| plan.filter.matches_strictly(row, &StepBudget::for_row()))?;
+            row.map_or(Ok(false), |row| plan.filter.evaluate(row, &StepBudget::for_row())?)?;
         Ok(!is_selected && op.output.is_none())
     }
 

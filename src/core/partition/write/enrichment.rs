@@ -9,6 +9,7 @@ use smallvec::SmallVec;
 
 use super::{
     context::{Reads, SectionKeys, section_names},
+    events::report_window_error,
     operation::{Operation, Write},
     refresh::Refresh,
 };
@@ -16,7 +17,7 @@ use crate::{
     enrich::{Enricher, Progress, Rewrite, Section, Windows},
     expr::{Source, StepBudget},
     partition::{
-        MapView, Op,
+        Effect, MapView, Op,
         delivery::outbox::{Outgoing, check_targets},
         primary::log_writer::LogWriter,
     },
@@ -47,6 +48,7 @@ impl<'a, 'b> Enrichment<'a, 'b> {
         op: &Operation,
         write: &mut Write,
         refresh: Option<&Refresh>,
+        effects: &mut Vec<Effect>,
     ) -> Result<Option<Box<Reads>>> {
         let (request, replaced) = (&*op.request, write.old.as_ref());
         let (enricher, schema) = (self.enricher, &*self.enricher.schema);
@@ -73,8 +75,10 @@ impl<'a, 'b> Enrichment<'a, 'b> {
             None => rewrite.time.filter(|_| replaced.is_none()),
             Some(label) => row.i64(label).filter(|_| labelled.turned_true.contains(&label)).map(Timestamp),
         };
+        let failed = &mut report_window_error(self.view, op, effects);
         // The series that the row has not been sent with are left to the backfill, for its labels too.
-        let mut events = enricher.events(&source, SchemaId(0)..enricher.progress_of(row).sent, time_of)?;
+        let mut events =
+            enricher.events(&source, SchemaId(0)..enricher.progress_of(row).sent, time_of, failed)?;
         if !op.policy.stores {
             events.clear();
         }
@@ -125,7 +129,12 @@ impl<'a, 'b> Enrichment<'a, 'b> {
         let events = |row: RowRef<'_>, time: Option<Timestamp>| {
             let time_of = |windows: &Windows| windows.on.map_or(time, |label| old.i64(label).map(Timestamp));
             let (steps, sent) = (StepBudget::for_row(), self.enricher.progress_of(old).sent);
-            self.enricher.events(&Source::row(row, key.payload(), &steps), SchemaId(0)..sent, time_of)
+            self.enricher.events(
+                &Source::row(row, key.payload(), &steps),
+                SchemaId(0)..sent,
+                time_of,
+                &mut drop,
+            )
         };
         if events(old, Some(plan.stated_time(old)))? == events(new, rewrite.time)? {
             return Ok(());

@@ -9,6 +9,7 @@ use embergrid_base::{
 
 use super::operation::{Operation, Write};
 use crate::{
+    enrich::Incident,
     expr::{Source, StepBudget},
     partition::{
         Effect, MapView, WindowChange,
@@ -103,7 +104,9 @@ impl<'a, 'b> Events<'a, 'b> {
         }
         let steps = StepBudget::for_row();
         let source = Source::row(row, request.key.payload(), &steps);
-        let event = Record::new(&Parts::of(entity.packed(), &plan.event(&source, time, is_replaced)?));
+        let failed = &mut report_window_error(self.view, op, effects);
+        let event =
+            Record::new(&Parts::of(entity.packed(), &plan.event(&source, time, is_replaced, failed)?));
         let ready = if Mutant::ReadsBeforeBackfill.is_on() { usize::MAX } else { definition.ready };
         let value = with_known(
             &plan.schema,
@@ -118,5 +121,18 @@ impl<'a, 'b> Events<'a, 'b> {
             write.event = Some(AdmittedEvent { entity, event, definition, is_queued: false });
         }
         Ok(())
+    }
+}
+
+/// A callback that counts the failed `where` of the feature in a column.
+pub(super) fn report_window_error(
+    view: &MapView,
+    op: &Operation,
+    effects: &mut Vec<Effect>,
+) -> impl FnMut(usize) {
+    move |column| {
+        if let Some(schema) = view.map.schema().filter(|_| op.policy.is_counted) {
+            effects.push(Effect::Incident(view.map.clone(), Incident::window_error(schema, column)));
+        }
     }
 }

@@ -59,7 +59,7 @@ impl WritePath<'_> {
             .map(|old| Refresh::of(op, &map, old, &write.value, self.log.env.me))
             .transpose()?;
         let reads = match Enrichment::of(&self.log, &map) {
-            Some(enrichment) => enrichment.prepare(op, write, refresh.as_ref())?,
+            Some(enrichment) => enrichment.prepare(op, write, refresh.as_ref(), effects)?,
             None => None,
         };
         if let Some(refresh) = &refresh {

@@ -373,6 +373,8 @@ pub(super) fn progress(
     for part in parts {
         if job.finished.insert(part.partition) {
             job.tally += part.tally;
+            // The refusal of a failed partition explains the failure.
+            job.refusal.take_if(|_| part.failure.is_some() && part.refusal.is_some());
             job.refusal = job.refusal.take().or_else(|| part.refusal.as_deref().map(JobPart::truncated));
             job.reason = job.reason.take().or_else(|| part.failure.as_deref().map(JobPart::truncated));
             has_progressed = true;

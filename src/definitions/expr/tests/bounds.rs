@@ -132,7 +132,7 @@ fn what_takes_too_many_steps_is_refused() {
 }
 
 #[test]
-fn a_condition_that_takes_too_many_steps_is_not_just_false() {
+fn a_condition_that_fails_is_not_just_false() {
     let (schema, bytes) = (schema(), long(1_000_000));
     let row = RowRef::new(&schema, &bytes).unwrap();
     let matches = |text: &str| {
@@ -141,7 +141,7 @@ fn a_condition_that_takes_too_many_steps_is_not_just_false() {
         predicate.matches(&Source::row(row, KeyRef::I64(42), &steps))
     };
     assert_eq!(matches("name LIKE '%b%' OR name ILIKE '%A'"), Ok(true));
-    assert_eq!(matches("LENGTH(name || name) > 0"), Ok(false), "like other errors");
+    assert!(matches("LENGTH(name || name) > 0").unwrap_err().message.contains("longer than a row"));
     let error = matches(&vec!["LOWER(name) = ''"; 90].join(" OR ")).unwrap_err();
     assert_eq!(error.class, embergrid_base::types::Class::Invalid);
 }

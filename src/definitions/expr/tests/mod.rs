@@ -116,7 +116,7 @@ fn predicates_match_only_what_is_true() {
         ("small = 8", false),
         ("absent = 1", false),
         ("NULL", false),
-        ("1 / zero = 1", false),
+        ("zero <> 0 AND 1 / zero = 1", false),
     ] {
         assert_eq!(Predicate::parse(text, &scope).unwrap().matches(&source), Ok(expected), "{text}");
     }

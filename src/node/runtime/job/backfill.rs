@@ -20,6 +20,11 @@ pub(super) async fn backfill(target: Target, plan: Arc<Plan>, columns: Arc<[usiz
         barrier = backfill.ask(BackfillStep::Barrier).await?;
     }
     let rebuild = backfill.rebuild(&barrier, move |rebuild| rebuild.rows(&columns)).await?;
+    let Target { shared, map, .. } = &backfill.target;
+    for (column, rows) in rebuild.window_errors {
+        let feature = &backfill.plan.schema.columns()[column].name;
+        shared.metrics.enrichment().window_errors(&map.map.name, feature).add(rows);
+    }
     Ok(RowCounts { tally: rebuild.tally, refusal: rebuild.refusal })
 }
 

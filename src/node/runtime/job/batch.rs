@@ -25,6 +25,8 @@ pub(super) struct Batch {
     pub(super) tally: JobTally,
     /// The first error that a row was refused with.
     pub(super) refusal: Option<Error>,
+    /// The error of the job's condition on a row. Nothing of the batch is stored then.
+    pub(super) failure: Option<Error>,
     /// The rows that were scored, as they were read.
     pub(super) scored: Vec<Record>,
     /// The pending result of committing the scores.
@@ -69,10 +71,7 @@ pub(super) fn score(work: &Work, rows: Vec<Record>) -> Result<Batch> {
                 batch.note(work, &row, added)?;
             }
             Ok(false) => batch.tally.passed += 1,
-            Err(error) => {
-                batch.tally.refused += 1;
-                batch.refusal.get_or_insert(error);
-            }
+            Err(error) => return Ok(Batch { failure: Some(error), ..Batch::default() }),
         }
     }
     batch.rest = rows.collect();

@@ -53,10 +53,11 @@ async fn score(work: Work) -> Result<JobPart> {
         under_way: VecDeque::new(),
         tally: JobTally::default(),
         refusal: None,
+        failure: None,
         left: Vec::new(),
     };
     let mut place = Some(Cursor::default());
-    while let Some(here) = place {
+    while let Some(here) = place.filter(|_| pass.failure.is_none()) {
         let (rows, next) = reader.scan(map.map.id, here)?;
         reader.check(shared.clock.mono_us())?;
         pass.process(rows).await?;
@@ -65,11 +66,14 @@ async fn score(work: Work) -> Result<JobPart> {
     pass.drain(0).await?;
     // Retry rows that conflicted with a write, until either that write or this job has scored them.
     let mut backoff = RETRY;
-    while !pass.left.is_empty() {
+    while !pass.left.is_empty() && pass.failure.is_none() {
         tokio::time::sleep(backoff.next_delay(fastrand::u64(..))).await;
         let left = mem::take(&mut pass.left);
         pass.retry(left).await?;
         pass.drain(0).await?;
+    }
+    if let Some(error) = pass.failure {
+        return Ok(pass.work.target.report_failed_condition(pass.tally, error));
     }
     let refusal = pass.refusal.map(|error| error.to_string());
     Ok(JobPart { partition, tally: pass.tally, refusal, failure: None })
@@ -80,6 +84,8 @@ struct Pass {
     under_way: VecDeque<oneshot::Receiver<Result<Batch>>>,
     tally: JobTally,
     refusal: Option<Error>,
+    /// The error of the condition, which ends the pass.
+    failure: Option<Error>,
     /// Rows that had a write in progress, or have changed since they were scored.
     left: Vec<Record>,
 }
@@ -87,7 +93,7 @@ struct Pass {
 impl Pass {
     async fn process(&mut self, rows: Vec<Record>) -> Result<()> {
         let mut rows = rows.into_iter().peekable();
-        while rows.peek().is_some() {
+        while rows.peek().is_some() && self.failure.is_none() {
             let (mut some, mut bytes) = (Vec::with_capacity(BATCH_ROWS), 0);
             while let Some(row) = rows.next_if(|row| {
                 some.is_empty() || (some.len() < BATCH_ROWS && bytes + row.size() <= BATCH_BYTES)
@@ -125,6 +131,7 @@ impl Pass {
             self.begin(batch.rest);
         }
         self.tally += batch.tally;
+        self.failure = self.failure.take().or(batch.failure);
         self.refusal = self.refusal.take().or(batch.refusal);
         let Some(answer) = batch.answer else { return Ok(()) };
         if answered(answer).await?.applied {

@@ -18,7 +18,7 @@ const BATCH_WEIGHT: usize = 64 << 10;
 /// A job is paused when the same transient error has stopped it for so many seconds, so that its user learns of it.
 const STALL_SECONDS: u64 = 60;
 
-/// Updates the rows after the job's position. An error that a retry cannot mend pauses the job.
+/// Updates the rows after the job's position. A failing condition ends the job; any other lasting error pauses it.
 pub(super) async fn update(grid: &Grid, target: Target, job: JobId) -> Result<JobPart> {
     let result = visit_rows(grid, &target, job).await;
     if let Some(error) = result.as_ref().err().filter(|error| !error.is_transient()) {
@@ -36,7 +36,14 @@ async fn visit_rows(grid: &Grid, target: &Target, job: JobId) -> Result<JobPart>
     let plan = grid.newest_view().update_plan(job)?.clone();
     while !rows.is_empty() {
         let plan = plan.clone();
-        let (keys, rest) = blocking(move || Ok((next_keys(&mut rows, &plan)?, rows))).await?;
+        let (keys, rest) = blocking(move || Ok((next_keys(&mut rows, &plan), rows))).await?;
+        let keys = match keys {
+            Err(error) if !error.is_transient() => {
+                let tally = JobTally { kept: 0, done: position.done, refused: position.refused, passed: 0 };
+                return Ok(target.report_failed_condition(tally, error));
+            }
+            keys => keys?,
+        };
         rows = rest;
         if !keys.is_empty() {
             position = submit(target, job, keys).await?;
@@ -56,7 +63,7 @@ fn rows_after(target: &Target, position: &JobPosition) -> Result<(u64, Vec<Recor
     Ok((row_count, rows))
 }
 
-/// Takes the rows of one batch from the end. The partition evaluates the condition again, and counts a row on which it fails.
+/// Takes the rows of one batch from the end. The partition evaluates the condition again, as a row may change meanwhile.
 fn next_keys(rows: &mut Vec<Record>, plan: &UpdatePlan) -> Result<Vec<Key>> {
     let (mut keys, mut weight, turn) = (Vec::new(), 0, StepBudget::new(TURN_STEPS));
     while keys.len() < BATCH_ROWS
@@ -65,7 +72,7 @@ fn next_keys(rows: &mut Vec<Record>, plan: &UpdatePlan) -> Result<Vec<Key>> {
         && let Some(row) = rows.pop()
     {
         let steps = StepBudget::for_row();
-        if plan.filter.matches_strictly(&row, &steps).unwrap_or(true) {
+        if plan.filter.matches(&row, &steps)? {
             keys.push(Key::from_packed(row.key())?);
             weight += plan.weight(&row);
         }

@@ -7,7 +7,7 @@ use crate::runtime::{Grid, replies::answered, shared::Shared};
 use embergrid_base::types::{BindingId, Error, JobId, Key, MapId, PartitionId, Result, Timestamp};
 use embergrid_core::{
     binding::Compiled,
-    catalog::{Job, JobPart},
+    catalog::{Job, JobPart, JobTally},
     filter::RowFilter,
     partition::{AmendStep, JobBatch, JobWork, MapView, Outcome, RowCounts, ScoredRow},
     store::{Reader, Record, TableReader},
@@ -67,6 +67,17 @@ impl Target {
     /// The committed records of a table, read under the lease.
     pub(super) fn records(&self, table: MapId) -> Result<Vec<Record>> {
         Ok(self.reader.read_table(table, TableReader::rows, || self.shared.clock.mono_us())?)
+    }
+
+    /// The report that ends the job, because its condition fails on a row. The error quotes the row's key, so it is the refusal,
+    /// which only readers of the map see.
+    pub(super) fn report_failed_condition(&self, tally: JobTally, error: Error) -> JobPart {
+        let failure = "its condition fails on a row; the rows that it has changed stay so, and may be more than are counted";
+        let tally = JobTally { refused: tally.refused + 1, ..tally };
+        JobPart {
+            failure: Some(failure.to_owned()),
+            ..self.report(RowCounts { tally, refusal: Some(error) })
+        }
     }
 
     /// The report of the finished partition.

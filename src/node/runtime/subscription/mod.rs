@@ -50,7 +50,7 @@ pub enum Notice {
     Events {
         /// The partition they belong to.
         partition: PartitionId,
-        /// The events, in order.
+        /// The events, in order, with those that report a [failure](Event::failure) of the condition.
         events: Vec<Event>,
         /// The partition's position after them; `None` for rows of the snapshot.
         upto: Option<Position>,

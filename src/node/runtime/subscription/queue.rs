@@ -268,7 +268,14 @@ mod tests {
             unscored: false,
             lineage: Default::default(),
         });
-        let event = Event { kind: EventKind::Snapshot, row, old: None, version: RowVersion(1), at: None };
+        let event = Event {
+            kind: EventKind::Snapshot,
+            row,
+            old: None,
+            version: RowVersion(1),
+            at: None,
+            failure: None,
+        };
         Item::Message(Message::Snapshot { events: vec![event; count] })
     }
 

@@ -45,6 +45,7 @@ pub(super) fn section_events(
     source: &Source<'_>,
     added: Range<SchemaId>,
     now: Timestamp,
+    failed: &mut dyn FnMut(usize),
 ) -> Result<Vec<SectionEvent>> {
     let Some((enricher, plan)) = view.enricher.as_ref().zip(view.rolling.as_ref()) else {
         return Ok(Vec::new());
@@ -53,7 +54,7 @@ pub(super) fn section_events(
     // A time that was stored before its column became a label's was never checked, and the row must not count its own label.
     let label_time = |column: usize| row.i64(column).map(Timestamp).filter(|at| *at > created);
     let time_of = |windows: &Windows| windows.on.map_or(Some(created), label_time);
-    enricher.events(source, added, time_of)
+    enricher.events(source, added, time_of, failed)
 }
 
 /// Identifies the events of one window state: the number of a section, or none for the map's own entity, and the entity.
@@ -152,8 +153,8 @@ impl EventQuery {
                 (RowRef::trusted(schema, record.value()).map_err(|_| behind())?, StepBudget::for_row());
             let source = Source::row(row, KeyRef::from_packed(record.key())?, &steps);
             // A row on which an expression fails is no event. The replay of its own partition reports it.
-            let events =
-                section_events(view, row, &source, SchemaId(0)..self.ready, self.now).unwrap_or_default();
+            let events = section_events(view, row, &source, SchemaId(0)..self.ready, self.now, &mut drop)
+                .unwrap_or_default();
             StreamEvent::each(view, record.key(), &events, |event| {
                 if self.hashes.contains(&xxh3_64(event.stream)) {
                     event.pack(&mut page);

@@ -58,7 +58,7 @@ pub struct Amendment {
     pub(crate) after: Record,
     /// The events that commit with it.
     pub(crate) events: Vec<SectionEvent>,
-    /// The computed columns that have failed on the row.
+    /// The expressions that have failed on the row.
     pub(crate) incidents: Vec<Incident>,
 }
 

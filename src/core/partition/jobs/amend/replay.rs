@@ -201,10 +201,12 @@ impl WindowReplay {
         let (view, record) = (&*self.view, &self.rows[index].record);
         let (key, row) = (Key::from_packed(record.key())?, RowRef::trusted(&self.schema, record.value())?);
         let source = Source::row(row, key.payload(), steps);
-        let events = section_events(view, row, &source, SchemaId(0)..view.map.enrichment.ready, self.now)?;
+        // The write or the seed has counted the failures of `where`.
+        let events =
+            section_events(view, row, &source, SchemaId(0)..view.map.enrichment.ready, self.now, &mut drop)?;
         StreamEvent::each(view, record.key(), &events, |event| self.streams.add_event(event));
         if let Some(plan) = own_plan(view, self.mode) {
-            let packed = &plan.event(&source, plan.stated_time(row), false)?;
+            let packed = &plan.event(&source, plan.stated_time(row), false, &mut drop)?;
             let stream = &stream_name(None, &entity_of(&key)?);
             self.streams.add_event(StreamEvent { stream, is_label: false, key: record.key(), packed });
         }

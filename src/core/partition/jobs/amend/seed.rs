@@ -10,7 +10,7 @@ use embergrid_base::{
 
 use super::{AmendStep, Amendment, Origin, RowCounts, STEP_BYTES, STEP_ROWS, events::section_events};
 use crate::{
-    enrich::{Enricher, Progress},
+    enrich::{Enricher, Incident, Progress},
     expr::{Source, StepBudget},
     partition::{MapView, ReplayMode, scores::backfilled::with_features},
     store::Record,
@@ -83,7 +83,8 @@ pub(super) fn amend(view: &MapView, record: &Record, now: Timestamp) -> Result<O
         let (progress, sent, steps) =
             (enricher.progress_of(row), enricher.progress.sent, StepBudget::for_row());
         let source = Source::row(row, KeyRef::from_packed(record.key())?, &steps);
-        events = section_events(view, row, &source, progress.sent..sent, now)?;
+        let failed = &mut |column| incidents.push(Incident::window_error(&enricher.schema, column));
+        events = section_events(view, row, &source, progress.sent..sent, now, failed)?;
         if !Mutant::SeedsTwice.is_on() {
             let mark = (context.progress, Progress { sent, ..progress }.scalar());
             marked = Some(with_scores(&enricher.schema, record.value(), &[mark])?);
