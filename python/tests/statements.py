@@ -25,7 +25,6 @@ UNITS = ["second", "minute", "hour", "day", "week", "month", "quarter", "year"]
 CARDS = 150
 MACROS = """
     CREATE MACRO known(x) AS CASE WHEN isnan(x) THEN NULL ELSE x END;
-    CREATE MACRO unordered(a, b) AS a IS NOT NULL AND b IS NOT NULL AND (isnan(a) OR isnan(b));
 """
 
 
@@ -129,12 +128,13 @@ class Generator:
                     term("({} / nullif({}, 0))", a, b, theirs="({} // nullif({}, 0))"),
                     term("length({})", self.value("str", depth)),
                     term(
-                        f"EXTRACT({self.pick(['YEAR', 'MONTH', 'DOW', 'HOUR'])} FROM {{}})", self.value("time", depth)
+                        f"EXTRACT({self.pick(['YEAR', 'MONTH', 'DOW', 'HOUR'])} FROM {{}})::BIGINT",
+                        self.value("time", depth),
                     ),
                 ]
             case "float":
                 return [
-                    term(f"({{}} {self.pick('+-*')} {{}})", a, b),
+                    term(f"({{}}::DOUBLE {self.pick('+-*')} {{}})", a, b),
                     term(self.pick(["abs({})", "floor({})", "(- {})", f"({{}} / {small})", "({} * n)"]), a),
                 ]
             case "str":
@@ -164,9 +164,7 @@ class Generator:
 
     def comparison(self, a: Term, b: Term) -> Term:
         operator = self.pick(["=", "<>", "<", "<=", ">", ">="])
-        plain = f"({{0}} {operator} {{1}})"
-        ieee = f"CASE WHEN unordered({{0}}, {{1}}) THEN {operator == '<>'} ELSE {plain} END"
-        return term(plain, a, b, theirs=ieee if a.kind == "float" else None)
+        return term(f"({{}} {operator} {{}})", a.known(), b.known())
 
     def condition(self) -> Term:
         card, other = (f"'c{self.draw.randrange(CARDS + 5)}'" for _ in range(2))

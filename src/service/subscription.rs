@@ -6,7 +6,7 @@ use futures_util::stream::{BoxStream, try_unfold};
 
 use crate::{Caller, Service, audit::detail, stream};
 use embergrid_base::types::Result;
-use embergrid_core::{catalog::Action, expr::COMPILED_SIZE_FACTOR, feed::EventKinds, partition::MapView};
+use embergrid_core::{catalog::Action, expr::compiled_bytes, feed::EventKinds, partition::MapView};
 use embergrid_net::telemetry::Counter;
 use embergrid_node::{
     budget::{Owner, Reservation},
@@ -115,6 +115,6 @@ impl Feed {
 /// The memory of a subscription on all nodes. It spreads evenly over them, so each stays within its share if each reserves the whole
 /// for its own subscribers. A node that refused another's subscriber could only make it wait.
 fn footprint(Service { grid, .. }: &Service, condition: Option<&str>) -> usize {
-    let on_each_node = NODE_BYTES + COMPILED_SIZE_FACTOR * condition.map_or(0, str::len);
+    let on_each_node = NODE_BYTES + condition.map_or(0, compiled_bytes);
     grid.catalog().members().count() * on_each_node + usize::from(grid.partition_count()) * PARTITION_BYTES
 }

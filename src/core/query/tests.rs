@@ -104,6 +104,7 @@ fn results_do_not_depend_on_the_pages() {
         ("SELECT sum(CASE id WHEN 1 THEN 1e30 WHEN 6 THEN -1e30 ELSE 1 END) FROM m", "4"),
         ("SELECT x, count(*) FROM m GROUP BY x ORDER BY x", "-2 1; 0 2; 0.1 1; null 2"),
         ("SELECT (__key % 2) + 1, sum(id) s FROM m GROUP BY \"id\"%2 HAVING s > 9", "1 12"),
+        ("SELECT sum(id) / count(*), sum(id * 0.1) FROM m WHERE id IN (1, 2)", "1.5 0.3"),
         ("SELECT id / 4 AS q FROM m GROUP BY q ORDER BY max(id) DESC", "1; 0"),
         ("SELECT card FROM m GROUP BY 1 HAVING max(x) = 0.1", "'a'"),
         ("SELECT DISTINCT length(card) FROM m ORDER BY 1", "0; 1; 2"),

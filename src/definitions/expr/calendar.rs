@@ -1,21 +1,59 @@
-//! Dates in expressions: `EXTRACT` in UTC or a time zone.
+//! Dates in expressions: `EXTRACT` and `AT TIME ZONE`.
 
-use jiff::tz::{TimeZone, TimeZoneDatabase};
+use jiff::{
+    SignedDuration,
+    civil::DateTime,
+    tz::{AmbiguousOffset, TimeZone, TimeZoneDatabase},
+};
 use sqlparser::ast::DateTimeField;
 
-use super::value::{Type, Value};
-use embergrid_base::types::{Error, Result, Timestamp};
+use super::{
+    eval::Fault,
+    scope::Source,
+    value::{Type, Value},
+};
+use embergrid_base::types::Timestamp;
 
+pub(super) const DAY_MS: i64 = 86_400_000;
 /// The Gregorian calendar repeats after 400 years, weekdays included.
-const CYCLE_YEARS: i64 = 400;
-pub(super) const CYCLE_MS: i64 = 146_097 * 86_400_000;
+pub(super) const CYCLE_MS: i64 = 146_097 * DAY_MS;
+pub(super) const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
+pub(super) const ZONE_HINT: &str = "zones have their IANA names, as 'Europe/Paris'";
+/// The steps to find a time zone by its name.
+const ZONE_STEPS: usize = 300;
+const OUT_OF_RANGE: Fault =
+    Fault::Argument(&("a time is outside of the years 1 to 9999", "check the units of its arithmetic"));
 
 /// The time zone of an IANA name, as `Europe/Paris`.
-pub(super) fn zone(name: &str) -> Result<TimeZone> {
-    TimeZoneDatabase::bundled().get(name).map_err(|_| {
-        Error::invalid(format!("there is no time zone `{}`", name.escape_debug()))
-            .hint("zones have their IANA names, as 'Europe/Paris'")
-    })
+pub(super) fn zone(name: &str) -> Option<TimeZone> {
+    TimeZoneDatabase::bundled().get(name).ok().filter(|zone| !zone.is_unknown())
+}
+
+/// The same for a name that depends on the row.
+pub(super) fn zone_of_row(name: &str, source: &Source<'_>) -> Result<TimeZone, Fault> {
+    source.spend(ZONE_STEPS + name.len())?;
+    zone(name).ok_or(Fault::Argument(&("a text is not a time zone", ZONE_HINT)))
+}
+
+/// The date and time in UTC.
+pub(super) fn civil(at: Timestamp) -> Result<DateTime, Fault> {
+    EPOCH.checked_add(SignedDuration::from_millis(at.0)).ok().filter(|_| at.is_in_range()).ok_or(OUT_OF_RANGE)
+}
+
+/// Converts an instant to the reading of clocks in `zone`, or back if `is_local`. A reading that is skipped or repeated when clocks
+/// change gives the later instant.
+pub(super) fn at_time_zone(at: Timestamp, zone: &TimeZone, is_local: bool) -> Result<Timestamp, Fault> {
+    let reading = civil(at)?;
+    let offset = if is_local {
+        let (AmbiguousOffset::Unambiguous { offset }
+        | AmbiguousOffset::Gap { before: offset, .. }
+        | AmbiguousOffset::Fold { after: offset, .. }) = zone.to_ambiguous_timestamp(reading).offset();
+        -offset
+    } else {
+        // The instants of jiff end on 9999-12-30.
+        zone.to_offset(jiff::Timestamp::from_second(at.0.div_euclid(1_000)).unwrap_or(jiff::Timestamp::MAX))
+    };
+    Ok(Timestamp(at.0 + i64::from(offset.seconds()) * 1_000))
 }
 
 /// A part of a timestamp.
@@ -60,23 +98,15 @@ impl Field {
     }
 
     pub(super) fn value_type(self) -> Type {
-        if self == Field::Epoch { Type::Float } else { Type::Int }
+        if self == Field::Epoch { Type::Float } else { Type::Whole }
     }
 
-    /// The part of `at` as clocks in `zone` show it; null where the calendar ends (years -9999 to 9999).
-    pub(super) fn extract(self, at: Timestamp, zone: &TimeZone) -> Value<'static> {
-        if self == Field::Epoch {
-            return Value::Float(at.0 as f64 / 1000.0);
-        }
-        // The instants of jiff end on 9999-12-30.
-        let cycles = i64::from(at.is_in_range() && at.0 >= jiff::Timestamp::MAX.as_millisecond());
-        let Ok(instant) = jiff::Timestamp::from_millisecond(at.0 - cycles * CYCLE_MS) else {
-            return Value::Null;
-        };
-        let civil = zone.to_datetime(instant);
+    /// The part of `at`, in UTC.
+    pub(super) fn extract(self, at: Timestamp) -> Result<Value<'static>, Fault> {
+        let civil = civil(at)?;
         let date = civil.date();
-        Value::Int(match self {
-            Field::Year => i64::from(civil.year()) + cycles * CYCLE_YEARS,
+        Ok(Value::Int(match self {
+            Field::Year => civil.year().into(),
             Field::Quarter => (i64::from(civil.month()) - 1) / 3 + 1,
             Field::Month => civil.month().into(),
             Field::Week => date.iso_week_date().week().into(),
@@ -88,8 +118,8 @@ impl Field {
             Field::DayOfWeek => date.weekday().to_sunday_zero_offset().into(),
             Field::IsoDayOfWeek => date.weekday().to_monday_one_offset().into(),
             Field::DayOfYear => date.day_of_year().into(),
-            Field::Epoch => return Value::Null,
-        })
+            Field::Epoch => return Ok(Value::Float(at.0 as f64 / 1000.0)),
+        }))
     }
 }
 
@@ -102,9 +132,12 @@ mod tests {
         let paris = zone("Europe/Paris").unwrap();
         // 00:59 and 01:00 UTC on the last Sunday of March: 01:59 and 03:00 there.
         for (at, hour) in [(1_711_846_740_000, 1), (1_711_846_800_000, 3)] {
-            assert_eq!(Field::Hour.extract(Timestamp(at), &paris), Value::Int(hour));
+            assert_eq!(
+                Field::Hour.extract(at_time_zone(Timestamp(at), &paris, false).unwrap()).unwrap(),
+                Value::Int(hour)
+            );
         }
-        assert!(zone("Europe/Pariss").unwrap_err().message.contains("there is no time zone"));
+        assert!(zone("Europe/Pariss").is_none());
     }
 
     #[test]
@@ -125,10 +158,10 @@ mod tests {
             (Field::IsoDayOfWeek, 4),
             (Field::DayOfYear, 60),
         ] {
-            assert_eq!(field.extract(at, &TimeZone::UTC), Value::Int(expected), "{field:?}");
+            assert_eq!(field.extract(at).unwrap(), Value::Int(expected), "{field:?}");
         }
-        assert_eq!(Field::Epoch.extract(at, &TimeZone::UTC), Value::Float(1_709_251_198.25));
-        assert_eq!(Field::Hour.extract(Timestamp(-1), &TimeZone::UTC), Value::Int(23));
-        assert_eq!(Field::Year.extract(Timestamp(i64::MAX), &TimeZone::UTC), Value::Null);
+        assert_eq!(Field::Epoch.extract(at).unwrap(), Value::Float(1_709_251_198.25));
+        assert_eq!(Field::Hour.extract(Timestamp(-1)).unwrap(), Value::Int(23));
+        assert_eq!(Field::Year.extract(Timestamp(i64::MAX)), Err(OUT_OF_RANGE));
     }
 }

@@ -1,15 +1,21 @@
 //! `CAST`.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, fmt};
 
-use sqlparser::ast::DataType;
+use jiff::fmt::temporal::Pieces;
+use sqlparser::ast::{DataType, ExactNumberInfo, TimezoneInfo};
 
 use super::{
+    calendar::{DAY_MS, EPOCH, civil},
+    decimal,
     eval::Fault,
     scope::Source,
     value::{Type, Value},
 };
 use embergrid_base::types::{TimeUnit, Timestamp};
+
+const INEXACT: Fault =
+    Fault::Argument(&("a decimal has more than 15 digits", "cast it to DOUBLE first to accept rounding"));
 
 /// The target type of a cast.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,7 +29,8 @@ pub(super) enum Target {
     Single,
     Float,
     Str,
-    Timestamp,
+    /// An instant, the reading of a clock or a date.
+    Time(Type),
 }
 
 impl Target {
@@ -44,11 +51,16 @@ impl Target {
             DataType::Double(_) | DataType::DoublePrecision | DataType::Float8 | DataType::Float64 => {
                 Target::Float
             }
+            DataType::Float(ExactNumberInfo::Precision(..=24)) => Target::Single,
             DataType::Float(_) => Target::Float,
             DataType::Varchar(None) | DataType::Char(None) | DataType::Text | DataType::String(None) => {
                 Target::Str
             }
-            DataType::Timestamp(None, _) | DataType::Datetime(None) => Target::Timestamp,
+            DataType::Timestamp(None, TimezoneInfo::Tz | TimezoneInfo::WithTimeZone) => {
+                Target::Time(Type::Timestamp)
+            }
+            DataType::Timestamp(None, _) | DataType::Datetime(None) => Target::Time(Type::Local),
+            DataType::Date => Target::Time(Type::Date),
             _ => return None,
         })
     }
@@ -60,7 +72,7 @@ impl Target {
             Target::Single => Type::Single,
             Target::Float => Type::Float,
             Target::Str => Type::Str,
-            Target::Timestamp => Type::Timestamp,
+            Target::Time(to) => to,
         }
     }
 
@@ -70,15 +82,26 @@ impl Target {
             Type::Null => true,
             Type::Vector(_) => false,
             Type::Bytes => self == Target::Str,
-            Type::Timestamp => matches!(self, Target::Int { .. } | Target::Str | Target::Timestamp),
-            Type::Bool => self != Target::Timestamp,
-            Type::Int | Type::Str => true,
-            Type::Single | Type::Float => self != Target::Timestamp,
+            Type::Timestamp | Type::Local => {
+                matches!(self, Target::Int { .. } | Target::Str | Target::Time(_))
+            }
+            Type::Date => matches!(self, Target::Str | Target::Time(_)),
+            Type::Interval => self.value_type().is_numeric(),
+            Type::Str => true,
+            Type::Int | Type::Whole => self != Target::Time(Type::Date),
+            Type::Bool | Type::Days | Type::Decimal(_) | Type::Single | Type::Float => {
+                !matches!(self, Target::Time(_))
+            }
         }
     }
 
-    /// Floats become integers by cutting towards zero; text must be a literal of the type.
-    pub(super) fn cast<'v>(self, value: Value<'v>, source: &Source<'_>) -> Result<Value<'v>, Fault> {
+    /// Converts a value of the type `from`. Text must be a literal of the target type.
+    pub(super) fn cast<'v>(
+        self,
+        value: Value<'v>,
+        from: Type,
+        source: &Source<'_>,
+    ) -> Result<Value<'v>, Fault> {
         match &value {
             Value::Null => return Ok(Value::Null),
             Value::Str(text) if self != Target::Str => source.convert(text)?,
@@ -87,36 +110,45 @@ impl Target {
         }
         match self {
             Target::Bool => bool(&value).map(Value::Bool),
-            Target::Int { min, max } => match int(&value)? {
+            Target::Int { min, max } => match int(&value, from)? {
                 number if (min..=max).contains(&number) => Ok(Value::Int(number)),
                 _ => Err(Fault::Overflow),
             },
-            Target::Single => float(&value).map(|number| Value::Float(f64::from(number as f32))),
+            Target::Single => single(&value).map(|number| Value::Float(number.into())),
             Target::Float => float(&value).map(Value::Float),
-            Target::Str => text(value).map(Value::Str),
-            Target::Timestamp => timestamp(&value).map(Value::Timestamp),
+            Target::Str => text(value, from).map(Value::Str),
+            Target::Time(to) => time(&value, to).map(Value::Timestamp),
         }
     }
 }
 
 fn bool(value: &Value<'_>) -> Result<bool, Fault> {
+    let is_any = |text: &str, words: [&str; 5]| words.iter().any(|word| text.eq_ignore_ascii_case(word));
     match value {
         Value::Bool(value) => Ok(*value),
         Value::Int(number) => Ok(*number != 0),
         Value::Float(number) => Ok(*number != 0.0),
-        Value::Str(text) if text.eq_ignore_ascii_case("true") => Ok(true),
-        Value::Str(text) if text.eq_ignore_ascii_case("false") => Ok(false),
+        Value::Str(text) if is_any(text, ["true", "t", "yes", "y", "1"]) => Ok(true),
+        Value::Str(text) if is_any(text, ["false", "f", "no", "n", "0"]) => Ok(false),
         _ => Err(Fault::Cast("a bool")),
     }
 }
 
-fn int(value: &Value<'_>) -> Result<i64, Fault> {
+/// Rounds to the nearest integer. A tie goes away from zero for a decimal, and to the even one for a float.
+fn int(value: &Value<'_>, from: Type) -> Result<i64, Fault> {
     // 2^63 is a float, and the first one that does not fit.
     const LIMIT: f64 = 9_223_372_036_854_775_808.0;
     match value {
         Value::Bool(value) => Ok((*value).into()),
         Value::Int(number) => Ok(*number),
-        Value::Float(number) if (-LIMIT..LIMIT).contains(number) => Ok(*number as i64),
+        Value::Float(number) if matches!(from, Type::Decimal(_)) => {
+            if number.abs() < decimal::LIMIT {
+                Ok(number.round() as i64)
+            } else {
+                Err(INEXACT)
+            }
+        }
+        Value::Float(number) if (-LIMIT..LIMIT).contains(number) => Ok(number.round_ties_even() as i64),
         Value::Float(_) => Err(Fault::Overflow),
         Value::Timestamp(at) => Ok(at.0),
         Value::Str(text) => text.trim().parse().map_err(|_| Fault::Cast("an integer")),
@@ -131,7 +163,14 @@ fn float(value: &Value<'_>) -> Result<f64, Fault> {
     }
 }
 
-fn text(value: Value<'_>) -> Result<Cow<'_, str>, Fault> {
+fn single(value: &Value<'_>) -> Result<f32, Fault> {
+    let number = float(value)?;
+    Some(number as f32)
+        .filter(|single| single.is_finite() == number.is_finite())
+        .ok_or(Fault::Cast("within the range of REAL"))
+}
+
+fn text(value: Value<'_>, from: Type) -> Result<Cow<'_, str>, Fault> {
     match value {
         Value::Str(text) => Ok(text),
         Value::Bytes(Cow::Borrowed(bytes)) => {
@@ -140,20 +179,58 @@ fn text(value: Value<'_>) -> Result<Cow<'_, str>, Fault> {
         Value::Bytes(Cow::Owned(bytes)) => {
             String::from_utf8(bytes).map(Cow::Owned).map_err(|_| Fault::Cast("UTF-8 text"))
         }
-        Value::Bool(_) | Value::Int(_) | Value::Float(_) | Value::Timestamp(_) => {
-            Ok(Cow::Owned(value.scalar().to_string()))
-        }
+        Value::Bool(_) | Value::Int(_) => Ok(Cow::Owned(value.scalar().to_string())),
+        Value::Float(number) => Ok(Cow::Owned(match from {
+            Type::Decimal(scale) => decimal::text(number, scale).ok_or(INEXACT)?,
+            Type::Single => float_text(number as f32),
+            _ => float_text(number),
+        })),
+        Value::Timestamp(at) => civil(at).map(|at| {
+            Cow::Owned(match from {
+                Type::Date => at.date().to_string(),
+                Type::Local => format!("{} {}", at.date(), at.time()),
+                _ => format!("{} {}+00", at.date(), at.time()),
+            })
+        }),
         Value::Null | Value::Vector(_) => Err(Fault::Cast("text")),
     }
 }
 
-fn timestamp(value: &Value<'_>) -> Result<Timestamp, Fault> {
+/// The shortest digits that identify a float, with an exponent below 0.0001 and from 1e+16 on.
+fn float_text(number: impl fmt::Display + fmt::LowerExp) -> String {
+    let scientific = format!("{number:e}");
+    match scientific.split_once('e').map(|(digits, exponent)| (digits, exponent.parse::<i32>())) {
+        Some((digits, Ok(exponent @ (..-4 | 16..)))) => format!("{digits}e{exponent:+03}"),
+        _ => number.to_string(),
+    }
+}
+
+fn time(value: &Value<'_>, to: Type) -> Result<Timestamp, Fault> {
     match value {
+        Value::Timestamp(at) if to == Type::Date => {
+            at.0.checked_sub(at.0.rem_euclid(DAY_MS)).map(Timestamp).ok_or(Fault::Overflow)
+        }
         Value::Timestamp(at) => Ok(*at),
         Value::Int(number) => TimeUnit::require_millis(*number).map_err(Fault::Unit),
-        Value::Str(text) => {
-            Timestamp::from_time_or_date(text).map_err(|_| Fault::Cast("an RFC 3339 timestamp"))
-        }
+        Value::Str(text) => parse_time(text, to),
         _ => Err(Fault::Cast("a timestamp")),
     }
+}
+
+/// Reads an ISO 8601 date with an optional time and offset, to the millisecond. Without an offset it is UTC.
+pub(super) fn parse_time(text: &str, to: Type) -> Result<Timestamp, Fault> {
+    let text = text.trim();
+    let is_plain =
+        |pieces: &Pieces<'_>| text.get(4..5) == Some("-") && pieces.time_zone_annotation().is_none();
+    let pieces = Pieces::parse(text).ok().filter(is_plain).ok_or(Fault::Cast("a timestamp"))?;
+    let (time, offset_seconds) = match (to, pieces.to_numeric_offset().map_or(0, |offset| offset.seconds())) {
+        (Type::Date, _) => (None, 0),
+        // PostgreSQL and DuckDB drop the offset, which its writer hardly means.
+        (Type::Local, seconds) if seconds != 0 => {
+            return Err(Fault::Argument(&("a TIMESTAMP has an offset from UTC", "write TIMESTAMPTZ")));
+        }
+        (_, seconds) => (pieces.time(), seconds),
+    };
+    let nanos = pieces.date().to_datetime(time.unwrap_or_default()).duration_since(EPOCH).as_nanos();
+    Ok(Timestamp(nanos.div_euclid(1_000_000) as i64 - i64::from(offset_seconds) * 1_000))
 }

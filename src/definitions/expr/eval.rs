@@ -3,15 +3,16 @@
 use std::{borrow::Cow, cmp::Ordering};
 
 use super::{
-    missing,
-    node::{Comparand, Comparison, Node, Operator},
+    arithmetic::arithmetic,
+    calendar, missing,
+    node::{Comparand, Comparison, Node},
     scope::{Source, Stored, check_length},
     steps::MAX_ROW_STEPS,
     value::Value,
 };
 use embergrid_base::{
     row::{MAX_ROW_BYTES, Scalar},
-    types::{Error, KeyRef, Timestamp, WrongUnit, shown_name},
+    types::{Error, KeyRef, WrongUnit, shown_name},
 };
 
 /// An evaluation error.
@@ -23,6 +24,8 @@ pub(super) enum Fault {
     Cast(&'static str),
     /// A number that is cast to a timestamp is implausible as milliseconds, and likely of this unit.
     Unit(WrongUnit),
+    /// A value is outside of what an operation takes: the message and the hint. Neither shows the value.
+    Argument(&'static (&'static str, &'static str)),
     /// A text or bytes would be longer than a row.
     TooLong,
     /// A rule depends on a [`missing`] value.
@@ -42,6 +45,7 @@ impl Fault {
             Fault::DivisionByZero => "an integer is divided by zero".to_owned(),
             Fault::Cast(target) => format!("a value is not {target}"),
             Fault::Unit(wrong) => format!("a number {wrong}"),
+            Fault::Argument((what, _)) => (*what).to_owned(),
             Fault::TooLong => format!("a text is longer than a row may be, {MAX_ROW_BYTES} bytes"),
             Fault::Missing => "a value is missing".to_owned(),
             Fault::Steps => format!("the work for one row exceeds the limit of {MAX_ROW_STEPS} steps"),
@@ -52,9 +56,10 @@ impl Fault {
         let error = Error::invalid(format!("in `{text}` {what}"));
         match self {
             Fault::DivisionByZero => error.hint("NULLIF(divisor, 0) makes the result null instead"),
+            Fault::Argument((_, hint)) => error.hint(*hint),
             Fault::Cast(_) => error.hint("TRY_CAST makes the result null instead"),
             Fault::Unit(_) => error.hint("convert it first, as in CAST(seconds * 1000 AS TIMESTAMP)"),
-            Fault::Steps => error.hint("use fewer operations on long texts: most steps are taken by LIKE, ILIKE, LOWER, UPPER and CAST"),
+            Fault::Steps => error.hint("use fewer operations on long texts: most steps are taken by regular expressions, LIKE and functions of texts"),
             Fault::Overflow | Fault::TooLong | Fault::Missing | Fault::Schema => error,
         }
     }
@@ -108,15 +113,14 @@ pub(super) fn apply<'v>(node: &'v Node, source: &Source<'v>) -> Result<'v> {
             Value::Str(text) => Value::Bool(pattern.matches(&text, source)? != *negated),
             _ => Value::Null,
         }),
-        Node::Arithmetic { op, left, right } => arithmetic(*op, &eval(left, source)?, &eval(right, source)?),
-        Node::Concat { left, right } => Ok(match (eval(left, source)?, eval(right, source)?) {
-            (Value::Str(left), Value::Str(right)) => {
-                check_length(left.len() + right.len())?;
-                source.scan(left.len() + right.len())?;
-                Value::Str(Cow::Owned(left.into_owned() + &right))
-            }
+        Node::Matches { of, regex } => Ok(match eval(of, source)? {
+            Value::Str(text) => Value::Bool(regex.matches(&text, source)?),
             _ => Value::Null,
         }),
+        Node::Arithmetic { op, left, right, result } => {
+            arithmetic(*op, &eval(left, source)?, &eval(right, source)?, *result)
+        }
+        Node::Concat { of, skips_nulls } => concat(of, *skips_nulls, source),
         Node::Negate(of) => match eval(of, source)? {
             Value::Int(number) => number.checked_neg().map(Value::Int).ok_or(Fault::Overflow),
             Value::Float(number) => Ok(Value::Float(-number)),
@@ -141,17 +145,18 @@ pub(super) fn apply<'v>(node: &'v Node, source: &Source<'v>) -> Result<'v> {
         }
         Node::Coalesce(of) => first_value(of, source),
         Node::NullIf { of, equals } => {
-            let (value, other) = (eval(of, source)?, eval(equals, source)?);
-            let equal = compared(Comparison::Equal, &value, &other, source)? == Some(true);
+            let value = eval(of, source)?;
+            let equal = equals[0].compared(Comparison::Equal, &value, source)? == Some(true);
             Ok(if equal { Value::Null } else { value })
         }
         Node::Extreme { of, greatest } => extreme(of, *greatest, source),
         Node::Call { function, of } => match of.as_slice() {
-            [first] => function.call(eval(first, source)?, None, source),
-            [first, second] => function.call(eval(first, source)?, Some(eval(second, source)?), source),
+            [a] => function.call(&[eval(a, source)?], source),
+            [a, b] => function.call(&[eval(a, source)?, eval(b, source)?], source),
+            [a, b, c] => function.call(&[eval(a, source)?, eval(b, source)?, eval(c, source)?], source),
             _ => Ok(Value::Null),
         },
-        Node::Cast { of, to, or_null } => match to.cast(eval(of, source)?, source) {
+        Node::Cast { of, from, to, or_null } => match to.cast(eval(of, source)?, *from, source) {
             Err(Fault::Cast(_) | Fault::Unit(_) | Fault::Overflow) if *or_null => Ok(Value::Null),
             cast => cast,
         },
@@ -159,8 +164,16 @@ pub(super) fn apply<'v>(node: &'v Node, source: &Source<'v>) -> Result<'v> {
             Value::Timestamp(at) => unit.truncate(at).map(Value::Timestamp).ok_or(Fault::Overflow),
             _ => Ok(Value::Null),
         },
-        Node::Extract { field, zone, of } => Ok(match eval(of, source)? {
-            Value::Timestamp(at) => field.extract(at, zone),
+        Node::AtTimeZone { of, name, known, is_local } => match (eval(of, source)?, eval(name, source)?) {
+            (Value::Timestamp(at), Value::Str(name)) => match known {
+                Some(zone) => calendar::at_time_zone(at, zone, *is_local),
+                None => calendar::at_time_zone(at, &calendar::zone_of_row(&name, source)?, *is_local),
+            }
+            .map(Value::Timestamp),
+            _ => Ok(Value::Null),
+        },
+        Node::Extract { field, of } => Ok(match eval(of, source)? {
+            Value::Timestamp(at) => field.extract(at)?,
             _ => Value::Null,
         }),
     }
@@ -201,7 +214,7 @@ fn test_threshold(node: &Node, source: &Source<'_>) -> Option<bool> {
         (None, Value::Int(limit)) if let Scalar::I64(number) = row.value(*at) => number.cmp(limit),
         _ => return None,
     };
-    (!(source.is_strict && row.lacks(*at))).then(|| op.holds(Some(order)))
+    (!(source.is_strict && row.lacks(*at))).then(|| op.holds(order))
 }
 
 /// `AND` (decided by the first false) or `OR` (decided by the first true).
@@ -264,19 +277,35 @@ fn first_value<'v>(of: &'v [Node], source: &Source<'v>) -> Result<'v> {
     Ok(Value::Null)
 }
 
-/// `LEAST` or `GREATEST` of what is not null; NaN if a NaN is among them.
+/// Joins texts. It evaluates all of them, also after a null.
+fn concat<'v>(of: &'v [Node], skips_nulls: bool, source: &Source<'v>) -> Result<'v> {
+    let (mut joined, mut has_null) = (String::new(), false);
+    for node in of {
+        match eval(node, source)? {
+            Value::Str(text) => {
+                check_length(joined.len() + text.len())?;
+                source.scan(text.len())?;
+                joined.push_str(&text);
+            }
+            _ => has_null = true,
+        }
+    }
+    Ok(if has_null && !skips_nulls { Value::Null } else { Value::Str(Cow::Owned(joined)) })
+}
+
+/// `LEAST` or `GREATEST` of what is neither null nor NaN.
 fn extreme<'v>(of: &'v [Node], greatest: bool, source: &Source<'v>) -> Result<'v> {
     let mut found = Value::Null;
     for node in of {
         let value = eval(node, source)?;
         let better = match (&found, &value) {
             (_, Value::Null) => false,
+            (_, Value::Float(number)) if number.is_nan() => false,
             (Value::Null, _) => true,
             _ => match order(&value, &found, source)? {
                 Some(Ordering::Greater) => greatest,
                 Some(Ordering::Less) => !greatest,
-                Some(Ordering::Equal) => false,
-                None => matches!(value, Value::Float(number) if number.is_nan()),
+                Some(Ordering::Equal) | None => false,
             },
         };
         if better {
@@ -286,28 +315,25 @@ fn extreme<'v>(of: &'v [Node], greatest: bool, source: &Source<'v>) -> Result<'v
     Ok(found)
 }
 
-/// `None` if either is null; NaN is neither equal to nor less nor greater than anything.
+/// `None` if either is null or NaN.
 fn compared(op: Comparison, left: &Value<'_>, right: &Value<'_>, source: &Source<'_>) -> Truth {
-    if *left == Value::Null || *right == Value::Null {
-        return Ok(None);
-    }
-    Ok(Some(op.holds(order(left, right, source)?)))
+    Ok(order(left, right, source)?.map(|order| op.holds(order)))
 }
 
 impl Comparison {
-    fn holds(self, order: Option<Ordering>) -> bool {
+    fn holds(self, order: Ordering) -> bool {
         match self {
-            Comparison::Equal => order == Some(Ordering::Equal),
-            Comparison::NotEqual => order != Some(Ordering::Equal),
-            Comparison::Less => order == Some(Ordering::Less),
-            Comparison::LessOrEqual => order.is_some_and(Ordering::is_le),
-            Comparison::Greater => order == Some(Ordering::Greater),
-            Comparison::GreaterOrEqual => order.is_some_and(Ordering::is_ge),
+            Comparison::Equal => order.is_eq(),
+            Comparison::NotEqual => order.is_ne(),
+            Comparison::Less => order.is_lt(),
+            Comparison::LessOrEqual => order.is_le(),
+            Comparison::Greater => order.is_gt(),
+            Comparison::GreaterOrEqual => order.is_ge(),
         }
     }
 }
 
-/// The compiler admits only pairs that have an order, NaN apart.
+/// The compiler admits only pairs that have an order, null and NaN apart.
 fn order(
     left: &Value<'_>,
     right: &Value<'_>,
@@ -330,40 +356,4 @@ fn order(
             _ => None,
         },
     })
-}
-
-fn arithmetic(op: Operator, left: &Value<'_>, right: &Value<'_>) -> Result<'static> {
-    match (left, right) {
-        (Value::Int(left), Value::Int(right)) => integers(op, *left, *right).map(Value::Int),
-        (Value::Timestamp(left), Value::Timestamp(right)) => integers(op, left.0, right.0).map(Value::Int),
-        (Value::Timestamp(at), Value::Int(millis)) | (Value::Int(millis), Value::Timestamp(at)) => {
-            integers(op, at.0, *millis).map(|at| Value::Timestamp(Timestamp(at)))
-        }
-        _ => Ok(match (left.as_f64(), right.as_f64()) {
-            (Some(left), Some(right)) => Value::Float(floats(op, left, right)),
-            _ => Value::Null,
-        }),
-    }
-}
-
-fn integers(op: Operator, left: i64, right: i64) -> std::result::Result<i64, Fault> {
-    match op {
-        Operator::Add => left.checked_add(right),
-        Operator::Subtract => left.checked_sub(right),
-        Operator::Multiply => left.checked_mul(right),
-        Operator::Divide | Operator::Remainder if right == 0 => return Err(Fault::DivisionByZero),
-        Operator::Divide => left.checked_div(right),
-        Operator::Remainder => Some(left.wrapping_rem(right)),
-    }
-    .ok_or(Fault::Overflow)
-}
-
-fn floats(op: Operator, left: f64, right: f64) -> f64 {
-    match op {
-        Operator::Add => left + right,
-        Operator::Subtract => left - right,
-        Operator::Multiply => left * right,
-        Operator::Divide => left / right,
-        Operator::Remainder => left % right,
-    }
 }

@@ -110,7 +110,7 @@ impl Expr {
     }
 
     pub(super) fn value_type(&self) -> Type {
-        self.value_type
+        self.value_type.base()
     }
 
     /// Checks the schema of a row, and spends the steps of one evaluation. Returns the tree to evaluate.

@@ -1,10 +1,10 @@
 //! The function table: the names, arguments and implementation of each function.
 
-use std::borrow::Cow;
-
 use super::{
     eval::Fault,
-    scope::{Source, check_length},
+    math::Math,
+    scope::Source,
+    text::Text,
     value::{Type, Value},
 };
 
@@ -13,6 +13,8 @@ use super::{
 pub(super) enum Callee {
     /// The first argument that is not null.
     Coalesce,
+    /// The texts of the arguments that are not null.
+    Concat,
     /// A timestamp, rounded down.
     DateTrunc,
     /// The greatest or the least argument that is not null.
@@ -23,8 +25,14 @@ pub(super) enum Callee {
     Now,
     /// Null if two arguments are equal.
     NullIf,
-    /// Null if an argument is.
-    Strict(Function),
+    /// The constant.
+    Pi,
+    /// A search for a regular expression.
+    Regex,
+    /// A function of numbers.
+    Math(Math),
+    /// A function of a text.
+    Text(Text),
 }
 
 /// A row of the function table.
@@ -41,28 +49,52 @@ pub(super) struct Entry {
 
 /// Every function. The reference of expressions lists it.
 pub(super) const TABLE: &[Entry] = &[
-    entry(&["abs"], Callee::Strict(Function::Abs), "ABS(x)", "the absolute value"),
-    entry(
-        &["ceil", "ceiling"],
-        Callee::Strict(Function::Ceil),
-        "CEIL(x)",
-        "the next integer that is not less",
-    ),
+    entry(&["abs"], Callee::Math(Math::Abs), "ABS(x)", "the absolute value"),
+    entry(&["acos"], Callee::Math(Math::Acos), "ACOS(x)", "the inverse cosine, in radians"),
+    entry(&["acosh"], Callee::Math(Math::Acosh), "ACOSH(x)", "the inverse hyperbolic cosine"),
+    entry(&["asin"], Callee::Math(Math::Asin), "ASIN(x)", "the inverse sine, in radians"),
+    entry(&["asinh"], Callee::Math(Math::Asinh), "ASINH(x)", "the inverse hyperbolic sine"),
+    entry(&["atan"], Callee::Math(Math::Atan), "ATAN(x)", "the inverse tangent, in radians"),
+    entry(&["atan2"], Callee::Math(Math::Atan2), "ATAN2(y, x)", "the angle of a point, in radians"),
+    entry(&["atanh"], Callee::Math(Math::Atanh), "ATANH(x)", "the inverse hyperbolic tangent"),
+    entry(&["ceil", "ceiling"], Callee::Math(Math::Ceil), "CEIL(x)", "the next integer that is not less"),
     entry(&["coalesce"], Callee::Coalesce, "COALESCE(x, ..)", "the first argument that is not null"),
-    entry(&["cos"], Callee::Strict(Function::Cos), "COS(x)", "the cosine of an angle in radians"),
+    entry(&["concat"], Callee::Concat, "CONCAT(x, ..)", "the arguments that are not null, joined as text"),
+    entry(&["cos"], Callee::Math(Math::Cos), "COS(x)", "the cosine of an angle in radians"),
+    entry(&["cosh"], Callee::Math(Math::Cosh), "COSH(x)", "the hyperbolic cosine"),
+    entry(&["cot"], Callee::Math(Math::Cot), "COT(x)", "the cotangent of an angle in radians"),
     entry(
         &["date_trunc"],
         Callee::DateTrunc,
         "DATE_TRUNC('unit', timestamp)",
         "the start of the second, minute, hour, day, week (Monday), month, quarter or year, in UTC",
     ),
-    entry(&["exp"], Callee::Strict(Function::Exp), "EXP(x)", "e to the power of x"),
-    entry(&["floor"], Callee::Strict(Function::Floor), "FLOOR(x)", "the next integer that is not greater"),
+    entry(&["degrees"], Callee::Math(Math::Degrees), "DEGREES(x)", "radians as degrees"),
+    entry(&["exp"], Callee::Math(Math::Exp), "EXP(x)", "e to the power of x"),
+    entry(&["floor"], Callee::Math(Math::Floor), "FLOOR(x)", "the next integer that is not greater"),
     entry(
         &["greatest"],
         Callee::Extreme { greatest: true },
         "GREATEST(x, ..)",
         "the greatest argument that is not null",
+    ),
+    entry(
+        &["hash"],
+        Callee::Text(Text::Hash),
+        "HASH(text)",
+        "an integer from 0 that never changes: the upper 63 bits of XXH3. `HASH(card) % 100 < 5` samples 5 % of cards",
+    ),
+    entry(
+        &["in_network"],
+        Callee::Text(Text::InNetwork),
+        "IN_NETWORK(address, network)",
+        "whether an IP address is within a network such as '10.0.0.0/8'",
+    ),
+    entry(
+        &["ip_network"],
+        Callee::Text(Text::Network),
+        "IP_NETWORK(address, bits)",
+        "the network of an IP address: '192.0.2.0/24' for '192.0.2.7' and 24",
     ),
     entry(
         &["least"],
@@ -71,15 +103,23 @@ pub(super) const TABLE: &[Entry] = &[
         "the least argument that is not null",
     ),
     entry(
-        &["length"],
-        Callee::Strict(Function::Length),
-        "LENGTH(text)",
-        "the number of characters, or of bytes",
+        &["left"],
+        Callee::Text(Text::Left),
+        "LEFT(text, n)",
+        "the first n characters; with a negative n, all but the last -n",
     ),
-    entry(&["ln"], Callee::Strict(Function::Ln), "LN(x)", "the natural logarithm"),
-    entry(&["log10"], Callee::Strict(Function::Log10), "LOG10(x)", "the logarithm to base 10"),
-    entry(&["log2"], Callee::Strict(Function::Log2), "LOG2(x)", "the logarithm to base 2"),
-    entry(&["lower"], Callee::Strict(Function::Lower), "LOWER(text)", "the text in lower case"),
+    entry(&["length"], Callee::Text(Text::Length), "LENGTH(text)", "the number of characters, or of bytes"),
+    entry(&["ln"], Callee::Math(Math::Ln), "LN(x)", "the natural logarithm"),
+    entry(&["log10"], Callee::Math(Math::Log10), "LOG10(x)", "the logarithm to base 10"),
+    entry(&["log2"], Callee::Math(Math::Log2), "LOG2(x)", "the logarithm to base 2"),
+    entry(&["lower"], Callee::Text(Text::Lower), "LOWER(text)", "the text in lower case"),
+    entry(
+        &["ltrim"],
+        Callee::Text(Text::Ltrim),
+        "LTRIM(text [, characters])",
+        "the text without spaces, or these characters, at its start",
+    ),
+    entry(&["md5"], Callee::Text(Text::Md5), "MD5(text)", "the MD5 hash, in hexadecimal"),
     entry(
         &["missing"],
         Callee::Missing,
@@ -88,18 +128,71 @@ pub(super) const TABLE: &[Entry] = &[
     ),
     entry(&["now"], Callee::Now, "NOW()", "the time at which the query, update or job began"),
     entry(&["nullif"], Callee::NullIf, "NULLIF(x, y)", "null if x equals y, otherwise x"),
-    entry(&["power", "pow"], Callee::Strict(Function::Power), "POWER(x, y)", "x to the power of y"),
+    entry(&["pi"], Callee::Pi, "PI()", "3.14159.."),
+    entry(&["power", "pow"], Callee::Math(Math::Power), "POWER(x, y)", "x to the power of y"),
+    entry(&["radians"], Callee::Math(Math::Radians), "RADIANS(x)", "degrees as radians"),
+    entry(
+        &["regexp_like", "regexp_matches"],
+        Callee::Regex,
+        "REGEXP_LIKE(text, 'pattern')",
+        "whether a part of the text matches a regular expression",
+    ),
+    entry(
+        &["replace"],
+        Callee::Text(Text::Replace),
+        "REPLACE(text, from, to)",
+        "the text with each occurrence replaced",
+    ),
+    entry(
+        &["right"],
+        Callee::Text(Text::Right),
+        "RIGHT(text, n)",
+        "the last n characters; with a negative n, all but the first -n",
+    ),
     entry(
         &["round"],
-        Callee::Strict(Function::Round),
+        Callee::Math(Math::Round),
         "ROUND(x [, decimals])",
         "x rounded, half away from zero; negative decimals round to tens, hundreds and so on",
     ),
-    entry(&["sign"], Callee::Strict(Function::Sign), "SIGN(x)", "-1, 0 or 1"),
-    entry(&["sin"], Callee::Strict(Function::Sin), "SIN(x)", "the sine of an angle in radians"),
-    entry(&["sqrt"], Callee::Strict(Function::Sqrt), "SQRT(x)", "the square root"),
-    entry(&["tan"], Callee::Strict(Function::Tan), "TAN(x)", "the tangent of an angle in radians"),
-    entry(&["upper"], Callee::Strict(Function::Upper), "UPPER(text)", "the text in upper case"),
+    entry(
+        &["rtrim"],
+        Callee::Text(Text::Rtrim),
+        "RTRIM(text [, characters])",
+        "the text without spaces, or these characters, at its end",
+    ),
+    entry(&["sign"], Callee::Math(Math::Sign), "SIGN(x)", "-1, 0 or 1"),
+    entry(&["sin"], Callee::Math(Math::Sin), "SIN(x)", "the sine of an angle in radians"),
+    entry(&["sinh"], Callee::Math(Math::Sinh), "SINH(x)", "the hyperbolic sine"),
+    entry(
+        &["split_part"],
+        Callee::Text(Text::SplitPart),
+        "SPLIT_PART(text, delimiter, n)",
+        "part n, from 1, or from the end if n is negative; '' if there are fewer",
+    ),
+    entry(&["sqrt"], Callee::Math(Math::Sqrt), "SQRT(x)", "the square root"),
+    entry(
+        &["strpos"],
+        Callee::Text(Text::Position),
+        "STRPOS(text, part)",
+        "the position of the part, from 1, or 0 if it is absent; also written `POSITION(part IN text)`",
+    ),
+    entry(
+        &["substr", "substring"],
+        Callee::Text(Text::Substr),
+        "SUBSTR(text, start [, count])",
+        "the characters from a position on; the first is 1",
+    ),
+    entry(&["tan"], Callee::Math(Math::Tan), "TAN(x)", "the tangent of an angle in radians"),
+    entry(&["tanh"], Callee::Math(Math::Tanh), "TANH(x)", "the hyperbolic tangent"),
+    entry(
+        &["trim"],
+        Callee::Text(Text::Trim),
+        "TRIM(text [, characters])",
+        "the text without spaces, or these characters, at both ends",
+    ),
+    entry(&["trunc"], Callee::Math(Math::Trunc), "TRUNC(x)", "x without its fraction"),
+    entry(&["upper"], Callee::Text(Text::Upper), "UPPER(text)", "the text in upper case"),
 ];
 
 const fn entry(
@@ -125,123 +218,16 @@ impl Entry {
 /// A function that is null if an argument is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Function {
-    Abs,
-    Ceil,
-    Cos,
-    Exp,
-    Floor,
-    Length,
-    Ln,
-    Log10,
-    Log2,
-    Lower,
-    Power,
-    Round,
-    Sign,
-    Sin,
-    Sqrt,
-    Tan,
-    Upper,
+    /// With the type of its first argument.
+    Math(Math, Type),
+    Text(Text),
 }
 
 impl Function {
-    /// The result's type for these arguments, or what the arguments should be.
-    pub(super) fn check(self, arguments: &[Type]) -> Result<Type, &'static str> {
-        let numeric = |at: Type| at.is_numeric() || at == Type::Null;
-        match (self, arguments) {
-            (Function::Length, [Type::Str | Type::Bytes | Type::Null]) => Ok(Type::Int),
-            (Function::Length, _) => Err("one text or bytes"),
-            (Function::Lower | Function::Upper, [Type::Str | Type::Null]) => Ok(Type::Str),
-            (Function::Lower | Function::Upper, _) => Err("one text"),
-            (Function::Power, [a, b]) if numeric(*a) && numeric(*b) => Ok(Type::Float),
-            (Function::Power, _) => Err("two numbers"),
-            (Function::Round, [of, Type::Int | Type::Null]) if numeric(*of) => Ok(Type::Float),
-            (Function::Abs, [Type::Single]) => Ok(Type::Single),
-            (Function::Abs | Function::Ceil | Function::Floor | Function::Round | Function::Sign, [of])
-                if numeric(*of) =>
-            {
-                Ok(if *of == Type::Int { Type::Int } else { Type::Float })
-            }
-            (Function::Round, _) => Err("a number, and optionally an integer count of decimals"),
-            (_, [of]) if numeric(*of) => Ok(Type::Float),
-            _ => Err("one number"),
-        }
-    }
-
-    pub(super) fn call<'v>(
-        self,
-        first: Value<'v>,
-        second: Option<Value<'v>>,
-        source: &Source<'_>,
-    ) -> Result<Value<'v>, Fault> {
-        match (self, &first, second) {
-            (_, Value::Null, _) | (_, _, Some(Value::Null)) => Ok(Value::Null),
-            (Function::Length, Value::Str(text), _) => {
-                source.scan(text.len())?;
-                Ok(Value::Int(text.chars().count() as i64))
-            }
-            (Function::Length, Value::Bytes(bytes), _) => Ok(Value::Int(bytes.len() as i64)),
-            (Function::Lower, Value::Str(text), _) => in_case(text, str::to_lowercase, source),
-            (Function::Upper, Value::Str(text), _) => in_case(text, str::to_uppercase, source),
-            (_, Value::Int(number), None) if self.keeps_integers() => self.of_int(*number),
-            (_, _, second) => {
-                let second = second.and_then(|value| value.as_f64());
-                Ok(first.as_f64().map_or(Value::Null, |number| Value::Float(self.of_float(number, second))))
-            }
-        }
-    }
-
-    fn keeps_integers(self) -> bool {
-        matches!(self, Function::Abs | Function::Ceil | Function::Floor | Function::Round | Function::Sign)
-    }
-
-    fn of_int(self, number: i64) -> Result<Value<'static>, Fault> {
+    pub(super) fn call<'v>(self, arguments: &[Value<'v>], source: &Source<'_>) -> Result<Value<'v>, Fault> {
         match self {
-            Function::Abs => number.checked_abs().map(Value::Int).ok_or(Fault::Overflow),
-            Function::Sign => Ok(Value::Int(number.signum())),
-            _ => Ok(Value::Int(number)),
+            Function::Math(function, first) => function.call(first, arguments),
+            Function::Text(function) => function.call(arguments, source),
         }
     }
-
-    fn of_float(self, number: f64, second: Option<f64>) -> f64 {
-        match self {
-            Function::Abs => number.abs(),
-            Function::Ceil => number.ceil(),
-            Function::Cos => number.cos(),
-            Function::Exp => number.exp(),
-            Function::Floor => number.floor(),
-            Function::Ln => number.ln(),
-            Function::Log10 => number.log10(),
-            Function::Log2 => number.log2(),
-            Function::Power => number.powf(second.unwrap_or(f64::NAN)),
-            Function::Round => round(number, second.unwrap_or(0.0)),
-            Function::Sign if number == 0.0 || number.is_nan() => number,
-            Function::Sign => number.signum(),
-            Function::Sin => number.sin(),
-            Function::Sqrt => number.sqrt(),
-            Function::Tan => number.tan(),
-            // The compiler admits numbers to none of these.
-            Function::Length | Function::Lower | Function::Upper => f64::NAN,
-        }
-    }
-}
-
-/// The text in another case. That has at most three times as many bytes, and rarely more at all.
-fn in_case(text: &str, change: fn(&str) -> String, source: &Source<'_>) -> Result<Value<'static>, Fault> {
-    source.convert(text)?;
-    let changed = change(text);
-    check_length(changed.len())?;
-    Ok(Value::Str(Cow::Owned(changed)))
-}
-
-/// Half away from zero, to this many decimals; a negative number of them rounds to tens, hundreds and so on.
-fn round(number: f64, decimals: f64) -> f64 {
-    // Bounded so that the scale stays finite.
-    let scale = 10f64.powi(decimals.abs().min(300.0) as i32);
-    let rounded = match decimals {
-        0.0 => number.round(),
-        _ if decimals > 0.0 => (number * scale).round() / scale,
-        _ => (number / scale).round() * scale,
-    };
-    if rounded.is_finite() { rounded } else { number }
 }

@@ -4,7 +4,11 @@ use std::borrow::Cow;
 
 use memchr::memmem;
 
-use super::{eval::Fault, scope::Source};
+use super::{
+    eval::Fault,
+    scope::Source,
+    text::{lower, lower_char},
+};
 
 /// The steps of one search beside those for the bytes that it goes through.
 const SEARCH_STEPS: usize = 50;
@@ -58,7 +62,7 @@ impl Pattern {
     /// Whether the whole text matches. This takes time by the length of text and pattern. Only `_` between literals can make it
     /// go back, and then the step budget bounds it.
     pub(super) fn matches(&self, text: &str, source: &Source<'_>) -> Result<bool, Fault> {
-        let text = if self.folded { Cow::Owned(folded(text, source)?) } else { Cow::Borrowed(text) };
+        let text = if self.folded { Cow::Owned(lower(text, source)?) } else { Cow::Borrowed(text) };
         let Some(mut rest) = self.first.strip_from(&text, source)? else { return Ok(false) };
         let Some((last, between)) = self.others.split_last() else { return Ok(rest.is_empty()) };
         // Matching each part at its first occurrence leaves the most text for the parts after it.
@@ -74,8 +78,7 @@ impl Pattern {
 
 impl Part {
     fn push(&mut self, literal: char, folded: bool) {
-        let text = &mut self.last().literal;
-        if folded { text.extend(literal.to_lowercase()) } else { text.push(literal) }
+        self.last().literal.push(if folded { lower_char(literal) } else { literal });
     }
 
     fn skip(&mut self) {
@@ -159,15 +162,6 @@ fn skipped(text: &str, chars: usize) -> Option<&str> {
         rest.nth(before)?;
     }
     Some(rest.as_str())
-}
-
-/// The text in lower case, by character as in the pattern: [`str::to_lowercase`] also looks where a word ends.
-fn folded(text: &str, source: &Source<'_>) -> Result<String, Fault> {
-    source.convert(text)?;
-    Ok(match text.is_ascii() {
-        true => text.to_ascii_lowercase(),
-        false => text.chars().flat_map(char::to_lowercase).collect(),
-    })
 }
 
 #[cfg(test)]

@@ -6,23 +6,29 @@
 //!
 #![doc = include_str!("language.md")]
 
+mod arithmetic;
 mod calendar;
 mod cast;
 mod compile;
+mod decimal;
 mod eval;
 mod expression;
 mod function;
 mod like;
+mod math;
 mod missing;
+mod network;
 mod node;
 mod parse;
 mod predicate;
+mod regex;
 mod scope;
 mod select;
 mod statement;
 mod steps;
 #[cfg(test)]
 mod tests;
+mod text;
 mod truncate;
 mod update;
 mod value;
@@ -39,4 +45,14 @@ pub use update::Update;
 pub use value::Value;
 
 /// The memory of a compiled expression, as a multiple of its text. Lists of numbers take the most, 30 to 60.
-pub const COMPILED_SIZE_FACTOR: usize = 48;
+const COMPILED_SIZE_FACTOR: usize = 48;
+
+/// An estimate of the memory of one compiled expression or statement, in bytes.
+pub fn compiled_bytes(sql: &str) -> usize {
+    COMPILED_SIZE_FACTOR * sql.len() + regex::MAX_BYTES * regex::count_in(sql.as_bytes()).min(1)
+}
+
+/// The same for an encoded definition, which may hold many expressions.
+pub fn compiled_definition_bytes(encoded: &[u8]) -> usize {
+    COMPILED_SIZE_FACTOR * encoded.len() + regex::MAX_BYTES * regex::count_in(encoded)
+}

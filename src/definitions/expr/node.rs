@@ -2,7 +2,15 @@
 
 use jiff::tz::TimeZone;
 
-use super::{calendar::Field, cast::Target, function::Function, like::Pattern, truncate::Unit, value::Value};
+use super::{
+    calendar::Field,
+    cast::Target,
+    function::Function,
+    like::Pattern,
+    regex::Regex,
+    truncate::Unit,
+    value::{Type, Value},
+};
 
 /// One step of a type-checked expression; depth is bounded by the compiler.
 #[derive(Clone, Debug, PartialEq)]
@@ -51,14 +59,20 @@ pub(super) enum Node {
         pattern: Pattern,
         negated: bool,
     },
+    Matches {
+        of: Box<Node>,
+        regex: Box<Regex>,
+    },
     Arithmetic {
         op: Operator,
         left: Box<Node>,
         right: Box<Node>,
+        /// The type that a float is rounded to.
+        result: Type,
     },
     Concat {
-        left: Box<Node>,
-        right: Box<Node>,
+        of: Vec<Node>,
+        skips_nulls: bool,
     },
     Negate(Box<Node>),
     /// Searched: `CASE WHEN condition THEN ..`.
@@ -75,7 +89,7 @@ pub(super) enum Node {
     Coalesce(Vec<Node>),
     NullIf {
         of: Box<Node>,
-        equals: Box<Node>,
+        equals: Box<[Comparand; 1]>,
     },
     Extreme {
         of: Vec<Node>,
@@ -87,13 +101,21 @@ pub(super) enum Node {
     },
     Cast {
         of: Box<Node>,
+        from: Type,
         to: Target,
         or_null: bool,
     },
     Extract {
         field: Field,
-        zone: TimeZone,
         of: Box<Node>,
+    },
+    AtTimeZone {
+        of: Box<Node>,
+        name: Box<Node>,
+        /// The zone, if its name is a constant.
+        known: Option<TimeZone>,
+        /// Whether `of` is the reading of a clock, and the result an instant.
+        is_local: bool,
     },
     Truncate {
         unit: Unit,
@@ -133,20 +155,22 @@ macro_rules! visit_operands {
     ($node:ident, $iter:ident, $visit:ident) => {
         match $node {
             Node::Constant(_) | Node::Column(_) | Node::Key { .. } | Node::This | Node::Slot(_) => {}
-            Node::Not(of) | Node::Negate(of) | Node::IsMissing(of) => $visit(of),
+            Node::Not(of) | Node::Negate(of) | Node::IsMissing(of) | Node::Matches { of, .. } => $visit(of),
             Node::IsNull { of, .. } | Node::Is { of, .. } | Node::Like { of, .. } => $visit(of),
             Node::Cast { of, .. } | Node::Extract { of, .. } | Node::Truncate { of, .. } => $visit(of),
             Node::And(of) | Node::Or(of) | Node::Coalesce(of) => of.$iter().for_each($visit),
-            Node::Extreme { of, .. } | Node::Call { of, .. } => of.$iter().for_each($visit),
+            Node::Extreme { of, .. } | Node::Call { of, .. } | Node::Concat { of, .. } => {
+                of.$iter().for_each($visit)
+            }
             Node::Compare { left, right, .. }
             | Node::Arithmetic { left, right, .. }
-            | Node::Concat { left, right } => {
+            | Node::AtTimeZone { of: left, name: right, .. } => {
                 $visit(left);
                 $visit(right);
             }
             Node::NullIf { of, equals } => {
                 $visit(of);
-                $visit(equals);
+                equals.$iter().for_each(|Comparand { node, .. }| $visit(node));
             }
             Node::In { of, list, .. } => {
                 $visit(of);

@@ -4,7 +4,7 @@ use std::cell::Cell;
 
 use sqlparser::{
     ast::{Expr, Ident},
-    dialect::Dialect,
+    dialect::{AnsiDialect, Dialect, Precedence},
     keywords::Keyword,
     parser::{Parser, ParserError},
     tokenizer::{Location, Token, TokenWithSpan, Tokenizer, Word},
@@ -14,6 +14,8 @@ use embergrid_base::types::{Error, Result, check_expression_length};
 
 /// The most tokens, spaces included: it bounds the tree, and with it the stack that dropping one takes.
 pub(super) const MAX_TOKENS: usize = 4096;
+/// The operator for an address within a network.
+pub(super) const IN_NETWORK: &str = "<<=";
 /// The recursion limit of sqlparser.
 const MAX_NESTING: usize = 64;
 /// The number of operands that sqlparser may begin to read per token. It backtracks where a text is ambiguous, which
@@ -31,7 +33,7 @@ const QUERY_WORDS: [Keyword; 8] = [
     Keyword::MERGE,
 ];
 
-/// Plain SQL, without any product's additions.
+/// Plain SQL, with PostgreSQL's precedence of operators and its `<<=`.
 #[derive(Debug, Default)]
 pub(super) struct Sql {
     /// The operands that the parser may still begin to read.
@@ -44,6 +46,29 @@ impl Dialect for Sql {
         self.operands_left.set(left.unwrap_or_default());
         // The only error after which the parser does not backtrack.
         left.is_none().then_some(Err(ParserError::RecursionLimitExceeded))
+    }
+
+    fn get_next_precedence(&self, parser: &Parser<'_>) -> Option<std::result::Result<u8, ParserError>> {
+        let is_other = matches!(
+            parser.peek_token_ref().token,
+            Token::StringConcat
+                | Token::Tilde
+                | Token::TildeAsterisk
+                | Token::ExclamationMarkTilde
+                | Token::ExclamationMarkTildeAsterisk
+        );
+        is_other.then(|| Ok(self.prec_value(Precedence::PgOther)))
+    }
+
+    fn prec_value(&self, precedence: Precedence) -> u8 {
+        match precedence {
+            Precedence::Eq => AnsiDialect {}.prec_value(Precedence::Like) - 1,
+            other => AnsiDialect {}.prec_value(other),
+        }
+    }
+
+    fn supports_comma_separated_trim(&self) -> bool {
+        true
     }
 
     fn is_identifier_start(&self, char: char) -> bool {
@@ -107,6 +132,14 @@ pub(super) fn parser<'a>(text: &str, dialect: &'a Sql) -> Result<Parser<'a>> {
         )));
     }
     check_numbers(&tokens)?;
+    // The tokenizer splits this operator in two.
+    tokens.dedup_by(|next, first| {
+        let is_operator = first.token == Token::ShiftLeft && next.token == Token::Eq;
+        if is_operator {
+            first.token = Token::CustomBinaryOperator(IN_NETWORK.to_owned());
+        }
+        is_operator
+    });
     // They are names like any other.
     for token in &mut tokens {
         if let Token::Word(word) = &mut token.token
@@ -153,7 +186,7 @@ pub fn mask_literals(text: &str) -> String {
         .and_then(|()| Tokenizer::new(&Sql::default(), text).tokenize().ok());
     let Some(mut tokens) = tokens else { return "?".to_owned() };
     tokens.dedup_by(|a, b| matches!((a, b), (Token::Whitespace(_), Token::Whitespace(_))));
-    let is_operator = |text: &String| text.chars().all(|char| "()[],.;:+-*/%<>=!|".contains(char));
+    let is_operator = |text: &String| text.chars().all(|char| "()[],.;:+-*/%<>=!|~".contains(char));
     let mask = |token| match token {
         Token::Whitespace(_) => " ".to_owned(),
         Token::Word(word) if !matches!(word.keyword, Keyword::TRUE | Keyword::FALSE) => word.to_string(),

@@ -2,10 +2,8 @@
 
 use jiff::{civil::Date, tz::Offset};
 
-use super::calendar::CYCLE_MS;
+use super::calendar::{CYCLE_MS, DAY_MS};
 use embergrid_base::types::Timestamp;
-
-const DAY_MS: i64 = 86_400_000;
 
 /// A unit of the calendar.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,8 +3,12 @@
 use std::{mem, sync::Arc};
 
 use super::{
-    Expr, Scope, Source, StepBudget, parse,
+    Expr, Scope, Source, StepBudget,
+    cast::Target,
+    compile::{compile, converted},
+    parse,
     parse::position,
+    regex,
     value::{Type, Value},
 };
 use embergrid_base::{
@@ -34,14 +38,24 @@ impl Update {
     pub fn parse(text: &str, scope: &Scope<'_>) -> Result<Update> {
         let schema = scope.schema.ok_or_else(|| Error::invalid("a plain map has no columns to update"))?;
         let whole: Arc<str> = text.into();
-        let mut assignments = Vec::new();
+        let (mut assignments, mut regex_bytes) = (Vec::new(), 0);
         let mut assigned = vec![false; schema.columns().len()].into_boxed_slice();
         for (name, tree) in parse::assignments(text)? {
             let at = position(name.span.start);
             let column = schema
                 .require(&name.value)
                 .map_err(|error| Error { message: format!("{}{at}", error.message).into(), ..error })?;
-            let value = Expr::compile(whole.clone(), &tree, scope)?;
+            let typed = match compile(&tree, scope)? {
+                (text, Type::Str) if schema.columns()[column].kind == Kind::Timestamp => {
+                    (converted(text, Type::Str, Target::Time(Type::Timestamp)), Type::Timestamp)
+                }
+                typed => typed,
+            };
+            let value = Expr::new(whole.clone(), typed, Some(schema.id()));
+            regex_bytes += regex::bytes_in(value.node());
+            if regex_bytes > regex::MAX_BYTES {
+                return Err(Error::invalid(format!("the update is too large{at}: {}", regex::TOO_LARGE)));
+            }
             assignable(&schema.columns()[column], value.value_type(), &at)?;
             if mem::replace(&mut assigned[column], true) {
                 return Err(Error::invalid(format!("the column `{}` is set twice{at}", name.value)));
@@ -117,7 +131,7 @@ fn assignable(column: &Column, value: Type, at: &str) -> Result<()> {
     }
     let fits = match (column.kind, value) {
         (_, Type::Null) => column.nullable,
-        (Kind::Timestamp, Type::Str | Type::Int) => true,
+        (Kind::Timestamp, Type::Int) => true,
         (kind, value) => {
             let column = Type::of_column(kind);
             column == value || column.is_numeric() && value.is_numeric()

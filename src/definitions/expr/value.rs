@@ -130,12 +130,25 @@ pub(super) enum Type {
     Null,
     Bool,
     Int,
-    /// A float that came from an `f32` column.
+    /// An integer whose quotients have a fraction, such as a sum: PostgreSQL types it as `numeric`.
+    Whole,
+    /// An integer of milliseconds.
+    Interval,
+    /// The difference of two dates: an integer that must not be taken for milliseconds.
+    Days,
+    /// A [decimal](super::decimal) of this scale.
+    Decimal(u8),
+    /// A float of 32 bits.
     Single,
     Float,
     Str,
     Bytes,
+    /// An instant: SQL's `TIMESTAMPTZ`, and the type of columns.
     Timestamp,
+    /// The reading of a clock: SQL's `TIMESTAMP`. Among instants it is taken as UTC.
+    Local,
+    /// The midnight of a day.
+    Date,
     Vector(u32),
 }
 
@@ -166,25 +179,60 @@ impl Type {
         Some(match self {
             Type::Null => return None,
             Type::Bool => Kind::Bool,
-            Type::Int => Kind::I64,
-            Type::Single | Type::Float => Kind::F64,
+            Type::Int | Type::Whole | Type::Interval | Type::Days => Kind::I64,
+            Type::Decimal(_) | Type::Single | Type::Float => Kind::F64,
             Type::Str => Kind::Str,
             Type::Bytes => Kind::Bytes,
-            Type::Timestamp => Kind::Timestamp,
+            Type::Timestamp | Type::Local | Type::Date => Kind::Timestamp,
             Type::Vector(len) => Kind::Vector(len),
         })
     }
 
-    pub(super) fn is_numeric(self) -> bool {
-        matches!(self, Type::Int | Type::Single | Type::Float)
+    /// The type of a column that holds its values.
+    pub(super) fn base(self) -> Type {
+        match self {
+            Type::Whole | Type::Interval | Type::Days => Type::Int,
+            Type::Decimal(_) => Type::Float,
+            Type::Local | Type::Date => Type::Timestamp,
+            other => other,
+        }
     }
 
-    /// The type that holds values of both; null joins anything, numbers become floats where they differ.
+    /// Whether it may stand where this base type is expected.
+    pub(super) fn fits(self, expected: Type) -> bool {
+        self == Type::Null || self.base() == expected
+    }
+
+    pub(super) fn is_numeric(self) -> bool {
+        matches!(self.base(), Type::Int | Type::Single | Type::Float)
+    }
+
+    pub(super) fn is_time(self) -> bool {
+        self.base() == Type::Timestamp
+    }
+
+    /// The type of a time after it is shifted or truncated.
+    pub(super) fn with_time_of_day(self) -> Type {
+        if matches!(self, Type::Date | Type::Local) { Type::Local } else { Type::Timestamp }
+    }
+
+    /// The common type of both, by PostgreSQL's order of implicit casts. Null joins anything.
     pub(super) fn join(self, other: Type) -> Option<Type> {
+        let first_of = |types: &[Type]| types.iter().copied().find(|one| *one == self || *one == other);
         match (self, other) {
             (a, b) if a == b => Some(a),
             (Type::Null, other) | (other, Type::Null) => Some(other),
-            (a, b) if a.is_numeric() && b.is_numeric() => Some(Type::Float),
+            (Type::Days, Type::Interval) | (Type::Interval, Type::Days) => None,
+            (Type::Decimal(a), Type::Decimal(b)) => Some(Type::Decimal(a.max(b))),
+            (decimal @ Type::Decimal(_), other) | (other, decimal @ Type::Decimal(_))
+                if other.base() == Type::Int =>
+            {
+                Some(decimal)
+            }
+            (a, b) if a.is_numeric() && b.is_numeric() => {
+                first_of(&[Type::Float, Type::Single, Type::Whole, Type::Int])
+            }
+            (a, b) if a.is_time() && b.is_time() => first_of(&[Type::Timestamp, Type::Local]),
             _ => None,
         }
     }
@@ -195,11 +243,14 @@ impl fmt::Display for Type {
         f.write_str(match self {
             Type::Null => "null",
             Type::Bool => "bool",
-            Type::Int => "integer",
-            Type::Single | Type::Float => "float",
+            Type::Int | Type::Whole => "integer",
+            Type::Interval => "interval",
+            Type::Days => "a number of days",
+            Type::Decimal(_) | Type::Single | Type::Float => "float",
             Type::Str => "text",
             Type::Bytes => "bytes",
-            Type::Timestamp => "timestamp",
+            Type::Timestamp | Type::Local => "timestamp",
+            Type::Date => "date",
             Type::Vector(_) => "vector",
         })
     }

@@ -16,7 +16,7 @@ use super::{
 use crate::{Caller, Service, gather::RETRY_FOR, peers::CALL_TIMEOUT};
 use embergrid_base::types::{Error, NodeId, PartitionId, Result};
 use embergrid_control::task_error;
-use embergrid_core::{expr::COMPILED_SIZE_FACTOR, query::Access};
+use embergrid_core::{expr::compiled_bytes, query::Access};
 use embergrid_node::{
     budget::{Owner, Reservation},
     runtime::{FanOut, Grid},
@@ -84,7 +84,7 @@ impl<S: Scanner> DistributedScan<S> {
     }
 
     fn reserve_pages(&mut self, bytes: usize) -> Result<()> {
-        let plan = BASE_BYTES + COMPILED_SIZE_FACTOR * S::text(&self.scan.spec).len();
+        let plan = BASE_BYTES + compiled_bytes(S::text(&self.scan.spec));
         self.scan_bytes = self.scan_bytes.max(plan + bytes);
         self.memory.grow_to(self.scan_bytes)
     }

@@ -4,10 +4,10 @@ use std::{cell::RefCell, sync::Arc};
 
 use sqlparser::ast::{DuplicateTreatment, FunctionArg, FunctionArgExpr, FunctionArgumentList};
 
-use super::{Compiler, Typed, operand::argument};
+use super::{Compiler, Typed, arithmetic::operation, operand::argument};
 use crate::expr::{
     Aggregate, AggregateFunction, Expr,
-    node::Node,
+    node::{Node, Operator},
     value::{Type, Value},
 };
 use embergrid_base::types::{Error, Result};
@@ -67,7 +67,12 @@ impl Compiler<'_> {
             checked.map_err(|expected| Error::invalid(format!("{name} takes {expected}{position}")))?;
         let (text, schema) = (aggregates.text.borrow().clone(), self.scope.schema.map(|schema| schema.id()));
         let argument = Expr::new(text, arguments.swap_remove(0), schema);
-        Ok((Node::Slot(aggregates.slot_of(Aggregate { function, argument })), value_type))
+        let slot = Node::Slot(aggregates.slot_of(Aggregate { function, argument }));
+        Ok(match value_type {
+            // Decimals are summed as floats. An addition rounds the sum to their scale.
+            Type::Decimal(_) => operation(slot, Operator::Add, Node::Constant(Value::Int(0)), value_type),
+            _ => (slot, value_type),
+        })
     }
 }
 
@@ -86,12 +91,13 @@ fn check(
         ("min", [(_, of)]) => Ok((AggregateFunction::Min, *of)),
         ("max", [(_, of)]) => Ok((AggregateFunction::Max, *of)),
         ("min" | "max", _) => Err("one value"),
-        ("sum", [(_, Type::Int)]) => Ok((AggregateFunction::Sum, Type::Int)),
+        ("sum", [(_, Type::Int | Type::Whole | Type::Days)]) => Ok((AggregateFunction::Sum, Type::Whole)),
+        ("sum", [(_, of @ (Type::Interval | Type::Decimal(_)))]) => Ok((AggregateFunction::Sum, *of)),
         ("sum", [(_, of)]) if of.is_numeric() => Ok((AggregateFunction::Sum, Type::Float)),
         ("avg", [(_, of)]) if of.is_numeric() => Ok((AggregateFunction::Avg, Type::Float)),
         ("sum" | "avg", [(_, Type::Bool)]) => Err("a number, such as CAST(condition AS INT)"),
         ("sum" | "avg", _) => Err("one number"),
-        (_, [(_, of), (Node::Constant(fraction), Type::Int | Type::Float)])
+        (_, [(_, of), (Node::Constant(fraction), Type::Int | Type::Decimal(_) | Type::Float)])
             if of.is_numeric()
                 && let Some(fraction @ 0.0..=1.0) = fraction.as_f64() =>
         {

@@ -4,6 +4,7 @@ use sqlparser::ast::{BinaryOperator, Expr, Value as Literal, ValueWithSpan};
 
 use super::{Compiler, Typed, at, start, timestamp};
 use crate::expr::{
+    decimal,
     like::Pattern,
     node::{Comparand, Comparison, Node},
     value::{Type, Value},
@@ -71,18 +72,8 @@ impl Compiler<'_> {
     }
 
     /// Compiles what an operand is compared with. The operand stays as it is for other comparisons.
-    pub(super) fn comparand(
-        &self,
-        ((operand, operand_type), operand_tree): &(Typed, &Expr),
-        tree: &Expr,
-        depth: usize,
-    ) -> Result<Comparand> {
-        let (node, value_type) = self.expr(tree, depth)?;
-        let literal = literal_as(value_type, operand, operand_tree)?;
-        let operand_type = literal.as_ref().map_or(*operand_type, |(_, literal_type)| *literal_type);
-        let (node, value_type) = adapted((node, value_type), operand_type, tree)?;
-        check_order(operand_type, value_type, operand_tree)?;
-        Ok(Comparand { node, literal: literal.map(|(literal, _)| Box::new(literal)) })
+    pub(super) fn comparand(&self, operand: &(Typed, &Expr), tree: &Expr, depth: usize) -> Result<Comparand> {
+        comparand_of(operand, (self.expr(tree, depth)?, tree))
     }
 
     pub(super) fn like(
@@ -112,6 +103,24 @@ impl Compiler<'_> {
     }
 }
 
+/// [`Compiler::comparand`] of a value that is compiled already.
+pub(super) fn comparand_of(
+    (operand, operand_tree): &(Typed, &Expr),
+    (value, tree): (Typed, &Expr),
+) -> Result<Comparand> {
+    let literal = literal_as(value.1, operand, operand_tree)?;
+    let operand_type = literal.as_ref().map_or(operand.1, |(_, literal_type)| *literal_type);
+    let (node, value_type) = adapted(value, operand_type, tree)?;
+    check_order(operand_type, value_type, operand_tree)?;
+    Ok(Comparand { node, literal: literal.map(|(literal, _)| Box::new(literal)) })
+}
+
+/// The exact value of a literal such as `9007199254740993.0`.
+fn integer_literal(tree: &Expr) -> Option<i64> {
+    let Expr::Value(ValueWithSpan { value: Literal::Number(digits, _), .. }) = tree else { return None };
+    digits.trim_end_matches('0').strip_suffix('.')?.parse().ok()
+}
+
 fn literal_text(tree: &Expr) -> Option<&str> {
     match tree {
         Expr::Value(ValueWithSpan { value: Literal::SingleQuotedString(text), .. }) => Some(text),
@@ -120,7 +129,7 @@ fn literal_text(tree: &Expr) -> Option<&str> {
 }
 
 /// Checks that two values have an order, and brings a literal to the type of the other side.
-pub(super) fn comparable(left: (Typed, &Expr), right: (Typed, &Expr)) -> Result<(Typed, Typed)> {
+fn comparable(left: (Typed, &Expr), right: (Typed, &Expr)) -> Result<(Typed, Typed)> {
     let ((left, left_tree), (right, right_tree)) = (left, right);
     let left = adapted(left, right.1, left_tree)?;
     let right = adapted(right, left.1, right_tree)?;
@@ -131,10 +140,9 @@ pub(super) fn comparable(left: (Typed, &Expr), right: (Typed, &Expr)) -> Result<
 fn check_order(left: Type, right: Type, left_tree: &Expr) -> Result<()> {
     let fits = match (left, right) {
         (Type::Vector(_), _) | (_, Type::Vector(_)) => false,
-        (Type::Null, _) | (_, Type::Null) => true,
-        (Type::Timestamp, Type::Int) | (Type::Int, Type::Timestamp) => true,
+        (time, Type::Int | Type::Whole) | (Type::Int | Type::Whole, time) if time.is_time() => true,
         (Type::Bytes, Type::Str) | (Type::Str, Type::Bytes) => true,
-        (a, b) => a == b || a.is_numeric() && b.is_numeric(),
+        (a, b) => a.join(b).is_some(),
     };
     if fits {
         return Ok(());
@@ -152,19 +160,27 @@ fn check_order(left: Type, right: Type, left_tree: &Expr) -> Result<()> {
 }
 
 fn adapted(value: Typed, other: Type, tree: &Expr) -> Result<Typed> {
-    let literal = literal_as(other, &value.0, tree)?;
+    let literal = literal_as(other, &value, tree)?;
     Ok(literal.map_or(value, |(literal, literal_type)| (Node::Constant(literal), literal_type)))
 }
 
 /// A literal as it is compared with values of the type `other`; `None` if it stays as it is.
-fn literal_as(other: Type, literal: &Node, tree: &Expr) -> Result<Option<(Value<'static>, Type)>> {
-    Ok(match (literal, other) {
+fn literal_as(other: Type, (literal, own): &Typed, tree: &Expr) -> Result<Option<(Value<'static>, Type)>> {
+    let is_decimal = matches!(own, Type::Decimal(_));
+    Ok(match (literal, other.base()) {
         // Rounds the literal to f32, so that a value stored as 0.1 in an f32 column equals 0.1.
-        (Node::Constant(Value::Float(number)), Type::Single) => {
+        (Node::Constant(Value::Float(number)), Type::Single) if is_decimal => {
             Some((Value::Float(f64::from(*number as f32)), Type::Float))
         }
+        (Node::Constant(Value::Float(number)), Type::Int) if is_decimal && number.abs() >= decimal::LIMIT => {
+            let exact = integer_literal(tree).ok_or_else(|| {
+                Error::invalid(format!("a decimal has more than 15 digits{}", at(tree)))
+                    .hint("compare with an integer of 64 bits, or with a float such as 1e19")
+            })?;
+            Some((Value::Int(exact), Type::Int))
+        }
         (Node::Constant(Value::Str(text)), Type::Timestamp) => {
-            Some((Value::Timestamp(timestamp(text, start(tree))?), Type::Timestamp))
+            Some((Value::Timestamp(timestamp(text, other, start(tree))?), other))
         }
         (Node::Constant(Value::Int(number)), Type::Timestamp) => {
             TimeUnit::require_millis(*number).map_err(|wrong| {

@@ -1,9 +1,11 @@
 //! From sqlparser's tree to a type-checked one.
 
 mod aggregate;
+mod arithmetic;
 mod condition;
 mod operand;
 mod select;
+mod text;
 mod time;
 
 use std::cell::Cell;
@@ -18,8 +20,8 @@ pub(super) use self::select::select;
 use self::{aggregate::Aggregates, select::Aliases};
 use super::{
     calendar::Field,
-    cast::Target,
-    eval::eval,
+    cast::{Target, parse_time},
+    eval::{Fault, eval},
     node::Node,
     parse::{MAX_TOKENS, position},
     scope::{Scope, Source},
@@ -50,6 +52,8 @@ pub(super) fn unknown_column(tree: &Expr, scope: &Scope<'_>) -> Option<String> {
 struct Compiler<'a> {
     scope: &'a Scope<'a>,
     operations_left: Cell<usize>,
+    /// The memory of the regular expressions so far.
+    regex_bytes: Cell<usize>,
     unknown_column: Cell<Option<String>>,
     /// Collects the aggregates of a query; `None` where they are refused.
     aggregates: Cell<Option<&'a Aggregates>>,
@@ -62,6 +66,7 @@ impl<'a> Compiler<'a> {
         Compiler {
             scope,
             operations_left: Cell::new(operations),
+            regex_bytes: Cell::new(0),
             unknown_column: Cell::new(None),
             aggregates: Cell::new(None),
             aliases: Cell::new(None),
@@ -86,8 +91,7 @@ impl<'a> Compiler<'a> {
             Expr::Identifier(name) => self.alias(name, depth).unwrap_or_else(|| self.name(name)),
             Expr::Value(literal) => constant(literal),
             Expr::TypedString(typed) => match Target::of(&typed.data_type) {
-                Some(Target::Timestamp) => timestamp_literal(&typed.value),
-                None if typed.data_type == sqlparser::ast::DataType::Date => timestamp_literal(&typed.value),
+                Some(Target::Time(to)) => timestamp_literal(&typed.value, to),
                 _ => Err(unsupported(tree)),
             },
             Expr::Interval(interval) => time::interval(interval),
@@ -125,8 +129,15 @@ impl<'a> Compiler<'a> {
             Expr::Ceil { expr, field } => self.rounding("ceil", expr, field, depth),
             Expr::Floor { expr, field } => self.rounding("floor", expr, field, depth),
             Expr::Function(function) => self.function(function, depth),
-            Expr::Substring { expr, .. } => self.call("substring", &[], &at(expr), depth),
-            Expr::Trim { expr, .. } => self.call("trim", &[], &at(expr), depth),
+            Expr::AtTimeZone { timestamp, time_zone } => self.at_time_zone(timestamp, time_zone, depth),
+            Expr::Position { expr, r#in } => self.call("strpos", &[r#in, expr], &at(expr), depth),
+            Expr::Substring { expr, substring_from, substring_for, .. } => {
+                self.substring(expr, substring_from.as_deref(), substring_for.as_deref(), depth)
+            }
+            Expr::Trim { expr, trim_where, trim_what, trim_characters } => {
+                let characters = trim_what.as_deref().into_iter().chain(trim_characters.iter().flatten());
+                self.trim(expr, trim_where.as_ref(), characters, depth)
+            }
             Expr::CompoundIdentifier(_) => {
                 Err(unsupported(tree).hint("name a column without its map; one with a dot needs double quotes"))
             }
@@ -198,7 +209,7 @@ fn constant(literal: &ValueWithSpan) -> Result<Typed> {
         Literal::Number(digits, _) => match digits.parse() {
             Ok(number) => (Value::Int(number), Type::Int),
             Err(_) => match digits.parse::<f64>() {
-                Ok(number) if number.is_finite() => (Value::Float(number), Type::Float),
+                Ok(number) if number.is_finite() => (Value::Float(number), number_type(digits)),
                 _ => {
                     return Err(Error::invalid(format!(
                         "`{digits}` is not a number in the supported range{position}"
@@ -216,19 +227,30 @@ fn constant(literal: &ValueWithSpan) -> Result<Typed> {
     Ok((Node::Constant(value), value_type))
 }
 
-fn timestamp_literal(literal: &ValueWithSpan) -> Result<Typed> {
+/// A literal is a decimal, unless it has an exponent.
+fn number_type(digits: &str) -> Type {
+    let scale = digits.split_once('.').map_or(0, |(_, fraction)| fraction.len());
+    if digits.contains(['e', 'E']) {
+        Type::Float
+    } else {
+        scale.try_into().map_or(Type::Float, Type::Decimal)
+    }
+}
+
+fn timestamp_literal(literal: &ValueWithSpan, to: Type) -> Result<Typed> {
     match &literal.value {
         Literal::SingleQuotedString(text) => {
-            Ok((Node::Constant(Value::Timestamp(timestamp(text, literal.span.start)?)), Type::Timestamp))
+            Ok((Node::Constant(Value::Timestamp(timestamp(text, to, literal.span.start)?)), to))
         }
         other => Err(Error::invalid(format!("{other} is not a timestamp{}", position(literal.span.start)))),
     }
 }
 
-fn timestamp(text: &str, location: Location) -> Result<Timestamp> {
-    Timestamp::from_time_or_date(text).map_err(|_| {
-        Error::invalid(format!("'{text}' is not a timestamp{}", position(location)))
-            .hint("timestamps are RFC 3339, as '2024-01-31T12:00:00Z', or dates, as '2024-01-31'")
+fn timestamp(text: &str, to: Type, location: Location) -> Result<Timestamp> {
+    parse_time(text, to).map_err(|fault| match fault {
+        Fault::Argument((what, hint)) => Error::invalid(format!("{what}{}", position(location))).hint(*hint),
+        _ => Error::invalid(format!("'{text}' is not a timestamp{}", position(location)))
+            .hint("write '2024-01-31' or '2024-01-31 12:00:00' in UTC, or '2024-01-31T12:00:00+01:00'"),
     })
 }
 
@@ -243,12 +265,16 @@ fn folded(node: Node) -> Node {
     value.map_or(node, Node::Constant)
 }
 
-/// An integer as a float where floats are expected.
+/// An implicit cast.
+pub(super) fn converted(node: Node, from: Type, to: Target) -> Node {
+    folded(Node::Cast { of: node.boxed(), from, to, or_null: false })
+}
+
+/// A number as a float where floats are expected.
 fn widened(node: Node, from: Type, to: Type) -> Node {
-    match (from, to) {
-        (Type::Int, Type::Float) => {
-            folded(Node::Cast { of: node.boxed(), to: Target::Float, or_null: false })
-        }
+    match (from.base(), to.base()) {
+        (Type::Int, Type::Float) => converted(node, from, Target::Float),
+        (Type::Int | Type::Float, Type::Single) => converted(node, from, Target::Single),
         _ => node,
     }
 }
@@ -279,6 +305,10 @@ fn start(mut tree: &Expr) -> Location {
             | Expr::UnaryOp { expr: inner, .. }
             | Expr::Cast { expr: inner, .. }
             | Expr::Extract { expr: inner, .. }
+            | Expr::AtTimeZone { timestamp: inner, .. }
+            | Expr::Position { expr: inner, .. }
+            | Expr::Substring { expr: inner, .. }
+            | Expr::Trim { expr: inner, .. }
             | Expr::Ceil { expr: inner, .. }
             | Expr::Floor { expr: inner, .. }
             | Expr::InList { expr: inner, .. }

@@ -1,17 +1,22 @@
-//! Arithmetic, `CASE`, casts and functions.
+//! Binary operators, `CASE`, casts and functions.
 
-use jiff::tz::TimeZone;
 use sqlparser::ast::{
     BinaryOperator, CaseWhen, CeilFloorKind, DataType, DateTimeField, Expr, Function as Call, FunctionArg,
-    FunctionArgExpr, FunctionArguments, ValueWithSpan,
+    FunctionArgExpr, FunctionArguments,
 };
 
-use super::{Compiler, Typed, aggregate, at, condition::comparable, time, unsupported, widened};
+use super::{
+    Compiler, Typed, aggregate, at, condition::comparand_of, start, text::concatenation, time, timestamp,
+    unsupported, widened,
+};
 use crate::expr::{
-    calendar::{self, Field},
     cast::Target,
-    function::{self, Callee, Entry},
+    function::{self, Callee, Entry, Function},
+    math::Math,
+    network,
     node::{Comparison, Node, Operator},
+    parse::IN_NETWORK,
+    text::Text,
     value::{Type, Value},
 };
 use embergrid_base::types::{Error, Result, nearest, shown_name};
@@ -36,37 +41,15 @@ impl Compiler<'_> {
             BinaryOperator::Multiply => return self.arithmetic(Operator::Multiply, left, right, depth),
             BinaryOperator::Divide => return self.arithmetic(Operator::Divide, left, right, depth),
             BinaryOperator::Modulo => return self.arithmetic(Operator::Remainder, left, right, depth),
+            BinaryOperator::PGRegexMatch => return self.regex_operator(left, right, [false, false], depth),
+            BinaryOperator::PGRegexIMatch => return self.regex_operator(left, right, [false, true], depth),
+            BinaryOperator::PGRegexNotMatch => return self.regex_operator(left, right, [true, false], depth),
+            BinaryOperator::PGRegexNotIMatch => return self.regex_operator(left, right, [true, true], depth),
+            BinaryOperator::Custom(op) if op == IN_NETWORK => return self.in_network(left, right, depth),
             BinaryOperator::StringConcat => return self.concat(left, right, depth),
             _ => return Err(Error::invalid(format!("the operator {op} is not supported{}", at(left)))),
         };
         self.comparison(comparison, left, right, depth)
-    }
-
-    fn arithmetic(&self, op: Operator, left: &Expr, right: &Expr, depth: usize) -> Result<Typed> {
-        let ((left_node, a), (right_node, b)) = (self.expr(left, depth)?, self.expr(right, depth)?);
-        let value_type = match (a, op, b) {
-            (Type::Timestamp, Operator::Subtract, Type::Timestamp) => Type::Int,
-            (Type::Timestamp, Operator::Add | Operator::Subtract, Type::Int) => Type::Timestamp,
-            (Type::Int, Operator::Add, Type::Timestamp) => Type::Timestamp,
-            (Type::Int, _, Type::Int) => Type::Int,
-            (Type::Null, _, other) | (other, _, Type::Null) if other.is_numeric() || other == Type::Null => {
-                other
-            }
-            (a, _, b) if a.is_numeric() && b.is_numeric() => Type::Float,
-            _ => {
-                return Err(Error::invalid(format!("arithmetic is not defined for {a} and {b}{}", at(left))));
-            }
-        };
-        Ok((Node::Arithmetic { op, left: left_node.boxed(), right: right_node.boxed() }, value_type))
-    }
-
-    fn concat(&self, left: &Expr, right: &Expr, depth: usize) -> Result<Typed> {
-        let ((left_node, a), (right_node, b)) = (self.expr(left, depth)?, self.expr(right, depth)?);
-        if let Some(other) = [a, b].into_iter().find(|side| !matches!(side, Type::Str | Type::Null)) {
-            return Err(Error::invalid(format!("|| joins text, not {other}{}", at(left)))
-                .hint("CAST(.. AS VARCHAR) converts it to text"));
-        }
-        Ok((Node::Concat { left: left_node.boxed(), right: right_node.boxed() }, Type::Str))
     }
 
     pub(super) fn case(
@@ -104,27 +87,20 @@ impl Compiler<'_> {
         let (node, from) = self.expr(of, depth)?;
         let Some(to) = Target::of(data_type) else {
             return Err(Error::invalid(format!("there is no cast to {data_type}{}", at(of))).hint(
-                "the supported types are BOOLEAN, SMALLINT, INT, BIGINT, REAL, DOUBLE, VARCHAR and TIMESTAMP",
+                "the supported types are BOOLEAN, SMALLINT, INT, BIGINT, REAL, DOUBLE, VARCHAR, DATE, TIMESTAMP and TIMESTAMPTZ",
             ));
         };
         if !to.takes(from) {
-            return Err(Error::invalid(format!("{from} cannot be cast to {data_type}{}", at(of))));
+            let error = Error::invalid(format!("{from} cannot be cast to {data_type}{}", at(of)));
+            return Err(if from == Type::Interval {
+                error.hint("CAST(.. AS BIGINT) gives its milliseconds")
+            } else {
+                error
+            });
         }
-        Ok((Node::Cast { of: node.boxed(), to, or_null }, to.value_type()))
-    }
-
-    /// `of` may say the time zone: `timestamp AT TIME ZONE 'Europe/Paris'`.
-    pub(super) fn extract(&self, field: Field, of: &Expr, depth: usize) -> Result<Typed> {
-        let (of, zone) = match of {
-            Expr::AtTimeZone { timestamp, time_zone } => (&**timestamp, time_zone_named(time_zone)?),
-            _ => (of, TimeZone::UTC),
-        };
-        match self.expr(of, depth)? {
-            (node, Type::Timestamp | Type::Null) => {
-                Ok((Node::Extract { field, zone, of: node.boxed() }, field.value_type()))
-            }
-            (_, other) => Err(Error::invalid(format!("EXTRACT takes a timestamp, not {other}{}", at(of)))),
-        }
+        // An epoch number is an instant.
+        let value_type = if from.is_numeric() { to.value_type().base() } else { to.value_type() };
+        Ok((Node::Cast { of: node.boxed(), from, to, or_null }, value_type))
     }
 
     /// `CEIL` and `FLOOR`, which sqlparser sets apart from functions.
@@ -183,6 +159,7 @@ impl Compiler<'_> {
         };
         match (entry.callee, typed.len()) {
             (Callee::Coalesce, 1..) => joined(typed).map(|(of, value_type)| (Node::Coalesce(of), value_type)),
+            (Callee::Concat, 1..) => concatenation(typed, true),
             (Callee::Extreme { greatest }, 1..) => {
                 if let Some(((_, other @ Type::Vector(_)), _)) =
                     typed.iter().find(|((_, of), _)| matches!(of, Type::Vector(_)))
@@ -191,7 +168,9 @@ impl Compiler<'_> {
                 }
                 joined(typed).map(|(of, value_type)| (Node::Extreme { of, greatest }, value_type))
             }
-            (Callee::Coalesce | Callee::Extreme { .. }, _) => Err(wrong("one value at least")),
+            (Callee::Coalesce | Callee::Concat | Callee::Extreme { .. }, _) => {
+                Err(wrong("one value at least"))
+            }
             (Callee::DateTrunc, _) => {
                 time::truncation(typed).ok_or_else(|| wrong("a unit in quotes and a timestamp"))
             }
@@ -200,32 +179,61 @@ impl Compiler<'_> {
                 Ok((Node::IsMissing(of.boxed()), Type::Bool))
             }
             (Callee::Now, 0) => self.now(position),
-            (Callee::Now, _) => Err(wrong("no arguments")),
+            (Callee::Pi, 0) => Ok((Node::Constant(Value::Float(std::f64::consts::PI)), Type::Float)),
+            (Callee::Now | Callee::Pi, _) => Err(wrong("no arguments")),
             (Callee::NullIf, _) => {
                 let [of, equals] = <[_; 2]>::try_from(typed).map_err(|_| wrong("two values"))?;
-                let ((of, value_type), (equals, _)) = comparable(of, equals)?;
-                Ok((Node::NullIf { of: of.boxed(), equals: equals.boxed() }, value_type))
+                null_if(of, equals)
             }
-            (Callee::Strict(function), _) => {
-                let types: Vec<Type> = typed.iter().map(|((_, value_type), _)| *value_type).collect();
-                let value_type = function.check(&types).map_err(wrong)?;
-                let of = typed.into_iter().map(|((node, _), _)| node).collect();
-                Ok((Node::Call { function, of }, value_type))
+            (Callee::Regex, _) => {
+                let [(of, _), pattern] = <[_; 2]>::try_from(typed).map_err(|_| wrong("two texts"))?;
+                self.regex(of, pattern, false)
             }
+            (Callee::Math(function), _) => math_call(function, typed).map_err(wrong),
+            (Callee::Text(function), _) => text_call(function, typed).map_err(wrong),
         }
     }
 }
 
-/// Brings results to one type. As in PostgreSQL, a literal among `f32` values is one too, so that `COALESCE(score, 0.1) >= 0.7` finds
-/// what `score >= 0.7` finds.
+fn null_if(of: (Typed, &Expr), equals: (Typed, &Expr)) -> Result<Typed> {
+    let ((_, other), _) = equals;
+    let equals = Box::new([comparand_of(&of, equals)?]);
+    let ((of, value_type), _) = of;
+    // `a / NULLIF(b, 0.0)` has a fraction.
+    let is_promoted = value_type == Type::Int && value_type.join(other).is_some_and(|both| both != Type::Int);
+    Ok((Node::NullIf { of: of.boxed(), equals }, if is_promoted { Type::Whole } else { value_type }))
+}
+
+/// The error says what the arguments should be.
+fn math_call(function: Math, arguments: Vec<(Typed, &Expr)>) -> std::result::Result<Typed, &'static str> {
+    let (of, types): (Vec<_>, Vec<_>) = arguments.into_iter().map(|(typed, _)| typed).unzip();
+    let value_type = match (function, function.check(&types)?, of.get(1)) {
+        (Math::Round, Type::Decimal(scale), Some(&Node::Constant(Value::Int(decimals)))) => {
+            Type::Decimal(decimals.clamp(0, scale.into()) as u8)
+        }
+        (_, value_type, _) => value_type,
+    };
+    Ok((Node::Call { function: Function::Math(function, types[0]), of }, value_type))
+}
+
+/// The error says what the arguments should be.
+fn text_call(function: Text, arguments: Vec<(Typed, &Expr)>) -> std::result::Result<Typed, &'static str> {
+    let (of, types): (Vec<_>, Vec<_>) = arguments.into_iter().map(|(typed, _)| typed).unzip();
+    let is_malformed =
+        |node: &Node| matches!(node, Node::Constant(Value::Str(text)) if network::parse(text).is_err());
+    if function == Text::InNetwork && of.iter().any(is_malformed) {
+        return Err("an IP address and a network in CIDR notation");
+    }
+    Ok((Node::Call { function: Function::Text(function), of }, function.check(&types)?))
+}
+
+/// Brings results to their common type. A text in quotes among times is a time.
 fn joined(mut results: Vec<(Typed, &Expr)>) -> Result<(Vec<Node>, Type)> {
-    let is_single = |(typed, _): &(Typed, &Expr)| matches!(typed.1, Type::Single | Type::Null);
-    if results.iter().any(|(typed, _)| typed.1 == Type::Single)
-        && results.iter().all(|result| is_single(result) || f32_literal(result).is_some())
-    {
-        for result in &mut results {
-            if let Some(number) = f32_literal(result) {
-                result.0 = (Node::Constant(Value::Float(number.into())), Type::Single);
+    let times = results.iter().map(|((_, of), _)| *of).filter(|of| of.is_time());
+    if let Some(time) = times.reduce(|a, b| a.join(b).unwrap_or(a)) {
+        for (typed, tree) in &mut results {
+            if let Node::Constant(Value::Str(text)) = &typed.0 {
+                *typed = (Node::Constant(Value::Timestamp(timestamp(text, time, start(tree))?)), time);
             }
         }
     }
@@ -241,30 +249,11 @@ fn joined(mut results: Vec<(Typed, &Expr)>) -> Result<(Vec<Node>, Type)> {
     Ok((results.into_iter().map(|((node, from), _)| widened(node, from, whole)).collect(), whole))
 }
 
-/// A constant as an `f32`: if that is exact, or it is a decimal literal of which that keeps all digits.
-fn f32_literal(((node, _), tree): &(Typed, &Expr)) -> Option<f32> {
-    let Node::Constant(constant @ (Value::Int(_) | Value::Float(_))) = node else { return None };
-    let number = constant.as_f64()?;
-    let (single, unsigned) =
-        (number as f32, if let Expr::UnaryOp { expr, .. } = tree { &**expr } else { *tree });
-    let is_decimal = matches!(unsigned, Expr::Value(_)) && number.fract() != 0.0;
-    (f64::from(single) == number || is_decimal && single.to_string().parse() == Ok(number)).then_some(single)
-}
-
 pub(super) fn argument(argument: &FunctionArg) -> Result<&Expr> {
     match argument {
         FunctionArg::Unnamed(FunctionArgExpr::Expr(tree)) => Ok(tree),
         FunctionArg::Named { arg: FunctionArgExpr::Expr(tree), .. } => Err(unsupported(tree)),
         _ => Err(Error::invalid("arguments of functions are expressions")),
-    }
-}
-
-fn time_zone_named(name: &Expr) -> Result<TimeZone> {
-    let name_of = |literal: &ValueWithSpan| literal.value.clone().into_string();
-    match name {
-        Expr::Value(literal) if let Some(text) = name_of(literal) => calendar::zone(&text),
-        _ => Err(Error::invalid(format!("expected a time zone name in quotes{}", at(name)))
-            .hint("as in `at AT TIME ZONE 'Europe/Paris'`")),
     }
 }
 
@@ -277,6 +266,7 @@ fn unknown(name: &str, position: &str, with_aggregates: bool) -> Error {
             error.hint("write `count(CASE WHEN condition THEN 1 END)`")
         }
         _ if with_aggregates && name.contains("distinct") => error.hint("write `count(DISTINCT x)`"),
+        _ if name == "position" => error.hint("write `POSITION(part IN text)`"),
         Some(near) => error.hint(format!("did you mean `{near}`?")),
         None => error.hint(format!("functions are {}", names().collect::<Vec<_>>().join(", "))),
     }

@@ -1,17 +1,51 @@
-//! `DATE_TRUNC`, and `NOW()` and intervals, which compile to constants.
+//! `EXTRACT`, `AT TIME ZONE` and `DATE_TRUNC`; and `NOW()` and intervals, which compile to constants.
 
 use jiff::{Span, SpanRelativeTo};
-use sqlparser::ast::{Expr, Interval, Value as Literal};
+use sqlparser::ast::{DateTimeField, Expr, Interval, Value as Literal};
 
-use super::{Compiler, Typed, at};
+use super::{Compiler, Typed, arithmetic::operation, at};
 use crate::expr::{
-    node::Node,
+    calendar::{self, Field},
+    node::{Node, Operator},
     truncate::Unit,
     value::{Type, Value},
 };
 use embergrid_base::types::{Error, Result};
 
 impl Compiler<'_> {
+    pub(super) fn extract(&self, field: Field, of: &Expr, depth: usize) -> Result<Typed> {
+        match self.expr(of, depth)? {
+            (node, from) if from.fits(Type::Timestamp) => {
+                Ok((Node::Extract { field, of: node.boxed() }, field.value_type()))
+            }
+            (node, Type::Interval) if field == Field::Epoch => {
+                Ok(operation(node, Operator::Divide, Node::Constant(Value::Float(1_000.0)), Type::Float))
+            }
+            (_, other) => Err(Error::invalid(format!("EXTRACT takes a timestamp, not {other}{}", at(of)))),
+        }
+    }
+
+    pub(super) fn at_time_zone(&self, of: &Expr, zone: &Expr, depth: usize) -> Result<Typed> {
+        let ((node, from), (name, name_type)) = (self.expr(of, depth)?, self.expr(zone, depth)?);
+        if !matches!(from, Type::Timestamp | Type::Local | Type::Null) || !name_type.fits(Type::Str) {
+            return Err(Error::invalid(format!(
+                "AT TIME ZONE takes a timestamp and a text, not {from} and {name_type}{}",
+                at(of)
+            )));
+        }
+        let unknown = |name: &str| {
+            Error::invalid(format!("there is no time zone `{}`", name.escape_debug()))
+                .hint(calendar::ZONE_HINT)
+        };
+        let known = match &name {
+            Node::Constant(Value::Str(name)) => Some(calendar::zone(name).ok_or_else(|| unknown(name))?),
+            _ => None,
+        };
+        let is_local = from == Type::Local;
+        let node = Node::AtTimeZone { of: node.boxed(), name: name.boxed(), known, is_local };
+        Ok((node, if is_local { Type::Timestamp } else { Type::Local }))
+    }
+
     pub(super) fn now(&self, position: &str) -> Result<Typed> {
         let now = self.scope.now.ok_or_else(|| {
             Error::invalid(format!("now(){position} would change the result while the row stays the same")).hint(
@@ -25,8 +59,8 @@ impl Compiler<'_> {
 /// `DATE_TRUNC`; `None` unless the arguments are the name of a unit and a timestamp.
 pub(super) fn truncation(arguments: Vec<(Typed, &Expr)>) -> Option<Typed> {
     match <[_; 2]>::try_from(arguments).ok()?.map(|(typed, _)| typed) {
-        [(Node::Constant(Value::Str(unit)), _), (of, Type::Timestamp | Type::Null)] => {
-            Some((Node::Truncate { unit: Unit::named(&unit)?, of: of.boxed() }, Type::Timestamp))
+        [(Node::Constant(Value::Str(unit)), _), (of, from)] if from.fits(Type::Timestamp) => {
+            Some((Node::Truncate { unit: Unit::named(&unit)?, of: of.boxed() }, from.with_time_of_day()))
         }
         _ => None,
     }
@@ -36,16 +70,23 @@ pub(super) fn truncation(arguments: Vec<(Typed, &Expr)>) -> Option<Typed> {
 pub(super) fn interval(interval: &Interval) -> Result<Typed> {
     let ms = text(interval).and_then(|text| milliseconds(&text)).ok_or_else(|| {
         Error::invalid(format!("this interval is not supported{}", at(&interval.value))).hint(
-            "write INTERVAL '30 days' or INTERVAL '30' DAY, in units from milliseconds to weeks: months and years have no fixed length",
+            "write INTERVAL '30 days' or INTERVAL '30' DAY, in whole units from milliseconds to weeks, with a sign before INTERVAL: months and years have no fixed length",
         )
     })?;
-    Ok((Node::Constant(Value::Int(ms)), Type::Int))
+    Ok((Node::Constant(Value::Int(ms)), Type::Interval))
 }
 
 /// The literal, followed by its unit if that stands outside of the quotes.
 fn text(interval: &Interval) -> Option<String> {
     let (Expr::Value(literal), None) = (&*interval.value, &interval.last_field) else { return None };
     let (Literal::SingleQuotedString(text) | Literal::Number(text, _)) = &literal.value else { return None };
+    // SQL drops the fraction of `'1.5' HOUR`, and applies a sign to the first part alone. jiff does neither.
+    let keeps_fraction = matches!(interval.leading_field, None | Some(DateTimeField::Second))
+        && interval.leading_precision.is_none();
+    let has_parts = text.trim_start_matches(|char: char| !char.is_alphabetic()).contains(char::is_numeric);
+    if text.contains('.') && !keeps_fraction || text.contains('-') && has_parts {
+        return None;
+    }
     let unit = interval.leading_field.as_ref().map(ToString::to_string).unwrap_or_default();
     Some(format!("{text} {unit}").trim().to_lowercase())
 }

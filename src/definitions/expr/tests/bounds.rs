@@ -52,7 +52,14 @@ fn short_forms_mean_what_they_stand_for() {
     let families: [&[&str]; 4] = [
         &["small", "7", "zero", "absent", "(NULL)", "1.5", "nan", "big", "0 * small"],
         &["single", "double", "0.1", "2.5", "CAST(0.1 AS REAL)", "absent"],
-        &["at", "at + 1", "'2024-02-29T23:59:58.250Z'", "'2024-03-01T00:00:00Z'", "1709251198250", "(NULL)"],
+        &[
+            "at",
+            "at + INTERVAL '1ms'",
+            "'2024-02-29T23:59:58.250Z'",
+            "'2024-03-01T00:00:00Z'",
+            "1709251198250",
+            "(NULL)",
+        ],
         &["name", "'Ann'", "gone", "blob", "X'416e6e'", "name || 'a'"],
     ];
     for family in families {
@@ -103,8 +110,9 @@ fn no_value_is_longer_than_a_row() {
         on_long(600_000, "LENGTH(name || name)"),
         format!("in `LENGTH(name || name)` a text is longer than a row may be, {MAX_ROW_BYTES} bytes")
     );
-    // ΐ has two bytes, and six in upper case.
-    let (schema, text) = (schema(), "\u{390}".repeat(200_000));
+    assert!(on_long(2_000, "REPLACE(name, 'a', name)").contains("longer than a row"));
+    // ɐ has two bytes, and three in upper case.
+    let (schema, text) = (schema(), "\u{250}".repeat(400_000));
     let mut builder = Builder::new(&schema);
     builder.set_named("name", Scalar::Str(&text)).unwrap();
     let row = builder.finish().unwrap();
@@ -121,6 +129,9 @@ fn what_takes_too_many_steps_is_refused() {
         often("name = name || ''", " AND "),
         often("LENGTH(UPPER(name))", " + "),
         often("TRY_CAST(name AS INT) IS NULL", " AND "),
+        often("MD5(name) = SPLIT_PART(name, 'a', -1)", " OR "),
+        "TRIM(name, name)".to_owned(),
+        "name ~ '(a*)*b'".to_owned(),
         often("name ILIKE '%b'", " OR "),
     ] {
         // All of it is done on a short row.

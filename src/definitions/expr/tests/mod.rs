@@ -1,10 +1,12 @@
 //! The language, by example.
 
+mod agreed;
 mod bounds;
 mod hostile;
 mod missing;
 mod reference;
 mod refusals;
+mod texts;
 mod time;
 mod updates;
 mod values;

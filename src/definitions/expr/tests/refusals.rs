@@ -45,13 +45,13 @@ fn refusals_name_position_and_nearest_name() {
         ("embedding = embedding", "vector cannot be compared with vector at column 1"),
         (
             "at > 'May'",
-            "'May' is not a timestamp at column 6 (timestamps are RFC 3339, as '2024-01-31T12:00:00Z', or dates, as '2024-01-31')",
+            "'May' is not a timestamp at column 6 (write '2024-01-31' or '2024-01-31 12:00:00' in UTC, or '2024-01-31T12:00:00+01:00')",
         ),
         ("name LIKE gone", "the pattern of LIKE must be a literal at column 11"),
         ("small LIKE 'x'", "LIKE takes text, not integer at column 1"),
         (
-            "CAST(small AS DATE)",
-            "there is no cast to DATE at column 6 (the supported types are BOOLEAN, SMALLINT, INT, BIGINT, REAL, DOUBLE, VARCHAR and TIMESTAMP)",
+            "CAST(small AS TIME)",
+            "there is no cast to TIME at column 6 (the supported types are BOOLEAN, SMALLINT, INT, BIGINT, REAL, DOUBLE, VARCHAR, DATE, TIMESTAMP and TIMESTAMPTZ)",
         ),
         ("CAST(embedding AS INT)", "vector cannot be cast to INT at column 6"),
         (

@@ -43,13 +43,13 @@ fn now_is_an_argument() {
 fn a_date_alone_is_its_midnight_in_utc() {
     for text in [
         "at BETWEEN '2024-02-29' AND '2024-03-01'",
-        "TIMESTAMP '2024-02-29' = TIMESTAMP '2024-02-29T01:00:00+01:00'",
+        "TIMESTAMP '2024-02-29' = TIMESTAMPTZ '2024-02-29T01:00:00+01:00'",
         "DATE '2024-03-01' - at = 1750",
         "CAST('2024-03-01' AS TIMESTAMP) > at",
     ] {
         assert_eq!(value(text), "true", "{text}");
     }
-    for text in ["2024-02-30", "20240229", "2024-02-29 12:00"] {
+    for text in ["2024-02-30", "20240229", "2024-02-29 12:00[Europe/Paris]"] {
         assert!(value(&format!("at < '{text}'")).contains("is not a timestamp"), "{text}");
     }
 }
@@ -72,5 +72,5 @@ fn the_last_day_of_the_calendar_has_its_parts() {
     for (part, expected) in [("YEAR", "9999"), ("DOY", "365"), ("ISODOW", "5"), ("HOUR", "23")] {
         assert_eq!(value(&format!("EXTRACT({part} FROM TIMESTAMP '9999-12-31T23:59:59Z')")), expected);
     }
-    assert_eq!(value("EXTRACT(HOUR FROM TIMESTAMP '9999-12-31' AT TIME ZONE 'Europe/Paris')"), "1");
+    assert_eq!(value("EXTRACT(HOUR FROM TIMESTAMPTZ '9999-12-31' AT TIME ZONE 'Europe/Paris')"), "1");
 }

@@ -13,7 +13,9 @@ fn updates_see_the_row_as_it_was() {
     let bytes = row(&schema);
     let row = RowRef::new(&schema, &bytes).unwrap();
     let update = Update::parse(
-        "SET small = big / big + small, big = small, name = NULL, at = '2024-01-01T00:00:00Z', absent = __key", &Scope::feature(&schema, Some(KeyKind::I64)))
+        "SET small = big / big + small, big = small, name = NULL, at = '2024-01-01 00:00:00', absent = __key",
+        &Scope::feature(&schema, Some(KeyKind::I64)),
+    )
     .unwrap();
     let updated = update.apply(row, KeyRef::I64(42)).unwrap();
     let after = RowRef::new(&schema, &updated).unwrap();

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use embergrid_core::{catalog::Catalog, expr::COMPILED_SIZE_FACTOR};
+use embergrid_core::{catalog::Catalog, expr::compiled_definition_bytes};
 use embergrid_net::codec;
 
 /// The memory of a map without rows, in one partition.
@@ -13,12 +13,13 @@ const STORED_COPIES: usize = 3;
 /// An estimate of the memory of all definitions on one node, in bytes. It takes time in proportion to them.
 pub fn definition_bytes(catalog: &Catalog) -> usize {
     let conditions = catalog.sinks().values().map(|sink| &sink.spec.condition);
-    COMPILED_SIZE_FACTOR
-        * (encoded_len(catalog.maps()) + encoded_len(catalog.bindings()) + encoded_len(conditions))
+    compiled(catalog.maps())
+        + compiled(catalog.bindings())
+        + compiled(conditions)
         + STORED_COPIES * catalog.revision_bytes()
         + TABLE_BYTES * catalog.maps().count() * usize::from(catalog.partition_count)
 }
 
-fn encoded_len(items: impl Iterator<Item = impl Serialize>) -> usize {
-    items.map(|item| codec::encode(&item).map_or(0, |bytes| bytes.len())).sum()
+fn compiled(items: impl Iterator<Item = impl Serialize>) -> usize {
+    items.map(|item| codec::encode(&item).map_or(0, |bytes| compiled_definition_bytes(&bytes))).sum()
 }

@@ -1,0 +1,72 @@
+//! The types of `+`, `-`, `*`, `/` and `%`.
+
+use sqlparser::ast::Expr;
+
+use super::{Compiler, Typed, at, folded, widened};
+use crate::expr::{
+    calendar::DAY_MS,
+    node::{
+        Node,
+        Operator::{self, Add, Divide, Multiply, Subtract},
+    },
+    value::{Type, Value},
+};
+use embergrid_base::types::{Error, Result};
+
+impl Compiler<'_> {
+    pub(super) fn arithmetic(&self, op: Operator, left: &Expr, right: &Expr, depth: usize) -> Result<Typed> {
+        let operands = [self.expr(left, depth)?, self.expr(right, depth)?];
+        let (a, b) = (operands[0].1, operands[1].1);
+        let has_time = a.is_time() || b.is_time();
+        let typed = if has_time { of_times(op, operands) } else { of_numbers(op, operands) };
+        typed.ok_or_else(|| {
+            let error = Error::invalid(format!("arithmetic is not defined for {a} and {b}{}", at(left)));
+            match has_time {
+                true => {
+                    error.hint("add or subtract an interval, as INTERVAL '7 days' or n * INTERVAL '1 second'")
+                }
+                false => error,
+            }
+        })
+    }
+}
+
+pub(super) fn operation(left: Node, op: Operator, right: Node, result: Type) -> Typed {
+    (folded(Node::Arithmetic { op, left: left.boxed(), right: right.boxed(), result }), result)
+}
+
+fn of_times(op: Operator, [(left, a), (right, b)]: [Typed; 2]) -> Option<Typed> {
+    let day = Node::Constant(Value::Int(DAY_MS));
+    Some(match (a, op, b) {
+        (_, Add, _) if !a.is_time() => return of_times(op, [(right, b), (left, a)]),
+        (Type::Date, Subtract, Type::Date) => {
+            operation(operation(left, op, right, Type::Interval).0, Divide, day, Type::Days)
+        }
+        (_, Subtract, _) if a.is_time() && b.is_time() => operation(left, op, right, Type::Interval),
+        (Type::Date, Add | Subtract, Type::Int | Type::Whole | Type::Days) => {
+            operation(left, op, operation(right, Multiply, day, Type::Interval).0, Type::Date)
+        }
+        (_, Add | Subtract, Type::Interval) => operation(left, op, right, a.with_time_of_day()),
+        _ => return None,
+    })
+}
+
+fn of_numbers(op: Operator, [(left, a), (right, b)]: [Typed; 2]) -> Option<Typed> {
+    let result = match (a, op, b) {
+        (Type::Interval, Multiply | Divide, Type::Interval) => Type::Int,
+        (Type::Interval, Multiply, other) | (other, Multiply, Type::Interval)
+            if other.base() == Type::Int =>
+        {
+            Type::Interval
+        }
+        (Type::Interval, Divide, Type::Int | Type::Days) => Type::Interval,
+        (Type::Decimal(a), Multiply, Type::Decimal(b)) => Type::Decimal(a.saturating_add(b)),
+        _ => match a.join(b).filter(|both| both.is_numeric() || *both == Type::Null)? {
+            Type::Whole | Type::Decimal(_) if op == Divide => Type::Float,
+            Type::Single if a != b => Type::Float,
+            both => both,
+        },
+    };
+    let left = if b.base() == Type::Int && a.base() == Type::Int { widened(left, a, result) } else { left };
+    Some(operation(left, op, right, result))
+}

@@ -1,0 +1,117 @@
+//! The operators of texts, and the functions that have a syntax of their own.
+
+use sqlparser::ast::{CastKind, DataType, Expr, TrimWhereField, Value as Literal};
+
+use super::{Compiler, Typed, at, converted};
+use crate::expr::{
+    cast::Target,
+    node::Node,
+    regex::{self, Regex},
+    value::{Type, Value},
+};
+use embergrid_base::types::{Error, Result};
+
+impl Compiler<'_> {
+    /// `||`, of which one side is a text.
+    pub(super) fn concat(&self, left: &Expr, right: &Expr, depth: usize) -> Result<Typed> {
+        let (a, b) = (self.expr(left, depth)?, self.expr(right, depth)?);
+        if !a.1.fits(Type::Str) && !b.1.fits(Type::Str) {
+            return Err(not_text(a.1, left));
+        }
+        concatenation(vec![(a, left), (b, right)], false)
+    }
+
+    pub(super) fn substring(
+        &self,
+        of: &Expr,
+        start: Option<&Expr>,
+        count: Option<&Expr>,
+        depth: usize,
+    ) -> Result<Typed> {
+        let first = Expr::value(Literal::Number("1".into(), false));
+        let arguments = [Some(of), start.or(count.and(Some(&first))), count];
+        self.call("substr", &Vec::from_iter(arguments.into_iter().flatten()), &at(of), depth)
+    }
+
+    pub(super) fn trim<'t>(
+        &self,
+        of: &'t Expr,
+        side: Option<&TrimWhereField>,
+        characters: impl Iterator<Item = &'t Expr>,
+        depth: usize,
+    ) -> Result<Typed> {
+        let name = match side {
+            Some(TrimWhereField::Leading) => "ltrim",
+            Some(TrimWhereField::Trailing) => "rtrim",
+            Some(TrimWhereField::Both) | None => "trim",
+        };
+        self.call(name, &Vec::from_iter([of].into_iter().chain(characters)), &at(of), depth)
+    }
+
+    /// `address <<= network`.
+    pub(super) fn in_network(&self, address: &Expr, network: &Expr, depth: usize) -> Result<Typed> {
+        self.call("in_network", &[address, network].map(without_inet_cast), &at(address), depth)
+    }
+
+    /// `~`, `~*`, `!~` and `!~*`.
+    pub(super) fn regex_operator(
+        &self,
+        of: &Expr,
+        pattern: &Expr,
+        [negated, ignores_case]: [bool; 2],
+        depth: usize,
+    ) -> Result<Typed> {
+        let (node, value_type) =
+            self.regex(self.expr(of, depth)?, (self.expr(pattern, depth)?, pattern), ignores_case)?;
+        Ok((if negated { Node::Not(node.boxed()) } else { node }, value_type))
+    }
+
+    pub(super) fn regex(
+        &self,
+        (of, of_type): Typed,
+        ((pattern, _), tree): (Typed, &Expr),
+        ignores_case: bool,
+    ) -> Result<Typed> {
+        let refuse =
+            |why: &str| Error::invalid(format!("the regular expression{} is refused: {why}", at(tree)));
+        if !of_type.fits(Type::Str) {
+            return Err(refuse(&format!("it matches text, not {of_type}")));
+        }
+        let Node::Constant(Value::Str(pattern)) = pattern else {
+            return Err(refuse("it must be a text in quotes"));
+        };
+        let regex = Box::new(Regex::new(&pattern, ignores_case).map_err(|why| refuse(&why))?);
+        self.regex_bytes.update(|bytes| bytes + regex.bytes());
+        if self.regex_bytes.get() > regex::MAX_BYTES {
+            return Err(refuse(regex::TOO_LARGE));
+        }
+        Ok((Node::Matches { of: of.boxed(), regex }, Type::Bool))
+    }
+}
+
+/// Joins the texts of values.
+pub(super) fn concatenation(parts: Vec<(Typed, &Expr)>, skips_nulls: bool) -> Result<Typed> {
+    let as_text = |((node, from), tree): (Typed, &Expr)| match from {
+        Type::Str => Ok(node),
+        _ if from != Type::Bytes && Target::Str.takes(from) => Ok(converted(node, from, Target::Str)),
+        _ => Err(not_text(from, tree)),
+    };
+    Ok((Node::Concat { of: parts.into_iter().map(as_text).collect::<Result<_>>()?, skips_nulls }, Type::Str))
+}
+
+fn not_text(found: Type, tree: &Expr) -> Error {
+    Error::invalid(format!("|| and CONCAT join text, not {found}{}", at(tree))).hint("convert it with CAST")
+}
+
+/// Addresses are texts here, so PostgreSQL's `::inet` and `::cidr` change nothing.
+fn without_inet_cast(tree: &Expr) -> &Expr {
+    match tree {
+        Expr::Cast {
+            kind: CastKind::Cast | CastKind::DoubleColon,
+            expr,
+            data_type: DataType::Custom(name, _),
+            ..
+        } if matches!(name.to_string().to_lowercase().as_str(), "inet" | "cidr") => expr,
+        _ => tree,
+    }
+}

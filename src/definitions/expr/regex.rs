@@ -1,0 +1,163 @@
+//! Regular expressions, in the part of RE2's syntax that compiles in bounded time.
+//!
+//! A Pike VM matches them: it keeps no state between rows, and its work is at most its states times the bytes of the text.
+
+use regex_automata::{
+    nfa::thompson::{Config, WhichCaptures, pikevm::PikeVM},
+    util::syntax,
+};
+use regex_syntax::ast::{
+    self, AssertionKind, Ast, ClassPerl, ClassPerlKind, ClassSetBinaryOp, ClassSetItem, Span, Visitor,
+    parse::ParserBuilder,
+};
+
+use super::{eval::Fault, node::Node, scope::Source};
+
+/// The memory of all regular expressions of one expression, update or statement, in bytes.
+pub(super) const MAX_BYTES: usize = 64 << 10;
+pub(super) const TOO_LARGE: &str = "regular expressions may compile to 64 KiB together";
+/// The deepest nesting, which bounds the recursion of the compiler.
+const MAX_NESTING: u32 = 24;
+/// The most characters of a range whose case is ignored. Case folding visits each of them.
+const MAX_FOLDED_RANGE: u32 = 512;
+/// The steps to allocate the memory of a search.
+const SEARCH_STEPS: usize = 200;
+
+/// A compiled regular expression.
+#[derive(Clone, Debug)]
+pub(super) struct Regex {
+    pattern: Box<str>,
+    ignores_case: bool,
+    machine: PikeVM,
+}
+
+impl PartialEq for Regex {
+    fn eq(&self, other: &Self) -> bool {
+        self.pattern == other.pattern && self.ignores_case == other.ignores_case
+    }
+}
+
+impl Regex {
+    /// Compiles a pattern, or says why it cannot.
+    pub(super) fn new(pattern: &str, ignores_case: bool) -> Result<Regex, String> {
+        let (pattern, ignores_case) =
+            pattern.strip_prefix("(?i)").map_or((pattern, ignores_case), |rest| (rest, true));
+        let tree = ParserBuilder::new().nest_limit(MAX_NESTING).build().parse(pattern);
+        let tree = tree.map_err(|error| error.kind().to_string())?;
+        let translated =
+            ast::visit(&tree, Translator { pattern, ignores_case, copied: 0, out: String::new() })?;
+        let machine = PikeVM::builder()
+            .syntax(syntax::Config::new().case_insensitive(ignores_case).dot_matches_new_line(true))
+            .thompson(
+                Config::new().which_captures(WhichCaptures::Implicit).nfa_size_limit(Some(2 * MAX_BYTES)),
+            )
+            .build(&translated)
+            .map_err(|error| {
+                error.size_limit().map_or_else(|| error.to_string(), |_| TOO_LARGE.to_owned())
+            })?;
+        Ok(Regex { pattern: pattern.into(), ignores_case, machine })
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.machine.get_nfa().memory_usage()
+    }
+
+    /// Whether any part of the text matches.
+    pub(super) fn matches(&self, text: &str, source: &Source<'_>) -> Result<bool, Fault> {
+        source.spend(SEARCH_STEPS + 2 * self.machine.get_nfa().states().len() * (text.len() + 1))?;
+        Ok(self.machine.is_match(&mut self.machine.create_cache(), text))
+    }
+}
+
+/// The memory of the regular expressions in a tree.
+pub(super) fn bytes_in(tree: &Node) -> usize {
+    let mut bytes = 0;
+    tree.walk(&mut |node| {
+        if let Node::Matches { regex, .. } = node {
+            bytes += regex.bytes();
+        }
+    });
+    bytes
+}
+
+/// An upper bound on the number of regular expressions in SQL.
+pub(super) fn count_in(sql: &[u8]) -> usize {
+    const NAME: &[u8] = b"regexp_";
+    memchr::memchr_iter(b'~', sql).count()
+        + sql.windows(NAME.len()).filter(|word| word.eq_ignore_ascii_case(NAME)).count()
+}
+
+/// Restricts `\d`, `\s`, `\w` and `\b` to ASCII, as RE2 does. Refuses what only Rust's syntax has, and what is slow to compile.
+struct Translator<'p> {
+    pattern: &'p str,
+    ignores_case: bool,
+    /// The bytes of the pattern that `out` covers.
+    copied: usize,
+    out: String,
+}
+
+impl Translator<'_> {
+    fn replace(&mut self, span: &Span, with: &str) {
+        self.out.extend([&self.pattern[self.copied..span.start.offset], with]);
+        self.copied = span.end.offset;
+    }
+
+    fn replace_class(&mut self, class: &ClassPerl) {
+        let name = match class.kind {
+            ClassPerlKind::Digit => "digit",
+            ClassPerlKind::Space => "space",
+            ClassPerlKind::Word => "word",
+        };
+        self.replace(&class.span, &format!("[{}[:{name}:]]", if class.negated { "^" } else { "" }));
+    }
+
+    fn refuse(&self, span: &Span) -> Result<(), String> {
+        Err(format!("`{:.32}` is not supported there", &self.pattern[span.start.offset..span.end.offset]))
+    }
+}
+
+impl Visitor for Translator<'_> {
+    type Output = String;
+    type Err = String;
+
+    fn finish(self) -> Result<String, String> {
+        Ok(self.out + &self.pattern[self.copied..])
+    }
+
+    fn visit_pre(&mut self, tree: &Ast) -> Result<(), String> {
+        match tree {
+            Ast::ClassPerl(class) => self.replace_class(class),
+            Ast::Assertion(assertion) => match assertion.kind {
+                AssertionKind::WordBoundary => self.replace(tree.span(), r"(?-u:\b)"),
+                AssertionKind::StartLine | AssertionKind::EndLine => {}
+                _ => self.refuse(tree.span())?,
+            },
+            Ast::Group(group) if group.flags().is_some_and(|flags| !flags.items.is_empty()) => {
+                self.refuse(tree.span())?
+            }
+            Ast::Flags(_) | Ast::ClassUnicode(_) => self.refuse(tree.span())?,
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn visit_class_set_item_pre(&mut self, item: &ClassSetItem) -> Result<(), String> {
+        let is_wide = match item {
+            ClassSetItem::Unicode(_) | ClassSetItem::Bracketed(_) => return self.refuse(item.span()),
+            ClassSetItem::Range(range) => {
+                u32::from(range.end.c) - u32::from(range.start.c) > MAX_FOLDED_RANGE
+            }
+            ClassSetItem::Ascii(class) => class.negated,
+            ClassSetItem::Perl(class) => {
+                self.replace_class(class);
+                class.negated
+            }
+            _ => false,
+        };
+        if is_wide && self.ignores_case { self.refuse(item.span()) } else { Ok(()) }
+    }
+
+    fn visit_class_set_binary_op_pre(&mut self, operation: &ClassSetBinaryOp) -> Result<(), String> {
+        self.refuse(&operation.span)
+    }
+}
