@@ -15,10 +15,10 @@ def test_a_candidate_is_rolled_out_promoted_and_rolled_back(grid, console):
     expect(console.card("Comparison on live writes")).to_contain_text("of the decisions change")
     schemas = grid.http("../openapi.json")["components"]["schemas"]
     [spec] = [schema["properties"] for schema in schemas.values() if "max_late" in schema.get("properties", {})]
-    steps, hold, rows, changed = (spec[name]["default"] for name in ("steps", "hold", "min_rows", "max_changed"))
+    steps, hold, rows, changed, ratio = (spec[name]["default"] for name in ("steps", "hold", "min_rows", "max_changed", "max_ratio"))
     expect(candidate.locator(".progress li")).to_have_text(["shadow", *(f"{step:g} %" for step in steps[1:]), "promoted"])
     candidate.get_by_role("button", name="Start rollout").click()
-    expect(console.dialog).to_contain_text(re.compile(f"at least {hold} and {rows:,} .* more than {100 * changed:g} %"))
+    expect(console.dialog).to_contain_text(re.compile(f"at least {hold} and {rows:,} .* more than {100 * changed:g} % .* factor of {ratio:g},"))
     console.page.keyboard.press("Escape")
     console.act(candidate, "Set canary", Percent="12.5")
     expect(candidate.locator("[aria-current=step]")).to_have_text("12.5 %")

@@ -90,7 +90,7 @@ impl RuleSpec {
     }
 }
 
-fn check_outcome(outcome: &str) -> Result<(), Error> {
+pub(super) fn check_outcome(outcome: &str) -> Result<(), Error> {
     if (1..=MAX_OUTCOME_BYTES).contains(&outcome.len()) {
         return Ok(());
     }

@@ -5,7 +5,11 @@ use std::{collections::BTreeMap, fmt, str::FromStr};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{SpecError, binding::ModelReference, decision::DecisionSpec};
+use super::{
+    SpecError,
+    binding::ModelReference,
+    decision::{DecisionSpec, MAX_RULES, check_outcome},
+};
 use crate::{
     row::duration,
     types::{Error, Result, shown_name},
@@ -16,7 +20,7 @@ pub const MAX_STEPS: usize = 32;
 const MIN_HOLD_MS: i64 = 1_000;
 const MAX_HOLD_DAYS: i64 = 30;
 
-/// The steps and the guards of `embergrid binding promote --guarded`. Limits are shares of rows, from 0 to 1.
+/// The steps and the guards of `embergrid binding promote --guarded`. Limits other than `max_ratio` are shares of rows, from 0 to 1.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct RolloutSpec {
@@ -39,6 +43,11 @@ pub struct RolloutSpec {
     /// By outcome, the limit for rows that get it only from the candidate.
     #[schemars(with = "BTreeMap<String, f64>")]
     pub max_added: BTreeMap<String, Share>,
+    /// The factor by which the share of each outcome may grow or shrink: above 1, and at most 1,000.
+    #[schemars(with = "f64")]
+    pub max_ratio: Ratio,
+    /// The outcomes that `max_ratio` does not apply to, such as one that the candidate introduces or abolishes.
+    pub exempt: Vec<String>,
 }
 
 impl Default for RolloutSpec {
@@ -51,6 +60,8 @@ impl Default for RolloutSpec {
             max_late: Share(0.01),
             max_changed: Share(0.02),
             max_added: BTreeMap::new(),
+            max_ratio: Ratio(1.5),
+            exempt: Vec::new(),
         }
     }
 }
@@ -83,6 +94,17 @@ impl RolloutSpec {
             let error = Error::invalid("min_rows = 0 would pass a step without evidence");
             return Err(SpecError::at("rollout.min_rows")(error.hint("write at least 1")));
         }
+        if self.exempt.len() > MAX_RULES {
+            let error = Error::invalid(format!("more than {MAX_RULES} outcomes are exempt"));
+            return Err(SpecError::at("rollout.exempt")(
+                error.hint("name only those that are meant to change"),
+            ));
+        }
+        // An exempt outcome may be one of the revision before, or of another binding that reads the score.
+        self.exempt
+            .iter()
+            .try_for_each(|outcome| check_outcome(outcome))
+            .map_err(SpecError::at("rollout.exempt"))?;
         let is_known = |outcome: &str| decision.is_some_and(|decision| decision.has_outcome(outcome));
         match self.max_added.keys().find(|outcome| !is_known(outcome)) {
             Some(unknown) => Err(SpecError::at("rollout.max_added")(
@@ -169,6 +191,32 @@ impl TryFrom<f64> for Share {
 impl From<Share> for f64 {
     fn from(share: Share) -> f64 {
         share.0
+    }
+}
+
+/// A limit for the larger of two shares, divided by the smaller.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(try_from = "f64", into = "f64")]
+pub struct Ratio(f64);
+
+/// It is never NaN.
+impl Eq for Ratio {}
+
+impl TryFrom<f64> for Ratio {
+    type Error = Error;
+
+    fn try_from(ratio: f64) -> Result<Self> {
+        (ratio > 1.0 && ratio <= 1_000.0).then_some(Ratio(ratio)).ok_or_else(|| {
+            Error::invalid(format!("{ratio:?} is not a factor above 1 and up to 1,000")).hint(
+                "2 lets the share of an outcome double or halve; `exempt` lifts the limit for an outcome",
+            )
+        })
+    }
+}
+
+impl From<Ratio> for f64 {
+    fn from(ratio: Ratio) -> f64 {
+        ratio.0
     }
 }
 

@@ -73,7 +73,8 @@ pub(super) async fn deploy(client: &Client, ttl: Option<Duration>) -> Result<Map
 
 /// Adds a candidate to the binding that declines at a lower score. Its guarded rollout is short enough to be watched.
 pub(super) async fn shadow_stricter_rules(client: &Client) -> Result<()> {
-    let file = BINDING.replace("fraud > 0.9", "fraud > 0.7") + "[rollout]\nhold = '10s'\nmin_rows = 500\n";
+    let file = BINDING.replace("fraud > 0.9", "fraud > 0.7")
+        + "[rollout]\nhold = '10s'\nmin_rows = 500\nexempt = ['decline', 'review']\n";
     let action = RolloutAction::shadow(None, Some(file))?;
     client.control_rollout(BINDING_NAME, action, None).await.map(drop)
 }

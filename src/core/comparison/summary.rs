@@ -170,7 +170,7 @@ impl Summary {
     pub fn guard_counts(&self) -> GuardCounts {
         let CanaryTraffic { rows: served, failed: served_failed, late } = self.traffic.canary;
         let (failed, added) = (self.sides[1].failed, self.added.clone());
-        GuardCounts {
+        let mut counts = GuardCounts {
             compared: self.compared(),
             failed,
             changed: self.changed,
@@ -178,7 +178,15 @@ impl Summary {
             served,
             served_failed,
             late,
+            outcomes: BTreeMap::new(),
+        };
+        for (column, decisions) in &self.decisions {
+            for ([before, after], cell) in decisions.cells() {
+                counts.add_outcome(column, before, [cell.rows, 0]);
+                counts.add_outcome(column, after, [0, cell.rows]);
+            }
         }
+        counts
     }
 }
 

@@ -364,6 +364,42 @@ fn each_guard_rolls_back_without_waiting_and_for_good() {
     }
 }
 
+/// The end of a first step in which the stable revision and the candidate order so many biopsies.
+fn after_biopsies(settings: &str, rows: [u64; 2]) -> String {
+    let mut cluster =
+        Cluster::after([shadow_with("min_rows = 1000", &format!("min_rows = 999{settings}")), GUARDED]);
+    let (mut of_node, mut counts) = (compared(100_000), GuardCounts::default());
+    of_node.add_outcome("decision", "biopsy", rows);
+    counts.merge(&of_node);
+    match cluster.judge(&counts, true, 1000) {
+        Ok(verdict) => {
+            cluster.run(&verdict);
+            cluster.revision_log().remove(1)
+        }
+        Err(awaited) => awaited,
+    }
+}
+
+#[test]
+fn the_share_of_an_outcome_is_bounded_in_both_directions() {
+    for (settings, [a, b], expected) in [
+        ("", [17, 0], "rolled back"),
+        ("", [16, 0], "more evidence"),
+        ("", [500, 250], "rolled back"),
+        ("", [4, 2], "more evidence"),
+        ("", [300, 200], "canary for 50 %"),
+        (", max_ratio = 2", [500, 250], "canary for 50 %"),
+        (", exempt = ['biopsy']", [500, 0], "canary for 50 %"),
+        (", exempt = ['review']", [500, 0], "rolled back"),
+    ] {
+        for rows in [[a, b], [b, a]] {
+            let end = after_biopsies(settings, rows);
+            assert!(end.contains(expected), "{rows:?}{settings}: {end}");
+        }
+    }
+    assert!(after_biopsies("", [17, 0]).ends_with("decision = biopsy from 17 to 0 rows (max_ratio 1.5)"));
+}
+
 #[test]
 fn only_a_rollback_is_reported_as_one() {
     let mut cluster = Cluster::after([shadow("cancer@2")]);

@@ -150,6 +150,9 @@ fn candidate_changes(before: &Binding, after: &Binding) -> Vec<String> {
             let RolloutSpec { hold, min_rows, .. } = plan;
             changes
                 .push(format!("next: {later}promotion; each step takes at least {hold} and {min_rows} rows"));
+            if !plan.exempt.is_empty() {
+                changes.push(format!("exempt from max_ratio: `{}`", plan.exempt.join("`, `")));
+            }
             if candidate.binding.spec.rollout.is_none() {
                 changes.push("it has no [rollout], so the default limits apply".to_owned());
             }

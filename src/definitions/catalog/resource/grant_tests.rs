@@ -30,7 +30,7 @@ const PLAIN: &[(&str, &str)] = &[
     ("binding.decision", "column rule_column otherwise fallback"),
     ("binding.decision.rules", "name then"),
     ("binding.reasons", "column top score groups"),
-    ("binding.rollout", "steps hold min_rows max_failed max_late max_changed max_added"),
+    ("binding.rollout", "steps hold min_rows max_failed max_late max_changed max_added max_ratio exempt"),
     ("connection", "serves paths topics tables node shared brokers tls options host port user database"),
     ("connection", "session_expiry bucket region endpoint access_key_id secret_access_key.secret"),
     ("connection", "ca.secret cert.secret key.secret password.secret"),

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{Candidate, RolloutChange, RolloutCommand};
 use embergrid_base::{
     mutant::Mutant,
-    resource::rollout::{Percent, RolloutSpec, Share},
+    resource::rollout::{Percent, Ratio, RolloutSpec, Share},
     types::Timestamp,
 };
 
@@ -27,6 +27,8 @@ pub struct GuardCounts {
     pub changed: u64,
     /// By outcome, those that get it only from the candidate.
     pub added: BTreeMap<String, u64>,
+    /// By decision column and outcome, those that get it from the stable revision, and from the candidate.
+    pub outcomes: BTreeMap<(String, String), [u64; 2]>,
     /// The rows that the canary has assigned to the candidate.
     pub served: u64,
     /// Those that the stable revision has served, because the candidate failed.
@@ -47,40 +49,73 @@ impl GuardCounts {
         for (outcome, rows) in &other.added {
             *self.added.entry(outcome.clone()).or_default() += rows;
         }
+        for ((column, outcome), rows) in &other.outcomes {
+            self.add_outcome(column, outcome, *rows);
+        }
+    }
+
+    /// Adds rows that get an outcome from the stable revision, and from the candidate.
+    pub fn add_outcome(&mut self, column: &str, outcome: &str, rows: [u64; 2]) {
+        let sums = self.outcomes.entry((column.to_owned(), outcome.to_owned())).or_default();
+        *sums = [sums[0] + rows[0], sums[1] + rows[1]];
     }
 
     /// The guards that have rows to judge by.
     fn guards(&self, plan: &RolloutSpec) -> Vec<Guard> {
-        let guard = |name: &str, hits, rows, limit: Share| Guard {
-            name: name.to_owned(),
-            hits,
-            rows,
-            limit: limit.into(),
-        };
         let mut guards = vec![
-            guard("failed", self.failed, self.compared, plan.max_failed),
-            guard("changed", self.changed, self.compared, plan.max_changed),
-            guard("failed when serving", self.served_failed, self.served, plan.max_failed),
-            guard("late", self.late, self.served, plan.max_late),
+            Guard::share("failed", self.failed, self.compared, plan.max_failed),
+            Guard::share("changed", self.changed, self.compared, plan.max_changed),
+            Guard::share("failed when serving", self.served_failed, self.served, plan.max_failed),
+            Guard::share("late", self.late, self.served, plan.max_late),
         ];
         guards.extend(plan.max_added.iter().map(|(outcome, limit)| {
             let hits = self.added.get(outcome).copied().unwrap_or_default();
-            guard(&format!("added {outcome}"), hits, self.compared, *limit)
+            Guard::share(&format!("added {outcome}"), hits, self.compared, *limit)
+        }));
+        let bounded = self.outcomes.iter().filter(|((_, outcome), _)| !plan.exempt.contains(outcome));
+        guards.extend(bounded.map(|((column, outcome), rows)| {
+            Guard::ratio(&format!("{column} = {outcome}"), *rows, plan.max_ratio)
         }));
         guards.retain(|guard| guard.rows > 0);
         guards
     }
 }
 
-/// A share of rows with its limit.
+/// A binomial proportion with its limit.
 struct Guard {
-    name: String,
     hits: u64,
     rows: u64,
     limit: f64,
+    /// The counts and the limit, as the revision log shows them.
+    figures: String,
+    setting: String,
 }
 
 impl Guard {
+    fn share(name: &str, hits: u64, rows: u64, limit: Share) -> Self {
+        let limit = f64::from(limit);
+        Guard {
+            hits,
+            rows,
+            limit,
+            figures: format!("{name} {hits} of {rows}"),
+            setting: format!("limit {limit}"),
+        }
+    }
+
+    /// The conditional test for a ratio of two rates (Przyborowski and Wilenski, Biometrika 31, 1940): at a ratio of `r`, the
+    /// larger count is binomial in the sum of both, with `p = r / (r + 1)`. Rows on which both revisions agree make it conservative.
+    fn ratio(name: &str, [stable, candidate]: [u64; 2], limit: Ratio) -> Self {
+        let ratio = f64::from(limit);
+        Guard {
+            hits: stable.max(candidate),
+            rows: stable + candidate,
+            limit: ratio / (ratio + 1.0),
+            figures: format!("{name} from {stable} to {candidate} rows"),
+            setting: format!("max_ratio {ratio}"),
+        }
+    }
+
     fn is_above_limit(&self) -> bool {
         self.hits as f64 / self.rows as f64 > self.limit
     }
@@ -93,8 +128,8 @@ impl Guard {
 
 impl fmt::Display for Guard {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {} of {}", self.name, self.hits, self.rows)?;
-        if self.is_above_limit() { write!(f, " (limit {})", self.limit) } else { Ok(()) }
+        f.write_str(&self.figures)?;
+        if self.is_above_limit() { write!(f, " ({})", self.setting) } else { Ok(()) }
     }
 }
 

@@ -12,7 +12,7 @@ import { Badge, Card, Empty, Facts, Message } from "../../ui/layout.js";
 import { Outcome } from "../../ui/table.js";
 
 /** The defaults of `[rollout]`. A test compares them with the node's. */
-const DEFAULTS = { steps: [0, 5, 25, 100], hold: "30m", min_rows: 5000, max_changed: 0.02 };
+const DEFAULTS = { steps: [0, 5, 25, 100], hold: "30m", min_rows: 5000, max_changed: 0.02, max_ratio: 1.5, exempt: [] };
 
 export const stableModel = ({ spec, status }) => spec.model && `${spec.model.split("@")[0]}@${status.model_version}`;
 
@@ -68,7 +68,8 @@ function numeric({ percent, ...options }) {
 
 function Candidate({ binding: { name, spec }, candidate, grant }) {
   const { revision, model, percent, guarded, since } = candidate;
-  const { steps, hold, min_rows: minRows, max_changed: maxChanged } = { ...DEFAULTS, ...candidate.spec.rollout };
+  const { steps, hold, min_rows: minRows, max_changed: maxChanged, max_ratio: maxRatio, exempt } = { ...DEFAULTS, ...candidate.spec.rollout };
+  const outcome = exempt.length ? `an outcome other than ${exempt.join(", ")}` : "an outcome";
   const stepName = (step) => (step === 0 ? "shadow" : `${step} %`);
   const step = (one) => html`<li class=${one < percent ? "done" : ""} aria-current=${one === percent ? "step" : null}>${stepName(one)}</li>`;
   return html`
@@ -79,7 +80,7 @@ function Candidate({ binding: { name, spec }, candidate, grant }) {
     <div class="tools">
       ${!guarded && html`
         <${Action} grant=${grant} tone="primary" label="Start rollout" title="Roll out revision ${revision} under guards?" ...${verb("promote", name, () => ({ guarded: true, revision }))}
-          text="The cluster takes it through its steps (${steps.map(stepName).join(", ")}). Each lasts at least ${hold} and ${count(minRows)} compared writes. It is rolled back if more than ${share(maxChanged)} of the decisions change, or another guard of its [rollout] fails." />`}
+          text="The cluster takes it through its steps (${steps.map(stepName).join(", ")}). Each lasts at least ${hold} and ${count(minRows)} compared writes. It is rolled back if more than ${share(maxChanged)} of the decisions change, the share of ${outcome} changes by more than a factor of ${maxRatio}, or another guard of its [rollout] fails." />`}
       <${Action} grant=${grant} label="Set canary" title="Let revision ${revision} serve a part of the entities?" ...${verb("canary", name, ({ percent }) => ({ percent, revision }))}
         text="Its scores and decisions are then stored and returned. No guard watches a canary that is set by hand." fields=${[{ name: "percent", label: "Percent", value: String(percent || 5) }]} />
       <${Action} grant=${grant} label="Promote" title="Promote revision ${revision} now?" ...${verb("promote", name, () => ({ revision }))}
