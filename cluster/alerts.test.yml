@@ -339,7 +339,22 @@ tests:
           - exp_labels: { job: grid, binding: fraud, role: stable, kind: feature, name: amount, severity: warning }
             exp_annotations:
               summary: the feature amount of fraud has drifted
-              description: Its PSI over 24 hours is above 0.25. `embergrid binding drift` compares it with the reference.
+              description: Its PSI is above 0.25, or a share has grown or shrunk more than fivefold. `embergrid binding drift` compares it with the reference.
+
+  - name: a rare outcome grows tenfold, and another doubles
+    interval: 15s
+    input_series:
+      - { series: 'embergrid_drift_psi{job="grid", instance="a", binding="fraud", role="stable", kind="outcome", name="decline"}', values: 0.1x80 }
+      - { series: 'embergrid_drift_fold_change{job="grid", instance="a", binding="fraud", role="stable", kind="outcome", name="decline"}', values: 10x80 }
+      - { series: 'embergrid_drift_fold_change{job="grid", instance="a", binding="fraud", role="stable", kind="outcome", name="review"}', values: 2x80 }
+    alert_rule_test:
+      - eval_time: 17m
+        alertname: EmbergridDrift
+        exp_alerts:
+          - exp_labels: { job: grid, binding: fraud, role: stable, kind: outcome, name: decline, severity: warning }
+            exp_annotations:
+              summary: the outcome decline of fraud has drifted
+              description: Its PSI is above 0.25, or a share has grown or shrunk more than fivefold. `embergrid binding drift` compares it with the reference.
 
   - name: one feature turns null, and another has always been null often
     interval: 15s

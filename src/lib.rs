@@ -21,11 +21,11 @@
 //! | | `enrich` | PURE: labels, context from other partitions, computed columns | types, row, topology, mutant, expr, rolling |
 //! | | `catalog` | PURE: the cluster's metadata as a state machine | types, row, resource, report, topology, mutant, expr, rolling, enrich |
 //! | | `binding` | PURE: a binding's model inputs and rules, compiled for one catalog version | types, row, resource, report, mutant, expr, catalog |
-//! | | `drift` | PURE: reference histograms, summaries of rows, and their distances | base, catalog, binding |
+//! | | `drift` | PURE: reference histograms, summaries of rows, and their distances | base, expr, catalog, binding |
 //! | `core` | `store` | a partition's rows: one writer, many readers | types, row, mutant |
 //! | | `filter` | PURE: the rows of a map that satisfy a SQL condition | types, row, expr, store, catalog |
 //! | | `query` | PURE: a `SELECT`: access paths, scan order, partial results and their merge | types, row, topology, expr, store, catalog, filter |
-//! | | `partition` | PURE: one replica of one partition | base, expr, store, rolling, enrich, catalog, binding, filter |
+//! | | `partition` | PURE: one replica of one partition | base, expr, store, rolling, enrich, catalog, binding, drift, filter |
 //! | | `ingest` | PURE: a source's reader: batches, retries and dead letters | base, catalog, partition |
 //! | | `comparison` | PURE: two revisions of a binding on the same rows: summaries, quality against labels | base, expr, store, catalog, binding, partition, filter |
 //! | | `feed` | PURE: subscriptions over committed entries | base, expr, store, catalog, partition, filter |
@@ -168,6 +168,11 @@ pub mod docs {
     pub mod reference {
         #[doc = include_str!("docs/reference/commands.md")]
         pub mod commands {}
+
+        /// [metrics]: metrics
+        /// [production]: super::production
+        #[doc = include_str!("docs/reference/drift.md")]
+        pub mod drift {}
 
         #[doc = include_str!("docs/reference/expressions.md")]
         pub mod expressions {}

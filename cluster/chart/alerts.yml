@@ -191,12 +191,14 @@ groups:
 
       # Without `instance`, these two go on when the control leader changes.
       - alert: EmbergridDrift
-        expr: max by (job, binding, role, kind, name) (embergrid_drift_psi) > 0.25
+        expr: |
+          max by (job, binding, role, kind, name) (embergrid_drift_psi) > 0.25
+            or max by (job, binding, role, kind, name) (embergrid_drift_fold_change) > 5
         for: 15m
         labels: { severity: warning }
         annotations:
           summary: "the {{ $labels.kind }} {{ $labels.name }} of {{ $labels.binding }} has drifted"
-          description: Its PSI over 24 hours is above 0.25. `embergrid binding drift` compares it with the reference.
+          description: Its PSI is above 0.25, or a share has grown or shrunk more than fivefold. `embergrid binding drift` compares it with the reference.
 
       - alert: EmbergridNulls
         expr: max by (job, binding, role, kind, name) (embergrid_null_ratio - embergrid_reference_null_ratio) > 0.1

@@ -77,10 +77,12 @@ class AsyncBinding:
         report = await self._call(lambda binding: binding.drift(where, candidate))
         for warning in report["warnings"]:
             warnings.warn(warning, stacklevel=2)
-        figures = ["psi", "ks", "null_ratio", "recent_null_ratio", "reference_null_ratio", "unseen_ratio"]
-        frame = pd.DataFrame(report.pop("variables")).set_index("name")
-        report["bins"] = frame["bins"].tolist()  # as a column, they would hide the figures of a printed frame
-        frame = frame[["kind", *figures]].astype(dict.fromkeys(figures, float))
+        figures = ["psi", "fold_change", "share", "reference_share"]
+        details = ["ks", "null_ratio", "recent_null_ratio", "reference_null_ratio", "unseen_ratio"]
+        rows = [row | (row["changed"] or {}) for row in report.pop("variables")] + report.pop("shares")
+        report["bins"] = [row.get("bins", []) for row in rows]  # as a column, they would hide the figures
+        frame = pd.DataFrame(rows, columns=["name", "kind", *figures, "label", *details]).set_index("name")
+        frame = frame.astype(dict.fromkeys(figures + details, float)).rename(columns={"label": "changed"})
         frame.attrs = report
         return frame
 
@@ -196,23 +198,24 @@ class Binding:
         return complete(self._binding.rollback(only_candidate=only_candidate, revision=revision))
 
     def drift(self, *, where: str | None = None, candidate: bool = False) -> pd.DataFrame:
-        """Compares the writes of the last 24 hours with the reference: a row for each feature and score, by name.
+        """Compares recent writes with the reference: a row for each feature, score, outcome, rule and label, by name.
 
-        The columns are `kind`, `psi`, `ks`, the shares `null_ratio`, `recent_null_ratio`, `reference_null_ratio` and
-        `unseen_ratio`. Figures are NaN below 1,000 rows. `attrs` has `model`, `rows`, `reference_rows`, and the `bins`
-        of each row.
+        The columns are `kind`, `psi`, and the `fold_change` between `share` and `reference_share`. For a feature or
+        score, these shares are those of the values in `changed`; it also has `ks`, `null_ratio`, `recent_null_ratio`,
+        `reference_null_ratio` and `unseen_ratio`. Figures are NaN below 1,000 rows. `attrs` has `model`, `rows`,
+        `reference_rows`, the `bins` of each row, and in `time_only` the omitted functions of the event time.
 
         Args:
             where: Compares the stored rows that satisfy this SQL condition instead.
             candidate: Reports on the candidate instead of the stable revision.
 
         Raises:
-            ConflictError: There is no reference of 1,000 rows.
+            ConflictError: There is no reference of 1,000 rows, and there are neither rules nor labels.
         """
         return complete(self._binding.drift(where=where, candidate=candidate))
 
     def set_reference(self, where: str, *, candidate: bool = False) -> int:
-        """Makes stored rows the reference of `drift`, for the present model version. Returns how many it has taken.
+        """Makes stored rows the reference of the binding and its present model version. Returns their number.
 
         Raises:
             InvalidError: Fewer than 1,000 rows satisfy the condition.

@@ -108,7 +108,7 @@ def test_figures_equal_numpy_and_scipy(grid, bound):
         ]
         p, q = (histogram(one, percentiles).cumsum() / len(one) for one in known)
         assert report.psi[column] == pytest.approx(psi(*counts), abs=1e-9)
-        assert report.ks[column] == pytest.approx(np.abs(p - q).max(), abs=1e-9)
+        assert np.abs(p - q).max() - 1e-9 <= report.ks[column] <= ks_2samp(*known).statistic + 1e-9
         assert report.ks[column] == pytest.approx(ks_2samp(*known).statistic, abs=0.01)
         assert report.null_ratio[column] == pytest.approx(both[1][column].isna().mean(), abs=1e-9)
     frequent = TRAINING.shop.astype(str).value_counts().sort_index().nlargest(50).index
@@ -118,6 +118,8 @@ def test_figures_equal_numpy_and_scipy(grid, bound):
     assert report.unseen_ratio["shop"] == pytest.approx((~live.shop.isin(TRAINING.shop)).mean(), abs=1e-9)
     assert report.null_ratio["shop"] == 0
     assert report.psi["flag"] > 0.25
+    assert report.changed["flag"] == "= 0"
+    assert report.fold_change["flag"] == pytest.approx((~live.flag).mean() / (~TRAINING.flag).mean())
     columns = ["psi", "ks", "null_ratio", "unseen_ratio"]
     stored = binding.drift(where="true")
     pd.testing.assert_frame_equal(stored[columns], report[columns])

@@ -9,17 +9,17 @@ use embergrid_base::{
 };
 
 impl Client {
-    /// Compares the features and scores of a binding with its reference. It takes `read` on the map.
+    /// Compares the features, scores, decisions and labels of a binding with its reference. It takes `read` on the map.
     ///
     /// # Errors
     ///
-    /// `Conflict` without a reference of 1,000 rows.
+    /// `Conflict` without a reference of 1,000 rows, unless there are rules or labels to report on.
     pub async fn drift(&self, binding: &str, options: &DriftOptions) -> Result<DriftReport> {
         let reply: v1::Report = self.admin("Drift", Effect::Idempotent, request(binding, options)).await?;
         Json::parse_str(&reply.json)
     }
 
-    /// Makes the stored rows that satisfy the condition the reference of a binding, for its present model version. It takes `admin`
+    /// Makes the stored rows that satisfy the condition the reference of a binding and its present model version. It takes `admin`
     /// and `read` on the map.
     ///
     /// # Errors

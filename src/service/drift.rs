@@ -20,7 +20,8 @@ impl Service {
     /// Compares a binding's recent writes, or stored rows, with its reference. Bins show data, so it takes `read` on the map.
     ///
     /// # Errors
-    /// `conflict` without a reference of 1,000 rows; `invalid` for a binding without a model, or a bad condition.
+    /// `conflict` without a reference of 1,000 rows, unless there are rules or labels to report on; `invalid` for a candidate
+    /// without a model, or a bad condition.
     pub async fn drift(&self, caller: &Caller, binding: &str, options: DriftOptions) -> Result<DriftReport> {
         let catalog = self.grid.catalog();
         let map = &self.find_binding(caller, DRIFT, &catalog, binding)?.spec.map;
@@ -35,7 +36,7 @@ impl Service {
         }
     }
 
-    /// Makes stored rows the reference of a binding under its present model version. It takes `admin` and `read` on the map.
+    /// Makes stored rows the reference of a binding and its present model version. It takes `admin` and `read` on the map.
     ///
     /// # Errors
     /// `invalid` without a condition, or if fewer than 1,000 rows satisfy it.

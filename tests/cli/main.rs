@@ -15,6 +15,7 @@ mod context;
 mod decisions;
 mod demo;
 mod drain;
+mod drift;
 mod export;
 mod history;
 mod inputs;

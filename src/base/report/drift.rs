@@ -1,7 +1,12 @@
-//! Drift: the features and scores of a binding, compared with reference data.
+//! Drift: the features, scores, decisions and labels of a binding, compared with reference data.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+
+/// The PSI above which `EmbergridDrift` alerts.
+pub const MAJOR_PSI: f64 = 0.25;
+/// The fold change above which `EmbergridDrift` alerts: half of tenfold, so that noise does not hide that.
+pub const MAJOR_FOLD_CHANGE: f64 = 5.0;
 
 /// Selects the rows of a drift report.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -13,20 +18,39 @@ pub struct DriftOptions {
 }
 
 /// The drift of one binding.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct DriftReport {
     /// The binding's name.
     pub binding: String,
-    /// The model and its version, as `payments@2`.
-    pub model: String,
-    /// The number of rows of the reference.
+    /// The model and its version, as `payments@2`; null for rules alone.
+    pub model: Option<String>,
+    /// The number of rows of the reference; 0 without one.
     pub reference_rows: u64,
     /// The number of rows that are compared with it.
     pub rows: u64,
     /// The features in the model's order, then the score columns.
     pub variables: Vec<VariableDrift>,
+    /// The outcomes, rules and labels, whichever revision has served the rows. Empty for a candidate.
+    pub shares: Vec<ShareDrift>,
+    /// The features and rules that follow from the event time alone. They have no PSI, KS or fold change.
+    pub time_only: Vec<String>,
     /// The reasons why figures are missing or incomplete, one sentence each.
     pub warnings: Vec<String>,
+}
+
+impl DriftReport {
+    /// The variables and shares whose PSI or fold change is above the threshold of the alert, each as `outcome decline`.
+    pub fn drifted(&self) -> Vec<String> {
+        let variables = self.variables.iter().map(|it| (it.kind, &it.name, it.psi, it.fold_change));
+        let shares = self.shares.iter().map(|it| (it.kind, &it.name, it.psi, it.fold_change));
+        variables
+            .chain(shares)
+            .filter(|(_, _, psi, fold_change)| {
+                *psi > Some(MAJOR_PSI) || *fold_change > Some(MAJOR_FOLD_CHANGE)
+            })
+            .map(|(kind, name, ..)| format!("{} {name}", kind.name()))
+            .collect()
+    }
 }
 
 /// The drift of one feature or score. A figure is null if it would rest on fewer than 1,000 rows.
@@ -38,8 +62,12 @@ pub struct VariableDrift {
     pub kind: VariableKind,
     /// The population stability index over `bins`, with half a row added to each.
     pub psi: Option<f64>,
-    /// The Kolmogorov-Smirnov statistic of the values that are not null, at the reference's percentiles. Null for categories.
+    /// The Kolmogorov-Smirnov statistic of the values that are not null, at the reference's percentiles or finer. Null for categories.
     pub ks: Option<f64>,
+    /// The largest factor by which the share of a value or range has grown or shrunk; 1 if chance explains all changes.
+    pub fold_change: Option<f64>,
+    /// That value or range.
+    pub changed: Option<ChangedRange>,
     /// The share of rows in which it is null or NaN.
     pub null_ratio: Option<f64>,
     /// That share among the newest writes. Null for stored rows.
@@ -52,14 +80,48 @@ pub struct VariableDrift {
     pub bins: Vec<DriftBin>,
 }
 
-/// The side of the model that a variable is on.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+/// The values of a feature or score that have the largest fold change.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct ChangedRange {
+    /// `null`, a range such as `> 0.8`, a value such as `= DE`, or `other`.
+    pub label: String,
+    /// Their share of the compared rows.
+    pub share: f64,
+    /// Their share of the reference.
+    pub reference_share: f64,
+}
+
+/// The drift of one outcome, rule or label. A figure is null if it would rest on fewer than 1,000 rows.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct ShareDrift {
+    /// The outcome, or the name of the rule or label.
+    pub name: String,
+    /// Which of these it is.
+    pub kind: VariableKind,
+    /// The share of rows that have it. For a label on live writes: the labels of the last 8 days, per row of these days.
+    pub share: Option<f64>,
+    /// That share in the reference that was set, or else in the days before.
+    pub reference_share: Option<f64>,
+    /// The population stability index over the rows with and without it.
+    pub psi: Option<f64>,
+    /// The factor by which the share has grown or shrunk; 1 if chance explains the change.
+    pub fold_change: Option<f64>,
+}
+
+/// The kind of thing whose drift is measured.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum VariableKind {
     /// An input.
     Feature,
     /// An output.
     Score,
+    /// An outcome of the decision.
+    Outcome,
+    /// A rule, or `otherwise`.
+    Rule,
+    /// A label of the map.
+    Label,
 }
 
 impl VariableKind {
@@ -68,6 +130,9 @@ impl VariableKind {
         match self {
             VariableKind::Feature => "feature",
             VariableKind::Score => "score",
+            VariableKind::Outcome => "outcome",
+            VariableKind::Rule => "rule",
+            VariableKind::Label => "label",
         }
     }
 }
@@ -88,8 +153,8 @@ pub struct DriftBin {
 pub struct DriftReference {
     /// The binding's name.
     pub binding: String,
-    /// The model and the version that it holds for, as `payments@2`.
-    pub model: String,
+    /// The model and the version that it holds for, as `payments@2`; null for rules alone.
+    pub model: Option<String>,
     /// The number of its rows.
     pub rows: u64,
 }

@@ -5,7 +5,7 @@ use clap::Args;
 use crate::{command_env::CommandEnv, failure::Result, figures::count, table::Table};
 use embergrid_base::report::drift::{DriftOptions, DriftReport};
 
-/// Compare the features and scores of the last 24 hours with the model's reference data.
+/// Compare recent features, scores, outcomes, rules and labels with their reference.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid binding drift fraud")]
 pub(super) struct Drift {
@@ -14,7 +14,7 @@ pub(super) struct Drift {
     /// Take the stored rows that satisfy this SQL condition instead.
     #[arg(long = "where", value_name = "CONDITION")]
     condition: Option<String>,
-    /// Make those rows the binding's reference, for its present model version. There must be at least 1,000.
+    /// Make those rows the reference of the binding and its present model version. There must be at least 1,000.
     #[arg(long, requires = "condition")]
     set_reference: bool,
     /// Use the binding's candidate instead of its stable revision.
@@ -29,22 +29,20 @@ impl Drift {
         if self.set_reference {
             let set = client.set_drift_reference(&self.name, &options).await?;
             let text = format!(
-                "the drift of {} ({}) is now measured against {} rows",
-                set.binding,
-                set.model,
+                "the drift of {} is now measured against {} rows",
+                title(&set.binding, set.model.as_deref()),
                 count(set.rows)
             );
             return Ok(env.output.answer(&set, text)?);
         }
         let report = client.drift(&self.name, &options).await?;
         let text = format!(
-            "{} ({}): {} {} against {} reference rows\n\n{}",
-            report.binding,
-            report.model,
+            "{}: {} {} against {} reference rows\n\n{}",
+            title(&report.binding, report.model.as_deref()),
             count(report.rows),
             if options.condition.is_some() { "stored rows" } else { "writes" },
             count(report.reference_rows),
-            table(&report)
+            sections(&report).join("\n\n")
         );
         env.output.answer(&report, text)?;
         report.warnings.iter().for_each(|warning| env.output.note(format_args!("warning: {warning}")));
@@ -52,22 +50,77 @@ impl Drift {
     }
 }
 
-fn table(report: &DriftReport) -> Table {
-    let number = |value: Option<f64>| value.map_or("-".to_owned(), |value| format!("{value:.3}"));
-    let percent =
-        |share: Option<f64>| share.map_or("-".to_owned(), |share| format!("{:.1} %", 100.0 * share));
-    let mut table =
-        Table::new(["NAME", "KIND", "PSI", "KS", "NULL", "NULL NOW", "NULL IN REFERENCE", "UNSEEN"]);
+fn title(binding: &str, model: Option<&str>) -> String {
+    format!("{binding} ({})", model.unwrap_or("rules only"))
+}
+
+fn sections(report: &DriftReport) -> Vec<String> {
+    let list =
+        |title: &str, names: &[String]| (!names.is_empty()).then(|| format!("{title}: {}", names.join(", ")));
+    let sections = [
+        (!report.variables.is_empty()).then(|| variables(report).to_string()),
+        (!report.shares.is_empty()).then(|| shares(report).to_string()),
+        list("left out, as functions of the event time", &report.time_only),
+        list("drifted", &report.drifted()),
+    ];
+    sections.iter().flatten().map(|section| section.trim_end().to_owned()).collect()
+}
+
+fn number(value: Option<f64>, decimals: usize) -> String {
+    value.map_or("-".to_owned(), |value| format!("{value:.decimals$}"))
+}
+
+fn percent(share: Option<f64>) -> String {
+    share.map_or("-".to_owned(), |share| format!("{:.2} %", 100.0 * share))
+}
+
+fn shares(report: &DriftReport) -> Table {
+    let mut table = Table::new(["NAME", "KIND", "PSI", "FOLD", "SHARE", "IN REFERENCE"]);
+    for share in &report.shares {
+        table.row([
+            share.name.clone(),
+            share.kind.name().to_owned(),
+            number(share.psi, 3),
+            number(share.fold_change, 1),
+            percent(share.share),
+            percent(share.reference_share),
+        ]);
+    }
+    table
+}
+
+fn variables(report: &DriftReport) -> Table {
+    let mut table = Table::new([
+        "NAME",
+        "KIND",
+        "PSI",
+        "KS",
+        "NULL",
+        "NULL NOW",
+        "NULL IN REFERENCE",
+        "UNSEEN",
+        "FOLD",
+        "WHERE",
+    ]);
     for variable in &report.variables {
         table.row([
             variable.name.clone(),
             variable.kind.name().to_owned(),
-            number(variable.psi),
-            number(variable.ks),
+            number(variable.psi, 3),
+            number(variable.ks, 3),
             percent(variable.null_ratio),
             percent(variable.recent_null_ratio),
             percent(Some(variable.reference_null_ratio)),
             percent(variable.unseen_ratio),
+            number(variable.fold_change, 1),
+            variable.changed.as_ref().map_or("-".to_owned(), |it| {
+                format!(
+                    "{}: from {} to {}",
+                    it.label,
+                    percent(Some(it.reference_share)),
+                    percent(Some(it.share))
+                )
+            }),
         ]);
     }
     table

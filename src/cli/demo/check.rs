@@ -231,18 +231,18 @@ pub(super) fn value<'a>(row: RowRef<'a>, name: &str) -> Scalar<'a> {
 }
 
 /// Runs the model directly, without a node or a binding.
-struct Scorer {
+pub(super) struct Scorer {
     model: Model,
 }
 
 impl Scorer {
-    fn load() -> Result<Self> {
+    pub(super) fn load() -> Result<Self> {
         let model =
             Model::load(bundle::model(), Format::Xgboost, &Options::default()).map_err(Error::from)?;
         Ok(Scorer { model })
     }
 
-    fn score(&self, payments: &[Inputs<'_>]) -> Result<Vec<f32>> {
+    pub(super) fn score(&self, payments: &[Inputs<'_>]) -> Result<Vec<f32>> {
         let Some(first) = payments.first() else { return Ok(Vec::new()) };
         let data: Vec<f32> =
             payments.iter().flatten().map(|(_, input)| input.as_f32().unwrap_or(f32::NAN)).collect();

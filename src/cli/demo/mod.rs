@@ -5,6 +5,8 @@ mod alerts;
 mod bundle;
 mod check;
 mod contention;
+#[cfg(test)]
+mod drift_tests;
 mod live;
 mod marks;
 mod next;

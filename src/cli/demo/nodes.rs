@@ -71,6 +71,12 @@ impl Nodes {
         self.nodes.len()
     }
 
+    /// The first node.
+    #[cfg(test)]
+    pub(super) fn first(&self) -> &Grid {
+        &self.nodes[0].grid
+    }
+
     /// The client address of the first node.
     pub(super) fn first_address(&self) -> &str {
         &self.nodes[0].address

@@ -69,7 +69,7 @@ impl Ledger {
     }
 
     /// The exact features of the next payment, by column.
-    pub(super) fn features(&self, payment: &Payment) -> impl Fn(&str) -> Scalar<'static> + use<> {
+    pub(crate) fn features(&self, payment: &Payment) -> impl Fn(&str) -> Scalar<'static> + use<> {
         let values = FEATURES.map(|(name, window_ms, _, aggregate)| {
             (name, self.aggregate(aggregate, self.up_to(payment.time - window_ms), payment))
         });

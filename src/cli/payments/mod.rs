@@ -50,7 +50,7 @@ pub struct Payment {
     issued: i64,
     home_country: &'static str,
     home: [i32; 2],
-    time: i64,
+    pub(super) time: i64,
     /// The local hour.
     hour: i32,
     amount: f64,

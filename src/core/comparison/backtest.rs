@@ -16,7 +16,7 @@ use crate::{
 use embergrid_base::{
     report::comparison::{BacktestOptions, Baseline, Comparison},
     resource::rollout::CandidateSource,
-    row::{Column, Kind, RowRef, Schema, enrichment::label_time},
+    row::RowRef,
     types::{Error, KeyRef, MapId, Result, Timestamp, shown_name},
 };
 
@@ -99,7 +99,7 @@ impl Backtest {
             }
         }
         self.warnings.dedup();
-        self.trained = time_column(map, &self.pairing.schema).zip(latest);
+        self.trained = map.time_column().zip(latest);
         if let (None, Some(until)) = (self.trained, latest) {
             self.warnings.push(format!(
                 "the map has neither an event time nor exactly one timestamp column, so `trained_until` was not applied: \
@@ -297,18 +297,4 @@ fn matches_canary(tested: &Binding, stable: &Binding) -> bool {
                 == (&live.spec.features, &live.spec.outputs, live.spec.nan)
     };
     scores_alike(tested) && (!scores_alike(stable) || tested.spec.decision == live.spec.decision)
-}
-
-/// The event time of the rolling features, or else the only written timestamp that does not belong to a label.
-fn time_column(map: &Map, schema: &Schema) -> Option<usize> {
-    if let Some(rolling) = &map.rolling {
-        return schema.column(&rolling.time);
-    }
-    let is_of_label =
-        |name: &str| map.enrichment.labels.iter().any(|label| label == name || label_time(label) == name);
-    let is_time = |column: &&Column| {
-        column.kind == Kind::Timestamp && !column.is_generated() && !is_of_label(&column.name)
-    };
-    let mut times = schema.columns().iter().filter(is_time);
-    schema.column(&times.next()?.name).filter(|_| times.next().is_none())
 }

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Decided, Entry, Exchange, FillKind, Frame, LogRange, MapView, Origin, ProcessorTask, Proposal, Request,
-    Served,
+    Decided, Entry, Exchange, FillKind, Frame, LogRange, MapView, NewLabel, Origin, ProcessorTask, Proposal,
+    Request, Served,
 };
 use crate::{
     binding::Compiled,
@@ -90,6 +90,8 @@ pub enum Effect {
     Incident(Arc<Map>, Incident),
     /// Count a decision.
     Decided(Decided),
+    /// Count a label.
+    Labelled(NewLabel),
     /// Compare the revisions of a binding on this row, if there is time.
     Served(Served),
     /// Count a fill of this replica that begins.

@@ -76,5 +76,5 @@ pub use scores::{
     unscored::{Cause, Unscored},
 };
 pub use upkeep::eviction::{Evicted, Eviction};
-pub use view::{Cutover, MapView, View, redaction::redact_error};
+pub use view::{Cutover, MapView, View, drift::NewLabel, redaction::redact_error};
 pub use write::invocation::{ProcessorOutput, ProcessorTask, RowEdit};

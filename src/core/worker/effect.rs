@@ -8,8 +8,8 @@ use crate::{
     enrich::Incident,
     feed,
     partition::{
-        Decided, Difference, Dormant, Entry, FillKind, Origin, Outcome, ProcessorTask, ReasonsTask, Request,
-        ScoreTask, Served,
+        Decided, Difference, Dormant, Entry, FillKind, NewLabel, Origin, Outcome, ProcessorTask, ReasonsTask,
+        Request, ScoreTask, Served,
     },
     rolling::Untimely,
     store::Reader,
@@ -56,6 +56,8 @@ pub enum Effect {
     Incident(Arc<Map>, Incident),
     /// Count a decision.
     Decided(Decided),
+    /// Count a label.
+    Labelled(NewLabel),
     /// Compare the revisions of a binding on this row, if there is time.
     Served(Served),
     /// Count a fill of a replica on this node that begins.

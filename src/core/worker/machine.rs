@@ -432,6 +432,7 @@ impl Worker {
                 }
                 partition::Effect::Differ(difference) => Effect::Differ(difference),
                 partition::Effect::Decided(decided) => Effect::Decided(decided),
+                partition::Effect::Labelled(label) => Effect::Labelled(label),
                 partition::Effect::Served(served) => Effect::Served(served),
                 partition::Effect::Fill(kind) => Effect::Fill(kind),
                 partition::Effect::Incident(map, incident) => Effect::Incident(map, incident),

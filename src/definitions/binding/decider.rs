@@ -88,6 +88,12 @@ impl Decider {
     pub fn columns(&self) -> impl Iterator<Item = usize> + use<> {
         std::iter::once(self.column).chain(self.rule_column)
     }
+
+    /// The decisions of the rules that read nothing but these columns.
+    pub fn decisions_reading_only(&self, columns: &[usize]) -> impl Iterator<Item = &Decision> {
+        let rules = self.conditions.iter().zip(self.decisions.iter().step_by(2));
+        rules.filter(|(condition, _)| condition.reads_only(columns)).map(|(_, decision)| decision)
+    }
 }
 
 fn compile(catalog: &Catalog, binding: &Binding, spec: &DecisionSpec) -> Result<Decider> {

@@ -3,6 +3,8 @@
 //! The values are read before nulls are replaced and categories encoded. In a model's input, an unseen category may look like null,
 //! and a row that the model refuses does not appear at all.
 
+use std::collections::BTreeSet;
+
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
@@ -49,6 +51,20 @@ impl Compiled {
         });
         let scores = (0..self.outputs.len()).map(|at| scores.get(at).map(Observation::from));
         features.chain(scores).map(|value| value.unwrap_or(Observation::Null)).collect()
+    }
+
+    /// The names of the features that read nothing but these columns.
+    pub fn features_reading_only(&self, columns: &[usize]) -> BTreeSet<String> {
+        let features = self.inputs.iter().flat_map(|input| &input.features);
+        features.filter(|it| reads_only(&it.source, columns)).map(|it| it.name.to_string()).collect()
+    }
+}
+
+fn reads_only(source: &Source, columns: &[usize]) -> bool {
+    match source {
+        Source::Column(column) | Source::Vector { column, .. } => columns.contains(column),
+        Source::Expression(expression) => expression.reads_only(columns),
+        Source::Category { of, .. } => reads_only(of, columns),
     }
 }
 

@@ -14,6 +14,17 @@ pub struct Blob {
     pub bytes: u64,
 }
 
+/// Reference histograms for one version of a model.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VersionReference {
+    /// The model's name.
+    pub model: String,
+    /// The version.
+    pub version: u32,
+    /// The histograms.
+    pub blob: Blob,
+}
+
 impl Catalog {
     /// All blobs, each with the name and the number of the version that it belongs to. Versions may share one.
     pub fn blobs(&self) -> impl Iterator<Item = ((&str, u32), Blob)> {

@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Authority, Blob, ChangeSet, ConfigurationChange, ConnectorCommand, Format, Founding, Inventory, JobPart,
-    JobState, JobTally, Keep, ModelVersion, Node, Restart, RestoreStep, RolloutCommand, RowUpdate, UserId,
+    JobState, JobTally, Keep, ModelVersion, Node, Restart, RestoreStep, RolloutCommand, RowUpdate,
+    ShareCounts, UserId, VersionReference,
 };
 use embergrid_base::{
     resource::Outcome,
@@ -143,18 +144,16 @@ pub enum Command {
         /// The version.
         version: u32,
     },
-    /// Sets the reference data for the drift of one binding under one model version.
+    /// Sets the reference data for the drift of one binding.
     SetReference {
         /// The binding's name.
         binding: String,
         /// The map that the rows were taken from, which must still be the binding's.
         map: MapId,
-        /// The model's name.
-        model: String,
-        /// The version.
-        version: u32,
-        /// The data.
-        reference: Blob,
+        /// That of its features and scores; none for rules alone.
+        histograms: Option<VersionReference>,
+        /// That of its outcomes, rules and labels; none for a candidate.
+        shares: Option<ShareCounts>,
     },
     /// Adds, advances, promotes or rolls back a revision of a binding.
     Rollout(RolloutCommand),

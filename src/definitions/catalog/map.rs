@@ -11,8 +11,8 @@ use crate::{
 };
 use embergrid_base::{
     row::{
-        Expiry, Schema,
-        enrichment::{Enrichment, Lookup, Windows},
+        Expiry, Kind, Schema,
+        enrichment::{Enrichment, Lookup, Windows, label_time},
         rolling_file::{Feature, Rolling},
     },
     types::{Digest, Error, KeyKind, MapId, Result, SchemaId, Timestamp},
@@ -145,6 +145,21 @@ impl Map {
             MapKind::Plain => None,
             MapKind::Feature { schemas } => schemas.last(),
         }
+    }
+
+    /// The column of the event time: that of the rolling features, or else the only written timestamp apart from labels.
+    pub fn time_column(&self) -> Option<usize> {
+        let schema = self.schema()?;
+        if let Some(rolling) = &self.rolling {
+            return schema.column(&rolling.time);
+        }
+        let is_of_label = |name: &str| {
+            self.enrichment.labels.iter().any(|label| label == name || label_time(label) == name)
+        };
+        let mut times = schema.columns().iter().filter(|column| {
+            column.kind == Kind::Timestamp && !column.is_generated() && !is_of_label(&column.name)
+        });
+        schema.column(&times.next()?.name).filter(|_| times.next().is_none())
     }
 
     /// A token for all that a client must know to encode keys and rows, and to order events. It is the same on all nodes of

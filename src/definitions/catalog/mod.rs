@@ -39,6 +39,7 @@ mod reference;
 mod resource;
 mod restart;
 mod rollout;
+mod shares;
 mod startup;
 mod state;
 mod submission;
@@ -51,7 +52,7 @@ pub use authority::Authority;
 pub use backend::BackendKind;
 pub use backup::{Metadata, RESTORING, RestoreStep, WHILE_RESTORING};
 pub use binding::{Binding, FormerBinding};
-pub use blob::Blob;
+pub use blob::{Blob, VersionReference};
 #[cfg(test)]
 pub(crate) use change::tests::metadata::version as sample_version;
 pub use cluster_health::{ClusterHealth, NodeState, Observations};
@@ -85,6 +86,7 @@ pub use rollout::{
     Candidate, GuardCounts, GuardVerdict, RolloutChange, RolloutCommand,
     revision_log::{RevisionBatch, RevisionRef, SurplusRevision},
 };
+pub use shares::{Frequency, ShareCounts};
 pub use startup::Holdup;
 pub use state::Catalog;
 pub use submission::{ResponseCache, Submission, SubmissionId};

@@ -1,35 +1,56 @@
 //! Binning: quantile bins for numbers, and the most frequent categories.
 
-use std::{cmp::Reverse, collections::BTreeMap};
+use std::{cmp::Reverse, collections::BTreeMap, ops::Range};
 
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::statistics::kolmogorov_smirnov;
+use super::{
+    edges::{self, MIN_REPEATS},
+    statistics::kolmogorov_smirnov,
+};
 use crate::binding::Observation;
-use embergrid_base::types::{cold_sort_by, cold_sort_by_key};
+use embergrid_base::{
+    report::drift::VariableKind,
+    types::{cold_sort_by, cold_sort_by_key},
+};
 
 /// The index of the bin for null.
 pub(super) const NULL: usize = 0;
 /// The most categories that have a bin each.
+const MAX_REPEATED: usize = 250;
+/// The most categories that keep their bins in the PSI.
 const FREQUENT: usize = 50;
 /// The fewest rows of such a category. A rarer one is among the most frequent by chance, and its regression to the mean passes for drift.
-const MIN_FREQUENCY: u64 = 10;
+const MIN_FREQUENCY: usize = 10;
 /// The most categories that are remembered. Among more, unseen ones are not told from rare ones.
 const MAX_KNOWN: usize = 10_000;
+/// The lengths of the runs of a score's bins, beside single bins and tails.
+const RUN_LENGTHS: [usize; 3] = [2, 4, 8];
+/// The number of independent tests that the tails of a score count as: they are nested, and so correlate.
+const TAIL_TESTS: usize = 10;
+
+/// Adjacent bins whose fold change is tested together.
+pub(super) struct Run {
+    pub(super) bins: Range<usize>,
+    /// The number of tests that share its significance level.
+    pub(super) tests: usize,
+}
 
 /// The bins of one feature or score. The first is [`NULL`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) enum Bins {
     /// Intervals that include their upper edges, and one above the last edge.
     Quantiles {
-        percentiles: Vec<f32>,
-        /// A subset of `percentiles`.
+        edges: Vec<f32>,
+        /// A subset of `edges`.
         deciles: Vec<f32>,
     },
-    /// A bin for each frequent category, then one for the rare ones, and one for those that the reference lacks.
+    /// A bin for each repeated category, then one for the rare ones, and one for those that the reference lacks.
     Categories {
         /// Sorted.
+        repeated: Vec<String>,
+        /// A sorted subset of `repeated`.
         frequent: Vec<String>,
         /// The sorted hashes of all categories, unless there are too many.
         known: Option<Vec<u64>>,
@@ -38,8 +59,8 @@ pub(super) enum Bins {
 
 impl Bins {
     /// Chooses the bins for the values of a reference.
-    pub(super) fn fit<'a>(values: impl Iterator<Item = &'a Observation>) -> Bins {
-        let (mut numbers, mut categories) = (Vec::new(), BTreeMap::<&str, u64>::new());
+    pub(super) fn fit<'a>(values: impl Iterator<Item = &'a Observation>, kind: VariableKind) -> Bins {
+        let (mut numbers, mut categories) = (Vec::new(), BTreeMap::<&str, usize>::new());
         for value in values {
             match value {
                 Observation::Null => {}
@@ -51,27 +72,32 @@ impl Bins {
             return Bins::of_categories(categories);
         }
         numbers.sort_unstable_by(f32::total_cmp);
-        let tenth = numbers.len().div_ceil(10).max(2);
-        Bins::Quantiles { percentiles: edges(&numbers, 100, 2), deciles: edges(&numbers, 10, tenth) }
+        Bins::Quantiles { edges: edges::fine(&numbers, kind), deciles: edges::deciles(&numbers) }
     }
 
-    fn of_categories(counts: BTreeMap<&str, u64>) -> Bins {
+    fn of_categories(counts: BTreeMap<&str, usize>) -> Bins {
         let mut known: Vec<u64> = counts.keys().map(|category| xxh3_64(category.as_bytes())).collect();
         known.sort_unstable();
         let mut counts = Vec::from_iter(counts);
-        counts.retain(|(_, count)| *count >= MIN_FREQUENCY);
         cold_sort_by_key(&mut counts, |(_, count)| Reverse(*count));
-        let mut frequent: Vec<String> =
-            counts.iter().take(FREQUENT).map(|(it, _)| (*it).to_owned()).collect();
-        cold_sort_by(&mut frequent, String::cmp);
-        Bins::Categories { frequent, known: (known.len() <= MAX_KNOWN).then_some(known) }
+        let most_frequent = |most: usize, min_rows: usize| {
+            let top = counts.iter().take(most).filter(|(_, count)| *count >= min_rows);
+            let mut names: Vec<String> = top.map(|(it, _)| (*it).to_owned()).collect();
+            cold_sort_by(&mut names, String::cmp);
+            names
+        };
+        Bins::Categories {
+            repeated: most_frequent(MAX_REPEATED, MIN_REPEATS),
+            frequent: most_frequent(FREQUENT, MIN_FREQUENCY),
+            known: (known.len() <= MAX_KNOWN).then_some(known),
+        }
     }
 
     /// The number of bins.
     pub(super) fn count(&self) -> usize {
         match self {
-            Bins::Quantiles { percentiles, .. } => percentiles.len() + 2,
-            Bins::Categories { frequent, .. } => frequent.len() + 3,
+            Bins::Quantiles { edges, .. } => edges.len() + 2,
+            Bins::Categories { repeated, .. } => repeated.len() + 3,
         }
     }
 
@@ -79,14 +105,12 @@ impl Bins {
     pub(super) fn index(&self, value: &Observation) -> usize {
         match (self, value) {
             (_, Observation::Null) => NULL,
-            (Bins::Quantiles { percentiles, .. }, Observation::Number(number)) => {
-                interval(percentiles, *number)
-            }
-            (Bins::Categories { frequent, known }, Observation::Category(category)) => {
+            (Bins::Quantiles { edges, .. }, Observation::Number(number)) => interval(edges, *number),
+            (Bins::Categories { repeated, known, .. }, Observation::Category(category)) => {
                 let is_unseen =
                     |known: &Vec<u64>| known.binary_search(&xxh3_64(category.as_bytes())).is_err();
-                let other = |_| frequent.len() + usize::from(known.as_ref().is_some_and(is_unseen));
-                1 + frequent.binary_search(category).unwrap_or_else(other)
+                let other = |_| repeated.len() + usize::from(known.as_ref().is_some_and(is_unseen));
+                1 + repeated.binary_search(category).unwrap_or_else(other)
             }
             // A predicted class may be stored in a column of floats.
             (Bins::Categories { .. }, Observation::Number(class)) => {
@@ -104,10 +128,13 @@ impl Bins {
             Bins::Categories { frequent, .. } => frequent.len() + 1,
         };
         let target = |bin: usize| match self {
-            Bins::Quantiles { percentiles, deciles } if bin != NULL => {
-                percentiles.get(bin - 1).map_or(last, |edge| interval(deciles, *edge))
+            _ if bin == NULL => NULL,
+            Bins::Quantiles { edges, deciles } => {
+                edges.get(bin - 1).map_or(last, |edge| interval(deciles, *edge))
             }
-            _ => bin.min(last),
+            Bins::Categories { repeated, frequent, .. } => {
+                repeated.get(bin - 1).and_then(|it| frequent.binary_search(it).ok()).map_or(last, |at| at + 1)
+            }
         };
         let mut coarse = vec![0.0; last + 1];
         counts.iter().enumerate().for_each(|(bin, count)| coarse[target(bin)] += count);
@@ -118,10 +145,7 @@ impl Bins {
     pub(super) fn labels(&self) -> Vec<String> {
         let (named, rest): (Vec<String>, _) = match self {
             Bins::Quantiles { deciles, .. } => {
-                let label = |edge: &f32| match deciles.iter().find(|tied| tied.next_down() == *edge) {
-                    Some(tied) => format!("< {tied}"),
-                    None => format!("<= {edge}"),
-                };
+                let label = |edge: &f32| up_to(deciles, *edge);
                 (deciles.iter().map(label).collect(), deciles.last().map(|edge| format!("> {edge}")))
             }
             Bins::Categories { frequent, .. } => {
@@ -133,6 +157,51 @@ impl Bins {
             .chain(named)
             .chain([rest.unwrap_or_else(|| "other".to_owned())])
             .collect()
+    }
+
+    /// The runs of bins whose fold change is tested: each bin and, for a score, its tails and short runs in between.
+    pub(super) fn runs(&self, kind: VariableKind) -> Vec<Run> {
+        let end = self.count();
+        let mut runs: Vec<_> = (0..end).map(|bin| bin..bin + 1).collect();
+        let mut tails = Vec::new();
+        match self {
+            // Rare and unseen categories count together: the reference has no unseen ones by definition.
+            Bins::Categories { .. } => {
+                runs.truncate(end - 2);
+                runs.push(end - 2..end);
+            }
+            Bins::Quantiles { .. } if kind == VariableKind::Score => {
+                runs.extend(
+                    RUN_LENGTHS.iter().flat_map(|length| (1 + length..end).map(move |to| to - length..to)),
+                );
+                tails.extend((2..end).flat_map(|cut| [1..cut, cut..end]));
+            }
+            Bins::Quantiles { .. } => {}
+        }
+        let tests = runs.len();
+        let tails = tails.into_iter().map(|bins| Run { bins, tests: TAIL_TESTS });
+        runs.into_iter().map(|bins| Run { bins, tests }).chain(tails).collect()
+    }
+
+    /// Whether a run of bins is a range of numbers, rather than one value, null or categories.
+    pub(super) fn is_range(&self, run: &Range<usize>) -> bool {
+        let Bins::Quantiles { edges, .. } = self else { return false };
+        run.start != NULL && !matches!(bounds(edges, run), (Some(low), Some(high)) if low == high.next_down())
+    }
+
+    /// The name of one of the [runs](Bins::runs).
+    pub(super) fn label(&self, run: &Range<usize>) -> String {
+        let named = match self {
+            _ if run.start == NULL => Some("null".to_owned()),
+            Bins::Categories { repeated, .. } => repeated.get(run.start - 1).map(|it| format!("= {it}")),
+            Bins::Quantiles { edges, .. } => match bounds(edges, run) {
+                (_, Some(value)) if !self.is_range(run) => Some(format!("= {value}")),
+                (Some(low), Some(high)) => Some(format!("{} and {}", above(edges, low), up_to(edges, high))),
+                (Some(low), None) => Some(above(edges, low)),
+                (None, high) => high.map(|high| up_to(edges, high)),
+            },
+        };
+        named.unwrap_or_else(|| "other".to_owned())
     }
 
     /// The Kolmogorov-Smirnov statistic of the values that are not null; `None` for categories, which have no order.
@@ -149,29 +218,28 @@ impl Bins {
     }
 }
 
+/// The value with a bin of its own that begins at this edge. Labels name it, rather than the float before it.
+fn tied_after(edges: &[f32], edge: f32) -> Option<&f32> {
+    edges.iter().find(|tied| tied.next_down() == edge)
+}
+
+fn up_to(edges: &[f32], edge: f32) -> String {
+    tied_after(edges, edge).map_or(format!("<= {edge}"), |tied| format!("< {tied}"))
+}
+
+fn above(edges: &[f32], edge: f32) -> String {
+    tied_after(edges, edge).map_or(format!("> {edge}"), |tied| format!(">= {tied}"))
+}
+
+/// The exclusive lower and the inclusive upper edge of a run of bins for numbers.
+fn bounds(edges: &[f32], run: &Range<usize>) -> (Option<f32>, Option<f32>) {
+    let edge_below = |bin: usize| edges.get(bin.checked_sub(2)?).copied();
+    (edge_below(run.start), edge_below(run.end))
+}
+
 /// The index of a number's bin, which follows that of null.
 fn interval(edges: &[f32], number: f32) -> usize {
     1 + edges.partition_point(|edge| *edge < number)
-}
-
-/// The distinct quantiles that cut sorted numbers into `parts`, by the inverse of the empirical distribution function.
-///
-/// A quantile that occurs `ties` times or more gets a bin of its own. Otherwise a flag that is 1 in 95 % of the rows would have all
-/// its deciles at 1, and could turn 0 unnoticed.
-fn edges(sorted: &[f32], parts: usize, ties: usize) -> Vec<f32> {
-    let quantiles =
-        (1..parts).filter_map(|part| sorted.get((part * sorted.len()).div_ceil(parts).checked_sub(1)?));
-    let mut edges: Vec<f32> = Vec::new();
-    for &quantile in quantiles {
-        let first = sorted.partition_point(|number| *number < quantile);
-        let below = (sorted.get(first + ties - 1) == Some(&quantile)).then(|| quantile.next_down());
-        for edge in below.into_iter().chain([quantile]) {
-            if edges.last().is_none_or(|last| *last < edge) {
-                edges.push(edge);
-            }
-        }
-    }
-    edges
 }
 
 #[cfg(test)]
@@ -187,14 +255,14 @@ mod tests {
     #[test]
     fn a_dominant_value_has_a_bin_of_its_own() {
         let flags: Vec<_> = (0..1_000).map(|row| Number(f32::from(row >= 50))).collect();
-        let bins = Bins::fit(flags.iter());
+        let bins = Bins::fit(flags.iter(), VariableKind::Feature);
         let values = [Null, Number(0.0), Number(1.0), Number(f32::INFINITY)];
         assert_eq!(values.map(|value| label(&bins, value)), ["null", "< 1", "<= 1", "> 1"]);
     }
 
     #[test]
     fn a_reference_of_nulls_takes_any_value() {
-        let bins = Bins::fit([Null].iter());
+        let bins = Bins::fit([Null].iter(), VariableKind::Feature);
         let values = [Null, Number(1.0), Category("a".into())];
         assert_eq!(values.map(|value| label(&bins, value)), ["null", "other", "other"]);
     }
@@ -202,7 +270,7 @@ mod tests {
     #[test]
     fn identifiers_are_neither_frequent_nor_unseen() {
         let ids: Vec<_> = (0..=MAX_KNOWN).map(|id| Category(id.to_string())).collect();
-        let bins = Bins::fit(ids.iter());
+        let bins = Bins::fit(ids.iter(), VariableKind::Feature);
         assert_eq!((bins.count(), bins.unseen(&[1.0; 3])), (3, None));
     }
 }

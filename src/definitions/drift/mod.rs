@@ -3,12 +3,17 @@
 //! A [`Reference`] has a histogram for each feature and each output of a model version. A [`DriftBaseline`] selects those of one
 //! binding, and counts other rows in the same bins. The counts are a [`DriftSummary`]. Summaries add up, over the hours that a node
 //! keeps ([`Windows`]) and over the nodes.
+//!
+//! Outcomes, rules and labels need no model and no sample: a [`SharePlan`] counts and compares them, and [`ShareWindows`] keeps them.
 
 mod background;
 mod baseline;
 mod bins;
+mod edges;
+mod fold_change;
 mod reference;
 mod reservoir;
+mod shares;
 mod statistics;
 mod summary;
 mod windows;
@@ -17,5 +22,6 @@ pub use background::Background;
 pub use baseline::DriftBaseline;
 pub use reference::{MIN_ROWS, Reference};
 pub use reservoir::Reservoir;
+pub use shares::{SharePlan, ShareTraffic, ShareWindows, StoredShares, is_positive};
 pub use summary::{DriftSummary, NullCounts};
 pub use windows::{DriftTraffic, Windows};

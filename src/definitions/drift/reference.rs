@@ -9,6 +9,7 @@ use crate::{
     binding::{Compiled, Observation, OutputPlan},
     catalog::ModelVersion,
 };
+use embergrid_base::report::drift::VariableKind;
 
 /// The fewest rows on each side of a comparison. With fewer, sampling noise passes for drift.
 pub const MIN_ROWS: usize = 1_000;
@@ -36,6 +37,15 @@ pub(super) struct ReferenceHistogram {
     pub(super) counts: Vec<f64>,
 }
 
+impl ReferenceHistogram {
+    pub(super) fn fit<'a>(values: impl Iterator<Item = &'a Observation> + Clone, kind: VariableKind) -> Self {
+        let bins = Bins::fit(values.clone(), kind);
+        let mut counts = vec![0.0; bins.count()];
+        values.for_each(|value| counts[bins.index(value)] += 1.0);
+        ReferenceHistogram { bins, counts }
+    }
+}
+
 impl Reference {
     /// The scores that a reference covers: whatever a binding may store, among the first 256 elements of the outputs.
     pub fn outputs_of(model: &ModelVersion) -> Vec<OutputPlan> {
@@ -48,14 +58,11 @@ impl Reference {
 
     /// Chooses the bins for rows that the binding has [observed](Compiled::observe), and counts them.
     pub fn fit(binding: &Compiled, rows: &[Vec<Observation>], background: Option<Background>) -> Self {
-        let histogram = |at: usize| {
-            let values = rows.iter().filter_map(|row| row.get(at));
-            let bins = Bins::fit(values.clone());
-            let mut counts = vec![0.0; bins.count()];
-            values.for_each(|value| counts[bins.index(value)] += 1.0);
-            ReferenceHistogram { bins, counts }
-        };
         let features = binding.feature_names().count();
+        let histogram = |at: usize| {
+            let kind = if at < features { VariableKind::Feature } else { VariableKind::Score };
+            ReferenceHistogram::fit(rows.iter().filter_map(move |row| row.get(at)), kind)
+        };
         Reference {
             rows: rows.len(),
             background: background.map(Arc::new),

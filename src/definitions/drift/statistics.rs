@@ -1,7 +1,7 @@
 //! Distances between two histograms over the same bins.
 
 /// Additive smoothing, in rows: keeps the logarithm finite for a bin that is empty on one side.
-const SMOOTHING: f64 = 0.5;
+pub(super) const SMOOTHING: f64 = 0.5;
 
 /// The population stability index, `sum((q - p) * ln(q / p))`, of pairs of counts.
 pub(super) fn psi(bins: impl Iterator<Item = (f64, f64)> + Clone) -> f64 {

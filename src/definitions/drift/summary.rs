@@ -8,6 +8,8 @@ use super::bins::NULL;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct DriftSummary {
     pub(super) rows: f64,
+    /// The sum of the squared weights of the sampled rows.
+    pub(super) squared_weights: f64,
     /// By variable and bin; may be empty without rows.
     pub(super) counts: Vec<Vec<f64>>,
 }
@@ -26,7 +28,13 @@ impl DriftSummary {
         self.rows.round() as u64
     }
 
+    /// The effective sample size (Kish 1965): the number of unweighted rows that would be as precise.
+    pub(super) fn effective_rows(&self) -> f64 {
+        self.rows * self.rows / self.squared_weights
+    }
+
     pub(super) fn merge(&mut self, other: &DriftSummary) {
+        self.squared_weights += other.squared_weights;
         self.rows += other.rows;
         self.counts.resize(self.counts.len().max(other.counts.len()), Vec::new());
         self.counts.iter_mut().zip(&other.counts).for_each(|(sums, counts)| add(sums, counts));

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{DriftSummary, MIN_ROWS, NullCounts};
 
-const HOUR_US: u64 = 3_600_000_000;
-const HOURS: u64 = 24;
+pub(super) const HOUR_US: u64 = 3_600_000_000;
+pub(super) const HOURS: u64 = 24;
 /// Nulls are counted in slices of this length.
 const SLICE_US: u64 = 10_000_000;
 
@@ -73,7 +73,11 @@ mod tests {
     const SECOND_US: u64 = 1_000_000;
 
     fn rows(nulls: f64, values: f64) -> DriftSummary {
-        DriftSummary { rows: nulls + values, counts: vec![vec![nulls, values]] }
+        DriftSummary {
+            rows: nulls + values,
+            squared_weights: nulls + values,
+            counts: vec![vec![nulls, values]],
+        }
     }
 
     #[test]

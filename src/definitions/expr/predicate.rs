@@ -39,6 +39,11 @@ impl Predicate {
         self.0.columns()
     }
 
+    /// See [`Expr::reads_only`].
+    pub fn reads_only(&self, columns: &[usize]) -> bool {
+        self.0.reads_only(columns)
+    }
+
     /// Its value in three-valued logic: none if it is null.
     ///
     /// # Errors

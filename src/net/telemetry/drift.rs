@@ -1,4 +1,4 @@
-//! Metrics of drift. They name features and score columns, never values or categories.
+//! Metrics of drift. They name features, score columns, outcomes, rules and labels, never the values of inputs.
 
 use std::fmt;
 
@@ -6,23 +6,25 @@ use parking_lot::Mutex;
 
 use super::{family::Family, series::FloatGauge};
 
-/// The drift of one feature or score in the whole cluster.
+/// The drift of one feature, score, outcome, rule or label in the whole cluster.
 #[derive(Clone, Debug)]
 pub struct DriftSample {
     /// The binding's name.
     pub binding: String,
     /// `stable` or `candidate`.
     pub role: &'static str,
-    /// `feature` or `score`.
+    /// `feature`, `score`, `outcome`, `rule` or `label`.
     pub kind: &'static str,
-    /// The name of the feature or score column.
+    /// Its name.
     pub name: String,
     /// The population stability index, if there are enough rows.
     pub psi: Option<f64>,
+    /// The largest significant fold change, if there are enough rows.
+    pub fold_change: Option<f64>,
     /// The share of nulls among the newest writes, if there are enough.
     pub null_ratio: Option<f64>,
-    /// The share of nulls in the reference.
-    pub reference_null_ratio: f64,
+    /// The share of nulls in the reference, for a feature or score.
+    pub reference_null_ratio: Option<f64>,
 }
 
 /// The latest samples. They are replaced together, so a scrape sees no series that is stale or not yet set.
@@ -46,8 +48,13 @@ impl DriftMetrics {
         };
         write(
             "embergrid_drift_psi",
-            "The population stability index of a feature or score over 24 hours, from 1,000 writes on. Only the control leader reports it.",
+            "The population stability index of a feature, score, outcome or rule over 24 hours, or of a label over 8 days, from 1,000 writes on. Only the control leader reports it.",
             |one| one.psi,
+        )?;
+        write(
+            "embergrid_drift_fold_change",
+            "The factor by which the share of an outcome, a rule, a label, a range of scores or a value of a feature has grown or shrunk; 1 if chance explains it. Only the control leader reports it.",
+            |one| one.fold_change,
         )?;
         write(
             "embergrid_null_ratio",
@@ -57,7 +64,7 @@ impl DriftMetrics {
         write(
             "embergrid_reference_null_ratio",
             "The share of nulls in a feature or score in the reference data. Only the control leader reports it.",
-            |one| Some(one.reference_null_ratio),
+            |one| one.reference_null_ratio,
         )
     }
 }

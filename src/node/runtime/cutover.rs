@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use serde::{Deserialize, Serialize};
 use tokio::{sync::watch, task::JoinSet, time::sleep};
 
-use super::{grid::Grid, models, processors, reference};
+use super::{DriftSubject, grid::Grid, models, processors, reference};
 use embergrid_base::types::{Backoff, CatalogVersion, Error, Result};
 use embergrid_core::{catalog::Catalog, partition::View, worker::Input};
 use embergrid_net::{Call, Net};
@@ -61,7 +61,9 @@ async fn cut_over(grid: &Grid, catalog: &Catalog, view: &watch::Sender<Arc<View>
     let compiled = Arc::new(View::compile(catalog)?);
     shared.shadows.follow(&compiled, shared.clock.mono_us());
     shared.newest_view.store(compiled.clone());
-    shared.drift.follow(catalog, &compiled, &shared.models);
+    let subjects = DriftSubject::all(catalog, &compiled);
+    shared.drift.follow(&subjects, &shared.models);
+    shared.shares.follow(&subjects, shared.clock.now().wall, shared.clock.mono_us());
     shared.broadcast(|| Input::View(compiled.clone()));
     shared.adopted(compiled.version).await;
     view.send_replace(compiled);

@@ -271,6 +271,7 @@ async fn start_workers(
         budget,
         models,
         drift: drift::Monitors::default(),
+        shares: drift::ShareMonitors::default(),
         meters: Meters::new(&metrics),
         metrics,
         pool: Pool::start("score", score_threads)

@@ -343,6 +343,7 @@ impl<'p> World<'p> {
                 | Effect::Exchange { .. }
                 | Effect::Incident(..)
                 | Effect::Decided(_)
+                | Effect::Labelled(_)
                 | Effect::Served(_)
                 | Effect::Untimely(..)
                 | Effect::ReadLog { .. }

@@ -155,6 +155,7 @@ impl Reference {
                 | Effect::Exchange { .. }
                 | Effect::Incident(..)
                 | Effect::Decided(_)
+                | Effect::Labelled(_)
                 | Effect::Served(_)
                 | Effect::Untimely(..) => {
                     panic!("it is alone")

@@ -1,5 +1,6 @@
 //! The part of the catalog that partitions work with.
 
+pub(super) mod drift;
 pub(super) mod entities;
 mod loads;
 pub(super) mod redaction;

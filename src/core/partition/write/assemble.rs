@@ -57,6 +57,9 @@ impl Assembly<'_> {
         match self.record(scores, effects) {
             Ok(new) if op.policy.stores => {
                 effects.extend(sample(&new));
+                if op.policy.is_sampled && !write.is_pending {
+                    effects.extend(write.map.new_labels(write.old.as_ref(), &new).map(Effect::Labelled));
+                }
                 self.put(new)
             }
             Ok(record) => Completion::answer(Ok(Outcome { record: Some(record), ..Outcome::default() })),

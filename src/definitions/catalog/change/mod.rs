@@ -89,8 +89,8 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
             processors::add(catalog, name, *module, alias.as_deref())
         }
         Command::RemoveProcessor { name, version } => processors::remove(catalog, name, *version),
-        Command::SetReference { binding, map, model, version, reference } => {
-            models::set_reference(catalog, (binding, *map), (model, *version), *reference)
+        Command::SetReference { binding, map, histograms, shares } => {
+            models::set_reference(catalog, (binding, *map), histograms.as_ref(), shares.as_ref())
         }
         Command::Rollout(command) => rollouts::apply(catalog, command),
         Command::ForgetRevisions { map, revisions } => {

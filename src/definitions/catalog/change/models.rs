@@ -7,9 +7,9 @@ use std::{
 
 use super::{Change, bindings::in_rollout, check_limit, listing};
 use crate::catalog::{
-    Action, Binding, Blob, Catalog, MAX_ALIASES, MAX_MODEL_VERSIONS, MAX_MODELS, MAX_PORTS, Model,
-    ModelVersion, OutputSignature, Response, User, check_name, model::VersionOrigin, name::referenced,
-    rollout::revision_log,
+    Action, Binding, Catalog, MAX_ALIASES, MAX_MODEL_VERSIONS, MAX_MODELS, MAX_PORTS, Model, ModelVersion,
+    OutputSignature, Response, ShareCounts, User, VersionReference, check_name, model::VersionOrigin,
+    name::referenced, rollout::revision_log,
 };
 use embergrid_base::{
     resource::{Spec, binding::BindingSpec, model::check_alias},
@@ -213,23 +213,32 @@ pub(in crate::catalog) fn drop(catalog: &mut Catalog, name: &str) -> Result<()> 
 pub(super) fn set_reference(
     catalog: &mut Catalog,
     (binding, map): (&str, MapId),
-    (name, version): (&str, u32),
-    reference: Blob,
+    histograms: Option<&VersionReference>,
+    shares: Option<&ShareCounts>,
 ) -> Change {
     if catalog.binding(binding)?.map != map {
         return Err(
             Error::conflict(format!("the binding `{binding}` has moved to another map")).hint("try again")
         );
     }
-    catalog.model_version(name, version)?;
-    let mut model = Model::clone(catalog.model(name)?);
-    let before = model.references.entry(version).or_default().insert(binding.to_owned(), reference);
-    catalog.stored.models.insert(name.to_owned(), Arc::new(model));
-    Ok((Response::Done, before != Some(reference)))
+    let mut has_changed = false;
+    if let Some(VersionReference { model: name, version, blob }) = histograms {
+        catalog.model_version(name, *version)?;
+        let mut model = Model::clone(catalog.model(name)?);
+        has_changed |=
+            model.references.entry(*version).or_default().insert(binding.to_owned(), *blob) != Some(*blob);
+        catalog.stored.models.insert(name.clone(), Arc::new(model));
+    }
+    if let Some(shares) = shares {
+        let before = catalog.stored.reference_shares.insert(binding.to_owned(), Arc::new(shares.clone()));
+        has_changed |= before.as_deref() != Some(shares);
+    }
+    Ok((Response::Done, has_changed))
 }
 
 /// Drops the reference data that was taken from the rows of a binding's map.
 pub(super) fn forget_references(catalog: &mut Catalog, binding: &str) {
+    catalog.stored.reference_shares.remove(binding);
     for model in catalog.stored.models.values_mut().filter(|model| !model.references.is_empty()) {
         Arc::make_mut(model).references.retain(|_, of_bindings| {
             of_bindings.remove(binding);

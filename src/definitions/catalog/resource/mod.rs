@@ -47,7 +47,9 @@ pub use self::{
     events::resource_events,
     kind::{KindInfo, Need, ResourceKind},
 };
-use super::{Binding, Map, Model, Processors, connector::Connectors, rollout::revision_log::RevisionLogs};
+use super::{
+    Binding, Map, Model, Processors, ShareCounts, connector::Connectors, rollout::revision_log::RevisionLogs,
+};
 use embergrid_base::{
     resource::{self, unknown_kind},
     types::{Class, Error, MapId, Result},
@@ -78,6 +80,8 @@ pub(super) struct Stored {
     pub(super) models: BTreeMap<String, Arc<Model>>,
     pub(super) bindings: BTreeMap<String, Arc<Binding>>,
     pub(super) revision_logs: Arc<RevisionLogs>,
+    /// By the name of the binding.
+    pub(super) reference_shares: BTreeMap<String, Arc<ShareCounts>>,
     pub(super) connectors: Connectors,
     pub(super) processors: Processors,
 }

@@ -7,50 +7,65 @@ use serde::{Deserialize, Serialize};
 use super::{
     DriftSubject,
     monitor::{MonitorId, monitor_id},
+    subject::Observed,
 };
 use crate::runtime::grid::Grid;
 use embergrid_base::{
     report::drift::DriftReport,
-    types::{Digest, Result},
+    types::{Digest, MapId, Result},
 };
 use embergrid_control::try_blocking;
-use embergrid_core::drift::DriftTraffic;
 use embergrid_net::{Call, Lane, Net};
 
 /// The timeout for another node.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Asks a node for its counts in the bins of a reference.
-#[derive(Clone, Copy, Serialize, Deserialize)]
+/// Asks a node for its counts in the bins of a reference, and for the shares of a binding.
+#[derive(Clone, Serialize, Deserialize)]
 struct GetTraffic {
-    monitor: MonitorId,
+    map: MapId,
+    binding: String,
+    monitor: Option<MonitorId>,
     reference: Option<Digest>,
 }
 
 impl Call for GetTraffic {
     const NAME: &'static str = "drift.traffic";
     const LANE: Lane = Lane::Bulk;
-    type Answer = DriftTraffic;
+    type Answer = Observed;
 }
 
 impl Grid {
     /// Compares the writes of the last 24 hours with the reference. A node that does not answer is left out, with a warning.
     ///
     /// # Errors
-    /// `conflict` without a reference of 1,000 rows.
+    /// `conflict` without a reference of 1,000 rows, unless there are rules or labels to report on.
     pub async fn live_drift(&self, subject: &DriftSubject) -> Result<DriftReport> {
-        let baseline = subject.baseline(&self.inner.shared.models)?;
-        let request = GetTraffic { monitor: monitor_id(&subject.binding), reference: subject.reference };
-        let (parts, warnings) = self.gather(&request, TIMEOUT, self.traffic(request)).await;
-        let mut traffic = DriftTraffic::default();
-        parts.iter().for_each(|(_, part)| traffic.merge(part));
-        Ok(subject.report(&baseline, &traffic, warnings))
+        let (baseline, mut warnings) = subject.optional_baseline(&self.inner.shared.models)?;
+        let request = GetTraffic {
+            map: subject.map,
+            binding: subject.name.clone(),
+            monitor: subject.binding.as_deref().filter(|_| baseline.is_some()).map(monitor_id),
+            reference: subject.reference,
+        };
+        let (parts, absent) = self.gather(&request, TIMEOUT, self.traffic(request.clone())).await;
+        warnings.extend(absent);
+        let mut sum = Observed::default();
+        for (_, part) in &parts {
+            sum.variables.merge(&part.variables);
+            sum.shares.merge(&part.shares);
+        }
+        Ok(subject.report(baseline.as_ref(), &sum, warnings))
     }
 
-    async fn traffic(&self, GetTraffic { monitor, reference }: GetTraffic) -> Result<DriftTraffic> {
+    async fn traffic(&self, GetTraffic { map, binding, monitor, reference }: GetTraffic) -> Result<Observed> {
         let shared = self.inner.shared.clone();
-        try_blocking("failed to summarize writes", move || shared.drift.traffic(&shared, monitor, reference))
-            .await
+        let sum = move || {
+            let variables = monitor.map(|id| shared.drift.traffic(&shared, id, reference)).transpose()?;
+            let shares = shared.shares.traffic(map, &binding, shared.clock.mono_us());
+            Ok(Observed { variables: variables.unwrap_or_default(), shares })
+        };
+        try_blocking("failed to summarize writes", sum).await
     }
 }
 

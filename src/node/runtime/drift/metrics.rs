@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::runtime::grid::Grid;
+use embergrid_base::report::drift::VariableKind;
 use embergrid_net::telemetry::DriftSample;
 
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -24,18 +25,27 @@ pub(in crate::runtime) async fn export(grid: Grid) {
 }
 
 async fn measure(grid: &Grid) -> Vec<DriftSample> {
-    let mut samples = Vec::new();
-    for subject in grid.inner.shared.drift.subjects() {
+    let (shared, mut samples) = (&grid.inner.shared, Vec::new());
+    let mut subjects = shared.shares.subjects();
+    subjects.extend(shared.drift.subjects().into_iter().filter(|subject| !subject.has_shares()));
+    for subject in subjects {
         let Ok(report) = grid.live_drift(&subject).await else { continue };
-        samples.extend(report.variables.into_iter().map(|variable| DriftSample {
-            binding: report.binding.clone(),
+        let sample = |kind: VariableKind, name, psi, fold_change| DriftSample {
+            binding: subject.name.clone(),
             role: if subject.is_candidate { "candidate" } else { "stable" },
-            kind: variable.kind.name(),
-            name: variable.name,
-            psi: variable.psi,
-            null_ratio: variable.recent_null_ratio,
-            reference_null_ratio: variable.reference_null_ratio,
+            kind: kind.name(),
+            name,
+            psi,
+            fold_change,
+            null_ratio: None,
+            reference_null_ratio: None,
+        };
+        samples.extend(report.variables.into_iter().map(|it| DriftSample {
+            null_ratio: it.recent_null_ratio,
+            reference_null_ratio: Some(it.reference_null_ratio),
+            ..sample(it.kind, it.name, it.psi, it.fold_change)
         }));
+        samples.extend(report.shares.into_iter().map(|it| sample(it.kind, it.name, it.psi, it.fold_change)));
     }
     samples
 }

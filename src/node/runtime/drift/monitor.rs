@@ -23,9 +23,8 @@ use embergrid_base::{
 };
 use embergrid_core::{
     binding::{Compiled, Observation, Scores},
-    catalog::Catalog,
     drift::{DriftTraffic, Reservoir, Windows},
-    partition::{ScoreTask, View},
+    partition::ScoreTask,
 };
 
 const PERIOD: Duration = Duration::from_secs(1);
@@ -83,20 +82,14 @@ impl Drawn {
 
 impl Monitors {
     /// Adapts the monitors to a new view. Counts start again with another model version, other features or another reference.
-    pub(in crate::runtime) fn follow(&self, catalog: &Catalog, view: &View, models: &Models) {
-        let subjects = view.maps.values().flat_map(|map| {
-            let stable = map.bindings.iter().map(|binding| (&binding.name, false));
-            let revisions = stable.chain(map.candidate.iter().map(|candidate| (&candidate.name, true)));
-            revisions
-                .filter_map(|(name, is_candidate)| DriftSubject::find(catalog, map, name, is_candidate).ok())
-        });
+    pub(in crate::runtime) fn follow(&self, subjects: &[DriftSubject], models: &Models) {
         // A reference that is unavailable may yet be repaired.
-        let has_reference = |subject: &DriftSubject| {
+        let has_reference = |subject: &&DriftSubject| {
             subject.baseline(models).err().is_none_or(|error| error.class == Class::Unavailable)
         };
         let (before, mut monitors) = (self.0.load(), BTreeMap::new());
-        for subject in subjects.filter(has_reference) {
-            let id = monitor_id(&subject.binding);
+        for subject in subjects.iter().filter(has_reference).cloned() {
+            let Some(id) = subject.binding.as_deref().map(monitor_id) else { continue };
             let kept = before.get(&id).filter(|monitor| monitor.subject.reference == subject.reference);
             let counts = kept.map_or_else(Arc::default, |monitor| monitor.counts.clone());
             monitors.entry(id).or_insert(Monitor { subject, counts });
@@ -177,11 +170,14 @@ pub(in crate::runtime) async fn summarize(shared: Arc<Shared>) {
     loop {
         tokio::time::sleep(PERIOD).await;
         let (shared, monitors) = (shared.clone(), shared.drift.0.load_full());
-        if monitors.is_empty() {
+        if monitors.is_empty() && shared.shares.is_empty() {
             continue;
         }
-        // The only error is a reference that is not loaded, which has been logged.
-        let end_periods = move || monitors.values().for_each(|monitor| drop(monitor.end_period(&shared)));
+        let end_periods = move || {
+            shared.shares.end_period(shared.clock.mono_us());
+            // The only error is a reference that is not loaded, which has been logged.
+            monitors.values().for_each(|monitor| drop(monitor.end_period(&shared)));
+        };
         if let Err(error) = tokio::task::spawn_blocking(end_periods).await {
             tracing::warn!(%error, "failed to summarize writes for drift");
         }

@@ -1,80 +1,115 @@
 //! Drift of stored rows, and references from them.
 //!
-//! The rows are scored again: their stored scores may be those of other versions.
+//! The rows are scored again: their stored scores may be those of other versions. Their decisions count as they were served.
 
 use std::sync::Arc;
 
 use futures_util::{TryStreamExt, stream::BoxStream};
 use tokio::sync::OwnedMutexGuard;
 
-use super::DriftSubject;
+use super::{DriftSubject, subject::Observed};
 use crate::runtime::{
     grid::Grid,
     reference::{RowSample, Scored},
 };
 use embergrid_base::{
     report::drift::{DriftReference, DriftReport},
-    row::Schema,
+    row::RowRef,
     types::{Error, Key, Result},
 };
 use embergrid_control::try_blocking;
 use embergrid_core::{
     binding::Compiled,
-    catalog::Command,
-    drift::{DriftTraffic, Reference},
+    catalog::{Command, ShareCounts, VersionReference},
+    drift::{MIN_ROWS, Reference, StoredShares},
     store::Record,
 };
 
 type Pages = BoxStream<'static, Result<Vec<Record>>>;
 
+/// The result of reading stored rows.
+struct Scanned {
+    /// The counts of all rows.
+    shares: ShareCounts,
+    /// The rows for the model, if there is one.
+    sample: Option<RowSample>,
+    turn: OwnedMutexGuard<()>,
+}
+
 impl Grid {
-    /// Compares stored rows with the reference: all of them, or a uniform sample of up to 100,000.
+    /// Compares stored rows with the reference. For features and scores it takes a uniform sample of up to 100,000.
     ///
     /// # Errors
-    /// `conflict` without a reference of 1,000 rows.
+    /// `conflict` without a reference of 1,000 rows, unless there are rules or labels to report on.
     pub async fn stored_drift(&self, subject: &DriftSubject, pages: Pages) -> Result<DriftReport> {
-        let baseline = subject.baseline(&self.inner.shared.models)?;
-        let (sample, turn) = self.fill(&subject.binding, &subject.schema, pages).await?;
+        let (baseline, warnings) = subject.optional_baseline(&self.inner.shared.models)?;
+        let binding = subject.binding.clone().filter(|_| baseline.is_some());
+        let Scanned { shares, sample, turn } = self.scan_for_drift(subject, binding, pages).await?;
+        let mut observed = Observed::default();
+        observed.shares.present = shares;
+        let Some((baseline, sample)) = baseline.zip(sample) else {
+            return Ok(subject.report(None, &observed, warnings));
+        };
         let (subject, rows) = (subject.clone(), sample.offered());
         let compare = move |Scored { observations, .. }| {
             let weight = rows as f64 / observations.len().max(1) as f64;
-            let traffic =
-                DriftTraffic { summary: baseline.summarize(observations, weight), ..DriftTraffic::default() };
-            Ok(subject.report(&baseline, &traffic, Vec::new()))
+            observed.variables.summary = baseline.summarize(observations, weight);
+            Ok(subject.report(Some(&baseline), &observed, warnings))
         };
         self.score_sample(sample, turn, compare).await
     }
 
-    /// Makes stored rows the reference of a binding under its present model version. Explanations keep the version's own.
+    /// Makes stored rows the reference of a binding: of its outcomes, rules and labels, and of its present model version.
+    /// Explanations keep the version's own.
     ///
     /// # Errors
     /// `invalid` for fewer than 1,000 rows, or if the model takes none of them; `conflict` for a candidate that shares the
     /// stable revision's reference.
     pub async fn set_drift_reference(&self, subject: &DriftSubject, pages: Pages) -> Result<DriftReference> {
-        let mut plan = Compiled::clone(&subject.binding);
-        let (model, version) = (plan.model.name.to_string(), plan.model.version);
-        if subject.is_candidate
-            && self.catalog().binding(&plan.name)?.model() == Some((model.as_str(), version))
-        {
+        let plan = (subject.binding.is_some() || subject.is_candidate)
+            .then(|| self.reference_plan(subject))
+            .transpose()?;
+        let Scanned { shares, sample, turn } = self.scan_for_drift(subject, plan.clone(), pages).await?;
+        let (mut rows, mut histograms) = (shares.rows(), None);
+        if let Some((plan, sample)) = plan.zip(sample) {
+            sample.require_enough()?;
+            let (model, version) = (plan.model.name.to_string(), plan.model.version);
+            let fit = move |scored: Scored| {
+                scored.background.map(|_| Reference::fit(&plan, &scored.observations, None))
+            };
+            let fitted = self.score_sample(sample, turn, fit).await?;
+            rows = fitted.rows as u64;
+            histograms =
+                Some(VersionReference { model, version, blob: self.store_reference(&fitted).await? });
+        } else if rows < MIN_ROWS as u64 {
+            return Err(Error::invalid(format!("a reference needs at least 1,000 decided rows, got {rows}")).hint(
+                "select more rows; history has no decisions, and a rule that reads only the time needs a `rule_column`",
+            ));
+        }
+        let (binding, shares) = (subject.name.clone(), subject.has_shares().then_some(shares));
+        self.propose(Command::SetReference {
+            binding: binding.clone(),
+            map: subject.map,
+            histograms,
+            shares,
+        })
+        .await?;
+        Ok(DriftReference { binding, model: subject.model(), rows })
+    }
+
+    /// The binding with all outputs of its model version, since a later revision may store other ones.
+    fn reference_plan(&self, subject: &DriftSubject) -> Result<Arc<Compiled>> {
+        let (catalog, binding) = (self.catalog(), subject.require_model()?);
+        let (model, version) = (&*binding.model.name, binding.model.version);
+        if subject.is_candidate && catalog.binding(&subject.name)?.model() == Some((model, version)) {
             return Err(Error::conflict(format!(
-                "the candidate shares the reference of the stable revision: both use {}",
-                subject.model()
+                "the candidate shares the reference of the stable revision: both use {model}@{version}"
             ))
             .hint("set that of the stable revision, or promote the candidate first"));
         }
-        // A later revision may store other outputs of this version.
-        plan.outputs = Reference::outputs_of(self.catalog().model_version(&model, version)?);
-        let (binding, map, plan) = (plan.name.to_string(), plan.map, Arc::new(plan));
-        let (sample, turn) = self.fill(&plan, &subject.schema, pages).await?;
-        sample.require_enough()?;
-        let fit = move |scored: Scored| {
-            scored.background.map(|_| Reference::fit(&plan, &scored.observations, None))
-        };
-        let fitted = self.score_sample(sample, turn, fit).await?;
-        let reference = self.store_reference(&fitted).await?;
-        self.propose(Command::SetReference { binding: binding.clone(), map, model, version, reference })
-            .await?;
-        Ok(DriftReference { binding, model: subject.model(), rows: fitted.rows as u64 })
+        let mut plan = Compiled::clone(binding);
+        plan.outputs = Reference::outputs_of(catalog.model_version(model, version)?);
+        Ok(Arc::new(plan))
     }
 
     /// Scores a sample and evaluates it, on a blocking thread.
@@ -92,20 +127,25 @@ impl Grid {
         try_blocking("failed to score the rows", work).await
     }
 
-    /// Samples the rows of all pages. A node holds one such sample at a time, which bounds its memory and CPU time.
-    async fn fill(
+    /// Counts and samples the rows of all pages. A node holds one such sample at a time, which bounds its memory and CPU time.
+    async fn scan_for_drift(
         &self,
-        binding: &Arc<Compiled>,
-        schema: &Arc<Schema>,
+        subject: &DriftSubject,
+        binding: Option<Arc<Compiled>>,
         mut pages: Pages,
-    ) -> Result<(RowSample, OwnedMutexGuard<()>)> {
+    ) -> Result<Scanned> {
         let turn = self.inner.sampling.clone().lock_owned().await;
-        let mut sample = RowSample::new(&self.inner.shared, binding.clone(), schema.clone());
+        let mut sample =
+            binding.map(|binding| RowSample::new(&self.inner.shared, binding, subject.schema.clone()));
+        let mut shares = StoredShares::new(&subject.shares);
         while let Some(page) = pages.try_next().await? {
             for record in page {
-                sample.offer(Key::from_packed(record.key())?, record.value().to_vec())?;
+                shares.add(RowRef::trusted(&subject.schema, record.value())?);
+                if let Some(sample) = &mut sample {
+                    sample.offer(Key::from_packed(record.key())?, record.value().to_vec())?;
+                }
             }
         }
-        Ok((sample, turn))
+        Ok(Scanned { shares: shares.counts(), sample, turn })
     }
 }

@@ -1,32 +1,48 @@
-//! The subject of a drift report: one revision of a binding, and its reference.
+//! The subject of a drift report: one revision of a binding, and its references.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
+
+use serde::{Deserialize, Serialize};
 
 use crate::scoring::Models;
 use embergrid_base::{
     report::drift::DriftReport,
     row::Schema,
-    types::{Digest, Error, Result},
+    types::{Digest, Error, MapId, Result},
 };
 use embergrid_core::{
     binding::Compiled,
-    catalog::Catalog,
-    drift::{DriftBaseline, DriftTraffic, MIN_ROWS},
-    partition::MapView,
+    catalog::{Catalog, ShareCounts},
+    drift::{DriftBaseline, DriftTraffic, MIN_ROWS, SharePlan, ShareTraffic},
+    partition::{MapView, View},
 };
 
-/// The stable revision or the candidate of a binding that has a model.
+/// The stable revision or the candidate of a binding.
 #[derive(Clone, Debug)]
 pub struct DriftSubject {
-    pub(super) binding: Arc<Compiled>,
+    pub(super) name: String,
+    pub(super) map: MapId,
+    /// Its model; none for rules alone.
+    pub(super) binding: Option<Arc<Compiled>>,
     /// The schema that it was compiled for.
     pub(super) schema: Arc<Schema>,
     pub(super) is_candidate: bool,
+    /// The histograms of the model's features and scores.
     pub(super) reference: Option<Digest>,
+    pub(super) shares: Arc<SharePlan>,
+    pub(super) reference_shares: Option<Arc<ShareCounts>>,
+    time_columns: Vec<usize>,
+}
+
+/// The rows that a report compares with the references.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct Observed {
+    pub(super) variables: DriftTraffic,
+    pub(super) shares: ShareTraffic,
 }
 
 impl DriftSubject {
-    /// Finds a binding of a map. Fails if it has no model, or lacks the candidate that is asked for.
+    /// Finds a binding of a map. Fails if it lacks the candidate that is asked for.
     pub fn find(catalog: &Catalog, map: &MapView, name: &str, is_candidate: bool) -> Result<Self> {
         let view = match map.candidate.as_ref().filter(|candidate| *candidate.name == *name) {
             _ if !is_candidate => map,
@@ -36,51 +52,122 @@ impl DriftSubject {
                     .hint("ask for its stable revision"));
             }
         };
-        let (binding, schema) =
-            view.binding_named(name).cloned().zip(map.map.schema().cloned()).ok_or_else(|| {
-                Error::invalid(format!("the binding `{name}` has no model"))
-                    .hint("drift is measured on a model's features and scores")
-            })?;
-        let reference = catalog.drift_reference(name, &binding.model.name, binding.model.version);
-        Ok(DriftSubject { binding, schema, is_candidate, reference: reference.map(|blob| blob.digest) })
+        let (binding, time_columns) = (view.binding_named(name), view.time_columns());
+        let decider = view.deciders.iter().find(|decider| *decider.name == *name);
+        let schema = map.map.schema().filter(|_| binding.is_some() || decider.is_some());
+        let schema = schema.ok_or_else(|| {
+            Error::unavailable(format!("the binding `{name}` is changing")).hint("try again")
+        })?;
+        let reference =
+            binding.and_then(|it| catalog.drift_reference(name, &it.model.name, it.model.version));
+        Ok(DriftSubject {
+            name: name.to_owned(),
+            map: map.map.id,
+            binding: binding.cloned(),
+            schema: schema.clone(),
+            is_candidate,
+            reference: reference.map(|blob| blob.digest),
+            shares: Arc::new(SharePlan::new(&map.map, decider, &time_columns)),
+            reference_shares: catalog.reference_shares(name).cloned(),
+            time_columns,
+        })
+    }
+
+    /// The revisions of all bindings. A candidate comes after its stable revision.
+    pub(in crate::runtime) fn all(catalog: &Catalog, view: &View) -> Vec<Self> {
+        let subjects = view.maps.values().flat_map(|map| {
+            let names = map.bindings.iter().map(|it| &it.name).chain(map.deciders.iter().map(|it| &it.name));
+            let stable = BTreeSet::from_iter(names).into_iter().map(|name| (name, false));
+            let revisions = stable.chain(map.candidate.iter().map(|candidate| (&candidate.name, true)));
+            revisions.filter_map(|(name, is_candidate)| Self::find(catalog, map, name, is_candidate).ok())
+        });
+        subjects.collect()
     }
 
     /// Its model and version, as `payments@2`.
-    pub(super) fn model(&self) -> String {
-        format!("{}@{}", self.binding.model.name, self.binding.model.version)
+    pub(super) fn model(&self) -> Option<String> {
+        self.binding.as_ref().map(|binding| format!("{}@{}", binding.model.name, binding.model.version))
     }
 
-    /// Fails with `conflict` without a reference of enough rows, and with `unavailable` while that is not loaded.
-    pub(super) fn baseline(&self, models: &Models) -> Result<DriftBaseline> {
-        let reference = self.reference.map(|digest| models.reference(digest)).transpose()?;
-        let baseline = reference.as_ref().and_then(|it| DriftBaseline::new(it, &self.binding, &self.schema));
-        baseline.ok_or_else(|| {
-            let (model, rows) = (self.model(), reference.map_or(0, |reference| reference.rows));
-            let flag = if self.is_candidate { " --candidate" } else { "" };
-            Error::conflict(format!("no drift report: it needs a reference of 1,000 rows, and {model} has {rows}")).hint(format!(
-                "deploy with `--reference`, or take stored rows: `embergrid binding drift {}{flag} --set-reference --where ..`",
-                self.binding.name
+    /// Whether its report has outcomes, rules or labels. Those of a canary count with the stable revision's.
+    pub(super) fn has_shares(&self) -> bool {
+        !self.is_candidate && !self.shares.is_empty()
+    }
+
+    /// Fails for rules alone.
+    pub(super) fn require_model(&self) -> Result<&Arc<Compiled>> {
+        self.binding.as_ref().ok_or_else(|| {
+            Error::invalid(format!("this revision of `{}` has no model", self.name)).hint(format!(
+                "`embergrid binding compare {}` shows a candidate's outcomes and rules",
+                self.name
             ))
         })
     }
 
+    /// Fails with `conflict` without a reference of enough rows, and with `unavailable` while that is not loaded.
+    pub(super) fn baseline(&self, models: &Models) -> Result<DriftBaseline> {
+        let binding = self.require_model()?;
+        let reference = self.reference.map(|digest| models.reference(digest)).transpose()?;
+        let baseline = reference
+            .as_ref()
+            .and_then(|it| DriftBaseline::new(it, binding, &self.schema, &self.time_columns));
+        baseline.ok_or_else(|| {
+            let (model, rows) = (self.model().unwrap_or_default(), reference.map_or(0, |reference| reference.rows));
+            let flag = if self.is_candidate { " --candidate" } else { "" };
+            Error::conflict(format!("the drift of features and scores needs a reference of 1,000 rows, and {model} has {rows}")).hint(format!(
+                "deploy with `--reference`, or take stored rows: `embergrid binding drift {}{flag} --set-reference --where ..`",
+                self.name
+            ))
+        })
+    }
+
+    /// The baseline for a report. If there are shares to report, its absence is at most a warning.
+    pub(super) fn optional_baseline(&self, models: &Models) -> Result<(Option<DriftBaseline>, Vec<String>)> {
+        match self.baseline(models) {
+            Ok(baseline) => Ok((Some(baseline), Vec::new())),
+            Err(error) if !self.has_shares() => Err(error),
+            Err(_) if self.binding.is_none() => Ok((None, Vec::new())),
+            Err(Error { message, hint, .. }) => {
+                Ok((None, vec![hint.map_or(message.to_string(), |hint| format!("{message}; {hint}"))]))
+            }
+        }
+    }
+
     pub(super) fn report(
         &self,
-        baseline: &DriftBaseline,
-        traffic: &DriftTraffic,
-        mut warnings: Vec<String>,
+        baseline: Option<&DriftBaseline>,
+        observed: &Observed,
+        warnings: Vec<String>,
     ) -> DriftReport {
-        let rows = traffic.summary.rows();
-        if rows < MIN_ROWS as u64 {
-            warnings.push(format!("the figures need 1,000 rows, and there are {rows}"));
-        }
-        DriftReport {
-            binding: self.binding.name.to_string(),
+        let mut report = DriftReport {
+            binding: self.name.clone(),
             model: self.model(),
-            reference_rows: baseline.rows() as u64,
-            rows,
-            variables: baseline.compare(traffic),
             warnings,
+            ..DriftReport::default()
+        };
+        if self.has_shares() {
+            let reference = self.reference_shares.as_deref();
+            report.reference_rows = reference.unwrap_or(&observed.shares.past).rows();
+            report.rows = observed.shares.present.rows();
+            report.shares = self.shares.compare(reference, &observed.shares);
+            report.time_only.extend(self.shares.time_only().iter().cloned());
         }
+        if let Some(baseline) = baseline {
+            report.reference_rows = baseline.rows() as u64;
+            report.rows = observed.variables.summary.rows();
+            report.variables = baseline.compare(&observed.variables);
+            report.time_only.extend(baseline.time_only().iter().cloned());
+        }
+        if report.rows < MIN_ROWS as u64 {
+            report.warnings.push(format!("the figures need 1,000 rows, and there are {}", report.rows));
+        }
+        let lacking = report.shares.iter().filter(|share| share.reference_share.is_none()).count();
+        if lacking > 0 {
+            report.warnings.push(format!(
+                "no reference yet for {lacking} of the outcomes, rules and labels: `--set-reference` takes one from stored rows \
+                 that have them; without it, writes are compared with earlier ones after 2 days, and labels after 16"
+            ));
+        }
+        report
     }
 }

@@ -243,7 +243,11 @@ impl Driver {
             Effect::Incident(map, incident) => {
                 incidents::count(shared.metrics.enrichment(), &map.name, &incident)
             }
-            Effect::Decided(decided) => shared.meters.decided(&decided),
+            Effect::Decided(decided) => {
+                shared.meters.decided(&decided);
+                shared.shares.decided(&decided);
+            }
+            Effect::Labelled(label) => shared.shares.labelled(&label, shared.clock.mono_us()),
             Effect::Fill(kind) => shared.metrics.fills(kind.name()).add(1),
             Effect::Differ(difference) => {
                 shared.metrics.differences().add(1);

@@ -140,6 +140,7 @@ impl Driver {
         let requests = queue.requests.take(queue.batch_rows(), |request| request.is_wanted(&self.worker));
         for Request { partition, task, since_us } in requests {
             oldest_us = oldest_us.min(since_us);
+            shared.shares.scored(&task);
             let (row, drawn) = ((partition, task.ticket), shared.drift.draw(&task));
             let added = match task.map.map.schema() {
                 Some(schema) => batch.add(schema, &task.key, &task.row, (row, drawn.clone())),

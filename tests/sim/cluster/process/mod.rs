@@ -388,7 +388,11 @@ impl Process {
                     out.push(Out::Feed { partition, effect });
                 }
                 Effect::Committed(partition, entry) => out.push(Out::Published { partition, entry }),
-                Effect::Decided(_) | Effect::Untimely(..) | Effect::Incident(..) | Effect::Fill(_) => {}
+                Effect::Decided(_)
+                | Effect::Labelled(_)
+                | Effect::Untimely(..)
+                | Effect::Incident(..)
+                | Effect::Fill(_) => {}
                 Effect::Served(served) => self.shadows.add(&served),
                 Effect::Free(replica) => drop(replica),
                 Effect::Differ(difference) => out.push(Out::Differ(difference)),

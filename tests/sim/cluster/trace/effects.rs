@@ -70,6 +70,7 @@ impl Trace {
                 self.add_kind(by);
                 self.add_view(map);
             }
+            Effect::Labelled(label) => self.add_text(label),
             Effect::Fill(kind) => self.add_kind(kind),
         }
     }

@@ -159,6 +159,7 @@ impl Cluster {
                 Effect::Forward(Forward { to, request, .. }) => self.forwarded.push((to, *request)),
                 Effect::Read(_, reader) => host.readers.extend(reader),
                 Effect::Decided(_)
+                | Effect::Labelled(_)
                 | Effect::Served(_)
                 | Effect::Untimely(..)
                 | Effect::Incident(..)

@@ -17,7 +17,7 @@ const TONES = { stable: "good", candidate: "warn", rolled_back: "bad" };
 export function BindingPage({ name }) {
   const definitions = useDefinitions();
   const binding = definitions.data?.bindings.find((binding) => binding.name === name);
-  const verbs = binding ? ["revisions", binding.status.candidate && "compare", binding.spec.model && "drift"].filter(Boolean) : [];
+  const verbs = binding ? ["revisions", binding.status.candidate && "compare", "drift"].filter(Boolean) : [];
   const content = ({ models }) =>
     binding ? html`<${Binding} binding=${binding} models=${models} />` : html`<${Empty}>There is no binding <code>${name}</code>, or you have no grant for its map.<//>`;
   return html`
@@ -36,7 +36,7 @@ function Binding({ binding, models }) {
         <${Rollout} binding=${binding} revisions=${revisions} models=${models} />
         <${Needs} grant="read:${spec.map}" to="see comparisons and drift">
           ${status.candidate && html`<${Comparison} binding=${name} revision=${status.candidate.revision} />`}
-          ${spec.model && html`<${Drift} binding=${binding} />`}
+          <${Drift} binding=${binding} />
         <//>
         <${RevisionLog} revisions=${revisions} />`}
       <//>

@@ -1,4 +1,4 @@
-// Drift by feature.
+// Drift of outcomes, rules, labels, features and scores.
 
 import { get, path, request } from "../../api.js";
 import { count, percent, UNKNOWN } from "../../format.js";
@@ -11,14 +11,31 @@ import { Table } from "../../ui/table.js";
 
 /** The PSI above which a shift is commonly read as moderate, and as major. */
 const [MODERATE, MAJOR] = [0.1, 0.25];
+/** The fold change above which the alert fires. */
+const MAJOR_FOLD = 5;
 const FIRST_ROWS = 8;
 
 const toneOf = (psi) => (psi > MAJOR ? "bad" : psi > MODERATE ? "warn" : "good");
 
-const COLUMNS = [
-  { title: "Feature", cell: ({ name, kind }) => html`${name} ${kind === "score" && html`<${Badge}>score<//>`}` },
+/** The larger of both measures, on the scale of the PSI. */
+const shiftOf = ({ psi, fold_change: fold }) => Math.max(psi, (MAJOR * (fold - 1)) / (MAJOR_FOLD - 1));
+const largestFirst = (rows) => rows.toSorted((a, b) => shiftOf(b) - shiftOf(a));
+const shiftBadge = (shift) => (shift > MODERATE ? html`<${Badge} tone=${toneOf(shift)}>${shift > MAJOR ? "major" : "moderate"}<//>` : "little");
+
+const MEASURES = [
+  { title: "Name", cell: ({ name, kind }) => html`${name} ${kind !== "feature" && html`<${Badge}>${kind}<//>`}` },
+  { title: "Shift", cell: (row) => (row.psi == null ? UNKNOWN : shiftBadge(shiftOf(row))) },
   { title: "PSI", cell: ({ psi }) => (psi == null ? UNKNOWN : html`<${Meter} share=${psi / (psi + 2 * MAJOR)} tone=${toneOf(psi)} />${psi.toFixed(3)}`) },
-  { title: "Shift", cell: ({ psi }) => (psi == null ? UNKNOWN : psi > MODERATE ? html`<${Badge} tone=${toneOf(psi)}>${psi > MAJOR ? "major" : "moderate"}<//>` : "little") },
+  { title: "Fold change", kind: "number", cell: ({ fold_change: fold }) => fold?.toFixed(1) ?? UNKNOWN },
+];
+const SHARE_COLUMNS = [
+  ...MEASURES,
+  { title: "Share", kind: "number", cell: ({ share }) => percent(share) },
+  { title: "In the reference", kind: "number", cell: (row) => percent(row.reference_share) },
+];
+const COLUMNS = [
+  ...MEASURES,
+  { title: "Where", kind: "text", cell: ({ changed }) => (changed ? `${changed.label}: from ${percent(changed.reference_share)} to ${percent(changed.share)}` : UNKNOWN) },
   { title: "KS", kind: "number", cell: ({ ks }) => ks?.toFixed(3) ?? UNKNOWN },
   { title: "Null lately", kind: "number", cell: (variable) => percent(variable.recent_null_ratio) },
   { title: "Null in the reference", kind: "number", cell: (variable) => percent(variable.reference_null_ratio) },
@@ -28,17 +45,21 @@ export function Drift({ binding: { name, spec, status } }) {
   const poll = usePoll((signal) => get(path`bindings/${name}/drift`, signal), [status.revision], 5000);
   const [showsAll, toggle] = useShowAll();
   const note = poll.data && `${count(poll.data.rows)} writes of the last 24 hours against ${count(poll.data.reference_rows)} reference rows, the largest shift first.`;
+  const table = (label, columns, rows) =>
+    rows.length > 0 && html`<${Table} label=${label} columns=${columns} rows=${largestFirst(rows).slice(0, showsAll ? undefined : FIRST_ROWS)} />`;
   const setReference = html`
     <${Action} small grant=${[`admin:${spec.map}`, `read:${spec.map}`]} tone="danger" label="Set reference" title="Take stored rows as the reference?"
       text="They replace the present reference of this binding and model version, and the counts of recent writes start again. It needs 1,000 rows."
       fields=${[{ name: "where", label: "SQL condition", value: "true" }]} command=${({ where }) => cli("binding drift", [name], { "set-reference": true, where })}
       run=${async (query) => void (await request("PUT", path`bindings/${name}/reference`, { query }))} />`;
   return html`
-    <${Card} title="Drift by feature" note=${note} tools=${setReference}>
-      <${Loaded} poll=${poll} tone="warn">${({ variables, warnings }) => html`
+    <${Card} title="Drift" note=${note} tools=${setReference}>
+      <${Loaded} poll=${poll} tone="warn">${({ variables, shares, time_only: timeOnly, warnings }) => html`
         <${Warnings} of=${warnings} />
-        <${Table} label="Drift" columns=${COLUMNS} rows=${variables.toSorted((a, b) => b.psi - a.psi).slice(0, showsAll ? undefined : FIRST_ROWS)} empty="The model has no features." />
-        ${variables.length > FIRST_ROWS && html`<div>${toggle(variables.length)}</div>`}`}
+        ${table("Drift of outcomes, rules and labels", SHARE_COLUMNS, shares)}
+        ${table("Drift of features and scores", COLUMNS, variables)}
+        ${timeOnly.length > 0 && html`<p>Left out, as functions of the event time: ${timeOnly.join(", ")}.</p>`}
+        ${Math.max(shares.length, variables.length) > FIRST_ROWS && html`<div>${toggle(shares.length + variables.length)}</div>`}`}
       <//>
     <//>`;
 }

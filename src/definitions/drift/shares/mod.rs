@@ -1,0 +1,123 @@
+//! Drift of the shares of outcomes, rules and labels.
+
+mod stored;
+mod windows;
+
+use std::{collections::BTreeSet, sync::Arc};
+
+pub use self::{
+    stored::StoredShares,
+    windows::{ShareTraffic, ShareWindows},
+};
+use super::{
+    MIN_ROWS,
+    fold_change::{Proportion, fold_change},
+    statistics::psi,
+};
+use crate::{
+    binding::Decider,
+    catalog::{Frequency, Map, ShareCounts},
+};
+use embergrid_base::{
+    report::drift::{ShareDrift, VariableKind},
+    row::Scalar,
+};
+
+/// Whether a label counts in its rate: it is not null, false or 0.
+pub fn is_positive(label: Scalar<'_>) -> bool {
+    !matches!(label, Scalar::Null | Scalar::Bool(false)) && label.as_f64().is_none_or(|it| it.abs() > 0.0)
+}
+
+/// The outcomes, rules and labels of one revision of a binding.
+#[derive(Debug)]
+pub struct SharePlan {
+    decider: Option<Arc<Decider>>,
+    /// The rules that follow from the event time alone. Their decisions count in no share of an outcome or rule.
+    time_only: BTreeSet<String>,
+    /// The names and columns of the map's labels.
+    labels: Vec<(String, usize)>,
+}
+
+impl SharePlan {
+    /// The plan for a binding of `map` with these rules. `time_columns` follow from the event time alone.
+    pub fn new(map: &Map, decider: Option<&Arc<Decider>>, time_columns: &[usize]) -> Self {
+        let time_only = decider.iter().flat_map(|decider| decider.decisions_reading_only(time_columns));
+        let label = |name: &String| Some((name.clone(), map.schema()?.column(name)?));
+        SharePlan {
+            decider: decider.cloned(),
+            time_only: time_only.map(|decision| rule_name(&decision.rule).to_owned()).collect(),
+            labels: map.enrichment.labels.iter().filter_map(label).collect(),
+        }
+    }
+
+    /// Whether there are neither rules nor labels.
+    pub fn is_empty(&self) -> bool {
+        self.decider.is_none() && self.labels.is_empty()
+    }
+
+    /// The rules.
+    pub fn decider(&self) -> Option<&Decider> {
+        self.decider.as_deref()
+    }
+
+    /// The rules that follow from the event time alone.
+    pub fn time_only(&self) -> &BTreeSet<String> {
+        &self.time_only
+    }
+
+    /// Counts writes, given their number for each of the [`Decider::decisions`], or one number without rules. Every share of the
+    /// plan has an entry. Those of labels get only rows.
+    pub fn count(&self, writes: &[u64]) -> ShareCounts {
+        let decisions = self.decider.iter().flat_map(|decider| decider.decisions.iter().enumerate());
+        let (mut counts, mut names, mut rows) = (ShareCounts::default(), BTreeSet::new(), 0);
+        for (at, decision) in decisions.filter(|(_, it)| !self.time_only.contains(rule_name(&it.rule))) {
+            let hits = writes.get(at).copied().unwrap_or_default();
+            let rule = (!decision.is_fallback).then(|| (VariableKind::Rule, rule_name(&decision.rule)));
+            for (kind, name) in rule.into_iter().chain([(VariableKind::Outcome, decision.outcome.as_str())]) {
+                counts.add(kind, name, Frequency { hits, rows: 0 });
+                names.insert((kind, name));
+            }
+            rows += hits;
+        }
+        names.into_iter().for_each(|(kind, name)| counts.add(kind, name, Frequency { hits: 0, rows }));
+        for (label, _) in &self.labels {
+            counts.add(VariableKind::Label, label, Frequency { hits: 0, rows: writes.iter().sum() });
+        }
+        counts
+    }
+
+    /// The drift of each share: against the reference, or against the days before where that lacks it.
+    pub fn compare(&self, reference: Option<&ShareCounts>, traffic: &ShareTraffic) -> Vec<ShareDrift> {
+        let compare = |(kind, name, _): (VariableKind, &str, Frequency)| {
+            let is_label = kind == VariableKind::Label;
+            // Rows without any label have not got theirs yet.
+            let usable = |counts: &ShareCounts| {
+                proportion(counts.get(kind, name)).filter(|it| !is_label || it.hits > 0.0)
+            };
+            let before = reference.and_then(usable).or_else(|| usable(&traffic.past));
+            let now = proportion(traffic.present.get(kind, name));
+            let may_rise = is_label && traffic.awaits_labels;
+            let both = before.zip(now).filter(|(before, now)| !may_rise || now.share() >= before.share());
+            ShareDrift {
+                name: name.to_owned(),
+                kind,
+                share: now.map(Proportion::share),
+                reference_share: before.map(Proportion::share),
+                psi: both
+                    .map(|(p, q)| psi([(p.hits, q.hits), (p.rows - p.hits, q.rows - q.hits)].into_iter())),
+                fold_change: both.map(|(before, now)| fold_change(before, now, 1)),
+            }
+        };
+        self.count(&[]).iter().map(compare).collect()
+    }
+}
+
+/// None for too few rows. Labels of earlier rows may outnumber the rows of a window.
+fn proportion(Frequency { hits, rows }: Frequency) -> Option<Proportion> {
+    (rows >= MIN_ROWS as u64).then(|| Proportion { hits: hits.min(rows) as f64, rows: rows as f64 })
+}
+
+/// The `high` of `high@7`.
+fn rule_name(stored: &str) -> &str {
+    stored.split_once('@').map_or(stored, |(name, _)| name)
+}

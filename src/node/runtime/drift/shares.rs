@@ -1,0 +1,155 @@
+//! Counts the decisions and labels of this node's live writes. Rare outcomes would be lost in a sample, so every write counts: it
+//! increments one counter, which a background task moves into the windows.
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+};
+
+use arc_swap::ArcSwap;
+use parking_lot::Mutex;
+
+use super::DriftSubject;
+use embergrid_base::types::{BindingId, MapId, Timestamp};
+use embergrid_core::{
+    drift::{SharePlan, ShareTraffic, ShareWindows},
+    partition::{Decided, NewLabel, ScoreTask},
+};
+
+/// A monitor for each binding that has rules or labels.
+#[derive(Default)]
+pub(in crate::runtime) struct ShareMonitors(ArcSwap<Registry>);
+
+#[derive(Default)]
+struct Registry {
+    /// By map and name.
+    bindings: BTreeMap<MapId, BTreeMap<String, ShareMonitor>>,
+    /// By the binding's id and revision.
+    revisions: BTreeMap<(BindingId, u32), RevisionCounters>,
+}
+
+struct ShareMonitor {
+    /// The stable revision.
+    subject: DriftSubject,
+    /// The start of the counts.
+    since: Timestamp,
+    windows: Arc<Mutex<ShareWindows>>,
+}
+
+struct RevisionCounters {
+    plan: Arc<SharePlan>,
+    /// The writes of this period, as [`SharePlan::count`] takes them.
+    writes: Arc<[AtomicU64]>,
+    /// The windows of its binding.
+    windows: Arc<Mutex<ShareWindows>>,
+}
+
+impl Registry {
+    fn monitor(&self, map: MapId, name: &str) -> Option<&ShareMonitor> {
+        self.bindings.get(&map)?.get(name)
+    }
+
+    /// Adds a revision, with the counts that it or its binding had `before`.
+    fn add(&mut self, subject: &DriftSubject, before: &Registry, now: Timestamp) {
+        let (id, counters) = match (subject.shares.decider(), &subject.binding) {
+            (Some(decider), _) => ((decider.binding, decider.revision), decider.decisions.len()),
+            (None, Some(binding)) if !subject.shares.is_empty() => ((binding.id, binding.revision), 1),
+            (None, _) => return,
+        };
+        let kept = before.monitor(subject.map, &subject.name);
+        let kept = kept.filter(|kept| kept.subject.reference_shares == subject.reference_shares);
+        let (since, windows) = kept.map_or((now, Arc::default()), |kept| (kept.since, kept.windows.clone()));
+        let monitor = self.bindings.entry(subject.map).or_default().entry(subject.name.clone());
+        let windows =
+            monitor.or_insert(ShareMonitor { subject: subject.clone(), since, windows }).windows.clone();
+        let writes = match before.revisions.get(&id) {
+            Some(known) => known.writes.clone(),
+            None => (0..counters).map(|_| AtomicU64::new(0)).collect(),
+        };
+        self.revisions.insert(id, RevisionCounters { plan: subject.shares.clone(), writes, windows });
+    }
+}
+
+impl RevisionCounters {
+    fn count(&self, index: usize) {
+        if let Some(writes) = self.writes.get(index) {
+            writes.fetch_add(1, Relaxed);
+        }
+    }
+
+    fn end_period(&self, now_us: u64) {
+        // The lock comes first, so that a concurrent report finds each write in a counter or in the windows.
+        let mut windows = self.windows.lock();
+        let writes: Vec<u64> = self.writes.iter().map(|writes| writes.swap(0, Relaxed)).collect();
+        if writes.iter().any(|writes| *writes > 0) {
+            windows.add(now_us, &self.plan.count(&writes));
+        }
+    }
+}
+
+impl ShareMonitors {
+    /// Adapts the monitors to a new view. Counts outlast revisions, and start again with another reference.
+    pub(in crate::runtime) fn follow(&self, subjects: &[DriftSubject], now: Timestamp, now_us: u64) {
+        let (before, mut registry) = (self.0.load(), Registry::default());
+        subjects.iter().for_each(|subject| registry.add(subject, &before, now));
+        self.end_period(now_us);
+        self.0.store(Arc::new(registry));
+    }
+
+    /// Counts a decision.
+    #[inline]
+    pub(in crate::runtime) fn decided(&self, Decided { decider, index }: &Decided) {
+        if let Some(counters) = self.0.load().revisions.get(&(decider.binding, decider.revision)) {
+            counters.count(*index);
+        }
+    }
+
+    /// Counts a live write of a binding without rules, for the rates of labels.
+    #[inline]
+    pub(in crate::runtime) fn scored(&self, ScoreTask { binding, map, is_live, .. }: &ScoreTask) {
+        if *is_live
+            && !map.map.enrichment.labels.is_empty()
+            && let Some(counters) = self.0.load().revisions.get(&(binding.id, binding.revision))
+            && counters.plan.decider().is_none()
+        {
+            counters.count(0);
+        }
+    }
+
+    /// Counts a label for each binding of its map.
+    pub(in crate::runtime) fn labelled(&self, label: &NewLabel, now_us: u64) {
+        for monitor in self.0.load().bindings.get(&label.map).into_iter().flat_map(BTreeMap::values) {
+            let is_of_older_row = label.row_time.is_some_and(|time| time < monitor.since);
+            monitor.windows.lock().add_label(now_us, &label.name, is_of_older_row);
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.load().revisions.is_empty()
+    }
+
+    /// Moves all counters into their windows.
+    pub(super) fn end_period(&self, now_us: u64) {
+        self.0.load().revisions.values().for_each(|counters| counters.end_period(now_us));
+    }
+
+    /// The stable revisions that are monitored.
+    pub(super) fn subjects(&self) -> Vec<DriftSubject> {
+        self.0.load().bindings.values().flat_map(BTreeMap::values).map(|it| it.subject.clone()).collect()
+    }
+
+    /// This node's counts for a binding, up to the latest write.
+    pub(super) fn traffic(&self, map: MapId, name: &str, now_us: u64) -> ShareTraffic {
+        let registry = self.0.load();
+        let Some(ShareMonitor { windows, .. }) = registry.monitor(map, name) else {
+            return ShareTraffic::default();
+        };
+        let revisions =
+            registry.revisions.values().filter(|counters| Arc::ptr_eq(&counters.windows, windows));
+        revisions.for_each(|counters| counters.end_period(now_us));
+        windows.lock().traffic(now_us)
+    }
+}
