@@ -122,6 +122,14 @@ def test_a_model_that_reads_a_label_is_not_deployed(grid, name, leak):
         grid.get("model", name)
 
 
+def test_a_list_has_only_keys(grid, name):
+    blocked = grid.create_map(name, key={"name": "id", "type": "i64"})
+    blocked.put_all(pd.DataFrame({"id": [4, 5]}))
+    blocked.put(6, {})
+    assert sorted(blocked.query().to_pandas().reset_index()["id"]) == [4, 5, 6]
+    assert (blocked.get(4), blocked.get(7)) == ({}, None)
+
+
 def test_bad_labels_change_nothing(grid, name):
     payments = create(grid, name)
     payments.put(1, payment(10))

@@ -23,11 +23,11 @@ impl Service {
         after: &Catalog,
     ) -> Result<()> {
         for (name, rows) in &mut set.backfills {
-            let (before, after) = (before.map(name).ok().map(|map| &**map), after.map(name)?);
-            let tried = trial::check(&self.grid, caller, before, after).await;
+            let (before, map) = (before.map(name).ok().map(|map| &**map), after.map(name)?);
+            let tried = trial::check(&self.grid, caller, before, after, map).await;
             tried.map_err(|error| error.within(format_args!("map `{name}`")))?;
-            if !after.features_added(before).is_empty() {
-                *rows = size::size(&self.grid, after.id).await?;
+            if !map.features_added(before).is_empty() {
+                *rows = size::size(&self.grid, map.id).await?;
             }
         }
         Ok(())

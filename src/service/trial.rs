@@ -1,6 +1,6 @@
 //! The trial of features, entities and lookup keys before they are added. One that fails on a row refuses the write of that row.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
@@ -20,7 +20,7 @@ use embergrid_base::{
     types::{Error, Key, KeyKind, MapId, PartitionId, Result, SchemaId, Timestamp},
 };
 use embergrid_core::{
-    catalog::{Action, Map},
+    catalog::{Action, Catalog, Map},
     enrich::{self, Enricher, MapShape},
     expr::{Source, StepBudget},
     rolling::Plan,
@@ -43,6 +43,8 @@ struct Trial {
     rolling: Option<Rolling>,
     /// The new features of sections, and the new lookups without their columns.
     enrichment: Enrichment,
+    /// The type of the keys of each map that is looked up.
+    looked_up: BTreeMap<String, Option<KeyKind>>,
 }
 
 /// A compiled [`Trial`].
@@ -53,7 +55,13 @@ struct Probe {
 }
 
 /// Refuses a definition whose window states may grow too long, or that adds features or sections which fail on the map's rows.
-pub(super) async fn check(grid: &Grid, caller: &Caller, before: Option<&Map>, map: &Map) -> Result<()> {
+pub(super) async fn check(
+    grid: &Grid,
+    caller: &Caller,
+    before: Option<&Map>,
+    after: &Catalog,
+    map: &Map,
+) -> Result<()> {
     let Some(schema) = map.schema() else { return Ok(()) };
     for rolling in map.all_rolling() {
         Plan::compile(schema, map.key_kind, &rolling)?.check_window_state_bytes()?;
@@ -68,8 +76,12 @@ pub(super) async fn check(grid: &Grid, caller: &Caller, before: Option<&Map>, ma
     caller.check(APPLY, Action::Read(&map.name))?;
     let rolling =
         map.rolling.as_ref().map(|own| Rolling { features: among(own.active(), &added), ..own.clone() });
-    let enrichment = Enrichment { sections, ..Enrichment::default() };
-    let trial = Trial { map: map.id, key: map.key_kind, schema: schema.clone(), rolling, enrichment };
+    let enrichment = Enrichment { sections, labels: map.enrichment.labels.clone(), ..Enrichment::default() };
+    let looked_up =
+        enrichment.lookups().map(|lookup| Ok((lookup.map.clone(), after.map(&lookup.map)?.key_kind)));
+    let looked_up = looked_up.collect::<Result<_>>()?;
+    let trial =
+        Trial { map: map.id, key: map.key_kind, schema: schema.clone(), rolling, enrichment, looked_up };
     gather(grid, &trial, grid.partitions(), |_, ()| ()).await
 }
 
@@ -121,11 +133,14 @@ impl Trial {
             enrichment: &self.enrichment,
         };
         // Keys are only evaluated, so a plain map stands in for those that are looked up.
-        let plain = MapShape { key: None, schema: None, rolling: None, enrichment: &none, ..map };
+        let plain = |name: &str| {
+            let key = self.looked_up.get(name).copied().flatten();
+            Ok(MapShape { key, schema: None, rolling: None, enrichment: &none, ..map })
+        };
         Ok(Probe {
             schema: schema.clone(),
             plan: rolling.map(|rolling| Plan::compile(schema, self.key, rolling)).transpose()?,
-            enricher: Enricher::compile(map, partitions, &|_| Ok(plain))?,
+            enricher: Enricher::compile(map, partitions, &plain)?,
         })
     }
 

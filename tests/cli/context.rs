@@ -184,6 +184,37 @@ fn delayed_rows_are_live_and_updates_report_labels() {
 }
 
 #[test]
+fn a_list_is_a_map_of_typed_keys() {
+    const LIST: &str = "format = 1\nmap = 'blocked'\nkey = { name = 'merchant', type = 'i64' }\n";
+    let grid = Grid::new();
+    let apply = |map: &str, text: &str| {
+        grid.node.run(&["map", "create", map, "--schema", &grid.file("map.toml", text)])
+    };
+    let looking_up = |map: &str| {
+        format!("{PAYMENTS}[[context.lookups]]\nname = 'listed'\nmap = '{map}'\nkey = 'merchant'")
+    };
+    grid.node.run(&["map", "create", "untyped", "--plain"]).json();
+    assert_refused(&apply("payments", &looking_up("untyped")), "declares no type of key");
+
+    apply("blocked", LIST).json();
+    apply("payments", &looking_up("blocked")).json();
+    let load = |text: &str| grid.node.run(&["map", "load", "blocked", &grid.file("keys.csv", text)]);
+    assert_refused(&load("4\n5\n"), "no column `merchant`");
+    load("merchant\n4\n").json();
+    grid.node.run(&["map", "put", "blocked", "6", "{}"]).json();
+    assert_eq!(grid.node.run(&["map", "export", "blocked"]).lines().len(), 2);
+    let pay = |id: &str| {
+        grid.node.run(&["map", "put", "payments", id, &ROW.replace("4}", &format!("{id}}}"))]).json()
+    };
+    pay("4");
+    pay("5");
+    apply("blocked", &format!("{LIST}columns = [{{ name = 'note', type = 'str', nullable = true }}]")).json();
+    pay("6");
+    assert_eq!(grid.column("listed"), json!([true, false, true]));
+    assert_eq!(grid.node.run(&["map", "get", "blocked", "4"]).json()["row"], json!({ "note": null }));
+}
+
+#[test]
 fn history_takes_admin_and_a_dry_run_takes_the_looked_up_map() {
     let grid = Grid::new();
     let (admin, app) = grid.add_users(&["--can", "read:payments", "--can", "write:payments"]);

@@ -64,7 +64,7 @@ pub struct WindowsSpec {
 pub struct LookupSpec {
     /// The name of a `bool` column that says whether the row was found.
     pub name: String,
-    /// The other map. Its key has no affinity.
+    /// The other map. Its key has a declared type, and no affinity.
     pub map: String,
     /// The key in the other map: a column or an SQL expression. A row for which it is null has nulls.
     pub key: String,

@@ -34,7 +34,7 @@ pub struct MapSpec {
     /// The key. A plain map may omit it, and then takes keys of any type.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<KeySpec>,
-    /// The columns that clients write.
+    /// The columns that clients write. A map without any is a set of keys, such as a block list.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub columns: Vec<ColumnSpec>,
     /// The columns that the grid computes from other columns, at most 128. One that is left out is retired: stored rows keep its

@@ -119,7 +119,8 @@ impl Patcher {
     /// For a map with this schema.
     pub fn new(schema: Arc<Schema>) -> Result<Self> {
         let optional = |column: &Column| Column { nullable: true, is_affinity: false, ..column.clone() };
-        let partial = Schema::from_columns(schema.id(), schema.columns().iter().map(optional).collect())?;
+        let columns = schema.columns().iter().map(optional).collect();
+        let partial = Schema::from_columns(schema.id(), schema.keys_only(), columns)?;
         Ok(Patcher { whole: schema, partial: Arc::new(partial) })
     }
 

@@ -40,13 +40,15 @@ pub struct Schema {
 struct Parts {
     id: SchemaId,
     columns: Vec<Column>,
+    /// See [`Schema::keys_only`].
+    keys_only: Option<SchemaId>,
 }
 
 impl Schema {
-    /// A first schema of these columns.
+    /// A first schema of these columns. Without any, it is that of a set of keys.
     pub fn new(id: SchemaId, mut columns: Vec<Column>) -> Result<Self> {
         columns.iter_mut().for_each(|column| column.since = id);
-        Schema::from_columns(id, columns)
+        Schema::from_columns(id, columns.is_empty().then_some(id), columns)
     }
 
     /// The same schema under another id, as a first one: what the catalog does with a schema read from a file.
@@ -85,12 +87,22 @@ impl Schema {
         for (column, old) in columns.iter_mut().filter(|column| column.since != id).zip(&self.columns) {
             column.clone_from(old);
         }
-        Schema::from_columns(id, columns)
+        Schema::from_columns(id, self.keys_only(), columns)
     }
 
     /// Its id; every row carries the id of the schema it was written under.
     pub fn id(&self) -> SchemaId {
         self.id
+    }
+
+    /// The ids of its ancestors, oldest first, and its own.
+    pub fn ids(&self) -> impl Iterator<Item = SchemaId> + '_ {
+        self.layouts.iter().map(|layout| layout.schema)
+    }
+
+    /// The id of the map's first schema, if that had no columns. Every other id is the `since` of a column.
+    pub(super) fn keys_only(&self) -> Option<SchemaId> {
+        self.layouts.first().filter(|layout| layout.slots == 0).map(|layout| layout.schema)
     }
 
     /// Its columns: data first, then rolling features, then scores.
@@ -123,6 +135,7 @@ impl Schema {
             let error = Error::invalid(format!("there is no column `{}`", shown_name(name)));
             match nearest(name, self.columns.iter().map(|column| column.name.as_str())) {
                 Some(near) => error.hint(format!("did you mean `{near}`?")),
+                None if self.columns.is_empty() => error.hint("the map has only keys"),
                 None => error.hint(format!("the columns are {}", self.listing())),
             }
         })
@@ -192,11 +205,11 @@ impl Schema {
         names.join(", ")
     }
 
-    pub(super) fn from_columns(id: SchemaId, columns: Vec<Column>) -> Result<Self> {
-        if columns.is_empty() {
-            return Err(Error::invalid("the schema has no columns")
-                .hint("add one, or use a plain map for keys alone"));
-        }
+    pub(super) fn from_columns(
+        id: SchemaId,
+        keys_only: Option<SchemaId>,
+        columns: Vec<Column>,
+    ) -> Result<Self> {
         if columns.len() > MAX_COLUMNS {
             return Err(Error::invalid(format!(
                 "the schema has {} columns, more than the limit of {MAX_COLUMNS}",
@@ -208,11 +221,14 @@ impl Schema {
         {
             return Err(Error::invalid(format!("the column `{}` comes after a score", pair[1].name)));
         }
-        if columns.iter().map(|column| column.since).max() != Some(id) {
+        if columns.iter().map(|column| column.since).max().or(keys_only) != Some(id) {
             return Err(Error::invalid(format!("no column belongs to schema {id}")));
         }
+        if let Some(column) = columns.iter().find(|column| Some(column.since) <= keys_only) {
+            return Err(Error::invalid(format!("the column `{}` belongs to no schema", column.name)));
+        }
         let by_name = by_name(&columns)?;
-        let (slots, by_slot, layouts) = lay_out(&columns);
+        let (slots, by_slot, layouts) = lay_out(&columns, keys_only);
         let set = |member: fn(&Column) -> bool| {
             let members = columns.iter().zip(&slots).filter(|(column, _)| member(column));
             SlotSet::of(slots.len(), members.map(|(_, slot)| slot.rank()))
@@ -298,7 +314,7 @@ fn by_name(columns: &[Column]) -> Result<Vec<u16>> {
     }
 }
 
-fn lay_out(columns: &[Column]) -> (Vec<Slot>, Vec<u16>, Vec<Layout>) {
+fn lay_out(columns: &[Column], keys_only: Option<SchemaId>) -> (Vec<Slot>, Vec<u16>, Vec<Layout>) {
     let mut order: Vec<u16> = (0..columns.len() as u16).collect();
     order.sort_by_key(|at| columns[usize::from(*at)].since);
     let column = |at: &u16| &columns[usize::from(*at)];
@@ -306,7 +322,7 @@ fn lay_out(columns: &[Column]) -> (Vec<Slot>, Vec<u16>, Vec<Layout>) {
     let mut by_column: Vec<(u16, Slot)> =
         order.iter().copied().zip(in_order.iter().map(|(slot, _)| *slot)).collect();
     by_column.sort_by_key(|(at, _)| *at);
-    let mut layouts: Vec<Layout> = Vec::new();
+    let mut layouts = Vec::from_iter(keys_only.map(|id| Layout::new(id, 0, 0, 0)));
     for (at, (_, layout)) in order.iter().zip(in_order) {
         let layout = Layout { schema: column(at).since, ..layout };
         match layouts.last_mut() {
@@ -325,13 +341,13 @@ impl TryFrom<Parts> for Schema {
     type Error = Error;
 
     fn try_from(parts: Parts) -> Result<Self> {
-        Schema::from_columns(parts.id, parts.columns)
+        Schema::from_columns(parts.id, parts.keys_only, parts.columns)
     }
 }
 
 impl From<Schema> for Parts {
     fn from(schema: Schema) -> Self {
-        Parts { id: schema.id, columns: schema.columns }
+        Parts { id: schema.id, keys_only: schema.keys_only(), columns: schema.columns }
     }
 }
 
@@ -339,6 +355,17 @@ impl From<Schema> for Parts {
 mod tests {
     use super::*;
     use crate::row::{Kind, RowRef, Scalar, Writer, samples};
+
+    #[test]
+    fn a_row_without_columns_stays_readable_when_the_schema_gains_some() {
+        let keys = Schema::new(SchemaId(1), Vec::new()).unwrap();
+        let row = crate::row::Builder::new(&keys).finish().unwrap();
+        let noted = keys.evolve(SchemaId(3), vec![Column::new("note", Kind::Str).nullable()]).unwrap();
+        for (schema, nulls) in [(keys, 0), (noted, 1)] {
+            let stored = Schema::try_from(Parts::from(schema)).unwrap();
+            assert!(RowRef::new(&stored, &row).unwrap().values().eq(vec![Scalar::Null; nulls]));
+        }
+    }
 
     fn refusal(columns: Vec<Column>) -> String {
         Schema::new(SchemaId(1), columns).unwrap_err().to_string()
@@ -361,7 +388,6 @@ mod tests {
     #[test]
     fn refuses_what_is_not_a_schema() {
         let x = || Column::new("x", Kind::F64);
-        assert_eq!(refusal(vec![]), "the schema has no columns (add one, or use a plain map for keys alone)");
         assert_eq!(refusal(vec![x(), x()]), "there are two columns `x`");
         assert_eq!(refusal(vec![Column::score("s", Kind::F32), x()]), "the column `x` comes after a score");
         assert_eq!(refusal(vec![x().range(2.0, 1.0)]), "the column `x` has a min of 2 above its max of 1");

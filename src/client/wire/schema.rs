@@ -1,6 +1,6 @@
 //! Schemas on the wire.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
 use super::v1;
 use embergrid_base::{
@@ -98,9 +98,8 @@ pub fn present_schema(schemas: &[v1::Schema]) -> Result<Option<Arc<Schema>>> {
 
 /// A schema after its ancestors: the inverse of [`present_schema`].
 pub(crate) fn schema_chain(schema: &Schema) -> Vec<v1::Schema> {
-    let ids: BTreeSet<SchemaId> = schema.columns().iter().map(Column::since).collect();
     let columns = |id| schema.columns_at(id).map(|(_, column)| column.into()).collect();
-    ids.into_iter().map(|id| v1::Schema { id: id.0, columns: columns(id) }).collect()
+    schema.ids().map(|id| v1::Schema { id: id.0, columns: columns(id) }).collect()
 }
 
 pub(crate) fn column(wire: &v1::Column) -> Result<Column> {

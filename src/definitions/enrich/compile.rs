@@ -212,16 +212,22 @@ impl Compiler<'_> {
     }
 }
 
-/// Refuses a key that the other map cannot have. `expected` is none if that takes keys of any type.
+/// Refuses a key of another type than the other map's. `expected` is none if that map takes keys of any type.
 fn check_key(key: &Expr, lookup: &definition::Lookup, expected: Option<KeyKind>) -> Result<()> {
-    if key_kind(key).is_some_and(|kind| expected.is_none_or(|expected| expected == kind)) {
+    let Some(expected) = expected else {
+        return Err(Error::invalid(format!(
+            "the map `{}` declares no type of key, so the lookup would miss keys that were written as another type",
+            lookup.map
+        ))
+        .hint("create it with a key, such as `key = { name = \"id\", type = \"i64\" }`; a list needs no columns"));
+    };
+    if key_kind(key) == Some(expected) {
         return Ok(());
     }
     let (expected, hint) = match expected {
-        Some(KeyKind::I64) => ("i64", "cast it: `cast(.. as bigint)`"),
-        Some(KeyKind::Str) => ("str", "cast it: `cast(.. as varchar)`"),
-        Some(KeyKind::Bytes) => ("bytes", "name a column of that type"),
-        None => ("str, i64 or bytes", "cast it, for example `cast(.. as bigint)`"),
+        KeyKind::I64 => ("i64", "cast it: `cast(.. as bigint)`"),
+        KeyKind::Str => ("str", "cast it: `cast(.. as varchar)`"),
+        KeyKind::Bytes => ("bytes", "name a column of that type"),
     };
     Err(Error::invalid(format!(
         "the map `{}` has keys of the type {expected}, but `{}` is {}",

@@ -148,6 +148,10 @@ impl Plan {
             let error = Error::invalid(format!("the header has no column `{}` for the key", shape.key));
             match nearest(&shape.key, header.iter().map(String::as_str)) {
                 Some(near) => error.hint(format!("did you mean `--key {near}`?")),
+                None if header.len() == 1 && shape.schema.columns().is_empty() => error.hint(format!(
+                    "begin a file of keys with the line `{}`, or name its header with `--key`",
+                    shape.key
+                )),
                 None => error.hint(format!("its columns are {}", header.join(", "))),
             }
         })?;

@@ -19,8 +19,8 @@ use crate::{
 use embergrid_base::{
     row::{Builder, Column, Kind, RowRef, Scalar, Schema},
     types::{
-        Digest, Epoch, Error, Generation, JobId, JoinId, Key, KeyRef, MapId, NodeId, Now, PartitionId,
-        Position, RequestId, RowVersion, SchemaId, SessionId, Timestamp,
+        Digest, Epoch, Error, Generation, JobId, JoinId, Key, KeyKind, KeyRef, MapId, NodeId, Now,
+        PartitionId, Position, RequestId, RowVersion, SchemaId, SessionId, Timestamp,
     },
 };
 
@@ -83,7 +83,9 @@ impl Bench {
         let cards =
             MapFile { schema: Some(Schema::new(SchemaId(0), columns).unwrap()), ..MapFile::plain("cards") };
         bench.apply(Command::Found(Founding::alone(9, 1, node())));
-        bench.apply(Command::apply_map(&MapFile::plain("plain")));
+        let plain =
+            MapFile { key_name: Some("id".into()), key_kind: Some(KeyKind::Str), ..MapFile::plain("plain") };
+        bench.apply(Command::apply_map(&plain));
         bench.apply(Command::apply_map(&cards));
         bench.deploy(1);
         bench.cut_over();

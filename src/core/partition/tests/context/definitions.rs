@@ -48,6 +48,7 @@ map = 'stolen'
 key = 'card'
 [map.stolen]
 kind = 'plain'
+key = { name = 'card', type = 'str' }
 [map.users]
 key = { name = 'id', type = 'i64' }
 columns = [
@@ -292,7 +293,8 @@ fn expressions_and_lookups_are_checked_against_the_catalog() {
         ("of = 'tip'", "of = 'n'", "the column `n` is filled by the grid"),
         ("key = 'user_id'", "key = 'hour'", "the column `hour` is filled by the grid"),
         ("key = 'user_id'", "key = 'card'", "the map `users` has keys of the type i64, but `card` is str"),
-        ("key = 'card'", "key = 'at'", "keys of the type str, i64 or bytes, but `at` is timestamp"),
+        ("key = 'card'", "key = 'at'", "keys of the type str, but `at` is timestamp"),
+        ("key = { name = 'card', type = 'str' }", "", "the map `stolen` declares no type of key"),
         ("map = 'users'", "map = 'people'", "lookup `user`: there is no map `people`"),
         ("['age']", "['agee']", "in the map `users`: there is no column `agee`"),
         ("key = 'card'", "key = 'card'\ncolumns = ['x']", "the map `stolen` is plain"),
@@ -312,7 +314,7 @@ fn lookups_form_no_cycle() {
     };
     assert_refused(&empty(), &(lookup("a", "b") + &lookup("b", "a")), "in a cycle: `a` -> `b` -> `a`");
     let mut catalog = defined();
-    apply(&mut catalog, &(lookup("a", "b") + &lookup("b", "c") + &lookup("c", "stolen"))).unwrap();
+    apply(&mut catalog, &(lookup("a", "b") + &lookup("b", "c") + &lookup("c", "users"))).unwrap();
     assert_refused(&catalog, &lookup("c", "a"), "its lookups form a cycle");
 }
 

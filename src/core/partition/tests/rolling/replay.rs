@@ -294,7 +294,7 @@ fn an_added_computed_column_is_filled_by_the_seed() {
 fn a_lookup_that_turns_static_is_read_for_older_rows_only() {
     let known = |is_static: bool| {
         let lookup =
-            "[[context.lookups]]\nname = 'known'\nmap = 'plain'\nkey = 'nullif(cast(amount as bigint), 1)'";
+            "[[context.lookups]]\nname = 'known'\nmap = 'plain'\nkey = 'cast(nullif(amount, 1) as varchar)'";
         payments(&format!("{}{lookup}\nstatic = {is_static}", rolling(&[COUNT])))
     };
     let mut map = Payments::new();
