@@ -12,9 +12,6 @@ use smallvec::SmallVec;
 
 use crate::rolling::Features;
 
-/// A stated time that is at most this many milliseconds old may just say that the label is known by now.
-const RECENT_MS: i64 = 3_600_000;
-
 /// A label column.
 #[derive(Clone, Copy, Debug)]
 pub struct Label {
@@ -71,7 +68,7 @@ impl Labels {
     ///
     /// # Errors
     /// `invalid` if a time is not after the row's own, is in the future, belongs to a label that is not true, or is missing in a
-    /// row of history or a pending one, or if it contradicts the stored time.
+    /// row of history or a pending one.
     pub fn apply<'a>(&self, write: &Rewrite<'a>) -> Result<Labelled<'a>> {
         let mut labelled = Labelled::default();
         for Label { column, time } in self.iter() {
@@ -111,22 +108,13 @@ impl Rewrite<'_> {
         &self.new.schema().columns()[column].name
     }
 
-    /// Refuses a stated time that differs from the `known` one, unless it is later and may come from a repeat: it is recent, as
-    /// `now()` is, or of history, whose load dates the newest labels at its own start.
+    /// Validates the time in a repeated report of a label, which keeps its `known` time.
     fn check_restated(&self, time: usize, known: Timestamp) -> Result<()> {
         let Some(stated) = self.new.i64(time).map(Timestamp).filter(|stated| *stated != known) else {
             return Ok(());
         };
-        let (name, now) = (self.name(time), self.now.known()?);
-        check_label_not_ahead(name, stated, now)?;
-        if stated > known && (self.is_history || now.0.saturating_sub(stated.0) <= RECENT_MS) {
-            return Ok(());
-        }
-        // The writer may lack the grant to read the stored time.
-        Err(Error::invalid(format!(
-            "`{name}` is {stated}, but the label already has another time, which never changes"
-        ))
-        .hint("write the stored time or none; to correct the times of labels, load the rows into a new map"))
+        check_label_not_ahead(self.name(time), stated, self.now.known()?)?;
+        check_label_after_row(self.name(time), stated, self.time)
     }
 
     /// The time of a label that has none so far; none unless this write dates it.

@@ -117,17 +117,15 @@ fn a_label_of_a_pending_row_needs_its_time() {
 }
 
 #[test]
-fn another_time_is_refused_unless_it_is_later_and_recent() {
+fn a_label_that_is_reported_again_keeps_its_first_time() {
     const HOUR: i64 = 3_600_000;
     let mut map = Payments::new(&[ROLLING]);
     let mut label = |ms: i64| map.pay("a1", &[("time", at(-3 * HOUR)), FRAUD, ("is_fraud_at", at(ms))]);
     let is_kept = |lines: Vec<String>| matches!(&lines[..], [line] if line.contains("is_fraud_at=-7200000"));
-    for ms in [-2 * HOUR, -2 * HOUR, -HOUR, 0] {
+    for ms in [-2 * HOUR, -2 * HOUR, -2 * HOUR - 1, -HOUR - 1, 0] {
         assert!(is_kept(label(ms)), "{ms}");
     }
-    for ms in [-2 * HOUR - 1, -HOUR - 1] {
-        assert_refused(&label(ms), "another time");
-    }
+    assert_refused(&label(-3 * HOUR), "not after the row's own time");
     assert_refused(&label(MAX_AHEAD_MS + 1), "in the future");
 }
 
@@ -142,5 +140,5 @@ fn a_later_load_of_the_same_history_keeps_the_time_of_a_label() {
     let first = load(-3);
     assert_eq!(first, [format!("a1 is_fraud=true is_fraud_at={} n=0 pending", -3 * DAY)]);
     assert_eq!(load(-2), first);
-    assert_refused(&load(-4), "another time");
+    assert_eq!(load(-4), first);
 }
