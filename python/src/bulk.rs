@@ -254,9 +254,9 @@ async fn store(
         let packing = Batch::pack(plan, &order[puts.len() + batch.refusals.len()..], keys, packer);
         let (answers, next) = tokio::join!(writer.put_in_order(&batch.packed), packing);
         let mut answers = answers?.into_iter();
-        for (answer, (_, row)) in answers.as_slice().iter().zip(&batch.packed) {
+        for (answer, (key, row)) in answers.as_slice().iter().zip(&batch.packed) {
             if let Ok(put) = answer {
-                past.record(row, !put.overwrote);
+                past.record(key, row, !put.overwrote);
             }
         }
         let outage = RetryingWriter::outage(answers.as_slice());

@@ -8,8 +8,8 @@ use serde::Serialize;
 use super::{Description, IntoKey, Map, Put, RetryingWriter, wire::v1, writer::put_mode};
 use embergrid_base::{
     row::{
-        Builder, EmptyKeys, EventOrder, LoadMode, LoadOptions, LoadPlan, LoadTarget, PastEvents, RowRef,
-        is_outdated_row, require_inputs, to_row_into,
+        Builder, EmptyKeys, EventOrder, LoadMode, LoadOptions, LoadPlan, LoadTarget, PastEvents,
+        PastEventsCheck, RowRef, is_outdated_row, require_inputs, to_row_into,
     },
     types::{Key, Result, Timestamp},
 };
@@ -121,22 +121,31 @@ impl Map {
     }
 
     /// Returns a warning if rows that are later than one of the events are already replayed or served, so that their windows may
-    /// lack it. Call it before the replay starts. It scans the map if there are events, and gives none without the grant `read`.
-    /// With the grant `admin`, it also warns while a replay is under way.
+    /// lack it. Call it before the replay starts. It scans the map after new rows of history, and reads one row after labels.
+    /// It gives none without the grant `read`. With the grant `admin`, it also warns while a replay is under way.
     pub async fn check_past_events(&self, events: &PastEvents) -> Option<String> {
-        let condition = events.condition()?;
-        events.warning(&self.name(), self.may_have_windows(&condition).await)
+        let check = events.check()?;
+        events.warning(&self.name(), self.may_have_windows(check).await)
     }
 
-    /// Whether a replay is under way, or a row meets the condition. In this order, a replay that ends meanwhile is not missed.
-    async fn may_have_windows(&self, condition: &str) -> Result<bool> {
+    /// Whether a replay is under way, or the check finds a row. In this order, a replay that ends meanwhile is not missed.
+    async fn may_have_windows(&self, check: PastEventsCheck<'_>) -> Result<bool> {
         let is_replaying = |job: &v1::JobDescription| {
             job.map == self.name()
                 && job.stage.as_deref() == Some("replay")
                 && ["running", "paused"].contains(&&*job.state)
         };
-        let is_replaying = self.client().jobs().await?.iter().any(is_replaying);
-        Ok(is_replaying || !self.query(condition, Some(1)).await?.all().await?.is_empty())
+        if self.client().jobs().await?.iter().any(is_replaying) {
+            return Ok(true);
+        }
+        match check {
+            PastEventsCheck::Scan(condition) => {
+                Ok(!self.query(&condition, Some(1)).await?.all().await?.is_empty())
+            }
+            PastEventsCheck::Row(key) => {
+                self.get_raw(key).await?.map_or(Ok(true), |row| row.columns().map(PastEvents::has_windows))
+            }
+        }
     }
 
     async fn send_load(&self, plan: &LoadPlan, mut rows: Vec<(Key, Bytes)>) -> Result<Vec<Result<Put>>> {

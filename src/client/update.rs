@@ -255,9 +255,9 @@ impl<T> Updater<T> {
         }
         let answers = self.writer.patch(batch).await?;
         self.outage = RetryingWriter::outage(&answers);
-        for (answer, (_, patch)) in answers.iter().zip(batch) {
+        for (answer, (key, patch)) in answers.iter().zip(batch) {
             if answer.as_ref().is_ok_and(|put| put.applied) {
-                self.past.record(&patch.values, false);
+                self.past.record(key, &patch.values, false);
             }
         }
         Ok(answers)

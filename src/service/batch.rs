@@ -11,11 +11,14 @@ use super::{
     service::Service,
 };
 use embergrid_base::{
-    row::{KeyLookup, LoadMode, LoadPlan, PastEvents},
+    row::{KeyLookup, LoadMode, LoadPlan, PastEvents, PastEventsCheck, RowRef},
     types::{Error, Key, Result},
 };
 use embergrid_client::wire::v1::op::Verb;
-use embergrid_core::partition::{MapView, Outcome};
+use embergrid_core::{
+    catalog::Action,
+    partition::{MapView, Outcome},
+};
 use embergrid_node::budget::Reservation;
 
 /// A batch with more malformed elements is refused entirely: building an error costs more than storing a row.
@@ -238,7 +241,7 @@ impl Batch {
                     && outcome.applied
                 {
                     let is_created = matches!(operation.verb, Verb::Put(_)) && !outcome.overwrote;
-                    self.past.record(operation.value(), is_created);
+                    self.past.record(&operation.key, operation.value(), is_created);
                 }
                 ElementResult::Done(&self.map, &operation.key, done)
             }
@@ -247,8 +250,30 @@ impl Batch {
     }
 
     /// After the last result: a warning if rows that were served may lack the events or labels of this batch.
-    pub async fn warning(&self) -> Option<String> {
-        self.bulk.service.check_past_events(&self.bulk.caller, &self.map, &self.past).await
+    pub async fn warning(&mut self) -> Option<String> {
+        let past = mem::take(&mut self.past);
+        let check = past.check().filter(|_| self.bulk.caller.may(Action::Read(&self.map.map.name)))?;
+        let found = self.may_have_windows(check).await;
+        past.warning(&self.map.map.name, found)
+    }
+
+    /// Whether a replay is under way, or the check finds a row. In this order, a replay that ends meanwhile is not missed.
+    async fn may_have_windows(&mut self, check: PastEventsCheck<'_>) -> Result<bool> {
+        if self.bulk.service.is_replaying(&self.map) {
+            return Ok(true);
+        }
+        match check {
+            PastEventsCheck::Scan(condition) => {
+                self.bulk.service.has_match(&self.bulk.caller, self.map.clone(), condition).await
+            }
+            PastEventsCheck::Row(key) => {
+                let read =
+                    self.bulk.execute_window(&[BulkOperation::get(key.clone())]).await.into_iter().next();
+                let Some(record) = read.map_or(Ok(None), |done| done?.read())? else { return Ok(true) };
+                let map = self.bulk.service.latest(&self.map);
+                Ok(PastEvents::has_windows(RowRef::trusted(map.map.schema_to_update()?, record.value())?))
+            }
+        }
     }
 
     /// Releases the memory of the results so far, which a streamed response has passed on.

@@ -282,7 +282,9 @@ fn history_and_labels_before_replayed_rows_give_a_warning() {
     assert!(older.json()["recompute_note"].is_string() && older.stderr.contains("--recompute"), "{older:?}");
 
     let label = |line: &str| grid.send("update", &format!("id,card,is_fraud,is_fraud_at\n{line}\n"), &[]);
-    assert_eq!(label("2,b,true,2024-01-04T00:00:00Z").json()["recompute_note"], Value::Null);
+    grid.send("load", "id,card,time,merchant\n4,d,2024-01-04T00:00:00Z,4\n", &["--history", "--no-replay"])
+        .json();
+    assert_eq!(label("4,d,true,2024-01-05T00:00:00Z").json()["recompute_note"], Value::Null);
     let past = label("1,a,true,2024-01-02T12:00:00Z");
     assert!(past.json()["recompute_note"].is_string() && past.stderr.contains("--recompute"), "{past:?}");
 

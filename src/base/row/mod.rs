@@ -57,7 +57,7 @@ pub use kind::Kind;
 pub use load::{LoadMode, LoadOptions, LoadPlan, LoadTarget};
 pub use lookup::{Found, KeyLookup};
 pub use packed::{RowRef, written_under};
-pub use past_events::PastEvents;
+pub use past_events::{PastEvents, PastEventsCheck};
 pub use patch::{Patch, Patcher, UndeclaredLabels};
 pub use scalar::{Scalar, VectorRef};
 pub use schema::Schema;

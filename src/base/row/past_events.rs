@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{CONTEXT, LoadMode, LoadTarget, RowRef, Schema, enrichment::ContextStatus, load::millis};
-use crate::types::{Class, Result, Timestamp};
+use crate::types::{Class, Key, Result, Timestamp};
 
 /// The earliest event that a bulk write has added to context windows. The default tracks nothing.
 #[derive(Clone, Debug, Default)]
@@ -15,7 +15,20 @@ pub struct PastEvents {
     is_history: bool,
     /// Labels from this time on are ignored.
     until: Timestamp,
-    earliest: Option<Timestamp>,
+    /// The time of the earliest event, and the key of its row.
+    earliest: Option<(Timestamp, Key)>,
+    /// Whether a load of history has created a row with an event.
+    has_new_history: bool,
+}
+
+/// The read that tells whether rows may lack the [`PastEvents`].
+#[derive(Debug, PartialEq, Eq)]
+pub enum PastEventsCheck<'a> {
+    /// After new rows of history: a scan for any row that meets this SQL condition.
+    Scan(String),
+    /// After labels alone: whether the row of the earliest one [has its windows](PastEvents::has_windows). If it awaits its replay,
+    /// so do the later rows, or its load has warned of them.
+    Row(&'a Key),
 }
 
 impl PastEvents {
@@ -29,11 +42,12 @@ impl PastEvents {
             is_history: mode == LoadMode::History,
             until: Timestamp(now.0.saturating_sub(millis(lateness))),
             earliest: None,
+            has_new_history: false,
         }
     }
 
     /// Records a packed row that was stored, or the values of a patch that was applied.
-    pub fn record(&mut self, row: &[u8], is_created: bool) {
+    pub fn record(&mut self, key: &Key, row: &[u8], is_created: bool) {
         let Some((schema, event_time)) = self.rows.as_ref().filter(|_| !self.columns.is_empty()) else {
             return;
         };
@@ -43,25 +57,45 @@ impl PastEvents {
             let is_past_label = column != event_time && time < self.until;
             (is_past_label || self.is_history && is_created).then_some(time)
         });
-        self.earliest = times.chain(self.earliest).min();
+        let Some(time) = times.min() else { return };
+        self.has_new_history |= self.is_history && is_created;
+        if self.earliest.as_ref().is_none_or(|(earliest, _)| time < *earliest) {
+            self.earliest = Some((time, key.clone()));
+        }
     }
 
-    /// The SQL condition for the rows whose windows may lack an event; none without events.
-    pub fn condition(&self) -> Option<String> {
-        let ((schema, time), earliest) = (self.rows.as_ref()?, self.earliest?);
+    /// The check for rows whose windows may lack an event; none without events.
+    pub fn check(&self) -> Option<PastEventsCheck<'_>> {
+        let ((schema, time), (earliest, key)) = (self.rows.as_ref()?, self.earliest.as_ref()?);
+        if !self.has_new_history {
+            return Some(PastEventsCheck::Row(key));
+        }
         let (time, pending) =
             (schema.columns()[*time].name.replace('"', "\"\""), ContextStatus::Pending.text());
-        Some(format!("\"{time}\" >= TIMESTAMP '{earliest}' AND {CONTEXT} <> '{pending}'"))
+        Some(PastEventsCheck::Scan(format!(
+            "\"{time}\" >= TIMESTAMP '{earliest}' AND {CONTEXT} <> '{pending}'"
+        )))
     }
 
-    /// The warning, given whether a replay is under way or a query has `found` a row that meets the
-    /// [condition](Self::condition). A writer that may not read gets none.
+    /// Whether a stored row is past its replay, or never awaited one.
+    pub fn has_windows(row: RowRef<'_>) -> bool {
+        let status =
+            row.schema().column(CONTEXT).and_then(|at| ContextStatus::parse(row.value(at).as_str()?));
+        status != Some(ContextStatus::Pending)
+    }
+
+    /// The warning, given whether a replay is under way or the [check](Self::check) has `found` a row. A writer that may not read
+    /// gets none.
     pub fn warning(&self, map: &str, found: Result<bool>) -> Option<String> {
-        let earliest = self.earliest?;
+        let (earliest, _) = self.earliest.as_ref()?;
         let repair =
             format!("`embergrid job backfill {map} --recompute` repairs them, a plain backfill does not");
         match found {
             Ok(false) => None,
+            Ok(true) if !self.has_new_history => Some(format!(
+                "labels are dated back to {earliest}, and rows that were served or replayed since then have not counted them; \
+                 if those are training data that should, run `embergrid job backfill {map} --recompute`"
+            )),
             Ok(true) => Some(format!(
                 "rows from {earliest} on are served or replayed, or a replay is under way, so their windows may lack the events just written; {repair}"
             )),
@@ -71,6 +105,37 @@ impl PastEvents {
                  written; {repair}",
                 error.message
             )),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        row::{Builder, Column, Kind, Scalar},
+        types::SchemaId,
+    };
+
+    #[test]
+    fn only_new_rows_of_history_cause_a_scan() {
+        let columns = ["time", "fraud_at"].map(|name| Column::new(name, Kind::Timestamp).nullable());
+        let schema = Arc::new(Schema::new(SchemaId(1), columns.to_vec()).unwrap());
+        let labelled = |at: i64| {
+            let mut row = Builder::new(&schema);
+            row.set(1, Scalar::Timestamp(Timestamp(at))).unwrap();
+            row.finish().unwrap()
+        };
+        for (is_history, is_created) in [(false, false), (false, true), (true, false), (true, true)] {
+            let (rows, until) = (Some((schema.clone(), 0)), Timestamp(10));
+            let mut past = PastEvents { rows, columns: vec![0, 1], is_history, until, ..Default::default() };
+            for at in [7, 5, 6] {
+                past.record(&Key::from(at), &labelled(at), is_created);
+            }
+            match past.check().unwrap() {
+                PastEventsCheck::Scan(_) => assert!(is_history && is_created),
+                PastEventsCheck::Row(key) => assert!(*key == Key::from(5) && !(is_history && is_created)),
+            }
         }
     }
 }

@@ -366,7 +366,7 @@ impl Sending {
         let entries: Vec<(Key, Bytes)> = rows.into_iter().map(|line| (line.key, line.row.into())).collect();
         let answers = self.writer.put_in_order(&entries).await?;
         let mut refusals = Vec::new();
-        for ((number, answer), (_, row)) in numbers.into_iter().zip(answers).zip(&entries) {
+        for ((number, answer), (key, row)) in numbers.into_iter().zip(answers).zip(&entries) {
             match answer {
                 Ok(put) => {
                     self.loaded.acknowledged += 1;
@@ -385,7 +385,7 @@ impl Sending {
                         self.loaded.existed += 1;
                         self.loaded.existed_note = Some(EXISTED);
                     }
-                    self.past.record(row, !put.overwrote);
+                    self.past.record(key, row, !put.overwrote);
                     if put.too_late {
                         self.loaded.late += 1;
                         self.loaded.first_late_line.get_or_insert(number);

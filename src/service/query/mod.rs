@@ -33,7 +33,7 @@ use self::{
     selection::{RowScan, Selection, SelectionSpec},
 };
 use crate::{Caller, Service, audit::detail, stream};
-use embergrid_base::{row::PastEvents, types::Result};
+use embergrid_base::types::Result;
 use embergrid_client::wire::v1;
 use embergrid_core::{
     catalog::{Action, JobStage},
@@ -121,28 +121,21 @@ impl Service {
         Ok(stream::until(pages, caller.clone().ended()))
     }
 
-    /// Returns a warning if rows that are later than one of the events are served or replayed, or a replay is under way. It scans the map if there
-    /// are events, and the caller may read it.
-    pub(crate) async fn check_past_events(
-        &self,
-        caller: &Caller,
-        map: &Arc<MapView>,
-        events: &PastEvents,
-    ) -> Option<String> {
-        let condition = events.condition().filter(|_| caller.may(Action::Read(&map.map.name)))?;
-        let query = Query { map: map.clone(), condition, limit: 1, form: RowForm::Keys };
-        let found = if self.is_replaying(map) { Ok(true) } else { self.has_match(caller, query).await };
-        events.warning(&map.map.name, found)
-    }
-
-    fn is_replaying(&self, map: &MapView) -> bool {
+    /// Whether a backfill of the map is in its replay.
+    pub(crate) fn is_replaying(&self, map: &MapView) -> bool {
         let catalog = self.grid.catalog();
         let mut jobs = catalog.jobs().filter(|job| job.map == map.map.id && !job.state.is_over());
         jobs.any(|job| job.replay().is_some_and(|replay| replay.stage == JobStage::Replay))
     }
 
-    async fn has_match(&self, caller: &Caller, query: Query) -> Result<bool> {
-        let mut scan = self.scan(caller, query)?;
+    /// Whether any row meets a condition.
+    pub(crate) async fn has_match(
+        &self,
+        caller: &Caller,
+        map: Arc<MapView>,
+        condition: String,
+    ) -> Result<bool> {
+        let mut scan = self.scan(caller, Query { map, condition, limit: 1, form: RowForm::Keys })?;
         while let Some(page) = scan.next().await? {
             if !page.rows.is_empty() {
                 return Ok(true);

@@ -92,9 +92,15 @@ async fn events_before_replayed_rows_give_warnings_and_need_a_recompute() {
 
     let label =
         json!([{ "id": 0, "card": 0, "is_fraud": true, "is_fraud_at": payments.time(10).to_string() }]);
-    for (route, body, second) in [("rows?history=true", batch(&payments, 0..5), 0), ("update", label, 10)] {
+    for (route, body, expected) in [
+        (
+            "rows?history=true",
+            batch(&payments, 0..5),
+            format!("rows from {} on are served", payments.time(0)),
+        ),
+        ("update", label, format!("labels are dated back to {}", payments.time(10))),
+    ] {
         let (code, answer) = post(&node, route, &body).await;
-        let expected = format!("rows from {} on are served or replayed", payments.time(second));
         assert!(code == 200 && answer["warnings"].to_string().contains(&expected), "{code} {answer}");
         backfill(&node, &client, json!({})).await;
     }
