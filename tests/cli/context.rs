@@ -64,8 +64,12 @@ impl Grid {
     }
 
     fn on(node: Node) -> Self {
+        Grid::with_schema(node, PAYMENTS)
+    }
+
+    fn with_schema(node: Node, payments: &str) -> Self {
         let grid = Grid { node, dir: tempfile::tempdir().unwrap() };
-        for (map, schema) in [("customers", CUSTOMERS), ("payments", PAYMENTS)] {
+        for (map, schema) in [("customers", CUSTOMERS), ("payments", payments)] {
             grid.node.run(&["map", "create", map, "--schema", &grid.file("schema.toml", schema)]).json();
         }
         grid.node.run(&["map", "put", "customers", "a", r#"{"age": 42}"#]).json();
@@ -293,6 +297,37 @@ fn history_and_labels_before_replayed_rows_give_a_warning() {
         let again = grid.send("load", labelled, &[mode, "--label-delay", "36h"]);
         assert!(again.json()["recompute_note"].is_string(), "{again:?}");
     }
+}
+
+#[test]
+fn a_window_on_a_label_reads_what_was_known_at_its_event() {
+    let labels = "columns = [
+        { name = 'loss', type = 'i64', nullable = true, label = true },
+        { name = 'is_repaid', type = 'bool', nullable = true, label = true },";
+    let features = r#"{ name = "last_fraud", agg = "max", of = "is_fraud_at", over = "30d" },
+        { name = "lost", agg = "sum", of = "loss", where = "is_fraud and not is_repaid", over = "30d" },
+        { name = "frauds""#;
+    let schema = PAYMENTS.replacen("columns = [", labels, 1).replace(r#"{ name = "frauds""#, features);
+    let grid = Grid::with_schema(Node::start(&[]), &schema);
+    grid.send(
+        "load",
+        "id,card,time,merchant\n1,a,2024-01-01T00:00:00Z,4\n2,a,2024-01-01T00:00:00Z,4\n",
+        &["--live"],
+    )
+    .json();
+    for labels in [
+        "is_repaid,is_repaid_at\n2,a,true,2024-01-02T00:00:00Z",
+        "is_fraud,is_fraud_at,loss\n1,a,true,2024-01-03T00:00:00Z,70\n2,a,true,2024-01-04T00:00:00Z,5",
+        "is_repaid,is_repaid_at\n1,a,true,2024-01-20T00:00:00Z",
+    ] {
+        grid.send("update", &format!("id,card,{labels}\n"), &[]).json();
+    }
+    grid.node.run(&["map", "put", "payments", "3", ROW]).json();
+    let windows = || [grid.column("lost")[2].clone(), grid.column("last_fraud")[2].clone()];
+    let served = windows();
+    assert_eq!(served, [json!(70.0), grid.column("is_fraud_at")[1].clone()]);
+    grid.node.run(&["job", "backfill", "payments", "--recompute", "--yes"]).json();
+    assert_eq!(windows(), served);
 }
 
 #[test]

@@ -51,7 +51,8 @@ pub struct WindowsSpec {
     /// The entity: a column or an SQL expression that gives text, an integer or bytes. A row for which it is null is no event, and
     /// has null features.
     pub entity: String,
-    /// A label of the type `bool`: the event is the label turning true. By default it is the creation of the row.
+    /// A label of the type `bool`: the event is the label turning true. By default it is the creation of the row. With it,
+    /// features may read labels and their times, as they were at that event.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on: Option<String>,
     /// The features, at most 128 over all sections. One that is left out is retired.

@@ -118,7 +118,7 @@ pub struct ColumnSpec {
     /// Whether a row may have null here. By default it may not.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub nullable: bool,
-    /// Whether its value becomes known after the row was scored. A label is nullable, and no feature, computed column or binding may
+    /// Whether its value becomes known after the row was scored. A label is nullable, and only windows with `on` may
     /// read it. One of the type `bool` adds the column `NAME_at`: the time at which it became true.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub label: bool,

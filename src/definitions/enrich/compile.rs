@@ -6,7 +6,7 @@ use embergrid_base::{
     row::{
         BACKFILL, CONTEXT, Kind, Schema,
         enrichment::{self as definition, Computed, Enrichment, label_time},
-        rolling_file::{Feature, Rolling},
+        rolling_file::{Aggregate, Feature, Rolling},
     },
     types::{Error, KeyKind, MapId, Result, shown_name, topological::depths},
 };
@@ -50,7 +50,7 @@ impl Enricher {
         let enrichment = map.enrichment;
         let Some(schema) = map.schema.filter(|_| !enrichment.is_empty()) else { return Ok(None) };
         let compiler = Compiler { map, schema };
-        compiler.check_features(map.rolling.into_iter().flat_map(Rolling::active))?;
+        compiler.check_features(map.rolling.into_iter().flat_map(Rolling::active), false)?;
         Ok(Some(Enricher {
             map: map.id,
             schema: schema.clone(),
@@ -112,7 +112,7 @@ impl Compiler<'_> {
         // The columns that a retired section has read may be labels by now.
         if windows.active().next().is_some() {
             self.check_written(entity.columns())?;
-            self.check_features(windows.active())?;
+            self.check_features(windows.active(), windows.on.is_some())?;
         }
         if key_kind(&entity).is_none() {
             return Err(Error::invalid(format!(
@@ -180,10 +180,18 @@ impl Compiler<'_> {
         Ok((self.schema.require(&computed.name)?, expression))
     }
 
-    fn check_features<'f>(&self, mut features: impl Iterator<Item = &'f Feature>) -> Result<()> {
+    /// Features whose event is a label may read labels, except for `unseen`, which also evaluates the row that is scored.
+    fn check_features<'f>(
+        &self,
+        mut features: impl Iterator<Item = &'f Feature>,
+        is_on_label: bool,
+    ) -> Result<()> {
+        let labels = self.labels()?;
         features.try_for_each(|feature| {
+            let reads_labels = is_on_label && feature.aggregate != Aggregate::Unseen;
+            let is_checked = |at: &usize| !(reads_labels && labels.contains(*at));
             feature_inputs(feature, self.schema, self.map.key)
-                .and_then(|inputs| self.check_written(inputs.into_iter()))
+                .and_then(|inputs| self.check_written(inputs.into_iter().filter(is_checked)))
                 .map_err(|error| error.within(format_args!("rolling feature `{}`", feature.name)))
         })
     }

@@ -9,7 +9,7 @@ use embergrid_base::{
 };
 
 use super::{ComputedColumns, Labels, Section, SectionEvent, Windows};
-use crate::expr::Source;
+use crate::{expr::Source, rolling::Plan};
 
 /// The labels, the context and the computed columns of a map, compiled for one schema.
 #[derive(Debug)]
@@ -100,13 +100,14 @@ impl Enricher {
         self.active().filter_map(|section| Some((section, section.windows()?)))
     }
 
-    /// The columns that a context column or a computed column is derived from directly, beside the event time. None for any other.
+    /// The columns that a context column or a computed column is derived from directly, beside the event time and labels.
+    /// None for any other.
     pub fn sources(&self, column: usize) -> impl Iterator<Item = usize> + '_ {
         let sections = self.active().filter(move |section| section.columns().any(|filled| filled == column));
         let context = sections.flat_map(move |section| {
             let aggregated =
                 section.windows().into_iter().flat_map(move |windows| windows.plan.sources(column));
-            section.key.columns().chain(aggregated)
+            section.key.columns().chain(aggregated.filter(|at| !self.labels.contains(*at)))
         });
         let computed = self.computed.iter().filter(move |(filled, _)| *filled == column);
         context.chain(computed.flat_map(|(_, expression)| expression.columns()))
@@ -147,11 +148,26 @@ impl Enricher {
             let plan = &windows.plan;
             let series = plan.series_upto(added.start)..plan.series_upto(added.end);
             if let Some(entity) = section.key(row)?
-                && let Some(event) = plan.partial_event(row, time, series, failed)?
+                && let Some(event) = self.event(plan, row, time, series, failed)?
             {
                 events.push(SectionEvent { section: section.number, entity, event });
             }
         }
         Ok(events)
+    }
+
+    /// The packed event of a row, which reads the labels as of its own time.
+    fn event(
+        &self,
+        plan: &Plan,
+        source: &Source<'_>,
+        time: Timestamp,
+        series: Range<usize>,
+    ) -> Result<Option<Vec<u8>>> {
+        let Some(row) = source.as_row().filter(|_| plan.inputs().any(|at| self.labels.is_dated(at))) else {
+            return plan.partial_event(source, time, series);
+        };
+        let known = self.labels.as_of(row, time)?;
+        plan.partial_event(&source.with_row(RowRef::trusted(&self.schema, &known)?), time, series)
     }
 }

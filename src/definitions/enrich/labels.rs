@@ -5,6 +5,7 @@ use embergrid_base::{
     row::{
         RowRef, Scalar,
         enrichment::{check_label_after_row, check_label_not_ahead, label_without_time, time_without_label},
+        with_scores,
     },
     types::{Error, Result, Timestamp},
 };
@@ -62,6 +63,24 @@ impl Labels {
     /// Whether a column is a label, or the time of one.
     pub fn contains(&self, column: usize) -> bool {
         self.iter().any(|label| label.column == column || label.time == Some(column))
+    }
+
+    /// Whether a column is a `bool` label, or the time of one.
+    pub(super) fn is_dated(&self, column: usize) -> bool {
+        self.iter().any(|label| label.time.is_some_and(|time| [label.column, time].contains(&column)))
+    }
+
+    /// Point-in-time view of a row: each `bool` label says whether it had become true by `at`, and has no later time. So a replay
+    /// reads what the live event has read, whatever became known since.
+    pub(super) fn as_of(&self, row: RowRef<'_>, at: Timestamp) -> Result<Vec<u8>> {
+        let mut values = Features::new();
+        for Label { column, time } in self.iter() {
+            let Some(time) = time else { continue };
+            let since = row.i64(time).map(Timestamp).filter(|since| *since <= at);
+            values.push((column, Scalar::Bool(since.is_some())));
+            values.push((time, since.map_or(Scalar::Null, Scalar::Timestamp)));
+        }
+        with_scores(row.schema(), row.bytes(), &values)
     }
 
     /// Keeps the labels that a put omits and the times that are set, and dates the labels that turn true.

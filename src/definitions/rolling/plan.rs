@@ -88,6 +88,13 @@ impl Untimely {
     }
 }
 
+impl SeriesPlan {
+    /// The columns that its `of` and its `where` read.
+    fn inputs(&self) -> impl Iterator<Item = usize> + '_ {
+        self.of.iter().flat_map(Expr::columns).chain(self.condition.iter().flat_map(Predicate::columns))
+    }
+}
+
 impl Plan {
     /// The time that a row states.
     pub fn stated_time(&self, row: RowRef<'_>) -> Timestamp {
@@ -237,13 +244,12 @@ impl Plan {
     pub fn sources(&self, column: usize) -> impl Iterator<Item = usize> + '_ {
         let computes =
             move |series: &&SeriesPlan| series.features.iter().any(|feature| feature.column == column);
-        self.series.iter().filter(computes).flat_map(|series| {
-            series
-                .of
-                .iter()
-                .flat_map(Expr::columns)
-                .chain(series.condition.iter().flat_map(Predicate::columns))
-        })
+        self.series.iter().filter(computes).flat_map(SeriesPlan::inputs)
+    }
+
+    /// The columns that its features aggregate or select by, with repeats.
+    pub(crate) fn inputs(&self) -> impl Iterator<Item = usize> + '_ {
+        self.series.iter().filter(|series| !series.features.is_empty()).flat_map(SeriesPlan::inputs)
     }
 
     /// The nullable columns that any plan of a map aggregates or selects by, in ascending order.

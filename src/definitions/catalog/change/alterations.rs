@@ -82,7 +82,7 @@ fn future(old: &Rolling, new: &Rolling) -> Option<String> {
 fn labels(old: &Enrichment, new: &Enrichment) -> Option<String> {
     let names = names(new.labels.iter().filter(|label| !old.labels.contains(label)))?;
     Some(format!(
-        "declared {names} as labels: no feature or binding may read them, and a put that omits them keeps them; \
+        "declared {names} as labels: only windows with `on` may read them, and a put that omits them keeps them; \
          a stored label counts in windows only if it has a time"
     ))
 }

@@ -241,13 +241,14 @@ fn sections_features_and_computed_columns_are_limited() {
 }
 
 #[test]
-fn nothing_reads_a_label() {
+fn nothing_reads_a_label_before_it_is_known() {
     const LABEL: &str = "the column `fraud` is a label";
     const TIME: &str = "the column `fraud_at` is the time of the label `fraud`";
     for (from, to, expected) in [
         ("over = '1h'", "over = '1h', where = 'fraud'", LABEL),
         ("over = '1h'", "over = '1h', of = 'fraud_at'", TIME),
-        ("over = '30d'", "over = '30d', where = 'not fraud'", LABEL),
+        ("over = '1d'", "over = '1d', where = 'not fraud'", LABEL),
+        ("agg = 'count', over = '30d'", "agg = 'unseen', of = 'fraud_at', over = '30d'", TIME),
         ("entity = 'shop id'", "entity = 'cast(fraud as varchar)'", LABEL),
         ("key = 'user_id'", "key = 'case when fraud then 1 end'", LABEL),
         ("hour from at", "hour from fraud_at", TIME),
@@ -465,6 +466,13 @@ fn model_inputs_follow_computed_columns_and_sections() {
     apply(&mut catalog, &binding("frauds")).unwrap();
     assert_eq!(names(&catalog, view(&catalog).model_inputs.clone()), ["shop id"]);
     assert_refused(&catalog, &binding("__backfill"), "the column `__backfill` is hidden");
+}
+
+#[test]
+fn a_label_that_a_window_reads_is_no_input_of_a_model() {
+    let (mut catalog, grid) = (empty(), edited("over = '30d'", "over = '30d', of = 'fraud_at'"));
+    apply(&mut catalog, &(grid + &binding("frauds"))).unwrap();
+    assert_eq!(names(&catalog, view(&catalog).model_inputs.clone()), ["shop id"]);
 }
 
 #[test]
