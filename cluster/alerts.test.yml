@@ -269,7 +269,7 @@ tests:
           - exp_labels: { job: grid, map: payments, column: is_fraud, severity: warning }
             exp_annotations:
               summary: the column is_fraud of payments may be a label
-              description: A window reads it, but it is filled after its row was scored, so training data may leak the future. Declare it with `label = true`.
+              description: A window reads it, but it changes after its row was scored, so training data may leak the future. Declare it with `label = true`.
 
   - name: a failover misses reads and delays deliveries for a moment
     interval: 15s

@@ -163,7 +163,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "the column {{ $labels.column }} of {{ $labels.map }} may be a label"
-          description: A window reads it, but it is filled after its row was scored, so training data may leak the future. Declare it with `label = true`.
+          description: A window reads it, but it changes after its row was scored, so training data may leak the future. Declare it with `label = true`.
 
       - alert: EmbergridRolloutRolledBack
         expr: time() - max by (job, binding) (embergrid_rollout_rollback_timestamp_seconds) < 3600

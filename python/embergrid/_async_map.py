@@ -7,7 +7,7 @@ from datetime import datetime, timedelta
 from numbers import Integral
 from typing import Any, TypeVar
 
-from . import _label_columns, _loads, _native, _processors, _updates
+from . import _loads, _native, _processors, _updates
 from ._columns import to_table
 from ._explanation import RowExplanation, of_row
 from ._frames import Frame, listed, wrap
@@ -95,8 +95,6 @@ class AsyncMap:
             part = f", of which the affinity `{info['affinity']}` is a part" if columns else ""
             raise InvalidError("the frame has no column to set", f"give at least one column beside the key{part}")
         report = await self._session.run(native.update_all(keys, columns, time_unit))
-        if report["updated"]:
-            _label_columns.warn_undeclared([name for name, _ in columns if name in info["window_inputs"]])
         return _updates.conclude(rows, info["key"], report)
 
     def _encode(

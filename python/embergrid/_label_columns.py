@@ -1,8 +1,7 @@
-"""Label columns: their declaration, and the checks that keep them out of models and windows."""
+"""Label columns: their declaration, and the checks that keep them out of models."""
 
 from __future__ import annotations
 
-import warnings
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any
 
@@ -33,11 +32,3 @@ def refuse_as_inputs(features: Collection[str], maps: Sequence[Resource]) -> Non
     if leaks and all(leaks):
         what = f"the model reads {listed(leaks[0])}, which the map `{maps[0]['name']}` has as a label or its time"
         raise InvalidError(what, "labels are unknown when a row is scored: train without them")
-
-
-def warn_undeclared(names: list[str]) -> None:
-    """Warns that an update has set these columns, which windows read: they may be labels that are not declared."""
-    if names:
-        what = f"windows read {listed(names)}, and count only the values of a row's first write"
-        hint = f"if they become known later, declare them with `labels={names}`, or loaded history will know the future"
-        warnings.warn(f"{what}; {hint}", stacklevel=2)

@@ -35,7 +35,6 @@ class MapInfo(TypedDict):
     affinity: str | None
     columns: list[dict[str, Any]]
     model_inputs: list[str]
-    window_inputs: list[str]
 
 class OutputInfo(TypedDict):
     name: str
@@ -69,6 +68,7 @@ class UpdateReport(TypedDict):
     updated: int
     absent: list[int]
     ambiguous: list[int]
+    warnings: list[str]
     recompute_note: str | None
     refusals: list[tuple[int, str, str]]
 

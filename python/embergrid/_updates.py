@@ -27,6 +27,8 @@ def frame_of(data: Any) -> Frame:
 def conclude(frame: Frame, key: str, report: _native.UpdateReport) -> Updated:
     """Raises for rows that were refused, and warns of keys that changed nothing."""
     result = Updated(report["updated"], _keys(frame, key, report["absent"]), _keys(frame, key, report["ambiguous"]))
+    for warning in report["warnings"]:
+        warnings.warn(warning, stacklevel=2)
     warn_recompute(report["recompute_note"])
     if errors := {position: _of_class(kind, text) for position, kind, text in sorted(report["refusals"])}:
         raise UpdateAllError(frame.take(list(errors)), errors, result)

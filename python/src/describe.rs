@@ -20,8 +20,6 @@ pub(crate) struct MapInfo {
     columns: Vec<ColumnInfo>,
     /// The columns that clients write and models read.
     model_inputs: Vec<String>,
-    /// The nullable columns that clients write and windows read.
-    window_inputs: Vec<String>,
 }
 
 #[derive(IntoPyObject)]
@@ -67,7 +65,6 @@ impl MapInfo {
             affinity: schema.affinity().map(|at| schema.columns()[at].name.clone()),
             columns: columns.collect(),
             model_inputs: names(&map.model_inputs),
-            window_inputs: names(&map.window_inputs),
         })
     }
 }

@@ -18,6 +18,8 @@ pub(crate) struct UpdateReport {
     absent: Vec<usize>,
     ambiguous: Vec<usize>,
     refusals: Vec<Refusal>,
+    /// A warning for each updated column that windows read.
+    warnings: Vec<String>,
     /// The warning that replayed or served rows may lack the labels.
     recompute_note: Option<String>,
 }
@@ -42,6 +44,7 @@ pub(crate) async fn update_all(
 ) -> Result<UpdateReport> {
     keys.check_empty()?;
     let patcher = Patcher::new(map.description().require_schema()?.clone())?;
+    let mut undeclared = map.description().undeclared_labels()?;
     let assigned = Vec::from_iter(columns.iter().filter_map(|(name, _)| patcher.schema().column(name)));
     let packer = Packer::new(patcher.schema(), columns)?.with_time_unit(time_unit);
     let (mut updater, mut report) = (Updater::<usize>::new(map.clone())?, UpdateReport::default());
@@ -60,6 +63,9 @@ pub(crate) async fn update_all(
         while let Some(answers) = updater.next_batch().await? {
             answers.into_iter().for_each(|answer| report.note(answer.tag, answer.result));
         }
+    }
+    if report.updated > 0 {
+        report.warnings = undeclared.check(|at| assigned.contains(&at));
     }
     report.recompute_note = map.check_past_events(updater.past_events()).await;
     Ok(report)

@@ -144,7 +144,7 @@ def test_bad_labels_change_nothing(grid, name):
 def test_an_update_of_a_column_that_windows_read_warns(grid, name):
     payments = create(grid, name)
     payments.put(1, payment(10) | {"amount": None})
-    with pytest.warns(UserWarning, match="windows read `amount`"):
+    with pytest.warns(UserWarning, match="windows read the column `amount`"):
         payments.update_all([{"id": 1, "amount": 5.0}])
 
 

@@ -36,7 +36,7 @@ pub struct Description {
     pub labels: Vec<String>,
     /// Whether writes read windows of other entities, or other maps. Only then does history need a backfill.
     pub has_context: bool,
-    /// The nullable columns that clients write and windows read, by their index in the schema.
+    /// The columns that windows read and updates can change, by their index in the schema.
     pub window_inputs: Vec<usize>,
     /// The labels and their times, by their index in the schema.
     pub(super) label_columns: Vec<usize>,

@@ -4,9 +4,9 @@ use std::collections::{HashSet, VecDeque};
 
 use serde::Serialize;
 
-use super::{IntoKey, Map, Put, RetryingWriter};
+use super::{Description, IntoKey, Map, Put, RetryingWriter};
 use embergrid_base::{
-    row::{self, EmptyKeys, Found, KeyLookup, LoadMode, PastEvents, Patch, Patcher},
+    row::{self, EmptyKeys, Found, KeyLookup, LoadMode, PastEvents, Patch, Patcher, UndeclaredLabels},
     types::{Error, Key, Result, RowVersion},
 };
 
@@ -70,6 +70,13 @@ impl Map {
         }
         results.sort_by_key(|(index, _)| *index);
         Ok(results.into_iter().map(|(_, result)| result).collect())
+    }
+}
+
+impl Description {
+    /// A detector of updates that set columns which windows read. Fails for a plain map.
+    pub fn undeclared_labels(&self) -> Result<UndeclaredLabels> {
+        Ok(UndeclaredLabels::new(self.require_schema()?.clone(), &self.labels, self.window_inputs.clone()))
     }
 }
 

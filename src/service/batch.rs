@@ -11,7 +11,7 @@ use super::{
     service::Service,
 };
 use embergrid_base::{
-    row::{KeyLookup, LoadMode, LoadPlan, PastEvents, PastEventsCheck, RowRef},
+    row::{KeyLookup, LoadMode, LoadPlan, PastEvents, PastEventsCheck, RowRef, UndeclaredLabels},
     types::{Error, Key, Result},
 };
 use embergrid_client::wire::v1::op::Verb;
@@ -137,11 +137,6 @@ impl BatchBuilder {
 }
 
 impl Batch {
-    /// The verbs of the well-formed elements.
-    pub fn verbs(&self) -> impl Iterator<Item = &Verb> {
-        self.operations.iter().map(|operation| &operation.verb)
-    }
-
     /// Completes the keys that lack their affinity, with one scan for all. Elements without a row fail.
     pub async fn complete_keys(&mut self) -> Result<()> {
         let keys = self.operations.iter().map(|operation| &operation.key);
@@ -249,8 +244,35 @@ impl Batch {
         })
     }
 
-    /// After the last result: a warning if rows that were served may lack the events or labels of this batch.
-    pub async fn warning(&mut self) -> Option<String> {
+    /// After the last result: the warnings about values and events that windows have not counted.
+    pub async fn warnings(&mut self) -> Vec<String> {
+        let past_events = self.past_events_warning().await;
+        self.window_input_warnings().into_iter().chain(past_events).collect()
+    }
+
+    /// A warning for each updated column that windows read.
+    fn window_input_warnings(&self) -> Vec<String> {
+        let MapView { map, window_inputs, .. } = &*self.map;
+        let Some(schema) = map.schema().filter(|_| map.rolling.is_some()) else { return Vec::new() };
+        let mut undeclared =
+            UndeclaredLabels::new(schema.clone(), &map.enrichment.labels, window_inputs.columns().collect());
+        let mut warnings = Vec::new();
+        for operation in &self.operations {
+            match &operation.verb {
+                Verb::Patch(patch) => warnings.extend(undeclared.check_patch(&patch.assigned)),
+                // All elements have the same update.
+                Verb::Execute(execute) => {
+                    let update = map.parse_update(&execute.update, self.bulk.service.grid().cluster_time());
+                    return undeclared.check(|at| update.as_ref().is_ok_and(|update| update.assigns(at)));
+                }
+                _ => break,
+            }
+        }
+        warnings
+    }
+
+    /// A warning if rows that were served may lack the events or labels of this batch.
+    async fn past_events_warning(&mut self) -> Option<String> {
         let past = mem::take(&mut self.past);
         let check = past.check().filter(|_| self.bulk.caller.may(Action::Read(&self.map.map.name)))?;
         let found = self.may_have_windows(check).await;

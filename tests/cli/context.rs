@@ -185,6 +185,13 @@ fn delayed_rows_are_live_and_updates_report_labels() {
     );
     let tips = grid.send("update", "id,card,tip\n1,a,2\n2,a,3\n", &[]);
     assert_eq!(tips.stderr.matches("`label = true`").count(), 1, "{tips:?}");
+    for moved in [
+        grid.send("update", "id,card,merchant\n1,a,5\n", &[]),
+        grid.node.run(&["execute", "payments", "1", "SET merchant = 6", "--affinity", "a"]),
+        grid.node.run(&["job", "update", "payments", "SET merchant = 7", "--all", "--detach"]),
+    ] {
+        assert!(moved.stderr.contains("windows read the column `merchant`"), "{moved:?}");
+    }
 }
 
 #[test]
@@ -320,7 +327,8 @@ fn a_window_on_a_label_reads_what_was_known_at_its_event() {
         "is_fraud,is_fraud_at,loss\n1,a,true,2024-01-03T00:00:00Z,70\n2,a,true,2024-01-04T00:00:00Z,5",
         "is_repaid,is_repaid_at\n1,a,true,2024-01-20T00:00:00Z",
     ] {
-        grid.send("update", &format!("id,card,{labels}\n"), &[]).json();
+        let sent = grid.send("update", &format!("id,card,{labels}\n"), &[]);
+        assert!(sent.json()["updated"] != 0 && !sent.stderr.contains("windows read"), "{sent:?}");
     }
     grid.node.run(&["map", "put", "payments", "3", ROW]).json();
     let windows = || [grid.column("lost")[2].clone(), grid.column("last_fraud")[2].clone()];

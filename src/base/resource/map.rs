@@ -148,7 +148,7 @@ pub struct MapStatus {
     /// The type of each column that rolling features, context and computed columns add, retired ones included.
     #[schemars(with = "BTreeMap<String, String>")]
     pub rolling_columns: BTreeMap<String, Kind>,
-    /// The nullable columns that windows aggregate or select by. A value that is written after the row was created is not counted.
+    /// The columns that windows read and updates can change. A value that is written after the event is not counted.
     pub window_inputs: Vec<String>,
     /// The bindings that score the map.
     pub bindings: Vec<String>,

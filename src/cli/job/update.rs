@@ -3,7 +3,7 @@
 use clap::{ArgGroup, Args};
 
 use super::progress::watch;
-use crate::{command_env::CommandEnv, failure::Result, interrupt::Interrupt};
+use crate::{command_env::CommandEnv, execute::warn_of_window_inputs, failure::Result, interrupt::Interrupt};
 use embergrid_client::{Invocation, UpdateJobOptions};
 
 /// Run a SQL update or an entry processor on the stored rows of a map: exactly once on each row that exists and matches throughout.
@@ -47,6 +47,9 @@ impl Update {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let client = env.connect().await?;
         let (map, condition) = (client.map(&self.map).await?, self.condition.as_deref());
+        if let Some(update) = &self.update {
+            warn_of_window_inputs(env, &map.description(), update);
+        }
         let interrupt = Interrupt::listen()?;
         let options = UpdateJobOptions { decide_again: self.decide_again };
         let job = match &self.processor {

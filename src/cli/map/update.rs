@@ -100,10 +100,7 @@ impl Update {
         let batches = Batches::read(self.open(&description)?, interrupt.clone());
         let mut sending = Sending {
             updater: Updater::new(map.clone())?,
-            undeclared: UndeclaredLabels::new(
-                description.require_schema()?.clone(),
-                &description.window_inputs,
-            ),
+            undeclared: description.undeclared_labels()?,
             interrupt,
             skip_errors: self.skip_errors,
             output: env.output,
@@ -167,7 +164,7 @@ impl Sending {
         self.report.read += 1;
         match line {
             Ok(PatchLine { number, key, patch }) => {
-                for warning in self.undeclared.check(&patch.assigned) {
+                for warning in self.undeclared.check_patch(&patch.assigned) {
                     self.progress.suspend(|| self.output.note(format_args!("warning: {warning}")));
                 }
                 self.updater.push(number, key, patch);

@@ -71,7 +71,7 @@ pub enum Incident {
     WindowError(String),
     /// The expression of this computed column has failed on a row.
     ComputeError(String),
-    /// An overwrite has filled this column, which was null and which a window reads: it may be a label.
+    /// An overwrite has changed this column after a window read it: it may be a label.
     UndeclaredLabel(String),
 }
 
@@ -163,11 +163,12 @@ impl Enricher {
         source: &Source<'_>,
         time: Timestamp,
         series: Range<usize>,
+        failed: &mut dyn FnMut(usize),
     ) -> Result<Option<Vec<u8>>> {
         let Some(row) = source.as_row().filter(|_| plan.inputs().any(|at| self.labels.is_dated(at))) else {
-            return plan.partial_event(source, time, series);
+            return plan.partial_event(source, time, series, failed);
         };
         let known = self.labels.as_of(row, time)?;
-        plan.partial_event(&source.with_row(RowRef::trusted(&self.schema, &known)?), time, series)
+        plan.partial_event(&source.with_row(RowRef::trusted(&self.schema, &known)?), time, series, failed)
     }
 }

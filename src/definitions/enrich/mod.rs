@@ -16,6 +16,7 @@ mod computed;
 mod enricher;
 mod labels;
 mod section;
+mod window_inputs;
 
 pub use columns::with_columns;
 pub use compile::{MapShape, OtherMaps};
@@ -23,3 +24,4 @@ pub use computed::ComputedColumns;
 pub use enricher::{ContextColumns, Enricher, Incident, Progress};
 pub use labels::{Label, Labelled, Labels, Rewrite};
 pub use section::{Lookup, Section, SectionEvent, SectionKind, Windows};
+pub use window_inputs::WindowInputs;

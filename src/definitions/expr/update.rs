@@ -70,6 +70,11 @@ impl Update {
         &self.text
     }
 
+    /// Whether it sets the column with this index in its schema.
+    pub fn assigns(&self, column: usize) -> bool {
+        self.assigned.get(column) == Some(&true)
+    }
+
     /// The schema it was checked against: it runs on rows read through that one.
     pub fn schema(&self) -> SchemaId {
         self.schema

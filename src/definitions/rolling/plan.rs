@@ -1,6 +1,6 @@
 //! The compiled rolling features of a map: from a row to its event, and from a window state to the row's features.
 
-use std::{collections::BTreeSet, ops::Range, sync::Arc};
+use std::{ops::Range, sync::Arc};
 
 use embergrid_base::{
     row::{
@@ -250,19 +250,6 @@ impl Plan {
     /// The columns that its features aggregate or select by, with repeats.
     pub(crate) fn inputs(&self) -> impl Iterator<Item = usize> + '_ {
         self.series.iter().filter(|series| !series.features.is_empty()).flat_map(SeriesPlan::inputs)
-    }
-
-    /// The nullable columns that any plan of a map aggregates or selects by, in ascending order.
-    pub fn window_inputs<'a>(plans: impl IntoIterator<Item = &'a Plan>) -> Vec<usize> {
-        let inputs: BTreeSet<_> = plans.into_iter().flat_map(Plan::nullable_inputs).collect();
-        inputs.into_iter().collect()
-    }
-
-    /// The nullable columns that any feature is computed from.
-    fn nullable_inputs(&self) -> impl Iterator<Item = usize> + '_ {
-        self.columns()
-            .flat_map(|column| self.sources(column))
-            .filter(|at| self.schema.columns()[*at].nullable)
     }
 
     /// The number of series that were added up to this schema.

@@ -20,7 +20,7 @@ pub struct EnrichedMap<'a> {
     pub conditional_features: Vec<&'a str>,
     /// Its computed columns.
     pub computed: Vec<&'a str>,
-    /// The nullable columns that its windows read.
+    /// The columns that its windows read.
     pub window_inputs: Vec<&'a str>,
 }
 
@@ -66,7 +66,7 @@ impl EnrichmentMetrics {
             ),
             undeclared_labels: Family::new(
                 "embergrid_undeclared_labels_total",
-                "Overwrites that filled a null in a column that a window reads. The column may be a label.",
+                "Overwrites that changed a column after a window read it. The column may be a label.",
                 &["map", "column"],
                 Counter::default,
             ),

@@ -38,7 +38,7 @@ fn label_values(view: &MapView) -> Option<EnrichedMap<'_>> {
     let columns = view.map.schema()?.columns();
     let mut map = EnrichedMap {
         name: &view.map.name,
-        window_inputs: view.window_inputs.iter().map(|at| columns[*at].name.as_str()).collect(),
+        window_inputs: view.window_inputs.columns().map(|at| columns[at].name.as_str()).collect(),
         ..EnrichedMap::default()
     };
     let conditional = view.plans().flat_map(|(_, plan)| plan.conditional_columns());

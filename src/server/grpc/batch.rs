@@ -176,7 +176,7 @@ async fn write(
     let refuse = |error| v1::WriteResult { error: Some(error), ..Default::default() };
     let (results, failed) =
         run(&mut batch, max_bytes, |map, done| encode(map, &done.written()?), refuse).await;
-    v1::WriteAllReply { results, failed, warnings: batch.warning().await.into_iter().collect() }
+    v1::WriteAllReply { results, failed, warnings: batch.warnings().await }
 }
 
 /// Returns the result of each element, and the number of those that have failed. Once the results have `max_bytes`, the

@@ -20,7 +20,7 @@ use super::{
     rows::{computed, put_options, written},
 };
 use embergrid_base::{
-    row::{EmptyKeys, LoadMode, LoadOptions, LoadPlan, Patcher, UndeclaredLabels},
+    row::{EmptyKeys, LoadMode, LoadOptions, LoadPlan, Patcher},
     types::{Error, Key, Result},
 };
 use embergrid_client::wire::v1::{self, PutMode, op::Verb};
@@ -95,20 +95,7 @@ pub(super) async fn update(call: Call) -> Result<Response> {
     };
     let mut batch = JsonBatch::read(&call, decode, encode).await?;
     batch.batch.complete_keys().await.map_err(|error| error.within("nothing was done"))?;
-    batch.warnings = label_warnings(&*call.map()?, &batch.batch)?;
     batch.write("").await
-}
-
-/// The warnings about updated columns that may be undeclared labels.
-fn label_warnings(map: &MapView, batch: &Batch) -> Result<Vec<String>> {
-    let mut undeclared = UndeclaredLabels::new(map.map.schema_to_update()?.clone(), &map.window_inputs);
-    let mut warnings = Vec::new();
-    for verb in batch.verbs() {
-        if let Verb::Patch(patch) = verb {
-            warnings.extend(undeclared.check(&patch.assigned));
-        }
-    }
-    Ok(warnings)
 }
 
 pub(super) async fn remove(call: Call) -> Result<Response> {
@@ -176,7 +163,6 @@ struct JsonBatch {
     failed: usize,
     /// The number of rows that have missed a read; none unless it is a load into a map with context.
     missed: Option<usize>,
-    warnings: Vec<String>,
 }
 
 impl JsonBatch {
@@ -206,14 +192,7 @@ impl JsonBatch {
             })
         });
         let batch = decoding.await?;
-        Ok(JsonBatch {
-            batch,
-            encode,
-            max_answer_bytes: usize::MAX,
-            failed: 0,
-            missed: None,
-            warnings: Vec::new(),
-        })
+        Ok(JsonBatch { batch, encode, max_answer_bytes: usize::MAX, failed: 0, missed: None })
     }
 
     /// Executes all writes before responding, whether or not the client reads. `members` are further members of the response,
@@ -221,10 +200,10 @@ impl JsonBatch {
     async fn write(mut self, members: &str) -> Result<Response> {
         let page = self.next_page(usize::MAX).await?;
         let missed = self.missed.map(|missed| format!(r#""missed":{missed},"#)).unwrap_or_default();
-        self.warnings.extend(self.batch.warning().await);
-        let warnings = match self.warnings.is_empty() {
+        let warnings = self.batch.warnings().await;
+        let warnings = match warnings.is_empty() {
             true => String::new(),
-            false => format!(r#""warnings":{},"#, json!(self.warnings)),
+            false => format!(r#""warnings":{},"#, json!(warnings)),
         };
         let head = format!(r#"{{"failed":{},{members}{warnings}{missed}"rows":["#, self.failed);
         let status = if self.failed == 0 { StatusCode::OK } else { StatusCode::MULTI_STATUS };

@@ -60,7 +60,7 @@ fn map(catalog: &Catalog, view: &View, map: &Arc<Map>) -> Result<v1::MapDescript
         labels: map.enrichment.labels.clone(),
         has_context: compiled.has_context(),
         history_columns: indices(&compiled.history_columns()),
-        window_inputs: indices(&compiled.window_inputs),
+        window_inputs: indices(&Vec::from_iter(compiled.window_inputs.columns())),
         window_times: indices(&compiled.window_times()),
         entities: entities(&compiled),
     })

@@ -21,7 +21,7 @@ use super::{CandidateView, SplitView, UpdateJob, UpdatePlan};
 use crate::{
     binding::{Compiled, Decider, compile_all},
     catalog::{Catalog, Connector, Map, Processors, RESTORING, RunState, Source, WHILE_RESTORING, WhenFull},
-    enrich::{Enricher, Incident, Section},
+    enrich::{Enricher, Incident, Section, WindowInputs},
     rolling::{Layout, Plan},
 };
 
@@ -83,8 +83,8 @@ pub struct MapView {
     pub rolling: Option<Arc<Plan>>,
     /// Its labels, context and computed columns.
     pub enricher: Option<Arc<Enricher>>,
-    /// The nullable columns that windows aggregate or select by, of its own entity or of others, in ascending order.
-    pub window_inputs: Vec<usize>,
+    /// The columns that windows read, of its own entity or of others.
+    pub window_inputs: WindowInputs,
     /// The columns that clients write and models or rules read, directly or through derived columns, in ascending order. None is a label.
     pub model_inputs: Vec<usize>,
     /// The candidate of one of its bindings.
@@ -117,12 +117,12 @@ impl MapView {
             deciders,
             rolling,
             enricher,
-            window_inputs: Vec::new(),
+            window_inputs: WindowInputs::default(),
             model_inputs: Vec::new(),
             candidate: CandidateView::compile(catalog, map)?,
             text_scores,
         };
-        view.window_inputs = Plan::window_inputs(view.plans().map(|(_, plan)| &**plan));
+        view.window_inputs = WindowInputs::of(view.rolling.as_deref(), view.enricher.as_deref());
         view.model_inputs = view.find_model_inputs();
         Ok(view)
     }

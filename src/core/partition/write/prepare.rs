@@ -65,24 +65,24 @@ impl WritePath<'_> {
         if let Some(refresh) = &refresh {
             refresh.invalidate(write)?;
         }
-        if let Some(old) = write.old.as_ref().filter(|_| op.policy.is_counted) {
-            report_late_inputs(&map, old, &write.value, effects)?;
-        }
         let is_event = write.old.is_none() || Mutant::CountsOverwrites.is_on();
         if let Some(mut events) = Events::of(&mut self.log, &map).filter(|_| is_event) {
             events.add_features(op, write, effects)?;
+        }
+        if let Some(old) = write.old.as_ref().filter(|_| op.policy.is_counted) {
+            report_late_inputs(&map, old, &write.value, effects)?;
         }
         Ok(reads)
     }
 }
 
-/// Reports the columns that windows read, and that an overwrite fills: they may be labels that nobody has declared.
+/// Reports the columns that windows have read, and that an overwrite changes: they may be labels that nobody has declared.
 fn report_late_inputs(view: &MapView, old: &Record, new: &[u8], effects: &mut Vec<Effect>) -> Result<()> {
-    let Some(schema) = view.map.schema().filter(|_| !view.window_inputs.is_empty()) else {
+    let Some(schema) = view.map.schema().filter(|_| view.rolling.is_some()) else {
         return Ok(());
     };
     let (old, new) = (RowRef::trusted(schema, old.value())?, RowRef::trusted(schema, new)?);
-    for &column in view.window_inputs.iter().filter(|at| old.is_null(**at) && !new.is_null(**at)) {
+    for column in view.window_inputs.changed(old, new) {
         let name = schema.columns()[column].name.clone();
         effects.push(Effect::Incident(view.map.clone(), Incident::UndeclaredLabel(name)));
     }

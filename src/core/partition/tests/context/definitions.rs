@@ -147,7 +147,10 @@ fn derived_columns_get_their_types() {
     let time = schema.named("fraud_at").unwrap();
     assert_eq!((time.kind, time.nullable, time.is_generated()), (Kind::Timestamp, true, false));
     assert_eq!(payments(&catalog).features_added(None), [""; 0]);
-    assert_eq!(maps(&catalog)[0].status.parse::<MapStatus>().unwrap().window_inputs, ["tip"]);
+    assert_eq!(
+        maps(&catalog)[0].status.parse::<MapStatus>().unwrap().window_inputs,
+        ["at", "shop id", "tip"]
+    );
 }
 
 #[test]

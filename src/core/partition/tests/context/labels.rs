@@ -79,7 +79,7 @@ fn a_value_from_before_the_column_was_a_label_gets_no_time() {
             { name = 'loss', type = 'i64', nullable = true },
         ]
         scores = [{ name = 'risk', type = 'f32' }]";
-    let mut map = Payments { bench: Bench::new(), sent: Vec::new() };
+    let mut map = Payments { bench: Bench::new(), sent: Vec::new(), changed_inputs: Vec::new() };
     map.apply(Command::apply_map(&MapFile::parse("payments.toml", undeclared).unwrap()));
     map.pay("a1", &[FRAUD]);
     map.apply(payments(&[]));
@@ -98,13 +98,25 @@ fn without_events_and_models_every_change_but_a_label_looks_up_again() {
 }
 
 #[test]
-fn an_input_of_a_window_that_is_filled_later_is_reported() {
-    let total = "[[context.windows]]\nentity = 'shop'\n\
-        features = [{ name = 'amounts', agg = 'count', of = 'amount', over = '10s' }]\n";
-    let mut map = Payments::new(&[ROLLING, total]);
+fn every_change_of_a_column_that_a_window_has_read_is_reported() {
+    let of = |windows: &str, column: &str| windows.replace("over =", &format!("of = '{column}', over ="));
+    let mut map = Payments::new(&[ROLLING, &of(SALES, "amount"), &of(FRAUDS, "loss")]);
     map.pay("a1", &[("amount", Scalar::Null)]);
-    assert_eq!(map.update("a1", "SET amount = 1"), ["UndeclaredLabel(\"amount\")", "a1 amounts=0 n=0"]);
-    assert_eq!(map.update("a1", "SET amount = 2"), ["a1 amounts=0 n=0"]);
+    map.pay("a1", &[("amount", Scalar::Null), ("time", at(-1))]);
+    assert_eq!(map.changed_inputs, ["time"]);
+    for (update, reported) in [
+        ("amount = 1", "amount"),
+        ("amount = 1", ""),
+        ("amount = 2, shop = 'other'", "amount shop"),
+        ("amount = null", "amount"),
+        ("loss = 1", ""),
+        ("loss = 2, is_fraud = true", ""),
+        ("loss = 3", "loss"),
+    ] {
+        map.changed_inputs.clear();
+        map.update("a1", &format!("SET {update}"));
+        assert_eq!(map.changed_inputs.join(" "), reported, "{update}");
+    }
 }
 
 #[test]

@@ -22,6 +22,7 @@ use embergrid_base::{
 use super::bench::{self, Bench, WALL};
 use crate::{
     catalog::Command,
+    enrich::Incident,
     expr::{Scope, Update},
     partition::{Body, Effect, Exchange, Input, Limits, Op, Outcome, PutMode, Request, View},
     store::Record,
@@ -75,6 +76,8 @@ struct Payments {
     bench: Bench,
     /// The messages that are on their way, oldest first.
     sent: Vec<Exchange>,
+    /// The inputs of windows that were reported as changed. Most overwrites change the time, so these are not shown.
+    changed_inputs: Vec<String>,
 }
 
 impl Payments {
@@ -83,7 +86,8 @@ impl Payments {
     }
 
     fn of(replicas: u64, limits: Limits, parts: &[&str]) -> Self {
-        let mut map = Payments { bench: Bench::of(replicas, limits), sent: Vec::new() };
+        let mut map =
+            Payments { bench: Bench::of(replicas, limits), sent: Vec::new(), changed_inputs: Vec::new() };
         map.apply(payments(parts));
         map.acknowledge();
         map
@@ -222,6 +226,10 @@ impl Payments {
                 self.shown(&task.record)?,
                 task.revision
             )),
+            Effect::Incident(_, Incident::UndeclaredLabel(column)) => {
+                self.changed_inputs.push(column);
+                None
+            }
             Effect::Incident(_, incident) => Some(format!("{incident:?}")),
             _ => None,
         }
