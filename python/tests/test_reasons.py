@@ -1,4 +1,4 @@
-"""Stored reasons are the largest positive sums of XGBoost's `pred_contribs`."""
+"""Stored reasons are the largest adverse sums of XGBoost's `pred_contribs`."""
 
 import itertools
 import json
@@ -9,7 +9,8 @@ import pytest
 import xgboost
 
 
-def test_stored_reasons_equal_the_contributions_of_xgboost(grid, name):
+@pytest.mark.parametrize(("condition", "sign"), [(">= 0", 1), ("<= 1", -1)])
+def test_stored_reasons_equal_the_contributions_of_xgboost(grid, name, condition, sign):
     features = pandas.DataFrame(numpy.random.default_rng(1).normal(size=(200, 4)), columns=list("abcd"))
     model = xgboost.XGBClassifier(n_estimators=10, max_depth=3, n_jobs=1).fit(features, features.sum(axis=1) > 0)
     frame = features.assign(id=range(len(features)))
@@ -17,7 +18,8 @@ def test_stored_reasons_equal_the_contributions_of_xgboost(grid, name):
     grid.score_on_write(name, key="id", model=f"{name}@champion", sample=frame, deadline=60)
     stored, [binding] = grid.get("map", name), [one for one in grid.resources("binding") if one["spec"]["map"] == name]
     stored["spec"]["scores"].append({"name": "why", "type": "str"})
-    binding["spec"]["reasons"] = {"column": "why", "when": "a > 0", "top": 2, "groups": {"b and c": ["b", "c"]}}
+    when = f"a > 0 and {name} {condition}"
+    binding["spec"]["reasons"] = {"column": "why", "when": when, "top": 2, "groups": {"b and c": ["b", "c"]}}
     grid.apply([stored, binding])
     rows = grid.map(name)
     rows.put_all(frame)
@@ -28,9 +30,9 @@ def test_stored_reasons_equal_the_contributions_of_xgboost(grid, name):
         reasons = {event.key: json.loads(event.row["why"])["reasons"] for event in explained}
     assert set(reasons) == set(frame.id[frame.a > 0])
     for key, found in reasons.items():
-        a, b, c, d, _ = contributions[key]
+        a, b, c, d, _ = sign * contributions[key]
         expected = pandas.Series({"a": a, "b and c": b + c, "d": d}).loc[lambda sums: sums > 0].nlargest(2)
         assert [reason["name"] for reason in found] == list(expected.index)
-        assert [reason["contribution"] for reason in found] == pytest.approx(list(expected), abs=1e-4)
+        assert [reason["contribution"] for reason in found] == pytest.approx(list(sign * expected), abs=1e-4)
         for reason in found:
             assert reason["values"] == pytest.approx(dict(features.loc[key, reason["name"].split(" and ")]))

@@ -199,8 +199,14 @@ pub(crate) const EXPLAINED_BELOW: i64 = 500;
 
 fn explaining(mut file: BindingFile) -> BindingFile {
     let when = format!("amount < {EXPLAINED_BELOW}");
-    file.spec.reasons =
-        Some(ReasonsSpec { column: "why".into(), when, top: 1, score: None, groups: Default::default() });
+    file.spec.reasons = Some(ReasonsSpec {
+        column: "why".into(),
+        when,
+        top: 1,
+        score: None,
+        adverse: None,
+        groups: Default::default(),
+    });
     file
 }
 

@@ -15,7 +15,7 @@ pub struct StoredReasons {
     /// The method, which determines the unit of the contributions; absent with an `error`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub method: Option<Method>,
-    /// The largest positive contributions, in descending order.
+    /// The largest adverse contributions, strongest first: positive ones, or negative ones if low scores are adverse.
     pub reasons: Vec<Reason>,
     /// Why the row cannot be explained.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -31,7 +31,7 @@ impl StoredReasons {
     }
 }
 
-/// A feature, or a group of features, that has raised a score.
+/// A feature, or a group of features, that has moved a score towards its adverse end.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Reason {
     /// The feature's name, or the group's text.

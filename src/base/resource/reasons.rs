@@ -13,7 +13,8 @@ pub const MAX_REASONS: usize = 32;
 /// The longest text of a group, in bytes.
 const MAX_GROUP_BYTES: usize = 256;
 
-/// Reason codes: the features that have raised a row's score most. They are stored after the write, and do not delay it.
+/// Reason codes: the features that have moved a row's score most towards its selection.
+/// They are stored after the write, and do not delay it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ReasonsSpec {
@@ -27,9 +28,23 @@ pub struct ReasonsSpec {
     /// The score column to explain; needed only if the binding has several of a float type.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub score: Option<String>,
+    /// The scores that need a reason. By default it follows from `when` and the rules; it is required if they leave it open.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub adverse: Option<Adverse>,
     /// Features whose contributions add up to one reason, by the text of that reason.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub groups: BTreeMap<String, Vec<String>>,
+}
+
+/// The end of a score's range that reasons explain.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Adverse {
+    /// High scores, as of a risk: the reasons have raised the score.
+    #[default]
+    High,
+    /// Low scores, as of a credit score: the reasons have lowered it.
+    Low,
 }
 
 fn default_top() -> usize {

@@ -14,7 +14,7 @@ pub fn compile_all(catalog: &Catalog, map: &Map) -> Result<Vec<Arc<Compiled>>> {
     catalog.bindings_of(map.id).filter_map(|binding| compile_one(catalog, binding).transpose()).collect()
 }
 
-fn compile_one(catalog: &Catalog, binding: &Binding) -> Result<Option<Arc<Compiled>>> {
+pub(super) fn compile_one(catalog: &Catalog, binding: &Binding) -> Result<Option<Arc<Compiled>>> {
     let map = catalog.map(&binding.spec.map)?;
     catalog.model_of(binding)?.map(|model| compile(binding, map, model).map(Arc::new)).transpose()
 }
@@ -62,6 +62,7 @@ fn check_changed(catalog: &Catalog, after: &Catalog) -> Result<()> {
         if !(unchanged && has_same_peers()) {
             Decider::compile(after, binding)?;
             reasons::check_selection(after, binding)?;
+            reasons::check_adverse(after, binding)?;
         }
     }
     Ok(())

@@ -6,6 +6,7 @@
 //! ([`Features`]) without any look-up by name. The results are [`Scores`]. A [`Decider`] has the binding's rules.
 
 mod admit;
+mod adverse;
 mod cast;
 mod codes;
 mod compile;

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use super::{
     Compiled, OutputPlan,
+    admit::compile_one,
+    adverse::Selection,
     decider::{condition, text_column},
 };
 use crate::{
@@ -12,7 +14,7 @@ use crate::{
 };
 use embergrid_base::{
     report::{explanation::RowExplanation, reasons::Reason},
-    resource::reasons::ReasonsSpec,
+    resource::reasons::{Adverse, ReasonsSpec},
     row::Schema,
     types::{Error, Result, cold_sort_by, nearest, shown_name},
 };
@@ -24,6 +26,8 @@ pub struct ReasonsPlan {
     pub column: usize,
     /// The score that they explain.
     pub score: OutputPlan,
+    /// The scores that need a reason.
+    pub adverse: Adverse,
     when: Predicate,
     top: usize,
     /// Every feature is in exactly one.
@@ -41,16 +45,20 @@ struct Group {
 impl ReasonsPlan {
     pub(super) fn compile(
         spec: &ReasonsSpec,
-        binding: &Compiled,
+        (definition, binding): (&Binding, &Compiled),
         (map, schema): (&Map, &Schema),
         model: &ModelVersion,
     ) -> Result<Self> {
         let score = binding.explained_score(schema, spec.score.as_deref())?;
         score.check_explainable(model)?;
+        let when = condition(map, schema, &spec.when, |_| Ok(())).map_err(|error| error.within("when"))?;
+        let selection = Selection { map, schema, when: &when, score: score.column };
         Ok(ReasonsPlan {
             column: text_column(schema, &spec.column)?,
             score,
-            when: condition(map, schema, &spec.when, |_| Ok(())).map_err(|error| error.within("when"))?,
+            // `check_adverse` admits no binding that leaves it open.
+            adverse: spec.adverse.or_else(|| selection.adverse([definition])).unwrap_or_default(),
+            when,
             top: spec.top,
             groups: groups(spec, &binding.feature_names().collect::<Vec<_>>())?,
         })
@@ -61,18 +69,19 @@ impl ReasonsPlan {
         matches!(self.when.test(row), Ok(Some(true)) | Err(_))
     }
 
-    /// The largest positive contributions in the explanation of a row by this plan's binding, in descending order.
+    /// The largest adverse contributions in the explanation of a row by this plan's binding, strongest first.
     pub fn top_reasons(&self, row: &RowExplanation) -> Vec<Reason> {
         let sum = |group: &Group| group.features.iter().map(|(at, _)| row.contributions[*at]).sum::<f64>();
         let sums = self.groups.iter().map(|group| (group, sum(group)));
-        let mut positive: Vec<_> = sums.filter(|(_, sum)| *sum > 0.0).collect();
-        cold_sort_by(&mut positive, |a, b| b.1.total_cmp(&a.1));
+        let sign = if self.adverse == Adverse::High { 1.0 } else { -1.0 };
+        let mut adverse: Vec<_> = sums.filter(|(_, sum)| sign * sum > 0.0).collect();
+        cold_sort_by(&mut adverse, |a, b| b.1.abs().total_cmp(&a.1.abs()));
         let reason = |(group, contribution): (&Group, f64)| Reason {
             name: group.name.clone(),
             contribution,
             values: group.features.iter().map(|(at, name)| (name.clone(), row.values[*at].clone())).collect(),
         };
-        positive.into_iter().take(self.top).map(reason).collect()
+        adverse.into_iter().take(self.top).map(reason).collect()
     }
 }
 
@@ -95,6 +104,29 @@ pub(super) fn check_selection(catalog: &Catalog, binding: &Binding) -> Result<()
     checked
         .map(drop)
         .map_err(|error| error.within(format_args!("binding `{}`: [reasons]: when", binding.name)))
+}
+
+/// Requires `adverse`, unless the plan has inferred it, and the other bindings whose decisions `when` reads agree.
+pub(super) fn check_adverse(catalog: &Catalog, binding: &Binding) -> Result<()> {
+    if binding.spec.reasons.as_ref().is_none_or(|spec| spec.adverse.is_some()) {
+        return Ok(());
+    }
+    let (map, compiled) = (catalog.map(&binding.spec.map)?, compile_one(catalog, binding)?);
+    let plan = compiled.as_ref().and_then(|compiled| compiled.reasons.as_ref());
+    let Some((plan, schema)) = plan.zip(map.schema()) else { return Ok(()) };
+    let is_read = |name: &String| plan.when.columns().any(|at| schema.columns()[at].name == *name);
+    let all = catalog.bindings_of(map.id).map(|other| &**other);
+    let deciding = all.filter(|other| other.name == binding.name || other.spec.columns().any(is_read));
+    let selection = Selection { map, schema, when: &plan.when, score: plan.score.column };
+    if selection.adverse(deciding) == Some(plan.adverse) {
+        return Ok(());
+    }
+    Err(Error::invalid(format!(
+        "binding `{}`: [reasons]: its conditions leave open whether a high or a low `{}` needs a reason",
+        binding.name,
+        schema.columns()[plan.score.column].name
+    ))
+    .hint("add `adverse = \"high\"` for the features that raise the score, or `adverse = \"low\"` for those that lower it"))
 }
 
 /// The declared groups, and one for each other feature.

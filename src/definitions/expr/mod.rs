@@ -6,6 +6,7 @@
 //!
 #![doc = include_str!("language.md")]
 
+mod analysis;
 mod arithmetic;
 mod calendar;
 mod cast;
@@ -33,6 +34,7 @@ mod truncate;
 mod update;
 mod value;
 
+pub(crate) use analysis::Trend;
 pub use expression::Expr;
 pub(crate) use parse::is_same_sql;
 pub use parse::{ends_with_semicolon, mask_literals};

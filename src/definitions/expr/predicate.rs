@@ -11,7 +11,7 @@ use embergrid_base::types::{Error, Result, shown_name};
 
 /// An expression that is true or false, or unknown.
 #[derive(Clone, Debug)]
-pub struct Predicate(Expr);
+pub struct Predicate(pub(super) Expr);
 
 impl Predicate {
     /// Parses and type-checks `text`, which must be a condition.

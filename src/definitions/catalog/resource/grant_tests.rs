@@ -29,7 +29,7 @@ const PLAIN: &[(&str, &str)] = &[
     ("binding", "mode deadline_ms on_deadline nan outputs"),
     ("binding.decision", "column rule_column otherwise fallback"),
     ("binding.decision.rules", "name then"),
-    ("binding.reasons", "column top score groups"),
+    ("binding.reasons", "column top score adverse groups"),
     ("binding.rollout", "steps hold min_rows max_failed max_late max_changed max_added max_ratio exempt"),
     ("connection", "serves paths topics tables node shared brokers tls options host port user database"),
     ("connection", "session_expiry bucket region endpoint access_key_id secret_access_key.secret"),

@@ -1,6 +1,7 @@
 //! Labels, context and computed columns on the bench. The cluster has one partition, which exchanges messages with itself; the
 //! tests hold them back, repeat them and drop them.
 
+mod adverse;
 mod amendments;
 mod comparisons;
 mod computed;

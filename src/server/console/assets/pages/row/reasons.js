@@ -41,9 +41,10 @@ function readReasons(text) {
 
 function StoredReasons({ reasons, error }) {
   const detail = (values) => Object.entries(values).map(([feature, value]) => `${feature} = ${short(value)}`).join(", ");
+  const moved = reasons[0]?.contribution < 0 ? "lowered" : "raised";
   const bars = reasons.map(({ name, contribution, values }) => ({ name, value: contribution, text: signed(contribution), detail: detail(values) }));
   return html`
-    <${Card} title="Reasons" note="What has raised the score most, as it was stored with the row.">
+    <${Card} title="Reasons" note=${`What has ${moved} the score most, as it was stored with the row.`}>
       ${error ? html`<${Notice} tone="warn"><${Message} text=${error} /><//>` : html`<${Bars} bars=${bars} />`}
     <//>`;
 }

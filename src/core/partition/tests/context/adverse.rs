@@ -1,0 +1,69 @@
+//! Reasons explain the end of the score's range that selects their rows.
+
+use embergrid_base::resource::reasons::Adverse::{self, High, Low};
+
+use super::*;
+use crate::{binding::admit, catalog::BindingFile};
+
+const MODEL: &str = "model = 'fraud@champion'\noutputs = { risk = 'p[0]' }\n";
+
+/// The decision of `CONDITION: OUTCOME; ..; OTHERWISE`. Its rules are called `r0`, `r1`, ..
+fn decision(list: &str) -> String {
+    let (rules, otherwise) = list.rsplit_once("; ").unwrap();
+    let rules = rules.split("; ").filter_map(|rule| rule.split_once(": ")).enumerate();
+    let rules =
+        rules.map(|(at, (when, then))| format!("{{ name = 'r{at}', when = '{when}', then = '{then}' }}"));
+    format!(
+        "[decision]\ncolumn = 'decision'\nrule_column = 'rule'\nfallback = 'ask'\notherwise = '{otherwise}'\nrules = [{}]\n",
+        Vec::from_iter(rules).join(", ")
+    )
+}
+
+fn reasons(when: &str) -> String {
+    format!("[reasons]\ncolumn = 'why'\nwhen = \"{when}\"\n")
+}
+
+/// Applies bindings in order; none if one is refused for its lack of `adverse`.
+fn adverse(bindings: &[(&str, &str)]) -> Option<Adverse> {
+    let mut catalog = Payments::new(&[]).bench.catalog;
+    for (name, rest) in bindings {
+        let file =
+            BindingFile::parse("test", &format!("format = 1\nname = '{name}'\nmap = 'payments'\n{rest}"));
+        let admitted = admit(&catalog, &Command::apply_binding(&file.unwrap()));
+        catalog =
+            admitted.inspect_err(|error| assert!(error.message.contains("leave open"), "{error}")).ok()?;
+    }
+    Some(View::compile(&catalog).unwrap().maps[&PAYMENTS].bindings[0].reasons.as_ref().unwrap().adverse)
+}
+
+#[test]
+fn the_adverse_end_follows_from_the_selection() {
+    for (when, rules, expected) in [
+        ("decision = 'no'", "risk > 0.8: no; yes", Some(High)),
+        ("decision = 'no'", "risk < 0.2: no; yes", Some(Low)),
+        ("decision = 'no'", "risk < 0.2: yes; no", Some(High)),
+        ("decision <> 'yes'", "risk > 0.8: yes; risk > 0.5: ask; no", Some(Low)),
+        ("decision <> 'yes'", "risk > 0.8: no; risk between 0.5 and 0.8: ask; yes", Some(High)),
+        ("decision in ('no') and amount > 5", "100 * (1 - risk) > 80 or amount > 9: no; yes", Some(Low)),
+        ("decision = 'no' or amount > 5", "not coalesce(risk, 0) >= 0.2: no; yes", Some(Low)),
+        ("rule like 'r1@%'", "risk is null: ask; (risk / -2 < -0.1) is false: no; yes", Some(Low)),
+        ("decision = 'ask'", "risk > 0.8: no; amount > 9: ask; yes", Some(High)),
+        ("0.2 > risk", "risk > 0.8: yes; no", Some(Low)),
+        ("true", "risk > 0.8: no; yes", Some(High)),
+        ("true", "risk < 0.2: no; yes", None),
+        ("decision = 'ask'", "risk > 0.8: no; risk > 0.5: ask; yes", None),
+        ("decision = 'no'", "abs(risk) > 3: no; yes", None),
+    ] {
+        let text = [MODEL, &decision(rules), &reasons(when)].concat();
+        assert_eq!(adverse(&[("fraud", &text)]), expected, "{when}, with {rules}");
+        assert_eq!(adverse(&[("fraud", &(text + "adverse = 'low'"))]), Some(Low));
+    }
+}
+
+#[test]
+fn the_rules_of_another_binding_must_agree() {
+    let explained = [MODEL, &reasons("decision = 'no'")].concat();
+    let (high, low) = (decision("risk > 0.8: no; yes"), decision("risk < 0.2: no; yes"));
+    let steps = [("fraud", MODEL), ("policy", &high), ("fraud", &explained), ("policy", &low)];
+    assert_eq!((adverse(&steps[..3]), adverse(&steps)), (Some(High), None));
+}

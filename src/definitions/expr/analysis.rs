@@ -1,0 +1,129 @@
+//! Static analysis of conditions: monotonicity in one column, and partial evaluation.
+
+use super::{
+    Predicate, Source, StepBudget, Value,
+    cast::Target,
+    eval::test,
+    node::{Comparison, Node, Operator},
+};
+
+/// Monotonicity: how a value moves when one column rises. False is less than true.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Trend {
+    /// It does not depend on the column's magnitude.
+    Flat,
+    /// It never falls.
+    Rising,
+    /// It never rises.
+    Falling,
+    /// It moves both ways, or the analysis cannot tell.
+    Unknown,
+}
+
+impl Trend {
+    /// The opposite trend, if the condition holds.
+    pub(crate) fn reversed_if(self, is_reversed: bool) -> Trend {
+        match self {
+            Trend::Rising if is_reversed => Trend::Falling,
+            Trend::Falling if is_reversed => Trend::Rising,
+            other => other,
+        }
+    }
+
+    /// The trend of a value that rises with both.
+    pub(crate) fn join(self, other: Trend) -> Trend {
+        match (self, other) {
+            (Trend::Flat, only) | (only, Trend::Flat) => only,
+            _ if self == other => self,
+            _ => Trend::Unknown,
+        }
+    }
+}
+
+impl Predicate {
+    /// Its monotonicity in a numeric column.
+    pub(crate) fn trend(&self, column: usize) -> Trend {
+        trend(self.0.node(), column)
+    }
+
+    /// Its value in every row that has these texts in these columns; none if it is null or depends on more.
+    pub(crate) fn given(&self, texts: &[(usize, &str)], steps: &StepBudget) -> Option<bool> {
+        given(self.0.node(), texts, &Source::group(&[], steps))
+    }
+}
+
+fn trend(node: &Node, column: usize) -> Trend {
+    let of = |operand: &Node| trend(operand, column);
+    let difference = |left: &Node, right: &Node| of(left).join(of(right).reversed_if(true));
+    let operands = || {
+        let mut joined = Trend::Flat;
+        node.each_operand(&mut |operand| joined = joined.join(of(operand)));
+        joined
+    };
+    match node {
+        Node::Column(at) if *at == column => Trend::Rising,
+        Node::IsNull { of, .. } if matches!(**of, Node::Column(_)) => Trend::Flat,
+        Node::IsMissing(_) => Trend::Flat,
+        Node::And(_) | Node::Or(_) | Node::Coalesce(_) | Node::Extreme { .. } => operands(),
+        Node::Cast { to: Target::Int { .. } | Target::Single | Target::Float, .. } => operands(),
+        Node::Not(_) | Node::Negate(_) => operands().reversed_if(true),
+        Node::Is { value, negated, .. } => operands().reversed_if(value == negated),
+        Node::Compare { op: Comparison::Greater | Comparison::GreaterOrEqual, left, right } => {
+            difference(left, right)
+        }
+        Node::Compare { op: Comparison::Less | Comparison::LessOrEqual, left, right } => {
+            difference(right, left)
+        }
+        Node::Arithmetic { op: Operator::Add, .. } => operands(),
+        Node::Arithmetic { op: Operator::Subtract, left, right, .. } => difference(left, right),
+        _ => match (operands(), constant_factor(node)) {
+            (Trend::Flat, _) => Trend::Flat,
+            (scaled, Some(factor)) => scaled.reversed_if(factor < 0.0),
+            (_, None) => Trend::Unknown,
+        },
+    }
+}
+
+/// The constant that a node multiplies or divides by.
+fn constant_factor(node: &Node) -> Option<f64> {
+    let constant = |node: &Node| if let Node::Constant(value) = node { value.as_f64() } else { None };
+    match node {
+        Node::Arithmetic { op: Operator::Multiply, left, right, .. } => constant(left).or(constant(right)),
+        Node::Arithmetic { op: Operator::Divide, right, .. } => constant(right),
+        _ => None,
+    }
+}
+
+/// Kleene logic, in which a term that reads other values is unknown. `no_row` only carries the step budget.
+fn given(node: &Node, texts: &[(usize, &str)], no_row: &Source<'_>) -> Option<bool> {
+    let junction = |terms: &[Node], decisive: bool| {
+        let values = Vec::from_iter(terms.iter().map(|term| given(term, texts, no_row)));
+        if values.contains(&Some(decisive)) {
+            Some(decisive)
+        } else {
+            (!values.contains(&None)).then_some(!decisive)
+        }
+    };
+    match node {
+        Node::And(terms) => junction(terms, false),
+        Node::Or(terms) => junction(terms, true),
+        Node::Not(term) => given(term, texts, no_row).map(|value| !value),
+        term => {
+            let mut term = term.clone();
+            substitute(&mut term, texts).then(|| test(&term, no_row).ok())??
+        }
+    }
+}
+
+/// Replaces columns with their texts. Returns whether the node then reads nothing of a row.
+fn substitute(node: &mut Node, texts: &[(usize, &str)]) -> bool {
+    if let Some((_, text)) = texts.iter().find(|(column, _)| *node == Node::Column(*column)) {
+        *node = Node::Constant(Value::Str((*text).to_owned().into()));
+    }
+    let (mut has_operands, mut is_constant) = (false, true);
+    node.each_operand_mut(&mut |operand| {
+        has_operands = true;
+        is_constant &= substitute(operand, texts);
+    });
+    is_constant && (has_operands || matches!(node, Node::Constant(_)))
+}
