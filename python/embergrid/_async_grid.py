@@ -91,7 +91,7 @@ class AsyncGrid:
         rows = sample if reference is None else reference
         file = await self._session.compute(lambda: Reference.of(rows, exported, is_optional=reference is None))
         version, drift = await upload(self._session, name, replace(exported, backend=backend), file, alias, tolerance)
-        return Deployed(name, version.version, alias, list(version.features), list(version.scores()), drift)
+        return Deployed(name, version.version, alias, list(version.features), list(version.columns()), drift)
 
     async def set_alias(self, name: str, alias: str, version: int) -> None:
         """See `Grid.set_alias`."""
@@ -125,11 +125,9 @@ class AsyncGrid:
                     f"the array has {len(rows.names)} columns", f"the model takes {listed(version.features)}"
                 )
             rows.names = list(version.features)
-        scores = version.scores(score)
-        if not isinstance(score, Mapping):
-            bindings = await self._session.run((await self._session.client()).bindings())
-            scores = {column: version.held(column, bindings) or each for column, each in scores.items()}
-        return version, rows, scores
+        client = await self._session.client()
+        bindings = [] if isinstance(score, Mapping) else await self._session.run(client.bindings())
+        return version, rows, version.scores(score, [each for each in bindings if each["model"] == version.name])
 
     async def score_on_write(
         self,
@@ -146,10 +144,11 @@ class AsyncGrid:
         session, client = self._session, await self._session.client()
         scored = AsyncMap(session, name, timezone)
         version = await ModelVersion.resolve(session, model)
-        scores, present = version.scores(score), await self._describe(name)
+        present = await self._describe(name)
         _label_columns.refuse_as_inputs(version.features, [present] if present else [])
         bindings = [each for each in await session.run(client.bindings()) if each["map"] == name]
-        owner = _owner(name, bindings, version.name, {*scores})
+        owner = _owner(name, bindings, version.name, {*version.columns(score)})
+        scores = version.scores(score, [owner] if owner else [])
         binding, held = (owner["name"], owner["outputs"]) if owner else (_binding_name(name, list(scores)), {})
         wanted = {column: each.selector for column, each in scores.items()}
         # A column keeps its class unless the caller names another.

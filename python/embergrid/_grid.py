@@ -204,7 +204,8 @@ class Grid:
         """Creates the map `name` or adds the columns that it lacks, and has a model score every write. Idempotent.
 
         A regression or a binary classifier gets one score column, named like the model (`_` for `-`): the prediction,
-        or the probability of the positive class. With more classes there is a column `model_class` for each.
+        or the probability of the class that the column is named like, or else of the positive one (`1`, `True`, `yes`).
+        Among other texts, `score` must choose. With more classes there is a column `model_class` for each.
         A column keeps its class in later versions and later calls, unless `score` names another. A binding that is
         replaced keeps its `decision`.
 

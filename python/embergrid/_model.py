@@ -69,9 +69,30 @@ class ModelVersion:
     def pinned(self) -> str:
         return f"{self.name}@{self.version}"
 
-    def scores(self, wanted: str | Mapping[str, str] | None = None) -> dict[str, Score]:
-        """Score columns by name. `wanted` is their stem, or gives the label of the element for each."""
-        outputs = [output for output in self.outputs if output["kind"] in ("f32", "f64")] or self.outputs
+    @property
+    def _scored_outputs(self) -> list[_native.OutputInfo]:
+        return [output for output in self.outputs if output["kind"] in ("f32", "f64")] or self.outputs
+
+    def scores(self, wanted: str | Mapping[str, str] | None, bindings: list[_native.BindingInfo]) -> dict[str, Score]:
+        """Score columns by name. One that the bindings write keeps its class, unless `wanted` names another."""
+        scores = {}
+        for column, default in self.columns(wanted).items():
+            score = default if isinstance(wanted, Mapping) else self._held(column, bindings) or default
+            if score is None:
+                labels = self._scored_outputs[0]["labels"]
+                raise InvalidError(
+                    f"the model `{self.name}` has the classes {listed(labels)}, and `{column}` is named like neither",
+                    f'choose one: `score={{"{column}": "{labels[0]}"}}`, or `label=` in `explain`',
+                )
+            scores[column] = score
+        return scores
+
+    def columns(self, wanted: str | Mapping[str, str] | None = None) -> Mapping[str, Score | None]:
+        """The default of each score column; None if it is open which of two classes it holds.
+
+        `wanted` is the stem of their names, or gives the label of the element for each.
+        """
+        outputs = self._scored_outputs
         stem = wanted if wanted and isinstance(wanted, str) else _identifier(self.name)
         labelled, named = {}, {}
         for output in outputs:
@@ -84,12 +105,14 @@ class ModelVersion:
                     f"the model `{self.name}` gives no {listed(unknown)}", f"it gives {listed(labelled)}"
                 )
             return {column: labelled[str(label)] for column, label in wanted.items()}
-        is_binary = len(outputs) == 1 and outputs[0]["is_classifier"] and len(named) == 2
-        return {stem: [*named.values()][-1]} if is_binary or len(named) == 1 else named
+        if len(outputs) == 1 and outputs[0]["is_classifier"] and len(named) == 2:
+            positive = _native.positive_class(outputs[0]["labels"], stem)
+            return {stem: None if positive is None else Score.of(outputs[0], positive)}
+        return {stem: [*named.values()][0]} if len(named) == 1 else named
 
-    def held(self, column: str, bindings: list[_native.BindingInfo]) -> Score | None:
-        """The output that this model's bindings write to that column. Bindings of this version take precedence."""
-        writers = [each for each in bindings if each["model"] == self.name and column in each["outputs"]]
+    def _held(self, column: str, bindings: list[_native.BindingInfo]) -> Score | None:
+        """The output that these bindings write to that column. Bindings of this version take precedence."""
+        writers = [each for each in bindings if column in each["outputs"]]
         writers = [each for each in writers if each["model_version"] == self.version] or writers
         selectors = sorted({each["outputs"][column] for each in writers})
         if not selectors:

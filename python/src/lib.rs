@@ -30,7 +30,7 @@ mod _native {
     use super::{
         client::{Client, connect},
         inference::{column_kind, feature_kind},
-        label::canonical_label,
+        label::{canonical_label, positive_class},
         map::Map,
         runtime::{Call, Completions, Runtime, Task},
         sql::SqlRows,

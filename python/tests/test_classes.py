@@ -56,16 +56,31 @@ def test_a_challenger_of_another_library_replaces_the_champion(grid, name, promo
 
 def test_a_column_keeps_its_class_when_it_is_bound_again(grid, name, promote, bind):
     promote(classifier("legit", "risky"))
-    bind()
+    bind(score={name: "risky"})
     promote(second := classifier("risky", "safe"))
     assert_close(scored(bind())[name], probability(second, "risky"))
 
     numbered = xgboost.XGBClassifier(**TREES).fit(X, HIGH)
     lacking = grid.deploy(name, numbered, sample=X[::30]).version
-    with pytest.raises(embergrid.InvalidError, match="no label `risky`"):
+    with pytest.raises(embergrid.InvalidError, match="holds `probabilities.risky`"):
         bind(model=f"{name}@{lacking}")
     promote(numbered, classes=["risky", "safe"])
     assert_close(scored(bind())[name], probability(numbered, 0))
+
+
+def test_no_class_is_chosen_by_its_position_among_texts(grid, name, promote, bind):
+    def explain():
+        return requests.post(f"http://{grid.address}/v1/models/{name}/explain", json=[{"x": 1}], timeout=60)
+
+    promote(model := classifier("fraud", "legit"))
+    for call in [bind, lambda: grid.predict(name, X), lambda: grid.explain(name, X)]:
+        with pytest.raises(embergrid.InvalidError, match="`fraud`, `legit`"):
+            call()
+    assert explain().status_code == 400
+    assert_close(scored(bind(score="fraud", model=name))["fraud"], probability(model, "fraud"))
+    promote(model := classifier(name, "zero"))
+    assert_close(grid.predict(name, X)[name], probability(model, name))
+    assert explain().json()["output"] == f"probabilities.{name}"
 
 
 def test_a_new_class_gets_a_column_that_tells_its_sign(name, promote, bind):
@@ -79,7 +94,7 @@ def test_a_new_class_gets_a_column_that_tells_its_sign(name, promote, bind):
 def test_the_binding_of_another_model_is_not_taken_over(grid, name, promote, bind):
     promote(classifier("a", "b", "c"))
     grid.deploy(f"{name}-other", classifier("a", "b"), sample=X[::30])
-    bind(model=f"{name}-other", score="p_a")
+    bind(model=f"{name}-other", score={"p_a": "a"})
     with pytest.raises(embergrid.ConflictError, match="`p_a` is written by"):
         bind(score="p")
 
@@ -125,7 +140,7 @@ def test_lightgbm_lists_go_to_the_columns_of_the_frame(grid, name):
 
 def test_predict_gives_the_class_that_the_bound_column_holds(grid, name, promote, bind):
     promote(classifier("clean", "fraud"))
-    bind()
+    bind(score={name: "fraud"})
     promote(second := classifier("fraud", "ok"))
     assert_close(grid.predict(f"{name}@champion", X)[name], probability(second, "fraud"))
     assert_close(grid.predict(name, X, score={name: "ok"})[name], probability(second, "ok"))

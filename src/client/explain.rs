@@ -39,7 +39,7 @@ impl Client {
     /// Explains a score for packed rows that are not stored. Models, rows, errors and the grant are as in [`Client::predict`].
     ///
     /// `score` is named as in a binding, such as `probabilities.fraud`. The default is the model's only score; with two classes, the
-    /// probability of the second.
+    /// probability of the positive one. Of two texts, that is the one that the model is named like.
     pub async fn explain(
         &self,
         model: &str,

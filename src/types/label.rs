@@ -26,6 +26,27 @@ pub fn canonical_label(label: &str) -> &str {
     }
 }
 
+/// The index of the only class that a column or a model is named like, in any case and punctuation.
+pub fn named_class(labels: &[impl AsRef<str>], name: &str) -> Option<usize> {
+    let name = word(name).to_lowercase();
+    let mut named = (0..labels.len()).filter(|at| word(labels[*at].as_ref()).to_lowercase() == name);
+    named.next().filter(|_| named.next().is_none())
+}
+
+/// The index of the positive one of two classes, whatever their order: the one that the score is [named like](named_class), or else
+/// the greater number, `true`, `yes`, or `x` beside `not x`. None for other texts, and for another number of classes.
+pub fn positive_class(labels: &[impl AsRef<str>], score: Option<&str>) -> Option<usize> {
+    let [first, second] = labels else { return None };
+    let pair = [first, second].map(|label| label.as_ref().to_lowercase());
+    let number = |label: &str| canonical_label(label).parse::<f64>().ok();
+    let is_positive = |label: &str, other: &str| match number(label).zip(number(other)) {
+        Some((label, other)) => label > other,
+        None => (label, other) == ("yes", "no") || word(other) == word(&format!("not {label}")),
+    };
+    let named = score.and_then(|score| named_class(labels, score));
+    named.or_else(|| (0..2).find(|at| is_positive(&pair[*at], &pair[1 - at])))
+}
+
 /// A different word of letters, digits and `_` for each label: `AA`, `AA_plus`, `AA_minus`.
 ///
 /// No word depends on the order of the labels. Those that would be the same get a hash of their label.
@@ -79,6 +100,23 @@ mod tests {
         let words = label_words(&["a b", "a_b", "a/b"]);
         assert!(words[1] == "a_b" && words[0] != words[1] && words[0] != words[2], "{words:?}");
         assert_eq!(label_words(&["a/b", "a b"]), [words[2].clone(), words[0].clone()]);
+    }
+
+    #[test]
+    fn the_positive_class_does_not_depend_on_the_order() {
+        for [positive, negative] in [
+            ["Fraud", "legit"],
+            ["1", "-1"],
+            ["10", "9.0"],
+            ["True", "False"],
+            ["Yes", "No"],
+            ["late", "not_late"],
+        ] {
+            assert_eq!(positive_class(&[positive, negative], Some("fraud")), Some(0), "{positive}");
+            assert_eq!(positive_class(&[negative, positive], Some("fraud")), Some(1), "{positive}");
+        }
+        assert_eq!(positive_class(&["fraud", "legit"], Some("risk")), None);
+        assert_eq!(positive_class(&["0", "1", "2"], None), None);
     }
 
     #[test]

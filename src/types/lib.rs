@@ -35,7 +35,7 @@ pub use id::{
     RequestId, RowVersion, SchemaId, Seq, SessionId, SplitId, SupervisorTerm,
 };
 pub use key::{Key, KeyError, KeyKind, KeyRef, MAX_KEY_BYTES, affinity_of, placement_hash};
-pub use label::{canonical_label, class_number, is_same_class, label_words};
+pub use label::{canonical_label, class_number, is_same_class, label_words, named_class, positive_class};
 pub use local_path::check_local_path;
 pub use name::{MAX_NAME_CHARS, check_name, unversioned};
 pub use offset::Offset;

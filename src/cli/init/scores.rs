@@ -3,7 +3,7 @@
 use super::{existing::Existing, table::Table};
 use embergrid_base::{
     row::Kind,
-    types::{Error, Result, label_words},
+    types::{Error, Result, label_words, positive_class},
 };
 use embergrid_core::catalog::{ElementKind, OutputSignature, Quantity};
 
@@ -32,13 +32,13 @@ pub(super) struct Score {
 #[derive(Clone, Copy, PartialEq)]
 enum Stored {
     None,
-    /// The positive class of a binary classifier.
-    Second,
+    /// The positive class of a binary classifier, by its index among the labels.
+    Positive(usize),
     All,
 }
 
 impl Scores {
-    /// Stores the float outputs (only the second of two classes), or the labels if there are no floats.
+    /// Stores the float outputs (only the positive one of two classes, if their labels tell it), or the labels if there are no floats.
     pub(super) fn choose(table: &Table, outputs: &[OutputSignature]) -> Result<Scores> {
         let mut scores = Scores { columns: Vec::new(), labelled: Vec::new() };
         let few: Vec<_> =
@@ -47,9 +47,10 @@ impl Scores {
         let has_numbers = few.iter().any(|output| is_number(output));
         let has_label = outputs.iter().any(|output| !is_number(output) && output.elements.len() == 1);
         for output in few {
-            let stored = match output.elements.len() {
+            let is_classifier = has_label || !output.is_numbered() || output.negative_class.is_some();
+            let stored = match positive_class(&Vec::from_iter(output.labels()), None) {
                 _ if has_numbers && !is_number(output) => Stored::None,
-                2 if has_label || !output.is_numbered() => Stored::Second,
+                Some(at) if is_classifier => Stored::Positive(at),
                 _ => Stored::All,
             };
             scores.add(table, output, outputs, stored);
@@ -79,10 +80,10 @@ impl Scores {
     }
 
     fn add(&mut self, table: &Table, output: &OutputSignature, outputs: &[OutputSignature], stored: Stored) {
-        let (of, elements) = (&output.name, &output.elements);
-        // The negative class has no element, and gets no column.
-        let first = output.negative_class.iter().len();
-        for (at, word) in label_words(elements).into_iter().enumerate() {
+        // A class without an element gets a column only if it is stored.
+        let first = usize::from(output.negative_class.is_some() && stored == Stored::Positive(1));
+        let (of, elements) = (&output.name, Vec::from_iter(output.labels().skip(first)));
+        for (at, word) in label_words(&elements).into_iter().enumerate() {
             let name = match elements[at].starts_with(char::is_alphabetic) {
                 _ if elements.len() == 1 => plain(single_name(of)),
                 true => word,
@@ -92,7 +93,7 @@ impl Scores {
                 name: self.free_name(table, name),
                 kind: column_kind(output.kind),
                 element: Quantity::new(output, first + at, outputs).to_string(),
-                stored: stored == Stored::All || (stored == Stored::Second && at == 1),
+                stored: stored == Stored::All || stored == Stored::Positive(first + at),
             });
         }
         if output.negative_class.is_some() || (elements.len() > 1 && !output.is_numbered()) {

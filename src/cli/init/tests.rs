@@ -172,6 +172,14 @@ fn scores_are_the_numbers_that_the_model_gives() {
             score("so_so", "probabilities.so so", true)
         ]
     );
+    let sigmoid =
+        OutputSignature { negative_class: Some("fraud".into()), ..output("p", ElementKind::F32, &["legit"]) };
+    for texts in [output("p", ElementKind::F32, &["fraud", "legit"]), sigmoid] {
+        assert_eq!(
+            chosen(&[texts]).unwrap(),
+            [score("fraud", "probabilities.fraud", true), score("legit", "probabilities.legit", true)]
+        );
+    }
     assert_eq!(
         chosen(&[output("p", ElementKind::F32, &["3", "5", "7"])]).unwrap()[1],
         score("p_5", "probabilities.5", true)

@@ -10,7 +10,7 @@ use crate::{
 };
 use embergrid_base::{
     row::{Kind, RowRef, Scalar, Schema},
-    types::{Error, Key, Result, shown_name},
+    types::{Error, Key, Result, positive_class, shown_name},
 };
 
 /// The most scores that an error suggests.
@@ -117,18 +117,11 @@ impl OutputPlan {
     }
 
     /// The score of a version that `output` names, as in a binding file. The default is its only score; with two classes, that is the
-    /// probability of the second.
+    /// probability of the [positive](positive_class) one.
     pub fn explained(model: &ModelVersion, output: Option<&str>) -> Result<OutputPlan> {
-        let Some(text) = output else {
-            let is_default = |score: &OutputPlan| {
-                let output = &model.outputs[score.output];
-                let is_binary = output.role == OutputRole::Probabilities && output.elements.len() == 2;
-                output.is_continuous() && !(is_binary && score.element == 0)
-            };
-            let defaults = OutputPlan::all(model).into_iter().filter(is_default).take(MAX_SUGGESTED);
-            return only(&Vec::from_iter(defaults.map(|score| (score.quantity(model).to_string(), score))));
-        };
-        let Location { output, element, is_complement } = Quantity::select(text, model)?.locate(model)?;
+        let quantity =
+            output.map_or_else(|| only(&default_scores(model)), |text| Quantity::select(text, model))?;
+        let Location { output, element, is_complement } = quantity.locate(model)?;
         Ok(OutputPlan { column: 0, kind: Kind::F64, output, element, is_complement })
     }
 
@@ -147,9 +140,19 @@ impl OutputSignature {
     }
 }
 
-fn only<T: Copy>(scores: &[(String, T)]) -> Result<T> {
+/// The first scores of a version that can be explained, by name, without the negative one of two classes.
+fn default_scores(model: &ModelVersion) -> Vec<(String, Quantity)> {
+    let scores = model.outputs.iter().filter(|output| output.is_continuous()).flat_map(|output| {
+        let positive = positive_class(&output.classes(), Some(&model.name));
+        let labels = positive.map_or(0..output.labels().count(), |at| at..at + 1);
+        labels.map(|at| Quantity::new(output, at, &model.outputs))
+    });
+    scores.take(MAX_SUGGESTED).map(|score| (score.to_string(), score)).collect()
+}
+
+fn only<T: Clone>(scores: &[(String, T)]) -> Result<T> {
     match scores {
-        [(_, only)] => Ok(*only),
+        [(_, only)] => Ok(only.clone()),
         [] => Err(Error::invalid("there is no score to explain").hint(suggest(scores))),
         _ => Err(Error::invalid("there are several scores to explain").hint(suggest(scores))),
     }

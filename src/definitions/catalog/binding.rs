@@ -113,7 +113,7 @@ impl Binding {
                 (before.spec.outputs.get(column) == Some(text) || held.to_string() == *text)
                     .then(|| held.clone())
             });
-            let quantity = kept.map_or_else(|| Quantity::select(text, model), Ok);
+            let quantity = kept.map_or_else(|| Quantity::select_for(column, text, model), Ok);
             Ok((column.clone(), quantity.map_err(|error| error.within(format_args!("[outputs] {column}")))?))
         };
         spec.outputs.iter().map(resolve).collect()

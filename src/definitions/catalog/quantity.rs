@@ -8,7 +8,9 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::{ModelVersion, OutputRole, OutputSignature, change::listing};
-use embergrid_base::types::{Error, Result, class_number, is_same_class, nearest};
+use embergrid_base::types::{
+    Error, Result, canonical_label, class_number, is_same_class, named_class, nearest,
+};
 
 /// One value that a model gives for a row, such as the probability of the class `fraud`. It is displayed as a binding file names it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,6 +68,30 @@ impl Quantity {
             Some(Quantity::new(view.output, at, &model.outputs))
         };
         views.iter().find_map(select).ok_or_else(|| unknown(text, &views, model))
+    }
+
+    /// As [`select`](Self::select), for a score column. Refuses a position if the column is named like another class.
+    pub(super) fn select_for(column: &str, text: &str, model: &ModelVersion) -> Result<Quantity> {
+        let quantity = Quantity::select(text, model)?;
+        if !quantity.is_text_by_position(text) {
+            return Ok(quantity);
+        }
+        let output = &model.outputs[quantity.locate(model)?.output];
+        let named = named_class(&Vec::from_iter(output.labels()), column);
+        match named.map(|at| Quantity::new(output, at, &model.outputs)).filter(|named| *named != quantity) {
+            Some(named) => Err(Error::invalid(format!(
+                "`{text}` is `{quantity}`, but the column is named like another class"
+            ))
+            .hint(format!("name the class: `{named}`"))),
+            None => Ok(quantity),
+        }
+    }
+
+    /// Whether it is a class whose label is a text, and `selector` has chosen it without that label.
+    pub(super) fn is_text_by_position(&self, selector: &str) -> bool {
+        let Element::Label { label, .. } = &self.element else { return false };
+        let is_text = canonical_label(label).parse::<f64>().is_err();
+        self.role == OutputRole::Probabilities && is_text && !selector.ends_with(&format!(".{label}"))
     }
 
     /// Finds the quantity in a version. Fails if that lacks the class, or gives another kind of output.

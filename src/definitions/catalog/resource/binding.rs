@@ -116,6 +116,7 @@ impl Kind for BindingSpec {
                 "stored rows get its scores when they are written again, or from `embergrid job score {map} --binding {name}`; the scores behind decisions stay"
             ));
         }
+        changes.extend(classes_by_position(after));
         changes.extend(decision_changes(before, after));
         changes.extend(before.and_then(|before| dropped_reasons(before, after)));
         changes.extend(before.and_then(|before| pin_change(before, after)));
@@ -127,6 +128,16 @@ impl Kind for BindingSpec {
         }
         changes
     }
+}
+
+/// The classes that the spec has chosen by their position among texts, which is an accident of the alphabet.
+fn classes_by_position(binding: &Binding) -> impl Iterator<Item = String> {
+    binding.spec.outputs.iter().filter_map(|(column, text)| {
+        let held = binding.quantities.get(column).filter(|held| held.is_text_by_position(text))?;
+        Some(format!(
+            "warning: `{column}` holds `{held}`, which `{text}` chooses by position: name the class instead"
+        ))
+    })
 }
 
 /// The stage of the candidate, and the start or the end of its guards.

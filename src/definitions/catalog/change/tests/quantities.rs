@@ -78,6 +78,17 @@ fn a_position_stands_for_the_class_that_it_had() {
 }
 
 #[test]
+fn a_position_cannot_contradict_the_name_of_its_column() {
+    let classes = ["malignant", "normal"];
+    for (output, text) in [(classifier("p", &classes), "p[1]"), (sigmoid("p", classes), "p")] {
+        let mut bound = Bound::new(output, "probabilities[0]");
+        let refusal = bound.bind("cancer@2", text).unwrap_err();
+        assert_eq!(refusal.hint.as_deref(), Some("name the class: `probabilities.malignant`"));
+        bound.bind("cancer@2", "probabilities.normal").unwrap();
+    }
+}
+
+#[test]
 fn a_challenger_may_call_its_output_otherwise_and_give_one_of_two_classes() {
     for (at, text) in ["output_probability[0]", "output_probability[1]"].into_iter().enumerate() {
         let mut bound = Bound::new(classifier("output_probability", &["False", "True"]), text);
