@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import hashlib
 import json
-import re
 import warnings
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
@@ -14,7 +12,7 @@ from typing import Any, Literal
 
 import pyarrow as pa
 
-from . import _label_columns, _native, _schema, _settings
+from . import _label_columns, _schema, _scoring, _settings
 from ._async_map import AsyncMap
 from ._binding import AsyncBinding
 from ._explanation import Explanation
@@ -27,8 +25,6 @@ from ._settings import Address, File
 from ._sql import AsyncQuery
 from ._values import MILLISECOND, Seconds, Zone, duration
 from .errors import InvalidError, NotFoundError
-
-MAX_NAME = 64
 
 
 async def connect_async(
@@ -144,47 +140,58 @@ class AsyncGrid:
         session, client = self._session, await self._session.client()
         scored = AsyncMap(session, name, timezone)
         version = await ModelVersion.resolve(session, model)
-        present = await self._describe(name)
-        _label_columns.refuse_as_inputs(version.features, [present] if present else [])
+        present, rows = await self._describe(name), wrap(sample)
         bindings = [each for each in await session.run(client.bindings()) if each["map"] == name]
-        owner = _owner(name, bindings, version.name, {*version.columns(score)})
+        owner = _scoring.find_owner(name, bindings, version.name, [*version.columns(score)])
         scores = version.scores(score, [owner] if owner else [])
-        binding, held = (owner["name"], owner["outputs"]) if owner else (_binding_name(name, list(scores)), {})
-        wanted = {column: each.selector for column, each in scores.items()}
-        # A column keeps its class unless the caller names another.
-        outputs = held | wanted if isinstance(score, Mapping) else wanted | held
-        if deadline is None:
-            deadline_ms = await self._suggested_deadline_ms(version)
-        else:
-            deadline_ms = duration("deadline", deadline) // MILLISECOND
-        definition = {
-            "name": binding,
+        spec = (await self.get("binding", owner["name"]))["spec"] if owner else await self._defaults(version, present)
+        spec |= {
             "map": name,
             "model": model if "@" in model else version.pinned,
-            "deadline_ms": deadline_ms,
-            "on_deadline": "store_unscored" if present and "rolling" in present["spec"] else None,
-            "features": {key: "__key"} if key in version.features else None,
-            "outputs": outputs,
+            "features": _scoring.features(spec, version, key),
+            "outputs": _scoring.outputs(spec, owner["outputs"] if owner else {}, scores),
         }
+        if deadline is not None:
+            spec["deadline_ms"] = duration("deadline", deadline) // MILLISECOND
+        read = [feature for feature in version.features if feature == key or feature not in spec["features"]]
+        _label_columns.refuse_as_inputs(read, [present] if present else [])
+        kinds = await version.feature_kinds(session, _schema.feature_columns(version, read, rows, present))
+        schema = _schema.plan(name, key, rows, {feature: kinds[feature] for feature in read}, scores, present)
         if owner:
-            # Sections that are not generated here, such as `decision`, stay.
-            spec = (await self.get("binding", binding))["spec"]
-            definition = {section: value for section, value in spec.items() if isinstance(value, dict)} | definition
-            if deadline is None:
-                definition["deadline_ms"] = max(deadline_ms or 0, spec.get("deadline_ms") or 0) or None
-        rows = wrap(sample)
-        features = await version.feature_kinds(session, _schema.feature_columns(version, rows, present))
-        if schema := _schema.plan(name, key, rows, features, scores, present):
-            await session.run(client.create_map(name, to_json(schema)))
-        changes, unscored = await session.run(client.apply_binding(to_json(definition)))
+            scored.defined = await self._change_scoring(owner["name"], spec, schema)
+        else:
+            changes = await self._start_scoring(_scoring.binding_name(name, list(scores)), spec, schema)
+            scored.defined = Defined("changed" if present else "created", changes)
+        await session.open(name)
+        return scored
+
+    async def _defaults(self, version: ModelVersion, present: Resource | None) -> dict[str, Any]:
+        """The settings of a new binding."""
+        on_deadline = "store_unscored" if present and "rolling" in present["spec"] else None
+        return {"deadline_ms": await self._suggested_deadline_ms(version), "on_deadline": on_deadline}
+
+    async def _start_scoring(self, binding: str, spec: dict[str, Any], schema: dict[str, Any] | None) -> list[str]:
+        """Applies the schema, if any, and creates the binding. Returns the changes."""
+        session, client, name = self._session, await self._session.client(), spec["map"]
+        altered = (await session.run(client.create_map(name, to_json(schema))))[1] if schema else []
+        changes, unscored = await session.run(client.apply_binding(to_json({"name": binding, **spec})))
         for change in changes:
             if change.startswith("warning: "):
                 warnings.warn(change.removeprefix("warning: "), stacklevel=2)
-        if unscored and not owner:
+        if unscored:
             command = f"embergrid job score {name} --binding {binding} --addr {self.address}"
             warnings.warn(f"{unscored:,} stored rows lack the score: put them again, or run `{command}`", stacklevel=2)
-        await session.open(name)
-        return scored
+        return altered + changes
+
+    async def _change_scoring(self, binding: str, spec: dict[str, Any], schema: dict[str, Any] | None) -> Defined:
+        """Applies the schema, if any, and an existing binding atomically. Warns of every change."""
+        applied = await self.apply({"map": {spec["map"]: schema} if schema else {}, "binding": {binding: spec}})
+        changed = [each for each in applied if each.outcome != "unchanged"]
+        for each in changed:
+            head = f"altered the {each.resource['kind']} `{each.resource['name']}`"
+            warnings.warn("\n  ".join([head, *each.diff, *each.changes]), stacklevel=2)
+        lines = [line for each in changed for line in each.diff + each.changes]
+        return Defined("changed" if changed else "unchanged", lines)
 
     async def _suggested_deadline_ms(self, model: ModelVersion) -> int | None:
         versions = (await self.get("model", model.name))["status"]["versions"]
@@ -322,26 +329,3 @@ class AsyncGrid:
 
     def __repr__(self) -> str:
         return f"<embergrid.AsyncGrid {self.address}>"
-
-
-def _owner(
-    map_name: str, bindings: list[_native.BindingInfo], model: str, columns: set[str]
-) -> _native.BindingInfo | None:
-    """The binding to replace: the one with exactly these columns, or our own of the same model with some of them."""
-    # Only hashed names are certainly generated: users also name their bindings `map-score`.
-    own_name = re.compile(re.escape(map_name[: MAX_NAME - 9]) + "-[0-9a-f]{8}")
-    for binding in bindings:
-        written = {*binding["outputs"]}
-        if written == columns or (
-            binding["model"] == model and written & columns and own_name.fullmatch(binding["name"])
-        ):
-            return binding
-    return None
-
-
-def _binding_name(map_name: str, scores: list[str]) -> str:
-    """`map-score` where that is a valid and unambiguous name. Names of bindings are global."""
-    name = f"{map_name}-{''.join(scores)}"
-    if len(scores) == 1 and scores[0].isidentifier() and name.isascii() and len(name) <= MAX_NAME:
-        return name
-    return f"{map_name[: MAX_NAME - 9]}-{hashlib.sha256(repr((map_name, scores)).encode()).hexdigest()[:8]}"

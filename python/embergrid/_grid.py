@@ -206,15 +206,17 @@ class Grid:
         A regression or a binary classifier gets one score column, named like the model (`_` for `-`): the prediction,
         or the probability of the class that the column is named like, or else of the positive one (`1`, `True`, `yes`).
         Among other texts, `score` must choose. With more classes there is a column `model_class` for each.
-        A column keeps its class in later versions and later calls, unless `score` names another. A binding that is
-        replaced keeps its `decision`.
+        A column keeps its class in later versions and later calls, unless `score` names another.
+
+        A later call changes only what its arguments say: the binding keeps its features, rules and settings. Each
+        change comes as a warning and in the map's `defined`, also a `model` that undoes a promotion or a rollback.
 
         Args:
             key: The sample's column or index that identifies a row.
             model: `name@alias` follows the alias. `name@2` stays with that version, `name` with the current highest.
             sample: Rows as they will be written, for their names and types. They are not stored.
             score: Another name for the scores, or the class for each column: `{"risk": "malignant"}`.
-            deadline: Seconds that a write waits for its score. Default: 0.05, or more for a slow model.
+            deadline: Seconds that a write waits for its score. At first 0.05 by default, or more for a slow model.
             timezone: The zone of times that have none, in all writes through the returned map.
 
         Raises:

@@ -20,7 +20,7 @@ class Map:
     An `affinity` is a part of the key that keeps related rows in one partition.
 
     Attributes:
-        defined: What `Grid.create_map` did, if it returned this map; otherwise None.
+        defined: What `Grid.create_map` or `Grid.score_on_write` did, if it returned this map; otherwise None.
     """
 
     def __init__(self, rows: AsyncMap) -> None:

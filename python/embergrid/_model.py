@@ -35,6 +35,10 @@ class Score(NamedTuple):
         element = at - (len(output["labels"]) - output["width"])
         return Score(output["selectors"][at], output["kind"], f"{output['name']}[{max(element, 0)}]", element < 0)
 
+    def matches(self, selector: str) -> bool:
+        """Whether a selector names it, in any spelling of its label."""
+        return _canonical(self.selector) == _canonical(selector)
+
     def read(self, elements: pa.Table) -> pa.ChunkedArray:
         values = elements[self.element]
         return pc.subtract(pa.scalar(1, values.type), values) if self.is_complement else values
@@ -121,7 +125,7 @@ class ModelVersion:
         if len({_canonical(selector) for selector in selectors}) > 1:
             raise InvalidError(f"the columns `{column}` of several maps hold {listed(selectors)}", hint)
         given = [Score.of(output, at) for output in self.outputs for at in range(len(output["labels"]))]
-        same = [each for each in given if _canonical(each.selector) == _canonical(selectors[0])]
+        same = [each for each in given if each.matches(selectors[0])]
         if not same:
             raise InvalidError(f"the column `{column}` holds `{selectors[0]}`, which `{self.pinned}` lacks", hint)
         return next((each for each in same if each.selector == selectors[0]), same[0])

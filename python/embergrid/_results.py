@@ -113,7 +113,7 @@ class Applied:
 
 @dataclass(slots=True)
 class Defined:
-    """The result of `create_map`. Each of the `changes` names a change and its effect on rows and windows."""
+    """The result of `create_map` or `score_on_write`. The `changes` name each change and its effect."""
 
     outcome: Literal["created", "changed", "unchanged"]
     changes: list[str]

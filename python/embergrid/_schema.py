@@ -15,9 +15,10 @@ from ._resources import Resource
 from .errors import ConflictError, InvalidError
 
 
-def feature_columns(model: ModelVersion, sample: Frame, present: Resource | None) -> list[Column]:
-    """The model's features: as the map has them, else as the sample does."""
-    kinds = _column_types(present)
+def feature_columns(model: ModelVersion, read: list[str], sample: Frame, present: Resource | None) -> list[Column]:
+    """The model's features. Those that are `read` from columns are as the map has them, else as the sample does."""
+    computed = {name: "f64" if kind == "f32" else kind for name, kind in model.features.items() if name not in read}
+    kinds = _column_types(present) | computed
     return [
         TypedColumn(name, pa.nulls(0), kinds[name]) if name in kinds else sample.column(name, "feature")
         for name in model.features

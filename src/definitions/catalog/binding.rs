@@ -35,6 +35,8 @@ pub struct Binding {
     pub former: Vec<FormerBinding>,
     /// The revision that a rollback returns to.
     pub previous: Option<u32>,
+    /// Whether a promotion or a rollback has chosen its model version.
+    pub is_pinned: bool,
     /// The alias that it followed until a promotion or a rollback pinned its version.
     pub left_alias: Option<ModelReference>,
     /// The revision that is tried beside it.
@@ -75,6 +77,7 @@ impl Binding {
             read_by,
             former,
             previous: None,
+            is_pinned: false,
             left_alias: None,
             candidate: None,
         }

@@ -27,8 +27,9 @@ pub(in crate::catalog) fn apply(catalog: &mut Catalog, file: BindingFile) -> Res
     }
     let mut binding = define(catalog, file, before, before)?;
     if let Some(before) = before {
-        let left_alias = before.left_alias.clone().filter(|_| before.spec.model == binding.spec.model);
-        binding = Binding { left_alias, ..before.succeeded_by(binding) };
+        let is_pinned = before.is_pinned && before.spec.model == binding.spec.model;
+        let left_alias = before.left_alias.clone().filter(|_| is_pinned);
+        binding = Binding { is_pinned, left_alias, ..before.succeeded_by(binding) };
     }
     install(catalog, binding);
     Ok(())

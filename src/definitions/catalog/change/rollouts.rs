@@ -191,7 +191,7 @@ impl Rollout<'_> {
     fn install(&mut self, binding: Binding, event: String) -> Result<()> {
         revision_log::record(&mut self.catalog, &binding, Event::new(self.at, event));
         let left_alias = self.stable.alias().or(self.stable.left_alias.as_ref()).cloned();
-        bindings::install(&mut self.catalog, Binding { left_alias, ..binding });
+        bindings::install(&mut self.catalog, Binding { is_pinned: true, left_alias, ..binding });
         bindings::claim_columns(&mut self.catalog, &self.stable.name)
     }
 }

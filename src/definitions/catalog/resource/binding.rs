@@ -195,9 +195,9 @@ fn differences(stable: &Binding, candidate: &Binding) -> Vec<String> {
 
 /// The start or the end of a pin by a promotion or a rollback. A file from before that would undo it unnoticed.
 fn pin_change(before: &Binding, after: &Binding) -> Option<String> {
-    match (&before.left_alias, &after.left_alias) {
-        (_, Some(alias)) => Some(format!("its version is pinned: it no longer follows `{alias}`")),
-        (Some(_), None) if before.model() != after.model() => Some(format!(
+    match &after.left_alias {
+        Some(alias) => Some(format!("its version is pinned: it no longer follows `{alias}`")),
+        None if before.is_pinned && !after.is_pinned && before.model() != after.model() => Some(format!(
             "this replaces `{}`, which a promotion or a rollback had pinned",
             before.spec.model.as_ref()?
         )),

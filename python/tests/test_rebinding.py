@@ -1,0 +1,51 @@
+"""A repeated `score_on_write` changes only what it is told to, and shows it."""
+
+import pytest
+
+import embergrid
+
+pytestmark = pytest.mark.filterwarnings("error:altered the")
+
+
+def test_a_new_column_leaves_the_binding_alone(grid, name, bind, frame):
+    assert bind(frame).defined.outcome == "created"
+    stored, binding = grid.get("map", name), grid.get("binding", f"{name}-risk")
+    stored["spec"]["scores"].append({"name": "safe", "type": "f64"})
+    binding["spec"] |= {"features": {"amount": "amount / 100"}, "mode": "async", "nan": "pass", "deadline_ms": 7}
+    binding["spec"] |= {"outputs": {"risk": "probabilities[1]", "safe": "probabilities[0]"}}
+    grid.apply([stored, binding])
+    before = grid.get("binding", binding["name"])
+
+    assert bind(frame, deadline=None).defined.outcome == "unchanged"
+    with pytest.warns(UserWarning, match="(?s)altered the map.*channel"):
+        bind(frame.assign(channel="web"), deadline=None)
+    assert grid.get("binding", binding["name"]) == before
+    with pytest.warns(UserWarning, match="- deadline_ms = 7"):
+        assert "+ deadline_ms = 2000" in bind(frame, deadline=2).defined.changes
+    assert grid.get("binding", binding["name"])["spec"] == before["spec"] | {"deadline_ms": 2000}
+
+
+def test_a_feature_with_an_expression_needs_no_column(grid, name, bind, frame):
+    cents = frame.rename(columns={"amount": "cents"})
+    grid.create_map(name, key={"name": "id", "type": "i64"}, sample=cents, scores=[{"name": "risk", "type": "f64"}])
+    spec = {"model": "risk@champion", "features": {"amount": "cents / 100"}, "outputs": {"risk": "probabilities.1"}}
+    grid.apply({"binding": {name: {"map": name, **spec}}})
+    assert bind(cents, deadline=None).defined.outcome == "unchanged"
+
+
+@pytest.mark.parametrize("tag", ["champion", "1"])
+def test_a_promotion_or_a_rollback_is_not_undone_in_silence(grid, name, bind, frame, model, tag):
+    for alias in ["champion", "challenger"]:
+        grid.deploy(name, model, sample=frame.head(10), alias=alias)
+    bind(frame, model=f"{name}@{tag}")
+    binding = grid.binding(f"{name}-{name}")
+    binding.shadow(f"{name}@2")
+    before = grid.get("map", name)
+    with pytest.raises(embergrid.ConflictError, match="candidate"):
+        bind(frame.assign(channel="web"), model=f"{name}@2")
+    assert grid.get("map", name) == before
+
+    for pin in [binding.promote, binding.rollback]:
+        pin()
+        with pytest.warns(UserWarning, match=f"replaces `{name}@2`, which a promotion or a rollback had pinned"):
+            bind(frame, model=f"{name}@{tag}")
