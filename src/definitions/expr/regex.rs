@@ -1,9 +1,9 @@
 //! Regular expressions, in the part of RE2's syntax that compiles in bounded time.
 //!
-//! A Pike VM matches them: it keeps no state between rows, and its work is at most its states times the bytes of the text.
+//! A Pike VM matches them: it keeps no state between rows, and its work is at most its edges times the bytes of the text.
 
 use regex_automata::{
-    nfa::thompson::{Config, WhichCaptures, pikevm::PikeVM},
+    nfa::thompson::{Compiler, Config, State, WhichCaptures, pikevm::PikeVM},
     util::syntax,
 };
 use regex_syntax::ast::{
@@ -15,7 +15,7 @@ use super::{eval::Fault, node::Node, scope::Source};
 
 /// The memory of all regular expressions of one expression, update or statement, in bytes.
 pub(super) const MAX_BYTES: usize = 64 << 10;
-pub(super) const TOO_LARGE: &str = "regular expressions may compile to 64 KiB together";
+pub(super) const TOO_LARGE: &str = "regular expressions may compile to 64 KiB together; test a length with LENGTH(text), not with `.{1,255}`";
 /// The deepest nesting, which bounds the recursion of the compiler.
 const MAX_NESTING: u32 = 24;
 /// The most characters of a range whose case is ignored. Case folding visits each of them.
@@ -29,6 +29,10 @@ pub(super) struct Regex {
     pattern: Box<str>,
     ignores_case: bool,
     machine: PikeVM,
+    /// The most steps for one byte of a text.
+    byte_steps: usize,
+    /// The most bytes that a search reads, if the pattern is anchored and its matches have a maximum length.
+    reach: Option<usize>,
 }
 
 impl PartialEq for Regex {
@@ -46,16 +50,20 @@ impl Regex {
         let tree = tree.map_err(|error| error.kind().to_string())?;
         let translated =
             ast::visit(&tree, Translator { pattern, ignores_case, copied: 0, out: String::new() })?;
-        let machine = PikeVM::builder()
-            .syntax(syntax::Config::new().case_insensitive(ignores_case).dot_matches_new_line(true))
-            .thompson(
+        let syntax = syntax::Config::new().case_insensitive(ignores_case).dot_matches_new_line(true);
+        let hir = syntax::parse_with(&translated, &syntax).map_err(|error| error.to_string())?;
+        let machine = Compiler::new()
+            .configure(
                 Config::new().which_captures(WhichCaptures::Implicit).nfa_size_limit(Some(2 * MAX_BYTES)),
             )
-            .build(&translated)
+            .build_from_hir(&hir)
+            .and_then(PikeVM::new_from_nfa)
             .map_err(|error| {
                 error.size_limit().map_or_else(|| error.to_string(), |_| TOO_LARGE.to_owned())
             })?;
-        Ok(Regex { pattern: pattern.into(), ignores_case, machine })
+        let byte_steps = machine.get_nfa().states().iter().map(state_steps).sum();
+        let reach = hir.properties().maximum_len().filter(|_| machine.get_nfa().is_always_start_anchored());
+        Ok(Regex { pattern: pattern.into(), ignores_case, machine, byte_steps, reach })
     }
 
     pub(super) fn bytes(&self) -> usize {
@@ -64,8 +72,18 @@ impl Regex {
 
     /// Whether any part of the text matches.
     pub(super) fn matches(&self, text: &str, source: &Source<'_>) -> Result<bool, Fault> {
-        source.spend(SEARCH_STEPS + 2 * self.machine.get_nfa().states().len() * (text.len() + 1))?;
+        let bytes = text.len().min(self.reach.unwrap_or(usize::MAX));
+        source.spend(SEARCH_STEPS + self.byte_steps * (bytes + 1))?;
         Ok(self.machine.is_match(&mut self.machine.create_cache(), text))
+    }
+}
+
+/// The steps to follow the edges of a state.
+fn state_steps(state: &State) -> usize {
+    match state {
+        State::Union { alternates } => 2 * alternates.len(),
+        State::Sparse(sparse) => 2 + sparse.transitions.len() / 2,
+        _ => 2,
     }
 }
 
@@ -111,8 +129,12 @@ impl Translator<'_> {
         self.replace(&class.span, &format!("[{}[:{name}:]]", if class.negated { "^" } else { "" }));
     }
 
+    fn text(&self, span: &Span) -> &str {
+        &self.pattern[span.start.offset..span.end.offset]
+    }
+
     fn refuse(&self, span: &Span) -> Result<(), String> {
-        Err(format!("`{:.32}` is not supported there", &self.pattern[span.start.offset..span.end.offset]))
+        Err(format!("`{:.32}` is not supported there", self.text(span)))
     }
 }
 
@@ -134,6 +156,10 @@ impl Visitor for Translator<'_> {
             },
             Ast::Group(group) if group.flags().is_some_and(|flags| !flags.items.is_empty()) => {
                 self.refuse(tree.span())?
+            }
+            // RE2 reads `{ 2}` as literal text.
+            Ast::Repetition(repetition) if self.text(&repetition.op.span).contains(char::is_whitespace) => {
+                self.refuse(&repetition.op.span)?
             }
             Ast::Flags(_) | Ast::ClassUnicode(_) => self.refuse(tree.span())?,
             _ => {}

@@ -41,10 +41,10 @@ impl Compiler<'_> {
             BinaryOperator::Multiply => return self.arithmetic(Operator::Multiply, left, right, depth),
             BinaryOperator::Divide => return self.arithmetic(Operator::Divide, left, right, depth),
             BinaryOperator::Modulo => return self.arithmetic(Operator::Remainder, left, right, depth),
-            BinaryOperator::PGRegexMatch => return self.regex_operator(left, right, [false, false], depth),
-            BinaryOperator::PGRegexIMatch => return self.regex_operator(left, right, [false, true], depth),
-            BinaryOperator::PGRegexNotMatch => return self.regex_operator(left, right, [true, false], depth),
-            BinaryOperator::PGRegexNotIMatch => return self.regex_operator(left, right, [true, true], depth),
+            BinaryOperator::PGRegexMatch
+            | BinaryOperator::PGRegexIMatch
+            | BinaryOperator::PGRegexNotMatch
+            | BinaryOperator::PGRegexNotIMatch => return self.regex_operator(left, op, right, depth),
             BinaryOperator::Custom(op) if op == IN_NETWORK => return self.in_network(left, right, depth),
             BinaryOperator::StringConcat => return self.concat(left, right, depth),
             _ => return Err(Error::invalid(format!("the operator {op} is not supported{}", at(left)))),

@@ -1,6 +1,6 @@
 //! The operators of texts, and the functions that have a syntax of their own.
 
-use sqlparser::ast::{CastKind, DataType, Expr, TrimWhereField, Value as Literal};
+use sqlparser::ast::{BinaryOperator, CastKind, DataType, Expr, TrimWhereField, Value as Literal};
 
 use super::{Compiler, Typed, at, converted};
 use crate::expr::{
@@ -57,10 +57,12 @@ impl Compiler<'_> {
     pub(super) fn regex_operator(
         &self,
         of: &Expr,
+        op: &BinaryOperator,
         pattern: &Expr,
-        [negated, ignores_case]: [bool; 2],
         depth: usize,
     ) -> Result<Typed> {
+        let negated = matches!(op, BinaryOperator::PGRegexNotMatch | BinaryOperator::PGRegexNotIMatch);
+        let ignores_case = matches!(op, BinaryOperator::PGRegexIMatch | BinaryOperator::PGRegexNotIMatch);
         let (node, value_type) =
             self.regex(self.expr(of, depth)?, (self.expr(pattern, depth)?, pattern), ignores_case)?;
         Ok((if negated { Node::Not(node.boxed()) } else { node }, value_type))

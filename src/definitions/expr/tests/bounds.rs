@@ -156,3 +156,12 @@ fn a_condition_that_fails_is_not_just_false() {
     let error = matches(&vec!["LOWER(name) = ''"; 90].join(" OR ")).unwrap_err();
     assert_eq!(error.class, embergrid_base::types::Class::Invalid);
 }
+
+#[test]
+fn a_search_is_charged_for_its_edges_and_the_bytes_it_can_reach() {
+    assert!(on_long(1_000, &format!("name ~ '(?:{})b'", "|".repeat(3_000))).contains("steps"));
+    assert_eq!(on_long(1_000_000, "name ~ '^[a-z0-9._]{1,64}@[a-z0-9.]{1,255}$'"), "false");
+    for pattern in ["^b|a{9}b", "^a*b"] {
+        assert!(on_long(1_000_000, &format!("name ~ '{pattern}'")).contains("steps"), "{pattern}");
+    }
+}

@@ -60,6 +60,8 @@ fn bad_arguments_are_errors() {
         ("name ~ '('", "at column 8 is refused: unclosed group"),
         (r"name ~ '\pL'", r"`\pL` is not supported"),
         (r"name ~* '[\x00-\x{10ffff}]'", "not supported"),
+        ("name ~ '^a{ 2}$'", "`{ 2}` is not supported"),
+        ("name ~ '^.{1,255}$'", "LENGTH(text)"),
         ("name ~ '[a&&b]'", "not supported"),
         ("name ~ '((a{999}){999}){999}'", "64 KiB"),
         ("name ~ '(?:(?:(?:){9999}){9999}){9999}a{9999}'", "64 KiB"),
