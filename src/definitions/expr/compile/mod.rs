@@ -35,6 +35,11 @@ const MAX_DEPTH: usize = 100;
 /// The most operations. Each takes a token at least and is compiled once, so that only a part that is compiled over and over can
 /// exceed this.
 const MAX_OPERATIONS: usize = MAX_TOKENS;
+/// The steps that constant folding may take for one operation, and for each byte of its operands.
+const FOLD_STEPS: usize = 1_000;
+const FOLD_BYTE_STEPS: usize = 8;
+/// The bytes by which a folded text may exceed its operands: enough for a hash, a number or a time.
+const FOLD_GROWTH: usize = 40;
 
 type Typed = (Node, Type);
 
@@ -254,14 +259,25 @@ fn timestamp(text: &str, to: Type, location: Location) -> Result<Timestamp> {
     })
 }
 
-/// An operation on constants becomes a constant, unless it fails: whether that matters shows at evaluation.
+/// Constant folding, with work and memory in proportion to the operands. An operation that needs more, fails or gives NaN is left
+/// to evaluation.
 fn folded(node: Node) -> Node {
     if !node.is_foldable() {
         return node;
     }
-    let steps = StepBudget::for_row();
-    let nothing = Source::plain(&[], KeyRef::I64(0), &steps);
-    let value = eval(&node, &nothing).ok().and_then(Value::into_owned);
+    let length = |value: &Value<'_>| value.as_bytes().map_or(0, <[u8]>::len);
+    let mut bytes = 0;
+    node.each_operand(&mut |operand| {
+        if let Node::Constant(value) = operand {
+            bytes += length(value);
+        }
+    });
+    let steps = StepBudget::new((FOLD_STEPS + FOLD_BYTE_STEPS * bytes) as u64);
+    let nothing = Source::plain(&[], KeyRef::I64(0), &steps).strict();
+    let value = eval(&node, &nothing)
+        .ok()
+        .filter(|value| length(value) <= bytes + FOLD_GROWTH)
+        .and_then(Value::into_owned);
     value.map_or(node, Node::Constant)
 }
 

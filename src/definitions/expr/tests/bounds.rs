@@ -1,7 +1,7 @@
 //! The work for a text and a row is bounded, whatever they hold.
 
 use super::{row, schema, value};
-use crate::expr::{Expr, MAX_ROW_STEPS, Predicate, Scope, Source, StepBudget, Update};
+use crate::expr::{Expr, MAX_ROW_STEPS, Predicate, Scope, Source, StepBudget, Update, Value, node::Node};
 use embergrid_base::{
     row::{Builder, MAX_ROW_BYTES, RowRef, Scalar},
     types::KeyRef,
@@ -164,4 +164,19 @@ fn a_search_is_charged_for_its_edges_and_the_bytes_it_can_reach() {
     for pattern in ["^b|a{9}b", "^a*b"] {
         assert!(on_long(1_000_000, &format!("name ~ '{pattern}'")).contains("steps"), "{pattern}");
     }
+}
+
+#[test]
+fn constant_folding_does_not_multiply_texts() {
+    let letters = format!("'{}'", "a".repeat(31));
+    let text = (0..3).fold(letters.clone(), |inner, _| format!("replace({inner}, 'a', {letters})"));
+    let mut bytes = 0;
+    Expr::parse(&text, &Scope::plain(None)).unwrap().node().walk(&mut |node| {
+        if let Node::Constant(Value::Str(constant)) = node {
+            bytes += constant.len();
+        }
+    });
+    assert!(bytes < text.len(), "{bytes}");
+    assert_eq!(value(&format!("length({text})")), 31_u32.pow(4).to_string());
+    assert_eq!(steps("upper(md5('a') || 1)"), steps("'a'"));
 }
