@@ -51,10 +51,17 @@ const COMPILED_SIZE_FACTOR: usize = 48;
 
 /// An estimate of the memory of one compiled expression or statement, in bytes.
 pub fn compiled_bytes(sql: &str) -> usize {
-    COMPILED_SIZE_FACTOR * sql.len() + regex::MAX_BYTES * regex::count_in(sql.as_bytes()).min(1)
+    COMPILED_SIZE_FACTOR * sql.len() + regex_bytes(sql)
 }
 
-/// The same for an encoded definition, which may hold many expressions.
-pub fn compiled_definition_bytes(encoded: &[u8]) -> usize {
-    COMPILED_SIZE_FACTOR * encoded.len() + regex::MAX_BYTES * regex::count_in(encoded)
+/// An estimate of the memory of a compiled definition, in bytes. `texts` lists its strings, and is called only if one of them may
+/// have a regular expression.
+pub fn compiled_definition_bytes(encoded: &[u8], texts: impl FnOnce() -> Vec<String>) -> usize {
+    let texts = if regex::may_occur_in(encoded) { texts() } else { Vec::new() };
+    COMPILED_SIZE_FACTOR * encoded.len() + texts.iter().map(|text| regex_bytes(text)).sum::<usize>()
+}
+
+/// An upper bound on the memory of the regular expressions of one expression or statement.
+fn regex_bytes(sql: &str) -> usize {
+    if regex::may_occur_in(sql.as_bytes()) && parse::has_regex(sql) { regex::MAX_BYTES } else { 0 }
 }

@@ -10,6 +10,7 @@ use sqlparser::{
     tokenizer::{Location, Token, TokenWithSpan, Tokenizer, Word},
 };
 
+use super::function::{Callee, Entry};
 use embergrid_base::types::{Error, Result, check_expression_length};
 
 /// The most tokens, spaces included: it bounds the tree, and with it the stack that dropping one takes.
@@ -49,14 +50,8 @@ impl Dialect for Sql {
     }
 
     fn get_next_precedence(&self, parser: &Parser<'_>) -> Option<std::result::Result<u8, ParserError>> {
-        let is_other = matches!(
-            parser.peek_token_ref().token,
-            Token::StringConcat
-                | Token::Tilde
-                | Token::TildeAsterisk
-                | Token::ExclamationMarkTilde
-                | Token::ExclamationMarkTildeAsterisk
-        );
+        let token = &parser.peek_token_ref().token;
+        let is_other = *token == Token::StringConcat || is_regex_operator(token);
         is_other.then(|| Ok(self.prec_value(Precedence::PgOther)))
     }
 
@@ -175,6 +170,28 @@ fn check_numbers(tokens: &[TokenWithSpan]) -> Result<()> {
 pub fn ends_with_semicolon(text: &str) -> bool {
     let tokens = Tokenizer::new(&Sql::default(), text).tokenize().unwrap_or_default();
     tokens.iter().rfind(|token| !matches!(token, Token::Whitespace(_))) == Some(&Token::SemiColon)
+}
+
+fn is_regex_operator(token: &Token) -> bool {
+    matches!(
+        token,
+        Token::Tilde
+            | Token::TildeAsterisk
+            | Token::ExclamationMarkTilde
+            | Token::ExclamationMarkTildeAsterisk
+    )
+}
+
+/// Whether a text has an operator or a function of regular expressions, outside of literals and comments.
+pub(super) fn has_regex(text: &str) -> bool {
+    let is_regex = |token: &Token| match token {
+        Token::Word(word) => {
+            Entry::named(&word.value.to_lowercase()).is_some_and(|entry| entry.callee == Callee::Regex)
+        }
+        other => is_regex_operator(other),
+    };
+    check_expression_length(text).is_ok()
+        && Tokenizer::new(&Sql::default(), text).tokenize().is_ok_and(|tokens| tokens.iter().any(is_regex))
 }
 
 /// SQL for a log: without comments, and with `?` for each literal.

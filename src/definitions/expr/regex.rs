@@ -98,11 +98,10 @@ pub(super) fn bytes_in(tree: &Node) -> usize {
     bytes
 }
 
-/// An upper bound on the number of regular expressions in SQL.
-pub(super) fn count_in(sql: &[u8]) -> usize {
-    const NAME: &[u8] = b"regexp_";
-    memchr::memchr_iter(b'~', sql).count()
-        + sql.windows(NAME.len()).filter(|word| word.eq_ignore_ascii_case(NAME)).count()
+/// A fast prefilter: false if these bytes hold no SQL with a regular expression.
+pub(super) fn may_occur_in(bytes: &[u8]) -> bool {
+    const PREFIX: &[u8] = b"regexp_";
+    bytes.contains(&b'~') || bytes.windows(PREFIX.len()).any(|word| word.eq_ignore_ascii_case(PREFIX))
 }
 
 /// Restricts `\d`, `\s`, `\w` and `\b` to ASCII, as RE2 does. Refuses what only Rust's syntax has, and what is slow to compile.

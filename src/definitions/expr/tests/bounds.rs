@@ -1,7 +1,10 @@
 //! The work for a text and a row is bounded, whatever they hold.
 
 use super::{row, schema, value};
-use crate::expr::{Expr, MAX_ROW_STEPS, Predicate, Scope, Source, StepBudget, Update, Value, node::Node};
+use crate::expr::{
+    Expr, MAX_ROW_STEPS, Predicate, Scope, Source, StepBudget, Update, Value, compiled_definition_bytes,
+    node::Node, regex,
+};
 use embergrid_base::{
     row::{Builder, MAX_ROW_BYTES, RowRef, Scalar},
     types::KeyRef,
@@ -179,4 +182,14 @@ fn constant_folding_does_not_multiply_texts() {
     assert!(bytes < text.len(), "{bytes}");
     assert_eq!(value(&format!("length({text})")), 31_u32.pow(4).to_string());
     assert_eq!(steps("upper(md5('a') || 1)"), steps("'a'"));
+}
+
+#[test]
+fn memory_is_charged_once_for_each_expression_with_patterns() {
+    for (text, expected) in
+        [("a = '~~ regexp_like' -- ~", 0), ("a ~ '~' OR a !~* 'b'", 2), ("REGEXP_LIKE(a, 'b')", 2)]
+    {
+        let bytes = compiled_definition_bytes(text.as_bytes(), || vec![text.to_owned(); 2]);
+        assert_eq!(bytes / regex::MAX_BYTES, expected, "{text}");
+    }
 }

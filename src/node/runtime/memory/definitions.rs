@@ -1,6 +1,7 @@
 //! The memory that definitions take on each node.
 
 use serde::Serialize;
+use serde_json::Value;
 
 use embergrid_core::{catalog::Catalog, expr::compiled_definition_bytes};
 use embergrid_net::codec;
@@ -21,5 +22,20 @@ pub fn definition_bytes(catalog: &Catalog) -> usize {
 }
 
 fn compiled(items: impl Iterator<Item = impl Serialize>) -> usize {
-    items.map(|item| codec::encode(&item).map_or(0, |bytes| compiled_definition_bytes(&bytes))).sum()
+    items
+        .map(|item| {
+            let texts = || serde_json::to_value(&item).map(strings).unwrap_or_default();
+            codec::encode(&item).map_or(0, |bytes| compiled_definition_bytes(&bytes, texts))
+        })
+        .sum()
+}
+
+/// The string values of a document, at any depth.
+fn strings(document: Value) -> Vec<String> {
+    match document {
+        Value::String(text) => vec![text],
+        Value::Array(items) => items.into_iter().flat_map(strings).collect(),
+        Value::Object(fields) => fields.into_values().flat_map(strings).collect(),
+        Value::Null | Value::Bool(_) | Value::Number(_) => Vec::new(),
+    }
 }
