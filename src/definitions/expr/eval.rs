@@ -188,7 +188,8 @@ pub(super) fn test(node: &Node, source: &Source<'_>) -> Truth {
     }
 }
 
-fn test_general(node: &Node, source: &Source<'_>) -> Truth {
+/// [`test()`] without its fast path.
+pub(super) fn test_general(node: &Node, source: &Source<'_>) -> Truth {
     match node {
         Node::Not(of) => Ok(test(of, source)?.map(|truth| !truth)),
         Node::And(of) => junction(of, source, false),
@@ -203,7 +204,7 @@ fn test_general(node: &Node, source: &Source<'_>) -> Truth {
 /// Fast path for a numeric column against a constant, the usual comparison of rules and filters. `None` for anything else, null
 /// and missing values.
 #[inline(always)]
-fn test_threshold(node: &Node, source: &Source<'_>) -> Option<bool> {
+pub(super) fn test_threshold(node: &Node, source: &Source<'_>) -> Option<bool> {
     let (Node::Compare { op, left, right }, Stored::Row(row)) = (node, &source.value) else { return None };
     let (Node::Column(at), Node::Constant(limit @ (Value::Int(_) | Value::Float(_)))) = (&**left, &**right)
     else {

@@ -6,7 +6,7 @@
 
 use super::{
     Source, Value,
-    eval::{Fault, apply, eval, test},
+    eval::{Fault, apply, eval, test_general, test_threshold},
     node::Node,
     scope::Stored,
 };
@@ -36,14 +36,22 @@ pub(super) fn is_true(condition: &Node, source: &Source<'_>) -> Result<bool, Fau
     has_truth(condition, true, source)
 }
 
+#[inline(always)]
 fn has_truth(node: &Node, truth: bool, source: &Source<'_>) -> Result<bool, Fault> {
+    match test_threshold(node, source) {
+        Some(found) => Ok(found == truth),
+        None => has_truth_general(node, truth, source),
+    }
+}
+
+fn has_truth_general(node: &Node, truth: bool, source: &Source<'_>) -> Result<bool, Fault> {
     match (node, truth) {
         (Node::Not(of), _) => has_truth(of, !truth, source),
         (Node::Or(of), true) | (Node::And(of), false) => any(of, source, |of| has_truth(of, truth, source)),
         (Node::And(of), true) | (Node::Or(of), false) => {
             Ok(!any(of, source, |of| Ok(!has_truth(of, truth, source)?))?)
         }
-        _ => Ok(test(node, source)? == Some(truth)),
+        _ => Ok(test_general(node, source)? == Some(truth)),
     }
 }
 
@@ -65,12 +73,19 @@ pub(super) fn any(
     undecided
 }
 
-/// In strict evaluation, fails if one of the operands that a short circuit has skipped is missing.
+/// In strict evaluation, fails if one of the operands that a short circuit has skipped is missing, or if the steps do not
+/// suffice to tell.
 pub(super) fn check_skipped<'n>(
     operands: impl IntoIterator<Item = &'n Node>,
     source: &Source<'_>,
 ) -> Result<(), Fault> {
-    let is_missing =
-        |node| !matches!(node, &Node::Constant(_)) && matches!(eval(node, source), Err(Fault::Missing));
-    if source.is_strict && operands.into_iter().any(is_missing) { Err(Fault::Missing) } else { Ok(()) }
+    if !source.is_strict {
+        return Ok(());
+    }
+    for node in operands.into_iter().filter(|node| !matches!(node, Node::Constant(_))) {
+        if let Err(fault @ (Fault::Missing | Fault::Steps)) = eval(node, source) {
+            return Err(fault);
+        }
+    }
+    Ok(())
 }

@@ -2,7 +2,7 @@
 
 use super::{
     Expr, Scope, Source,
-    eval::{Truth, test},
+    eval::test,
     missing,
     node::{Comparison, Node},
     value::{Type, Value},
@@ -49,7 +49,7 @@ impl Predicate {
     /// # Errors
     /// Those of [`Expr::eval`].
     pub fn test(&self, source: &Source<'_>) -> Result<Option<bool>> {
-        self.truth(source).map_err(|fault| fault.explain(self.text()))
+        self.0.admit(source).and_then(|node| test(node, source)).map_err(|fault| fault.explain(self.text()))
     }
 
     /// Whether it is true, and neither false nor null.
@@ -58,7 +58,10 @@ impl Predicate {
     /// Those of [`Expr::eval`].
     #[inline]
     pub fn matches(&self, source: &Source<'_>) -> Result<bool> {
-        self.truth(source).map(|truth| truth == Some(true)).map_err(|fault| fault.explain(self.text()))
+        self.0
+            .admit(source)
+            .and_then(|node| missing::is_true(node, source))
+            .map_err(|fault| fault.explain(self.text()))
     }
 
     /// Whether it is true as a rule. None if it fails, or depends on a [missing](embergrid_base::row::RowRef::is_missing) value.
@@ -82,10 +85,6 @@ impl Predicate {
     /// The same for a column.
     pub fn column_values(&self, column: usize) -> Option<Vec<&Value<'static>>> {
         required_values(self.0.node(), &Node::Column(column))
-    }
-
-    fn truth(&self, source: &Source<'_>) -> Truth {
-        test(self.0.admit(source)?, source)
     }
 }
 

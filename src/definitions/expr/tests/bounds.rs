@@ -193,3 +193,10 @@ fn memory_is_charged_once_for_each_expression_with_patterns() {
         assert_eq!(bytes / regex::MAX_BYTES, expected, "{text}");
     }
 }
+
+#[test]
+fn exhausted_steps_do_not_hide_a_missing_operand() {
+    assert!(
+        on_long(1_000_000, "missing(coalesce(1, length(trim(name, name)) + sqrt(-1)))").contains("steps")
+    );
+}

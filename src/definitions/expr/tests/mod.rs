@@ -118,6 +118,8 @@ fn predicates_match_only_what_is_true() {
         ("small = 8", false),
         ("absent = 1", false),
         ("NULL", false),
+        ("absent <> 0 AND 1 / zero > 0", false),
+        ("NOT (absent = 0 OR 1 / zero > 0)", false),
         ("zero <> 0 AND 1 / zero = 1", false),
     ] {
         assert_eq!(Predicate::parse(text, &scope).unwrap().matches(&source), Ok(expected), "{text}");
