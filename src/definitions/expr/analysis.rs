@@ -64,7 +64,7 @@ fn trend(node: &Node, column: usize) -> Trend {
         Node::Column(at) if *at == column => Trend::Rising,
         Node::IsNull { of, .. } if matches!(**of, Node::Column(_)) => Trend::Flat,
         Node::IsMissing(_) => Trend::Flat,
-        Node::And(_) | Node::Or(_) | Node::Coalesce(_) | Node::Extreme { .. } => operands(),
+        Node::And(_) | Node::Or(_) | Node::Coalesce(_) | Node::Try(_) | Node::Extreme { .. } => operands(),
         Node::Cast { to: Target::Int { .. } | Target::Single | Target::Float, .. } => operands(),
         Node::Not(_) | Node::Negate(_) => operands().reversed_if(true),
         Node::Is { value, negated, .. } => operands().reversed_if(value == negated),

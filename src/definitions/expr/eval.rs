@@ -103,6 +103,10 @@ pub(super) fn apply<'v>(node: &'v Node, source: &Source<'v>) -> Result<'v> {
         }
         Node::IsNull { of, negated } => Ok(Value::Bool(is_null(&eval(of, source)?) != *negated)),
         Node::IsMissing(of) => missing::is_missing(of, source).map(Value::Bool),
+        Node::Try(of) => match eval(of, source) {
+            Err(fault @ (Fault::Missing | Fault::Steps | Fault::Schema)) => Err(fault),
+            result => Ok(result.unwrap_or(Value::Null)),
+        },
         Node::Is { of, value, negated } => Ok(Value::Bool((test(of, source)? == Some(*value)) != *negated)),
         Node::In { of, list, negated } => contained(of, list, *negated, source),
         Node::Between { of, bounds, negated } => {

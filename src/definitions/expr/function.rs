@@ -29,6 +29,8 @@ pub(super) enum Callee {
     Pi,
     /// A search for a regular expression.
     Regex,
+    /// Null if the argument fails.
+    Try,
     /// A function of numbers.
     Math(Math),
     /// A function of a text.
@@ -192,6 +194,12 @@ pub(super) const TABLE: &[Entry] = &[
         "the text without spaces, or these characters, at both ends",
     ),
     entry(&["trunc"], Callee::Math(Math::Trunc), "TRUNC(x)", "x without its fraction"),
+    entry(
+        &["try"],
+        Callee::Try,
+        "TRY(x)",
+        "x, or null if x fails on the values of the row; a missing value stays missing, and the limit of work stays an error",
+    ),
     entry(&["upper"], Callee::Text(Text::Upper), "UPPER(text)", "the text in upper case"),
 ];
 

@@ -66,6 +66,8 @@ pub(super) fn any(
     for operand in operands {
         match decides(operand) {
             Ok(false) => {}
+            // A missing operand might have decided, so `TRY` must not see another fault in its place.
+            Err(Fault::Missing) => undecided = Err(Fault::Missing),
             Err(fault) if source.is_strict && fault != Fault::Steps => undecided = undecided.and(Err(fault)),
             decided => return decided,
         }

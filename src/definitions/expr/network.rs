@@ -1,33 +1,42 @@
 //! IP addresses and networks, as texts in CIDR notation.
+//!
+//! An IPv4-mapped address (RFC 4291, section 2.5.5.2), as dual-stack sockets report it, is its IPv4 address.
 
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::eval::Fault;
 
-const MALFORMED: Fault = Fault::Argument(&(
-    "a text is not an IP address or network",
-    "write '192.0.2.7', '192.0.2.0/24' or '2001:db8::/32'",
+const BAD_ADDRESS: Fault = Fault::Argument(&(
+    "a text is not an IP address",
+    "write '192.0.2.7' or '2001:db8::7', without a prefix length; TRY(..) makes the result for such a row null instead",
 ));
+const BAD_NETWORK: Fault =
+    Fault::Argument(&("a text is not a network in CIDR notation", "write '192.0.2.0/24' or '2001:db8::/32'"));
 const BAD_PREFIX: Fault =
     Fault::Argument(&("a prefix length is out of range", "IPv4 has 0 to 32 bits, and IPv6 0 to 128"));
 
-/// An address and its prefix length, which by default covers all of it.
-pub(super) fn parse(text: &str) -> Result<(IpAddr, u32), Fault> {
-    let (address, bits) = text.split_once('/').map_or((text, None), |(address, bits)| (address, Some(bits)));
-    let address = address.parse().map_err(|_| MALFORMED)?;
-    let bits = bits.map_or(Ok(width(address).into()), str::parse).map_err(|_| MALFORMED)?;
-    Ok((address, prefix_length(address, bits)?))
+fn parse_address(text: &str) -> Result<IpAddr, Fault> {
+    text.parse().map(|address: IpAddr| address.to_canonical()).map_err(|_| BAD_ADDRESS)
 }
 
-/// PostgreSQL's `inner <<= outer`. No IPv6 address is within an IPv4 network.
-pub(super) fn contains(outer: &str, inner: &str) -> Result<bool, Fault> {
-    let ((outer, bits), (inner, inner_bits)) = (parse(outer)?, parse(inner)?);
-    Ok(inner_bits >= bits && masked(inner, bits) == masked(outer, bits))
+/// An address and its prefix length, which by default covers all of it.
+fn parse_network(text: &str) -> Result<(IpAddr, u32), Fault> {
+    let (address, bits) = text.split_once('/').map_or((text, None), |(address, bits)| (address, Some(bits)));
+    let address = address.parse().map_err(|_| BAD_NETWORK)?;
+    let bits = bits.map_or(Ok(width(address).into()), str::parse).map_err(|_| BAD_NETWORK)?;
+    let (bits, canonical) = (prefix_length(address, bits)?, address.to_canonical());
+    Ok(bits.checked_sub(width(address) - width(canonical)).map_or((address, bits), |bits| (canonical, bits)))
+}
+
+/// `address <<= network`; false if one is IPv4 and the other IPv6.
+pub(super) fn contains(network: &str, address: &str) -> Result<bool, Fault> {
+    let ((network, bits), address) = (parse_network(network)?, parse_address(address)?);
+    Ok(masked(address, bits) == masked(network, bits))
 }
 
 /// The network of an address, with this prefix length.
 pub(super) fn of(address: &str, bits: i64) -> Result<String, Fault> {
-    let (address, _) = parse(address)?;
+    let address = parse_address(address)?;
     Ok(format!("{}/{bits}", masked(address, prefix_length(address, bits)?)))
 }
 

@@ -32,6 +32,8 @@ pub(super) enum Node {
     },
     /// `MISSING(x)`: never null.
     IsMissing(Box<Node>),
+    /// `TRY(x)`.
+    Try(Box<Node>),
     /// `IS [NOT] TRUE` and `IS [NOT] FALSE`: never null.
     Is {
         of: Box<Node>,
@@ -155,7 +157,8 @@ macro_rules! visit_operands {
     ($node:ident, $iter:ident, $visit:ident) => {
         match $node {
             Node::Constant(_) | Node::Column(_) | Node::Key { .. } | Node::This | Node::Slot(_) => {}
-            Node::Not(of) | Node::Negate(of) | Node::IsMissing(of) | Node::Matches { of, .. } => $visit(of),
+            Node::Not(of) | Node::Negate(of) | Node::IsMissing(of) | Node::Try(of) => $visit(of),
+            Node::Matches { of, .. } => $visit(of),
             Node::IsNull { of, .. } | Node::Is { of, .. } | Node::Like { of, .. } => $visit(of),
             Node::Cast { of, .. } | Node::Extract { of, .. } | Node::Truncate { of, .. } => $visit(of),
             Node::And(of) | Node::Or(of) | Node::Coalesce(of) => of.$iter().for_each($visit),

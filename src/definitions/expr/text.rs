@@ -7,7 +7,9 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::{
     eval::Fault,
     network,
+    node::Node,
     scope::{Source, check_length},
+    steps::StepBudget,
     value::{Type, Value},
 };
 
@@ -56,6 +58,20 @@ impl Text {
                 && arguments.iter().zip(*wanted).all(|(given, wanted)| given.fits(*wanted))
         };
         if signatures.iter().any(fits) { Ok(result) } else { Err(expected) }
+    }
+
+    /// Fails if constant arguments make the call fail on every row. It tries the call with valid values for the other arguments.
+    pub(super) fn check_constants(self, arguments: &[Node], types: &[Type]) -> Result<(), Fault> {
+        if !matches!(self, Text::InNetwork | Text::Network | Text::SplitPart | Text::Substr) {
+            return Ok(());
+        }
+        let values = arguments.iter().zip(types).map(|argument| match argument {
+            (Node::Constant(value), _) => value.borrowed(),
+            // An IPv6 address admits every prefix length.
+            (_, Type::Str) => Value::Str("::".into()),
+            _ => Value::Int(1),
+        });
+        self.call(&Vec::from_iter(values), &Source::group(&[], &StepBudget::for_row())).map(drop)
     }
 
     /// Its value; null if an argument is.

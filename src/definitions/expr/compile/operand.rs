@@ -11,9 +11,9 @@ use super::{
 };
 use crate::expr::{
     cast::Target,
+    eval::Fault,
     function::{self, Callee, Entry, Function},
     math::Math,
-    network,
     node::{Comparison, Node, Operator},
     parse::IN_NETWORK,
     text::Text,
@@ -189,8 +189,9 @@ impl Compiler<'_> {
                 let [(of, _), pattern] = <[_; 2]>::try_from(typed).map_err(|_| wrong("two texts"))?;
                 self.regex(of, pattern, false)
             }
+            (Callee::Try, _) => try_call(typed).ok_or_else(|| wrong("one value without aggregates")),
             (Callee::Math(function), _) => math_call(function, typed).map_err(wrong),
-            (Callee::Text(function), _) => text_call(function, typed).map_err(wrong),
+            (Callee::Text(function), _) => text_call(function, typed, position, wrong),
         }
     }
 }
@@ -216,15 +217,27 @@ fn math_call(function: Math, arguments: Vec<(Typed, &Expr)>) -> std::result::Res
     Ok((Node::Call { function: Function::Math(function, types[0]), of }, value_type))
 }
 
-/// The error says what the arguments should be.
-fn text_call(function: Text, arguments: Vec<(Typed, &Expr)>) -> std::result::Result<Typed, &'static str> {
+/// `wrong` makes the error for arguments of other types.
+fn text_call(
+    function: Text,
+    arguments: Vec<(Typed, &Expr)>,
+    position: &str,
+    wrong: impl Fn(&str) -> Error,
+) -> Result<Typed> {
     let (of, types): (Vec<_>, Vec<_>) = arguments.into_iter().map(|(typed, _)| typed).unzip();
-    let is_malformed =
-        |node: &Node| matches!(node, Node::Constant(Value::Str(text)) if network::parse(text).is_err());
-    if function == Text::InNetwork && of.iter().any(is_malformed) {
-        return Err("an IP address and a network in CIDR notation");
+    let value_type = function.check(&types).map_err(wrong)?;
+    if let Err(Fault::Argument((what, hint))) = function.check_constants(&of, &types) {
+        return Err(Error::invalid(format!("{what}{position}")).hint(*hint));
     }
-    Ok((Node::Call { function: Function::Text(function), of }, function.check(&types)?))
+    Ok((Node::Call { function: Function::Text(function), of }, value_type))
+}
+
+/// `TRY`; `None` unless it has one argument without aggregates, whose errors occur before it is evaluated.
+fn try_call(arguments: Vec<(Typed, &Expr)>) -> Option<Typed> {
+    let [((of, value_type), _)] = <[_; 1]>::try_from(arguments).ok()?;
+    let mut has_aggregate = false;
+    of.walk(&mut |node| has_aggregate |= matches!(node, Node::Slot(_)));
+    (!has_aggregate).then(|| (Node::Try(of.boxed()), value_type))
 }
 
 /// Brings results to their common type. A text in quotes among times is a time.

@@ -133,6 +133,7 @@ fn what_takes_too_many_steps_is_refused() {
         often("LENGTH(UPPER(name))", " + "),
         often("TRY_CAST(name AS INT) IS NULL", " AND "),
         often("MD5(name) = SPLIT_PART(name, 'a', -1)", " OR "),
+        "TRY(TRIM(name, name))".to_owned(),
         "TRIM(name, name)".to_owned(),
         "name ~ '(a*)*b'".to_owned(),
         often("name ILIKE '%b'", " OR "),

@@ -155,6 +155,8 @@ fn a_missing_value_passes_through_operators_and_functions() {
         "a between 5 and x",
         "case when x > 0 then 1 else 0 end > 0",
         "b + x > 0",
+        "try(x) > 0",
+        "try(1 / (a - 1) > 0 or x > 0)",
         "try_cast(x as double) > 0",
         "(a - 1.0) / (a - 1.0) > 1",
     ] {

@@ -38,7 +38,9 @@ fn patterns_and_networks_match() {
         "'10.1.2.3' <<= '10.0.0.0/8' AND NOT '11.0.0.0'::inet <<= '10.0.0.0/8'::cidr",
         "in_network('1.2.3.4', '0.0.0.0/0') AND in_network('1.2.3.4', '1.2.3.4')",
         "in_network('2001:db8::1', '2001:db8::/32') AND NOT in_network('::1', '0.0.0.0/0')",
-        "NOT in_network('10.0.0.0/7', '10.0.0.0/8')",
+        "'::ffff:10.0.0.1' <<= '10.0.0.0/8' AND '10.0.0.1' <<= '::ffff:10.0.0.0/104'",
+        "ip_network('::ffff:10.0.0.1', 24) = '10.0.0.0/24' AND NOT '10.0.0.1' <<= '::ffff:0:0/64'",
+        "try(ip_network(name, 24)) IS NULL AND try(1 / zero) IS NULL AND try(small) = 7",
         "gone ~ 'a' IS NULL AND gone <<= '::/0' IS NULL",
     ] {
         assert_eq!(value(text), "true", "{text}");
@@ -48,13 +50,19 @@ fn patterns_and_networks_match() {
 #[test]
 fn bad_arguments_are_errors() {
     for (text, expected) in [
-        ("substr(name, -2)", "RIGHT(text, n)"),
+        ("substr(name, -small)", "RIGHT(text, n)"),
         ("substr(small, 1)", "substr takes a text and one or two integers"),
         ("split_part(name, ',', zero)", "part 0"),
         ("left(gone, 1 / zero)", "divided by zero"),
         ("gone || 1 / zero", "divided by zero"),
         ("name <<= '10.0.0.0/8'", "not an IP address"),
-        ("gone <<= '10.0.0.0/33'", "in CIDR notation at column 1"),
+        ("gone <<= '10.0.0.0/33'", "out of range at column 1"),
+        ("gone <<= '10.0.0/8'", "in CIDR notation at column 1"),
+        ("coalesce(gone, '10.0.0.1/0') <<= '10.0.0.0/8'", "without a prefix length; TRY(..)"),
+        ("try(ip_network(gone, 240))", "out of range at column 5"),
+        ("substr(gone, -4)", "at column 8 (RIGHT(text, n)"),
+        ("substr(gone, small, -1)", "negative start or count at column 8"),
+        ("split_part(gone, name, 0)", "part 0 at column 1"),
         ("ip_network('10.0.0.1', 33)", "prefix length"),
         ("name ~ name", "must be a text in quotes"),
         ("name ~ '('", "at column 8 is refused: unclosed group"),
