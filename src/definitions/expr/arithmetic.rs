@@ -1,7 +1,7 @@
 //! The values of `+`, `-`, `*`, `/` and `%`.
 
 use super::{
-    decimal,
+    calendar, decimal,
     eval::Fault,
     node::Operator,
     value::{Type, Value},
@@ -20,7 +20,7 @@ pub(super) fn arithmetic(
         (Value::Int(left), Value::Int(right)) => integers(op, *left, *right).map(Value::Int),
         (Value::Timestamp(left), Value::Timestamp(right)) => integers(op, left.0, right.0).map(Value::Int),
         (Value::Timestamp(at), Value::Int(millis)) => {
-            integers(op, at.0, *millis).map(|at| Value::Timestamp(Timestamp(at)))
+            calendar::in_range(Timestamp(integers(op, at.0, *millis)?)).map(Value::Timestamp)
         }
         _ => Ok(match (left.as_f64(), right.as_f64()) {
             (Some(left), Some(right)) => Value::Float(match (result, op) {

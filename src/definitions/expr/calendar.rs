@@ -29,10 +29,15 @@ pub(super) fn zone(name: &str) -> Option<TimeZone> {
     TimeZoneDatabase::bundled().get(name).ok().filter(|zone| !zone.is_unknown())
 }
 
-/// The same for a name that depends on the row.
+/// Looks up a time zone whose name depends on the row, and spends the steps for it.
 pub(super) fn zone_of_row(name: &str, source: &Source<'_>) -> Result<TimeZone, Fault> {
     source.spend(ZONE_STEPS + name.len())?;
     zone(name).ok_or(Fault::Argument(&("a text is not a time zone", ZONE_HINT)))
+}
+
+/// Refuses a time that no column could hold.
+pub(super) fn in_range(at: Timestamp) -> Result<Timestamp, Fault> {
+    if at.is_in_range() { Ok(at) } else { Err(OUT_OF_RANGE) }
 }
 
 /// The date and time in UTC.
@@ -53,7 +58,7 @@ pub(super) fn at_time_zone(at: Timestamp, zone: &TimeZone, is_local: bool) -> Re
         // The instants of jiff end on 9999-12-30.
         zone.to_offset(jiff::Timestamp::from_second(at.0.div_euclid(1_000)).unwrap_or(jiff::Timestamp::MAX))
     };
-    Ok(Timestamp(at.0 + i64::from(offset.seconds()) * 1_000))
+    in_range(Timestamp(at.0 + i64::from(offset.seconds()) * 1_000))
 }
 
 /// A part of a timestamp.

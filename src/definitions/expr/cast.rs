@@ -2,19 +2,19 @@
 
 use std::{borrow::Cow, fmt};
 
-use jiff::fmt::temporal::Pieces;
 use sqlparser::ast::{DataType, ExactNumberInfo, TimezoneInfo};
 
 use super::{
-    calendar::{DAY_MS, EPOCH, civil},
+    calendar::{DAY_MS, civil},
     decimal,
     eval::Fault,
     scope::Source,
+    time_text::parse_time,
     value::{Type, Value},
 };
 use embergrid_base::types::{TimeUnit, Timestamp};
 
-const INEXACT: Fault =
+pub(super) const INEXACT: Fault =
     Fault::Argument(&("a decimal has more than 15 digits", "cast it to DOUBLE first to accept rounding"));
 
 /// The target type of a cast.
@@ -104,6 +104,9 @@ impl Target {
     ) -> Result<Value<'v>, Fault> {
         match &value {
             Value::Null => return Ok(Value::Null),
+            Value::Float(number) if number.is_nan() && !matches!(self, Target::Single | Target::Float) => {
+                return Ok(Value::Null);
+            }
             Value::Str(text) if self != Target::Str => source.convert(text)?,
             Value::Bytes(bytes) => source.spend(bytes.len())?,
             _ => {}
@@ -138,11 +141,13 @@ fn bool(value: &Value<'_>) -> Result<bool, Fault> {
 fn int(value: &Value<'_>, from: Type) -> Result<i64, Fault> {
     // 2^63 is a float, and the first one that does not fit.
     const LIMIT: f64 = 9_223_372_036_854_775_808.0;
+    // Floats hold every integer below 2^53.
+    const EXACT_LIMIT: f64 = 9_007_199_254_740_992.0;
     match value {
         Value::Bool(value) => Ok((*value).into()),
         Value::Int(number) => Ok(*number),
         Value::Float(number) if matches!(from, Type::Decimal(_)) => {
-            if number.abs() < decimal::LIMIT {
+            if number.abs() < EXACT_LIMIT {
                 Ok(number.round() as i64)
             } else {
                 Err(INEXACT)
@@ -215,22 +220,4 @@ fn time(value: &Value<'_>, to: Type) -> Result<Timestamp, Fault> {
         Value::Str(text) => parse_time(text, to),
         _ => Err(Fault::Cast("a timestamp")),
     }
-}
-
-/// Reads an ISO 8601 date with an optional time and offset, to the millisecond. Without an offset it is UTC.
-pub(super) fn parse_time(text: &str, to: Type) -> Result<Timestamp, Fault> {
-    let text = text.trim();
-    let is_plain =
-        |pieces: &Pieces<'_>| text.get(4..5) == Some("-") && pieces.time_zone_annotation().is_none();
-    let pieces = Pieces::parse(text).ok().filter(is_plain).ok_or(Fault::Cast("a timestamp"))?;
-    let (time, offset_seconds) = match (to, pieces.to_numeric_offset().map_or(0, |offset| offset.seconds())) {
-        (Type::Date, _) => (None, 0),
-        // PostgreSQL and DuckDB drop the offset, which its writer hardly means.
-        (Type::Local, seconds) if seconds != 0 => {
-            return Err(Fault::Argument(&("a TIMESTAMP has an offset from UTC", "write TIMESTAMPTZ")));
-        }
-        (_, seconds) => (pieces.time(), seconds),
-    };
-    let nanos = pieces.date().to_datetime(time.unwrap_or_default()).duration_since(EPOCH).as_nanos();
-    Ok(Timestamp(nanos.div_euclid(1_000_000) as i64 - i64::from(offset_seconds) * 1_000))
 }

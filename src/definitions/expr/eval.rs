@@ -4,7 +4,9 @@ use std::{borrow::Cow, cmp::Ordering};
 
 use super::{
     arithmetic::arithmetic,
-    calendar, missing,
+    calendar,
+    cast::INEXACT,
+    missing,
     node::{Comparand, Comparison, Node},
     scope::{Source, Stored, check_length},
     steps::MAX_ROW_STEPS,
@@ -161,7 +163,7 @@ pub(super) fn apply<'v>(node: &'v Node, source: &Source<'v>) -> Result<'v> {
             _ => Ok(Value::Null),
         },
         Node::Cast { of, from, to, or_null } => match to.cast(eval(of, source)?, *from, source) {
-            Err(Fault::Cast(_) | Fault::Unit(_) | Fault::Overflow) if *or_null => Ok(Value::Null),
+            Err(Fault::Cast(_) | Fault::Unit(_) | Fault::Overflow | INEXACT) if *or_null => Ok(Value::Null),
             cast => cast,
         },
         Node::Truncate { unit, of } => match eval(of, source)? {

@@ -107,6 +107,8 @@ impl Math {
             Math::Ln => x.ln(),
             Math::Log10 => x.log10(),
             Math::Log2 => x.log2(),
+            // IEEE 754 gives 1 for `pow(NaN, 0)` and `pow(1, NaN)`.
+            Math::Power if x.is_nan() || y.is_nan() => f64::NAN,
             Math::Power => x.powf(y),
             Math::Radians => x.to_radians(),
             Math::Round => round(x, y),

@@ -30,6 +30,7 @@ mod steps;
 #[cfg(test)]
 mod tests;
 mod text;
+mod time_text;
 mod truncate;
 mod update;
 mod value;

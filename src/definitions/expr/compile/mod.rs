@@ -20,12 +20,13 @@ pub(super) use self::select::select;
 use self::{aggregate::Aggregates, select::Aliases};
 use super::{
     calendar::Field,
-    cast::{Target, parse_time},
+    cast::Target,
     eval::{Fault, eval},
     node::Node,
     parse::{MAX_TOKENS, position},
     scope::{Scope, Source},
     steps::StepBudget,
+    time_text::parse_time,
     value::{Type, Value},
 };
 use embergrid_base::types::{Error, KeyRef, Result, Timestamp, from_hex};

@@ -74,3 +74,34 @@ fn the_last_day_of_the_calendar_has_its_parts() {
     }
     assert_eq!(value("EXTRACT(HOUR FROM TIMESTAMPTZ '9999-12-31' AT TIME ZONE 'Europe/Paris')"), "1");
 }
+
+#[test]
+fn times_are_read_in_the_spellings_of_sql() {
+    for (text, expected) in [
+        ("2025-01-05 10:00:00 UTC", "2025-01-05T10:00:00Z"),
+        ("2025-01-05 10:00:00 Europe/Paris", "2025-01-05T09:00:00Z"),
+        ("2025-01-05  10:00:00 +01:00", "2025-01-05T09:00:00Z"),
+        ("2025-1-5", "2025-01-05T00:00:00Z"),
+        ("2025/01/05", "2025-01-05T00:00:00Z"),
+        ("2025-01-05 9:00:1.5", "2025-01-05T09:00:01.5Z"),
+        ("2025-01-05 24:00:00", "2025-01-06T00:00:00Z"),
+        ("2025-01-05 24:00:01", "null"),
+        ("2025-01-05 10:00:00+01 UTC", "null"),
+        ("1/5/2025", "null"),
+        ("0000-01-01", "null"),
+    ] {
+        assert_eq!(value(&format!("TRY_CAST('{text}' AS TIMESTAMPTZ)")), expected, "{text}");
+    }
+    assert_eq!(value("DATE '2025-01-05 24:00:00'"), "2025-01-05T00:00:00Z");
+}
+
+#[test]
+fn times_stay_within_the_calendar() {
+    for text in [
+        "at + INTERVAL '1 day' * 100000000",
+        "at::DATE - 3000000",
+        "TIMESTAMPTZ '9999-12-31 23:00' AT TIME ZONE 'Asia/Tokyo'",
+    ] {
+        assert!(value(text).contains("outside of the years 1 to 9999"), "{text}");
+    }
+}

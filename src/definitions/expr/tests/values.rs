@@ -153,6 +153,13 @@ fn values() {
         ("CAST(at AS BIGINT)", "1709251198250"),
         ("small::DOUBLE / 2", "3.5"),
         ("TRY_CAST(name AS INT)", "null"),
+        ("TRY_CAST(small * 1000000000000000.0 AS BIGINT)", "7000000000000000"),
+        ("TRY_CAST(big * 1000000000000000.0 AS BIGINT)", "null"),
+        ("CAST(nan AS INT)", "null"),
+        ("CAST(nan AS BOOLEAN)", "null"),
+        ("CONCAT('a', nan) = 'a' AND 'a' || nan IS NULL", "true"),
+        ("POWER(nan, 0) IS NULL AND POWER(1, nan) IS NULL", "true"),
+        ("MISSING(CAST(nan AS INT)) AND MISSING(CONCAT('a', SQRT(-1)))", "true"),
         // Time.
         ("EXTRACT(HOUR FROM at)", "23"),
         ("EXTRACT(DOW FROM at)", "4"),
@@ -179,7 +186,6 @@ fn faults() {
         ("- (-9223372036854775808 - zero)", "in `- (-9223372036854775808 - zero)` an integer overflows"),
         ("ABS(-9223372036854775808)", "in `ABS(-9223372036854775808)` an integer overflows"),
         ("CAST(big AS INT)", "in `CAST(big AS INT)` an integer overflows"),
-        ("CAST(nan AS INT)", "in `CAST(nan AS INT)` an integer overflows"),
         (
             "CAST(name AS INT)",
             "in `CAST(name AS INT)` a value is not an integer (TRY_CAST makes the result null instead)",
