@@ -34,6 +34,8 @@ pub(super) enum Target {
 }
 
 impl Target {
+    pub(super) const BIGINT: Target = Target::Int { min: i64::MIN, max: i64::MAX };
+
     pub(super) fn of(data_type: &DataType) -> Option<Target> {
         Some(match data_type {
             DataType::Bool | DataType::Boolean => Target::Bool,
@@ -44,9 +46,7 @@ impl Target {
             DataType::Int(_) | DataType::Integer(_) | DataType::Int4(_) | DataType::Int32 => {
                 Target::Int { min: i32::MIN.into(), max: i32::MAX.into() }
             }
-            DataType::BigInt(_) | DataType::Int8(_) | DataType::Int64 => {
-                Target::Int { min: i64::MIN, max: i64::MAX }
-            }
+            DataType::BigInt(_) | DataType::Int8(_) | DataType::Int64 => Target::BIGINT,
             DataType::Real | DataType::Float4 | DataType::Float32 => Target::Single,
             DataType::Double(_) | DataType::DoublePrecision | DataType::Float8 | DataType::Float64 => {
                 Target::Float
@@ -86,7 +86,7 @@ impl Target {
                 matches!(self, Target::Int { .. } | Target::Str | Target::Time(_))
             }
             Type::Date => matches!(self, Target::Str | Target::Time(_)),
-            Type::Interval => self.value_type().is_numeric(),
+            Type::Interval | Type::FloatInterval => self.value_type().is_numeric(),
             Type::Str => true,
             Type::Int | Type::Whole => self != Target::Time(Type::Date),
             Type::Bool | Type::Days | Type::Decimal(_) | Type::Single | Type::Float => {

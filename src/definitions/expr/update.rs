@@ -51,12 +51,12 @@ impl Update {
                 }
                 typed => typed,
             };
+            assignable(&schema.columns()[column], typed.1, &at)?;
             let value = Expr::new(whole.clone(), typed, Some(schema.id()));
             regex_bytes += regex::bytes_in(value.node());
             if regex_bytes > regex::MAX_BYTES {
                 return Err(Error::invalid(format!("the update is too large{at}: {}", regex::TOO_LARGE)));
             }
-            assignable(&schema.columns()[column], value.value_type(), &at)?;
             if mem::replace(&mut assigned[column], true) {
                 return Err(Error::invalid(format!("the column `{}` is set twice{at}", name.value)));
             }
@@ -136,10 +136,10 @@ fn assignable(column: &Column, value: Type, at: &str) -> Result<()> {
     }
     let fits = match (column.kind, value) {
         (_, Type::Null) => column.nullable,
-        (Kind::Timestamp, Type::Int) => true,
+        (Kind::Timestamp, Type::Int | Type::Whole) => true,
         (kind, value) => {
             let column = Type::of_column(kind);
-            column == value || column.is_numeric() && value.is_numeric()
+            column == value.base() || column.is_numeric() && value.is_numeric()
         }
     };
     if fits {

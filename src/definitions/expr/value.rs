@@ -134,6 +134,8 @@ pub(super) enum Type {
     Whole,
     /// An integer of milliseconds.
     Interval,
+    /// A float of milliseconds, such as an interval times 1.5.
+    FloatInterval,
     /// The difference of two dates: an integer that must not be taken for milliseconds.
     Days,
     /// A [decimal](super::decimal) of this scale.
@@ -180,7 +182,7 @@ impl Type {
             Type::Null => return None,
             Type::Bool => Kind::Bool,
             Type::Int | Type::Whole | Type::Interval | Type::Days => Kind::I64,
-            Type::Decimal(_) | Type::Single | Type::Float => Kind::F64,
+            Type::Decimal(_) | Type::Single | Type::Float | Type::FloatInterval => Kind::F64,
             Type::Str => Kind::Str,
             Type::Bytes => Kind::Bytes,
             Type::Timestamp | Type::Local | Type::Date => Kind::Timestamp,
@@ -192,7 +194,7 @@ impl Type {
     pub(super) fn base(self) -> Type {
         match self {
             Type::Whole | Type::Interval | Type::Days => Type::Int,
-            Type::Decimal(_) => Type::Float,
+            Type::Decimal(_) | Type::FloatInterval => Type::Float,
             Type::Local | Type::Date => Type::Timestamp,
             other => other,
         }
@@ -207,6 +209,10 @@ impl Type {
         matches!(self.base(), Type::Int | Type::Single | Type::Float)
     }
 
+    pub(super) fn is_interval(self) -> bool {
+        matches!(self, Type::Interval | Type::FloatInterval)
+    }
+
     pub(super) fn is_time(self) -> bool {
         self.base() == Type::Timestamp
     }
@@ -216,13 +222,18 @@ impl Type {
         if matches!(self, Type::Date | Type::Local) { Type::Local } else { Type::Timestamp }
     }
 
-    /// The common type of both, by PostgreSQL's order of implicit casts. Null joins anything.
+    /// The common type of both, by PostgreSQL's order of implicit casts. Null joins anything, and an interval keeps its unit.
     pub(super) fn join(self, other: Type) -> Option<Type> {
         let first_of = |types: &[Type]| types.iter().copied().find(|one| *one == self || *one == other);
         match (self, other) {
             (a, b) if a == b => Some(a),
             (Type::Null, other) | (other, Type::Null) => Some(other),
-            (Type::Days, Type::Interval) | (Type::Interval, Type::Days) => None,
+            (Type::Interval, Type::Int | Type::Whole) | (Type::Int | Type::Whole, Type::Interval) => {
+                Some(Type::Interval)
+            }
+            (interval, other) | (other, interval) if interval.is_interval() => {
+                (other.is_numeric() && other != Type::Days).then_some(Type::FloatInterval)
+            }
             (Type::Decimal(a), Type::Decimal(b)) => Some(Type::Decimal(a.max(b))),
             (decimal @ Type::Decimal(_), other) | (other, decimal @ Type::Decimal(_))
                 if other.base() == Type::Int =>
@@ -230,7 +241,7 @@ impl Type {
                 Some(decimal)
             }
             (a, b) if a.is_numeric() && b.is_numeric() => {
-                first_of(&[Type::Float, Type::Single, Type::Whole, Type::Int])
+                first_of(&[Type::Float, Type::Single, Type::Whole, Type::Days])
             }
             (a, b) if a.is_time() && b.is_time() => first_of(&[Type::Timestamp, Type::Local]),
             _ => None,
@@ -244,7 +255,7 @@ impl fmt::Display for Type {
             Type::Null => "null",
             Type::Bool => "bool",
             Type::Int | Type::Whole => "integer",
-            Type::Interval => "interval",
+            Type::Interval | Type::FloatInterval => "interval",
             Type::Days => "a number of days",
             Type::Decimal(_) | Type::Single | Type::Float => "float",
             Type::Str => "text",

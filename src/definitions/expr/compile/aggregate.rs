@@ -93,6 +93,8 @@ fn check(
         ("min" | "max", _) => Err("one value"),
         ("sum", [(_, Type::Int | Type::Whole | Type::Days)]) => Ok((AggregateFunction::Sum, Type::Whole)),
         ("sum", [(_, of @ (Type::Interval | Type::Decimal(_)))]) => Ok((AggregateFunction::Sum, *of)),
+        ("sum", [(_, Type::FloatInterval)]) => Ok((AggregateFunction::Sum, Type::FloatInterval)),
+        ("avg", [(_, of)]) if of.is_interval() => Ok((AggregateFunction::Avg, Type::FloatInterval)),
         ("sum", [(_, of)]) if of.is_numeric() => Ok((AggregateFunction::Sum, Type::Float)),
         ("avg", [(_, of)]) if of.is_numeric() => Ok((AggregateFunction::Avg, Type::Float)),
         ("sum" | "avg", [(_, Type::Bool)]) => Err("a number, such as CAST(condition AS INT)"),
@@ -101,7 +103,12 @@ fn check(
             if of.is_numeric()
                 && let Some(fraction @ 0.0..=1.0) = fraction.as_f64() =>
         {
-            Ok((AggregateFunction::Quantile(fraction), if *of == Type::Single { *of } else { Type::Float }))
+            let result = match of {
+                Type::Single => Type::Single,
+                Type::Interval | Type::FloatInterval => Type::FloatInterval,
+                _ => Type::Float,
+            };
+            Ok((AggregateFunction::Quantile(fraction), result))
         }
         _ => Err("a number, and a constant from 0 to 1"),
     }

@@ -2,9 +2,10 @@
 
 use sqlparser::ast::Expr;
 
-use super::{Compiler, Typed, at, folded, widened};
+use super::{Compiler, Typed, at, converted, folded, widened};
 use crate::expr::{
     calendar::DAY_MS,
+    cast::Target,
     node::{
         Node,
         Operator::{self, Add, Divide, Multiply, Subtract},
@@ -47,26 +48,37 @@ fn of_times(op: Operator, [(left, a), (right, b)]: [Typed; 2]) -> Option<Typed> 
             operation(left, op, operation(right, Multiply, day, Type::Interval).0, Type::Date)
         }
         (_, Add | Subtract, Type::Interval) => operation(left, op, right, a.with_time_of_day()),
+        (_, Add | Subtract, Type::FloatInterval) => {
+            operation(left, op, converted(right, b, Target::BIGINT), a.with_time_of_day())
+        }
         _ => return None,
     })
 }
 
 fn of_numbers(op: Operator, [(left, a), (right, b)]: [Typed; 2]) -> Option<Typed> {
-    let result = match (a, op, b) {
-        (Type::Interval, Multiply | Divide, Type::Interval) => Type::Int,
-        (Type::Interval, Multiply, other) | (other, Multiply, Type::Interval)
-            if other.base() == Type::Int =>
-        {
-            Type::Interval
-        }
-        (Type::Interval, Divide, Type::Int | Type::Days) => Type::Interval,
-        (Type::Decimal(a), Multiply, Type::Decimal(b)) => Type::Decimal(a.saturating_add(b)),
-        _ => match a.join(b).filter(|both| both.is_numeric() || *both == Type::Null)? {
-            Type::Whole | Type::Decimal(_) if op == Divide => Type::Float,
-            Type::Single if a != b => Type::Float,
-            both => both,
-        },
-    };
+    let result = result_type(a, op, b)?;
     let left = if b.base() == Type::Int && a.base() == Type::Int { widened(left, a, result) } else { left };
     Some(operation(left, op, right, result))
+}
+
+fn result_type(a: Type, op: Operator, b: Type) -> Option<Type> {
+    if !matches!(op, Multiply | Divide) {
+        return number_type(a, op, b);
+    }
+    let unitless = |of: Type| if of.is_interval() || of == Type::Days { of.base() } else { of };
+    let number = number_type(unitless(a), op, unitless(b))?;
+    let scales_interval =
+        matches!((a.is_interval(), op, b.is_interval()), (true, _, false) | (false, Multiply, true));
+    if scales_interval { Type::Interval.join(number) } else { Some(number) }
+}
+
+fn number_type(a: Type, op: Operator, b: Type) -> Option<Type> {
+    if let (Type::Decimal(a), Multiply, Type::Decimal(b)) = (a, op, b) {
+        return Some(Type::Decimal(a.saturating_add(b)));
+    }
+    Some(match a.join(b).filter(|both| both.is_numeric() || *both == Type::Null)? {
+        Type::Whole | Type::Decimal(_) if op == Divide => Type::Float,
+        Type::Single if a != b => Type::Float,
+        both => both,
+    })
 }

@@ -92,7 +92,7 @@ impl Compiler<'_> {
         };
         if !to.takes(from) {
             let error = Error::invalid(format!("{from} cannot be cast to {data_type}{}", at(of)));
-            return Err(if from == Type::Interval {
+            return Err(if from.is_interval() {
                 error.hint("CAST(.. AS BIGINT) gives its milliseconds")
             } else {
                 error
@@ -201,7 +201,8 @@ fn null_if(of: (Typed, &Expr), equals: (Typed, &Expr)) -> Result<Typed> {
     let equals = Box::new([comparand_of(&of, equals)?]);
     let ((of, value_type), _) = of;
     // `a / NULLIF(b, 0.0)` has a fraction.
-    let is_promoted = value_type == Type::Int && value_type.join(other).is_some_and(|both| both != Type::Int);
+    let is_promoted = value_type == Type::Int
+        && matches!(other, Type::Whole | Type::Decimal(_) | Type::Single | Type::Float);
     Ok((Node::NullIf { of: of.boxed(), equals }, if is_promoted { Type::Whole } else { value_type }))
 }
 

@@ -18,7 +18,7 @@ impl Compiler<'_> {
             (node, from) if from.fits(Type::Timestamp) => {
                 Ok((Node::Extract { field, of: node.boxed() }, field.value_type()))
             }
-            (node, Type::Interval) if field == Field::Epoch => {
+            (node, from) if from.is_interval() && field == Field::Epoch => {
                 Ok(operation(node, Operator::Divide, Node::Constant(Value::Float(1_000.0)), Type::Float))
             }
             (_, other) => Err(Error::invalid(format!("EXTRACT takes a timestamp, not {other}{}", at(of)))),

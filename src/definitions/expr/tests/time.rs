@@ -105,3 +105,20 @@ fn times_stay_within_the_calendar() {
         assert!(value(text).contains("outside of the years 1 to 9999"), "{text}");
     }
 }
+
+#[test]
+fn an_interval_keeps_its_unit() {
+    for (text, expected) in [
+        ("DATE '2025-03-12' + coalesce(INTERVAL '1 second', 0)", "2025-03-12T00:00:01Z"),
+        ("DATE '2025-03-12' + (INTERVAL '1 second' + zero)", "2025-03-12T00:00:01Z"),
+        ("DATE '2025-03-12' + INTERVAL '1 hour' * 1.5", "2025-03-12T01:30:00Z"),
+        ("DATE '2025-03-12' + INTERVAL '1 week' / INTERVAL '1 day'", "2025-03-19T00:00:00Z"),
+        ("at + coalesce(at - at, 0) = at", "true"),
+        ("INTERVAL '1500 ms' / 1000.0", "1.5"),
+        ("EXTRACT(EPOCH FROM double * INTERVAL '1 second')", "2.5"),
+    ] {
+        assert_eq!(value(text), expected, "{text}");
+    }
+    assert!(value("concat(INTERVAL '1 hour' * 1.5)").contains("not interval"));
+    assert!(value("coalesce(at::DATE - at::DATE, 0) > INTERVAL '1 day'").contains("cannot be compared"));
+}

@@ -53,6 +53,7 @@ fn updates_are_refused_with_the_position() {
         ("SET small = 1, small = 2", "the column `small` is set twice at column 16"),
         ("SET score = 1", "the column `score` is a score, which clients cannot write at column 5"),
         ("SET small = 'x'", "the column `small` is i32, not text at column 5"),
+        ("SET at = at - TIMESTAMPTZ '1990-01-01'", "the column `at` is timestamp, not interval at column 5"),
         ("SET small = 1 WHERE flag", "unexpected `WHERE` at column 15"),
         ("SET small = 1.5", "SET small: the column `small` is i32: 1.5 is not an integer"),
         ("SET small = small * 1000", "SET small: the column `small` takes -1000 to 1000, not 7000"),
