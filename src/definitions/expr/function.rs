@@ -83,8 +83,8 @@ pub(super) const TABLE: &[Entry] = &[
     entry(
         &["hash"],
         Callee::Text(Text::Hash),
-        "HASH(text)",
-        "an integer from 0 that never changes: the upper 63 bits of XXH3. `HASH(card) % 100 < 5` samples 5 % of cards",
+        "HASH(x)",
+        "an integer from 0 that never changes: the upper 63 bits of XXH3 of a text, bytes or an integer's digits. `HASH(card) % 100 < 5` samples 5 % of cards",
     ),
     entry(
         &["in_network"],
@@ -112,7 +112,7 @@ pub(super) const TABLE: &[Entry] = &[
     ),
     entry(&["length"], Callee::Text(Text::Length), "LENGTH(text)", "the number of characters, or of bytes"),
     entry(&["ln"], Callee::Math(Math::Ln), "LN(x)", "the natural logarithm"),
-    entry(&["log10"], Callee::Math(Math::Log10), "LOG10(x)", "the logarithm to base 10"),
+    entry(&["log10", "log"], Callee::Math(Math::Log10), "LOG10(x)", "the logarithm to base 10"),
     entry(&["log2"], Callee::Math(Math::Log2), "LOG2(x)", "the logarithm to base 2"),
     entry(&["lower"], Callee::Text(Text::Lower), "LOWER(text)", "the text in lower case"),
     entry(

@@ -42,7 +42,8 @@ impl Text {
     pub(super) fn check(self, arguments: &[Type]) -> Result<Type, &'static str> {
         use Type::{Bool, Bytes, Int, Str};
         let (signatures, result, expected): (&[&[Type]], _, _) = match self {
-            Text::Hash | Text::Length => (&[&[Str], &[Bytes]], Int, "one text or bytes"),
+            Text::Hash => (&[&[Str], &[Bytes], &[Int]], Int, "one text, bytes or integer"),
+            Text::Length => (&[&[Str], &[Bytes]], Int, "one text or bytes"),
             Text::InNetwork => (&[&[Str, Str]], Bool, "two texts"),
             Text::Left | Text::Network | Text::Right => (&[&[Str, Int]], Str, "a text and an integer"),
             Text::Lower | Text::Upper => (&[&[Str]], Str, "one text"),
@@ -80,7 +81,8 @@ impl Text {
         let bytes: usize = arguments.iter().filter_map(Value::as_bytes).map(<[u8]>::len).sum();
         source.spend(self.steps(bytes))?;
         Ok(match (self, arguments) {
-            (Text::Hash, [of]) if let Some(bytes) = of.as_bytes() => Int((xxh3_64(bytes) >> 1) as i64),
+            (Text::Hash, [of]) if let Some(bytes) = of.as_bytes() => Int(hash(bytes)),
+            (Text::Hash, [Int(number)]) => Int(hash(number.to_string().as_bytes())),
             (Text::InNetwork, [Str(address), Str(within)]) => Bool(network::contains(within, address)?),
             (Text::Left, [Str(text), Int(count)]) => slice(text, 0..offset(text, *count)),
             (Text::Length, [Str(text)]) => Int(text.chars().count() as i64),
@@ -130,6 +132,10 @@ impl Text {
         let kept = if self == Text::Rtrim { head } else { head.trim_start_matches(is_trimmed) };
         head.len() - kept.len()..head.len()
     }
+}
+
+fn hash(bytes: &[u8]) -> i64 {
+    (xxh3_64(bytes) >> 1) as i64
 }
 
 /// A part of a text, which borrows from the row if the text does.
