@@ -373,7 +373,7 @@ pub(super) fn progress(
     for part in parts {
         if job.finished.insert(part.partition) {
             job.tally += part.tally;
-            // The refusal of a failed partition explains the failure.
+            // A row error that made a partition fail replaces any earlier one, so that the job shows its cause.
             job.refusal.take_if(|_| part.failure.is_some() && part.refusal.is_some());
             job.refusal = job.refusal.take().or_else(|| part.refusal.as_deref().map(JobPart::truncated));
             job.reason = job.reason.take().or_else(|| part.failure.as_deref().map(JobPart::truncated));
