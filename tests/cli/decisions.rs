@@ -61,7 +61,8 @@ fn the_example_decides_counts_and_keeps_its_decisions() {
     node.run(&["map", "put", "blocklist", "c-4", r#"{"note": "stolen"}"#]).json();
     let labelled = node.run(&["execute", "orders", "1", "SET is_fraud = true"]).json();
     assert_eq!(labelled["row"]["rule"], "large@1");
-    assert_eq!(put(&node, "2"), json!({ "decision": "decline", "rule": "blocked@2" }));
+    assert_eq!(put(&node, "2")["decision"], "approve", "a repeat keeps its decision");
+    assert_eq!(put(&node, "3"), json!({ "decision": "decline", "rule": "blocked@2" }));
 
     for outcome in ["approve", "review", "decline"] {
         let series =

@@ -157,6 +157,8 @@ impl Backtest {
             Some(Exclusion::Unserved)
         } else if self.stable.deciders.iter().any(|decider| row.is_stale(decider.column)) {
             Some(Exclusion::Stale)
+        } else if self.was_late(record, row) {
+            Some(Exclusion::Late)
         } else {
             self.was_served_by_candidate(record, row).then_some(Exclusion::Canary)
         }
@@ -174,6 +176,19 @@ impl Backtest {
                 decider.decisions.iter().any(|decision| stored == Some(decision.rule.as_str()))
             }),
         }
+    }
+
+    /// Whether the rules have fallen back for a score that has come since.
+    fn was_late(&self, record: &Record, row: RowRef<'_>) -> bool {
+        let unread = || {
+            record
+                .lineage()
+                .filter(|from| !from.is_decisive && !from.is_refused())
+                .filter_map(|from| self.stable.view.owner(from.binding))
+        };
+        self.stable.deciders.iter().any(|decider| {
+            decider.has_fallen_back(row) && unread().any(|binding| decider.reads_scores_of(binding))
+        })
     }
 
     fn was_served(&self, record: &Record, row: RowRef<'_>) -> bool {

@@ -13,6 +13,8 @@ mod quality;
 mod report;
 mod sample;
 mod summary;
+#[cfg(test)]
+mod tests;
 mod timeline;
 
 pub use backtest::{Backtest, BacktestIdentity};

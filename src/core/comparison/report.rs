@@ -80,6 +80,7 @@ impl Exclusion {
             Exclusion::Stale => {
                 "their inputs have changed since their decision: the baseline `stable` includes them"
             }
+            Exclusion::Late => "their score came after their decision: the baseline `stable` includes them",
             Exclusion::Pending => "they await a backfill",
             Exclusion::Canary => "the candidate itself has served them: the baseline `stable` includes them",
             Exclusion::Unserved => {

@@ -51,6 +51,8 @@ pub(super) enum Exclusion {
     Canary,
     /// Its inputs have changed since its decision.
     Stale,
+    /// It was decided without a score that it has by now.
+    Late,
     /// It lacks the value of this column.
     Missing(String),
 }

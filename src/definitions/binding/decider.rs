@@ -10,7 +10,7 @@ use crate::{
 use embergrid_base::{
     mutant::Mutant,
     resource::decision::{DecisionSpec, FALLBACK_SUFFIX, OTHERWISE, RuleSpec},
-    row::{CONTEXT, Kind, Schema},
+    row::{CONTEXT, Kind, RowRef, Schema},
     types::{BindingId, Error, Result},
 };
 
@@ -77,6 +77,20 @@ impl Decider {
         evaluated
             .filter(move |(at, rule)| decision == 2 * at + 1 || rule.tests_missing())
             .flat_map(|(_, rule)| rule.columns())
+    }
+
+    /// Whether the decision of a stored row is a fallback. Without a rule column, the outcome has to tell.
+    pub fn has_fallen_back(&self, row: RowRef<'_>) -> bool {
+        match self.stored_rule(row) {
+            Some(rule) => rule.ends_with(FALLBACK_SUFFIX),
+            None => self.decisions.iter().any(|decision| {
+                decision.is_fallback && row.value(self.column).as_str() == Some(&decision.outcome)
+            }),
+        }
+    }
+
+    fn stored_rule<'a>(&self, row: RowRef<'a>) -> Option<&'a str> {
+        row.value(self.rule_column?).as_str()
     }
 
     /// Whether its rules read a score of this binding.

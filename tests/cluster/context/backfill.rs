@@ -44,11 +44,11 @@ async fn a_replay_fills_only_static_lookups() {
     for (id, row) in (0_i64..).zip(&loaded.rows().await) {
         let expected = match id % CARDS {
             payer @ 0..KNOWN_PAYERS => [Some(1), Some(30 + payer)],
-            ANONYMOUS_CARD => [None, None],
             _ => [Some(0), None],
         };
         assert_eq!((status(row), numbers(row, ["customer", "customer_age"])), ("replayed", expected), "{id}");
-        assert_eq!(numbers(row, ["current", "current_age"]), [None; 2], "{id}");
+        let current = (id % CARDS == ANONYMOUS_CARD).then_some(0);
+        assert_eq!(numbers(row, ["current", "current_age"]), [current, None], "{id}");
     }
 }
 

@@ -224,7 +224,7 @@ async fn a_write_sees_everything_that_was_acknowledged_before_it() {
 
     let anonymous = json!({ "card": 80 % CARDS, "time": payments.time(80).to_string(), "amount": 2.0 });
     assert!(!payments.map.put(80, &anonymous).await.unwrap().missed);
-    assert_eq!(numbers(&payments.get(80).await, ["customer", "seen_1d", "weight"]), [None; 3]);
+    assert_eq!(numbers(&payments.get(80).await, ["customer", "seen_1d", "weight"]), [Some(0), None, None]);
     payments.check_window_states(80).await;
 
     assert_eq!(payments.map.forget_of("merchant", "0.0").await.unwrap_err().class, Class::Invalid);

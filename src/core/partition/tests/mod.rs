@@ -3,7 +3,7 @@
 pub(crate) mod bench;
 mod canary;
 mod catalog;
-mod context;
+pub(crate) mod context;
 mod idempotency;
 pub(crate) mod inside;
 mod jobs;

@@ -11,7 +11,7 @@ use crate::{
     partition::{Origin, Ticket, UpdateBatch},
 };
 
-pub(super) const LISTED: &str = "[[context.lookups]]\nname = 'listed'\nmap = 'plain'\nkey = 'shop'\n";
+pub(crate) const LISTED: &str = "[[context.lookups]]\nname = 'listed'\nmap = 'plain'\nkey = 'shop'\n";
 
 impl Payments {
     fn list(&mut self, shop: &str) {
@@ -19,7 +19,7 @@ impl Payments {
     }
 
     /// Runs the first job of the bench on the row `a1`.
-    pub(super) fn run_job(&mut self, text: &str, decides_again: bool) -> Vec<String> {
+    pub(crate) fn run_job(&mut self, text: &str, decides_again: bool) -> Vec<String> {
         let (map, update) = ("payments".into(), RowUpdate::Set(text.into()));
         self.apply(Command::StartUpdate {
             map,

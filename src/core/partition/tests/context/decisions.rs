@@ -9,12 +9,12 @@ use crate::{
     partition::{Outcome, Ticket, tests::bench::job_batch},
 };
 
-pub(super) const MODEL: &str =
+pub(crate) const MODEL: &str =
     "model = 'fraud@champion'\non_deadline = 'store_unscored'\noutputs = { risk = 'p[0]' }";
 const TWICE: &str = "computed = [{ name = 'twice', expr = '2 * coalesce(sales, 0)' }]\n";
 
 /// A binding whose rules `r0`, `r1`, .. decline.
-pub(super) fn binding(name: &str, head: &str, conditions: &[&str]) -> Command {
+pub(crate) fn binding(name: &str, head: &str, conditions: &[&str]) -> Command {
     let rule = |(at, when)| format!("{{ name = 'r{at}', when = \"{when}\", then = 'decline' }}");
     let rules = conditions.iter().enumerate().map(rule).collect::<Vec<_>>().join(", ");
     let decision = format!(
@@ -26,13 +26,13 @@ pub(super) fn binding(name: &str, head: &str, conditions: &[&str]) -> Command {
 }
 
 impl Payments {
-    pub(super) fn deciding(parts: &[&str], head: &str, conditions: &[&str]) -> Self {
+    pub(crate) fn deciding(parts: &[&str], head: &str, conditions: &[&str]) -> Self {
         let mut map = Payments::new(parts);
         map.apply(binding("fraud", head, conditions));
         map
     }
 
-    pub(super) fn score(&mut self, nonce: u64, risk: Result<f32, Error>) -> Vec<String> {
+    pub(crate) fn score(&mut self, nonce: u64, risk: Result<f32, Error>) -> Vec<String> {
         let column = self.schema().require("risk").unwrap();
         let result = risk.map(|risk| [Score { column, value: ScoreValue::F32(risk) }].into_iter().collect());
         self.input(Input::Scored { ticket: Ticket { epoch: Epoch(1), nonce }, result })

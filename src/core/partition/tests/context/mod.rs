@@ -2,10 +2,9 @@
 //! tests hold them back, repeat them and drop them.
 
 mod adverse;
-mod amendments;
-mod comparisons;
+pub(crate) mod amendments;
 mod computed;
-mod decisions;
+pub(crate) mod decisions;
 mod definitions;
 mod deliveries;
 mod labels;
@@ -22,7 +21,7 @@ use embergrid_base::{
 
 use super::bench::{self, Bench, WALL};
 use crate::{
-    catalog::Command,
+    catalog::{Catalog, Command},
     enrich::Incident,
     expr::{Scope, Update},
     partition::{Body, Effect, Exchange, Input, Limits, Op, Outcome, PutMode, Request, View},
@@ -31,7 +30,7 @@ use crate::{
 
 const PAYMENTS: MapId = MapId(3);
 const NOTHING: [&str; 0] = [];
-const ROLLING: &str = "[rolling]\nentity = 'card'\ntime = 'time'\nlateness = '2s'\n\
+pub(crate) const ROLLING: &str = "[rolling]\nentity = 'card'\ntime = 'time'\nlateness = '2s'\n\
     features = [{ name = 'n', agg = 'count', over = '10s' }]\n";
 const SALES: &str =
     "[[context.windows]]\nentity = 'shop'\nfeatures = [{ name = 'sales', agg = 'count', over = '10s' }]\n";
@@ -40,7 +39,7 @@ const FRAUDS: &str = "[[context.windows]]\nentity = 'shop'\non = 'is_fraud'\n\
 const BLOCKED: &str = "[[context.lookups]]\nname = 'blocked'\nmap = 'plain'\nkey = 'card'\n";
 
 /// The map `payments`, with these parts at the end of its schema file.
-fn payments(parts: &[&str]) -> Command {
+pub(crate) fn payments(parts: &[&str]) -> Command {
     let text = format!(
         "format = 1
         map = 'payments'
@@ -73,7 +72,7 @@ fn about(row: &str, op: Op) -> Request {
 }
 
 /// A bench with the map `payments`. Of its effects it shows replies, score requests and incidents.
-struct Payments {
+pub(crate) struct Payments {
     bench: Bench,
     /// The messages that are on their way, oldest first.
     sent: Vec<Exchange>,
@@ -94,9 +93,13 @@ impl Payments {
         map
     }
 
-    fn apply(&mut self, command: Command) -> Vec<String> {
+    pub(crate) fn apply(&mut self, command: Command) -> Vec<String> {
         self.bench.apply(command);
         self.input(Input::View(Arc::new(View::compile(&self.bench.catalog).unwrap())))
+    }
+
+    pub(crate) fn catalog(&self) -> &Catalog {
+        &self.bench.catalog
     }
 
     fn schema(&self) -> &Arc<Schema> {
@@ -136,7 +139,7 @@ impl Payments {
     }
 
     /// Begins a payment. Its messages stay on their way.
-    fn begin(&mut self, row: &str) -> Vec<String> {
+    pub(crate) fn begin(&mut self, row: &str) -> Vec<String> {
         self.request(self.payment(row, PutMode::Always, &[]))
     }
 
@@ -145,11 +148,11 @@ impl Payments {
         [self.request(request), self.settle()].concat()
     }
 
-    fn pay(&mut self, row: &str, values: &[(&str, Scalar<'_>)]) -> Vec<String> {
+    pub(crate) fn pay(&mut self, row: &str, values: &[(&str, Scalar<'_>)]) -> Vec<String> {
         self.write(self.payment(row, PutMode::Always, values))
     }
 
-    fn update(&mut self, row: &str, text: &str) -> Vec<String> {
+    pub(crate) fn update(&mut self, row: &str, text: &str) -> Vec<String> {
         let update = Update::parse(text, &Scope::feature(self.schema(), None)).unwrap();
         self.write(about(row, Op::Update(update.into())))
     }
@@ -176,7 +179,7 @@ impl Payments {
     }
 
     /// Ticks whenever the core asks for it, up to so many milliseconds.
-    fn wait_until(&mut self, ms: u64) -> Vec<String> {
+    pub(crate) fn wait_until(&mut self, ms: u64) -> Vec<String> {
         let mut lines = Vec::new();
         while let Some(due_us) = self.bench.core.next_deadline().filter(|due_us| *due_us <= ms * 1_000) {
             self.bench.now_us = self.bench.now_us.max(due_us);
@@ -197,7 +200,7 @@ impl Payments {
         self.bench.core.reader().len(PAYMENTS.outbox()).unwrap()
     }
 
-    fn record(&self, row: &str) -> Option<Record> {
+    pub(crate) fn record(&self, row: &str) -> Option<Record> {
         let key = about(row, Op::SetTtl { ttl: None }).key;
         self.bench.core.reader().read(PAYMENTS, key.packed(), || 0).unwrap()
     }

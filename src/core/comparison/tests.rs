@@ -2,21 +2,22 @@
 
 use embergrid_base::{
     report::comparison::{BacktestOptions, Comparison},
-    types::Result,
+    row::Scalar,
+    types::{Result, Timestamp},
 };
 
-use super::{
+use super::{Backtest, Sample, Summary};
+use crate::partition::tests::context::{
+    Payments, ROLLING,
     amendments::LISTED,
     decisions::{MODEL, binding},
-    *,
+    payments,
 };
-use crate::comparison::{Backtest, Sample, Summary};
 
 impl Payments {
     /// Tests the present rules against what these rows were served. A model gives the stored scores.
     fn backtest(&self, rows: &[&str]) -> Result<Comparison> {
-        let backtest =
-            Backtest::compile(&self.bench.catalog, "fraud", &BacktestOptions::default(), Timestamp(0))?;
+        let backtest = Backtest::compile(self.catalog(), "fraud", &BacktestOptions::default(), Timestamp(0))?;
         let (pairing, mut summary) = (&backtest.pairing, Summary::default());
         for row in rows {
             if let Some(case) = backtest.select(self.record(row).unwrap(), &mut summary)? {
@@ -74,4 +75,13 @@ fn a_computed_column_that_fails_is_evidence_and_an_erased_row_is_not() {
     assert_eq!(map.backtest(&["a1"]).unwrap().changed, 1);
     map.run_job("SET amount = NULL", false);
     assert!(map.backtest(&["a1"]).unwrap_err().to_string().contains("their inputs have changed"));
+}
+
+#[test]
+fn a_row_is_left_out_if_its_score_came_after_its_decision() {
+    let mut map = Payments::deciding(&[], MODEL, &["risk > 0.9"]);
+    map.begin("a1");
+    map.wait_until(60);
+    map.score(2, Ok(0.5));
+    assert!(map.backtest(&["a1"]).unwrap_err().to_string().contains("came after their decision"));
 }
