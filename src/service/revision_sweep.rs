@@ -11,7 +11,7 @@ use super::{
     scan::PartitionScan,
 };
 use embergrid_base::{
-    resource::decision::FALLBACK_SUFFIX,
+    resource::decision::revision_of_rule,
     row::Schema,
     types::{MapId, PartitionId, Result},
 };
@@ -131,7 +131,7 @@ fn revision_in(text: &str) -> Option<u32> {
     if text.ends_with('}') {
         return serde_json::from_str::<Reasons>(text).ok().map(|reasons| reasons.revision);
     }
-    text.trim_end_matches(FALLBACK_SUFFIX).rsplit_once('@')?.1.parse().ok()
+    revision_of_rule(text)
 }
 
 /// Answers other nodes from now on.

@@ -97,3 +97,8 @@ pub(super) fn check_outcome(outcome: &str) -> Result<(), Error> {
     Err(Error::invalid(format!("an outcome has {} bytes", outcome.len()))
         .hint(format!("write a text of 1 to {MAX_OUTCOME_BYTES} bytes, such as \"decline\"")))
 }
+
+/// The revision in a rule as rows store it: 7 for `high@7` and `high@7:fallback`.
+pub fn revision_of_rule(stored: &str) -> Option<u32> {
+    stored.trim_end_matches(FALLBACK_SUFFIX).rsplit_once('@')?.1.parse().ok()
+}

@@ -1,6 +1,6 @@
 //! The rules of a binding, compiled: a decision list in which missing values propagate (protocol rule 78).
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, ops::RangeInclusive, sync::Arc};
 
 use super::{Compiled, compile::check_readable};
 use crate::{
@@ -9,7 +9,7 @@ use crate::{
 };
 use embergrid_base::{
     mutant::Mutant,
-    resource::decision::{DecisionSpec, FALLBACK_SUFFIX, OTHERWISE, RuleSpec},
+    resource::decision::{DecisionSpec, FALLBACK_SUFFIX, OTHERWISE, RuleSpec, revision_of_rule},
     row::{CONTEXT, Kind, RowRef, Schema},
     types::{BindingId, Error, Result},
 };
@@ -33,6 +33,8 @@ pub struct Decider {
     pub inputs: Vec<usize>,
     /// The score columns that its rules read, in ascending order.
     pub scores: Vec<usize>,
+    /// The columns that only other revisions of its rules read, with the first and the last of these.
+    former_inputs: Vec<(usize, RangeInclusive<u32>)>,
     conditions: Vec<Predicate>,
 }
 
@@ -79,6 +81,19 @@ impl Decider {
             .flat_map(|(_, rule)| rule.columns())
     }
 
+    /// Its [`inputs`](Self::inputs), and those of the revision that has decided a stored row. Without a rule column, any may have.
+    pub fn inputs_for(&self, row: RowRef<'_>) -> impl Iterator<Item = usize> {
+        let has_decided = move |revisions: &RangeInclusive<u32>| {
+            !row.is_null(self.column)
+                && self
+                    .stored_rule(row)
+                    .and_then(revision_of_rule)
+                    .is_none_or(|revision| revisions.contains(&revision))
+        };
+        let former = self.former_inputs.iter().filter(move |(_, revisions)| has_decided(revisions));
+        self.inputs.iter().copied().chain(former.map(|(column, _)| *column))
+    }
+
     /// Whether the decision of a stored row is a fallback. Without a rule column, the outcome has to tell.
     pub fn has_fallen_back(&self, row: RowRef<'_>) -> bool {
         match self.stored_rule(row) {
@@ -119,6 +134,16 @@ fn compile(catalog: &Catalog, binding: &Binding, spec: &DecisionSpec) -> Result<
     };
     let conditions = spec.rules.iter().map(condition).collect::<Result<Vec<_>>>()?;
     let read: BTreeSet<usize> = conditions.iter().flat_map(Predicate::columns).collect();
+    let former = binding
+        .read_by_rules
+        .iter()
+        .filter_map(|(name, revisions)| Some((schema.column(name)?, revisions.clone())));
+    let is_former = |at: usize| {
+        !read.contains(&at)
+            && !schema.columns()[at].is_score
+            && map.enrichment.check_not_label(schema, at).is_ok()
+    };
+    let former_inputs = former.filter(|(at, _)| is_former(*at)).collect();
     let (scores, inputs) = read.into_iter().partition(|at| schema.columns()[*at].is_score);
     let column = |name: &str| text_column(schema, name).map_err(|error| error.within("[decision]"));
     Ok(Decider {
@@ -130,6 +155,7 @@ fn compile(catalog: &Catalog, binding: &Binding, spec: &DecisionSpec) -> Result<
         decisions: decisions(spec, binding.revision),
         inputs,
         scores,
+        former_inputs,
         conditions,
     })
 }

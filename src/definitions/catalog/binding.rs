@@ -31,6 +31,8 @@ pub struct Binding {
     /// For each feature, the lowest and the highest of its model's versions that have read it. Stored scores outlive the
     /// version that computed them, and depend on what that version has read.
     pub read_by: BTreeMap<String, RangeInclusive<u32>>,
+    /// For each column, the first and the last of its revisions whose rules have read it. The range is open while they do.
+    pub read_by_rules: BTreeMap<String, RangeInclusive<u32>>,
     /// The definitions with other ids that it has replaced or served beside, newest first. Rows may still have their scores.
     pub former: Vec<FormerBinding>,
     /// The revision that a rollback returns to.
@@ -75,6 +77,7 @@ impl Binding {
             model_version: None,
             quantities,
             read_by,
+            read_by_rules: BTreeMap::new(),
             former,
             previous: None,
             is_pinned: false,
@@ -123,7 +126,8 @@ impl Binding {
     }
 
     /// The revision `next` in the place of this one, whose stored scores it owns from then on.
-    pub(super) fn succeeded_by(&self, next: Binding) -> Binding {
+    pub(super) fn succeeded_by(&self, mut next: Binding) -> Binding {
+        next.adopt_decisions_of(self);
         let former = self.as_former().into_iter().chain(self.former.iter().cloned());
         let former = former.filter(|former| former.id != next.id).take(MAX_FORMER).collect();
         Binding { former, previous: Some(self.revision), ..next }
@@ -131,11 +135,21 @@ impl Binding {
 
     /// Takes the scores that a canary stores as its own, so that rows keep them after a rollback (protocol rule 57).
     pub(super) fn adopt_scores_of(&mut self, candidate: &Binding) {
+        self.adopt_decisions_of(candidate);
         if candidate.id == self.id {
             self.read_by.clone_from(&candidate.read_by);
         } else if self.former.iter().all(|former| former.id != candidate.id) {
             self.former =
                 candidate.as_former().into_iter().chain(self.former.drain(..)).take(MAX_FORMER).collect();
+        }
+    }
+
+    /// Remembers the columns that the rules of another revision have read.
+    fn adopt_decisions_of(&mut self, other: &Binding) {
+        for (column, more) in &other.read_by_rules {
+            let more = *more.start()..=if *more.end() == u32::MAX { other.revision } else { *more.end() };
+            let revisions = self.read_by_rules.entry(column.clone()).or_insert(more.clone());
+            *revisions = *more.start().min(revisions.start())..=*more.end().max(revisions.end());
         }
     }
 

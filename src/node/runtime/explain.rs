@@ -1,6 +1,6 @@
 //! Explanations on request. They wait in the [inference queue](super::inference), so they delay no write.
 
-use std::sync::Arc;
+use std::{cell::LazyCell, sync::Arc};
 
 use bytes::Bytes;
 
@@ -100,7 +100,10 @@ fn explain_record(
     if inputs_changed && !outputs.any(|output| matches!(output.kind, Kind::F32 | Kind::F64)) {
         return Err(changed_inputs("decided, and it has no score to explain"));
     }
-    let (present, score) = explained_column(map.bindings.iter().map(Arc::as_ref), schema, column)?;
+    let former =
+        LazyCell::new(|| Vec::from_iter(record.lineage().filter_map(|from| scorer(catalog, map, from))));
+    let (present, score) = explained_column(map.bindings.iter().map(Arc::as_ref), schema, column)
+        .or_else(|error| explained_column(former.iter(), schema, column).map_err(|_| error))?;
     let column = &schema.columns()[score.column].name;
     if row.is_stale(score.column) {
         return Err(changed_inputs(&format!("scored and decided, so they do not explain `{column}`")));
@@ -143,13 +146,22 @@ fn tolerance(role: OutputRole, stored: f64) -> f64 {
     1e-3 * stored.abs().max(if role == OutputRole::Probabilities { 0.01 } else { 1.0 })
 }
 
+/// The revision that a lineage names, even if its binding is deleted or fills other columns by now.
+fn scorer(catalog: &Catalog, map: &MapView, from: Lineage<'_>) -> Option<Compiled> {
+    let binding =
+        catalog.binding_at(catalog.name_of_revision(from.binding, from.revision)?, from.revision).ok()?;
+    compile_to_explain(&binding, &map.map, catalog.model_of(&binding).ok()??).ok()
+}
+
 /// The revision of a binding that the lineage of a row names.
 fn scoring_revision(catalog: &Catalog, present: &Compiled, record: &Record) -> Result<Binding> {
     let revision = |from: Lineage<'_>| match catalog.binding_at(&present.name, from.revision) {
         Ok(binding) => (binding.id == from.binding).then_some(Ok(binding)),
         Err(error) => present.has_had(from.binding).then_some(Err(error)),
     };
-    let found = record.lineage().filter(|from| !from.is_refused()).find_map(revision);
+    // A job may have replaced the score of a deleted binding of the same name.
+    let own = record.lineage().filter(|from| present.has_had(from.binding));
+    let found = own.chain(record.lineage()).filter(|from| !from.is_refused()).find_map(revision);
     found.unwrap_or_else(|| {
         Err(Error::not_found(format!("it is not in the revision log of the binding `{}`", present.name)))
     })

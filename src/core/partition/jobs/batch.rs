@@ -161,7 +161,7 @@ impl ScoredRow {
     }
 }
 
-/// The row's lineage under the map's other bindings. That of deleted ones is dropped: their score columns may belong to this one now.
+/// The row's lineage under the map's other bindings. That of deleted ones is dropped, unless a decision rests on it.
 fn lineage_of_others<'a>(
     record: &'a Record,
     map: &MapView,
@@ -169,7 +169,7 @@ fn lineage_of_others<'a>(
 ) -> SmallVec<[Lineage<'a>; 2]> {
     record
         .lineage()
-        .filter(|from| map.owner(from.binding).is_some_and(|owner| owner.id != binding.id))
+        .filter(|from| map.owner(from.binding).map_or(from.is_decisive, |owner| owner.id != binding.id))
         .collect()
 }
 

@@ -47,7 +47,7 @@ pub(crate) fn with_features(
     for decider in map.deciders.iter().filter(|decider| !before.is_null(decider.column)) {
         // A value that the row has lacked may be newer than the rules that decided it.
         editor.mark(
-            decider.inputs.iter().any(|at| differs(*at) && !before.lacks(*at)).then_some(decider.column),
+            decider.inputs_for(before).any(|at| differs(at) && !before.lacks(at)).then_some(decider.column),
         );
     }
     let value = editor.finish()?;

@@ -8,11 +8,12 @@ use embergrid_base::{
 };
 use smallvec::SmallVec;
 
+use super::kept::is_settled;
 use crate::{
     binding::{Compiled, Decider, Decision},
     expr::{Source, StepBudget},
     partition::MapView,
-    store::Record,
+    store::{Lineage, Record},
 };
 
 /// A decision that was made for a write.
@@ -62,7 +63,16 @@ impl MapView {
 
     /// Whether a row has a decision that rests on its scores of this binding.
     pub fn is_behind_decision(&self, binding: &Compiled, record: &Record) -> bool {
-        self.decisions_on(binding, record).next().is_some()
+        // The binding may have taken over the columns of a deleted one.
+        let is_inherited = |from: &Lineage<'_>| {
+            self.owner(from.binding).is_none()
+                && !is_settled(binding, record)
+                && self.null_columns(binding, record).next().is_none()
+        };
+        record
+            .lineage()
+            .any(|from| from.is_decisive && (binding.has_had(from.binding) || is_inherited(&from)))
+            || self.decisions_on(binding, record).next().is_some()
     }
 
     /// The deciders whose decisions of a row rest on its scores of this binding. The lineage says so, unless the score was late or

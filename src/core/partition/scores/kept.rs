@@ -30,6 +30,8 @@ pub(crate) struct KeptScores {
     pub(crate) bindings: SmallVec<[BindingId; 2]>,
     /// The bindings that are not to decide it.
     pub(crate) decided: SmallVec<[BindingId; 2]>,
+    /// Whether the row keeps a decision, also one of rules that are gone.
+    pub(crate) has_decision: bool,
 }
 
 impl KeptScores {
@@ -50,9 +52,12 @@ impl KeptScores {
             kept.columns.extend(decider.columns());
             kept.decided.push(decider.binding);
         }
+        kept.has_decision =
+            kept.decided_before(write) || (redecided.is_empty() && keeps_retired_decision(write));
         // A binding that decides again also scores again, so that one revision makes both.
         for binding in map.bindings.iter().filter(|binding| !is_redecided(binding.id)) {
-            if map.is_behind_decision(binding, write.old)
+            if kept.has_decision
+                && map.is_behind_decision(binding, write.old)
                 && !redecided.iter().any(|decider| decider.reads_scores_of(binding))
             {
                 kept.keep_decided_scores(write, binding);
@@ -61,14 +66,37 @@ impl KeptScores {
             }
             kept.keep_reasons(write, binding);
         }
-        kept.mark_stale_decisions(write);
+        if kept.has_decision {
+            kept.mark_stale_decisions(write);
+            kept.keep_retired(write);
+        }
         kept
+    }
+
+    /// Whether the old row has a decision of one of the bindings that do not decide again.
+    fn decided_before(&self, write: &Overwrite<'_>) -> bool {
+        write
+            .map
+            .deciders
+            .iter()
+            .any(|decider| self.decided.contains(&decider.binding) && write.was_decided(decider))
+    }
+
+    /// Keeps the scores, decisions and reasons that no binding owns any more. Their inputs are unknown, so any change makes them stale.
+    fn keep_retired(&mut self, write: &Overwrite<'_>) {
+        for column in retired_scores(write) {
+            self.columns.push(column);
+            self.stale.extend(write.changed_columns().next().map(|_| column));
+        }
+        let orphans =
+            write.old.lineage().filter(|from| from.is_decisive && write.map.owner(from.binding).is_none());
+        self.lineage.extend(orphans.map(|from| from.binding));
     }
 
     /// Marks the kept decisions whose inputs or scores change: by a job, or for the new decision of another binding.
     fn mark_stale_decisions(&mut self, write: &Overwrite<'_>) {
         let is_changed =
-            |at| (write.differs(at) && !write.before.lacks(at)) || (!write.may_decide && write.changes(at));
+            |at| !write.before.lacks(at) && (write.differs(at) || (!write.may_decide && write.changes(at)));
         for decider in write
             .map
             .deciders
@@ -94,12 +122,7 @@ impl KeptScores {
         if was_read(binding, from, |at| write.differs(at)) {
             self.stale.extend(columns());
         }
-        match from {
-            Some(from) => self.lineage.push(from.binding),
-            None => self.lineage.extend(
-                write.old.lineage().map(|from| from.binding).filter(|id| write.map.owner(*id).is_none()),
-            ),
-        }
+        self.lineage.extend(from.map(|from| from.binding));
         self.bindings.push(binding.id);
     }
 
@@ -153,10 +176,10 @@ impl KeptScores {
         let (old, mut editor) = (RowRef::trusted(schema, old.value())?, Editor::new(schema, row)?);
         editor.copy(old, self.columns.iter().copied())?;
         editor.mark(self.stale.iter().copied());
-        let reasons = map.bindings.iter().filter_map(|binding| Some(binding.reasons.as_ref()?.column));
-        for column in reasons.filter(|column| self.stale.contains(column)) {
-            let stripped = old.value(column).as_str().and_then(StoredReasons::without_values);
-            editor.set(column, stripped.as_deref().map_or(Scalar::Null, Scalar::Str))?;
+        for &column in &self.stale {
+            if let Some(stripped) = old.value(column).as_str().and_then(StoredReasons::without_values) {
+                editor.set(column, Scalar::Str(&stripped))?;
+            }
         }
         editor.finish().map(Cow::Owned)
     }
@@ -175,6 +198,27 @@ impl KeptScores {
     pub(crate) fn contains(&self, binding: BindingId) -> bool {
         self.bindings.contains(&binding)
     }
+}
+
+/// The score columns in which the old row has a value that no binding owns.
+fn retired_scores(write: &Overwrite<'_>) -> impl Iterator<Item = usize> {
+    let Overwrite { map, old, before, .. } = *write;
+    let is_owned = move |at: usize| {
+        old.lineage()
+            .filter_map(|from| Some(map.owner(from.binding)?.columns_under(from.binding)))
+            .flatten()
+            .any(|owned| owned == at)
+    };
+    map.retired
+        .iter()
+        .copied()
+        .filter(move |at| before.schema().columns()[*at].is_score && !before.is_null(*at) && !is_owned(*at))
+}
+
+/// Whether the old row has a decision of rules that are gone, and the write is a label, a repeat or that of a job.
+fn keeps_retired_decision(write: &Overwrite<'_>) -> bool {
+    write.map.retired_outcomes.iter().any(|at| !write.before.is_null(*at))
+        && (!write.may_decide || write.changed_columns().next().is_none())
 }
 
 /// Whether this lineage says that the row is owed no score of the binding. The refusal of a former definition says nothing.

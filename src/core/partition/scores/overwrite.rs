@@ -45,6 +45,13 @@ impl<'a> Overwrite<'a> {
         }
     }
 
+    /// The written columns that have other values, without labels.
+    pub(crate) fn changed_columns(&self) -> impl Iterator<Item = usize> {
+        let is_label =
+            |at: usize| self.map.enricher.as_ref().is_some_and(|enricher| enricher.labels.contains(at));
+        (0..self.after.schema().data_columns()).filter(move |at| self.differs(*at) && !is_label(*at))
+    }
+
     fn is_derived(&self, column: usize) -> bool {
         self.after.schema().columns()[column].is_derived
     }
@@ -114,7 +121,7 @@ impl<'a> Overwrite<'a> {
             .bindings
             .iter()
             .filter(|binding| binding.id == decider.binding || decider.reads_scores_of(binding));
-        decider.inputs.iter().any(|at| is_among(*at))
+        decider.inputs_for(self.before).any(&is_among)
             || models.any(|binding| score_reads(binding, self.score_of(binding), &is_among))
     }
 

@@ -91,6 +91,12 @@ pub struct MapView {
     pub candidate: Option<CandidateView>,
     /// The score columns of the type `str`, which may hold rules.
     pub(crate) text_scores: Vec<usize>,
+    /// The columns that the grid no longer fills: retired features, and scores, decisions or reasons that no binding names.
+    pub(crate) retired: Vec<usize>,
+    /// Those of them that hold the outcomes of decisions.
+    pub(crate) retired_outcomes: Vec<usize>,
+    /// Its [column of the event time](Map::time_column).
+    pub(crate) time_column: Option<usize>,
 }
 
 impl MapView {
@@ -110,6 +116,10 @@ impl MapView {
             .filter(|(_, column)| column.is_score && column.kind == Kind::Str)
             .map(|(at, _)| at)
             .collect();
+        let retired = retired_columns(catalog, map);
+        let holds_outcomes = |at: &usize| {
+            map.schema().is_some_and(|schema| catalog.has_decided_into(map.id, &schema.columns()[*at].name))
+        };
         let mut view = MapView {
             map: map.clone(),
             layout: map.layout(catalog.cluster),
@@ -121,6 +131,8 @@ impl MapView {
             model_inputs: Vec::new(),
             candidate: CandidateView::compile(catalog, map)?,
             text_scores,
+            retired_outcomes: retired.iter().copied().filter(holds_outcomes).collect(),
+            retired,
         };
         view.window_inputs = WindowInputs::of(view.rolling.as_deref(), view.enricher.as_deref());
         view.model_inputs = view.find_model_inputs();
@@ -236,6 +248,16 @@ impl View {
         let indexed = created.iter().copied().filter(is_indexed).collect();
         Cutover { version: self.version, created, indexed, dropped }
     }
+}
+
+fn retired_columns(catalog: &Catalog, map: &Map) -> Vec<usize> {
+    let mut filled = map.active_columns();
+    filled.extend(catalog.bindings_of(map.id).flat_map(|binding| binding.spec.columns().cloned()));
+    let columns = map.schema().into_iter().flat_map(|schema| schema.columns()).enumerate();
+    columns
+        .filter(|(_, column)| column.is_generated() && !column.is_hidden() && !filled.contains(&column.name))
+        .map(|(at, _)| at)
+        .collect()
 }
 
 fn split_views(source: &Source) -> impl Iterator<Item = (SplitId, SplitView)> {

@@ -113,7 +113,7 @@ impl Assembly<'_> {
                 .filter(|decider| self.op.policy.gets_decisions && !kept.decided.contains(&decider.binding))
         };
         for from in lineage.iter_mut().filter(|from| !from.is_refused()) {
-            from.is_decisive = (from.is_decisive && !kept.decided.is_empty())
+            from.is_decisive = (from.is_decisive && kept.has_decision)
                 || new().any(|decider| {
                     map.owner(from.binding).is_some_and(|binding| decider.reads_scores_of(binding))
                 });

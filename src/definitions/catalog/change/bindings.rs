@@ -8,9 +8,12 @@ use super::{
     models::{check_deployed, forget_references},
     take,
 };
-use crate::catalog::{
-    Binding, BindingFile, BindingSpec, Candidate, Catalog, MAX_BINDINGS_OF_A_MAP, Map, ModelReference,
-    ModelVersion, Target,
+use crate::{
+    catalog::{
+        Binding, BindingFile, BindingSpec, Candidate, Catalog, MAX_BINDINGS_OF_A_MAP, Map, ModelReference,
+        ModelVersion, Target,
+    },
+    expr::Predicate,
 };
 use embergrid_base::types::{BindingId, Error, Result};
 
@@ -50,7 +53,9 @@ pub(super) fn define(
     present.map_or(Ok(()), |present| check_outcome_column(&present.spec, &file.spec))?;
     let resolve = |version| Binding::resolve_outputs(&file.spec, version, template);
     let quantities = version.map(resolve).transpose()?.unwrap_or_default();
-    let (map, revision) = (map.id, catalog.next_revision(&file.name));
+    let revision = catalog.next_revision(&file.name);
+    let read_by_rules = rule_columns(map, &file.spec).map(|column| (column, revision..=u32::MAX)).collect();
+    let map = map.id;
     let (id, read_by) = match present {
         // Under the same id, the scores that rows have remain the binding's own (protocol rule 57).
         Some(present) if present.has_meaning_of(&file.spec, &quantities) => {
@@ -58,7 +63,17 @@ pub(super) fn define(
         }
         _ => (BindingId(take(&mut catalog.next.binding, "binding")?), BTreeMap::new()),
     };
-    Ok(Binding { revision, read_by, ..Binding::new(id, file, map, quantities, None) }.with_version(version))
+    Ok(Binding { revision, read_by, read_by_rules, ..Binding::new(id, file, map, quantities, None) }
+        .with_version(version))
+}
+
+/// The names of the columns that the rules of a spec read. A rule that does not parse is refused when the binding is compiled.
+fn rule_columns(map: &Map, spec: &BindingSpec) -> impl Iterator<Item = String> {
+    let rules = spec.decision.iter().flat_map(|decision| &decision.rules);
+    let conditions = rules.filter_map(|rule| Predicate::parse(&rule.when, &map.scope()).ok());
+    conditions
+        .flat_map(|condition| Vec::from_iter(condition.columns()))
+        .filter_map(|at| Some(map.schema()?.columns()[at].name.clone()))
 }
 
 /// Makes a revision the stable one.

@@ -215,9 +215,7 @@ fn decision_changes(before: Option<&Binding>, after: &Binding) -> impl Iterator<
     let dropped = written.flat_map(DecisionSpec::columns);
     let dropped = dropped.filter(|column| after.spec.columns().all(|kept| kept != *column));
     rules.chain(dropped.map(|column| {
-        format!(
-            "it no longer decides into `{column}`: a stored row loses that value when it is written again"
-        )
+        format!("it no longer decides into `{column}`: a stored row loses that value when it is amended")
     }))
 }
 
@@ -225,7 +223,7 @@ fn decision_changes(before: Option<&Binding>, after: &Binding) -> impl Iterator<
 fn dropped_reasons(before: &Binding, after: &Binding) -> Option<String> {
     let column = &before.spec.reasons.as_ref()?.column;
     after.spec.columns().all(|kept| kept != column).then(|| {
-        format!("it no longer stores reasons in `{column}`: a stored row loses them when it is written again")
+        format!("it no longer stores reasons in `{column}`: a stored row loses them when it is amended")
     })
 }
 

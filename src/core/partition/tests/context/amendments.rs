@@ -217,3 +217,37 @@ fn reasons_do_not_keep_an_erased_value() {
         Scalar::Str(&json(""))
     );
 }
+
+#[test]
+fn an_input_of_the_rules_that_decided_still_counts() {
+    let mut map = Payments::deciding(&[], "", &["shop = 'x'"]);
+    map.pay("a1", &[]);
+    map.apply(binding("fraud", "", &["amount > 5"]));
+    map.pay("a2", &[]);
+    map.apply(binding("fraud", "", &["amount > 0"]));
+    for (row, expected) in [("a1", "decline r0@3"), ("a2", "approve otherwise@2")] {
+        map.update(row, "SET shop = 't'");
+        assert_eq!(map.decision(row), expected);
+    }
+}
+
+#[test]
+fn a_label_keeps_what_a_binding_has_decided_after_its_model_or_its_rules_are_gone() {
+    for change in [
+        binding("fraud", "", &["amount > 5"]),
+        binding("fraud", MODEL, &[]),
+        Command::delete("binding", "fraud"),
+    ] {
+        let mut map = Payments::deciding(&[], MODEL, &["risk > 0.9"]);
+        map.begin("a1");
+        map.score(1, Ok(0.95));
+        map.apply(change);
+        map.update("a1", "SET loss = 1");
+        map.run_job("SET amount = NULL", false);
+        map.apply(binding("fraud", "", &["amount > 5"]));
+        assert_eq!(
+            (map.risk("a1"), &*map.decision("a1"), map.is_stale("risk")),
+            (Some(0.95), "decline r0@1", true)
+        );
+    }
+}

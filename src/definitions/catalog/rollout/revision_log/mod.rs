@@ -167,6 +167,25 @@ impl Catalog {
         Ok(Binding { revision: number, ..binding })
     }
 
+    /// The name of the binding that has had a revision with this id and number.
+    pub fn name_of_revision(&self, id: BindingId, number: u32) -> Option<&str> {
+        let mut logs = self.stored.revision_logs.iter();
+        logs.find(|(_, log)| log.get(&number).is_some_and(|revision| revision.id == id))
+            .map(|(name, _)| name.as_str())
+    }
+
+    /// Whether a logged revision has stored its outcomes in this column of a map.
+    pub fn has_decided_into(&self, map: MapId, column: &str) -> bool {
+        let mut revisions = self
+            .stored
+            .revision_logs
+            .values()
+            .flat_map(BTreeMap::values)
+            .filter(|revision| revision.map == map);
+        revisions
+            .any(|revision| revision.spec.decision.as_ref().is_some_and(|decision| decision.column == column))
+    }
+
     /// About the size of all revision logs, in bytes.
     pub fn revision_bytes(&self) -> usize {
         self.stored.revision_logs.values().flat_map(BTreeMap::values).map(|revision| revision.bytes).sum()
