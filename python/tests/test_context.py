@@ -90,7 +90,7 @@ def test_a_lookup_copies_columns_and_says_whether_it_found_the_row(grid, name):
     stored = grid.create_map(name, key={"name": "id", "type": "i64"}, sample=orders, context=context)
     stored.put_all(orders)
     found = [(row["seller"], row["seller_age"]) for row in map(stored.get, range(3))]
-    assert found == [(True, 7), (False, None), (None, None)]
+    assert found == [(True, 7), (False, None), (False, None)]
     grid.drop_map(name)
 
 

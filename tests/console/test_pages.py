@@ -134,8 +134,8 @@ def test_a_row_says_why_it_was_declined(grid, console):
     assert float(shown) == pytest.approx(score, abs=1e-4)
     assert grid.http(f"maps/payments/rows/{key}?affinity={card}") == stored
 
-    console.go("maps/payments/row", key=key, affinity=card, change='{"merchant":"1"}')
-    console.shows("would also differ in new_merchant")
+    console.go("maps/payments/row", key=key, affinity=card, change='{"time":"2020-01-01T00:00:00Z"}')
+    console.shows("would also differ in all windows")
     console.go("maps/payments/row", key=key, affinity=card, change='{"merchant":"1"')
     console.shows("in this link are incomplete")
 

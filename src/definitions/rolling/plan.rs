@@ -252,6 +252,12 @@ impl Plan {
         self.series.iter().filter(|series| !series.features.is_empty()).flat_map(SeriesPlan::inputs)
     }
 
+    /// Whether a row lacks a column that the feature in `column` is computed from. So do its predecessors, and a backfill would
+    /// take their missing values for nulls.
+    pub fn lacks_sources(&self, row: RowRef<'_>, column: usize) -> bool {
+        self.sources(column).any(|at| row.lacks(at))
+    }
+
     /// The number of series that were added up to this schema.
     pub fn series_upto(&self, schema: SchemaId) -> usize {
         self.series.partition_point(|series| series.since <= schema)

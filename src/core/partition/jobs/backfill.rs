@@ -213,7 +213,7 @@ impl Rebuild {
             return Ok(None);
         }
         let mut features = plan.features(WindowState(&before), usize::MAX, time, Some(&source));
-        features.retain(|(column, _)| columns.contains(column));
+        features.retain(|(column, _)| columns.contains(column) && !plan.lacks_sources(row, *column));
         let filled = with_missing(plan, record, features).map_err(in_row)?;
         Ok(filled.map(|value| Record::new(&Parts { value: &value, ..record.parts() })))
     }

@@ -12,6 +12,7 @@ use super::{
     key_locks::OpId,
     operation::{Operation, Write},
     parking::Parked,
+    refresh::Refresh,
     wake::Wake,
 };
 use crate::{
@@ -42,6 +43,8 @@ pub(super) struct Reads {
     at: Timestamp,
     ready: SchemaId,
     until_us: u64,
+    /// The columns that an overwrite takes; none for a new row, which takes all.
+    pub(super) refresh: Option<Box<Refresh>>,
 }
 
 impl Reads {
@@ -59,6 +62,7 @@ impl Reads {
             Box::new(Reads {
                 open,
                 missed: SmallVec::new(),
+                refresh: None,
                 began: (env.configuration.generation, env.configuration.epoch),
                 catalog: log.head.catalog,
                 at: at.unwrap_or(Timestamp(0)),
@@ -185,7 +189,10 @@ fn take_values(write: &mut Write, reads: &mut Reads, id: ReadId, values: Option<
     };
     let row = values.zip(enricher.section(id.section)).and_then(|(values, section)| {
         let mut editor = Editor::new(&enricher.schema, &write.value).ok()?;
-        editor.copy(values, section.columns()).ok()?;
+        match &reads.refresh {
+            Some(refresh) => refresh.take(&write.map, &mut editor, values, section.columns()).ok()?,
+            None => editor.copy(values, section.columns()).ok()?,
+        }
         editor.finish().ok()
     });
     match row {

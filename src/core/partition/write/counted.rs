@@ -1,6 +1,6 @@
 //! The column [`COUNTED`]: the entities whose windows have counted a row that has other entities by now.
 //!
-//! A row that returns to such an entity must not read its windows, because it would count itself.
+//! A row that returns to such an entity counts itself in its windows.
 
 use embergrid_base::{
     row::{COUNTED, RowRef, Scalar},
@@ -23,9 +23,14 @@ impl FirstEntities {
 
     /// Notes that the row leaves an entity.
     pub(super) fn leave(&mut self, section: u8, entity: Option<&Key>) {
-        if self.0.iter().all(|[known, ..]| *known != section) {
+        if !self.has_left(section) {
             self.0.push(entry(section, entity));
         }
+    }
+
+    /// Whether the row has ever changed its entity.
+    pub(super) fn has_left(&self, section: u8) -> bool {
+        self.0.iter().any(|[known, ..]| *known == section)
     }
 
     /// Whether the row's present entity is its first.

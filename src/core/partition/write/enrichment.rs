@@ -177,15 +177,16 @@ impl<'a, 'b> Enrichment<'a, 'b> {
     ) -> Result<Sections<'a>> {
         let (enricher, created) = (self.enricher, self.view.rolling.as_ref().map(|plan| plan.created));
         editor.copy(old, derived_columns(old).filter(|at| Some(*at) != created))?;
-        let is_read = |section: &Section| refresh.sections.contains(&section.number);
+        let is_read = |section: &Section| section.columns().any(|at| refresh.renews(at));
         let unread: Sections<'a> = enricher.active().filter(|section| is_read(section)).collect();
-        editor.unset(unread.iter().flat_map(|section| section.columns()))?;
+        editor.unset(unread.iter().flat_map(|section| section.columns()).filter(|at| refresh.renews(*at)))?;
         if let Some((context, status @ ContextStatus::Missed(_))) = enricher.context.zip(enricher.status(old))
             && !unread.is_empty()
         {
-            let missed =
-                section_names(enricher, |section| !is_read(section) && status.has_missed(&section.name))
-                    .join(",");
+            let missed = section_names(enricher, |section| {
+                status.has_missed(&section.name) && !section.columns().all(|at| refresh.renews(at))
+            })
+            .join(",");
             let status =
                 if missed.is_empty() { ContextStatus::Served } else { ContextStatus::Missed(&missed) };
             editor.set(context.status, Scalar::Str(&status.text()))?;

@@ -7,12 +7,15 @@ use embergrid_base::{
     types::Result,
 };
 
-use super::operation::{Operation, Write};
+use super::{
+    operation::{Operation, Write},
+    refresh::Refresh,
+};
 use crate::{
     enrich::Incident,
     expr::{Source, StepBudget},
     partition::{
-        Effect, MapView, WindowChange,
+        Effect, MapView, Request, WindowChange,
         jobs::backfill::created,
         primary::{
             entities::{AdmittedEvent, committed},
@@ -67,6 +70,34 @@ impl<'a, 'b> Events<'a, 'b> {
             }
         }
         editor.finish()
+    }
+
+    /// Reads the features again that an overwrite renews, such as `unseen` of another value.
+    pub(super) fn renew(&mut self, op: &Operation, write: &mut Write, refresh: &Refresh) -> Result<()> {
+        let (plan, Request { map, key, .. }) = (self.plan, &*op.request);
+        if !plan.columns().any(|at| refresh.renews(at)) {
+            return Ok(());
+        }
+        let record = committed(&self.log.state.store, *map, entity_of(key)?.packed());
+        let (row, steps) = (RowRef::trusted(&plan.schema, &write.value)?, StepBudget::for_row());
+        let (ready, source) = (self.log.head.ready_series(*map), Source::row(row, key.payload(), &steps));
+        let mut values = Editor::new(&plan.schema, &write.value)?;
+        values.unset(plan.columns())?;
+        values.set_all(&plan.features(
+            window_state_in(record.as_ref()),
+            ready,
+            plan.stated_time(row),
+            Some(&source),
+        ))?;
+        let mut editor = Editor::new(&plan.schema, &write.value)?;
+        refresh.take(
+            self.view,
+            &mut editor,
+            RowRef::trusted(&plan.schema, &values.finish()?)?,
+            plan.columns(),
+        )?;
+        write.value = editor.finish()?.into();
+        Ok(())
     }
 
     /// Reads the features of a new row, and admits its event. `is_replaced` says that the row's time was in the future, and is the present by now.

@@ -12,7 +12,7 @@ use super::{
     enrichment::Enrichment,
     events::Events,
     operation::{Operation, Write},
-    refresh::Refresh,
+    refresh::{Refresh, keep_missing_on_repeat},
 };
 use crate::{
     enrich::Incident,
@@ -46,6 +46,7 @@ impl WritePath<'_> {
         write: &mut Write,
         effects: &mut Vec<Effect>,
     ) -> Result<Option<Box<Reads>>> {
+        keep_missing_on_repeat(op, write)?;
         if write.map.enricher.is_none() && write.map.rolling.is_none() {
             return Ok(None);
         }
@@ -58,12 +59,16 @@ impl WritePath<'_> {
             .as_ref()
             .map(|old| Refresh::of(op, &map, old, &write.value, self.log.env.me))
             .transpose()?;
-        let reads = match Enrichment::of(&self.log, &map) {
+        let mut reads = match Enrichment::of(&self.log, &map) {
             Some(enrichment) => enrichment.prepare(op, write, refresh.as_ref(), effects)?,
             None => None,
         };
-        if let Some(refresh) = &refresh {
+        if let Some(refresh) = refresh {
             refresh.invalidate(write)?;
+            Events::of(&mut self.log, &map).map_or(Ok(()), |mut events| events.renew(op, write, &refresh))?;
+            if let Some(reads) = &mut reads {
+                reads.refresh = Some(Box::new(refresh));
+            }
         }
         let is_event = write.old.is_none() || Mutant::CountsOverwrites.is_on();
         if let Some(mut events) = Events::of(&mut self.log, &map).filter(|_| is_event) {

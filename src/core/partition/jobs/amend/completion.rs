@@ -88,8 +88,16 @@ impl<'a> Gaps<'a> {
     fn columns(self) -> impl Iterator<Item = usize> + 'a {
         let is_recompute = self.mode == ReplayMode::Recompute;
         let own = self.view.rolling.iter().filter(move |_| is_recompute);
-        let own = own.flat_map(|plan| plan.columns_of(0..plan.layout.series()));
-        let windows = self.windows().flat_map(|(_, windows, series)| windows.plan.columns_of(series));
+        let own = own.flat_map(move |plan| {
+            plan.columns_of(0..plan.layout.series()).filter(move |at| !plan.lacks_sources(self.row, *at))
+        });
+        let windows = self.windows().flat_map(move |(_, windows, series)| {
+            // The values for the event of a label come with that label.
+            windows
+                .plan
+                .columns_of(series)
+                .filter(move |at| windows.on.is_some() || !windows.plan.lacks_sources(self.row, *at))
+        });
         let lookups = self.lookups().flat_map(move |(section, lookup)| {
             let is_unread = self.row.is_null(lookup.found);
             section.columns().filter(move |at| self.is_unfilled(*at) || (is_unread && self.row.is_null(*at)))

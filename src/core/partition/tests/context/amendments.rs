@@ -89,21 +89,18 @@ fn the_windows_of_another_entity_are_read_and_those_of_the_same_one_are_kept() {
     map.update("a1", "SET shop = 's'");
     assert_eq!(
         [map.context("a1"), map.decision("a1")],
-        ["a1 blocked=false n=0", "review r0@1:fallback"],
-        "it would count itself"
+        ["a1 blocked=false n=0 sales=1", "review r0@1:fallback"],
+        "it counts itself"
     );
-    map.run_job("SET shop = 't'", false);
-    map.update("a1", "SET amount = 3");
-    assert_eq!(map.decision("a1"), "review r0@1:fallback");
 }
 
 #[test]
 fn a_decision_after_a_job_reads_the_entity_that_the_job_has_set() {
     let mut map = Payments::deciding(&[ROLLING, SALES], "", &["sales > 0 and amount > 0"]);
     map.pay("b1", &[("shop", Scalar::Str("t"))]);
-    map.pay("a1", &[]);
+    map.pay("a1", &[("shop", Scalar::Null)]);
     map.run_job("SET shop = 't'", false);
-    assert_eq!(map.context("a1"), "a1 n=0 sales=0");
+    assert_eq!(map.context("a1"), "a1 n=0");
     map.update("a1", "SET amount = 2");
     assert_eq!([map.context("a1"), map.decision("a1")], ["a1 n=0 sales=1", "decline r0@1"]);
 }
@@ -119,14 +116,32 @@ fn a_score_stays_behind_its_decision_when_the_rules_no_longer_read_it() {
 }
 
 #[test]
-fn unseen_is_missing_once_the_row_has_another_value() {
+fn unseen_is_read_again_for_another_value() {
+    let [own, other] =
+        [ROLLING, SALES].map(|part| part.replace("agg = 'count'", "agg = 'unseen', of = 'amount'"));
+    for when in ["n", "sales"] {
+        let mut map = Payments::deciding(&[&own, &other], "", &[when]);
+        map.pay("a1", &[]);
+        map.pay("a2", &[]);
+        assert_eq!(map.decision("a2"), "approve otherwise@1");
+        map.update("a2", "SET amount = 2");
+        assert_eq!(map.decision("a2"), "decline r0@1");
+        map.update("a2", "SET amount = 1");
+        assert_eq!(map.decision("a2"), "review r0@1:fallback", "it may have seen only itself");
+        assert_eq!(map.context("a2"), "a2 n=true sales=true");
+    }
+}
+
+#[test]
+fn an_erasure_clears_retired_copies_of_a_text() {
     let mut map =
-        Payments::deciding(&[&ROLLING.replace("agg = 'count'", "agg = 'unseen', of = 'shop'")], "", &["n"]);
+        Payments::deciding(&["computed = [{ name = 'loud', expr = 'upper(shop)' }]"], "", &["amount > 5"]);
     map.pay("a1", &[]);
-    map.pay("a2", &[]);
-    assert_eq!(map.decision("a2"), "approve otherwise@1");
-    map.update("a2", "SET shop = 't'");
-    assert_eq!(map.decision("a2"), "review r0@1:fallback");
+    map.apply(payments(&[]));
+    map.update("a1", "SET loss = 1");
+    assert_eq!(map.context("a1"), "a1 S loss=1");
+    map.run_job("SET shop = NULL", false);
+    assert_eq!(map.context("a1"), "a1 loss=1");
 }
 
 #[test]

@@ -100,7 +100,7 @@ function Comparison({ map, stored, result, command }) {
     ...changed.map((column) => valueColumn(column, values)),
     ...(map.bindings.some(({ spec }) => spec.model) ? [{ title: "model", cell: models }] : []),
   ];
-  const frozen = changed.flatMap(({ name }) => frozenReaders(map.spec, name));
+  const frozen = changed.flatMap(({ name }) => frozenReaders(map, name));
   return html`
     <${Table} stacks label="Stored and new result" columns=${columns} rows=${[stored, result]} />
     ${frozen.length > 0 && html`<${Notice} tone="warn">A new row with these values would also differ in ${[...new Set(frozen)].join(", ")}. That is not computed again here.<//>`}
@@ -109,9 +109,11 @@ function Comparison({ map, stored, result, command }) {
 }
 
 /** The parts of a map that depend on a row's own value in this column, and that a dry run of a stored row does not compute again. */
-function frozenReaders({ rolling, context }, column) {
+function frozenReaders({ spec: { rolling, context }, decisions }, column) {
   if (!rolling) return [];
   if (column === rolling.time) return ["all windows"];
+  // A new decision reads `unseen` again.
+  if (decisions.length > 0) return [];
   const isRead = (expression = "") => expression.split(/\W+/).includes(column) || expression.includes(`"${column}"`);
   const windows = context?.windows ?? [];
   return [rolling, ...windows].flatMap(({ features }) => features).filter(({ agg, of }) => agg === "unseen" && isRead(of)).map(({ name }) => name);
