@@ -17,8 +17,11 @@ fn text(explanation: &Explanation, row: &RowExplanation) -> String {
     let Explanation { model, model_version, output, scored_by, method, unit, features, .. } = explanation;
     let (name, origin) = match scored_by {
         Some(ScoredBy { binding, revision, column, inputs_changed }) => {
-            let note =
-                if *inputs_changed { "; the inputs have changed since the row was decided" } else { "" };
+            let note = if *inputs_changed {
+                "; the inputs have changed since the row was decided, or its score was replaced"
+            } else {
+                ""
+            };
             (column, format!(", revision {revision} of {binding}{note}"))
         }
         None => (output, String::new()),

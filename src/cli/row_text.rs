@@ -17,6 +17,17 @@ pub(super) fn print(output: Output, key: &Key, row: &Row) -> Result {
             let width = values.named_values().map(|(name, _)| name.chars().count()).max().unwrap_or_default();
             let columns = values.named_values();
             lines.extend(columns.map(|(name, value)| format!("  {name:width$}  {}", json(&value))));
+            let inputs = values
+                .schema()
+                .columns()
+                .iter()
+                .enumerate()
+                .filter(|(_, column)| !column.is_score && !column.is_hidden());
+            let missing: Vec<&str> = inputs
+                .filter(|(at, _)| values.is_missing(*at))
+                .map(|(_, column)| column.name.as_str())
+                .collect();
+            lines.extend((!missing.is_empty()).then(|| format!("missing  {}", missing.join(", "))));
         }
         value => lines.push(format!("value    {}", json(value))),
     }

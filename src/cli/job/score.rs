@@ -22,7 +22,7 @@ pub(super) struct Score {
     /// Only the rows that satisfy a SQL condition.
     #[arg(long = "where", value_name = "EXPR")]
     condition: Option<String>,
-    /// Also replace the scores behind decisions. The decisions stay, but can no longer be explained or serve as a backtest's baseline.
+    /// Also replace the scores behind decisions. The decisions stay, but `map explain` then explains the new scores, and backtests skip the rows.
     #[arg(long)]
     include_decided: bool,
     /// Start the job and return without waiting for it.
