@@ -203,7 +203,7 @@ class Binding:
         The columns are `kind`, `psi`, and the `fold_change` between `share` and `reference_share`. For a feature or
         score, these shares are those of the values in `changed`; it also has `ks`, `null_ratio`, `recent_null_ratio`,
         `reference_null_ratio` and `unseen_ratio`. Figures are NaN below 1,000 rows. `attrs` has `model`, `rows`,
-        `reference_rows`, the `bins` of each row, and in `time_only` the omitted functions of the event time.
+        `reference_rows`, the `bins` of each row, and in `time_only` the omitted periodic functions of time.
 
         Args:
             where: Compares the stored rows that satisfy this SQL condition instead.

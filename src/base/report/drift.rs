@@ -32,7 +32,7 @@ pub struct DriftReport {
     pub variables: Vec<VariableDrift>,
     /// The outcomes, rules and labels, whichever revision has served the rows. Empty for a candidate.
     pub shares: Vec<ShareDrift>,
-    /// The features and rules that follow from the event time alone. They have no PSI, KS or fold change.
+    /// The features and rules that are periodic functions of time, such as the weekday. They have no PSI, KS or fold change.
     pub time_only: Vec<String>,
     /// The reasons why figures are missing or incomplete, one sentence each.
     pub warnings: Vec<String>,

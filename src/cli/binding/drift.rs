@@ -60,7 +60,7 @@ fn sections(report: &DriftReport) -> Vec<String> {
     let sections = [
         (!report.variables.is_empty()).then(|| variables(report).to_string()),
         (!report.shares.is_empty()).then(|| shares(report).to_string()),
-        list("left out, as functions of the event time", &report.time_only),
+        list("left out, as periodic functions of time", &report.time_only),
         list("drifted", &report.drifted()),
     ];
     sections.iter().flatten().map(|section| section.trim_end().to_owned()).collect()

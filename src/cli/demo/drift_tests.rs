@@ -73,7 +73,7 @@ struct Monitor {
 
 impl Monitor {
     fn new(map: &MapView, rows: &[&Served]) -> Self {
-        let (binding, times) = (&map.bindings[0], map.time_columns());
+        let (binding, times) = (&map.bindings[0], map.periodicity(map.map.schema().unwrap()));
         let observations: Vec<_> = rows.iter().map(|row| row.observations.clone()).collect();
         let histograms = Reference::fit(binding, &observations, None);
         let plan = SharePlan::new(&map.map, map.deciders.first(), &times);

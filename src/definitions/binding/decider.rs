@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, ops::RangeInclusive, sync::Arc};
 use super::{Compiled, compile::check_readable};
 use crate::{
     catalog::{Binding, Catalog, Map, Mode},
-    expr::{Predicate, Source},
+    expr::{Periodicity, Predicate, Source},
 };
 use embergrid_base::{
     mutant::Mutant,
@@ -118,10 +118,11 @@ impl Decider {
         std::iter::once(self.column).chain(self.rule_column)
     }
 
-    /// The decisions of the rules that read nothing but these columns.
-    pub fn decisions_reading_only(&self, columns: &[usize]) -> impl Iterator<Item = &Decision> {
-        let rules = self.conditions.iter().zip(self.decisions.iter().step_by(2));
-        rules.filter(|(condition, _)| condition.reads_only(columns)).map(|(_, decision)| decision)
+    /// The decisions of the rules that are periodic functions of timestamps.
+    pub fn periodic_decisions(&self, columns: &Periodicity) -> impl Iterator<Item = &Decision> {
+        let matches = self.decisions.iter().filter(|decision| !decision.is_fallback);
+        let rules = self.conditions.iter().zip(matches);
+        rules.filter(|(condition, _)| condition.is_periodic(columns)).map(|(_, decision)| decision)
     }
 }
 

@@ -12,7 +12,10 @@ use super::{
     cast::{Element, is_nan},
     compiled::Source,
 };
-use crate::{catalog::ElementKind, expr::StepBudget};
+use crate::{
+    catalog::ElementKind,
+    expr::{Periodicity, StepBudget},
+};
 use embergrid_base::{
     row::{RowRef, Scalar},
     types::Key,
@@ -53,18 +56,18 @@ impl Compiled {
         features.chain(scores).map(|value| value.unwrap_or(Observation::Null)).collect()
     }
 
-    /// The names of the features that read nothing but these columns.
-    pub fn features_reading_only(&self, columns: &[usize]) -> BTreeSet<String> {
+    /// The names of the features that are periodic functions of timestamps.
+    pub fn periodic_features(&self, columns: &Periodicity) -> BTreeSet<String> {
         let features = self.inputs.iter().flat_map(|input| &input.features);
-        features.filter(|it| reads_only(&it.source, columns)).map(|it| it.name.to_string()).collect()
+        features.filter(|it| is_periodic(&it.source, columns)).map(|it| it.name.to_string()).collect()
     }
 }
 
-fn reads_only(source: &Source, columns: &[usize]) -> bool {
+fn is_periodic(source: &Source, columns: &Periodicity) -> bool {
     match source {
-        Source::Column(column) | Source::Vector { column, .. } => columns.contains(column),
-        Source::Expression(expression) => expression.reads_only(columns),
-        Source::Category { of, .. } => reads_only(of, columns),
+        Source::Column(column) | Source::Vector { column, .. } => columns.is_periodic_column(*column),
+        Source::Expression(expression) => columns.is_periodic(expression),
+        Source::Category { of, .. } => is_periodic(of, columns),
     }
 }
 

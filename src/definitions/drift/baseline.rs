@@ -4,24 +4,31 @@ use std::collections::BTreeSet;
 
 use super::{
     DriftSummary, DriftTraffic, MIN_ROWS, Reference,
-    bins::Run,
+    bins::{Bins, Run},
     fold_change::{Proportion, fold_change},
+    raking,
     reference::ReferenceHistogram,
     statistics::psi,
     summary::nulls,
 };
-use crate::binding::{Compiled, Observation};
+use crate::{
+    binding::{Compiled, Observation},
+    expr::Periodicity,
+};
 use embergrid_base::{
     report::drift::{ChangedRange, DriftBin, VariableDrift, VariableKind},
     row::Schema,
 };
+
+/// The least effective size of a raked reference for a PSI. Sampling noise then adds about 9 / 200 to it.
+const MIN_RAKED_ROWS: f64 = 200.0;
 
 /// The reference histograms of a binding's features and score columns.
 #[derive(Debug)]
 pub struct DriftBaseline {
     rows: usize,
     variables: Vec<Variable>,
-    /// The features that follow from the event time alone. A day of them is never like a reference of weeks.
+    /// The features that are periodic functions of time. A day of them is never like a reference of weeks.
     time_only: BTreeSet<String>,
 }
 
@@ -36,12 +43,11 @@ struct Variable {
 
 impl DriftBaseline {
     /// Selects the histograms for a binding that was compiled for `schema`; `None` if the reference has too few rows.
-    /// `time_columns` follow from the event time alone.
     pub fn new(
         reference: &Reference,
         binding: &Compiled,
         schema: &Schema,
-        time_columns: &[usize],
+        periodicity: &Periodicity,
     ) -> Option<Self> {
         // Several inputs may read one feature.
         let mut seen = BTreeSet::new();
@@ -57,7 +63,7 @@ impl DriftBaseline {
         (reference.rows >= MIN_ROWS).then(|| DriftBaseline {
             rows: reference.rows,
             variables: variables.collect(),
-            time_only: binding.features_reading_only(time_columns),
+            time_only: binding.periodic_features(periodicity),
         })
     }
 
@@ -66,7 +72,7 @@ impl DriftBaseline {
         self.rows
     }
 
-    /// The features that follow from the event time alone. Only their nulls are compared.
+    /// The features that are periodic functions of time. Only their nulls are compared.
     pub fn time_only(&self) -> &BTreeSet<String> {
         &self.time_only
     }
@@ -91,18 +97,25 @@ impl DriftBaseline {
     pub fn compare(&self, DriftTraffic { summary, recent }: &DriftTraffic) -> Vec<VariableDrift> {
         let is_enough = |rows: f64| rows.round() >= MIN_ROWS as f64;
         let share = |count: f64, rows: f64| is_enough(rows).then(|| count / rows);
+        let weights = is_enough(summary.rows).then(|| self.calendar_weights(summary)).flatten();
         let compare = |(at, variable @ Variable { kind, name, reference, .. }): (usize, &Variable)| {
             let counts = summary.counts.get(at).map_or(&[][..], Vec::as_slice);
-            let bins = occupied_bins(reference, counts);
-            let is_time_only = *kind == VariableKind::Feature && self.time_only.contains(name);
-            let is_compared = is_enough(summary.rows) && !is_time_only;
-            let largest = is_compared.then(|| variable.largest_change(counts, summary.effective_rows()));
+            let raked = weights
+                .as_ref()
+                .filter(|_| *kind == VariableKind::Score)
+                .map(|it| reference.weighted_counts(it));
+            let expected = raked.as_ref().unwrap_or(&reference.counts);
+            let bins = occupied_bins(&reference.bins, expected, counts);
+            let is_compared = is_enough(summary.rows) && !self.is_time_only(variable);
+            let has_distances = is_compared && expected.iter().sum::<f64>() >= MIN_RAKED_ROWS;
+            let largest =
+                is_compared.then(|| variable.largest_change(expected, counts, summary.effective_rows()));
             let (factor, changed) = largest.flatten().unzip();
             VariableDrift {
                 name: name.clone(),
                 kind: *kind,
-                psi: is_compared.then(|| psi(bins.iter().map(|bin| (bin.reference_rows, bin.rows)))),
-                ks: reference.bins.ks(&reference.counts, counts).filter(|_| is_compared),
+                psi: has_distances.then(|| psi(bins.iter().map(|bin| (bin.reference_rows, bin.rows)))),
+                ks: reference.bins.ks(expected, counts).filter(|_| has_distances),
                 fold_change: is_compared.then(|| factor.unwrap_or(1.0)),
                 changed,
                 null_ratio: share(nulls(counts), summary.rows),
@@ -114,12 +127,27 @@ impl DriftBaseline {
         };
         self.variables.iter().enumerate().map(compare).collect()
     }
+
+    fn is_time_only(&self, variable: &Variable) -> bool {
+        variable.kind == VariableKind::Feature && self.time_only.contains(&variable.name)
+    }
+
+    /// The weights that give the reference the hours and days of these rows; none if no feature is periodic.
+    fn calendar_weights(&self, summary: &DriftSummary) -> Option<Vec<f64>> {
+        let periodic = self.variables.iter().zip(&summary.counts).filter(|(it, _)| self.is_time_only(it));
+        raking::weights(&Vec::from_iter(periodic.map(|(it, counts)| (&it.reference, counts.as_slice()))))
+    }
 }
 
 impl Variable {
     /// The largest significant fold change, and its values.
-    fn largest_change(&self, counts: &[f64], effective_rows: f64) -> Option<(f64, ChangedRange)> {
-        let ReferenceHistogram { bins, counts: expected } = &self.reference;
+    fn largest_change(
+        &self,
+        expected: &[f64],
+        counts: &[f64],
+        effective_rows: f64,
+    ) -> Option<(f64, ChangedRange)> {
+        let bins = &self.reference.bins;
         let (expected, counts) = (prefix_sums(expected), prefix_sums(counts));
         let changes = bins.runs(self.kind).into_iter().filter_map(|Run { bins: run, tests }| {
             let proportion = |sums: &[f64], rows: f64| {
@@ -151,10 +179,7 @@ fn prefix_sums(counts: &[f64]) -> Vec<f64> {
 }
 
 /// The bins of the PSI. One that is empty on both sides is left out: with smoothing, it would measure the sizes of the samples.
-fn occupied_bins(
-    ReferenceHistogram { bins, counts: expected }: &ReferenceHistogram,
-    counts: &[f64],
-) -> Vec<DriftBin> {
+fn occupied_bins(bins: &Bins, expected: &[f64], counts: &[f64]) -> Vec<DriftBin> {
     let all = bins.labels().into_iter().zip(bins.coarsen(expected)).zip(bins.coarsen(counts));
     let all = all.map(|((label, reference_rows), rows)| DriftBin { label, reference_rows, rows });
     all.filter(|bin| bin.reference_rows + bin.rows > 0.0).collect()
@@ -208,5 +233,28 @@ mod tests {
     #[test]
     fn the_weight_of_a_sampled_row_is_no_evidence() {
         assert_eq!(drift(Feature, [Number, |_| Null], [5, 0], 1_000.0).fold_change, Some(1.0));
+    }
+
+    #[test]
+    fn scores_are_compared_with_those_of_the_same_days() {
+        // Each day has scores of its own, up to day 6, the last of the reference.
+        let day = |day: u8, declines: u16| {
+            let score = move |row| f32::from(row < declines) + f32::from(day.min(6)) / 100.0;
+            (0..2_000).map(move |row| [day.into(), f32::from(day > 4), score(row)].map(Number).to_vec())
+        };
+        let week: Vec<_> = (0..7).flat_map(|at| day(at, 10)).collect();
+        let variables =
+            [(0, Feature, "day"), (1, Feature, "weekend"), (2, Score, "risk")].map(|(at, kind, name)| {
+                let reference = ReferenceHistogram::fit(week.iter().map(|row| &row[at]), kind);
+                Variable { kind, name: name.into(), at, reference }
+            });
+        let time_only = ["day".into(), "weekend".into()].into();
+        let baseline = DriftBaseline { rows: week.len(), variables: variables.into(), time_only };
+        for (first, declines, expected) in [(0, 10, 1.0), (4, 10, 1.0), (7, 10, 1.0), (4, 100, 10.0)] {
+            let summary = baseline.summarize(day(first, declines).chain(day(first + 1, declines)), 1.0);
+            let score = baseline.compare(&DriftTraffic { summary, ..DriftTraffic::default() }).remove(2);
+            assert_eq!(score.fold_change.map(f64::round), Some(expected), "{score:?}");
+            assert!(score.psi.unwrap() < 0.01 || declines > 10, "{score:?}");
+        }
     }
 }

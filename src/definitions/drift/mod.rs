@@ -11,6 +11,7 @@ mod baseline;
 mod bins;
 mod edges;
 mod fold_change;
+mod raking;
 mod reference;
 mod reservoir;
 mod shares;

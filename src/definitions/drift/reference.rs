@@ -35,14 +35,24 @@ type Element = (usize, usize, bool);
 pub(super) struct ReferenceHistogram {
     pub(super) bins: Bins,
     pub(super) counts: Vec<f64>,
+    /// The bin of each row, for raking. Only a binding knows which features follow the calendar.
+    pub(super) row_bins: Arc<[u16]>,
 }
 
 impl ReferenceHistogram {
     pub(super) fn fit<'a>(values: impl Iterator<Item = &'a Observation> + Clone, kind: VariableKind) -> Self {
         let bins = Bins::fit(values.clone(), kind);
         let mut counts = vec![0.0; bins.count()];
-        values.for_each(|value| counts[bins.index(value)] += 1.0);
-        ReferenceHistogram { bins, counts }
+        let row_bins: Arc<[u16]> = values.map(|value| bins.index(value) as u16).collect();
+        row_bins.iter().for_each(|bin| counts[usize::from(*bin)] += 1.0);
+        ReferenceHistogram { bins, counts, row_bins }
+    }
+
+    /// The counts, given a weight for each row.
+    pub(super) fn weighted_counts(&self, weights: &[f64]) -> Vec<f64> {
+        let mut counts = vec![0.0; self.counts.len()];
+        self.row_bins.iter().zip(weights).for_each(|(bin, weight)| counts[usize::from(*bin)] += weight);
+        counts
     }
 }
 

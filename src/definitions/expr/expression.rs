@@ -75,13 +75,6 @@ impl Expr {
         self.columns.iter().copied()
     }
 
-    /// Whether it reads some of these columns, and neither another column nor the key.
-    pub fn reads_only(&self, columns: &[usize]) -> bool {
-        let mut reads_key = false;
-        self.node.walk(&mut |node| reads_key |= matches!(node, Node::Key { .. }));
-        !reads_key && !self.columns.is_empty() && self.columns().all(|at| columns.contains(&at))
-    }
-
     /// Its value. Integer overflow, integer division by zero and a failed cast are errors.
     pub fn eval<'v>(&'v self, source: &Source<'v>) -> Result<Value<'v>> {
         self.admit(source).and_then(|node| eval(node, source)).map_err(|fault| fault.explain(&self.text))

@@ -1,7 +1,7 @@
 //! Conditions on rows.
 
 use super::{
-    Expr, Scope, Source,
+    Expr, Periodicity, Scope, Source,
     eval::test,
     missing,
     node::{Comparison, Node},
@@ -39,9 +39,9 @@ impl Predicate {
         self.0.columns()
     }
 
-    /// See [`Expr::reads_only`].
-    pub fn reads_only(&self, columns: &[usize]) -> bool {
-        self.0.reads_only(columns)
+    /// Whether it is a periodic function of timestamps.
+    pub(crate) fn is_periodic(&self, columns: &Periodicity) -> bool {
+        columns.is_periodic(&self.0)
     }
 
     /// Its value in three-valued logic: none if it is null.

@@ -1,9 +1,9 @@
 //! The properties of a map that drift monitoring depends on.
 
 use super::MapView;
-use crate::{drift::is_positive, store::Record};
+use crate::{drift::is_positive, expr::Periodicity, store::Record};
 use embergrid_base::{
-    row::RowRef,
+    row::{RowRef, Schema},
     types::{MapId, Timestamp},
 };
 
@@ -19,15 +19,9 @@ pub struct NewLabel {
 }
 
 impl MapView {
-    /// The column of the event time, and the computed columns that follow from it alone.
-    pub fn time_columns(&self) -> Vec<usize> {
-        let mut columns = Vec::from_iter(self.map.time_column());
-        for (column, expression) in self.enricher.iter().flat_map(|enricher| enricher.computed.iter()) {
-            if expression.reads_only(&columns) {
-                columns.push(column);
-            }
-        }
-        columns
+    /// Finds the periodic functions of time among the columns of its present `schema`.
+    pub fn periodicity(&self, schema: &Schema) -> Periodicity {
+        Periodicity::new(schema, self.enricher.iter().flat_map(|enricher| enricher.computed.iter()))
     }
 
     /// The labels that are positive in `new`, and were not in `old`. A map without bindings reports none.

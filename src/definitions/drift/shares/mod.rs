@@ -17,6 +17,7 @@ use super::{
 use crate::{
     binding::Decider,
     catalog::{Frequency, Map, ShareCounts},
+    expr::Periodicity,
 };
 use embergrid_base::{
     report::drift::{ShareDrift, VariableKind},
@@ -32,16 +33,16 @@ pub fn is_positive(label: Scalar<'_>) -> bool {
 #[derive(Debug)]
 pub struct SharePlan {
     decider: Option<Arc<Decider>>,
-    /// The rules that follow from the event time alone. Their decisions count in no share of an outcome or rule.
+    /// The rules that are periodic functions of time. Their decisions count in no share of an outcome or rule.
     time_only: BTreeSet<String>,
     /// The names and columns of the map's labels.
     labels: Vec<(String, usize)>,
 }
 
 impl SharePlan {
-    /// The plan for a binding of `map` with these rules. `time_columns` follow from the event time alone.
-    pub fn new(map: &Map, decider: Option<&Arc<Decider>>, time_columns: &[usize]) -> Self {
-        let time_only = decider.iter().flat_map(|decider| decider.decisions_reading_only(time_columns));
+    /// The plan for a binding of `map` with these rules.
+    pub fn new(map: &Map, decider: Option<&Arc<Decider>>, periodicity: &Periodicity) -> Self {
+        let time_only = decider.iter().flat_map(|decider| decider.periodic_decisions(periodicity));
         let label = |name: &String| Some((name.clone(), map.schema()?.column(name)?));
         SharePlan {
             decider: decider.cloned(),
@@ -60,7 +61,7 @@ impl SharePlan {
         self.decider.as_deref()
     }
 
-    /// The rules that follow from the event time alone.
+    /// The rules that are periodic functions of time.
     pub fn time_only(&self) -> &BTreeSet<String> {
         &self.time_only
     }

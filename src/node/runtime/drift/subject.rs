@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::scoring::Models;
 use embergrid_base::{
-    report::drift::DriftReport,
+    report::drift::{DriftReport, VariableDrift, VariableKind},
     row::Schema,
     types::{Digest, Error, MapId, Result},
 };
@@ -14,6 +14,7 @@ use embergrid_core::{
     binding::Compiled,
     catalog::{Catalog, ShareCounts},
     drift::{DriftBaseline, DriftTraffic, MIN_ROWS, SharePlan, ShareTraffic},
+    expr::Periodicity,
     partition::{MapView, View},
 };
 
@@ -31,7 +32,7 @@ pub struct DriftSubject {
     pub(super) reference: Option<Digest>,
     pub(super) shares: Arc<SharePlan>,
     pub(super) reference_shares: Option<Arc<ShareCounts>>,
-    time_columns: Vec<usize>,
+    periodicity: Periodicity,
 }
 
 /// The rows that a report compares with the references.
@@ -52,7 +53,7 @@ impl DriftSubject {
                     .hint("ask for its stable revision"));
             }
         };
-        let (binding, time_columns) = (view.binding_named(name), view.time_columns());
+        let binding = view.binding_named(name);
         let decider = view.deciders.iter().find(|decider| *decider.name == *name);
         let schema = map.map.schema().filter(|_| binding.is_some() || decider.is_some());
         let schema = schema.ok_or_else(|| {
@@ -60,6 +61,7 @@ impl DriftSubject {
         })?;
         let reference =
             binding.and_then(|it| catalog.drift_reference(name, &it.model.name, it.model.version));
+        let periodicity = view.periodicity(schema);
         Ok(DriftSubject {
             name: name.to_owned(),
             map: map.map.id,
@@ -67,9 +69,9 @@ impl DriftSubject {
             schema: schema.clone(),
             is_candidate,
             reference: reference.map(|blob| blob.digest),
-            shares: Arc::new(SharePlan::new(&map.map, decider, &time_columns)),
+            shares: Arc::new(SharePlan::new(&map.map, decider, &periodicity)),
             reference_shares: catalog.reference_shares(name).cloned(),
-            time_columns,
+            periodicity,
         })
     }
 
@@ -110,7 +112,7 @@ impl DriftSubject {
         let reference = self.reference.map(|digest| models.reference(digest)).transpose()?;
         let baseline = reference
             .as_ref()
-            .and_then(|it| DriftBaseline::new(it, binding, &self.schema, &self.time_columns));
+            .and_then(|it| DriftBaseline::new(it, binding, &self.schema, &self.periodicity));
         baseline.ok_or_else(|| {
             let (model, rows) = (self.model().unwrap_or_default(), reference.map_or(0, |reference| reference.rows));
             let flag = if self.is_candidate { " --candidate" } else { "" };
@@ -157,6 +159,10 @@ impl DriftSubject {
             report.rows = observed.variables.summary.rows();
             report.variables = baseline.compare(&observed.variables);
             report.time_only.extend(baseline.time_only().iter().cloned());
+            let lacks_psi = |it: &VariableDrift| it.kind == VariableKind::Score && it.psi.is_none();
+            if report.rows >= MIN_ROWS as u64 && report.variables.iter().any(lacks_psi) {
+                report.warnings.push("the reference has too few rows of these hours and days for a PSI of the scores: set a larger one".into());
+            }
         }
         if report.rows < MIN_ROWS as u64 {
             report.warnings.push(format!("the figures need 1,000 rows, and there are {}", report.rows));
