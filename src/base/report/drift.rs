@@ -64,7 +64,7 @@ pub struct VariableDrift {
     pub psi: Option<f64>,
     /// The Kolmogorov-Smirnov statistic of the values that are not null, at the reference's percentiles or finer. Null for categories.
     pub ks: Option<f64>,
-    /// The largest factor by which the share of a value or range has grown or shrunk; 1 if chance explains all changes.
+    /// The largest factor by which the share of a value or range has grown or shrunk; 1 if all changes are insignificant or of few rows.
     pub fold_change: Option<f64>,
     /// That value or range.
     pub changed: Option<ChangedRange>,
@@ -104,7 +104,7 @@ pub struct ShareDrift {
     pub reference_share: Option<f64>,
     /// The population stability index over the rows with and without it.
     pub psi: Option<f64>,
-    /// The factor by which the share has grown or shrunk; 1 if chance explains the change.
+    /// The factor by which the share has grown or shrunk; 1 if the change is insignificant or of few rows.
     pub fold_change: Option<f64>,
 }
 

@@ -149,19 +149,27 @@ impl Variable {
     ) -> Option<(f64, ChangedRange)> {
         let bins = &self.reference.bins;
         let (expected, counts) = (prefix_sums(expected), prefix_sums(counts));
-        let changes = bins.runs(self.kind).into_iter().filter_map(|Run { bins: run, tests }| {
+        let changes = bins.runs().into_iter().filter_map(|Run { bins: run, tests }| {
             let proportion = |sums: &[f64], rows: f64| {
                 Some(Proportion { hits: (sums.get(run.end)? - sums[run.start]) / sums.last()? * rows, rows })
             };
             let (before, now) =
                 (proportion(&expected, *expected.last()?)?, proportion(&counts, effective_rows)?);
-            // Ordinary traffic empties ranges of a feature: the youngest cards of the reference grow older.
-            let is_ordinary =
-                self.kind == VariableKind::Feature && now.share() < before.share() && bins.is_range(&run);
-            let factor = fold_change(before, now, tests);
-            (factor > 1.0 && !is_ordinary).then_some((factor, run, before, now))
+            let burst_rows = bins.burst_rows(&run, self.kind);
+            let factor = Some(fold_change(before, now, tests, burst_rows)).filter(|it| *it > 1.0)?;
+            let (sums, larger) =
+                if before.share() < now.share() { (&expected, now) } else { (&counts, before) };
+            // Only the part of a feature's change counts that a small shift of all values leaves unexplained.
+            let shifted = bins
+                .shifted_count(&run, sums)
+                .filter(|rows| self.kind == VariableKind::Feature && *rows > 0.0);
+            let unexplained =
+                shifted.zip(sums.last()).map_or(factor, |(rows, all)| larger.share() * all / rows);
+            (unexplained > 1.0).then_some((factor.min(unexplained), run, before, now))
         });
-        let (factor, run, before, now) = changes.max_by(|a, b| a.0.total_cmp(&b.0))?;
+        // Among runs with the same rows, the shortest names them best.
+        let (factor, run, before, now) =
+            changes.max_by(|a, b| a.0.total_cmp(&b.0).then(b.1.len().cmp(&a.1.len())))?;
         Some((
             factor,
             ChangedRange { label: bins.label(&run), share: now.share(), reference_share: before.share() },
@@ -200,7 +208,7 @@ mod tests {
     }
 
     fn drift(kind: VariableKind, values: [Distribution; 2], hits: [u16; 2], weight: f64) -> VariableDrift {
-        let reference = ReferenceHistogram::fit(mixture(values, hits[0]).iter(), kind);
+        let reference = ReferenceHistogram::fit(mixture(values, hits[0]).iter());
         let variables = vec![Variable { kind, name: "x".into(), at: 0, reference }];
         let baseline = DriftBaseline { rows: 10_000, variables, time_only: BTreeSet::new() };
         let summary =
@@ -211,8 +219,8 @@ mod tests {
     #[test]
     fn rare_values_that_grow_tenfold_or_vanish_have_a_major_fold_change() {
         let cases: [(VariableKind, [Distribution; 2], &str); 8] = [
-            (Score, [|u| Number(u * 0.8), |u| Number(0.8 + u * 0.2)], "> 0."),
-            (Score, [|u| Number(0.2 + u * 0.8), |u| Number(u * 0.2)], "<= 0."),
+            (Score, [|u| Number(u * 0.8), |u| Number(0.8 + u * 0.2)], ">"),
+            (Score, [|u| Number(0.2 + u * 0.8), |u| Number(u * 0.2)], "<"),
             (Score, [|u| Number(u * 0.1 + u.round() * 0.9), |u| Number(0.4 + u * 0.2)], " and "),
             (Feature, [|_| Number(0.0), |_| Number(1.0)], "= 1"),
             (Feature, [|u| Number((u * 20.0).floor() * 2.0), |_| Number(7.0)], "= 7"),
@@ -245,7 +253,7 @@ mod tests {
         let week: Vec<_> = (0..7).flat_map(|at| day(at, 10)).collect();
         let variables =
             [(0, Feature, "day"), (1, Feature, "weekend"), (2, Score, "risk")].map(|(at, kind, name)| {
-                let reference = ReferenceHistogram::fit(week.iter().map(|row| &row[at]), kind);
+                let reference = ReferenceHistogram::fit(week.iter().map(|row| &row[at]));
                 Variable { kind, name: name.into(), at, reference }
             });
         let time_only = ["day".into(), "weekend".into()].into();
@@ -256,5 +264,28 @@ mod tests {
             assert_eq!(score.fold_change.map(f64::round), Some(expected), "{score:?}");
             assert!(score.psi.unwrap() < 0.01 || declines > 10, "{score:?}");
         }
+    }
+
+    #[test]
+    fn rare_ranges_of_a_feature_drift() {
+        let common: Distribution = |u| Number(1.0 + u * 199.0);
+        let cases: [([Distribution; 2], [u16; 2]); 6] = [
+            ([common, |u| Number(5_000.0 + u * 4_000.0)], [20, 200]),
+            ([common, |u| Number(5_000.0 + u * 4_000.0)], [50, 0]),
+            ([common, |_| Number(-999.0)], [0, 300]),
+            ([common, |_| Number(-1.0)], [0, 300]),
+            ([|u| Number(u + u.round() * 9.0), |u| Number(4.0 + u)], [50, 0]),
+            ([|_| Number(0.0), |_| Number(1.0)], [30, 0]),
+        ];
+        for (values, hits) in cases {
+            let drift = drift(Feature, values, hits, 1.0);
+            assert!(drift.fold_change > Some(MAJOR_FOLD_CHANGE), "{hits:?}: {drift:?}");
+        }
+    }
+
+    #[test]
+    fn ages_that_grow_by_a_month_are_no_rare_event() {
+        let ages: [Distribution; 2] = [|u| Number(u * 1_000.0), |u| Number(30.0 + u * 1_000.0)];
+        assert!(drift(Feature, ages, [0, 10_000], 1.0).fold_change.unwrap() < 1.1);
     }
 }

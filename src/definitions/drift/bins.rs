@@ -7,6 +7,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
     edges::{self, MIN_REPEATS},
+    fold_change::{BURST_ROWS, RANGE_BURST_ROWS, SCORE_BURST_ROWS},
     statistics::kolmogorov_smirnov,
 };
 use crate::binding::Observation;
@@ -25,9 +26,9 @@ const FREQUENT: usize = 50;
 const MIN_FREQUENCY: usize = 10;
 /// The most categories that are remembered. Among more, unseen ones are not told from rare ones.
 const MAX_KNOWN: usize = 10_000;
-/// The lengths of the runs of a score's bins, beside single bins and tails.
+/// The lengths of the runs of bins for numbers, beside single bins and tails.
 const RUN_LENGTHS: [usize; 3] = [2, 4, 8];
-/// The number of independent tests that the tails of a score count as: they are nested, and so correlate.
+/// The number of independent tests that the tails count as: they are nested, and so correlate.
 const TAIL_TESTS: usize = 10;
 
 /// Adjacent bins whose fold change is tested together.
@@ -45,6 +46,10 @@ pub(super) enum Bins {
         edges: Vec<f32>,
         /// A subset of `edges`.
         deciles: Vec<f32>,
+        /// See [`edges::is_discrete`].
+        is_discrete: bool,
+        /// See [`edges::tolerance`].
+        tolerance: f32,
     },
     /// A bin for each repeated category, then one for the rare ones, and one for those that the reference lacks.
     Categories {
@@ -59,7 +64,7 @@ pub(super) enum Bins {
 
 impl Bins {
     /// Chooses the bins for the values of a reference.
-    pub(super) fn fit<'a>(values: impl Iterator<Item = &'a Observation>, kind: VariableKind) -> Bins {
+    pub(super) fn fit<'a>(values: impl Iterator<Item = &'a Observation>) -> Bins {
         let (mut numbers, mut categories) = (Vec::new(), BTreeMap::<&str, usize>::new());
         for value in values {
             match value {
@@ -72,7 +77,12 @@ impl Bins {
             return Bins::of_categories(categories);
         }
         numbers.sort_unstable_by(f32::total_cmp);
-        Bins::Quantiles { edges: edges::fine(&numbers, kind), deciles: edges::deciles(&numbers) }
+        Bins::Quantiles {
+            edges: edges::fine(&numbers),
+            deciles: edges::deciles(&numbers),
+            is_discrete: edges::is_discrete(&numbers),
+            tolerance: edges::tolerance(&numbers),
+        }
     }
 
     fn of_categories(counts: BTreeMap<&str, usize>) -> Bins {
@@ -129,7 +139,7 @@ impl Bins {
         };
         let target = |bin: usize| match self {
             _ if bin == NULL => NULL,
-            Bins::Quantiles { edges, deciles } => {
+            Bins::Quantiles { edges, deciles, .. } => {
                 edges.get(bin - 1).map_or(last, |edge| interval(deciles, *edge))
             }
             Bins::Categories { repeated, frequent, .. } => {
@@ -159,8 +169,8 @@ impl Bins {
             .collect()
     }
 
-    /// The runs of bins whose fold change is tested: each bin and, for a score, its tails and short runs in between.
-    pub(super) fn runs(&self, kind: VariableKind) -> Vec<Run> {
+    /// The runs of bins whose fold change is tested: each bin and, for numbers, the tails and short runs in between.
+    pub(super) fn runs(&self) -> Vec<Run> {
         let end = self.count();
         let mut runs: Vec<_> = (0..end).map(|bin| bin..bin + 1).collect();
         let mut tails = Vec::new();
@@ -170,21 +180,50 @@ impl Bins {
                 runs.truncate(end - 2);
                 runs.push(end - 2..end);
             }
-            Bins::Quantiles { .. } if kind == VariableKind::Score => {
+            Bins::Quantiles { .. } => {
                 runs.extend(
                     RUN_LENGTHS.iter().flat_map(|length| (1 + length..end).map(move |to| to - length..to)),
                 );
                 tails.extend((2..end).flat_map(|cut| [1..cut, cut..end]));
             }
-            Bins::Quantiles { .. } => {}
         }
         let tests = runs.len();
         let tails = tails.into_iter().map(|bins| Run { bins, tests: TAIL_TESTS });
         runs.into_iter().map(|bins| Run { bins, tests }).chain(tails).collect()
     }
 
+    /// The rows by which a burst may change a run.
+    pub(super) fn burst_rows(&self, run: &Range<usize>, kind: VariableKind) -> f64 {
+        let is_continuous = run.start != NULL && matches!(self, Bins::Quantiles { is_discrete: false, .. });
+        match kind {
+            _ if !is_continuous && !self.is_range(run) => BURST_ROWS,
+            VariableKind::Score => SCORE_BURST_ROWS,
+            _ => RANGE_BURST_ROWS,
+        }
+    }
+
+    /// The larger count of a range when it is moved down or up by the [tolerance](edges::tolerance); none for other runs. `sums`
+    /// are the prefix sums of the counts, which are interpolated within a bin.
+    pub(super) fn shifted_count(&self, run: &Range<usize>, sums: &[f64]) -> Option<f64> {
+        let Bins::Quantiles { edges, tolerance, .. } = self else { return None };
+        let up_to = |number: f32| {
+            let bin = interval(edges, number);
+            let part = match bounds(edges, &(bin..bin + 1)) {
+                (Some(low), Some(high)) if (high - low).is_finite() => (number - low) / (high - low),
+                (_, high) => f32::from(high.is_some_and(f32::is_finite)),
+            };
+            sums[bin] + f64::from(part) * (sums[bin + 1] - sums[bin])
+        };
+        let (low, high) = bounds(edges, run);
+        let count = |shift: f32| {
+            high.map_or(sums[run.end], |it| up_to(it + shift))
+                - low.map_or(sums[run.start], |it| up_to(it + shift))
+        };
+        (*tolerance > 0.0 && self.is_range(run)).then(|| count(-tolerance).max(count(*tolerance)))
+    }
+
     /// Whether a run of bins is a range of numbers, rather than one value, null or categories.
-    pub(super) fn is_range(&self, run: &Range<usize>) -> bool {
+    fn is_range(&self, run: &Range<usize>) -> bool {
         let Bins::Quantiles { edges, .. } = self else { return false };
         run.start != NULL && !matches!(bounds(edges, run), (Some(low), Some(high)) if low == high.next_down())
     }
@@ -255,14 +294,14 @@ mod tests {
     #[test]
     fn a_dominant_value_has_a_bin_of_its_own() {
         let flags: Vec<_> = (0..1_000).map(|row| Number(f32::from(row >= 50))).collect();
-        let bins = Bins::fit(flags.iter(), VariableKind::Feature);
+        let bins = Bins::fit(flags.iter());
         let values = [Null, Number(0.0), Number(1.0), Number(f32::INFINITY)];
         assert_eq!(values.map(|value| label(&bins, value)), ["null", "< 1", "<= 1", "> 1"]);
     }
 
     #[test]
     fn a_reference_of_nulls_takes_any_value() {
-        let bins = Bins::fit([Null].iter(), VariableKind::Feature);
+        let bins = Bins::fit([Null].iter());
         let values = [Null, Number(1.0), Category("a".into())];
         assert_eq!(values.map(|value| label(&bins, value)), ["null", "other", "other"]);
     }
@@ -270,7 +309,7 @@ mod tests {
     #[test]
     fn identifiers_are_neither_frequent_nor_unseen() {
         let ids: Vec<_> = (0..=MAX_KNOWN).map(|id| Category(id.to_string())).collect();
-        let bins = Bins::fit(ids.iter(), VariableKind::Feature);
+        let bins = Bins::fit(ids.iter());
         assert_eq!((bins.count(), bins.unseen(&[1.0; 3])), (3, None));
     }
 }

@@ -2,16 +2,35 @@
 
 use std::cmp::Reverse;
 
-use embergrid_base::{report::drift::VariableKind, types::cold_sort_by_key};
+use embergrid_base::types::cold_sort_by_key;
 
 /// The fewest rows of a value that has a bin of its own.
 pub(super) const MIN_REPEATS: usize = 5;
 /// The most numbers that have a bin each, beside tied percentiles.
 const MAX_REPEATED: usize = 100;
-/// Both tails of a score are cut at one row in so many.
-const TAILS: [usize; 5] = [200, 500, 1_000, 3_000, 10_000];
-/// The range of a score is also cut into equal parts: a thin stretch between two modes lies within one percentile.
+/// Both tails are cut at one row in so many.
+const TAILS: [usize; 6] = [200, 300, 500, 1_000, 3_000, 10_000];
+/// The range is also cut into equal parts: a thin stretch between two modes lies within one percentile.
 const EQUAL_PARTS: u8 = 20;
+/// The bins just beyond each end of the range. A shift fills them evenly, and a sentinel such as -1 only one.
+const OUTER_PARTS: u8 = 16;
+/// The tolerated shift, as a part of the range from the 5th to the 95th percentile.
+const SHIFT: f32 = 0.05;
+
+/// Whether there are so few distinct numbers that each could have a bin: flags, counts and codes.
+pub(super) fn is_discrete(sorted: &[f32]) -> bool {
+    sorted.chunk_by(|a, b| a == b).nth(MAX_REPEATED).is_none()
+}
+
+/// The shift of all numbers that is no rare event, though it empties one tail and fills the other: ages grow every day.
+pub(super) fn tolerance(sorted: &[f32]) -> f32 {
+    if is_discrete(sorted) {
+        return 0.0;
+    }
+    let tail = sorted.len() / 20;
+    let spread = sorted[sorted.len() - 1 - tail] - sorted[tail];
+    if spread.is_finite() { SHIFT * spread } else { 0.0 }
+}
 
 /// The edges for the PSI.
 pub(super) fn deciles(sorted: &[f32]) -> Vec<f32> {
@@ -19,19 +38,21 @@ pub(super) fn deciles(sorted: &[f32]) -> Vec<f32> {
 }
 
 /// The edges at which rows are counted: a superset of the deciles.
-pub(super) fn fine(sorted: &[f32], kind: VariableKind) -> Vec<f32> {
+pub(super) fn fine(sorted: &[f32]) -> Vec<f32> {
     let mut edges = quantiles(sorted, 100, 2);
     let mut repeated: Vec<_> =
         sorted.chunk_by(|a, b| a == b).filter(|run| run.len() >= MIN_REPEATS).collect();
     cold_sort_by_key(&mut repeated, |run| Reverse(run.len()));
     edges.extend(repeated.iter().take(MAX_REPEATED).flat_map(|run| [run[0].next_down(), run[0]]));
-    if let (VariableKind::Score, [min, .., max]) = (kind, sorted) {
-        let tails = TAILS.iter().map(|one_in| sorted.len() / one_in);
-        edges.extend(tails.flat_map(|rows| [sorted[rows], sorted[sorted.len() - 1 - rows]]));
-        let width = (max - min) / f32::from(EQUAL_PARTS);
-        edges.extend(
-            (1..EQUAL_PARTS).map(|part| min + width * f32::from(part)).filter(|edge| edge.is_finite()),
-        );
+    if let [min, .., max] = sorted {
+        let tails = TAILS.iter().map(|one_in| sorted.len() / one_in).chain([0]);
+        edges.extend(tails.flat_map(|rows| [sorted[rows].next_down(), sorted[sorted.len() - 1 - rows]]));
+        let (width, margin) = ((max - min) / f32::from(EQUAL_PARTS), tolerance(sorted));
+        let parts = (1..EQUAL_PARTS).map(|part| min + width * f32::from(part));
+        let beyond = (1..=OUTER_PARTS)
+            .map(|part| f32::from(part) / f32::from(OUTER_PARTS))
+            .flat_map(|part| [min - part * margin, max + part * margin]);
+        edges.extend(parts.chain(beyond).filter(|edge| edge.is_finite()));
     }
     edges.sort_unstable_by(f32::total_cmp);
     edges.dedup();

@@ -9,7 +9,6 @@ use crate::{
     binding::{Compiled, Observation, OutputPlan},
     catalog::ModelVersion,
 };
-use embergrid_base::report::drift::VariableKind;
 
 /// The fewest rows on each side of a comparison. With fewer, sampling noise passes for drift.
 pub const MIN_ROWS: usize = 1_000;
@@ -40,8 +39,8 @@ pub(super) struct ReferenceHistogram {
 }
 
 impl ReferenceHistogram {
-    pub(super) fn fit<'a>(values: impl Iterator<Item = &'a Observation> + Clone, kind: VariableKind) -> Self {
-        let bins = Bins::fit(values.clone(), kind);
+    pub(super) fn fit<'a>(values: impl Iterator<Item = &'a Observation> + Clone) -> Self {
+        let bins = Bins::fit(values.clone());
         let mut counts = vec![0.0; bins.count()];
         let row_bins: Arc<[u16]> = values.map(|value| bins.index(value) as u16).collect();
         row_bins.iter().for_each(|bin| counts[usize::from(*bin)] += 1.0);
@@ -69,10 +68,7 @@ impl Reference {
     /// Chooses the bins for rows that the binding has [observed](Compiled::observe), and counts them.
     pub fn fit(binding: &Compiled, rows: &[Vec<Observation>], background: Option<Background>) -> Self {
         let features = binding.feature_names().count();
-        let histogram = |at: usize| {
-            let kind = if at < features { VariableKind::Feature } else { VariableKind::Score };
-            ReferenceHistogram::fit(rows.iter().filter_map(move |row| row.get(at)), kind)
-        };
+        let histogram = |at: usize| ReferenceHistogram::fit(rows.iter().filter_map(move |row| row.get(at)));
         Reference {
             rows: rows.len(),
             background: background.map(Arc::new),

@@ -53,7 +53,7 @@ impl DriftMetrics {
         )?;
         write(
             "embergrid_drift_fold_change",
-            "The factor by which the share of an outcome, a rule, a label, a range of scores or a value of a feature has grown or shrunk; 1 if chance explains it. Only the control leader reports it.",
+            "The factor by which the share of an outcome, a rule, a label, or some values of a score or feature has grown or shrunk; 1 if the change is insignificant or of few rows. Only the control leader reports it.",
             |one| one.fold_change,
         )?;
         write(

@@ -11,7 +11,7 @@ pub use self::{
 };
 use super::{
     MIN_ROWS,
-    fold_change::{Proportion, fold_change},
+    fold_change::{BURST_ROWS, Proportion, fold_change},
     statistics::psi,
 };
 use crate::{
@@ -106,7 +106,7 @@ impl SharePlan {
                 reference_share: before.map(Proportion::share),
                 psi: both
                     .map(|(p, q)| psi([(p.hits, q.hits), (p.rows - p.hits, q.rows - q.hits)].into_iter())),
-                fold_change: both.map(|(before, now)| fold_change(before, now, 1)),
+                fold_change: both.map(|(before, now)| fold_change(before, now, 1, BURST_ROWS)),
             }
         };
         self.count(&[]).iter().map(compare).collect()
