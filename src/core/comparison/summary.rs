@@ -184,8 +184,7 @@ impl Summary {
         };
         for (column, decisions) in &self.decisions {
             for ([before, after], cell) in decisions.cells() {
-                counts.add_outcome(column, before, [cell.rows, 0]);
-                counts.add_outcome(column, after, [0, cell.rows]);
+                counts.add_decisions(column, [before, after], cell.rows);
             }
         }
         counts

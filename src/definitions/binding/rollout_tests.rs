@@ -50,7 +50,10 @@ fn canary(percent: f64, by: Option<&str>) -> RolloutAction {
 }
 
 fn compared(rows: u64) -> GuardCounts {
-    GuardCounts { compared: rows, ..GuardCounts::default() }
+    let mut counts = GuardCounts { compared: rows, ..GuardCounts::default() };
+    counts.add_decisions("decision", ["home"; 2], rows / 2);
+    counts.add_decisions("decision", ["biopsy"; 2], rows / 2);
+    counts
 }
 
 /// A cluster whose binding follows `champion`, which is version 1; `challenger` is version 2.
@@ -364,12 +367,16 @@ fn each_guard_rolls_back_without_waiting_and_for_good() {
     }
 }
 
-/// The end of a first step in which the stable revision and the candidate order so many biopsies.
-fn after_biopsies(settings: &str, rows: [u64; 2]) -> String {
+/// The end of a first step of so many rows, in which the candidate keeps, loses and gains so many biopsies.
+fn after_biopsies(settings: &str, compared: u64, [kept, lost, gained]: [u64; 3]) -> String {
     let mut cluster =
         Cluster::after([shadow_with("min_rows = 1000", &format!("min_rows = 999{settings}")), GUARDED]);
-    let (mut of_node, mut counts) = (compared(100_000), GuardCounts::default());
-    of_node.add_outcome("decision", "biopsy", rows);
+    let (mut of_node, mut counts) =
+        (GuardCounts { compared, ..GuardCounts::default() }, GuardCounts::default());
+    of_node.add_decisions("decision", ["home"; 2], compared - kept - lost - gained);
+    of_node.add_decisions("decision", ["biopsy"; 2], kept);
+    of_node.add_decisions("decision", ["biopsy", "home"], lost);
+    of_node.add_decisions("decision", ["home", "biopsy"], gained);
     counts.merge(&of_node);
     match cluster.judge(&counts, true, 1000) {
         Ok(verdict) => {
@@ -386,18 +393,41 @@ fn the_share_of_an_outcome_is_bounded_in_both_directions() {
         ("", [17, 0], "rolled back"),
         ("", [16, 0], "more evidence"),
         ("", [500, 250], "rolled back"),
-        ("", [4, 2], "more evidence"),
+        ("", [8, 4], "more evidence"),
         ("", [300, 200], "canary for 50 %"),
         (", max_ratio = 2", [500, 250], "canary for 50 %"),
         (", exempt = ['biopsy']", [500, 0], "canary for 50 %"),
         (", exempt = ['review']", [500, 0], "rolled back"),
     ] {
-        for rows in [[a, b], [b, a]] {
-            let end = after_biopsies(settings, rows);
+        for rows in [[b, a - b, 0], [b, 0, a - b]] {
+            let end = after_biopsies(settings, 10_000, rows);
             assert!(end.contains(expected), "{rows:?}{settings}: {end}");
         }
     }
-    assert!(after_biopsies("", [17, 0]).ends_with("decision = biopsy from 17 to 0 rows (max_ratio 1.5)"));
+}
+
+#[test]
+fn a_rare_outcome_needs_evidence_but_not_for_ever() {
+    for (compared, rows, expected) in [
+        (
+            9_000,
+            [0, 0, 0],
+            "more evidence: decision = biopsy never seen (max_ratio 1.5, unless it is in `exempt`)",
+        ),
+        (10_000, [0, 0, 0], "canary for 50 %"),
+        (1_000, [4, 1, 0], "more evidence"),
+        (1_000, [5, 0, 0], "canary for 50 %"),
+        (9_000, [0, 0, 2], "more evidence"),
+        (10_000, [0, 0, 2], "canary for 50 %"),
+        (
+            10_000,
+            [0, 20, 20],
+            "rolled back by a guard at 0 %: decision = biopsy from 20 to 20 rows with 0 in common",
+        ),
+    ] {
+        let end = after_biopsies("", compared, rows);
+        assert!(end.contains(expected), "{rows:?} of {compared}: {end}");
+    }
 }
 
 #[test]

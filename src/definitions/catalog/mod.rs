@@ -83,7 +83,7 @@ pub use resource::{
 };
 pub use restart::Restart;
 pub use rollout::{
-    Candidate, GuardCounts, GuardVerdict, RolloutChange, RolloutCommand,
+    Candidate, GuardCounts, GuardVerdict, OutcomeCounts, RolloutChange, RolloutCommand,
     revision_log::{RevisionBatch, RevisionRef, SurplusRevision},
 };
 pub use shares::{Frequency, ShareCounts};

@@ -4,10 +4,13 @@ use std::{collections::BTreeMap, fmt};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Candidate, RolloutChange, RolloutCommand};
+use super::{Candidate, RolloutChange, RolloutCommand, outcome::OutcomeCounts};
 use embergrid_base::{
     mutant::Mutant,
-    resource::rollout::{Percent, Ratio, RolloutSpec, Share},
+    resource::{
+        decision::DecisionSpec,
+        rollout::{Percent, RolloutSpec, Share},
+    },
     types::Timestamp,
 };
 
@@ -15,6 +18,10 @@ use embergrid_base::{
 const Z: f64 = 3.290_526_731_491_926;
 /// A step is stalled after this many holds.
 const STALLED_HOLDS: i64 = 3;
+/// A step waits for evidence on rare outcomes until it has so many times `min_rows`.
+const PATIENCE: u64 = 10;
+/// After that, an outcome is negligible with at most one row in so many times `min_rows`.
+const NEGLIGIBLE: u64 = 2;
 
 /// The rows of one step, on one node or summed over several.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,8 +34,8 @@ pub struct GuardCounts {
     pub changed: u64,
     /// By outcome, those that get it only from the candidate.
     pub added: BTreeMap<String, u64>,
-    /// By decision column and outcome, those that get it from the stable revision, and from the candidate.
-    pub outcomes: BTreeMap<(String, String), [u64; 2]>,
+    /// By decision column and outcome, those that get it.
+    pub outcomes: BTreeMap<(String, String), OutcomeCounts>,
     /// The rows that the canary has assigned to the candidate.
     pub served: u64,
     /// Those that the stable revision has served, because the candidate failed.
@@ -50,86 +57,126 @@ impl GuardCounts {
             *self.added.entry(outcome.clone()).or_default() += rows;
         }
         for ((column, outcome), rows) in &other.outcomes {
-            self.add_outcome(column, outcome, *rows);
+            self.outcome(column, outcome).merge(*rows);
         }
     }
 
-    /// Adds rows that get an outcome from the stable revision, and from the candidate.
-    pub fn add_outcome(&mut self, column: &str, outcome: &str, rows: [u64; 2]) {
-        let sums = self.outcomes.entry((column.to_owned(), outcome.to_owned())).or_default();
-        *sums = [sums[0] + rows[0], sums[1] + rows[1]];
+    /// Adds rows that get the first outcome from the stable revision, and the second from the candidate.
+    pub fn add_decisions(&mut self, column: &str, [before, after]: [&str; 2], rows: u64) {
+        if before == after {
+            self.outcome(column, before).kept += rows;
+        } else {
+            self.outcome(column, before).lost += rows;
+            self.outcome(column, after).gained += rows;
+        }
     }
 
-    /// The guards that have rows to judge by.
-    fn guards(&self, plan: &RolloutSpec) -> Vec<Guard> {
-        let mut guards = vec![
+    fn outcome(&mut self, column: &str, outcome: &str) -> &mut OutcomeCounts {
+        self.outcomes.entry((column.to_owned(), outcome.to_owned())).or_default()
+    }
+
+    /// The guards that have rows to judge by, and those of the outcomes that a `decision` names but no row has got.
+    fn guards(&self, plan: &RolloutSpec, decision: Option<&DecisionSpec>) -> Vec<Guard> {
+        let mut shares = vec![
             Guard::share("failed", self.failed, self.compared, plan.max_failed),
             Guard::share("changed", self.changed, self.compared, plan.max_changed),
             Guard::share("failed when serving", self.served_failed, self.served, plan.max_failed),
             Guard::share("late", self.late, self.served, plan.max_late),
         ];
-        guards.extend(plan.max_added.iter().map(|(outcome, limit)| {
+        shares.extend(plan.max_added.iter().map(|(outcome, limit)| {
             let hits = self.added.get(outcome).copied().unwrap_or_default();
             Guard::share(&format!("added {outcome}"), hits, self.compared, *limit)
         }));
-        let bounded = self.outcomes.iter().filter(|((_, outcome), _)| !plan.exempt.contains(outcome));
-        guards.extend(bounded.map(|((column, outcome), rows)| {
-            Guard::ratio(&format!("{column} = {outcome}"), *rows, plan.max_ratio)
-        }));
-        guards.retain(|guard| guard.rows > 0);
+        let mut guards: Vec<Guard> = shares.into_iter().flatten().collect();
+        let mut outcomes = self.outcomes.clone();
+        if let Some(DecisionSpec { column, rules, otherwise, .. }) = decision {
+            for outcome in rules.iter().map(|rule| &rule.then).chain([otherwise]) {
+                outcomes.entry((column.clone(), outcome.clone())).or_default();
+            }
+        }
+        for ((column, outcome), rows) in outcomes.iter().filter(|((_, it), _)| !plan.exempt.contains(it)) {
+            guards.push(Guard::outcome(&format!("{column} = {outcome}"), *rows, self.compared, plan));
+        }
         guards
     }
 }
 
-/// A binomial proportion with its limit.
+/// What the counts say about a limit.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Finding {
+    Met,
+    /// More rows are needed.
+    Open,
+    /// Chance does not explain the excess.
+    Violated,
+}
+
+impl Finding {
+    /// The finding for a binomial proportion.
+    fn of(hits: u64, rows: u64, limit: f64) -> Self {
+        if rows == 0 || hits as f64 / rows as f64 <= limit {
+            Finding::Met
+        } else if wilson_lower_bound(hits, rows) > limit {
+            Finding::Violated
+        } else {
+            Finding::Open
+        }
+    }
+}
+
+/// A limit, and its finding.
 struct Guard {
-    hits: u64,
-    rows: u64,
-    limit: f64,
+    finding: Finding,
     /// The counts and the limit, as the revision log shows them.
     figures: String,
     setting: String,
 }
 
 impl Guard {
-    fn share(name: &str, hits: u64, rows: u64, limit: Share) -> Self {
+    /// None without rows.
+    fn share(name: &str, hits: u64, rows: u64, limit: Share) -> Option<Self> {
         let limit = f64::from(limit);
-        Guard {
-            hits,
-            rows,
-            limit,
+        (rows > 0).then(|| Guard {
+            finding: Finding::of(hits, rows, limit),
             figures: format!("{name} {hits} of {rows}"),
             setting: format!("limit {limit}"),
-        }
+        })
     }
 
-    /// The conditional test for a ratio of two rates (Przyborowski and Wilenski, Biometrika 31, 1940): at a ratio of `r`, the
-    /// larger count is binomial in the sum of both, with `p = r / (r + 1)`. Rows on which both revisions agree make it conservative.
-    fn ratio(name: &str, [stable, candidate]: [u64; 2], limit: Ratio) -> Self {
-        let ratio = f64::from(limit);
-        Guard {
-            hits: stable.max(candidate),
-            rows: stable + candidate,
-            limit: ratio / (ratio + 1.0),
-            figures: format!("{name} from {stable} to {candidate} rows"),
-            setting: format!("max_ratio {ratio}"),
-        }
+    /// Bounds two ratios: of the outcome's larger total to the smaller, and of the rows that lose it to those that keep it.
+    ///
+    /// Both use the conditional test for two rates (Przyborowski and Wilenski, Biometrika 31, 1940): at a ratio of `r`, the first
+    /// count is binomial in the sum of both, with `p = r / (r + 1)`.
+    fn outcome(name: &str, rows: OutcomeCounts, compared: u64, plan: &RolloutSpec) -> Self {
+        let (ratio, [stable, candidate]) = (f64::from(plan.max_ratio), rows.totals());
+        let (limit, larger) = (ratio / (ratio + 1.0), stable.max(candidate));
+        let multiples = compared / plan.min_rows.max(1);
+        let finding =
+            match Finding::of(larger, stable + candidate, limit).max(Finding::of(rows.lost, stable, limit)) {
+                Finding::Met if multiples < PATIENCE && !rows.is_surely_within(ratio) => Finding::Open,
+                Finding::Open if multiples >= PATIENCE && larger <= multiples / NEGLIGIBLE => Finding::Met,
+                finding => finding,
+            };
+        let figures = match larger {
+            0 => format!("{name} never seen"),
+            _ => format!("{name} from {stable} to {candidate} rows with {} in common", rows.kept),
+        };
+        Guard { finding, figures, setting: format!("max_ratio {ratio}, unless it is in `exempt`") }
     }
 
-    fn is_above_limit(&self) -> bool {
-        self.hits as f64 / self.rows as f64 > self.limit
+    fn is_open(&self) -> bool {
+        self.finding == Finding::Open
     }
 
-    /// Whether chance does not explain the excess.
     fn is_violated(&self) -> bool {
-        self.is_above_limit() && wilson_lower_bound(self.hits, self.rows) > self.limit
+        self.finding == Finding::Violated
     }
 }
 
 impl fmt::Display for Guard {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.figures)?;
-        if self.is_above_limit() { write!(f, " ({})", self.setting) } else { Ok(()) }
+        if self.finding == Finding::Met { Ok(()) } else { write!(f, " ({})", self.setting) }
     }
 }
 
@@ -154,7 +201,7 @@ impl Candidate {
     /// a partition has answered.
     pub fn judge(&self, counts: &GuardCounts, is_complete: bool, now: Timestamp) -> Option<GuardVerdict> {
         let plan = self.plan.as_ref()?;
-        let guards = counts.guards(plan);
+        let guards = counts.guards(plan, self.binding.spec.decision.as_ref());
         let figures = |is_shown: fn(&Guard) -> bool| {
             guards.iter().filter(|guard| is_shown(guard)).map(Guard::to_string).collect::<Vec<_>>().join(", ")
         };
@@ -168,8 +215,8 @@ impl Candidate {
             format!("rows: {} of {} were compared", counts.compared, plan.min_rows)
         } else if needs_rows && self.percent > Percent::ZERO && counts.served == 0 {
             "a row that the candidate serves".to_owned()
-        } else if guards.iter().any(Guard::is_above_limit) {
-            format!("more evidence: {}", figures(Guard::is_above_limit))
+        } else if guards.iter().any(Guard::is_open) {
+            format!("more evidence: {}", figures(Guard::is_open))
         } else if !self.has_lasted(1, now) {
             format!("the end of its hold of {}", plan.hold)
         } else {

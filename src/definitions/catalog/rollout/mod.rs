@@ -1,13 +1,17 @@
 //! Rollouts: a candidate revision is tried beside the stable one, and then promoted or rolled back (protocol rules 80 and 81).
 
 mod guard;
+mod outcome;
 pub(super) mod revision_log;
 
 use std::{collections::BTreeSet, fmt, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-pub use self::guard::{GuardCounts, GuardVerdict};
+pub use self::{
+    guard::{GuardCounts, GuardVerdict},
+    outcome::OutcomeCounts,
+};
 use super::{Binding, BindingFile, BindingSpec, Catalog, Command};
 use embergrid_base::{
     resource::rollout::{CandidateSource, CandidateStatus, Percent, RolloutAction, RolloutSpec},

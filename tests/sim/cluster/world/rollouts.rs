@@ -12,7 +12,9 @@ use super::super::oracle::{Verdict, rollouts};
 use super::World;
 use crate::grid;
 
-const PLAN: &str = r#"{"steps": [0, 50], "hold": "1s", "min_rows": 4, "max_failed": 0.3, "max_late": 0.5, "max_changed": 0.1}"#;
+/// A step has too few rows for evidence on the shares of outcomes.
+const PLAN: &str = r#"{"steps": [0, 50], "hold": "1s", "min_rows": 4, "max_failed": 0.3, "max_late": 0.5, "max_changed": 0.1,
+    "exempt": ["approve", "decline", "review"]}"#;
 
 impl World {
     pub(super) fn roll_out(&mut self) -> Verdict {
