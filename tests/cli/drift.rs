@@ -114,6 +114,8 @@ fn rules_alone_have_drift_of_outcomes_rules_and_labels() {
     let series =
         r#"embergrid_drift_fold_change{binding="policy",role="stable",kind="outcome",name="decline"}"#;
     eventually(|| shop.node.metric(series) == Some(10));
+    let of_rule = |name| shop.node.metric(&series.replace("outcome", "rule").replace("decline", name));
+    assert_eq!(["*", "large"].map(of_rule), [Some(10), None]);
 
     // The stored rows are no reference for a rule that came after them.
     shop.apply(&RULES.replace("'large'", "'huge'"));
@@ -136,12 +138,18 @@ fn rare_scores_and_labels_drift_and_the_weekday_does_not() {
     assert_eq!(report.drifted(), ["feature amount", "score risk", "label is_fraud"]);
     assert_eq!(report.time_only, ["sunday", "weekend"]);
 
-    // A later label counts once, and at first only if its row is no older than the counts.
-    shop.node.run(&["execute", "orders", "2999", "SET time = now()"]).json();
+    // A later label counts once, and at first only if its row is no older than the first that were counted.
     for key in ["2999", "2999", "999"] {
         shop.node.run(&["execute", "orders", key, "SET is_fraud = true"]).json();
     }
     assert_eq!((shop.drift(&[]).shares[0].share.unwrap() * 1_000.0).round(), 51.0);
+
+    // Stored rows without a label may yet get one.
+    shop.order(MONDAY, 0);
+    let label = || shop.drift(&["--where", "id >= 3000"]).shares[0].fold_change;
+    assert!(label().is_some());
+    shop.node.run(&["execute", "orders", "3000", "SET is_fraud = null"]).json();
+    assert_eq!(label(), None);
 }
 
 #[test]

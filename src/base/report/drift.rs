@@ -94,7 +94,7 @@ pub struct ChangedRange {
 /// The drift of one outcome, rule or label. A figure is null if it would rest on fewer than 1,000 rows.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ShareDrift {
-    /// The outcome, or the name of the rule or label.
+    /// The outcome, the name of the rule or label, or a class of a text label, as `verdict = fraud`.
     pub name: String,
     /// Which of these it is.
     pub kind: VariableKind,

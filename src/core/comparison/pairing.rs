@@ -105,7 +105,7 @@ impl Pairing {
         let row = with_scores(&self.schema, case.record.value(), &values)?;
         self.check_finite(&row)?;
         let (key, scored) = (KeyRef::from_packed(case.record.key())?, RowRef::trusted(&self.schema, &row)?);
-        let decided = Decided::all(side.deciders.iter(), key, scored);
+        let decided = Decided::all(side.deciders.iter(), key, scored, None);
         Ok(Evaluated { row: row.into(), decided })
     }
 

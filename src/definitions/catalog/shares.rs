@@ -59,7 +59,13 @@ impl ShareCounts {
 
     /// The number of decided rows or, for a binding without rules, of those that may have a label.
     pub fn rows(&self) -> u64 {
-        self.0.values().next().and_then(|names| names.values().map(|it| it.rows).max()).unwrap_or_default()
+        let rows = |kind| self.of_kind(kind).map(|(_, it)| it.rows).max();
+        rows(VariableKind::Outcome).or_else(|| rows(VariableKind::Label)).unwrap_or_default()
+    }
+
+    /// The frequencies of one kind, by name.
+    pub fn of_kind(&self, kind: VariableKind) -> impl Iterator<Item = (&str, Frequency)> {
+        self.0.get(&kind).into_iter().flatten().map(|(name, it)| (name.as_str(), *it))
     }
 }
 

@@ -23,6 +23,6 @@ pub use background::Background;
 pub use baseline::DriftBaseline;
 pub use reference::{MIN_ROWS, Reference};
 pub use reservoir::Reservoir;
-pub use shares::{SharePlan, ShareTraffic, ShareWindows, StoredShares, is_positive};
+pub use shares::{SharePlan, ShareTraffic, ShareWindows, StoredShares, label_of, label_shares};
 pub use summary::{DriftSummary, NullCounts};
 pub use windows::{DriftTraffic, Windows};

@@ -1,4 +1,4 @@
-//! Metrics of drift. They name features, score columns, outcomes, rules and labels, never the values of inputs.
+//! Metrics of drift. They name features, score columns, outcomes and labels, never rules or the values of columns.
 
 use std::fmt;
 
@@ -15,7 +15,7 @@ pub struct DriftSample {
     pub role: &'static str,
     /// `feature`, `score`, `outcome`, `rule` or `label`.
     pub kind: &'static str,
-    /// Its name.
+    /// Its name; `*` for all rules together.
     pub name: String,
     /// The population stability index, if there are enough rows.
     pub psi: Option<f64>,

@@ -69,7 +69,7 @@ impl Meters {
     }
 
     /// Records a decision.
-    pub(super) fn decided(&self, Decided { decider, index }: &Decided) {
+    pub(super) fn decided(&self, Decided { decider, index, .. }: &Decided) {
         let revision = decider.revision;
         if let Some(known) = self.decisions.read().get(&decider.binding).filter(|of| of.revision == revision)
         {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use embergrid_base::{
     row::{RowRef, Scalar, with_scores},
-    types::{KeyRef, Result},
+    types::{KeyRef, Result, Timestamp},
 };
 use smallvec::SmallVec;
 
@@ -23,6 +23,8 @@ pub struct Decided {
     pub decider: Arc<Decider>,
     /// The index in their [decisions](Decider::decisions).
     pub index: usize,
+    /// The event time of the written row, if it has one.
+    pub row_time: Option<Timestamp>,
 }
 
 impl Decided {
@@ -31,9 +33,12 @@ impl Decided {
         deciders: impl Iterator<Item = &'a Arc<Decider>>,
         key: KeyRef<'_>,
         row: RowRef<'_>,
+        row_time: Option<Timestamp>,
     ) -> SmallVec<[Decided; 1]> {
         let index = |decider: &Decider| decider.decide(&Source::row(row, key, &StepBudget::for_row()));
-        deciders.map(|decider| Decided { decider: decider.clone(), index: index(decider) }).collect()
+        deciders
+            .map(|decider| Decided { decider: decider.clone(), index: index(decider), row_time })
+            .collect()
     }
 
     /// The columns of the decision, with their values.
@@ -55,7 +60,8 @@ impl MapView {
         row: &[u8],
     ) -> Result<(Vec<u8>, SmallVec<[Decided; 1]>)> {
         let Some(schema) = self.map.schema() else { return Ok((row.to_vec(), SmallVec::new())) };
-        let decided = Decided::all(deciders, key, RowRef::trusted(schema, row)?);
+        let scored = RowRef::trusted(schema, row)?;
+        let decided = Decided::all(deciders, key, scored, self.event_time(&scored));
         let value =
             with_scores(schema, row, &decided.iter().flat_map(Decided::values).collect::<Values<'_>>())?;
         Ok((value, decided))

@@ -341,7 +341,9 @@ pub(crate) fn line(effect: &Effect) -> String {
         Effect::Propose { epoch, change, .. } => format!("propose {change:?} at {epoch}"),
         Effect::Fill(kind) => kind.name().to_owned(),
         Effect::Served(served) => format!("served {:?}", served.by),
-        Effect::Decided(Decided { decider, index }) => format!("decided {}", decider.decisions[*index].rule),
+        Effect::Decided(Decided { decider, index, .. }) => {
+            format!("decided {}", decider.decisions[*index].rule)
+        }
         Effect::Labelled(label) => format!("labelled {}", label.name),
         Effect::Untimely(_, how) => how.name().to_owned(),
         Effect::ReadLog { range, .. } => format!("read {range:?}"),

@@ -121,6 +121,7 @@ impl MapView {
             map.schema().is_some_and(|schema| catalog.has_decided_into(map.id, &schema.columns()[*at].name))
         };
         let mut view = MapView {
+            time_column: map.time_column(),
             map: map.clone(),
             layout: map.layout(catalog.cluster),
             bindings,

@@ -1,11 +1,13 @@
 //! Drift of the shares of outcomes, rules and labels.
 
+mod labels;
 mod stored;
 mod windows;
 
 use std::{collections::BTreeSet, sync::Arc};
 
 pub use self::{
+    labels::{label_of, label_shares},
     stored::StoredShares,
     windows::{ShareTraffic, ShareWindows},
 };
@@ -19,15 +21,7 @@ use crate::{
     catalog::{Frequency, Map, ShareCounts},
     expr::Periodicity,
 };
-use embergrid_base::{
-    report::drift::{ShareDrift, VariableKind},
-    row::Scalar,
-};
-
-/// Whether a label counts in its rate: it is not null, false or 0.
-pub fn is_positive(label: Scalar<'_>) -> bool {
-    !matches!(label, Scalar::Null | Scalar::Bool(false)) && label.as_f64().is_none_or(|it| it.abs() > 0.0)
-}
+use embergrid_base::report::drift::{ShareDrift, VariableKind};
 
 /// The outcomes, rules and labels of one revision of a binding.
 #[derive(Debug)]
@@ -89,15 +83,24 @@ impl SharePlan {
 
     /// The drift of each share: against the reference, or against the days before where that lacks it.
     pub fn compare(&self, reference: Option<&ShareCounts>, traffic: &ShareTraffic) -> Vec<ShareDrift> {
-        let compare = |(kind, name, _): (VariableKind, &str, Frequency)| {
+        let compare = |(kind, name): (VariableKind, &str)| {
             let is_label = kind == VariableKind::Label;
+            // A class has the rows of its label.
+            let whole = if is_label { label_of(name) } else { name };
+            let share = |counts: &ShareCounts| {
+                proportion(Frequency {
+                    hits: counts.get(kind, name).hits,
+                    rows: counts.get(kind, whole).rows,
+                })
+            };
             // Rows without any label have not got theirs yet.
             let usable = |counts: &ShareCounts| {
-                proportion(counts.get(kind, name)).filter(|it| !is_label || it.hits > 0.0)
+                share(counts).filter(|_| !is_label || counts.get(kind, whole).hits > 0)
             };
             let before = reference.and_then(usable).or_else(|| usable(&traffic.past));
-            let now = proportion(traffic.present.get(kind, name));
-            let may_rise = is_label && traffic.awaits_labels;
+            let settled = share(&traffic.settled);
+            let now = settled.or_else(|| share(&traffic.present));
+            let may_rise = is_label && settled.is_none();
             let both = before.zip(now).filter(|(before, now)| !may_rise || now.share() >= before.share());
             ShareDrift {
                 name: name.to_owned(),
@@ -109,7 +112,13 @@ impl SharePlan {
                 fold_change: both.map(|(before, now)| fold_change(before, now, 1, BURST_ROWS)),
             }
         };
-        self.count(&[]).iter().map(compare).collect()
+        let (planned, sides) = (self.count(&[]), [&traffic.present, &traffic.past]);
+        let classes = self
+            .labels
+            .iter()
+            .flat_map(|(label, _)| labels::classes(label, sides.into_iter().chain(reference)));
+        let names = planned.iter().map(|(kind, name, _)| (kind, name));
+        names.chain(classes.map(|name| (VariableKind::Label, name))).map(compare).collect()
     }
 }
 

@@ -2,9 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{SharePlan, is_positive, rule_name};
-use crate::catalog::{Frequency, ShareCounts};
-use embergrid_base::{report::drift::VariableKind, resource::decision::FALLBACK_SUFFIX, row::RowRef};
+use super::{SharePlan, ShareTraffic, label_of, label_shares, labels::has_room, rule_name};
+use crate::catalog::Frequency;
+use embergrid_base::{
+    report::drift::VariableKind,
+    resource::decision::FALLBACK_SUFFIX,
+    row::{RowRef, Scalar},
+};
 
 /// Counts stored rows for a [`SharePlan`].
 #[derive(Debug)]
@@ -12,9 +16,11 @@ pub struct StoredShares<'a> {
     plan: &'a SharePlan,
     rows: u64,
     decided: u64,
-    /// The hits of each share of the plan. Other texts are not kept.
+    /// The hits of each share of the plan, and of the classes of labels. Other texts are not kept.
     hits: BTreeMap<VariableKind, BTreeMap<String, u64>>,
     revisions: BTreeMap<u32, Revision>,
+    /// The labels that are null in some row, and so may yet arrive.
+    awaited: BTreeSet<&'a str>,
 }
 
 /// The rows that one revision has decided.
@@ -32,16 +38,14 @@ impl<'a> StoredShares<'a> {
         for (kind, name, _) in plan.count(&[]).iter() {
             hits.entry(kind).or_default().insert(name.to_owned(), 0);
         }
-        StoredShares { plan, rows: 0, decided: 0, hits, revisions: BTreeMap::new() }
+        StoredShares { plan, rows: 0, decided: 0, hits, revisions: BTreeMap::new(), awaited: BTreeSet::new() }
     }
 
     /// Counts a row of the schema that the plan was made for.
     pub fn add(&mut self, row: RowRef<'_>) {
         let plan = self.plan;
         self.rows += 1;
-        for (label, _) in plan.labels.iter().filter(|(_, column)| is_positive(row.value(*column))) {
-            self.hit(VariableKind::Label, label);
-        }
+        plan.labels.iter().for_each(|(label, column)| self.add_label(label, row.value(*column)));
         let Some(decider) = plan.decider() else { return };
         let rule = decider.rule_column.and_then(|column| row.value(column).as_str());
         let is_time_only = rule.is_some_and(|rule| plan.time_only.contains(rule_name(rule)));
@@ -49,6 +53,18 @@ impl<'a> StoredShares<'a> {
             self.decided += 1;
             self.hit(VariableKind::Outcome, outcome);
             rule.into_iter().for_each(|rule| self.add_rule(rule));
+        }
+    }
+
+    fn add_label(&mut self, label: &'a str, value: Scalar<'_>) {
+        if matches!(value, Scalar::Null) {
+            self.awaited.insert(label);
+        }
+        let hits = self.hits.entry(VariableKind::Label).or_default();
+        for share in label_shares(label, value) {
+            if hits.contains_key(&share) || has_room(&share, hits.keys().map(String::as_str)) {
+                *hits.entry(share).or_default() += 1;
+            }
         }
     }
 
@@ -69,11 +85,15 @@ impl<'a> StoredShares<'a> {
     }
 
     /// The counts so far.
-    pub fn counts(&self) -> ShareCounts {
-        let mut counts = ShareCounts::default();
+    pub fn counts(&self) -> ShareTraffic {
+        let mut counts = ShareTraffic::default();
         for (kind, names) in &self.hits {
             for (name, hits) in names {
-                counts.add(*kind, name, Frequency { hits: *hits, rows: self.rows_of(*kind, name) });
+                let frequency = Frequency { hits: *hits, rows: self.rows_of(*kind, name) };
+                counts.present.add(*kind, name, frequency);
+                if *kind == VariableKind::Label && !self.awaited.contains(label_of(name)) {
+                    counts.settled.add(*kind, name, frequency);
+                }
             }
         }
         counts

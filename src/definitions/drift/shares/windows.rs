@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, ops::Range};
 
 use serde::{Deserialize, Serialize};
 
+use super::labels::{has_room, label_of};
 use crate::{
     catalog::{Frequency, ShareCounts},
     drift::windows::{HOUR_US, HOURS},
@@ -38,8 +39,8 @@ pub struct ShareTraffic {
     pub present: ShareCounts,
     /// Up to 7 days before that, or 28 for labels. A share appears once these are as long as its present.
     pub past: ShareCounts,
-    /// Whether labels were counted for less than their window. Their rates are then lower bounds.
-    pub awaits_labels: bool,
+    /// The labels in `present` that have had time to arrive: those of nodes with a full window. Other rates are lower bounds.
+    pub settled: ShareCounts,
 }
 
 impl ShareWindows {
@@ -54,7 +55,15 @@ impl ShareWindows {
     /// Adds a label that was just set. One of a row that is older than the counts is left out until the window is full: otherwise
     /// the labels of a week could be divided by the rows of an hour.
     pub fn add_label(&mut self, now_us: u64, name: &str, is_of_older_row: bool) {
+        let find = |name: &str| self.0.get(&(VariableKind::Label, name.to_owned()));
+        let known = self.0.keys().filter(|(kind, _)| *kind == VariableKind::Label).map(|(_, it)| it.as_str());
+        if find(name).is_none() && !has_room(name, known) {
+            return;
+        }
+        // A class has been counted for as long as its label.
+        let first_hour = find(label_of(name)).map_or(now_us / HOUR_US, |label| label.first_hour);
         let series = self.add_one(now_us, VariableKind::Label, name, Frequency { hits: 1, rows: 0 });
+        series.first_hour = first_hour;
         series.of_older_rows += u64::from(is_of_older_row);
     }
 
@@ -77,7 +86,8 @@ impl ShareWindows {
             let mut present = sum(start..u64::MAX);
             if *kind == VariableKind::Label && start <= series.first_hour {
                 present.hits = present.hits.saturating_sub(series.of_older_rows);
-                traffic.awaits_labels = true;
+            } else if *kind == VariableKind::Label {
+                traffic.settled.add(*kind, name, present);
             }
             traffic.present.add(*kind, name, present);
             if series.first_hour + length <= start {
@@ -104,16 +114,23 @@ impl ShareTraffic {
     pub fn merge(&mut self, other: &ShareTraffic) {
         self.present.merge(&other.present);
         self.past.merge(&other.past);
-        self.awaits_labels |= other.awaits_labels;
+        self.settled.merge(&other.settled);
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{super::SharePlan, *};
-    use embergrid_base::report::drift::MAJOR_FOLD_CHANGE;
+    use super::{
+        super::{SharePlan, label_shares},
+        *,
+    };
+    use embergrid_base::{report::drift::MAJOR_FOLD_CHANGE, row::Scalar};
 
     const WEEK: u64 = 7 * HOURS;
+
+    fn plan() -> SharePlan {
+        SharePlan { decider: None, time_only: [].into(), labels: vec![("x".into(), 0)] }
+    }
 
     fn counts(kind: VariableKind, hits: u64, rows: u64) -> ShareCounts {
         let mut counts = ShareCounts::default();
@@ -136,7 +153,7 @@ mod tests {
 
     /// The week of the first alert, if each week has 16,800 rows and a file with labels for the week before.
     fn first_alert(reference: Option<&ShareCounts>, files: [u64; 5]) -> Option<u64> {
-        let plan = SharePlan { decider: None, time_only: [].into(), labels: vec![("x".into(), 0)] };
+        let plan = plan();
         let mut windows = ShareWindows::default();
         let alerts = |hour: &u64| {
             let (now_us, week) = (hour * HOUR_US, (hour / WEEK) as usize);
@@ -156,5 +173,39 @@ mod tests {
             assert_eq!(first_alert(reference, [168, 168, 168, 1_680, 168]), Some(3));
             assert_eq!(first_alert(reference, [168, 168, 168, 0, 168]), Some(3));
         }
+    }
+
+    /// A node that has counted for so many hours, with 2,000 rows in the last.
+    fn node<'a>(hours: u64, label: impl Fn(usize) -> Scalar<'a>) -> ShareTraffic {
+        let (mut windows, now_us) = (ShareWindows::default(), hours * HOUR_US);
+        windows.add(0, &plan().count(&[0]));
+        windows.add(now_us, &plan().count(&[2_000]));
+        (0..2_000)
+            .flat_map(|row| label_shares("x", label(row)))
+            .for_each(|it| windows.add_label(now_us, &it, false));
+        windows.traffic(now_us)
+    }
+
+    #[test]
+    fn labels_of_any_spelling_grow_or_stop_although_a_node_has_restarted() {
+        for (values, name) in
+            [(["legit", "fraud"].map(Scalar::Str), "x = fraud"), ([-1, 1].map(Scalar::I64), "x")]
+        {
+            let with = |hours, frauds| node(hours, |row| values[usize::from(row < frauds)]);
+            for (frauds, expected) in [(20, vec![]), (200, vec![name]), (0, vec![name])] {
+                let mut traffic = with(2 * WEEK, frauds);
+                traffic.merge(&node(0, |_| Scalar::Null));
+                let shares = plan().compare(Some(&with(0, 20).present), &traffic);
+                let drifted = shares.iter().filter(|it| it.fold_change > Some(MAJOR_FOLD_CHANGE));
+                assert_eq!(Vec::from_iter(drifted.map(|it| it.name.as_str())), expected);
+            }
+        }
+    }
+
+    #[test]
+    fn free_text_has_only_a_rate() {
+        let notes = Vec::from_iter((0..2_000).map(|row| row.to_string()));
+        let traffic = node(0, |row| Scalar::Str(&notes[row]));
+        assert_eq!((traffic.present.iter().count(), plan().compare(None, &traffic).len()), (33, 1));
     }
 }

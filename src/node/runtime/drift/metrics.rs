@@ -1,9 +1,10 @@
 //! Drift metrics. A PSI cannot be added up in Prometheus, so the control leader exports the figures of the whole cluster.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use crate::runtime::grid::Grid;
-use embergrid_base::report::drift::VariableKind;
+use embergrid_base::report::drift::{ShareDrift, VariableKind};
+use embergrid_core::drift::label_of;
 use embergrid_net::telemetry::DriftSample;
 
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -45,7 +46,28 @@ async fn measure(grid: &Grid) -> Vec<DriftSample> {
             reference_null_ratio: Some(it.reference_null_ratio),
             ..sample(it.kind, it.name, it.psi, it.fold_change)
         }));
-        samples.extend(report.shares.into_iter().map(|it| sample(it.kind, it.name, it.psi, it.fold_change)));
+        for ((kind, name), [psi, fold_change]) in public_figures(&report.shares) {
+            samples.push(sample(kind, name.to_owned(), psi, fold_change));
+        }
     }
     samples
+}
+
+/// The largest PSI and fold change among all rules, and among the classes of each label. Their names need the grant `read`.
+fn public_figures(shares: &[ShareDrift]) -> BTreeMap<(VariableKind, &str), [Option<f64>; 2]> {
+    let mut series = BTreeMap::<_, [Option<f64>; 2]>::new();
+    for share in shares {
+        let name = match share.kind {
+            VariableKind::Rule => "*",
+            VariableKind::Label => label_of(&share.name),
+            _ => &share.name,
+        };
+        let figures = series.entry((share.kind, name)).or_default();
+        for (largest, figure) in figures.iter_mut().zip([share.psi, share.fold_change]) {
+            if figure > *largest {
+                *largest = figure;
+            }
+        }
+    }
+    series
 }

@@ -5,7 +5,7 @@ use std::{
     collections::BTreeMap,
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicI64, AtomicU64, Ordering::Relaxed},
     },
 };
 
@@ -13,9 +13,12 @@ use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 
 use super::DriftSubject;
-use embergrid_base::types::{BindingId, MapId, Timestamp};
+use embergrid_base::{
+    row::RowRef,
+    types::{BindingId, MapId, Timestamp},
+};
 use embergrid_core::{
-    drift::{SharePlan, ShareTraffic, ShareWindows},
+    drift::{MIN_ROWS, SharePlan, ShareTraffic, ShareWindows},
     partition::{Decided, NewLabel, ScoreTask},
 };
 
@@ -34,8 +37,7 @@ struct Registry {
 struct ShareMonitor {
     /// The stable revision.
     subject: DriftSubject,
-    /// The start of the counts.
-    since: Timestamp,
+    since: Arc<Start>,
     windows: Arc<Mutex<ShareWindows>>,
 }
 
@@ -43,8 +45,28 @@ struct RevisionCounters {
     plan: Arc<SharePlan>,
     /// The writes of this period, as [`SharePlan::count`] takes them.
     writes: Arc<[AtomicU64]>,
-    /// The windows of its binding.
+    /// The start and the windows of its binding.
+    since: Arc<Start>,
     windows: Arc<Mutex<ShareWindows>>,
+}
+
+/// The start of the counts in event time, which may lag the clock: the earliest among the first [`MIN_ROWS`] rows.
+struct Start {
+    rows: AtomicU64,
+    time_ms: AtomicI64,
+}
+
+impl Start {
+    fn at(now: Timestamp) -> Self {
+        Start { rows: AtomicU64::new(0), time_ms: AtomicI64::new(now.0) }
+    }
+
+    fn observe(&self, row_time: impl FnOnce() -> Option<Timestamp>) {
+        if self.rows.load(Relaxed) < MIN_ROWS as u64 {
+            self.rows.fetch_add(1, Relaxed);
+            self.time_ms.fetch_min(row_time().map_or(i64::MAX, |time| time.0), Relaxed);
+        }
+    }
 }
 
 impl Registry {
@@ -61,15 +83,17 @@ impl Registry {
         };
         let kept = before.monitor(subject.map, &subject.name);
         let kept = kept.filter(|kept| kept.subject.reference_shares == subject.reference_shares);
-        let (since, windows) = kept.map_or((now, Arc::default()), |kept| (kept.since, kept.windows.clone()));
+        let (since, windows) = kept.map_or((Arc::new(Start::at(now)), Arc::default()), |kept| {
+            (kept.since.clone(), kept.windows.clone())
+        });
         let monitor = self.bindings.entry(subject.map).or_default().entry(subject.name.clone());
-        let windows =
-            monitor.or_insert(ShareMonitor { subject: subject.clone(), since, windows }).windows.clone();
+        let monitor = monitor.or_insert(ShareMonitor { subject: subject.clone(), since, windows });
+        let (since, windows) = (monitor.since.clone(), monitor.windows.clone());
         let writes = match before.revisions.get(&id) {
             Some(known) => known.writes.clone(),
             None => (0..counters).map(|_| AtomicU64::new(0)).collect(),
         };
-        self.revisions.insert(id, RevisionCounters { plan: subject.shares.clone(), writes, windows });
+        self.revisions.insert(id, RevisionCounters { plan: subject.shares.clone(), writes, since, windows });
     }
 }
 
@@ -101,28 +125,31 @@ impl ShareMonitors {
 
     /// Counts a decision.
     #[inline]
-    pub(in crate::runtime) fn decided(&self, Decided { decider, index }: &Decided) {
+    pub(in crate::runtime) fn decided(&self, Decided { decider, index, row_time }: &Decided) {
         if let Some(counters) = self.0.load().revisions.get(&(decider.binding, decider.revision)) {
             counters.count(*index);
+            counters.since.observe(|| *row_time);
         }
     }
 
     /// Counts a live write of a binding without rules, for the rates of labels.
     #[inline]
-    pub(in crate::runtime) fn scored(&self, ScoreTask { binding, map, is_live, .. }: &ScoreTask) {
+    pub(in crate::runtime) fn scored(&self, ScoreTask { binding, map, row, is_live, .. }: &ScoreTask) {
         if *is_live
             && !map.map.enrichment.labels.is_empty()
             && let Some(counters) = self.0.load().revisions.get(&(binding.id, binding.revision))
             && counters.plan.decider().is_none()
         {
             counters.count(0);
+            counters.since.observe(|| map.event_time(&RowRef::trusted(map.map.schema()?, row).ok()?));
         }
     }
 
     /// Counts a label for each binding of its map.
     pub(in crate::runtime) fn labelled(&self, label: &NewLabel, now_us: u64) {
         for monitor in self.0.load().bindings.get(&label.map).into_iter().flat_map(BTreeMap::values) {
-            let is_of_older_row = label.row_time.is_some_and(|time| time < monitor.since);
+            let is_of_older_row =
+                label.row_time.is_some_and(|time| time.0 < monitor.since.time_ms.load(Relaxed));
             monitor.windows.lock().add_label(now_us, &label.name, is_of_older_row);
         }
     }

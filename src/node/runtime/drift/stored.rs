@@ -20,8 +20,8 @@ use embergrid_base::{
 use embergrid_control::try_blocking;
 use embergrid_core::{
     binding::Compiled,
-    catalog::{Command, ShareCounts, VersionReference},
-    drift::{MIN_ROWS, Reference, StoredShares},
+    catalog::{Command, VersionReference},
+    drift::{MIN_ROWS, Reference, ShareTraffic, StoredShares},
     store::Record,
 };
 
@@ -30,7 +30,7 @@ type Pages = BoxStream<'static, Result<Vec<Record>>>;
 /// The result of reading stored rows.
 struct Scanned {
     /// The counts of all rows.
-    shares: ShareCounts,
+    shares: ShareTraffic,
     /// The rows for the model, if there is one.
     sample: Option<RowSample>,
     turn: OwnedMutexGuard<()>,
@@ -45,8 +45,7 @@ impl Grid {
         let (baseline, warnings) = subject.optional_baseline(&self.inner.shared.models)?;
         let binding = subject.binding.clone().filter(|_| baseline.is_some());
         let Scanned { shares, sample, turn } = self.scan_for_drift(subject, binding, pages).await?;
-        let mut observed = Observed::default();
-        observed.shares.present = shares;
+        let mut observed = Observed { shares, ..Observed::default() };
         let Some((baseline, sample)) = baseline.zip(sample) else {
             return Ok(subject.report(None, &observed, warnings));
         };
@@ -70,7 +69,7 @@ impl Grid {
             .then(|| self.reference_plan(subject))
             .transpose()?;
         let Scanned { shares, sample, turn } = self.scan_for_drift(subject, plan.clone(), pages).await?;
-        let (mut rows, mut histograms) = (shares.rows(), None);
+        let (mut rows, mut histograms) = (shares.present.rows(), None);
         if let Some((plan, sample)) = plan.zip(sample) {
             sample.require_enough()?;
             let (model, version) = (plan.model.name.to_string(), plan.model.version);
@@ -82,11 +81,12 @@ impl Grid {
             histograms =
                 Some(VersionReference { model, version, blob: self.store_reference(&fitted).await? });
         } else if rows < MIN_ROWS as u64 {
-            return Err(Error::invalid(format!("a reference needs at least 1,000 decided rows, got {rows}")).hint(
-                "select more rows; history has no decisions, and a rule that reads only the time needs a `rule_column`",
-            ));
+            return Err(Error::invalid(format!("a reference needs at least 1,000 decided rows, got {rows}"))
+                .hint(
+                    "select more rows; history has no decisions, and a periodic rule needs a `rule_column`",
+                ));
         }
-        let (binding, shares) = (subject.name.clone(), subject.has_shares().then_some(shares));
+        let (binding, shares) = (subject.name.clone(), subject.has_shares().then_some(shares.present));
         self.propose(Command::SetReference {
             binding: binding.clone(),
             map: subject.map,

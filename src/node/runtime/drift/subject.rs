@@ -170,8 +170,8 @@ impl DriftSubject {
         let lacking = report.shares.iter().filter(|share| share.reference_share.is_none()).count();
         if lacking > 0 {
             report.warnings.push(format!(
-                "no reference yet for {lacking} of the outcomes, rules and labels: `--set-reference` takes one from stored rows \
-                 that have them; without it, writes are compared with earlier ones after 2 days, and labels after 16"
+                "no reference yet for {lacking} of the outcomes, rules and labels, so they raise no alert: take stored rows that \
+                 have them, with `embergrid binding drift {} --set-reference --where ..`, or wait 2 days, and 16 for labels", self.name
             ));
         }
         report

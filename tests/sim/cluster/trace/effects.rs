@@ -62,7 +62,7 @@ impl Trace {
             Effect::Differ(difference) => self.add_text(difference),
             Effect::Untimely(map, how) => self.add_text((map.id, how)),
             Effect::Incident(map, incident) => self.add_text((map.id, incident)),
-            Effect::Decided(Decided { decider, index }) => {
+            Effect::Decided(Decided { decider, index, .. }) => {
                 self.add((decider.binding, decider.revision, index))
             }
             Effect::Served(Served { map, record, by }) => {
