@@ -28,7 +28,7 @@ pub struct ReasonsSpec {
     /// The score column to explain; needed only if the binding has several of a float type.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub score: Option<String>,
-    /// The scores that need a reason. By default it follows from `when` and the rules; it is required if they leave it open.
+    /// The scores that need a reason. By default it follows from `when` and the rules, in which an outcome such as `approve` is not adverse.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub adverse: Option<Adverse>,
     /// Features whose contributions add up to one reason, by the text of that reason.

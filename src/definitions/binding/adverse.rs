@@ -10,6 +10,10 @@ use embergrid_base::{
     row::Schema,
 };
 
+/// The usual names of the outcome that is not adverse.
+const APPROVALS: [&str; 10] =
+    ["approve", "approved", "accept", "accepted", "allow", "allowed", "grant", "granted", "pass", "ok"];
+
 /// The rows that get reasons, and the column of the score that those explain.
 pub(super) struct Selection<'a> {
     pub(super) map: &'a Map,
@@ -18,8 +22,9 @@ pub(super) struct Selection<'a> {
     pub(super) score: usize,
 }
 
-/// A rule that depends on the score, or `otherwise`.
-struct Branch {
+/// A rule, or `otherwise`.
+struct Branch<'a> {
+    outcome: &'a str,
     trend: Trend,
     selected: Selected,
 }
@@ -33,16 +38,17 @@ enum Selected {
 }
 
 impl Selection<'_> {
-    /// The end of the score's range towards which rows are selected: by `when` itself, or else through the rules of these bindings.
-    /// None if that is open, as for a band in the middle.
+    /// The end of the score's range towards which `when` and the rules of these bindings select rows. Where they point to neither
+    /// or to both, it is the end that leads away from approval, or else the high one. None if the rules leave that in doubt.
     pub(super) fn adverse<'b>(&self, bindings: impl IntoIterator<Item = &'b Binding>) -> Option<Adverse> {
-        let mut trend = self.when.trend(self.score);
-        if trend == Trend::Flat {
-            trend = bindings
-                .into_iter()
-                .map(|binding| trend_of(&self.branches(binding)))
-                .fold(trend, Trend::join);
-        }
+        let decisions = Vec::from_iter(bindings.into_iter().map(|binding| self.branches(binding)));
+        let joined = |of: fn(&[Branch<'_>]) -> Trend| {
+            decisions.iter().map(|branches| of(branches)).fold(Trend::Flat, Trend::join)
+        };
+        let trend = match joined(selection_trend).join(self.when.trend(self.score)) {
+            Trend::Flat | Trend::Unknown => joined(severity_trend),
+            monotonic => monotonic,
+        };
         match trend {
             Trend::Flat | Trend::Rising => Some(Adverse::High),
             Trend::Falling => Some(Adverse::Low),
@@ -50,11 +56,11 @@ impl Selection<'_> {
         }
     }
 
-    /// The branches of a binding's decision, in order. It skips invalid rules, which the `Decider` reports.
-    fn branches(&self, binding: &Binding) -> Vec<Branch> {
+    /// The branches of a binding's decision, up to the first that takes all rows. It skips invalid rules, which the `Decider` reports.
+    fn branches<'b>(&self, binding: &'b Binding) -> Vec<Branch<'b>> {
         let Some(decision) = &binding.spec.decision else { return Vec::new() };
         let steps = StepBudget::for_row();
-        let branch = |name: &str, outcome: &str, trend: Trend| {
+        let branch = |name: &str, outcome: &'b str, trend: Trend| {
             let rule = format!("{name}@{}", binding.revision);
             let columns = decision.columns().filter_map(|name| self.schema.column(name));
             let selected = match self.when.given(&Vec::from_iter(columns.zip([outcome, &rule])), &steps) {
@@ -62,25 +68,42 @@ impl Selection<'_> {
                 None => Selected::Sometimes,
                 Some(true) => Selected::Always,
             };
-            Branch { trend, selected }
+            Branch { outcome, trend, selected }
         };
-        let rules = decision.rules.iter().filter_map(|rule| {
-            let trend = condition(self.map, self.schema, &rule.when, |_| Ok(())).ok()?.trend(self.score);
-            (trend != Trend::Flat).then(|| branch(&rule.name, &rule.then, trend))
-        });
-        rules.chain([branch(OTHERWISE, &decision.otherwise, Trend::Flat)]).collect()
+        let mut branches = Vec::new();
+        for rule in &decision.rules {
+            let Ok(when) = condition(self.map, self.schema, &rule.when, |_| Ok(())) else { continue };
+            branches.push(branch(&rule.name, &rule.then, when.trend(self.score)));
+            if when.given(&[], &steps) == Some(true) {
+                return branches;
+            }
+        }
+        branches.push(branch(OTHERWISE, &decision.otherwise, Trend::Flat));
+        branches
     }
 }
 
-/// The trend of the selection. A monotonic rule takes rows from the branches after it, and so into the selection or out of it.
-fn trend_of(branches: &[Branch]) -> Trend {
-    let mut trend = Trend::Flat;
-    for (at, rule) in branches.iter().enumerate().filter(|(_, rule)| rule.trend != Trend::Unknown) {
-        for later in branches[at..].iter().filter(|later| later.selected != rule.selected) {
-            trend = trend.join(rule.trend.reversed_if(rule.selected < later.selected));
-        }
+/// The trend of being selected, for the rows that the score alone decides.
+fn selection_trend(branches: &[Branch<'_>]) -> Trend {
+    let by_score = branches.iter().filter(|branch| branch.trend != Trend::Flat).chain(branches.last());
+    Trend::of_branches(&Vec::from_iter(by_score.map(|branch| (branch.trend, branch.selected))))
+}
+
+/// The trend of not being approved. If no outcome is named like an approval, the last one stands in, which is too weak a sign
+/// to depart from the default.
+fn severity_trend(branches: &[Branch<'_>]) -> Trend {
+    let away_from = |approval: &Branch<'_>| {
+        Trend::of_branches(&Vec::from_iter(
+            branches.iter().map(|branch| (branch.trend, branch.outcome != approval.outcome)),
+        ))
+    };
+    let is_approval =
+        |branch: &&Branch<'_>| APPROVALS.iter().any(|name| name.eq_ignore_ascii_case(branch.outcome));
+    match branches.iter().find(is_approval) {
+        Some(approval) => away_from(approval),
+        None => match branches.last().map_or(Trend::Flat, away_from) {
+            Trend::Falling => Trend::Unknown,
+            trend => trend,
+        },
     }
-    // Without evidence, the default holds only where no rule may test for low scores.
-    let is_doubtful = branches.iter().any(|rule| matches!(rule.trend, Trend::Falling | Trend::Unknown));
-    if trend == Trend::Flat && is_doubtful { Trend::Unknown } else { trend }
 }

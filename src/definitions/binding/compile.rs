@@ -79,10 +79,8 @@ fn compile_binding(binding: &Binding, map: &Map, model: &ModelVersion, purpose: 
         inputs,
         reasons: None,
     };
-    let reasons = spec
-        .reasons
-        .as_ref()
-        .map(|spec| ReasonsPlan::compile(spec, (binding, &compiled), (map, schema), model));
+    let reasons =
+        spec.reasons.as_ref().map(|spec| ReasonsPlan::compile(spec, binding, &compiled, map, schema, model));
     Ok(Compiled { reasons: reasons.transpose().map_err(|error| error.within("[reasons]"))?, ..compiled })
 }
 

@@ -39,7 +39,7 @@ pub use explained::{explained_column, lacks_reference};
 pub use features::{Features, Matrix};
 pub use former::Former;
 pub use observe::Observation;
-pub use reasons::ReasonsPlan;
+pub use reasons::{ReasonsPlan, describe_reasons};
 pub use rollback::{LostRollback, lost_rollbacks};
 pub use scores::{Score, ScoreValue, Scores};
 pub use split::TrafficSplit;

@@ -45,8 +45,10 @@ struct Group {
 impl ReasonsPlan {
     pub(super) fn compile(
         spec: &ReasonsSpec,
-        (definition, binding): (&Binding, &Compiled),
-        (map, schema): (&Map, &Schema),
+        definition: &Binding,
+        binding: &Compiled,
+        map: &Map,
+        schema: &Schema,
         model: &ModelVersion,
     ) -> Result<Self> {
         let score = binding.explained_score(schema, spec.score.as_deref())?;
@@ -127,6 +129,26 @@ pub(super) fn check_adverse(catalog: &Catalog, binding: &Binding) -> Result<()> 
         schema.columns()[plan.score.column].name
     ))
     .hint("add `adverse = \"high\"` for the features that raise the score, or `adverse = \"low\"` for those that lower it"))
+}
+
+/// A sentence for the report of an apply: which end of its score a binding's reasons explain. None without reasons.
+pub fn describe_reasons(catalog: &Catalog, binding: &Binding) -> Result<Option<String>> {
+    if binding.spec.reasons.is_none() {
+        return Ok(None);
+    }
+    let (map, compiled) = (catalog.map(&binding.spec.map)?, compile_one(catalog, binding)?);
+    let plan = compiled.as_ref().and_then(|compiled| compiled.reasons.as_ref());
+    Ok(plan.zip(map.schema()).map(|(plan, schema)| {
+        let score = &schema.columns()[plan.score.column].name;
+        match plan.adverse {
+            Adverse::High => format!(
+                "reasons name the features that raise `{score}`; for the opposite, set `adverse = \"low\"`"
+            ),
+            Adverse::Low => format!(
+                "reasons name the features that lower `{score}`; for the opposite, set `adverse = \"high\"`"
+            ),
+        }
+    }))
 }
 
 /// The declared groups, and one for each other feature.

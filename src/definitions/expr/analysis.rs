@@ -4,6 +4,8 @@ use super::{
     Predicate, Source, StepBudget, Value,
     cast::Target,
     eval::test,
+    function::Function,
+    math::Math,
     node::{Comparison, Node, Operator},
 };
 
@@ -30,6 +32,20 @@ impl Trend {
         }
     }
 
+    /// The trend of a value that the first true condition chooses, from the trend of each condition and its value. A monotonic
+    /// condition takes rows from the branches after it; the others are ignored.
+    pub(crate) fn of_branches<T: PartialOrd>(branches: &[(Trend, T)]) -> Trend {
+        let mut trend = Trend::Flat;
+        for (at, (condition, value)) in
+            branches.iter().enumerate().filter(|(_, (condition, _))| *condition != Trend::Unknown)
+        {
+            for (_, later) in branches[at..].iter().filter(|(_, later)| later != value) {
+                trend = trend.join(condition.reversed_if(value < later));
+            }
+        }
+        trend
+    }
+
     /// The trend of a value that rises with both.
     pub(crate) fn join(self, other: Trend) -> Trend {
         match (self, other) {
@@ -41,7 +57,7 @@ impl Trend {
 }
 
 impl Predicate {
-    /// Its monotonicity in a numeric column.
+    /// Its monotonicity in a numeric column, assuming that factors without a minus sign, such as amounts, are positive.
     pub(crate) fn trend(&self, column: usize) -> Trend {
         trend(self.0.node(), column)
     }
@@ -76,20 +92,60 @@ fn trend(node: &Node, column: usize) -> Trend {
         }
         Node::Arithmetic { op: Operator::Add, .. } => operands(),
         Node::Arithmetic { op: Operator::Subtract, left, right, .. } => difference(left, right),
-        _ => match (operands(), constant_factor(node)) {
-            (Trend::Flat, _) => Trend::Flat,
-            (scaled, Some(factor)) => scaled.reversed_if(factor < 0.0),
-            (_, None) => Trend::Unknown,
-        },
+        Node::Arithmetic { op: Operator::Multiply, left, right, .. } => {
+            of(left).reversed_if(is_negative(right)).join(of(right).reversed_if(is_negative(left)))
+        }
+        Node::Arithmetic { op: Operator::Divide, left, right, .. } => {
+            of(left).reversed_if(is_negative(right)).join(of(right).reversed_if(!is_negative(left)))
+        }
+        Node::Call { function: Function::Math(function, _), of: arguments }
+            if is_rising(*function, arguments) =>
+        {
+            operands()
+        }
+        Node::Case { branches, otherwise } => case_trend(branches, otherwise, column),
+        _ if operands() == Trend::Flat => Trend::Flat,
+        _ => Trend::Unknown,
     }
 }
 
-/// The constant that a node multiplies or divides by.
-fn constant_factor(node: &Node) -> Option<f64> {
-    let constant = |node: &Node| if let Node::Constant(value) = node { value.as_f64() } else { None };
+/// The trend of a `CASE` that has the column either in its conditions, with constant values, or in its values alone.
+fn case_trend(branches: &[(Node, Node)], otherwise: &Node, column: usize) -> Trend {
+    let branches = branches.iter().map(|(condition, value)| (trend(condition, column), value));
+    let branches = Vec::from_iter(branches.chain([(Trend::Flat, otherwise)]));
+    if branches.iter().all(|(condition, _)| *condition == Trend::Flat) {
+        return branches.iter().map(|(_, value)| trend(value, column)).fold(Trend::Flat, Trend::join);
+    }
+    let points = branches.iter().map(|(condition, value)| Some((*condition, constant(value)?)));
+    points.collect::<Option<Vec<_>>>().map_or(Trend::Unknown, |points| Trend::of_branches(&points))
+}
+
+/// Whether a function never falls as its first argument rises.
+fn is_rising(function: Math, arguments: &[Node]) -> bool {
+    match function {
+        Math::Ceil | Math::Floor | Math::Round | Math::Trunc | Math::Sign => true,
+        Math::Exp | Math::Ln | Math::Log10 | Math::Log2 | Math::Sqrt | Math::Atan | Math::Tanh => true,
+        Math::Power => arguments.last().and_then(constant).is_some_and(|exponent| exponent > 0.0),
+        _ => false,
+    }
+}
+
+/// Whether a factor has a minus sign.
+fn is_negative(node: &Node) -> bool {
     match node {
-        Node::Arithmetic { op: Operator::Multiply, left, right, .. } => constant(left).or(constant(right)),
-        Node::Arithmetic { op: Operator::Divide, right, .. } => constant(right),
+        Node::Negate(of) => !is_negative(of),
+        Node::Cast { of, .. } => is_negative(of),
+        Node::Arithmetic { op: Operator::Multiply | Operator::Divide, left, right, .. } => {
+            is_negative(left) != is_negative(right)
+        }
+        _ => constant(node).is_some_and(|value| value < 0.0),
+    }
+}
+
+fn constant(node: &Node) -> Option<f64> {
+    match node {
+        Node::Constant(Value::Bool(value)) => Some(f64::from(*value)),
+        Node::Constant(value) => value.as_f64(),
         _ => None,
     }
 }
@@ -110,7 +166,7 @@ fn given(node: &Node, texts: &[(usize, &str)], no_row: &Source<'_>) -> Option<bo
         Node::Not(term) => given(term, texts, no_row).map(|value| !value),
         term => {
             let mut term = term.clone();
-            substitute(&mut term, texts).then(|| test(&term, no_row).ok())??
+            if substitute(&mut term, texts) { test(&term, no_row).ok().flatten() } else { None }
         }
     }
 }

@@ -14,7 +14,7 @@ use embergrid_base::{
 };
 use embergrid_control::random_token;
 use embergrid_core::{
-    binding::{admit, lost_rollbacks},
+    binding::{admit, describe_reasons, lost_rollbacks},
     catalog::{Action, Catalog, ChangeSet, Command, Need, ResourceKind, Response, kind_named, kinds},
 };
 
@@ -104,9 +104,11 @@ impl Service {
                 warn_of_lost_rollbacks(&catalog, &after, &mut report);
             }
             for applied in report.iter_mut().filter(|applied| applied.resource.kind == BindingSpec::KIND) {
-                applied
-                    .changes
-                    .extend(after.revision_log_warning(after.binding(&applied.resource.name)?.map));
+                let binding = after.binding(&applied.resource.name)?;
+                if applied.outcome != Outcome::Unchanged {
+                    applied.changes.extend(describe_reasons(&after, binding)?);
+                }
+                applied.changes.extend(after.revision_log_warning(binding.map));
             }
             Ok((report, after, set))
         });

@@ -3,7 +3,10 @@
 use embergrid_base::resource::reasons::Adverse::{self, High, Low};
 
 use super::*;
-use crate::{binding::admit, catalog::BindingFile};
+use crate::{
+    binding::{admit, describe_reasons},
+    catalog::BindingFile,
+};
 
 const MODEL: &str = "model = 'fraud@champion'\noutputs = { risk = 'p[0]' }\n";
 
@@ -33,7 +36,11 @@ fn adverse(bindings: &[(&str, &str)]) -> Option<Adverse> {
         catalog =
             admitted.inspect_err(|error| assert!(error.message.contains("leave open"), "{error}")).ok()?;
     }
-    Some(View::compile(&catalog).unwrap().maps[&PAYMENTS].bindings[0].reasons.as_ref().unwrap().adverse)
+    let adverse =
+        View::compile(&catalog).unwrap().maps[&PAYMENTS].bindings[0].reasons.as_ref().unwrap().adverse;
+    let said = describe_reasons(&catalog, catalog.binding("fraud").unwrap()).unwrap().unwrap();
+    assert_eq!(said.contains("raise `risk`"), adverse == High, "{said}");
+    Some(adverse)
 }
 
 #[test]
@@ -51,8 +58,27 @@ fn the_adverse_end_follows_from_the_selection() {
         ("0.2 > risk", "risk > 0.8: yes; no", Some(Low)),
         ("true", "risk > 0.8: no; yes", Some(High)),
         ("true", "risk < 0.2: no; yes", None),
-        ("decision = 'ask'", "risk > 0.8: no; risk > 0.5: ask; yes", None),
-        ("decision = 'no'", "abs(risk) > 3: no; yes", None),
+        ("decision = 'no'", "abs(risk) > 3: no; yes", Some(High)),
+        ("decision = 'no'", "risk * amount > 50: no; yes", Some(High)),
+        ("decision = 'no'", "-amount * risk > -50: no; yes", Some(Low)),
+        ("decision = 'no'", "amount / risk > 50: no; yes", Some(Low)),
+        ("decision = 'no'", "round(risk * 1000) < 600: no; yes", Some(Low)),
+        ("decision = 'no'", "600 + 20 * ln((1 - risk) / risk) < 580: no; yes", Some(High)),
+        ("decision = 'no'", "case when risk < 0.2 then 2 else 0 end + amount >= 2: no; yes", Some(Low)),
+        ("decision = 'no'", "case when amount > 5 then risk else 1 end < 0.2: no; yes", Some(Low)),
+        ("decision = 'no'", "risk > 0.8: approve; amount > 5: no; approve", Some(Low)),
+        ("decision = 'no'", "risk > 0.8: yes; true: no; yes", Some(Low)),
+        (
+            "decision = 'no'",
+            "risk > 0.9: no; risk > 0.5: ask; risk > 0.3 and amount > 9: no; yes",
+            Some(High),
+        ),
+        ("decision = 'ask'", "risk > 0.8: no; risk > 0.5: ask; yes", Some(High)),
+        ("decision = 'ask'", "risk > 0.8: approve; risk > 0.5: ask; no", Some(Low)),
+        ("decision = 'no' and risk > 0.001", "risk < 0.2: no; approve", Some(Low)),
+        ("decision = 'approve' and risk > 0.5", "risk > 0.8: no; approve", Some(High)),
+        ("true", "risk > 0.8: approve; true: no; approve", Some(Low)),
+        ("decision = 'no'", "risk > 0.9: no; risk < 0.1: no; approve", None),
     ] {
         let text = [MODEL, &decision(rules), &reasons(when)].concat();
         assert_eq!(adverse(&[("fraud", &text)]), expected, "{when}, with {rules}");
