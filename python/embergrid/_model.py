@@ -84,9 +84,10 @@ class ModelVersion:
             score = default if isinstance(wanted, Mapping) else self._held(column, bindings) or default
             if score is None:
                 labels = self._scored_outputs[0]["labels"]
+                choices = " or ".join(f'`score={{"{column}": "{label}"}}`' for label in labels)
                 raise InvalidError(
-                    f"the model `{self.name}` has the classes {listed(labels)}, and `{column}` is named like neither",
-                    f'choose one: `score={{"{column}": "{labels[0]}"}}`, or `label=` in `explain`',
+                    f"the model `{self.name}` scores {listed(labels)}, and `{column}` is named like no such class",
+                    f"say which class it holds: {choices}; in `explain`, with `label=`",
                 )
             scores[column] = score
         return scores
@@ -112,7 +113,16 @@ class ModelVersion:
         if len(outputs) == 1 and outputs[0]["is_classifier"] and len(named) == 2:
             positive = _native.positive_class(outputs[0]["labels"], stem)
             return {stem: None if positive is None else Score.of(outputs[0], positive)}
+        if len(named) == 1 and self._is_doubtful_margin(stem):
+            return {stem: None}
         return {stem: [*named.values()][0]} if len(named) == 1 else named
+
+    def _is_doubtful_margin(self, column: str) -> bool:
+        """Whether the only score is the margin of a class among texts, which the column may not mean."""
+        [label] = self._scored_outputs[0]["labels"]
+        is_text = any(each["kind"] == "str" for each in self.outputs) and not _native.canonical_label(label).isdigit()
+        # The other class has no score, so the version does not report its label.
+        return is_text and _native.positive_class([label, "no"], column) != 0
 
     def _held(self, column: str, bindings: list[_native.BindingInfo]) -> Score | None:
         """The output that these bindings write to that column. Bindings of this version take precedence."""

@@ -10,6 +10,7 @@ from examples import assert_close
 from sklearn.linear_model import LogisticRegression, Ridge
 
 import embergrid
+from embergrid._model import ModelVersion
 
 X = pd.DataFrame({"x": np.linspace(-2, 2, 90)}).rename_axis("id")
 HIGH = X.x > 0.5
@@ -81,6 +82,17 @@ def test_no_class_is_chosen_by_its_position_among_texts(grid, name, promote, bin
     promote(model := classifier(name, "zero"))
     assert_close(grid.predict(name, X)[name], probability(model, name))
     assert explain().json()["output"] == f"probabilities.{name}"
+
+
+def test_a_single_margin_is_stored_only_for_its_own_class():
+    def output(kind, label):
+        names = {"labels": [label], "words": [label], "selectors": [f"{kind}.{label}"]}
+        return {"name": kind, "kind": kind, "is_classifier": False, "width": 1, **names}
+
+    version = ModelVersion("svc", 1, {}, [output("str", "0"), output("f32", "legit")])
+    with pytest.raises(embergrid.InvalidError, match="scores `legit`"):
+        version.scores("fraud", [])
+    assert version.scores("legit", [])["legit"] == version.scores({"trust": "legit"}, [])["trust"]
 
 
 def test_a_new_class_gets_a_column_that_tells_its_sign(name, promote, bind):

@@ -26,11 +26,24 @@ pub fn canonical_label(label: &str) -> &str {
     }
 }
 
-/// The index of the only class that a column or a model is named like, in any case and punctuation.
+/// The words that the name of a score may have beside its class.
+const AFFIXES: [&str; 10] =
+    ["is", "has", "p", "prob", "proba", "probability", "score", "margin", "risk", "model"];
+
+/// The index of the only class that a column or a model is named like, in any case and punctuation. `is_fraud` and `fraud_score`
+/// name the class `fraud`, and `not_fraud` does not.
 pub fn named_class(labels: &[impl AsRef<str>], name: &str) -> Option<usize> {
-    let name = word(name).to_lowercase();
-    let mut named = (0..labels.len()).filter(|at| word(labels[*at].as_ref()).to_lowercase() == name);
-    named.next().filter(|_| named.next().is_none())
+    let delimited = |text: &str| format!("_{}_", word(text).to_lowercase());
+    let name = delimited(name);
+    let only = |matches: &dyn Fn(&str) -> bool| {
+        let mut named = (0..labels.len()).filter(|at| matches(&delimited(labels[*at].as_ref())));
+        named.next().filter(|_| named.next().is_none())
+    };
+    let is_neutral = |rest: &str| rest.split('_').all(|word| word.is_empty() || AFFIXES.contains(&word));
+    let is_stem = |label: &str| {
+        name.split_once(label).is_some_and(|(before, after)| is_neutral(before) && is_neutral(after))
+    };
+    only(&|label| label == name).or_else(|| only(&is_stem))
 }
 
 /// The index of the positive one of two classes, whatever their order: the one that the score is [named like](named_class), or else
@@ -117,6 +130,14 @@ mod tests {
         }
         assert_eq!(positive_class(&["fraud", "legit"], Some("risk")), None);
         assert_eq!(positive_class(&["0", "1", "2"], None), None);
+    }
+
+    #[test]
+    fn a_name_may_have_neutral_words_beside_its_class() {
+        let named = |name| named_class(&["fraud", "legit"], name);
+        assert_eq!(["is_fraud", "Fraud-score", "p_legit"].map(named), [0, 0, 1].map(Some));
+        assert_eq!(["not_fraud", "fraud_free", "antifraud", "score"].map(named), [None; 4]);
+        assert_eq!(named_class(&["fraud", "not fraud"], "is_not_fraud"), Some(1));
     }
 
     #[test]

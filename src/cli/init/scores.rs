@@ -50,6 +50,7 @@ impl Scores {
             let is_classifier = has_label || !output.is_numbered() || output.negative_class.is_some();
             let stored = match positive_class(&Vec::from_iter(output.labels()), None) {
                 _ if has_numbers && !is_number(output) => Stored::None,
+                Some(0) if output.lacks_complement(outputs) => Stored::All,
                 Some(at) if is_classifier => Stored::Positive(at),
                 _ => Stored::All,
             };
@@ -80,12 +81,13 @@ impl Scores {
     }
 
     fn add(&mut self, table: &Table, output: &OutputSignature, outputs: &[OutputSignature], stored: Stored) {
-        // A class without an element gets a column only if it is stored.
-        let first = usize::from(output.negative_class.is_some() && stored == Stored::Positive(1));
+        // A class without an element gets a column only if it is stored, and can be computed.
+        let is_implied = output.negative_class.is_some() && stored == Stored::Positive(1);
+        let first = usize::from(is_implied || output.lacks_complement(outputs));
         let (of, elements) = (&output.name, Vec::from_iter(output.labels().skip(first)));
         for (at, word) in label_words(&elements).into_iter().enumerate() {
             let name = match elements[at].starts_with(char::is_alphabetic) {
-                _ if elements.len() == 1 => plain(single_name(of)),
+                _ if is_implied || output.labels().count() == 1 => plain(single_name(of)),
                 true => word,
                 false => format!("{}_{word}", plain(of)),
             };

@@ -174,6 +174,11 @@ fn scores_are_the_numbers_that_the_model_gives() {
     );
     let sigmoid =
         OutputSignature { negative_class: Some("fraud".into()), ..output("p", ElementKind::F32, &["legit"]) };
+    for other in ["legit", "not_fraud"] {
+        let margin =
+            OutputSignature { role: OutputRole::Other, elements: names(&[other]), ..sigmoid.clone() };
+        assert_eq!(chosen(&[margin]).unwrap(), [score(other, &format!("p.{other}"), true)]);
+    }
     for texts in [output("p", ElementKind::F32, &["fraud", "legit"]), sigmoid] {
         assert_eq!(
             chosen(&[texts]).unwrap(),

@@ -50,6 +50,11 @@ impl OutputSignature {
         self.labels().filter(|_| self.role == OutputRole::Probabilities).map(str::to_owned).collect()
     }
 
+    /// Whether its negative class can have no score: only the standard name of probabilities offers the complement.
+    pub fn lacks_complement(&self, outputs: &[OutputSignature]) -> bool {
+        self.negative_class.is_some() && self.standard_name(outputs).is_none()
+    }
+
     /// Whether its elements have no names but their positions.
     pub fn is_numbered(&self) -> bool {
         self.labels().enumerate().all(|(at, label)| label.parse() == Ok(at))

@@ -82,7 +82,10 @@ impl Quantity {
             Some(named) => Err(Error::invalid(format!(
                 "`{text}` is `{quantity}`, but the column is named like another class"
             ))
-            .hint(format!("name the class: `{named}`"))),
+            .hint(match output.lacks_complement(&model.outputs) {
+                true => "the output scores only this class: name the column after it".to_owned(),
+                false => format!("name the class: `{named}`"),
+            })),
             None => Ok(quantity),
         }
     }
@@ -91,7 +94,8 @@ impl Quantity {
     pub(super) fn is_text_by_position(&self, selector: &str) -> bool {
         let Element::Label { label, .. } = &self.element else { return false };
         let is_text = canonical_label(label).parse::<f64>().is_err();
-        self.role == OutputRole::Probabilities && is_text && !selector.ends_with(&format!(".{label}"))
+        let is_class = matches!(self.role, OutputRole::Probabilities | OutputRole::Other);
+        is_class && is_text && !selector.ends_with(&format!(".{label}"))
     }
 
     /// Finds the quantity in a version. Fails if that lacks the class, or gives another kind of output.

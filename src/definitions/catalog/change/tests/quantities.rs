@@ -89,6 +89,13 @@ fn a_position_cannot_contradict_the_name_of_its_column() {
 }
 
 #[test]
+fn the_margin_of_one_class_is_not_stored_under_the_name_of_the_other() {
+    let margin = OutputSignature { role: OutputRole::Other, ..sigmoid("p", ["malignant", "normal"]) };
+    let refusal = Bound::new(margin, "p.normal").bind("cancer@2", "p").unwrap_err();
+    assert!(refusal.to_string().contains("scores only this class"), "{refusal}");
+}
+
+#[test]
 fn a_challenger_may_call_its_output_otherwise_and_give_one_of_two_classes() {
     for (at, text) in ["output_probability[0]", "output_probability[1]"].into_iter().enumerate() {
         let mut bound = Bound::new(classifier("output_probability", &["False", "True"]), text);
