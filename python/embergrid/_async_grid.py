@@ -135,6 +135,7 @@ class AsyncGrid:
         score: str | Mapping[str, Any] | None = None,
         deadline: Seconds | None = None,
         timezone: Zone = None,
+        force: bool = False,
     ) -> AsyncMap:
         """See `Grid.score_on_write`."""
         session, client = self._session, await self._session.client()
@@ -143,7 +144,11 @@ class AsyncGrid:
         present, rows = await self._describe(name), wrap(sample)
         bindings = [each for each in await session.run(client.bindings()) if each["map"] == name]
         owner = _scoring.find_owner(name, bindings, version.name, [*version.columns(score)])
-        scores = version.scores(score, [owner] if owner else [])
+        if not owner and score is None and (owner := _scoring.only_binding(bindings, version.name)):
+            # An earlier call has named the columns.
+            scores = {}
+        else:
+            scores = version.scores(score, [owner] if owner else [])
         spec = (await self.get("binding", owner["name"]))["spec"] if owner else await self._defaults(version, present)
         spec |= {
             "map": name,
@@ -158,7 +163,7 @@ class AsyncGrid:
         kinds = await version.feature_kinds(session, _schema.feature_columns(version, read, rows, present))
         schema = _schema.plan(name, key, rows, {feature: kinds[feature] for feature in read}, scores, present)
         if owner:
-            scored.defined = await self._change_scoring(owner["name"], spec, schema)
+            scored.defined = await self._change_scoring(owner["name"], spec, schema, force)
         else:
             changes = await self._start_scoring(_scoring.binding_name(name, list(scores)), spec, schema)
             scored.defined = Defined("changed" if present else "created", changes)
@@ -183,9 +188,12 @@ class AsyncGrid:
             warnings.warn(f"{unscored:,} stored rows lack the score: put them again, or run `{command}`", stacklevel=2)
         return altered + changes
 
-    async def _change_scoring(self, binding: str, spec: dict[str, Any], schema: dict[str, Any] | None) -> Defined:
+    async def _change_scoring(
+        self, binding: str, spec: dict[str, Any], schema: dict[str, Any] | None, force: bool
+    ) -> Defined:
         """Applies the schema, if any, and an existing binding atomically. Warns of every change."""
-        applied = await self.apply({"map": {spec["map"]: schema} if schema else {}, "binding": {binding: spec}})
+        maps = {spec["map"]: schema} if schema else {}
+        applied = await self.apply({"map": maps, "binding": {binding: spec}}, force=force)
         changed = [each for each in applied if each.outcome != "unchanged"]
         for each in changed:
             head = f"altered the {each.resource['kind']} `{each.resource['name']}`"

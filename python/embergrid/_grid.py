@@ -200,6 +200,7 @@ class Grid:
         score: str | Mapping[str, Any] | None = None,
         deadline: Seconds | None = None,
         timezone: Zone = None,
+        force: bool = False,
     ) -> Map:
         """Creates the map `name` or adds the columns that it lacks, and has a model score every write. Idempotent.
 
@@ -210,6 +211,7 @@ class Grid:
 
         A later call changes only what its arguments say: the binding keeps its features, rules and settings. Each
         change comes as a warning and in the map's `defined`, also a `model` that undoes a promotion or a rollback.
+        The expression of a feature goes when the version no longer reads it.
 
         Args:
             key: The sample's column or index that identifies a row.
@@ -218,6 +220,7 @@ class Grid:
             score: Another name for the scores, or the class for each column: `{"risk": "malignant"}`.
             deadline: Seconds that a write waits for its score. At first 0.05 by default, or more for a slow model.
             timezone: The zone of times that have none, in all writes through the returned map.
+            force: Accepts a change after which a binding cannot be rolled back, which is otherwise a `ConflictError`.
 
         Raises:
             InvalidError: The sample lacks the key or a feature, or has a column with the name of a score; or the
@@ -231,7 +234,14 @@ class Grid:
         return Map(
             complete(
                 self._grid.score_on_write(
-                    name, key=key, model=model, sample=sample, score=score, deadline=deadline, timezone=timezone
+                    name,
+                    key=key,
+                    model=model,
+                    sample=sample,
+                    score=score,
+                    deadline=deadline,
+                    timezone=timezone,
+                    force=force,
                 )
             )
         )

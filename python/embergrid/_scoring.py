@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import hashlib
-import re
 from collections.abc import Mapping
 from typing import Any
 
 from . import _native
+from ._frames import listed
 from ._model import ModelVersion, Score
+from .errors import InvalidError
 
 MAX_NAME = 64
 KEY = "__key"
@@ -17,17 +18,24 @@ KEY = "__key"
 def find_owner(
     map_name: str, bindings: list[_native.BindingInfo], model: str, columns: list[str]
 ) -> _native.BindingInfo | None:
-    """The binding to change: the one with exactly these columns, or our own of the same model with some of them."""
-    # Only hashed names are certainly generated: users also name their bindings `map-score`.
-    own_name = re.compile(re.escape(map_name[: MAX_NAME - 9]) + "-[0-9a-f]{8}")
+    """The binding to change: the one with exactly these columns, or one of the same model with some of them."""
     default_name = binding_name(map_name, columns)
     for binding in bindings:
         written = {*binding["outputs"]}
-        is_own = binding["model"] == model and written & {*columns} and own_name.fullmatch(binding["name"])
+        is_own = binding["model"] == model and written & {*columns}
         # A new binding would overwrite the one that has its name.
         if written == {*columns} or is_own or binding["name"] == default_name:
             return binding
     return None
+
+
+def only_binding(bindings: list[_native.BindingInfo], model: str) -> _native.BindingInfo | None:
+    """The binding of this model, if there is one. Refuses to choose among several."""
+    own = [each for each in bindings if each["model"] == model]
+    if len(own) > 1:
+        names = listed([each["name"] for each in own])
+        raise InvalidError(f"the bindings {names} all score with `{model}`", "name the columns of one with `score=`")
+    return own[0] if own else None
 
 
 def binding_name(map_name: str, scores: list[str]) -> str:
@@ -39,9 +47,8 @@ def binding_name(map_name: str, scores: list[str]) -> str:
 
 
 def features(spec: Mapping[str, Any], version: ModelVersion, key: str) -> dict[str, str]:
-    """The expressions of a spec, with one for the key exactly if this version reads it."""
-    own = {name: text for name, text in spec.get("features", {}).items() if (name, text) != (key, KEY)}
-    return {key: KEY} | own if key in version.features else own
+    """The expressions of a spec, and one for the key, as far as this version reads them."""
+    return {name: text for name, text in {key: KEY, **spec.get("features", {})}.items() if name in version.features}
 
 
 def outputs(spec: Mapping[str, Any], held: Mapping[str, str], scores: Mapping[str, Score]) -> dict[str, str]:

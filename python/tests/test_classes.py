@@ -120,14 +120,16 @@ def test_classes_cannot_contradict_the_model(promote):
     promote(classifier("f", "o"), classes=["fraud", "ok"])
 
 
-def test_a_binding_from_a_file_is_not_taken_over_for_some_of_its_columns(grid, name, promote, bind):
+def test_a_binding_from_a_file_gains_a_column_and_keeps_its_features(grid, name, promote, bind):
     promote(classifier("a", "b", "c"))
     scores = [{"name": "a", "type": "f64"}]
     grid.create_map(name, key={"name": "id", "type": "i64"}, columns=[{"name": "x", "type": "f64"}], scores=scores)
     binding = {"model": f"{name}@champion", "features": {"x": "-x"}, "outputs": {"a": "probabilities.a"}}
     requests.put(f"http://{grid.address}/v1/maps/{name}/bindings/{name}-a", json=binding).raise_for_status()
-    with pytest.raises(embergrid.ConflictError, match="`a` is written by"):
+    with pytest.warns(UserWarning, match="altered the"):
         bind(score={"a": "a", "b": "b"})
+    spec = grid.get("binding", f"{name}-a")["spec"]
+    assert (spec["features"], {*spec["outputs"]}) == ({"x": "-x"}, {"a", "b"})
 
 
 @pytest.mark.parametrize("target", [X.x, np.c_[X.x, -X.x]], ids=["one target", "two targets"])

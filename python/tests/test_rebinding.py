@@ -1,6 +1,7 @@
 """A repeated `score_on_write` changes only what it is told to, and shows it."""
 
 import pytest
+from sklearn.linear_model import Ridge
 
 import embergrid
 
@@ -49,3 +50,26 @@ def test_a_promotion_or_a_rollback_is_not_undone_in_silence(grid, name, bind, fr
         pin()
         with pytest.warns(UserWarning, match=f"replaces `{name}@2`, which a promotion or a rollback had pinned"):
             bind(frame, model=f"{name}@{tag}")
+
+
+def test_a_later_call_finds_its_binding_under_other_columns(grid, name, bind, frame):
+    bind(frame, score={"bad": True})
+    assert bind(frame).defined.outcome == "unchanged"
+    with pytest.warns(UserWarning, match="good"):
+        bind(frame, score={"bad": True, "good": False})
+    assert {*grid.get("binding", f"{name}-bad")["spec"]["outputs"]} == {"bad", "good"}
+    bind(frame, score="other")
+    with pytest.raises(embergrid.InvalidError, match="all score with `risk`"):
+        bind(frame)
+
+
+def test_the_expression_of_a_dropped_feature_goes(grid, name, bind, frame):
+    rows = frame[["id"]].assign(a=1.0, b=2.0)
+    for features in [["a", "b"], ["a"]]:
+        grid.deploy(name, Ridge().fit(rows[features], rows.a), sample=rows[features].head(5))
+    bind(rows, model=f"{name}@1")
+    binding = grid.get("binding", f"{name}-{name}")
+    binding["spec"]["features"] = {"b": "b / 100"}
+    grid.apply([binding])
+    with pytest.warns(UserWarning, match="- .*b / 100"):
+        bind(rows, model=f"{name}@2")
