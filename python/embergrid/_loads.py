@@ -44,6 +44,8 @@ def conclude(frame: Frame, report: _native.LoadReport, *, replay: bool, allow_la
         what = f"{existed:,} rows existed: they keep the features of their first write"
         rest = "or its nulls if it was too late, and the times of their labels; use a new map to replace them"
         warnings.warn(f"{what}, {rest}", stacklevel=2)
+    for warning in report["warnings"]:
+        warnings.warn(warning, stacklevel=2)
     warn_refused(report["unreplayed"])
     warn_recompute(report["recompute_note"])
     if missed := report["missed"]:

@@ -131,7 +131,7 @@ class Map:
         the affinity is no column, only absent keys are looked up so. The arguments are those of `put_all`.
 
         A label that turns true counts from now on, or from its time in the column `LABEL_at`. That time never
-        changes, not by a duplicate key either. Setting a column that windows read gives a warning: they do
+        changes, not by a duplicate key either. Changing a column that windows read gives a warning: they do
         not count the new value.
 
         Returns:

@@ -60,6 +60,7 @@ class LoadReport(TypedDict):
     late: list[int]
     missed: list[int]
     existed: int
+    warnings: list[str]
     is_pending: bool
     unreplayed: tuple[int, str] | None
     recompute_note: str | None

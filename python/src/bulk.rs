@@ -1,12 +1,14 @@
 //! Bulk load: a frame is stored in its order, or in that of its events, and the next batch is packed while the nodes score this one.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use embergrid_base::row::{
     EmptyKeys, EventOrder, SortKey, enrichment::label_time, event_order, with_affinity,
 };
 use embergrid_client::{
     Client, Description, Error, Key, LoadMode, LoadOptions, LoadPlan, Map, PastEvents, Put, Result,
-    RetryingWriter, Row, RowRef, Scalar, Schema, TimeUnit, Timestamp,
+    RetryingWriter, Row, RowRef, Scalar, Schema, TimeUnit, Timestamp, uncounted_warning,
 };
 use pyo3::prelude::*;
 
@@ -111,6 +113,8 @@ pub(crate) struct LoadReport {
     missed: Vec<usize>,
     /// The number of rows that kept the features of an earlier write.
     existed: usize,
+    /// A warning for each changed column that windows have read.
+    warnings: Vec<String>,
     /// Whether the rows still await their replay.
     is_pending: bool,
     /// The number of rows that the replay has refused, and the first reason.
@@ -121,6 +125,7 @@ pub(crate) struct LoadReport {
 
 impl LoadReport {
     fn new(puts: &[Result<Put>], scores: Scores, is_pending: bool) -> Self {
+        let uncounted = BTreeSet::from_iter(puts.iter().flatten().flat_map(|put| &put.uncounted));
         let positions = |is_wanted: fn(&Put) -> bool| {
             Vec::from_iter((0..puts.len()).filter(|row| puts[*row].as_ref().is_ok_and(is_wanted)))
         };
@@ -133,6 +138,7 @@ impl LoadReport {
             late: positions(|put| put.too_late),
             missed: positions(|put| put.missed),
             existed: puts.iter().flatten().filter(|put| put.overwrote).count(),
+            warnings: uncounted.into_iter().map(|column| uncounted_warning(column)).collect(),
             is_pending,
             unreplayed: None,
             recompute_note: None,

@@ -1,6 +1,6 @@
 //! Partial updates of the rows that a frame names.
 
-use embergrid_client::{Map, Patcher, Result, TimeUnit, Updated, Updater};
+use embergrid_client::{Map, Patcher, Result, TimeUnit, Updated, Updater, uncounted_warning};
 use pyo3::prelude::*;
 
 use crate::{
@@ -18,7 +18,7 @@ pub(crate) struct UpdateReport {
     absent: Vec<usize>,
     ambiguous: Vec<usize>,
     refusals: Vec<Refusal>,
-    /// A warning for each updated column that windows read.
+    /// A warning for each changed column that windows have read.
     warnings: Vec<String>,
     /// The warning that replayed or served rows may lack the labels.
     recompute_note: Option<String>,
@@ -44,7 +44,6 @@ pub(crate) async fn update_all(
 ) -> Result<UpdateReport> {
     keys.check_empty()?;
     let patcher = Patcher::new(map.description().require_schema()?.clone())?;
-    let mut undeclared = map.description().undeclared_labels()?;
     let assigned = Vec::from_iter(columns.iter().filter_map(|(name, _)| patcher.schema().column(name)));
     let packer = Packer::new(patcher.schema(), columns)?.with_time_unit(time_unit);
     let (mut updater, mut report) = (Updater::<usize>::new(map.clone())?, UpdateReport::default());
@@ -64,9 +63,7 @@ pub(crate) async fn update_all(
             answers.into_iter().for_each(|answer| report.note(answer.tag, answer.result));
         }
     }
-    if report.updated > 0 {
-        report.warnings = undeclared.check(|at| assigned.contains(&at));
-    }
+    report.warnings = updater.uncounted().iter().map(|column| uncounted_warning(column)).collect();
     report.recompute_note = map.check_past_events(updater.past_events()).await;
     Ok(report)
 }

@@ -1,7 +1,7 @@
 //! Single values, keys and rows between Python and the SDK.
 
 use embergrid_base::{row::VectorRef, types::KeyRef};
-use embergrid_client::{Error, Key, Result, Row, Scalar, TimeUnit, Timestamp};
+use embergrid_client::{Error, Key, Result, Row, Scalar, TimeUnit, Timestamp, uncounted_warning};
 use pyo3::{
     IntoPyObjectExt,
     exceptions::{PyOverflowError, PyValueError},
@@ -174,6 +174,7 @@ impl<'py> IntoPyObject<'py> for PyRow {
 
     fn into_pyobject(self, py: Python<'py>) -> PyResult<Self::Output> {
         static CLASS: PyOnceLock<Py<PyType>> = PyOnceLock::new();
+        warn_uncounted(py, &self.0.uncounted)?;
         let (row, origin) = (self.0.columns().map_err(exception)?, Origin::of_row(&self.0));
         let values = to_dict(py, row.named_values())?;
         let stored = CLASS.import(py, "embergrid._results", "StoredRow")?.call1((values,))?;
@@ -181,4 +182,12 @@ impl<'py> IntoPyObject<'py> for PyRow {
         stored.setattr("unscored", origin.reasons())?;
         Ok(stored)
     }
+}
+
+/// Warns of each column that a write has changed after a window read it.
+pub(crate) fn warn_uncounted(py: Python<'_>, columns: &[String]) -> PyResult<()> {
+    for column in columns {
+        py.import("warnings")?.call_method1("warn", (uncounted_warning(column),))?;
+    }
+    Ok(())
 }

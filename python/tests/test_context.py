@@ -144,8 +144,14 @@ def test_bad_labels_change_nothing(grid, name):
 def test_an_update_of_a_column_that_windows_read_warns(grid, name):
     payments = create(grid, name)
     payments.put(1, payment(10) | {"amount": None})
-    with pytest.warns(UserWarning, match="windows read the column `amount`"):
-        payments.update_all([{"id": 1, "amount": 5.0}])
+    for write in [
+        lambda: payments.put(1, payment(10) | {"amount": 2.0}),
+        lambda: payments.execute(1, "SET amount = 3", affinity=1),
+        lambda: payments.update_all([{"id": 1, "amount": 5.0}]),
+    ]:
+        with pytest.warns(UserWarning, match="windows read the column `amount`"):
+            write()
+        write()
 
 
 def test_a_load_must_say_what_old_rows_are_and_when_labels_became_known(grid, name):

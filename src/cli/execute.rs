@@ -7,9 +7,7 @@ use super::{
     failure::{Failure, Result},
     keys, row_text,
 };
-use embergrid_base::types::{Error, Timestamp};
-use embergrid_client::Description;
-use embergrid_core::expr::{Scope, Update};
+use embergrid_base::types::Error;
 
 /// Update rows on their nodes with SQL assignments, each atomically.
 ///
@@ -40,17 +38,7 @@ impl Execute {
         let map = env.map(&self.map).await?;
         let keys = keys::parse(&map, keys, self.affinity.as_deref())?;
         let rows = map.execute_on_keys(&keys, update).await?;
-        warn_of_window_inputs(env, &map.description(), update);
+        row_text::warn_uncounted(env.output, rows.iter().flatten().flat_map(|row| &row.uncounted));
         keys::report(env.output, &keys, rows, |key, row| row_text::print(env.output, key, &row))
-    }
-}
-
-/// Warns if a SQL update sets columns that windows read. The node reports the errors of an invalid one.
-pub(super) fn warn_of_window_inputs(env: &CommandEnv, map: &Description, update: &str) {
-    let (Some(schema), Ok(mut undeclared)) = (&map.schema, map.undeclared_labels()) else { return };
-    let scope = Scope::feature(schema, map.key_kind).with_key_name(map.key_name.as_deref());
-    let Ok(update) = Update::parse(update, &scope.with_now(Some(Timestamp(0)))) else { return };
-    for warning in undeclared.check(|at| update.assigns(at)) {
-        env.output.note(format_args!("warning: {warning}"));
     }
 }

@@ -1,10 +1,12 @@
 //! Rows as text. Their JSON form is in [`embergrid_service::row_json`].
 
+use std::collections::BTreeSet;
+
 use serde::Serialize;
 
 use super::{failure::Result, output::Output};
 use embergrid_base::types::Key;
-use embergrid_client::{Lineage, Put, Row, Scalar, Score, Unscored};
+use embergrid_client::{Lineage, Put, Row, Scalar, Score, Unscored, uncounted_warning};
 use embergrid_core::store;
 use embergrid_service::row_json::{Contents, Stored, keyed};
 
@@ -64,6 +66,14 @@ pub(super) fn note_gaps(output: Output, put: &Put) {
     }
     if put.missed {
         output.note("the row has missed a read of its context: `__context` names the sections that are null");
+    }
+    warn_uncounted(output, &put.uncounted);
+}
+
+/// Warns once of each column that writes change after a window has read it.
+pub(super) fn warn_uncounted<'a>(output: Output, columns: impl IntoIterator<Item = &'a String>) {
+    for column in BTreeSet::from_iter(columns) {
+        output.note(format_args!("warning: {}", uncounted_warning(column)));
     }
 }
 

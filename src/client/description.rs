@@ -37,6 +37,7 @@ pub struct Description {
     /// Whether writes read windows of other entities, or other maps. Only then does history need a backfill.
     pub has_context: bool,
     /// The columns that windows read and updates can change, by their index in the schema.
+    /// Empty without the grant `read`.
     pub window_inputs: Vec<usize>,
     /// The labels and their times, by their index in the schema.
     pub(super) label_columns: Vec<usize>,

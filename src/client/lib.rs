@@ -89,7 +89,7 @@ pub use embergrid_base::{
     report, resource,
     row::{
         Column, Expiry, Kind, LoadMode, LoadOptions, LoadPlan, PastEvents, Patch, Patcher, RowRef, Scalar,
-        Schema, UndeclaredLabels,
+        Schema, uncounted_warning,
     },
     types::{AccessToken, Backoff, Class, Error, Key, KeyKind, Result, RowVersion, TimeUnit, Timestamp},
 };

@@ -20,6 +20,8 @@ pub struct Row {
     pub lineage: Vec<Lineage>,
     /// The reason for each null score.
     pub unscored: Vec<Unscored>,
+    /// Of a row that an update returns: as [`Put::uncounted`](crate::Put::uncounted).
+    pub uncounted: Vec<String>,
     value: Bytes,
     schema: Option<Arc<Schema>>,
 }
@@ -57,7 +59,11 @@ impl Row {
         unscored: Vec<Unscored>,
         schema: Option<Arc<Schema>>,
     ) -> Self {
-        Row { version, lineage, unscored, value, schema }
+        Row { version, lineage, unscored, uncounted: Vec::new(), value, schema }
+    }
+
+    pub(super) fn with_uncounted(self, uncounted: Vec<String>) -> Self {
+        Row { uncounted, ..self }
     }
 
     /// The packed row, or a plain map's bytes.

@@ -1,12 +1,12 @@
 //! Partial updates in bulk: some columns of existing rows, by key.
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::{BTreeSet, HashSet, VecDeque};
 
 use serde::Serialize;
 
-use super::{Description, IntoKey, Map, Put, RetryingWriter};
+use super::{IntoKey, Map, Put, RetryingWriter};
 use embergrid_base::{
-    row::{self, EmptyKeys, Found, KeyLookup, LoadMode, PastEvents, Patch, Patcher, UndeclaredLabels},
+    row::{self, EmptyKeys, Found, KeyLookup, LoadMode, PastEvents, Patch, Patcher},
     types::{Error, Key, Result, RowVersion},
 };
 
@@ -73,13 +73,6 @@ impl Map {
     }
 }
 
-impl Description {
-    /// A detector of updates that set columns which windows read. Fails for a plain map.
-    pub fn undeclared_labels(&self) -> Result<UndeclaredLabels> {
-        Ok(UndeclaredLabels::new(self.require_schema()?.clone(), &self.labels, self.window_inputs.clone()))
-    }
-}
-
 fn patch(patcher: &Patcher, key: Key, value: &impl Serialize) -> Result<(Key, Patch)> {
     let values = row::to_row(patcher.schema(), value)?;
     // A packed row does not tell a null field from a missing one.
@@ -133,6 +126,7 @@ pub struct Updater<T> {
     is_closed: bool,
     outage: Option<Error>,
     past: PastEvents,
+    uncounted: BTreeSet<String>,
 }
 
 impl<T> Updater<T> {
@@ -155,6 +149,7 @@ impl<T> Updater<T> {
             lookup: None,
             is_closed: false,
             outage: None,
+            uncounted: BTreeSet::new(),
         })
     }
 
@@ -171,6 +166,11 @@ impl<T> Updater<T> {
     /// The past label times that the applied updates have stated, for [`Map::check_past_events`].
     pub fn past_events(&self) -> &PastEvents {
         &self.past
+    }
+
+    /// The columns that are [uncounted](Put::uncounted) in any update so far.
+    pub fn uncounted(&self) -> &BTreeSet<String> {
+        &self.uncounted
     }
 
     /// Sends one batch at most, and returns the answers that are final; `None` if it needs more updates or is done.
@@ -263,7 +263,10 @@ impl<T> Updater<T> {
         let answers = self.writer.patch(batch).await?;
         self.outage = RetryingWriter::outage(&answers);
         for (answer, (key, patch)) in answers.iter().zip(batch) {
-            if answer.as_ref().is_ok_and(|put| put.applied) {
+            if let Ok(put) = answer
+                && put.applied
+            {
+                self.uncounted.extend(put.uncounted.iter().cloned());
                 self.past.record(key, &patch.values, false);
             }
         }

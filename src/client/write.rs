@@ -39,6 +39,9 @@ pub struct Put {
     pub too_late: bool,
     /// Whether the put replaced a row of a map with rolling features: it does not count as an event, and the row keeps the features of its first write.
     pub overwrote: bool,
+    /// The columns that the write has changed after a window read them, which has not counted their new values.
+    /// Empty without the grant `read`.
+    pub uncounted: Vec<String>,
     /// Whether a section of the row's context could not be read, so that its columns are null. The column `__context` names the
     /// sections. A write that keeps the row's context reports it again.
     pub missed: bool,
@@ -276,13 +279,15 @@ impl Map {
         let verb = Verb::Execute(v1::ExecuteOp { update: update.to_string() });
         let ops = self.encode(keys.into_iter().map(|key| (key, verb.clone())))?;
         let rows = Vec::from_iter(self.call_all(ops).await.into_iter().map(new_row));
-        let decode = self.row_decoder(Requirements::of_rows(rows.iter().flatten())).await;
-        Ok(rows.into_iter().map(|row| row.and_then(&decode)).collect())
+        let decode = self.row_decoder(Requirements::of_rows(rows.iter().flatten().map(|(row, _)| row))).await;
+        let updated = |(row, uncounted)| decode(row).map(|row| row.with_uncounted(uncounted));
+        Ok(rows.into_iter().map(|row| row.and_then(&updated)).collect())
     }
 
     /// Sends an operation whose answer has a row that the primary has computed.
     pub(super) async fn call_for_row(&self, key: impl IntoKey, verb: Verb) -> Result<Row> {
-        self.row(new_row(self.call(key, verb).await)?).await
+        let (row, uncounted) = new_row(self.call(key, verb).await)?;
+        Ok(self.row(row).await?.with_uncounted(uncounted))
     }
 
     /// Packs and stores a row.
@@ -335,6 +340,7 @@ fn put(description: &Result<Arc<Description>>, written: v1::Written) -> Result<P
         unscored: written.unscored.into_iter().map(Unscored::new).collect(),
         too_late: written.too_late,
         overwrote: written.overwrote,
+        uncounted: written.uncounted,
         missed: written.missed,
         decisions: written.decisions.into_iter().map(|one| (one.column, one.value)).collect(),
     };
@@ -346,8 +352,10 @@ fn put(description: &Result<Arc<Description>>, written: v1::Written) -> Result<P
     Ok(put)
 }
 
-fn new_row(answer: Answer) -> Result<v1::Stored> {
-    Ok(*written(answer?)?.row.ok_or_else(|| Error::internal("the answer lacks the row"))?)
+/// The row in an answer, and its uncounted columns.
+fn new_row(answer: Answer) -> Result<(v1::Stored, Vec<String>)> {
+    let v1::Written { row, uncounted, .. } = written(answer?)?;
+    Ok((*row.ok_or_else(|| Error::internal("the answer lacks the row"))?, uncounted))
 }
 
 fn conditional(mode: PutMode, expected_version: u64) -> v1::PutOp {

@@ -1,6 +1,10 @@
 //! Batch requests. A batch is not a transaction: each element succeeds or fails independently, and its result is at its index.
 
-use std::{collections::VecDeque, mem, sync::Arc};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    mem,
+    sync::Arc,
+};
 
 use super::{
     access::Caller,
@@ -11,7 +15,7 @@ use super::{
     service::Service,
 };
 use embergrid_base::{
-    row::{KeyLookup, LoadMode, LoadPlan, PastEvents, PastEventsCheck, RowRef, UndeclaredLabels},
+    row::{KeyLookup, LoadMode, LoadPlan, PastEvents, PastEventsCheck, RowRef, uncounted_warning},
     types::{Error, Key, Result},
 };
 use embergrid_client::wire::v1::op::Verb;
@@ -52,6 +56,8 @@ pub struct Batch {
     /// Results that are computed but not yet returned.
     results: VecDeque<Result<Done>>,
     past: PastEvents,
+    /// The columns that its writes have changed after a window read them.
+    uncounted: BTreeSet<String>,
 }
 
 /// An element that is not executed.
@@ -91,6 +97,7 @@ impl Service {
             answered: 0,
             results: VecDeque::new(),
             past: PastEvents::new(map.load_target(), mode, self.grid().time_of_day()),
+            uncounted: BTreeSet::new(),
             map,
         };
         BatchBuilder { batch, operations }
@@ -237,6 +244,7 @@ impl Batch {
                 {
                     let is_created = matches!(operation.verb, Verb::Put(_)) && !outcome.overwrote;
                     self.past.record(&operation.key, operation.value(), is_created);
+                    self.uncounted.extend(outcome.uncounted().iter().cloned());
                 }
                 ElementResult::Done(&self.map, &operation.key, done)
             }
@@ -247,28 +255,7 @@ impl Batch {
     /// After the last result: the warnings about values and events that windows have not counted.
     pub async fn warnings(&mut self) -> Vec<String> {
         let past_events = self.past_events_warning().await;
-        self.window_input_warnings().into_iter().chain(past_events).collect()
-    }
-
-    /// A warning for each updated column that windows read.
-    fn window_input_warnings(&self) -> Vec<String> {
-        let MapView { map, window_inputs, .. } = &*self.map;
-        let Some(schema) = map.schema().filter(|_| map.rolling.is_some()) else { return Vec::new() };
-        let mut undeclared =
-            UndeclaredLabels::new(schema.clone(), &map.enrichment.labels, window_inputs.columns().collect());
-        let mut warnings = Vec::new();
-        for operation in &self.operations {
-            match &operation.verb {
-                Verb::Patch(patch) => warnings.extend(undeclared.check_patch(&patch.assigned)),
-                // All elements have the same update.
-                Verb::Execute(execute) => {
-                    let update = map.parse_update(&execute.update, self.bulk.service.grid().cluster_time());
-                    return undeclared.check(|at| update.as_ref().is_ok_and(|update| update.assigns(at)));
-                }
-                _ => break,
-            }
-        }
-        warnings
+        self.uncounted.iter().map(|column| uncounted_warning(column)).chain(past_events).collect()
     }
 
     /// A warning if rows that were served may lack the events or labels of this batch.

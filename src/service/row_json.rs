@@ -73,6 +73,8 @@ pub struct Stored<'a> {
     lineage: Vec<Lineage<'a>>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     unscored: Vec<Unscored<'a>>,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    uncounted: &'a [String],
 }
 
 impl<'a> Stored<'a> {
@@ -94,7 +96,19 @@ impl<'a> Stored<'a> {
                 row_version,
             }
         });
-        Ok(Stored { version, row, lineage: lineage.collect(), unscored: Unscored::of_record(map, record) })
+        Ok(Stored {
+            version,
+            row,
+            lineage: lineage.collect(),
+            unscored: Unscored::of_record(map, record),
+            uncounted: &[],
+        })
+    }
+
+    /// The row that an update has stored. Fails as [`Self::of_record`] does.
+    pub fn of_update(map: &'a MapView, outcome: &'a Outcome) -> Result<Self> {
+        let record = outcome.record.as_ref().ok_or_else(|| Error::internal("the update returned no row"))?;
+        Ok(Stored { uncounted: outcome.uncounted(), ..Stored::of_record(map, record)? })
     }
 
     /// Fails if the row is malformed.
@@ -112,7 +126,13 @@ impl<'a> Stored<'a> {
             row_version: from.row_version,
         });
         let unscored = stored.unscored.iter().map(Unscored::from).collect();
-        Ok(Stored { version: stored.version, row, lineage: lineage.collect(), unscored })
+        Ok(Stored {
+            version: stored.version,
+            row,
+            lineage: lineage.collect(),
+            unscored,
+            uncounted: &stored.uncounted,
+        })
     }
 }
 
@@ -155,6 +175,8 @@ pub struct Written<'a> {
     too_late: bool,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     overwrote: bool,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    uncounted: &'a [String],
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     old_omitted: bool,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -177,6 +199,7 @@ impl<'a> Written<'a> {
             unscored,
             too_late,
             overwrote,
+            uncounted: outcome.uncounted(),
             old_omitted,
             missed: map.missed_read(outcome),
         })
@@ -191,6 +214,7 @@ impl<'a> Written<'a> {
             unscored: put.unscored.iter().map(Unscored::from).collect(),
             too_late: put.too_late,
             overwrote: put.overwrote,
+            uncounted: &put.uncounted,
             old_omitted: false,
             missed: put.missed,
         }

@@ -413,3 +413,29 @@ fn forgetting_a_merchant_drops_only_its_window_states() {
     assert_eq!(features(&["a"])["n"], 2);
     assert_eq!(grid.rows(), before);
 }
+
+#[test]
+fn a_write_warns_exactly_if_it_changes_what_a_window_has_read() {
+    let labels = "columns = [
+        { name = 'loss', type = 'i64', nullable = true, label = true },
+        { name = 'repaid', type = 'bool', nullable = true, label = true },";
+    let feature = r#"{ name = "lost", agg = "sum", of = "loss", where = "not repaid", over = "30d" }, { name = "frauds""#;
+    let schema = PAYMENTS.replacen("columns = [", labels, 1).replace(r#"{ name = "frauds""#, feature);
+    let grid = Grid::with_schema(Node::start(&[]), &schema);
+    for (verb, text, expected) in [
+        ("load", "time,merchant\n1,a,2024-01-01T00:00:00Z,4", None),
+        ("load", "time,merchant\n1,a,2024-01-01T00:00:01Z,5", Some("merchant")),
+        ("update", "merchant\n1,a,5", None),
+        ("update", "is_fraud,loss\n1,a,true,5", None),
+        ("update", "is_fraud,loss\n1,a,true,500", Some("loss")),
+        ("update", "repaid,repaid_at\n1,a,true,2024-01-02T00:00:00Z", Some("repaid_at")),
+    ] {
+        let sent =
+            grid.send(verb, &format!("id,card,{text}\n"), if verb == "load" { &["--live"] } else { &[] });
+        sent.json();
+        let named =
+            sent.stderr.split("windows read the column `").skip(1).filter_map(|rest| rest.split('`').next());
+        assert!(named.eq(expected), "{sent:?}");
+    }
+    assert_eq!(grid.node.run(&["map", "put", "payments", "1", ROW]).json()["uncounted"], json!(["merchant"]));
+}

@@ -148,8 +148,6 @@ pub struct MapStatus {
     /// The type of each column that rolling features, context and computed columns add, retired ones included.
     #[schemars(with = "BTreeMap<String, String>")]
     pub rolling_columns: BTreeMap<String, Kind>,
-    /// The columns that windows read and updates can change. A value that is written after the event is not counted.
-    pub window_inputs: Vec<String>,
     /// The bindings that score the map.
     pub bindings: Vec<String>,
     /// A token that changes with the key, the columns and the event time, and when the map is created again. An HTTP request with

@@ -58,7 +58,7 @@ pub use load::{LoadMode, LoadOptions, LoadPlan, LoadTarget};
 pub use lookup::{Found, KeyLookup};
 pub use packed::{RowRef, written_under};
 pub use past_events::{PastEvents, PastEventsCheck};
-pub use patch::{Patch, Patcher, UndeclaredLabels};
+pub use patch::{Patch, Patcher, uncounted_warning};
 pub use scalar::{Scalar, VectorRef};
 pub use schema::Schema;
 pub use ser::{to_row, to_row_into};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Builder, Column, Kind, MAX_COLUMNS, RowRef, Schema, convert, keep_missing,
+    Builder, Column, MAX_COLUMNS, RowRef, Schema, convert, keep_missing,
     layout::{SlotSet, set_bits, slot_bit},
     with_affinity,
 };
@@ -79,51 +79,13 @@ fn check_assignment(column: &Column, is_null: bool) -> Result<()> {
     if is_null && !column.nullable { Err(convert::missing(column)) } else { Ok(()) }
 }
 
-/// Detects updates that set a column which windows read. Such a column may be a label that the schema does not declare.
-#[derive(Debug)]
-pub struct UndeclaredLabels {
-    schema: Arc<Schema>,
-    labels: Vec<usize>,
-    unreported: Vec<usize>,
-}
-
-impl UndeclaredLabels {
-    /// For a map with these declared labels, whose windows read these columns.
-    pub fn new(schema: Arc<Schema>, labels: &[String], window_inputs: Vec<usize>) -> Self {
-        let labels = labels.iter().filter_map(|name| schema.column(name)).collect();
-        UndeclaredLabels { schema, labels, unreported: window_inputs }
-    }
-
-    /// As [`check`](Self::check), for the columns that a patch has [`assigned`](Patch::assigned).
-    pub fn check_patch(&mut self, assigned: &[u8]) -> Vec<String> {
-        let schema = self.schema.clone();
-        self.check(|at| schema.slot(at).and_then(|slot| slot_bit(assigned, slot)) == Some(true))
-    }
-
-    /// A warning for each such column that an update sets, once for each column. A declared label may come with its event.
-    pub fn check(&mut self, is_set: impl Fn(usize) -> bool) -> Vec<String> {
-        let (columns, labels) = (self.schema.columns(), &self.labels);
-        let is_event = labels.iter().any(|at| columns[*at].kind == Kind::Bool && is_set(*at));
-        let is_late = |at: &mut usize| is_set(*at) && !(is_event && labels.contains(at));
-        let warning = |at: usize| {
-            let (counted, advice) = match labels.contains(&at) {
-                true => (
-                    "that it has when the label in their `on` turns true",
-                    "write it no later than that label",
-                ),
-                false => (
-                    "of a row's first write",
-                    "if it becomes known later, keep it in a column with `label = true`",
-                ),
-            };
-            format!(
-                "windows read the column `{}`, and count only the value {counted}; {advice}, or features that are backfilled or \
-                 loaded from a file will know the future",
-                columns[at].name
-            )
-        };
-        self.unreported.extract_if(.., is_late).map(warning).collect()
-    }
+/// The warning for a write that changes a column after a window has read it.
+pub fn uncounted_warning(column: &str) -> String {
+    format!(
+        "windows read the column `{column}`, and do not count a change after their event, but a backfill or a load of an export does, \
+         and so knows the future; keep what becomes known later in a column of its own with `label = true`, and write it no later \
+         than the label in a window's `on`"
+    )
 }
 
 /// Makes the patches of one map from rows that lack columns.
@@ -167,7 +129,10 @@ impl Patcher {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{row::Scalar, types::SchemaId};
+    use crate::{
+        row::{Kind, Scalar},
+        types::SchemaId,
+    };
 
     fn schema() -> Arc<Schema> {
         let columns = vec![

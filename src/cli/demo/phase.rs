@@ -121,6 +121,7 @@ mod tests {
             unscored: Vec::new(),
             too_late: false,
             overwrote: false,
+            uncounted: Vec::new(),
             missed: false,
             decisions: Vec::new(),
         };

@@ -3,8 +3,10 @@
 use clap::{ArgGroup, Args};
 
 use super::progress::watch;
-use crate::{command_env::CommandEnv, execute::warn_of_window_inputs, failure::Result, interrupt::Interrupt};
-use embergrid_client::{Invocation, UpdateJobOptions};
+use crate::{command_env::CommandEnv, failure::Result, interrupt::Interrupt, row_text};
+use embergrid_base::types::Timestamp;
+use embergrid_client::{Description, Invocation, UpdateJobOptions};
+use embergrid_core::expr::{self, Scope};
 
 /// Run a SQL update or an entry processor on the stored rows of a map: exactly once on each row that exists and matches throughout.
 ///
@@ -61,4 +63,14 @@ impl Update {
         };
         watch(env, client, job, (!self.detach).then_some(interrupt)).await
     }
+}
+
+/// Warns in advance if a SQL update sets columns that windows read, since a job's writes have no replies. The node reports the
+/// errors of an invalid update.
+fn warn_of_window_inputs(env: &CommandEnv, map: &Description, update: &str) {
+    let Some(schema) = &map.schema else { return };
+    let scope = Scope::feature(schema, map.key_kind).with_key_name(map.key_name.as_deref());
+    let Ok(update) = expr::Update::parse(update, &scope.with_now(Some(Timestamp(0)))) else { return };
+    let assigned = map.window_inputs.iter().filter(|at| update.assigns(**at));
+    row_text::warn_uncounted(env.output, assigned.map(|at| &schema.columns()[*at].name));
 }

@@ -1,6 +1,6 @@
 //! `embergrid map load`
 
-use std::{fmt, io, path::Path, time::Instant};
+use std::{collections::BTreeSet, fmt, io, path::Path, time::Instant};
 
 use bytes::Bytes;
 use clap::Args;
@@ -20,6 +20,7 @@ use crate::{
     interrupt::Interrupt,
     job,
     output::Output,
+    row_text,
     rows::{self, Fault, Line, OrderCheck, Parsed, Shape},
 };
 use embergrid_base::{
@@ -100,6 +101,9 @@ struct Loaded {
     /// The number of rows that already existed in a map with rolling features, and the note about them.
     existed: u64,
     existed_note: Option<&'static str>,
+    /// The columns that the load has changed after a window read them.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    uncounted: BTreeSet<String>,
     /// The warning that rows which were skipped or refused are missing from the rolling features of the others.
     left_out_note: Option<&'static str>,
     /// The warning that replayed or served rows may lack the loaded history.
@@ -180,6 +184,7 @@ impl Load {
         let ended = sending.all(Batches::read(lines, interrupt.clone())).await;
         sending.loaded.recompute_note = map.check_past_events(&sending.past).await;
         let loaded = sending.finish();
+        row_text::warn_uncounted(env.output, &loaded.uncounted);
         if let Some(note) = &loaded.recompute_note {
             env.output.note(format_args!("warning: {note}"));
         }
@@ -384,6 +389,7 @@ impl Sending {
                     if put.overwrote {
                         self.loaded.existed += 1;
                         self.loaded.existed_note = Some(EXISTED);
+                        self.loaded.uncounted.extend(put.uncounted.iter().cloned());
                     }
                     self.past.record(key, row, !put.overwrote);
                     if put.too_late {

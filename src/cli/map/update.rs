@@ -14,12 +14,13 @@ use crate::{
     figures::count,
     interrupt::Interrupt,
     output::Output,
+    row_text,
     rows::{
         Fault, ParsedPatch, PatchLine, Patches, Shape, is_stdin, is_stream, read_patches, read_patches_path,
     },
 };
 use embergrid_base::{
-    row::{UndeclaredLabels, enrichment::LABEL_WITHOUT_ROW},
+    row::enrichment::LABEL_WITHOUT_ROW,
     types::{self, Error, Key},
 };
 use embergrid_client::{Description, Patcher, UpdateAnswer, Updated, Updater};
@@ -33,7 +34,7 @@ const LISTED_KEYS: usize = 1_000;
 /// columns, rolling features and the row's expiry do not change. If a key occurs more than once, the last
 /// line wins. Keys that match no row are reported, but do not fail the command. A file is validated in full
 /// before its first row is sent; an update from stdin stops at the first invalid line. A refused update stops
-/// the command after its batch. Setting a column that windows read gives a warning: it may be a label.
+/// the command after its batch. Changing a column that windows read gives a warning: it may be a label.
 ///
 /// The file may omit the map's affinity column. Its lines are then held in memory while the map's keys are
 /// scanned, once per GiB of lines. A key that matches several rows is reported, and none of them changes. If
@@ -100,7 +101,6 @@ impl Update {
         let batches = Batches::read(self.open(&description)?, interrupt.clone());
         let mut sending = Sending {
             updater: Updater::new(map.clone())?,
-            undeclared: description.undeclared_labels()?,
             interrupt,
             skip_errors: self.skip_errors,
             output: env.output,
@@ -109,6 +109,7 @@ impl Update {
         };
         let ended = sending.all(batches).await;
         sending.progress.finish_and_clear();
+        row_text::warn_uncounted(env.output, sending.updater.uncounted());
         sending.report.recompute_note = map.check_past_events(sending.updater.past_events()).await;
         if let Some(note) = &sending.report.recompute_note {
             env.output.note(format_args!("warning: {note}"));
@@ -137,7 +138,6 @@ impl Update {
 struct Sending {
     /// Tags are line numbers.
     updater: Updater<u64>,
-    undeclared: UndeclaredLabels,
     interrupt: Interrupt,
     skip_errors: bool,
     output: Output,
@@ -164,9 +164,6 @@ impl Sending {
         self.report.read += 1;
         match line {
             Ok(PatchLine { number, key, patch }) => {
-                for warning in self.undeclared.check_patch(&patch.assigned) {
-                    self.progress.suspend(|| self.output.note(format_args!("warning: {warning}")));
-                }
                 self.updater.push(number, key, patch);
                 self.report.unsent += 1;
             }

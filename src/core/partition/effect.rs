@@ -170,6 +170,8 @@ pub struct Outcome {
     pub too_late: bool,
     /// The write was a put that replaced a row of a map with rolling features, and so was no event.
     pub overwrote: bool,
+    /// The columns that the write has changed after a window read them, if any. A thin pointer, as `value` is.
+    pub uncounted: Option<Arc<Vec<String>>>,
     /// The answer is to a repeat with an idempotency key, and lacks the previous row, which was too long to keep.
     pub old_omitted: bool,
     /// The value that a processor has returned, as JSON; none for null. A thin pointer, because every entry has an outcome.
@@ -177,6 +179,11 @@ pub struct Outcome {
 }
 
 impl Outcome {
+    /// The columns that the write has changed after a window read them, which has not counted their new values.
+    pub fn uncounted(&self) -> &[String] {
+        self.uncounted.as_deref().map_or(&[], Vec::as_slice)
+    }
+
     /// The value that a processor has returned, as JSON.
     pub fn value_json(&self) -> &str {
         self.value.as_deref().map_or("null", String::as_str)
@@ -187,7 +194,9 @@ impl Outcome {
         [&self.old, &self.record].into_iter().flatten().map(Record::size).sum::<usize>() + self.value_size()
     }
 
+    /// The bytes of its value and of its names of columns.
     pub(super) fn value_size(&self) -> usize {
-        self.value.as_ref().map_or(0, |value| value.len())
+        let names: usize = self.uncounted().iter().map(|name| size_of::<String>() + name.len()).sum();
+        names + self.value.as_ref().map_or(0, |value| value.len())
     }
 }

@@ -67,7 +67,12 @@ impl Labels {
 
     /// Whether a column is a `bool` label, or the time of one.
     pub(super) fn is_dated(&self, column: usize) -> bool {
-        self.iter().any(|label| label.time.is_some_and(|time| [label.column, time].contains(&column)))
+        self.time_of(column).is_some()
+    }
+
+    /// The column of the time of a `bool` label, given either of the two.
+    pub(super) fn time_of(&self, column: usize) -> Option<usize> {
+        self.iter().find_map(|label| label.time.filter(|time| [label.column, *time].contains(&column)))
     }
 
     /// Point-in-time view of a row: each `bool` label says whether it had become true by `at`, and has no later time. So a replay

@@ -9,31 +9,38 @@ use super::Enricher;
 use crate::rolling::Plan;
 
 /// The columns that a map's windows read and a later write can change: values, conditions, entities and the event time.
-///
-/// Each has the events that read it, as in [`Windows::on`](super::Windows::on).
 #[derive(Clone, Debug, Default)]
-pub struct WindowInputs(BTreeMap<usize, BTreeSet<Option<usize>>>);
+pub struct WindowInputs(BTreeMap<usize, Input>);
+
+#[derive(Clone, Debug, Default)]
+struct Input {
+    /// The events that read the column, as in [`Windows::on`](super::Windows::on).
+    events: BTreeSet<Option<usize>>,
+    /// Whether it is the time of a label, which stands for the label too. An event reads it only up to its own time.
+    is_label_time: bool,
+}
 
 impl WindowInputs {
     /// The inputs of a map's rolling features and context windows.
     pub fn of(rolling: Option<&Plan>, enricher: Option<&Enricher>) -> Self {
         let mut inputs = WindowInputs::default();
         let Some(own) = rolling else { return inputs };
-        inputs.add(own.inputs().chain((!own.is_retired()).then_some(own.time)), None);
+        let mut add = |column: usize, on: Option<usize>| {
+            let time = enricher.and_then(|enricher| enricher.labels.time_of(column));
+            let column = time.unwrap_or(column);
+            // The affinity and the time of the event's own label never change.
+            if ![own.schema.affinity(), on].contains(&Some(column)) {
+                let input = inputs.0.entry(column).or_default();
+                input.events.insert(on);
+                input.is_label_time = time.is_some();
+            }
+        };
+        own.inputs().chain((!own.is_retired()).then_some(own.time)).for_each(|at| add(at, None));
         for (section, windows) in enricher.into_iter().flat_map(Enricher::windows) {
-            inputs.add(section.key.columns().chain([own.time]), None);
-            inputs.add(windows.plan.inputs(), windows.on);
+            section.key.columns().chain([own.time]).for_each(|at| add(at, None));
+            windows.plan.inputs().for_each(|at| add(at, windows.on));
         }
-        // The affinity is a part of the key, and dated labels are read as of the event.
-        let is_dated = |at: usize| enricher.is_some_and(|enricher| enricher.labels.is_dated(at));
-        inputs.0.retain(|at, _| Some(*at) != own.schema.affinity() && !is_dated(*at));
         inputs
-    }
-
-    fn add(&mut self, columns: impl Iterator<Item = usize>, on: Option<usize>) {
-        for column in columns {
-            self.0.entry(column).or_default().insert(on);
-        }
     }
 
     /// The columns, in ascending order.
@@ -43,8 +50,12 @@ impl WindowInputs {
 
     /// The columns that an overwrite changes after an event of the row has read them.
     pub fn changed<'a>(&'a self, old: RowRef<'a>, new: RowRef<'a>) -> impl Iterator<Item = usize> + 'a {
-        let has_happened = move |on: &Option<usize>| on.is_none_or(|time| !old.is_null(time));
-        let read = self.0.iter().filter(move |(_, events)| events.iter().any(has_happened));
-        read.map(|(at, _)| *at).filter(move |at| !old.value(*at).is_identical(new.value(*at)))
+        let changed = self.0.iter().filter(move |(at, _)| !old.value(**at).is_identical(new.value(**at)));
+        changed.filter_map(move |(at, input)| {
+            let is_visible =
+                |event: i64| !input.is_label_time || new.i64(*at).is_some_and(|time| time <= event);
+            let has_read = |on: &Option<usize>| on.is_none_or(|time| old.i64(time).is_some_and(is_visible));
+            input.events.iter().any(has_read).then_some(*at)
+        })
     }
 }

@@ -17,7 +17,7 @@ use super::{
     encode::{self, Page},
     error,
     route::Need,
-    rows::{computed, put_options, written},
+    rows::{put_options, written},
 };
 use embergrid_base::{
     row::{EmptyKeys, LoadMode, LoadOptions, LoadPlan, Patcher},
@@ -118,7 +118,7 @@ pub(super) async fn execute(call: Call) -> Result<Response> {
     let map = &call.map()?.map;
     map.parse_update(&update, call.service.grid().cluster_time())?;
     let encode: Encode =
-        |page, map, key, done| page.push(&keyed(key, Stored::of_record(map, &computed(done.written()?)?)?));
+        |page, map, key, done| page.push(&keyed(key, Stored::of_update(map, &done.written()?)?));
     on_keys(call, &keys, Verb::Execute(v1::ExecuteOp { update }), encode).await
 }
 

@@ -71,7 +71,7 @@ pub(super) async fn execute(call: Call) -> Result<Response> {
     let (map, key) = locate(&call)?;
     let Execute { update } = call.json(r#"{"update": "SET n = n + 1"}"#).await?;
     let outcome = call.service.execute(&call.caller, &map, &key, update, write_options(&call)?).await?;
-    respond(&keyed(&key, Stored::of_record(&call.service.latest(&map), &computed(outcome)?)?))
+    respond(&keyed(&key, Stored::of_update(&call.service.latest(&map), &outcome)?))
 }
 
 pub(super) async fn predict(call: Call) -> Result<Response> {
@@ -116,7 +116,7 @@ async fn value(call: &Call, map: &Arc<MapView>) -> Result<Bytes> {
 }
 
 /// The row that the primary has computed.
-pub(super) fn computed(outcome: Outcome) -> Result<Record> {
+fn computed(outcome: Outcome) -> Result<Record> {
     outcome.record.ok_or_else(|| Error::internal("the answer lacks the row"))
 }
 

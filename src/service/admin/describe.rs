@@ -30,6 +30,7 @@ impl Service {
             // An entity that is not a column is named by its expression.
             let is_column = |name: &str| found.schema().is_some_and(|schema| schema.column(name).is_some());
             description.entities.retain(|entity| entity.name.as_deref().is_none_or(is_column));
+            description.window_inputs.clear();
         }
         Ok(description)
     }

@@ -34,6 +34,7 @@ pub(super) fn written(map: &MapView, outcome: Result<Outcome>, with_row: bool) -
         decisions: decisions(map, &outcome),
         too_late: outcome.too_late,
         overwrote: outcome.overwrote,
+        uncounted: outcome.uncounted().to_vec(),
         old_omitted: outcome.old_omitted,
         missed: map.missed_read(&outcome),
         value: outcome.value.as_deref().cloned().unwrap_or_default(),
@@ -136,6 +137,7 @@ pub(super) fn outcome(map: &MapView, key: &Key, written: v1::Written) -> Result<
         record: record(written.row)?,
         too_late: written.too_late,
         overwrote: written.overwrote,
+        uncounted: (!written.uncounted.is_empty()).then(|| written.uncounted.into()),
         old_omitted: written.old_omitted,
         value: (!written.value.is_empty()).then(|| written.value.into()),
     })

@@ -188,6 +188,7 @@ fn written(put: &Put) -> Outcome {
         value: None,
         too_late: false,
         overwrote: false,
+        uncounted: None,
         old_omitted: false,
         applied: put.applied,
         version: Some(put.version).filter(|version| version.0 > 0),

@@ -46,6 +46,7 @@ struct WrittenOutcome<R> {
     record: Shown<R>,
     too_late: bool,
     overwrote: bool,
+    uncounted: Option<Arc<Vec<String>>>,
     value: Option<Arc<String>>,
 }
 
@@ -100,6 +101,7 @@ impl Serialize for Entry {
                 record: Shown::of(outcome.record.as_ref(), new),
                 too_late: outcome.too_late,
                 overwrote: outcome.overwrote,
+                uncounted: outcome.uncounted.clone(),
                 value: outcome.value.clone(),
             }),
         });
@@ -130,9 +132,28 @@ fn read(answer: WrittenAnswer<Record, Box<Error>>, changes: &[Change]) -> Option
     let [old, new] = rows(changes);
     let WrittenAnswer { id, acknowledged_below, fingerprint, map, result } = answer;
     let answer = match result {
-        Ok(WrittenOutcome { applied, version, old: shown, record, too_late, overwrote, value }) => {
+        Ok(WrittenOutcome {
+            applied,
+            version,
+            old: shown,
+            record,
+            too_late,
+            overwrote,
+            uncounted,
+            value,
+        }) => {
             let (old, record) = (shown.resolve(old)?, record.resolve(new)?);
-            Ok(Outcome { applied, version, old, record, too_late, overwrote, old_omitted: false, value })
+            Ok(Outcome {
+                applied,
+                version,
+                old,
+                record,
+                too_late,
+                overwrote,
+                uncounted,
+                old_omitted: false,
+                value,
+            })
         }
         Err(error) => Err(error),
     };
@@ -193,6 +214,7 @@ mod tests {
             version: None,
             too_late: true,
             overwrote: true,
+            uncounted: Some(Arc::new(vec!["tip".to_owned()])),
             old_omitted: false,
             value: Some(Arc::new("[1]".to_owned())),
         };

@@ -148,7 +148,9 @@ impl Assembly<'_> {
             write.map.rolling.is_some() && write.old.is_some() && matches!(op.request.op, Op::Put { .. });
         let too_late = write.is_too_late || (overwrote && self.old_was_too_late());
         let put = Change::Put { map, old: write.old.clone(), new };
-        let outcome = Outcome { record, too_late, overwrote, ..applied_outcome(&op.request.op, &put) };
+        let uncounted = write.uncounted.clone();
+        let outcome =
+            Outcome { record, too_late, overwrote, uncounted, ..applied_outcome(&op.request.op, &put) };
         let mut changes = match &write.event {
             Some(admitted) => {
                 smallvec![put, Change::Window { map, change: WindowChange::Event(admitted.event.clone()) }]

@@ -138,6 +138,8 @@ pub(crate) struct Write {
     pub(crate) event: Option<AdmittedEvent>,
     /// Whether it creates a row that is too late to get rolling features, or is a dry run of one.
     pub(super) is_too_late: bool,
+    /// The columns that it changes after a window has read them.
+    pub(super) uncounted: Option<Arc<Vec<String>>>,
     /// The events for the windows of other entities.
     pub(super) outgoing: Outgoing,
     /// Whether the row is history that awaits its replay, and is not scored before.
@@ -159,6 +161,7 @@ impl Write {
             old,
             event: None,
             is_too_late: false,
+            uncounted: None,
             outgoing: Outgoing::default(),
             is_pending: false,
             assignment: None,

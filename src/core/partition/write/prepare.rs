@@ -16,8 +16,7 @@ use super::{
 };
 use crate::{
     enrich::Incident,
-    partition::{Effect, MapView},
-    store::Record,
+    partition::{Effect, Op},
 };
 
 impl WritePath<'_> {
@@ -74,22 +73,27 @@ impl WritePath<'_> {
         if let Some(mut events) = Events::of(&mut self.log, &map).filter(|_| is_event) {
             events.add_features(op, write, effects)?;
         }
-        if let Some(old) = write.old.as_ref().filter(|_| op.policy.is_counted) {
-            report_late_inputs(&map, old, &write.value, effects)?;
-        }
+        report_uncounted(op, write, effects)?;
         Ok(reads)
     }
 }
 
 /// Reports the columns that windows have read, and that an overwrite changes: they may be labels that nobody has declared.
-fn report_late_inputs(view: &MapView, old: &Record, new: &[u8], effects: &mut Vec<Effect>) -> Result<()> {
-    let Some(schema) = view.map.schema().filter(|_| view.rolling.is_some()) else {
+fn report_uncounted(op: &Operation, write: &mut Write, effects: &mut Vec<Effect>) -> Result<()> {
+    let view = &write.map;
+    let Some((old, plan)) = write.old.as_ref().zip(view.rolling.as_ref()).filter(|_| op.policy.is_counted)
+    else {
         return Ok(());
     };
-    let (old, new) = (RowRef::trusted(schema, old.value())?, RowRef::trusted(schema, new)?);
-    for column in view.window_inputs.changed(old, new) {
-        let name = schema.columns()[column].name.clone();
-        effects.push(Effect::Incident(view.map.clone(), Incident::UndeclaredLabel(name)));
+    let (old, new) =
+        (RowRef::trusted(&plan.schema, old.value())?, RowRef::trusted(&plan.schema, &write.value)?);
+    // A client that retries a put may read its clock again.
+    let is_restamped = |at: usize| at == plan.time && matches!(op.request.op, Op::Put { .. });
+    let changed = view.window_inputs.changed(old, new).filter(|at| !is_restamped(*at));
+    let names = Vec::from_iter(changed.map(|at| plan.schema.columns()[at].name.clone()));
+    for name in &names {
+        effects.push(Effect::Incident(view.map.clone(), Incident::UndeclaredLabel(name.clone())));
     }
+    write.uncounted = (!names.is_empty()).then(|| names.into());
     Ok(())
 }

@@ -7,10 +7,6 @@ use crate::catalog::{
     Action, Catalog, Command, Map, MapFile,
     change::{alterations, jobs, maps},
 };
-use crate::{
-    enrich::{Enricher, WindowInputs},
-    rolling::Plan,
-};
 use embergrid_base::{
     resource::{
         Spec, SpecError,
@@ -62,7 +58,6 @@ impl Kind for MapSpec {
         let rolling = columns.filter(|column| column.is_derived);
         MapStatus {
             rolling_columns: rolling.map(|column| (column.name.clone(), column.kind)).collect(),
-            window_inputs: window_input_names(catalog, map),
             bindings: catalog.bindings_of(map.id).map(|binding| binding.name.clone()).collect(),
             layout: map.layout(catalog.cluster),
         }
@@ -145,16 +140,6 @@ impl Kind for MapSpec {
             Some(_) => vec!["it was deleted with all its rows, and created again".to_owned()],
         }
     }
-}
-
-/// The names of the columns that windows read, in the order of the schema.
-fn window_input_names(catalog: &Catalog, map: &Map) -> Vec<String> {
-    let Some((schema, rolling)) = map.schema().zip(map.rolling.as_ref()) else { return Vec::new() };
-    let plan = Plan::compile(schema, map.key_kind, rolling).ok();
-    let enricher =
-        Enricher::compile(map.shape(), catalog.partition_count, &|name| Ok(catalog.map(name)?.shape()));
-    let inputs = WindowInputs::of(plan.as_ref(), enricher.ok().flatten().as_ref());
-    inputs.columns().map(|at| schema.columns()[at].name.clone()).collect()
 }
 
 impl Command {

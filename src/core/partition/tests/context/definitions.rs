@@ -8,7 +8,7 @@ use crate::{
     partition::{MapView, tests::bench::model},
 };
 use embergrid_base::{
-    resource::{Resource, Source, map::MapStatus, toml_file},
+    resource::{Resource, Source, toml_file},
     row::Kind,
     types::{Class, NodeId, Result, Timestamp},
 };
@@ -148,7 +148,7 @@ fn derived_columns_get_their_types() {
     assert_eq!((time.kind, time.nullable, time.is_generated()), (Kind::Timestamp, true, false));
     assert_eq!(payments(&catalog).features_added(None), [""; 0]);
     assert_eq!(
-        maps(&catalog)[0].status.parse::<MapStatus>().unwrap().window_inputs,
+        names(&catalog, Vec::from_iter(view(&catalog).window_inputs.columns())),
         ["at", "shop id", "tip"]
     );
 }

@@ -103,12 +103,13 @@ fn every_change_of_a_column_that_a_window_has_read_is_reported() {
     let mut map = Payments::new(&[ROLLING, &of(SALES, "amount"), &of(FRAUDS, "loss")]);
     map.pay("a1", &[("amount", Scalar::Null)]);
     map.pay("a1", &[("amount", Scalar::Null), ("time", at(-1))]);
-    assert_eq!(map.changed_inputs, ["time"]);
+    assert_eq!(map.changed_inputs, [""; 0]);
     for (update, reported) in [
         ("amount = 1", "amount"),
         ("amount = 1", ""),
         ("amount = 2, shop = 'other'", "amount shop"),
         ("amount = null", "amount"),
+        ("time = time - interval '1 second'", "time"),
         ("loss = 1", ""),
         ("loss = 2, is_fraud = true", ""),
         ("loss = 3", "loss"),
@@ -117,6 +118,13 @@ fn every_change_of_a_column_that_a_window_has_read_is_reported() {
         map.update("a1", &format!("SET {update}"));
         assert_eq!(map.changed_inputs.join(" "), reported, "{update}");
     }
+}
+
+#[test]
+fn a_writer_that_may_not_read_learns_no_uncounted_columns() {
+    let outcome = Outcome { uncounted: Some(vec!["shop".to_owned()].into()), ..Outcome::default() };
+    let map = Payments::new(&[ROLLING, SALES]);
+    assert_eq!(map.bench.core.view().maps[&PAYMENTS].redact(Ok(outcome)), Ok(Outcome::default()));
 }
 
 #[test]

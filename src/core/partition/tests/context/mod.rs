@@ -76,7 +76,7 @@ pub(crate) struct Payments {
     bench: Bench,
     /// The messages that are on their way, oldest first.
     sent: Vec<Exchange>,
-    /// The inputs of windows that were reported as changed. Most overwrites change the time, so these are not shown.
+    /// The inputs of windows that were reported as changed.
     changed_inputs: Vec<String>,
 }
 
