@@ -138,14 +138,13 @@ impl Map {
         if self.client().jobs().await?.iter().any(is_replaying) {
             return Ok(true);
         }
-        match check {
-            PastEventsCheck::Scan(condition) => {
-                Ok(!self.query(&condition, Some(1)).await?.all().await?.is_empty())
-            }
-            PastEventsCheck::Row(key) => {
-                self.get_raw(key).await?.map_or(Ok(true), |row| row.columns().map(PastEvents::has_windows))
-            }
+        if let Some(key) = check.row
+            && let Some(row) = self.get_raw(key).await?
+            && PastEvents::has_windows(row.columns()?)
+        {
+            return Ok(true);
         }
+        Ok(!self.query(&check.condition, Some(1)).await?.all().await?.is_empty())
     }
 
     async fn send_load(&self, plan: &LoadPlan, mut rows: Vec<(Key, Bytes)>) -> Result<Vec<Result<Put>>> {

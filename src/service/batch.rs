@@ -271,18 +271,19 @@ impl Batch {
         if self.bulk.service.is_replaying(&self.map) {
             return Ok(true);
         }
-        match check {
-            PastEventsCheck::Scan(condition) => {
-                self.bulk.service.has_match(&self.bulk.caller, self.map.clone(), condition).await
-            }
-            PastEventsCheck::Row(key) => {
-                let read =
-                    self.bulk.execute_window(&[BulkOperation::get(key.clone())]).await.into_iter().next();
-                let Some(record) = read.map_or(Ok(None), |done| done?.read())? else { return Ok(true) };
-                let map = self.bulk.service.latest(&self.map);
-                Ok(PastEvents::has_windows(RowRef::trusted(map.map.schema_to_update()?, record.value())?))
-            }
+        if let Some(key) = check.row
+            && self.has_windows(key).await?
+        {
+            return Ok(true);
         }
+        self.bulk.service.has_match(&self.bulk.caller, self.map.clone(), check.condition).await
+    }
+
+    async fn has_windows(&mut self, key: &Key) -> Result<bool> {
+        let read = self.bulk.execute_window(&[BulkOperation::get(key.clone())]).await.into_iter().next();
+        let Some(record) = read.map_or(Ok(None), |done| done?.read())? else { return Ok(false) };
+        let map = self.bulk.service.latest(&self.map);
+        Ok(PastEvents::has_windows(RowRef::trusted(map.map.schema_to_update()?, record.value())?))
     }
 
     /// Releases the memory of the results so far, which a streamed response has passed on.

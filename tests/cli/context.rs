@@ -439,3 +439,13 @@ fn a_write_warns_exactly_if_it_changes_what_a_window_has_read() {
     }
     assert_eq!(grid.node.run(&["map", "put", "payments", "1", ROW]).json()["uncounted"], json!(["merchant"]));
 }
+
+#[test]
+fn the_label_of_a_pending_row_does_not_hide_served_rows() {
+    let grid = Grid::new();
+    grid.send("load", "id,card,time,merchant\n1,b,2024-01-01T00:00:00Z,4\n", &["--history", "--no-replay"])
+        .json();
+    grid.node.run(&["map", "put", "payments", "2", ROW]).json();
+    let sent = grid.send("update", "id,card,is_fraud,is_fraud_at\n1,b,true,2024-01-02T00:00:00Z\n", &[]);
+    assert!(sent.json()["recompute_note"].is_string(), "{sent:?}");
+}

@@ -21,14 +21,13 @@ pub struct PastEvents {
     has_new_history: bool,
 }
 
-/// The read that tells whether rows may lack the [`PastEvents`].
-#[derive(Debug, PartialEq, Eq)]
-pub enum PastEventsCheck<'a> {
-    /// After new rows of history: a scan for any row that meets this SQL condition.
-    Scan(String),
-    /// After labels alone: whether the row of the earliest one [has its windows](PastEvents::has_windows). If it awaits its replay,
-    /// so do the later rows, or its load has warned of them.
-    Row(&'a Key),
+/// The reads that tell whether rows may lack the [`PastEvents`].
+#[derive(Debug)]
+pub struct PastEventsCheck<'a> {
+    /// After labels alone, the row of the earliest one. If it [has its windows](PastEvents::has_windows), no scan is needed.
+    pub row: Option<&'a Key>,
+    /// The SQL condition of a scan for any such row.
+    pub condition: String,
 }
 
 impl PastEvents {
@@ -67,14 +66,12 @@ impl PastEvents {
     /// The check for rows whose windows may lack an event; none without events.
     pub fn check(&self) -> Option<PastEventsCheck<'_>> {
         let ((schema, time), (earliest, key)) = (self.rows.as_ref()?, self.earliest.as_ref()?);
-        if !self.has_new_history {
-            return Some(PastEventsCheck::Row(key));
-        }
         let (time, pending) =
             (schema.columns()[*time].name.replace('"', "\"\""), ContextStatus::Pending.text());
-        Some(PastEventsCheck::Scan(format!(
-            "\"{time}\" >= TIMESTAMP '{earliest}' AND {CONTEXT} <> '{pending}'"
-        )))
+        Some(PastEventsCheck {
+            row: (!self.has_new_history).then_some(key),
+            condition: format!("\"{time}\" >= TIMESTAMP '{earliest}' AND {CONTEXT} <> '{pending}'"),
+        })
     }
 
     /// Whether a stored row is past its replay, or never awaited one.
@@ -94,7 +91,7 @@ impl PastEvents {
             Ok(false) => None,
             Ok(true) if !self.has_new_history => Some(format!(
                 "labels are dated back to {earliest}, and rows that were served or replayed since then have not counted them; \
-                 if those are training data that should, run `embergrid job backfill {map} --recompute`"
+                 to count them there, run `embergrid job backfill {map} --recompute`"
             )),
             Ok(true) => Some(format!(
                 "rows from {earliest} on are served or replayed, or a replay is under way, so their windows may lack the events just written; {repair}"
@@ -118,7 +115,7 @@ mod tests {
     };
 
     #[test]
-    fn only_new_rows_of_history_cause_a_scan() {
+    fn labels_alone_are_checked_by_the_row_of_the_earliest() {
         let columns = ["time", "fraud_at"].map(|name| Column::new(name, Kind::Timestamp).nullable());
         let schema = Arc::new(Schema::new(SchemaId(1), columns.to_vec()).unwrap());
         let labelled = |at: i64| {
@@ -132,10 +129,7 @@ mod tests {
             for at in [7, 5, 6] {
                 past.record(&Key::from(at), &labelled(at), is_created);
             }
-            match past.check().unwrap() {
-                PastEventsCheck::Scan(_) => assert!(is_history && is_created),
-                PastEventsCheck::Row(key) => assert!(*key == Key::from(5) && !(is_history && is_created)),
-            }
+            assert_eq!(past.check().unwrap().row, (!(is_history && is_created)).then_some(&Key::from(5)));
         }
     }
 }

@@ -118,6 +118,27 @@ impl Labels {
         Ok(labelled)
     }
 
+    /// Refuses a write that sets another time for a label without reporting the label again: it would correct nothing.
+    pub fn check_corrections(&self, write: &Rewrite<'_>, assigns: impl Fn(usize) -> bool) -> Result<()> {
+        let is_corrected = |time: &usize| {
+            let known = write.old.and_then(|old| old.i64(*time));
+            known.is_some() && known != write.new.i64(*time)
+        };
+        match self
+            .iter()
+            .filter(|label| !assigns(label.column))
+            .filter_map(|label| label.time)
+            .find(is_corrected)
+        {
+            Some(time) => Err(Error::invalid(format!(
+                "`{}` already has another time, which never changes",
+                write.name(time)
+            ))
+            .hint("to correct the times of labels, load the rows into a new map")),
+            None => Ok(()),
+        }
+    }
+
     /// Whether a write over a row only labels it: no other column changes, and it is more than a repeated put.
     pub fn is_labelling(&self, old: RowRef<'_>, new: RowRef<'_>, is_put: bool) -> bool {
         let is_omitted = |at: usize| is_put && new.is_null(at) && self.contains(at);

@@ -54,6 +54,11 @@ impl<'a, 'b> Enrichment<'a, 'b> {
         let (enricher, schema) = (self.enricher, &*self.enricher.schema);
         let rewrite = self.rewrite(op, &write.value, replaced)?;
         let labelled = enricher.labels.apply(&rewrite)?;
+        enricher.labels.check_corrections(&rewrite, |column| match &request.op {
+            Op::Update(update) => update.assigns(column),
+            Op::Patch(patch) => patch.assigns(schema, column),
+            _ => true,
+        })?;
         let mut editor = Editor::new(schema, &write.value)?;
         editor.set_all(&labelled.values)?;
         let unread = match rewrite.old.zip(refresh.filter(|refresh| !refresh.starts_over)) {

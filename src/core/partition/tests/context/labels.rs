@@ -27,6 +27,7 @@ fn a_label_keeps_its_time_and_counts_once() {
     map.wait_until(500);
     let labelled = ["a1 frauds=0 is_fraud=true is_fraud_at=7 n=0"];
     assert_eq!(map.update("a1", "SET is_fraud = true"), labelled);
+    assert_refused(&map.update("a1", "SET is_fraud_at = is_fraud_at + interval '1 second'"), "never changes");
     assert_eq!(map.update("a1", "SET is_fraud = null"), ["a1 frauds=0 is_fraud_at=7 n=0"]);
     assert_eq!(map.pay("a1", &[("time", at(0)), FRAUD, ("is_fraud_at", at(9))]), labelled);
     assert_eq!(map.pay("b1", &[]), ["b1 frauds=1 n=0"]);
