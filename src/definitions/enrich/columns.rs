@@ -4,6 +4,7 @@ use embergrid_base::{
     row::{
         BACKFILL, CONTEXT, COUNTED, Column, Kind, Schema,
         enrichment::{Computed, Enrichment, Lookup, Section},
+        rolling_file::Feature,
     },
     types::{
         Error, KeyKind, Result,
@@ -28,12 +29,14 @@ pub fn with_columns(
     enrichment: &Enrichment,
     other: OtherMaps<'_, '_>,
 ) -> Result<Schema> {
+    let column_of = |feature: &Feature| {
+        check_not_enriched(feature, &Scope::feature(schema, key), enrichment)?;
+        feature_column(feature, schema, key)
+    };
     let mut columns = Vec::new();
     for (_, section) in enrichment.active() {
         let added = match section {
-            Section::Windows(windows) => {
-                windows.active().map(|feature| feature_column(feature, schema, key)).collect()
-            }
+            Section::Windows(windows) => windows.active().map(column_of).collect(),
             Section::Lookup(lookup) => other(&lookup.map).and_then(|other| lookup_columns(lookup, other)),
         };
         columns.extend(added.map_err(|error| error.within(section))?);
@@ -43,6 +46,32 @@ pub fn with_columns(
     }
     columns.extend(enrichment.windows().next().map(|_| Column::derived(COUNTED, Kind::Bytes)));
     with_computed(extended(schema, columns)?, key, &enrichment.active_computed().collect::<Vec<_>>())
+}
+
+/// Refuses a feature that reads a context column or a computed one, which the scope does not have yet.
+fn check_not_enriched(feature: &Feature, scope: &Scope<'_>, enrichment: &Enrichment) -> Result<()> {
+    let fills = |section: &Section, name: &str| match section {
+        Section::Windows(windows) => windows.active().any(|feature| feature.name == name),
+        Section::Lookup(lookup) => {
+            lookup.name == name || lookup.columns.iter().any(|column| lookup.copy_of(column) == name)
+        }
+    };
+    let is_enriched = |name: &String| {
+        enrichment.active().any(|(_, section)| fills(section, name))
+            || enrichment.active_computed().any(|computed| computed.name == *name)
+    };
+    let mut unknown =
+        feature.of.iter().chain(&feature.condition).filter_map(|text| Expr::unknown_column(text, scope));
+    match unknown.find(is_enriched) {
+        Some(name) => Err(filled_by_grid(&name).within(format_args!("rolling feature `{}`", feature.name))),
+        None => Ok(()),
+    }
+}
+
+/// The error for a section that reads a column which clients do not write.
+pub(super) fn filled_by_grid(column: &str) -> Error {
+    Error::invalid(format!("the column `{column}` is filled by the grid"))
+.hint("a new row and a row of history lack it: read columns that clients write, or repeat the expression of a computed column")
 }
 
 /// The schema with more derived columns, before its scores.

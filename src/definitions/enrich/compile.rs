@@ -14,7 +14,7 @@ use embergrid_base::{
 use super::{
     ComputedColumns, ContextColumns, Enricher, Label, Labels, Lookup, Progress, Section, SectionKind,
     Windows,
-    columns::{copied, cycle_error},
+    columns::{copied, cycle_error, filled_by_grid},
 };
 use crate::{
     expr::{Expr, Scope},
@@ -192,17 +192,32 @@ impl Compiler<'_> {
             let is_checked = |at: &usize| !(reads_labels && labels.contains(*at));
             feature_inputs(feature, self.schema, self.map.key)
                 .and_then(|inputs| self.check_written(inputs.into_iter().filter(is_checked)))
+                .and_then(|()| self.check_null_tests(feature, &labels))
                 .map_err(|error| error.within(format_args!("rolling feature `{}`", feature.name)))
         })
+    }
+
+    /// Refuses a test for null of a `bool` label, which an event reads as true or false.
+    fn check_null_tests(&self, feature: &Feature, labels: &Labels) -> Result<()> {
+        for text in feature.of.iter().chain(&feature.condition) {
+            let expression = self.parse(text)?;
+            if let Some(label) =
+                labels.iter().find(|label| label.time.is_some() && expression.tests_for_null(label.column))
+            {
+                let name = &self.schema.columns()[label.column].name;
+                return Err(Error::invalid(format!(
+                    "the label `{name}` is never null in a window: it is false until it turns true"
+                ))
+                .hint(format!("write `{name}` or `not {name}`")));
+            }
+        }
+        Ok(())
     }
 
     /// Refuses columns that have no value yet when a row is first written.
     fn check_written(&self, mut columns: impl Iterator<Item = usize>) -> Result<()> {
         columns.try_for_each(|at| match &self.schema.columns()[at] {
-            column if column.is_generated() => {
-                Err(Error::invalid(format!("the column `{}` is filled by the grid", column.name))
-                    .hint("all sections are read at once, before that: read columns that clients write"))
-            }
+            column if column.is_generated() => Err(filled_by_grid(&column.name)),
             _ => self.map.enrichment.check_not_label(self.schema, at),
         })
     }

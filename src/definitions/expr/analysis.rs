@@ -1,7 +1,7 @@
 //! Static analysis of conditions: monotonicity in one column, and partial evaluation.
 
 use super::{
-    Predicate, Source, StepBudget, Value,
+    Expr, Predicate, Source, StepBudget, Value,
     cast::Target,
     eval::test,
     function::Function,
@@ -65,6 +65,17 @@ impl Predicate {
     /// Its value in every row that has these texts in these columns; none if it is null or depends on more.
     pub(crate) fn given(&self, texts: &[(usize, &str)], steps: &StepBudget) -> Option<bool> {
         given(self.0.node(), texts, &Source::group(&[], steps))
+    }
+}
+
+impl Expr {
+    /// Whether it has `IS NULL` or `IS NOT NULL` of this column.
+    pub(crate) fn tests_for_null(&self, column: usize) -> bool {
+        let mut is_tested = false;
+        self.node().walk(&mut |node| {
+            is_tested |= matches!(node, Node::IsNull { of, .. } if **of == Node::Column(column))
+        });
+        is_tested
     }
 }
 

@@ -57,7 +57,7 @@ fn expressions(
     let read = of.iter().flat_map(Expr::columns).chain(condition.iter().flat_map(Predicate::columns));
     if let Some(score) = read.map(|at| &schema.columns()[at]).find(|column| column.is_score) {
         return Err(Error::invalid(format!("the column `{}` is a score", score.name))
-            .hint("an event is counted before it is scored: read columns that clients write"));
+            .hint("history has no scores or decisions at its events, so training would differ from service: read a column that clients write, or with `on` a label such as `was_approved`"));
     }
     Ok((of, condition))
 }
