@@ -210,10 +210,14 @@ fn a_list_is_a_map_of_typed_keys() {
     apply("blocked", LIST).json();
     apply("payments", &looking_up("blocked")).json();
     let load = |text: &str| grid.node.run(&["map", "load", "blocked", &grid.file("keys.csv", text)]);
-    assert_refused(&load("4\n5\n"), "no column `merchant`");
-    load("merchant\n4\n").json();
-    grid.node.run(&["map", "put", "blocked", "6", "{}"]).json();
-    assert_eq!(grid.node.run(&["map", "export", "blocked"]).lines().len(), 2);
+    for header in ["shop", "0"] {
+        assert_refused(&load(&format!("{header}\n5\n")), "no column `merchant`");
+    }
+    load("merchant\n7\n").json();
+    grid.node.run(&["map", "load", "blocked", &grid.file("keys.txt", "4\n8\n")]).json();
+    grid.node.run(&["map", "put", "blocked", "6"]).json();
+    assert!(grid.node.run(&["map", "put", "customers", "a"]).stderr.contains("needs a row"));
+    assert_eq!(grid.node.run(&["map", "export", "blocked"]).lines().len(), 4);
     let pay = |id: &str| {
         grid.node.run(&["map", "put", "payments", id, &ROW.replace("4}", &format!("{id}}}"))]).json()
     };

@@ -32,7 +32,9 @@ pub(super) struct Input {
 
 impl Input {
     pub(super) fn format(&self) -> Result<Format> {
-        choose_format(self.format, &self.file)
+        // A list of keys is CSV with one column.
+        let is_text = self.file.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("txt"));
+        choose_format(self.format.or(is_text.then_some(FormatArg::Csv)), &self.file)
     }
 
     /// The settings for reading the file as complete rows of `map`.

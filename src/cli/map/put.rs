@@ -24,9 +24,9 @@ pub(super) struct Put {
     /// The row's key.
     #[arg(allow_hyphen_values = true)]
     key: String,
-    /// The row as a JSON object; for a plain map, a JSON string of base64.
+    /// The row as a JSON object; for a plain map, a JSON string of base64. A map without columns needs none.
     #[arg(value_name = "JSON", allow_hyphen_values = true)]
-    row: String,
+    row: Option<String>,
     /// Keep the row in the partition of this affinity; it is part of the key. A map with an affinity column takes it from the row.
     #[arg(long)]
     affinity: Option<String>,
@@ -40,15 +40,22 @@ pub(super) struct Put {
 
 impl Put {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
-        let Shallow(value) = parse_json(self.row.as_bytes()).map_err(|error| {
+        let json = self.row.as_deref().unwrap_or("{}").as_bytes();
+        let Shallow(value) = parse_json(json).map_err(|error| {
             Failure::Usage(
                 Error::invalid(format!("the row is not JSON: {error}"))
                     .hint("quote it for the shell: '{..}'"),
             )
         })?;
         let map = env.map(&self.map).await?;
+        if self.row.is_none()
+            && map.description().schema.as_ref().is_none_or(|schema| !schema.columns().is_empty())
+        {
+            let error = Error::invalid(format!("the map `{}` needs a row after the key", self.map));
+            return Err(Failure::Usage(error.hint("give it as JSON, quoted for the shell: '{..}'")));
+        }
         let key = Key::parse(&self.key, map.description().key_kind, self.affinity.as_deref())?;
-        let row = self.pack(&map, &value)?.into();
+        let row = self.pack(&map, json, &value)?.into();
         if self.dry_run {
             let row = map.predict_raw(&key, row).await?;
             return row_text::print(env.output, &key, &row);
@@ -61,12 +68,12 @@ impl Put {
         Ok(env.output.answer(&object, format_args!("{key}: version {}{scores}", put.version))?)
     }
 
-    fn pack(&self, map: &Map, value: &Value) -> Result<Vec<u8>> {
+    fn pack(&self, map: &Map, json: &[u8], value: &Value) -> Result<Vec<u8>> {
         let description = map.description();
         let Some(schema) = &description.schema else {
             let hint = "a plain map's value is a JSON string of base64: \"'\"'$(base64 < file)'\"'\"";
             return Ok(plain_value(value).map_err(|error| error.hint(hint))?);
         };
-        Ok(read_json(schema, self.time_unit, self.row.as_bytes(), |_, _| false)?)
+        Ok(read_json(schema, self.time_unit, json, |_, _| false)?)
     }
 }

@@ -14,6 +14,8 @@ use embergrid_base::{
 /// The rows of a CSV file.
 pub(super) struct Lines {
     records: Records<'static>,
+    /// The first record of a file without a header, until it is read.
+    first: Option<Record>,
     shape: Shape,
     plan: Plan,
     cells: Cells,
@@ -37,10 +39,13 @@ pub(super) struct Plan {
 
 impl Lines {
     pub(super) fn new(source: Source<'static>, shape: &Shape) -> Result<Self> {
-        let records = Records::open(source, &shape.dialect)?;
+        let mut records = Records::open(source, &shape.dialect)?;
+        let first =
+            is_bare_key(&records.header, shape).then(|| records.replace_header(vec![shape.key.clone()]));
         let plan = Plan::new(&records.header, shape)?;
         Ok(Lines {
             records,
+            first,
             shape: shape.clone(),
             plan,
             cells: shape.dialect.cells()?,
@@ -123,11 +128,24 @@ impl Lines {
     }
 }
 
+/// Whether the first line for a map without columns is a key, since no column is named like `4711`, `c-17` or `a@b.c`. But `0` is
+/// the header that pandas gives an unnamed column.
+fn is_bare_key(first_line: &[String], shape: &Shape) -> bool {
+    let [text] = first_line else { return false };
+    let has_number =
+        text.split(['-', '+', '.', ':']).any(|part| part.starts_with(|c: char| c.is_ascii_digit()));
+    shape.schema.columns().is_empty()
+        && *text != shape.key
+        && text != "0"
+        && (has_number || text.contains('@'))
+}
+
 impl Iterator for Lines {
     type Item = Parsed;
 
     fn next(&mut self) -> Option<Parsed> {
-        let record = self.records.find(|record| !record.as_ref().is_ok_and(Record::is_blank))?;
+        let mut records = self.first.take().map(Ok).into_iter().chain(&mut self.records);
+        let record = records.find(|record| !record.as_ref().is_ok_and(Record::is_blank))?;
         Some(
             record.and_then(|record| {
                 self.line(&record).map_err(|error| Fault::Line(error).at_line(record.line))

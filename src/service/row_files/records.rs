@@ -44,6 +44,8 @@ pub struct Records<'a> {
     source: BufReader<Bounded<Decoded<Source<'a>>>>,
     parser: RecordParser,
     has_failed: bool,
+    /// The record that the header was read from.
+    first: Record,
 }
 
 /// Splits records into cells.
@@ -92,10 +94,23 @@ impl<'a> Records<'a> {
         let (source, delimiter) = dialect.open(source)?;
         let parser = RecordParser::new(delimiter);
         let source = BufReader::new(Bounded::new(source));
-        let mut records = Records { header: Vec::new(), delimiter, source, parser, has_failed: false };
+        let mut records = Records {
+            header: Vec::new(),
+            delimiter,
+            source,
+            parser,
+            has_failed: false,
+            first: Record::default(),
+        };
         let header = records.read()?.ok_or_else(|| Error::invalid("the file is empty"))?;
         records.header = column_names(header.cells().map(|cell| cell.text));
-        Ok(records)
+        Ok(Records { first: header, ..records })
+    }
+
+    /// For a file without a header: names its columns, and returns the record that was mistaken for one.
+    pub(super) fn replace_header(&mut self, header: Vec<String>) -> Record {
+        self.header = header;
+        std::mem::take(&mut self.first)
     }
 
     fn read(&mut self) -> std::result::Result<Option<Record>, Fault> {

@@ -178,7 +178,7 @@ fn check_same_key(map: &Map, file: &MapFile) -> Result<()> {
         "the key is `{}`, not `{}`",
         shown(&map.key_name, map.key_kind),
         shown(&file.key_name, file.key_kind)
-    )))
+    )).hint("a key never changes: keep it, or create a map with the new key under another name, and load the rows into that"))
 }
 
 fn kind_name(kind: KeyKind) -> &'static str {

@@ -191,7 +191,8 @@ fn a_map_is_created_once_and_takes_nullable_columns() {
     assert_eq!(catalog.apply(&plain), applied(Outcome::Unchanged));
     assert_eq!(
         refused(&mut catalog, &Command::apply_map(&MapFile::plain("screening"))),
-        "conflict: map `screening`: the key is `id, of type i64`, not `unnamed, of any type`"
+        "conflict: map `screening`: the key is `id, of type i64`, not `unnamed, of any type` (a key never changes: keep it, \
+         or create a map with the new key under another name, and load the rows into that)"
     );
     assert!(refused(&mut catalog, &Command::apply_map(&MapFile::plain("a b"))).contains("cannot name a map"));
 }
