@@ -138,13 +138,18 @@ impl Map {
         if self.client().jobs().await?.iter().any(is_replaying) {
             return Ok(true);
         }
-        if let Some(key) = check.row
-            && let Some(row) = self.get_raw(key).await?
-            && PastEvents::has_windows(row.columns()?)
-        {
-            return Ok(true);
+        match check {
+            PastEventsCheck::Rows([first, last]) => {
+                Ok(self.has_windows(first).await? || self.has_windows(last).await?)
+            }
+            PastEventsCheck::Scan(condition) => {
+                Ok(!self.query(&condition, Some(1)).await?.all().await?.is_empty())
+            }
         }
-        Ok(!self.query(&check.condition, Some(1)).await?.all().await?.is_empty())
+    }
+
+    async fn has_windows(&self, key: &Key) -> Result<bool> {
+        self.get_raw(key).await?.map_or(Ok(false), |row| Ok(PastEvents::has_windows(row.columns()?)))
     }
 
     async fn send_load(&self, plan: &LoadPlan, mut rows: Vec<(Key, Bytes)>) -> Result<Vec<Result<Put>>> {

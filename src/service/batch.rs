@@ -271,12 +271,14 @@ impl Batch {
         if self.bulk.service.is_replaying(&self.map) {
             return Ok(true);
         }
-        if let Some(key) = check.row
-            && self.has_windows(key).await?
-        {
-            return Ok(true);
+        match check {
+            PastEventsCheck::Rows([first, last]) => {
+                Ok(self.has_windows(first).await? || self.has_windows(last).await?)
+            }
+            PastEventsCheck::Scan(condition) => {
+                self.bulk.service.has_match(&self.bulk.caller, self.map.clone(), condition).await
+            }
         }
-        self.bulk.service.has_match(&self.bulk.caller, self.map.clone(), check.condition).await
     }
 
     async fn has_windows(&mut self, key: &Key) -> Result<bool> {

@@ -432,7 +432,7 @@ fn a_write_warns_exactly_if_it_changes_what_a_window_has_read() {
         ("update", "merchant\n1,a,5", None),
         ("update", "is_fraud,loss\n1,a,true,5", None),
         ("update", "is_fraud,loss\n1,a,true,500", Some("loss")),
-        ("update", "repaid,repaid_at\n1,a,true,2024-01-02T00:00:00Z", Some("repaid_at")),
+        ("update", "repaid,repaid_at\n1,a,true,2024-01-12T00:00:00Z", Some("repaid_at")),
     ] {
         let sent =
             grid.send(verb, &format!("id,card,{text}\n"), if verb == "load" { &["--live"] } else { &[] });
@@ -450,6 +450,8 @@ fn the_label_of_a_pending_row_does_not_hide_served_rows() {
     grid.send("load", "id,card,time,merchant\n1,b,2024-01-01T00:00:00Z,4\n", &["--history", "--no-replay"])
         .json();
     grid.node.run(&["map", "put", "payments", "2", ROW]).json();
-    let sent = grid.send("update", "id,card,is_fraud,is_fraud_at\n1,b,true,2024-01-02T00:00:00Z\n", &[]);
+    let labels =
+        "id,card,is_fraud,is_fraud_at\n1,b,true,2024-01-02T00:00:00Z\n2,a,true,2024-01-12T00:00:00Z\n";
+    let sent = grid.send("update", labels, &[]);
     assert!(sent.json()["recompute_note"].is_string(), "{sent:?}");
 }

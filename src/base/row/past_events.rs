@@ -17,17 +17,19 @@ pub struct PastEvents {
     until: Timestamp,
     /// The time of the earliest event, and the key of its row.
     earliest: Option<(Timestamp, Key)>,
+    /// The time of the latest event, and the key of its row.
+    latest: Option<(Timestamp, Key)>,
     /// Whether a load of history has created a row with an event.
     has_new_history: bool,
 }
 
 /// The reads that tell whether rows may lack the [`PastEvents`].
 #[derive(Debug)]
-pub struct PastEventsCheck<'a> {
-    /// After labels alone, the row of the earliest one. If it [has its windows](PastEvents::has_windows), no scan is needed.
-    pub row: Option<&'a Key>,
-    /// The SQL condition of a scan for any such row.
-    pub condition: String,
+pub enum PastEventsCheck<'a> {
+    /// After labels alone: whether the row of the earliest or of the latest one [has its windows](PastEvents::has_windows).
+    Rows([&'a Key; 2]),
+    /// After new rows of history: whether any row matches this SQL condition.
+    Scan(String),
 }
 
 impl PastEvents {
@@ -41,6 +43,7 @@ impl PastEvents {
             is_history: mode == LoadMode::History,
             until: Timestamp(now.0.saturating_sub(millis(lateness))),
             earliest: None,
+            latest: None,
             has_new_history: false,
         }
     }
@@ -61,17 +64,22 @@ impl PastEvents {
         if self.earliest.as_ref().is_none_or(|(earliest, _)| time < *earliest) {
             self.earliest = Some((time, key.clone()));
         }
+        if self.latest.as_ref().is_none_or(|(latest, _)| time > *latest) {
+            self.latest = Some((time, key.clone()));
+        }
     }
 
     /// The check for rows whose windows may lack an event; none without events.
     pub fn check(&self) -> Option<PastEventsCheck<'_>> {
         let ((schema, time), (earliest, key)) = (self.rows.as_ref()?, self.earliest.as_ref()?);
+        if !self.has_new_history {
+            return Some(PastEventsCheck::Rows([key, &self.latest.as_ref()?.1]));
+        }
         let (time, pending) =
             (schema.columns()[*time].name.replace('"', "\"\""), ContextStatus::Pending.text());
-        Some(PastEventsCheck {
-            row: (!self.has_new_history).then_some(key),
-            condition: format!("\"{time}\" >= TIMESTAMP '{earliest}' AND {CONTEXT} <> '{pending}'"),
-        })
+        Some(PastEventsCheck::Scan(format!(
+            "\"{time}\" >= TIMESTAMP '{earliest}' AND {CONTEXT} <> '{pending}'"
+        )))
     }
 
     /// Whether a stored row is past its replay, or never awaited one.
@@ -129,7 +137,7 @@ mod tests {
             for at in [7, 5, 6] {
                 past.record(&Key::from(at), &labelled(at), is_created);
             }
-            assert_eq!(past.check().unwrap().row, (!(is_history && is_created)).then_some(&Key::from(5)));
+            assert_eq!(matches!(past.check(), Some(PastEventsCheck::Scan(_))), is_history && is_created);
         }
     }
 }

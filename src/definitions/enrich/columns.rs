@@ -71,7 +71,7 @@ fn check_not_enriched(feature: &Feature, scope: &Scope<'_>, enrichment: &Enrichm
 /// The error for a section that reads a column which clients do not write.
 pub(super) fn filled_by_grid(column: &str) -> Error {
     Error::invalid(format!("the column `{column}` is filled by the grid"))
-.hint("a new row and a row of history lack it: read columns that clients write, or repeat the expression of a computed column")
+        .hint("a new row and a row of history lack it: read columns that clients write, or repeat the expression of a computed column")
 }
 
 /// The schema with more derived columns, before its scores.
