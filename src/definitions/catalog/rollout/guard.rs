@@ -151,12 +151,16 @@ impl Guard {
         let (ratio, [stable, candidate]) = (f64::from(plan.max_ratio), rows.totals());
         let (limit, larger) = (ratio / (ratio + 1.0), stable.max(candidate));
         let multiples = compared / plan.min_rows.max(1);
-        let finding =
-            match Finding::of(larger, stable + candidate, limit).max(Finding::of(rows.lost, stable, limit)) {
-                Finding::Met if multiples < PATIENCE && !rows.is_surely_within(ratio) => Finding::Open,
-                Finding::Open if multiples >= PATIENCE && larger <= multiples / NEGLIGIBLE => Finding::Met,
-                finding => finding,
-            };
+        let finding = match Finding::of(larger, stable + candidate, limit)
+            .max(Finding::of(rows.lost, stable, limit))
+        {
+            Finding::Met if multiples < PATIENCE && !rows.is_surely_within(ratio) => Finding::Open,
+            // An outcome that vanishes is never negligible.
+            Finding::Open if multiples >= PATIENCE && larger <= multiples / NEGLIGIBLE && candidate > 0 => {
+                Finding::Met
+            }
+            finding => finding,
+        };
         let figures = match larger {
             0 => format!("{name} never seen"),
             _ => format!("{name} from {stable} to {candidate} rows with {} in common", rows.kept),
