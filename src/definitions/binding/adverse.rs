@@ -1,6 +1,5 @@
 //! Infers whether reasons explain high or low scores, from the conditions that select their rows.
 
-use super::decider::condition;
 use crate::{
     catalog::{Binding, Map},
     expr::{Predicate, StepBudget, Trend},
@@ -72,7 +71,7 @@ impl Selection<'_> {
         };
         let mut branches = Vec::new();
         for rule in &decision.rules {
-            let Ok(when) = condition(self.map, self.schema, &rule.when, |_| Ok(())) else { continue };
+            let Ok(when) = Predicate::parse(&rule.when, &self.map.scope()) else { continue };
             branches.push(branch(&rule.name, &rule.then, when.trend(self.score)));
             if when.given(&[], &steps) == Some(true) {
                 return branches;

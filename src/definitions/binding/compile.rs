@@ -25,12 +25,7 @@ pub fn compile(binding: &Binding, map: &Map, model: &ModelVersion) -> Result<Com
 /// Compiles a revision to explain the rows that it has scored. They keep their inputs, so it may read columns that have since been
 /// retired or made labels.
 pub fn compile_to_explain(binding: &Binding, map: &Map, model: &ModelVersion) -> Result<Compiled> {
-    let mut binding = binding.clone();
-    if let Some(reasons) = &mut binding.spec.reasons {
-        // The rows are selected already, and the condition may read such columns too.
-        reasons.when = "true".to_owned();
-    }
-    compile_binding(&binding, map, model, Purpose::Explain)
+    compile_binding(binding, map, model, Purpose::Explain)
         .map_err(|error| error.within(format_args!("binding `{}`", binding.name)))
 }
 

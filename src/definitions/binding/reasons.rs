@@ -53,7 +53,8 @@ impl ReasonsPlan {
     ) -> Result<Self> {
         let score = binding.explained_score(schema, spec.score.as_deref())?;
         score.check_explainable(model)?;
-        let when = condition(map, schema, &spec.when, |_| Ok(())).map_err(|error| error.within("when"))?;
+        // An old revision may read retired columns. `check_selection` refuses them in one that serves.
+        let when = Predicate::parse(&spec.when, &map.scope()).map_err(|error| error.within("when"))?;
         let selection = Selection { map, schema, when: &when, score: score.column };
         Ok(ReasonsPlan {
             column: text_column(schema, &spec.column)?,
