@@ -88,7 +88,7 @@ def test_a_connector_is_paused_and_resumed_and_the_audit_log_has_both_nodes(grid
 
 def test_a_paused_job_is_cancelled(grid, console):
     def start_and_pause():
-        job = grid.http("maps/payments/jobs/score", {"binding": "fraud", "where": "id > 0"})["job"]
+        job = grid.http("maps/payments/jobs/score", {"binding": "fraud", "where": "id > 0", "include_decided": True})["job"]
         assert grid.http(f"jobs/{job}/pause", {})["state"] == "paused", "it has finished first"
 
     eventually(start_and_pause, (AssertionError, OSError))
