@@ -193,6 +193,7 @@ fn core(partition: usize, view: &Arc<View>, effects: &mut Vec<Effect>) -> Core {
         timing: Timing::default(),
         seed: 7,
     });
+    core.set_publishing(false);
     core.handle(now(0), Input::Lease { until_us: u64::MAX }, effects);
     core.handle(now(0), Input::View(view.clone()), effects);
     effects.clear();

@@ -189,6 +189,7 @@ fn worker(node: usize) -> Worker {
         partitions: PARTITIONS,
         limits: Limits::default(),
         timing: Timing::default(),
+        reports_commits: false,
         feed_steps: u64::MAX,
         seed: 7,
     });

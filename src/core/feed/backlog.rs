@@ -59,7 +59,7 @@ impl Backlog {
     /// Takes the result of a read, unless it is that of an earlier one.
     pub(super) fn fill(&mut self, after: Position, entries: Vec<Arc<Entry>>) {
         if matches!(self, Backlog::Reading(awaited) if *awaited == after) {
-            *self = Log::page(after, entries).map_or(Backlog::Gone, |page| Backlog::Page(Box::new(page)));
+            *self = Log::page(after, &entries).map_or(Backlog::Gone, |page| Backlog::Page(Box::new(page)));
         }
     }
 }

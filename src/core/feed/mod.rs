@@ -25,6 +25,7 @@ mod subscriber;
 #[cfg(test)]
 mod tests;
 mod token;
+mod unpacked;
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -32,6 +33,7 @@ use serde::{Deserialize, Serialize};
 
 pub use event::{Event, EventKind, EventKinds, Message};
 pub use token::{MAX_TOKEN_BYTES, Token, TokenKey};
+use unpacked::Unpacked;
 
 use crate::{
     expr::StepBudget,
@@ -210,10 +212,11 @@ impl Feed {
     pub fn advance(&mut self, source: &Source<'_>, effects: &mut Vec<Effect>) {
         let first = self.next.take();
         let (mut next, mut last) = (None, None);
+        let mut unpacked = Unpacked::default();
         let mut serve = |id: SubscriberId, subscriber: &mut Subscriber| {
             // Round robin: the subscriber that exhausts this turn comes last in the next one.
             let resume_at = if source.steps.is_exhausted() { &mut next } else { &mut last };
-            let served = subscriber.serve(source);
+            let served = subscriber.serve(source, &mut unpacked);
             if served.is_interrupted {
                 resume_at.get_or_insert(id);
             }
@@ -245,7 +248,7 @@ impl Feed {
 
     fn serve(&mut self, id: SubscriberId, source: &Source<'_>, effects: &mut Vec<Effect>) {
         let Some(subscriber) = self.subscribers.get_mut(&id) else { return };
-        let served = subscriber.serve(source);
+        let served = subscriber.serve(source, &mut Unpacked::default());
         if served.is_interrupted {
             self.next.get_or_insert(id);
         }

@@ -4,7 +4,7 @@ use std::mem;
 
 use smallvec::SmallVec;
 
-use super::{Event, EventKinds, Source, event::cost, subscriber::Rows};
+use super::{Event, EventKinds, Source, event::cost, subscriber::Rows, unpacked::Unpacked};
 use crate::{expr::StepBudget, filter::RowFilter, partition::Change};
 use embergrid_base::{
     mutant::Mutant,
@@ -80,13 +80,15 @@ impl<'a> Batch<'a> {
         filter: &mut RowFilter,
         partial: &mut Partial,
         source: &Source<'_>,
+        unpacked: &mut Unpacked,
         from: Position,
         is_unseen: impl Fn(&Change) -> bool,
     ) -> Reading {
         let Partial { changes: mut skip, mut events } = mem::take(partial);
-        let Ok(entries) = source.log.after(from) else { return Reading::Gone };
+        let Ok(seqs) = source.log.after(from) else { return Reading::Gone };
         let mut read = from;
-        for entry in entries {
+        for seq in seqs {
+            let Some(entry) = unpacked.get(source.log, seq) else { return Reading::Gone };
             if self.is_full() && Mutant::SkipsWhatDoesNotFit.is_on() {
                 read = entry.position;
                 continue;

@@ -7,6 +7,7 @@ use super::{
     backlog::Backlog,
     reading::{Batch, Partial, Reading},
     scan::Scan,
+    unpacked::Unpacked,
 };
 use crate::{filter::RowFilter, store::Record};
 use embergrid_base::{
@@ -102,14 +103,14 @@ impl Subscriber {
     }
 
     /// Sends the pending events, as far as its credits allow.
-    pub(super) fn serve(&mut self, source: &Source<'_>) -> Served {
+    pub(super) fn serve(&mut self, source: &Source<'_>, unpacked: &mut Unpacked) -> Served {
         let mut served = Served::default();
         while self.credits > 0 && !self.is_blocked && source.is_readable() {
             if source.steps.is_exhausted() {
                 served.is_interrupted = true;
                 break;
             }
-            match self.step(source, &mut served.messages) {
+            match self.step(source, unpacked, &mut served.messages) {
                 Ok(true) => {}
                 Ok(false) => break,
                 Err(error) => {
@@ -126,7 +127,12 @@ impl Subscriber {
     }
 
     /// Returns false when there is nothing to send.
-    fn step(&mut self, source: &Source<'_>, messages: &mut Vec<Message>) -> Result<bool, Error> {
+    fn step(
+        &mut self,
+        source: &Source<'_>,
+        unpacked: &mut Unpacked,
+        messages: &mut Vec<Message>,
+    ) -> Result<bool, Error> {
         match &self.phase {
             Phase::Beginning { overrun } => {
                 if *overrun && !Mutant::HidesOverrun.is_on() {
@@ -143,13 +149,18 @@ impl Subscriber {
                 };
                 Ok(true)
             }
-            Phase::Scanning(_) => self.scan(source, messages),
-            Phase::Following { .. } => self.follow(source, messages),
+            Phase::Scanning(_) => self.scan(source, unpacked, messages),
+            Phase::Following { .. } => self.follow(source, unpacked, messages),
         }
     }
 
     /// Reads on in the log.
-    fn follow(&mut self, source: &Source<'_>, messages: &mut Vec<Message>) -> Result<bool, Error> {
+    fn follow(
+        &mut self,
+        source: &Source<'_>,
+        unpacked: &mut Unpacked,
+        messages: &mut Vec<Message>,
+    ) -> Result<bool, Error> {
         let Phase::Following { told, read } = &mut self.phase else { return Ok(false) };
         if *read == source.log.last() {
             self.return_loan(messages);
@@ -159,7 +170,7 @@ impl Subscriber {
         let Some(log) = log else { return Ok(false) };
         let mut batch = Batch::new(self.kinds, self.credits, source.steps);
         let source = &Source { log, ..*source };
-        let reading = batch.read(&mut self.filter, &mut self.partial, source, *read, |_| true);
+        let reading = batch.read(&mut self.filter, &mut self.partial, source, unpacked, *read, |_| true);
         let after = *told;
         if let Reading::UpTo(position) | Reading::Ended(position, _) = &reading {
             *read = *position;
@@ -184,7 +195,12 @@ impl Subscriber {
     }
 
     /// Rows of a scanned shard first, then what changed in the shards scanned so far, then the next shard.
-    fn scan(&mut self, source: &Source<'_>, messages: &mut Vec<Message>) -> Result<bool, Error> {
+    fn scan(
+        &mut self,
+        source: &Source<'_>,
+        unpacked: &mut Unpacked,
+        messages: &mut Vec<Message>,
+    ) -> Result<bool, Error> {
         let Phase::Scanning(scan) = &mut self.phase else { return Ok(false) };
         let mut batch = Batch::new(self.kinds, self.credits, source.steps);
         if batch.fill(&self.filter, &mut scan.rows)? {
@@ -194,7 +210,7 @@ impl Subscriber {
             let map = self.filter.map();
             let read = scan.read;
             let is_unseen = |change: &_| scan.is_unseen(source.reader, map, change);
-            match batch.read(&mut self.filter, &mut self.partial, source, read, is_unseen) {
+            match batch.read(&mut self.filter, &mut self.partial, source, unpacked, read, is_unseen) {
                 Reading::UpTo(position) => scan.read = position,
                 Reading::Ended(_, error) => return Err(error),
                 Reading::Gone => self.phase = Phase::Beginning { overrun: true },

@@ -571,7 +571,7 @@ fn no_entry_from_disk_is_kept_or_read_for_a_subscriber_without_credits() {
     let mut stream =
         Stream { feed: Feed::new(true), ..Stream::of(Limits { log_entries: 1, ..Limits::default() }) };
     stream.put("a", &"x".repeat(1_100));
-    let entry = stream.bench.core.log().after(at(1)).unwrap().next().unwrap().clone();
+    let entry = stream.bench.core.log().get(at(2).seq).unwrap();
     stream.put("b", "y");
     stream.subscribe("plain", None, Start::After(at(1)), 1);
     assert_eq!(stream.feed.take_reads().count(), 1);

@@ -17,7 +17,7 @@ use crate::{
     store::Record,
 };
 use embergrid_base::types::{
-    Epoch, Error, Generation, JoinId, Key, MapId, NodeId, PartitionId, Position, RowVersion,
+    Epoch, Error, Generation, JoinId, Key, MapId, NodeId, PartitionId, Position, RowVersion, Seq,
 };
 
 /// An action that the caller carries out for the core.
@@ -47,8 +47,17 @@ pub enum Effect {
         request: Box<Request>,
     },
     /// Publish an entry that is committed and applied here, whatever the replica's role. Entries come in
-    /// order, each once.
+    /// order, each once, unless that is [turned off](super::Core::set_publishing).
     Publish(Arc<Entry>),
+    /// Account for an entry that a primary commits while a node is at its memory limit.
+    Grown {
+        /// The entry.
+        seq: Seq,
+        /// See [`Entry::added_bytes`].
+        added: usize,
+        /// See [`Entry::trimmed_bytes`].
+        trimmed: usize,
+    },
     /// Send a frame to another replica. Frames may be lost.
     Send {
         /// The receiver.

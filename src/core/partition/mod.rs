@@ -65,6 +65,7 @@ pub use replica::{
     dormant::Dormant,
     entry::{Answer, Answered, Change, Entry, EvictedSession},
     log::{Gone, Log, LogRange},
+    packed::PackedEntry,
     persistence::{DiskWrite, Receipt},
     sessions::SessionCopy,
     window_states::{Definition, Definitions, WindowChange},

@@ -1,6 +1,6 @@
 //! The records of one partition in the log, and a sparse index of them.
 
-use std::{collections::VecDeque, ops::Range, sync::Arc};
+use std::{collections::VecDeque, ops::Range};
 
 use embergrid_base::types::{Position, Seq};
 use serde::{Deserialize, Serialize};
@@ -11,11 +11,11 @@ use crate::partition::Entry;
 /// Bytes of a partition's records from one point of the index to the next.
 const INDEX_EVERY_BYTES: usize = 16 << 10;
 
-/// The body of a record of the log.
+/// The body of a record of the log. Entries are written packed, and unpacked when they are read.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum Logged {
+pub(super) enum Logged<E = Entry> {
     /// An entry, and the commit point when it was appended.
-    Entry(Arc<Entry>, Seq),
+    Entry(E, Seq),
     /// A chain begins with an empty replica.
     Begin(Position),
     /// A chain begins that counts once a snapshot names it.

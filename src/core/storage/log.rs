@@ -10,6 +10,7 @@ use super::{
     manifest::FIRST_OFFSET,
     record::{self, Link, Lsn},
 };
+use crate::partition::PackedEntry;
 
 /// The capacity that the buffer keeps after a large write.
 const BUFFER_BYTES: usize = 1 << 20;
@@ -53,7 +54,7 @@ impl Log {
         &mut self.slots[at]
     }
 
-    pub(super) fn append(&mut self, partition: PartitionId, logged: &Logged) -> io::Result<()> {
+    pub(super) fn append(&mut self, partition: PartitionId, logged: &Logged<PackedEntry>) -> io::Result<()> {
         let (at, before) = (self.end(), self.buffer.len());
         let previous = self.slot(partition).chain.as_ref().map_or(Lsn::default(), |chain| chain.last);
         record::encode(at.0, Link { partition, previous }, logged, &mut self.buffer)?;
@@ -66,7 +67,7 @@ impl Log {
         match logged {
             Logged::Entry(entry, _) => {
                 slot.pin.get_or_insert(at);
-                slot.chain.iter_mut().for_each(|chain| chain.push(entry.position.seq, at, bytes))
+                slot.chain.iter_mut().for_each(|chain| chain.push(entry.position().seq, at, bytes))
             }
             Logged::Begin(_) => (slot.chain, slot.pin, slot.held) = (Some(Chain::new(at)), Some(at), None),
             Logged::Anchor => (slot.chain, slot.pin) = (Some(Chain::new(at)), slot.pin.or(Some(at))),

@@ -35,12 +35,12 @@ impl Storage {
             return span;
         };
         while let Ok(Some((header, Logged::Entry(entry, _)))) =
-            record::read(&*self.disk, File::Segment(at.segment()), at.offset())
+            record::read::<Logged>(&*self.disk, File::Segment(at.segment()), at.offset())
         {
             let seq = entry.position.seq;
             // Otherwise a later record has replaced it.
             if seq > after && span.last().is_none_or(|later| seq < later.position.seq) {
-                span.push(entry);
+                span.push(Arc::new(entry));
             }
             if seq.0 <= after.0 + 1 {
                 break;

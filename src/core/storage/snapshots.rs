@@ -206,6 +206,6 @@ pub(super) fn load(
     });
     let Some(mut state) = Dormant::load(parts, limits, seed) else { return outcome.map(|()| None) };
     let committed = state.committed().seq;
-    let follows = head.tail.iter().all(|entry| state.recover(entry.clone(), committed));
+    let follows = head.tail.iter().all(|entry| state.recover(Entry::clone(entry), committed));
     Ok(follows.then_some((head, state)))
 }

@@ -11,8 +11,8 @@
 //! --bench memory`).
 //!
 //! Why it is sound:
-//! 1. The length and the bytes are written before the first handle exists, and never again: any thread may
-//!    read them.
+//! 1. The length and the bytes are written before the first handle exists. Later, the bytes are written only through an
+//!    exclusive borrow of the only handle, after all reads through former ones. So any thread may read through its handle.
 //! 2. `holders` is the number of handles: [`CountedBytes::new`] makes the first one, and others are clones. A
 //!    count that could overflow aborts the process. So it becomes 0 when the last handle is dropped, and not
 //!    before.
@@ -44,7 +44,7 @@ struct Head {
 /// A handle. A clone refers to the same memory.
 pub(super) struct CountedBytes(NonNull<Head>);
 
-// SAFETY: by 1 only `holders` changes, which is atomic; by 3 any thread may drop the last handle.
+// SAFETY: by 1 only `holders` changes while handles are shared, and it is atomic; by 3 any thread may drop the last handle.
 unsafe impl Send for CountedBytes {}
 // SAFETY: as above.
 unsafe impl Sync for CountedBytes {}
@@ -71,6 +71,18 @@ impl CountedBytes {
         CountedBytes(head)
     }
 
+    /// Whether there is no other handle. `Acquire` pairs with the `Release` of the drops of former ones.
+    pub(super) fn is_unique(&self) -> bool {
+        self.head().holders.load(Ordering::Acquire) == 1
+    }
+
+    /// The bytes, to be changed, if there is no other handle.
+    pub(super) fn get_mut(&mut self) -> Option<&mut [u8]> {
+        let len = self.head().len as usize;
+        // SAFETY: as in `deref`. This is the only handle, and it can be neither read nor cloned during this borrow.
+        self.is_unique().then(|| unsafe { slice::from_raw_parts_mut(self.0.add(1).cast().as_ptr(), len) })
+    }
+
     fn head(&self) -> &Head {
         // SAFETY: `new` has written it, and by 2 it lives as long as this handle.
         unsafe { self.0.as_ref() }
@@ -88,7 +100,7 @@ impl Deref for CountedBytes {
 
     fn deref(&self) -> &[u8] {
         let len = self.head().len as usize;
-        // SAFETY: `new` has written `len` bytes after the head. By 1 they do not change, and by 2 they live
+        // SAFETY: `new` has written `len` bytes after the head. By 1 they do not change during this borrow, and by 2 they live
         // as long as this handle. The pointer has the provenance of the whole allocation.
         unsafe { slice::from_raw_parts(self.0.add(1).cast().as_ptr(), len) }
     }
@@ -170,6 +182,22 @@ mod tests {
                 }
                 drop(bytes);
             });
+        }
+    }
+
+    /// A workload for the sanitizers too: the bytes are written as soon as another thread has dropped its handle.
+    #[test]
+    fn only_the_last_handle_can_write() {
+        let mut bytes = CountedBytes::new([&[0; 40]]);
+        for round in 0..200_u8 {
+            let other = bytes.clone();
+            assert!(bytes.get_mut().is_none());
+            let reader = thread::spawn(move || assert_eq!(*other, [round; 40]));
+            while !bytes.is_unique() {
+                thread::yield_now();
+            }
+            bytes.get_mut().unwrap().fill(round + 1);
+            reader.join().unwrap();
         }
     }
 }

@@ -16,6 +16,7 @@ mod packed;
 mod prefetch;
 mod reader;
 mod record;
+mod record_ref;
 mod table;
 mod table_reader;
 #[cfg(test)]
@@ -33,6 +34,7 @@ pub use packed::Malformed;
 pub use prefetch::{PREFETCH_BATCH, PrefetchGuard, prefetch};
 pub use reader::{Cursor, NotServing, Reader};
 pub use record::{Parts, Record};
+pub use record_ref::RecordRef;
 pub use table::KeyHash;
 pub(crate) use table::SHARDS;
 pub use table_reader::TableReader;

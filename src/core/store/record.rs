@@ -20,12 +20,12 @@ use std::{
 };
 
 use smallvec::SmallVec;
-use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{
+    RecordRef,
     counted::CountedBytes,
     lineage::{self, Lineage, MAX_LINEAGE, PackedLineage},
-    packed::{self, Malformed},
+    packed::Malformed,
 };
 use embergrid_base::types::{BindingId, JobId, RowVersion, Timestamp};
 
@@ -67,7 +67,7 @@ impl<'a> Parts<'a> {
     }
 }
 
-/// A stored row. It is immutable, and a clone is another handle of the same memory.
+/// A stored row. A clone is another handle of the same memory, which does not change while there are several.
 #[derive(Clone)]
 pub struct Record(CountedBytes);
 
@@ -98,14 +98,28 @@ impl Record {
 
     /// Copies packed bytes from another node, if they are valid.
     pub fn from_packed(packed: &[u8]) -> Result<Record, Malformed> {
-        packed::check(packed)?;
-        Ok(Record(CountedBytes::new([packed])))
+        RecordRef::new(packed).map(|row| Record::copy_of(&row))
+    }
+
+    pub(super) fn copy_of(row: &RecordRef<'_>) -> Record {
+        Record(CountedBytes::new([row.bytes()]))
+    }
+
+    /// Whether there is no other handle of it.
+    pub(super) fn is_unique(&self) -> bool {
+        self.0.is_unique()
+    }
+
+    /// Overwrites it in place, if there is no other handle and the sizes are equal. Returns whether it did.
+    pub(super) fn overwrite(&mut self, row: &RecordRef<'_>) -> bool {
+        let bytes = self.0.get_mut().filter(|bytes| bytes.len() == row.bytes().len());
+        bytes.map(|bytes| bytes.copy_from_slice(row.bytes())).is_some()
     }
 
     /// The packed key.
+    #[inline]
     pub fn key(&self) -> &[u8] {
-        let layout = self.layout();
-        &self.bytes()[layout.key..layout.value]
+        RecordRef::from(self).key()
     }
 
     /// A packed row, or opaque bytes.
@@ -170,13 +184,14 @@ impl Record {
     }
 
     /// Its size in bytes, without the allocator's overhead.
+    #[inline]
     pub fn size(&self) -> usize {
         self.bytes().len()
     }
 
     /// A hash of all its bytes, to compare replicas.
     pub fn digest(&self, seed: u64) -> u64 {
-        xxh3_64_with_seed(self.bytes(), seed)
+        RecordRef::from(self).digest(seed)
     }
 
     /// Software prefetch: reads the beginnings of all records, and then their middles and ends.
@@ -192,7 +207,7 @@ impl Record {
     }
 
     /// The packed bytes.
-    pub(super) fn bytes(&self) -> &[u8] {
+    pub(crate) fn bytes(&self) -> &[u8] {
         &self.0
     }
 
@@ -208,7 +223,7 @@ impl Record {
         split.flatten().unwrap_or((bytes, PackedLineage::default()))
     }
 
-    /// Inlined, so that a look at the key does not read the end of the record.
+    /// Inlined, so that a look at the version does not read the end of the record.
     #[inline(always)]
     fn layout(&self) -> Layout {
         let bytes = self.bytes();
@@ -237,7 +252,7 @@ struct Layout {
 
 impl PartialEq for Record {
     fn eq(&self, other: &Self) -> bool {
-        self.bytes() == other.bytes()
+        self.same(other) || self.bytes() == other.bytes()
     }
 }
 

@@ -14,7 +14,7 @@ use hashbrown::raw::RawTable;
 use smallvec::SmallVec;
 use xxhash_rust::xxh3::{Xxh3DefaultBuilder, xxh3_64_with_seed};
 
-use super::{AffinityIndex, PREFETCH_BATCH, PrefetchGuard, Record, ages::Ages, uses::Uses};
+use super::{AffinityIndex, PREFETCH_BATCH, PrefetchGuard, Record, RecordRef, ages::Ages, uses::Uses};
 use embergrid_base::types::{MapId, affinity_of};
 
 /// The shards of a table. Few, because there is a table for every map and partition.
@@ -126,8 +126,8 @@ impl Table {
         }
     }
 
-    fn share(&self, record: &Record) -> Share {
-        Share { digest: record.digest(u64::from(self.map.0)), bytes: record.size() as u64 }
+    fn share(&self, record: RecordRef<'_>) -> Share {
+        Share { digest: record.digest(u64::from(self.map.0)), bytes: record.bytes().len() as u64 }
     }
 
     /// Updates the sums for a record that was added, and one that was removed.
@@ -193,9 +193,17 @@ impl Table {
         Some(chosen)
     }
 
-    /// Stores a record and returns the one that it replaces.
-    pub(super) fn insert(&self, hash: KeyHash, record: Record) -> Option<Record> {
-        let added = self.share(&record);
+    /// Stores a row. `visit_old` sees the one that it replaces, under the shard's lock.
+    #[inline]
+    pub(super) fn insert(&self, hash: KeyHash, row: RecordRef<'_>, visit_old: impl FnOnce(&Record)) {
+        let handle = (self.index.is_some() || self.ages().is_some()).then(|| row.to_record());
+        if let Some(record) = &handle {
+            self.update_age_and_index(hash, record);
+        }
+        self.replace(hash, handle.as_ref().map_or(row, RecordRef::from), visit_old);
+    }
+
+    fn update_age_and_index(&self, hash: KeyHash, record: &Record) {
         // A score that is added later keeps the version, and is no access.
         if let Some(ages) = self.ages()
             && self.find(hash, record.key()).is_some_and(|old| old.row_version() != record.row_version())
@@ -203,25 +211,28 @@ impl Table {
             ages.reset(hash);
         }
         if let Some(index) = &self.index {
-            index.insert(&record);
+            index.insert(record);
         }
-        let old = self.replace(hash, record);
-        self.note(added, old.as_ref().map_or(Share::default(), |old| self.share(old)));
-        old
     }
 
-    fn replace(&self, hash: KeyHash, record: Record) -> Option<Record> {
+    /// A row that nobody else holds is overwritten in place: readers take their handles under the same lock.
+    #[inline]
+    fn replace(&self, hash: KeyHash, row: RecordRef<'_>, visit_old: impl FnOnce(&Record)) {
+        let (added, key) = (self.share(row), row.key());
         let mut shard = shard(self.records(), hash).write();
-        match shard.get_mut(hash.0, |(stored, _)| stored.key() == record.key()) {
-            Some((stored, _)) => Some(std::mem::replace(stored, record)),
-            None => {
-                self.count_affinity(record.key(), 1);
-                if self.is_due_to_grow(&shard) {
-                    self.grow(&mut shard);
-                }
-                self.add(&mut shard, hash, record);
-                None
+        if let Some((stored, _)) = shard.get_mut(hash.0, |(stored, _)| stored.key() == key) {
+            visit_old(stored);
+            self.note(added, self.share((&*stored).into()));
+            if row.is_shared() || !stored.overwrite(&row) {
+                *stored = row.to_record();
             }
+        } else {
+            self.note(added, Share::default());
+            self.count_affinity(key, 1);
+            if self.is_due_to_grow(&shard) {
+                self.grow(&mut shard);
+            }
+            self.add(&mut shard, hash, row.to_record());
         }
     }
 
@@ -260,7 +271,7 @@ impl Table {
         }
         self.count_affinity(key, -1);
         self.touch(hash);
-        self.note(Share::default(), self.share(&record));
+        self.note(Share::default(), self.share((&record).into()));
         Some(record)
     }
 

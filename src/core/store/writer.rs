@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{KeyHash, PrefetchGuard, Reader, Record, Shared, Tables, lease::Lease, table::Table};
+use super::{KeyHash, PrefetchGuard, Reader, Record, RecordRef, Shared, Tables, lease::Lease, table::Table};
 use embergrid_base::types::{Epoch, JoinId, MapId};
 
 /// The only handle that can change a replica's rows. The partition's core owns it.
@@ -111,6 +111,11 @@ impl Writer {
         }
     }
 
+    /// Whether the store has a map, or a hidden table.
+    pub fn has(&self, map: MapId) -> bool {
+        self.tables.contains_key(&map)
+    }
+
     /// The number of rows in a map.
     pub fn len(&self, map: MapId) -> usize {
         self.tables.get(&map).map_or(0, |table| table.len())
@@ -157,7 +162,19 @@ impl Writer {
 
     /// Stores a row. Does nothing if the map was dropped.
     pub fn put(&mut self, map: MapId, hash: KeyHash, record: Record) {
-        self.change(map, |table| drop(table.insert(hash, record)));
+        self.put_ref(map, hash, (&record).into(), |_| ());
+    }
+
+    /// Stores a borrowed row, and shows `visit_old` the one that it replaces.
+    #[inline]
+    pub fn put_ref(
+        &mut self,
+        map: MapId,
+        hash: KeyHash,
+        row: RecordRef<'_>,
+        visit_old: impl FnOnce(&Record),
+    ) {
+        self.change(map, |table| table.insert(hash, row, visit_old));
     }
 
     /// Removes the row under `key`.

@@ -41,7 +41,7 @@ pub enum Effect {
     Read(PartitionId, Option<Reader>),
     /// Something for a subscriber to the partition.
     Feed(PartitionId, feed::Effect),
-    /// An entry is committed and applied here, whatever the replica's role. Nothing is to be done.
+    /// An entry is committed and applied here, whatever the replica's role. See [`Setup::reports_commits`](super::Setup::reports_commits).
     Committed(PartitionId, Arc<Entry>),
     /// Drop a replica that this node holds no longer. To free its rows takes milliseconds, and many may go at once: done in the
     /// worker's turn, it would delay heartbeats until the node is taken for dead.

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Effect, Worker};
 use crate::{
     catalog::{Configuration, WhenFull},
-    partition::{Core, Entry, Eviction},
+    partition::{Core, Eviction},
 };
 use embergrid_base::types::{NodeId, Now, Seq};
 
@@ -75,19 +75,16 @@ impl Balances {
 
     /// Debits an entry that a unit has committed, by what it adds and no more. The system gets freed memory back only after
     /// seconds, so the node may seem full for that long, and a surcharge would let fast writes drain the caches meanwhile.
-    pub(super) fn debit(&mut self, unit: usize, core: &Core, entry: &Entry) {
-        let added = entry.added_bytes() as i64;
-        if added > 0 && core.is_serving() {
-            self.add(core.configuration(), -(added + ROW_OVERHEAD));
-            self.debited_from.entry(unit).or_insert(entry.position.seq);
+    pub(super) fn debit(&mut self, unit: usize, core: &Core, seq: Seq, added: usize) {
+        if added > 0 {
+            self.add(core.configuration(), -(added as i64 + ROW_OVERHEAD));
+            self.debited_from.entry(unit).or_insert(seq);
         }
     }
 
     /// Credits the events that an entry trims: they were debited with their rows, but stay only until they are delivered.
-    pub(super) fn credit_trim(&mut self, core: &Core, entry: &Entry) {
-        if core.is_serving() {
-            self.add(core.configuration(), entry.trimmed_bytes() as i64);
-        }
+    pub(super) fn credit_trim(&mut self, core: &Core, trimmed: usize) {
+        self.add(core.configuration(), trimmed as i64);
     }
 
     fn add(&mut self, configuration: &Configuration, bytes: i64) {

@@ -43,6 +43,8 @@ pub struct Setup {
     pub timing: Timing,
     /// The step budget of feeds for evaluating conditions in one tick. Work beyond it is left for later ticks.
     pub feed_steps: u64,
+    /// Whether every entry is reported as [`Effect::Committed`], for an oracle.
+    pub reports_commits: bool,
     /// Determines the order of scans and nothing else.
     pub seed: u64,
 }
@@ -196,6 +198,9 @@ impl Worker {
             self.due_us[unit] = replica.core.next_deadline().unwrap_or(u64::MAX);
             self.rows.note(unit, replica.core.row_bytes());
             self.keys.note(unit, replica.core.key_bytes());
+            if replica.publish_commits() {
+                self.published.push_back(unit);
+            }
             let is_led = replica.core.is_serving();
             self.answers.note(unit, if is_led { replica.core.answer_bytes() as u64 } else { 0 });
             self.perform(unit, effects);
@@ -393,18 +398,16 @@ impl Worker {
                 partition::Effect::Forward { to, request } => {
                     Effect::Forward(Forward { to, partition, placement: self.placement.placement, request })
                 }
-                partition::Effect::Publish(entry) => {
-                    if replica.as_mut().is_some_and(Replica::publish) {
-                        self.published.push_back(unit);
-                    }
-                    if let Some(replica) = replica.as_ref().filter(|_| !self.balances.is_empty()) {
-                        self.balances.debit(unit, &replica.core, &entry);
+                partition::Effect::Publish(entry) => Effect::Committed(partition, entry),
+                partition::Effect::Grown { seq, added, trimmed } => {
+                    if let Some(replica) = replica {
+                        self.balances.debit(unit, &replica.core, seq, added);
                         // Without caches no balance may turn positive: a full node refuses writes.
                         if !self.view.caches.is_empty() {
-                            self.balances.credit_trim(&replica.core, &entry);
+                            self.balances.credit_trim(&replica.core, trimmed);
                         }
                     }
-                    Effect::Committed(partition, entry)
+                    continue;
                 }
                 partition::Effect::Send { to, frame } => {
                     self.frames.push(to.node, frame);

@@ -70,8 +70,9 @@ impl Worker {
             timing: self.setup.timing,
             seed: self.setup.seed ^ u64::from(partition.0),
         };
-        let core =
+        let mut core =
             if self.is_durable { self.durable_core(now, unit, setup, effects) } else { Core::new(setup) };
+        core.set_publishing(self.setup.reports_commits);
         self.units[unit].replica = Some(Replica::new(join, core, self.is_durable));
         self.feed_core(now, unit, Input::Keys(self.full.keys), effects);
         self.feed_core(now, unit, Input::FullDisks(self.full.disks.clone()), effects);

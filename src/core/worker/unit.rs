@@ -5,7 +5,7 @@ use crate::{
     feed::{self, Feed, Source},
     partition::{Core, Dormant},
 };
-use embergrid_base::types::{Error, JoinId, PartitionId};
+use embergrid_base::types::{Error, JoinId, PartitionId, Seq};
 
 /// One partition, and this node's replica of it, if it holds one.
 pub(super) struct Unit {
@@ -26,15 +26,22 @@ pub(super) struct Replica {
     pub(super) feed: Feed,
     /// Entries were committed that the feed has not seen.
     is_published: bool,
+    /// The last committed entry when the feed was last told of one.
+    noted: Seq,
 }
 
 impl Replica {
     pub(super) fn new(join: JoinId, core: Core, is_durable: bool) -> Self {
-        Replica { join, core, feed: Feed::new(is_durable), is_published: false }
+        Replica { join, core, feed: Feed::new(is_durable), is_published: false, noted: Seq(0) }
     }
 
-    /// An entry was committed; true if the feed is to be served for it, and was not to be before.
-    pub(super) fn publish(&mut self) -> bool {
+    /// True if entries were committed that the feed is to be served for, and it was not to be served before.
+    pub(super) fn publish_commits(&mut self) -> bool {
+        let committed = self.core.position().seq;
+        !self.feed.is_idle() && std::mem::replace(&mut self.noted, committed) != committed && self.publish()
+    }
+
+    fn publish(&mut self) -> bool {
         !self.feed.is_idle() && !std::mem::replace(&mut self.is_published, true)
     }
 

@@ -251,6 +251,7 @@ async fn start_workers(
         partitions,
         limits: Limits { min_in_sync: first.min_in_sync.into(), ..options.limits(partitions) },
         timing: options.timing(),
+        reports_commits: false,
         feed_steps: TURN_STEPS,
         seed: first.cluster,
     };

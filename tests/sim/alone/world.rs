@@ -340,6 +340,7 @@ impl<'p> World<'p> {
                 | Effect::Explain(_)
                 | Effect::Invoke(_)
                 | Effect::Fill(_)
+                | Effect::Grown { .. }
                 | Effect::Exchange { .. }
                 | Effect::Incident(..)
                 | Effect::Decided(_)

@@ -222,13 +222,12 @@ impl LogWriter<'_> {
             self.note_appended(change);
         }
         let seq = position.seq;
-        let entry =
-            Arc::new(Entry { position, time: self.head.time, view: self.head.catalog, answered, changes });
+        let mut entry = Entry { position, time: self.head.time, view: self.head.catalog, answered, changes };
         let committed = self.state.committed().seq;
         self.state.persistence.append(&entry, committed);
         if self.state.tail.is_empty() && self.commit_point() >= Some(seq) {
             return self.commit(
-                &entry,
+                &mut entry,
                 OnCommit { replies, others: Vec::new(), cost: None, delivery_wait_us },
                 effects,
             );
@@ -266,10 +265,10 @@ impl LogWriter<'_> {
     /// Commits every entry that all needed replicas have acknowledged.
     pub(crate) fn advance(&mut self, effects: &mut Vec<Effect>) {
         let Some(commit_point) = self.commit_point() else { return };
-        while let Some(entry) = self.state.tail.pop(commit_point) {
+        while let Some(mut entry) = self.state.tail.pop(commit_point) {
             let store = &self.state.store;
             let on_commit = self.head.pending.pop(&entry, |key| store.hash(key));
-            self.commit(&entry, on_commit, effects);
+            self.commit(&mut entry, on_commit, effects);
         }
     }
 
@@ -289,7 +288,12 @@ impl LogWriter<'_> {
         }
     }
 
-    fn commit(&mut self, entry: &Arc<Entry>, on_commit: OnCommit, effects: &mut Vec<Effect>) {
+    fn commit(&mut self, entry: &mut Entry, on_commit: OnCommit, effects: &mut Vec<Effect>) {
+        if !self.env.full.is_empty() && *self.phase == Phase::Serving {
+            let (added, trimmed) = (entry.added_bytes(), entry.trimmed_bytes());
+            effects.push(Effect::Grown { seq: entry.position.seq, added, trimmed });
+        }
+        entry.changes.iter().for_each(|change| self.maintenance.note_replaced(change));
         self.state.apply(entry);
         let mut concerns_outbox = false;
         for change in &entry.changes {
@@ -316,7 +320,7 @@ impl LogWriter<'_> {
         }
         on_commit.others.into_iter().for_each(|reply| reply.send(effects));
         self.maintenance.inbox.acknowledge(seq, effects);
-        effects.push(Effect::Publish(entry.clone()));
+        self.state.publish(self.env, effects);
     }
 
     /// Takes over the entries that a previous primary left uncommitted, as if they were appended here. Their requests

@@ -9,10 +9,16 @@ use smallvec::SmallVec;
 use super::admission::Cost;
 use crate::{
     partition::{
-        Answer, Effect, Entry, Origin, int_map::IntMap, replica::tail::Tail, write::key_locks::MapKeyHash,
+        Answer, Effect, Entry, Origin,
+        int_map::IntMap,
+        replica::tail::{Tail, push_back},
+        write::key_locks::MapKeyHash,
     },
     store::{KeyHash, Record},
 };
+
+/// So many entries at the front of the tail are searched one by one, if they have no more changes than this. Most tails are that short.
+const MAX_UNINDEXED: usize = 4;
 
 /// A reply that is sent when an entry commits.
 #[derive(Debug)]
@@ -44,7 +50,7 @@ pub(crate) struct OnCommit {
 #[derive(Debug, Default)]
 pub(crate) struct PendingCommits {
     entries: VecDeque<OnCommit>,
-    /// The entries that change a key, ascending.
+    /// The entries that change a key, ascending. It may lack those that are searched.
     by_key: IntMap<MapKeyHash, SmallVec<[Seq; 2]>>,
 }
 
@@ -55,14 +61,23 @@ impl PendingCommits {
 
     /// An entry was added to the tail.
     pub(crate) fn push(&mut self, entry: &Entry, on_commit: OnCommit, hash: impl Fn(&[u8]) -> KeyHash) {
-        for key in changed_keys(entry, hash) {
-            self.by_key.entry(key).or_default().push(entry.position.seq);
+        if self.entries.len() >= MAX_UNINDEXED || entry.changes.len() > MAX_UNINDEXED {
+            for key in changed_keys(entry, hash) {
+                self.by_key.entry(key).or_default().push(entry.position.seq);
+            }
         }
-        self.entries.push_back(on_commit);
+        push_back(&mut self.entries, on_commit);
     }
 
     /// An entry was taken from the front of the tail.
     pub(crate) fn pop(&mut self, entry: &Entry, hash: impl Fn(&[u8]) -> KeyHash) -> OnCommit {
+        if !self.by_key.is_empty() {
+            self.unindex(entry, hash);
+        }
+        self.entries.pop_front().unwrap_or_default()
+    }
+
+    fn unindex(&mut self, entry: &Entry, hash: impl Fn(&[u8]) -> KeyHash) {
         for key in changed_keys(entry, hash) {
             if let Some(seqs) = self.by_key.get_mut(&key) {
                 seqs.retain(|seq| *seq != entry.position.seq);
@@ -71,7 +86,6 @@ impl PendingCommits {
                 }
             }
         }
-        self.entries.pop_front().unwrap_or_default()
     }
 
     /// The row that the key will have when all entries are committed. Outer none: no uncommitted entry
@@ -83,14 +97,18 @@ impl PendingCommits {
         map: MapId,
         key: &[u8],
     ) -> Option<Option<&'t Record>> {
-        let seqs = self.by_key.get(&key_hash)?;
-        seqs.iter().rev().find_map(|seq| {
-            let changes = tail.at(*seq)?.changes.iter().rev();
-            changes.filter_map(|change| change.row()).find_map(|(of, old, new)| {
-                let changed = new.or(old)?;
-                (of == map && changed.key() == key).then_some(new)
+        let row_in = |entry: &'t Entry| {
+            let mut rows = entry.changes.iter().rev().filter_map(|change| change.row());
+            rows.find_map(|(of, old, new)| {
+                (of == map && new.or(old)?.key() == key).then_some((entry.position.seq, new))
             })
-        })
+        };
+        let indexed = self
+            .by_key
+            .get(&key_hash)
+            .and_then(|seqs| seqs.iter().rev().find_map(|seq| row_in(tail.at(*seq)?)));
+        let searched = tail.iter().take(MAX_UNINDEXED).filter(|entry| entry.changes.len() <= MAX_UNINDEXED);
+        searched.filter_map(row_in).chain(indexed).max_by_key(|(seq, _)| *seq).map(|(_, row)| row)
     }
 
     /// Adds the reply to a retry of the `index`-th entry of the tail. Returns whether there is such an entry.

@@ -1,7 +1,5 @@
 //! The state of a partition outside of any configuration: read from disk, or left by a replica that was removed.
 
-use std::sync::Arc;
-
 use embergrid_base::{
     mutant::Mutant,
     types::{CatalogVersion, Epoch, JoinId, Position, Seq},
@@ -45,7 +43,7 @@ impl Dormant {
 
     /// Recovers a [`DiskWrite::Entry`]. Entries after the commit point are not applied: another primary may have
     /// committed others instead. False if the entry does not follow.
-    pub fn recover(&mut self, entry: Arc<Entry>, committed: Seq) -> bool {
+    pub fn recover(&mut self, entry: Entry, committed: Seq) -> bool {
         let (state, seq) = (&mut self.state, entry.position.seq);
         if seq <= state.committed().seq || seq.0 - 1 > state.end().seq.0 {
             return false;
@@ -88,7 +86,7 @@ impl Dormant {
     }
 
     /// The entries between the two.
-    pub fn tail(&self) -> impl Iterator<Item = &Arc<Entry>> {
+    pub fn tail(&self) -> impl Iterator<Item = &Entry> {
         self.state.tail.iter()
     }
 

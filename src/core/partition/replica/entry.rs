@@ -143,18 +143,6 @@ impl Change {
         }
     }
 
-    /// The row before.
-    pub(crate) fn old_mut(&mut self) -> Option<&mut Record> {
-        match self {
-            Change::Put { old, .. } => old.as_mut(),
-            Change::Scored { old, .. }
-            | Change::Ttl { old, .. }
-            | Change::Remove { old, .. }
-            | Change::Expire { old, .. } => Some(old),
-            _ => None,
-        }
-    }
-
     /// The bytes that it takes beside its own, without rows.
     fn extra_size(&self) -> usize {
         match self {
@@ -167,18 +155,9 @@ impl Change {
 }
 
 impl Entry {
-    /// About how many bytes it keeps in memory: its own, those of its answer, and the rows that it replaced. The rows that it
-    /// wrote belong to the store, or to the later entry that replaced them.
-    pub fn size(&self) -> usize {
-        let size = |change: &Change| match change.row() {
-            Some((_, replaced, _)) => replaced.map_or(0, Record::size),
-            None => change.extra_size(),
-        };
-        let answer = self.answered.as_ref().map_or(0, |answered| match &answered.answer {
-            Ok(outcome) => outcome.value_size(),
-            Err(error) => error.message.len(),
-        });
-        size_of::<Entry>() + answer + self.changes.iter().map(size).sum::<usize>()
+    /// The rows before and after its first change.
+    pub(crate) fn first_rows(&self) -> (Option<&Record>, Option<&Record>) {
+        self.changes.first().and_then(Change::row).map_or((None, None), |(_, old, new)| (old, new))
     }
 
     /// About how many bytes it adds to rows, window states and the answers of idempotency keys. What it frees is not subtracted.

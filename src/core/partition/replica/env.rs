@@ -28,6 +28,8 @@ pub(crate) struct ReplicaEnv {
     pub(crate) configuration: Arc<Configuration>,
     pub(crate) limits: Limits,
     pub(crate) timing: Timing,
+    /// Whether committed entries are unpacked for [`Effect::Publish`].
+    pub(crate) publishes: bool,
     /// The latest catalog that the node has. It takes effect through an entry of the log.
     pub(crate) latest: Arc<View>,
     /// The end of the longest lease that this replica has granted, in whatever epoch: it must not serve before.

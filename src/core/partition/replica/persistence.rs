@@ -5,6 +5,7 @@ use std::{mem, sync::Arc};
 use embergrid_base::types::{JoinId, Position, Seq};
 use smallvec::SmallVec;
 
+use super::packed::PackedEntry;
 use crate::partition::{Entry, Snapshot};
 
 /// A write to the node's storage. Those of one partition are carried out in order.
@@ -15,7 +16,7 @@ pub enum DiskWrite {
     /// Append an entry to the log. It replaces one at the same seq, and all after that.
     Entry {
         /// The entry.
-        entry: Arc<Entry>,
+        entry: PackedEntry,
         /// The commit point.
         committed: Seq,
     },
@@ -144,11 +145,14 @@ impl Persistence {
         self.due.push(write);
     }
 
-    pub(crate) fn append(&mut self, entry: &Arc<Entry>, committed: Seq) {
+    /// Logs an entry, which is packed only if there is a log.
+    #[inline]
+    pub(crate) fn append(&mut self, entry: impl Into<PackedEntry>, committed: Seq) {
         if self.is_logging() {
-            (self.unconfirmed, self.committed) =
-                (Some(entry.position.seq), committed.min(entry.position.seq));
-            self.push(DiskWrite::Entry { entry: entry.clone(), committed });
+            let entry = entry.into();
+            let seq = entry.position().seq;
+            (self.unconfirmed, self.committed) = (Some(seq), committed.min(seq));
+            self.push(DiskWrite::Entry { entry, committed });
         }
     }
 
@@ -192,7 +196,7 @@ impl Persistence {
     pub(crate) fn append_shipped(&mut self, entries: Vec<Arc<Entry>>) {
         for entry in entries {
             self.logged = entry.position.seq;
-            self.push(DiskWrite::Entry { entry, committed: self.logged });
+            self.push(DiskWrite::Entry { entry: (&*entry).into(), committed: self.logged });
         }
         let receipt = self.next_save();
         self.push(DiskWrite::Confirm(receipt));
@@ -214,9 +218,9 @@ impl Persistence {
 
     /// Replaces the state on disk by a new log of `entries`, and a snapshot after them. Recovery begins at the snapshot; only
     /// subscribers and learners read the entries.
-    pub(crate) fn replace<'a>(
+    pub(crate) fn replace(
         &mut self,
-        entries: impl Iterator<Item = &'a Arc<Entry>>,
+        entries: impl Iterator<Item = Arc<Entry>>,
         snapshot: Snapshot,
         committed: Seq,
         mode: Mode,
@@ -226,7 +230,7 @@ impl Persistence {
         self.push(DiskWrite::Anchor);
         for entry in entries {
             self.logged = entry.position.seq;
-            self.push(DiskWrite::Entry { entry: entry.clone(), committed: committed.min(self.logged) });
+            self.push(DiskWrite::Entry { entry: (&*entry).into(), committed: committed.min(self.logged) });
         }
         self.save(snapshot);
     }

@@ -5,13 +5,14 @@ use std::sync::Arc;
 use embergrid_base::types::{CatalogVersion, JoinId, Position, Seq, SessionId, Timestamp};
 
 use super::{
+    env::ReplicaEnv,
     persistence::{Mode, Persistence},
     sessions::Sessions,
     tail::Tail,
     window_states::WindowStates,
 };
 use crate::{
-    partition::{Change, Cutover, Definitions, Entry, Limits, Log, Snapshot, replication::share_rows},
+    partition::{Answered, Change, Cutover, Definitions, Effect, Entry, Limits, Log, Snapshot},
     store::Writer,
 };
 
@@ -89,9 +90,9 @@ impl ReplicaState {
     }
 
     /// The entries after `seq`, committed or not; none if the log no longer has all of them.
-    pub(crate) fn after(&self, seq: Seq) -> Option<impl Iterator<Item = &Arc<Entry>>> {
+    pub(crate) fn after(&self, seq: Seq) -> Option<impl Iterator<Item = Arc<Entry>>> {
         let committed = self.log.after_seq(seq.min(self.log.last().seq))?;
-        Some(committed.chain(self.tail.after(seq)))
+        Some(committed.chain(self.tail.after(seq).cloned().map(Arc::new)))
     }
 
     /// A session is over, and this replica cannot append an entry that says so. A later primary does, if the
@@ -105,9 +106,9 @@ impl ReplicaState {
     /// Saves the state of a complete learner to disk.
     pub(crate) fn save(&mut self) {
         match self.persistence.mode {
-            Mode::Volatile => share_rows(self),
+            Mode::Volatile => self.log.share_rows(&self.store),
             Mode::Partial | Mode::Shipping { .. } | Mode::Detached => {
-                share_rows(self);
+                self.log.share_rows(&self.store);
                 self.replace_on_disk(Mode::Logging);
             }
             Mode::Copying { is_whole } => {
@@ -121,29 +122,48 @@ impl ReplicaState {
 
     pub(crate) fn replace_on_disk(&mut self, mode: Mode) {
         let (snapshot, committed) = (Snapshot::of(self), self.committed().seq);
-        let entries = self.log.upto(committed).chain(self.tail.iter());
+        let entries = self.log.upto(committed).chain(snapshot.tail.clone());
         self.persistence.replace(entries, snapshot, committed, mode);
     }
 
     /// Applies the entries up to the commit point without publishing them.
     pub(crate) fn apply_tail(&mut self, commit_point: Seq) {
-        while let Some(entry) = self.tail.pop(commit_point) {
-            self.apply(&entry);
+        while let Some(mut entry) = self.tail.pop(commit_point) {
+            self.apply(&mut entry);
+            self.log.trim();
         }
     }
 
-    /// Applies a committed entry, which follows the last one.
-    pub(crate) fn apply(&mut self, entry: &Arc<Entry>) {
+    /// Applies a committed entry, which follows the last one. [`ReplicaState::publish`] completes that.
+    ///
+    /// The entry loses the row that its first put replaces, so that the store can overwrite that in place.
+    pub(crate) fn apply(&mut self, entry: &mut Entry) {
         debug_assert_eq!(entry.position.seq.0, self.log.last().seq.0 + 1, "entries are applied in order");
+        self.log.push(entry);
+        if let Some(Change::Put { old, .. }) = entry.changes.first_mut() {
+            *old = None;
+        }
         self.apply_rows(entry);
-        if entry.time < self.time {
-            self.sessions.reset_time(entry.time);
+        self.apply_answer(entry.answered.as_ref(), entry.time);
+    }
+
+    /// Publishes the entry that was just applied, if anybody looks at it, and then trims the log.
+    #[inline]
+    pub(crate) fn publish(&mut self, env: &ReplicaEnv, effects: &mut Vec<Effect>) {
+        if env.publishes {
+            effects.extend(self.log.get(self.committed().seq).map(Effect::Publish));
         }
-        if let Some(answered) = &entry.answered {
-            self.sessions.answer(answered, entry.position.seq, entry.time);
+        self.log.trim();
+    }
+
+    fn apply_answer(&mut self, answered: Option<&Answered>, time: Timestamp) {
+        if time < self.time {
+            self.sessions.reset_time(time);
         }
-        self.time = entry.time;
-        self.log.push(entry.clone());
+        if let Some(answered) = answered {
+            self.sessions.answer(answered, self.log.last().seq, time);
+        }
+        self.time = time;
     }
 
     fn apply_rows(&mut self, entry: &Entry) {
@@ -153,7 +173,7 @@ impl ReplicaState {
                 | Change::Scored { map, new, .. }
                 | Change::Ttl { map, new, .. } => {
                     let hash = self.store.hash(new.key());
-                    self.store.put(*map, hash, new.clone());
+                    self.store.put_ref(*map, hash, new.into(), |_| ());
                 }
                 Change::Remove { map, old } | Change::Expire { map, old } => {
                     let hash = self.store.hash(old.key());
@@ -174,6 +194,9 @@ impl ReplicaState {
                     self.store.change_maps(&catalog.created, &catalog.dropped);
                     self.window_states.drop_maps(&catalog.dropped, &mut self.store);
                     self.sessions.drop_maps(&catalog.dropped);
+                    if !catalog.dropped.is_empty() {
+                        self.log.charge_orphans(&self.store);
+                    }
                 }
                 Change::Define { map, definition } => {
                     self.window_states.define(*map, definition, &mut self.store)

@@ -1,6 +1,6 @@
 //! The uncommitted end of the log.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::collections::VecDeque;
 
 use embergrid_base::types::{Position, Seq};
 
@@ -10,7 +10,7 @@ use crate::partition::Entry;
 /// knows which replies wait for them.
 #[derive(Debug, Default)]
 pub(crate) struct Tail {
-    entries: VecDeque<Arc<Entry>>,
+    entries: VecDeque<Entry>,
 }
 
 impl Tail {
@@ -18,23 +18,23 @@ impl Tail {
         self.entries.is_empty()
     }
 
-    pub(crate) fn last(&self) -> Option<&Arc<Entry>> {
+    pub(crate) fn last(&self) -> Option<&Entry> {
         self.entries.back()
     }
 
-    pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = &Arc<Entry>> {
+    pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = &Entry> {
         self.entries.iter()
     }
 
     /// Adds an entry, which follows the last one.
-    pub(crate) fn push(&mut self, entry: Arc<Entry>) {
-        self.entries.push_back(entry);
+    pub(crate) fn push(&mut self, entry: Entry) {
+        push_back(&mut self.entries, entry);
     }
 
     /// Takes the oldest entry if its seq is at most `commit_point`.
-    pub(crate) fn pop(&mut self, commit_point: Seq) -> Option<Arc<Entry>> {
-        let is_due = self.entries.front().is_some_and(|entry| entry.position.seq <= commit_point);
-        if is_due { self.entries.pop_front() } else { None }
+    #[inline]
+    pub(crate) fn pop(&mut self, commit_point: Seq) -> Option<Entry> {
+        self.entries.pop_front_if(|entry| entry.position.seq <= commit_point)
     }
 
     /// Drops the entry at `seq` and all after it.
@@ -44,7 +44,7 @@ impl Tail {
         }
     }
 
-    pub(crate) fn at(&self, seq: Seq) -> Option<&Arc<Entry>> {
+    pub(crate) fn at(&self, seq: Seq) -> Option<&Entry> {
         let first = self.entries.front()?.position.seq;
         self.entries.get(usize::try_from(seq.0.checked_sub(first.0)?).ok()?)
     }
@@ -54,9 +54,18 @@ impl Tail {
     }
 
     /// The entries after `seq`.
-    pub(crate) fn after(&self, seq: Seq) -> impl Iterator<Item = &Arc<Entry>> {
+    pub(crate) fn after(&self, seq: Seq) -> impl Iterator<Item = &Entry> {
         let first = self.entries.front().map_or(0, |entry| entry.position.seq.0);
         let skipped = usize::try_from(seq.0.saturating_add(1).saturating_sub(first)).unwrap_or(usize::MAX);
         self.entries.range(skipped.min(self.entries.len())..)
     }
+}
+
+/// Appends to a queue that is mostly empty. That starts again at its first slot, the one most likely to be in the cache.
+#[inline]
+pub(crate) fn push_back<T>(queue: &mut VecDeque<T>, item: T) {
+    if queue.is_empty() {
+        queue.clear();
+    }
+    queue.push_back(item);
 }

@@ -64,7 +64,7 @@ impl Follower {
             }
         }
         self.take(body, state);
-        self.apply(state, None, effects);
+        self.apply(env, state, None, effects);
         if is_heartbeat {
             state.persistence.note_committed(state.committed().seq);
         }
@@ -91,7 +91,7 @@ impl Follower {
         }
         let upto = entries.last().map_or(prev.seq, |last| last.position.seq);
         for entry in entries {
-            self.append_one(entry, committed, state);
+            self.append_one(Arc::unwrap_or_clone(entry), committed, state);
         }
         self.matched = self.matched.max(upto);
         self.committed = self.committed.max(committed);
@@ -99,7 +99,7 @@ impl Follower {
     }
 
     /// Appends one entry. An uncommitted entry of an earlier epoch at the same seq is truncated, with all after it.
-    fn append_one(&self, entry: Arc<Entry>, committed: Seq, state: &mut ReplicaState) {
+    fn append_one(&self, entry: Entry, committed: Seq, state: &mut ReplicaState) {
         let Position { seq, .. } = entry.position;
         if seq <= state.committed().seq {
             debug_assert!(
@@ -136,16 +136,17 @@ impl Follower {
     /// Applies the entries that are committed and equal the primary's.
     fn apply(
         &self,
+        env: &ReplicaEnv,
         state: &mut ReplicaState,
         mut receiver: Option<&mut Receiver>,
         effects: &mut Vec<Effect>,
     ) {
-        while let Some(entry) = state.tail.pop(self.commit_point()) {
-            state.apply(&entry);
+        while let Some(mut entry) = state.tail.pop(self.commit_point()) {
+            state.apply(&mut entry);
             if let Some(receiver) = &mut receiver {
                 receiver.note(&entry);
             }
-            effects.push(Effect::Publish(entry));
+            state.publish(env, effects);
         }
     }
 
@@ -276,7 +277,7 @@ impl Learner {
                 };
                 if let Some(at) = Receiver::compared_at(&part) {
                     self.follower.committed = self.follower.committed.max(at);
-                    self.follower.apply(state, Some(receiver), effects);
+                    self.follower.apply(env, state, Some(receiver), effects);
                 }
                 if let Some(mut verdict) = receiver.take(number, part, state) {
                     if verdict == Verdict::Taken
@@ -294,7 +295,7 @@ impl Learner {
             body => {
                 if self.receiver.is_some() {
                     self.follower.take(body, state);
-                    self.follower.apply(state, self.receiver.as_mut(), effects);
+                    self.follower.apply(env, state, self.receiver.as_mut(), effects);
                 }
             }
         }

@@ -46,7 +46,7 @@ pub use timing::Timing;
 pub use verification::Standing;
 
 pub(super) use anti_entropy::{AntiEntropy, Comparison};
-pub(super) use fill::{Receiver, share_rows};
+pub(super) use fill::Receiver;
 pub(super) use follow::{Follower, Learner};
 pub(super) use lease::Lease;
 pub(super) use membership::Membership;

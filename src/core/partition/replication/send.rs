@@ -170,7 +170,7 @@ fn next_entries(state: &ReplicaState, seq: Seq) -> Option<(Position, Vec<Arc<Ent
             break;
         }
         bytes += entry.payload();
-        entries.push(entry.clone());
+        entries.push(entry);
     }
     Some((state.position_at(seq)?, entries))
 }

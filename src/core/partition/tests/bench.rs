@@ -339,6 +339,7 @@ pub(crate) fn line(effect: &Effect) -> String {
         Effect::Exchange { to, message } => format!("tell {to} {}", exchange_line(message)),
         Effect::Incident(_, incident) => format!("{incident:?}"),
         Effect::Propose { epoch, change, .. } => format!("propose {change:?} at {epoch}"),
+        Effect::Grown { added, .. } => format!("grown by {added}"),
         Effect::Fill(kind) => kind.name().to_owned(),
         Effect::Served(served) => format!("served {:?}", served.by),
         Effect::Decided(Decided { decider, index, .. }) => {

@@ -152,6 +152,7 @@ impl Reference {
                 | Effect::Differ(_)
                 | Effect::ReadLog { .. }
                 | Effect::Fill(_)
+                | Effect::Grown { .. }
                 | Effect::Exchange { .. }
                 | Effect::Incident(..)
                 | Effect::Decided(_)

@@ -42,13 +42,7 @@ impl Restarted {
             ReplicaState::new(configuration.first_position(), Writer::new(me.join, EPOCH, 7), &limits);
         for &position in tail {
             let (time, view) = (Timestamp(0), CatalogVersion::default());
-            state.tail.push(Arc::new(Entry {
-                position,
-                time,
-                view,
-                answered: None,
-                changes: Default::default(),
-            }));
+            state.tail.push(Entry { position, time, view, answered: None, changes: Default::default() });
         }
         let (configuration, timing) = (Arc::new(configuration), Timing::default());
         let setup = Setup {

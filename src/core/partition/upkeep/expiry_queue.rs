@@ -24,11 +24,14 @@ pub(crate) struct ExpiryQueue {
 }
 
 impl ExpiryQueue {
-    /// Records that a row's expiry has changed. `is_current` tells stale items from others when there are too
-    /// many.
-    pub(crate) fn change(&mut self, had: bool, due: Option<Due>, is_current: impl Fn(&Due) -> bool) {
-        self.rows = self.rows + usize::from(due.is_some()) - usize::from(had).min(self.rows);
-        let Some(due) = due else { return };
+    /// Records that a row with an expiry is replaced or removed.
+    pub(crate) fn forget_one(&mut self) {
+        self.rows = self.rows.saturating_sub(1);
+    }
+
+    /// Adds a row. `is_current` tells stale items from others when there are too many.
+    pub(crate) fn push(&mut self, due: Due, is_current: impl Fn(&Due) -> bool) {
+        self.rows += 1;
         self.queue.push(Reverse(due));
         if self.queue.len() > 2 * self.rows + SLACK {
             let mut items = std::mem::take(&mut self.queue).into_vec();
@@ -77,7 +80,7 @@ mod tests {
     fn soonest_first_and_not_before_time() {
         let mut expiry = ExpiryQueue::default();
         for (at, key) in [(30, 1), (10, 2), (20, 3)] {
-            expiry.change(false, Some(due(at, key)), |_| true);
+            expiry.push(due(at, key), |_| true);
         }
         assert_eq!(expiry.next(), Some(Timestamp(10)));
         assert_eq!(expiry.pop(Timestamp(9)), None);
@@ -89,8 +92,9 @@ mod tests {
     #[test]
     fn updates_that_keep_the_expiry_do_not_fill_the_queue() {
         let mut expiry = ExpiryQueue::default();
-        for update in 0..5_000 {
-            expiry.change(update > 0, Some(due(7, 1)), |_| true);
+        for _ in 0..5_000 {
+            expiry.forget_one();
+            expiry.push(due(7, 1), |_| true);
         }
         assert!(expiry.queue.len() <= SLACK + 2, "{}", expiry.queue.len());
     }
@@ -99,7 +103,8 @@ mod tests {
     fn a_row_written_again_and_again_does_not_fill_the_queue() {
         let mut expiry = ExpiryQueue::default();
         for at in 0..100_000 {
-            expiry.change(at > 0, Some(due(at, 1)), |due| due.at == Timestamp(at));
+            expiry.forget_one();
+            expiry.push(due(at, 1), |due| due.at == Timestamp(at));
         }
         assert!(expiry.queue.len() <= SLACK + 2, "{}", expiry.queue.len());
         assert_eq!(expiry.rows, 1);

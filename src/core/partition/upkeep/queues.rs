@@ -66,7 +66,7 @@ impl Maintenance {
             }
             let Some(key) = key_of(record) else { return };
             if let Some(at) = record.expires_at().filter(|_| !Mutant::ForgetsExpiry.is_on()) {
-                queues.expiry.change(false, Some(Due { at, map, key: key.clone() }), |_| true);
+                queues.expiry.push(Due { at, map, key: key.clone() }, |_| true);
             }
             if record.unscored() && !Mutant::ForgetsDebts.is_on() {
                 queues.rescoring.enqueue((map, key), record.row_version(), now_us);
@@ -99,20 +99,27 @@ impl Maintenance {
         }
     }
 
-    /// Updates the expiry queue for a change that was committed.
+    /// Updates the expiry queue for the row that a committed change is about to replace.
+    pub(crate) fn note_replaced(&mut self, change: &Change) {
+        if change.row().and_then(|(_, old, _)| old?.expires_at()).is_some() {
+            self.expiry.forget_one();
+        }
+    }
+
+    /// Updates the expiry queue for a change that was applied.
     pub(crate) fn note_expiry(&mut self, change: &Change, store: &Writer) {
         if let Change::Catalog(catalog) = change
             && !catalog.dropped.is_empty()
         {
             self.expiry.keep_maps(|map| !catalog.drops(map));
         }
-        let Some((map, old, new)) = change.row() else { return };
-        let had = old.and_then(Record::expires_at).is_some();
-        let due = new.and_then(|new| Some(Due { at: new.expires_at()?, map, key: key_of(new)? }));
-        if !had && due.is_none() {
-            return;
+        if let Some((map, _, Some(new))) = change.row()
+            && let Some(at) = new.expires_at()
+            && let Some(key) = key_of(new)
+        {
+            self.expiry
+                .push(Due { at, map, key }, |due| expires_at(store, due.map, &due.key) == Some(due.at));
         }
-        self.expiry.change(had, due, |due| expires_at(store, due.map, &due.key) == Some(due.at));
     }
 }
 

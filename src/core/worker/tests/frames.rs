@@ -20,6 +20,7 @@ fn worker() -> Worker {
         partitions: PARTITIONS,
         limits: Limits::default(),
         timing: Timing::default(),
+        reports_commits: false,
         feed_steps: u64::MAX,
         seed: 0,
     });

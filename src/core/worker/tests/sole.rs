@@ -21,6 +21,7 @@ pub(super) fn sole_holder(maps: &Catalog, limits: Limits) -> Worker {
         limits,
         timing: Timing::default(),
         seed: 0,
+        reports_commits: true,
         feed_steps: u64::MAX,
     });
     let sole = Configuration::sole(Generation(1), Epoch(1), Replica { join: JoinId(1), node: NodeId(1) });

@@ -162,6 +162,7 @@ impl Process {
             partitions,
             limits,
             timing,
+            reports_commits: true,
             feed_steps: FEED_STEPS,
             seed: 0,
         };
@@ -375,7 +376,10 @@ impl Process {
                     if let Some(copy) = self.worker.dormant(proposed.partition) {
                         out.push(Out::Offered(
                             proposed.partition,
-                            OfferedLog { committed: copy.committed(), tail: copy.tail().cloned().collect() },
+                            OfferedLog {
+                                committed: copy.committed(),
+                                tail: copy.tail().cloned().map(Arc::new).collect(),
+                            },
                         ));
                     }
                     self.proposals.add(proposed);

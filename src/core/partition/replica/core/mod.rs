@@ -80,6 +80,7 @@ impl Core {
             configuration,
             limits,
             timing,
+            publishes: true,
             latest: Arc::default(),
             granted_until_us,
             control_lease_us: 0,
@@ -147,6 +148,11 @@ impl Core {
             Some(mut primary) => primary.handle(input, effects),
             None => self.decline(&input, effects),
         }
+    }
+
+    /// Turns [`Effect::Publish`] on or off. It is on at first, and costs the unpacking of each entry.
+    pub fn set_publishing(&mut self, is_on: bool) {
+        self.env.publishes = is_on;
     }
 
     /// Has a primary that serves remove rows of a cache, in one entry. Other replicas remove none.

@@ -19,7 +19,7 @@
 //! removal, and its successor has another join id. A new primary starts the fill from the beginning.
 
 mod receive;
-mod rewind;
+
 mod send;
 mod shipping;
 mod snapshot;
@@ -35,7 +35,7 @@ use crate::{
 };
 
 pub(crate) use receive::Receiver;
-pub(crate) use rewind::share_rows;
+
 pub(super) use send::Sender;
 pub(super) use shipping::Shipment;
 pub use snapshot::Snapshot;

@@ -72,7 +72,7 @@ impl Receiver {
             Part::Sessions(_) if Mutant::CopyLacksAnswers.is_on() => {}
             Part::Ended(sessions) => sessions.into_iter().for_each(|session| state.sessions.end(session)),
             Part::Sessions(copies) => copies.into_iter().for_each(|copy| state.sessions.merge(copy)),
-            Part::Log { floor, entries } => state.log.prepend(floor, &entries),
+            Part::Log { floor, entries } => state.log.prepend(floor, &entries, &state.store),
             Part::Check { at, checksum } => {
                 if at != state.committed() {
                     return Some(Verdict::Missed);

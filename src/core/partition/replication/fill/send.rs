@@ -261,7 +261,7 @@ impl Sender {
             _ => return,
         };
         let missing = entries.partition_point(|entry| entry.position.seq <= state.log.floor().seq);
-        state.log.prepend(has, &entries[..missing]);
+        state.log.prepend(has, &entries[..missing], &state.store);
         match state.log.after(has).is_ok() {
             true => self.stage = Stage::Resume(has),
             false => self.begin_shipping(state),
@@ -339,7 +339,7 @@ fn log_part(state: &ReplicaState, upto: Seq) -> Option<(Seq, Part)> {
             break;
         }
         bytes += entry.payload();
-        entries.push(entry.clone());
+        entries.push(entry);
     }
     entries.reverse();
     let before = Seq(entries.first()?.position.seq.0 - 1);

@@ -86,7 +86,7 @@ impl Shipper {
                 break;
             }
             bytes += entry.payload();
-            entries.push(entry.clone());
+            entries.push(entry);
         }
         Some(self.ship(after, entries))
     }
@@ -171,12 +171,12 @@ mod tests {
     fn shipping_ends_although_rows_are_written_during_every_round_trip() {
         let mut bench = Bench::of(1, Limits { log_entries: 8, ..Limits::default() });
         // The log on disk: all entries from the first on.
-        let mut disk: Vec<_> = bench.core.state.log.after_seq(Seq(0)).unwrap().cloned().collect();
+        let mut disk: Vec<_> = bench.core.state.log.after_seq(Seq(0)).unwrap().collect();
         let mut write = |bench: &mut Bench, rows| {
             for _ in 0..rows {
                 let before = bench.core.state.committed().seq;
                 bench.request(put(1, "a", "b"));
-                disk.extend(bench.core.state.log.after_seq(before).unwrap().cloned());
+                disk.extend(bench.core.state.log.after_seq(before).unwrap());
             }
             disk.clone()
         };

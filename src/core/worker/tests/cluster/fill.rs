@@ -44,7 +44,7 @@ fn a_learner_gets_rows_answers_and_the_log() {
     cluster.assert_equal();
     let log = |cluster: &mut Cluster, node| {
         let core = cluster.core(node);
-        core.log().after(core.log().floor()).unwrap().cloned().collect::<Vec<_>>()
+        core.log().upto(core.position().seq).collect::<Vec<_>>()
     };
     assert_eq!(log(&mut cluster, 1), log(&mut cluster, 2));
     assert_eq!(log(&mut cluster, 2).len(), 4);
@@ -76,8 +76,9 @@ fn copy_rows(letter: &mut Letter) {
 }
 
 #[test]
-fn a_learner_keeps_each_version_of_a_row_once() {
-    let mut cluster = with_rows(&["a", "b", "a", "a"]);
+fn a_learner_keeps_each_version_of_a_long_row_once() {
+    let [a, b] = ["a", "b"].map(|key| key.repeat(200));
+    let mut cluster = with_rows(&[&a, &b, &a, &a]);
     while cluster.proposed.is_empty() {
         cluster.bag.iter_mut().for_each(copy_rows);
         cluster.deliver_if(|_| true);
@@ -85,8 +86,8 @@ fn a_learner_keeps_each_version_of_a_row_once() {
         cluster.pass(10_000);
     }
     let learner = cluster.core(2);
-    let entries = learner.log().after(learner.log().floor()).unwrap();
-    let logged = entries.flat_map(|entry| &entry.changes).filter_map(|change| change.row());
+    let entries: Vec<_> = learner.log().upto(learner.position().seq).collect();
+    let logged = entries.iter().flat_map(|entry| &entry.changes).filter_map(|change| change.row());
     let mut rows: Vec<Record> = logged.flat_map(|(_, old, new)| [old, new]).flatten().cloned().collect();
     for part in learner.snapshot().parts {
         if let Part::Rows { rows: stored, .. } = part {

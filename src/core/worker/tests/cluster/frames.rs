@@ -42,7 +42,10 @@ fn survive(cluster: &Cluster, seen: &mut BTreeSet<&'static str>) {
     for Letter { frame, .. } in &cluster.bag {
         let text = serde_json::to_string(frame).unwrap();
         assert_eq!(&serde_json::from_str::<Frame>(&text).unwrap(), frame, "{text}");
-        seen.extend(NAMES.iter().filter(|name| text.contains(&format!("\"{name}\""))));
+        let text = format!("{frame:?}");
+        seen.extend(
+            NAMES.iter().filter(|name| text.split(|c: char| !c.is_alphabetic()).any(|word| word == **name)),
+        );
     }
 }
 

@@ -129,6 +129,7 @@ fn started(node: NodeId, limits: Limits) -> Worker {
         partitions: 1,
         limits,
         timing: Timing::default(),
+        reports_commits: true,
         feed_steps: u64::MAX,
         seed: node.0,
     })

@@ -91,7 +91,7 @@ impl Chaos {
                 let rows = history.rows.iter().filter(|((of, _), _)| *of == map).count();
                 assert_eq!(reader.len(map), Ok(rows));
             }
-            let kept = core.log().after(core.log().floor()).unwrap();
+            let kept: Vec<_> = core.log().upto(core.position().seq).collect();
             let first = history.entries.len() - kept.len();
             assert!(kept.eq(&history.entries[first..]), "another log");
         }
