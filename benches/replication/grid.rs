@@ -5,12 +5,12 @@ use std::{mem, sync::Arc};
 use bincode::config::standard;
 use bytes::Bytes;
 use embergrid_base::types::{
-    Epoch, Generation, JoinId, Key, KeyRef, MapId, NodeId, Now, PartitionId, PlacementVersion, RequestId,
-    SessionId, Timestamp,
+    Epoch, Generation, Incarnation, JoinId, Key, KeyRef, MapId, NodeId, Now, PartitionId, PlacementVersion,
+    RequestId, SessionId, Timestamp,
 };
 use embergrid_core::{
     catalog::{Catalog, Command, Configuration, Founding, MapFile, Node, Replica},
-    partition::{Frame, Limits, Op, Origin, PutMode, Request, Timing, View},
+    partition::{Limits, Op, Origin, PutMode, Request, Timing, View},
     store::PREFETCH_BATCH,
     worker::{Effect, Input, Setup, Worker},
 };
@@ -110,13 +110,10 @@ impl Grid {
         for node in 0..NODES {
             let (worker, mut rest) = (&mut self.workers[node], self.arrived[node].as_slice());
             while !rest.is_empty() {
-                let (frames, length): (Vec<Frame>, _) =
+                let ((from, message), length) =
                     bincode::serde::borrow_decode_from_slice(rest, standard()).expect("a message");
                 rest = &rest[length..];
-                worker.prefetch_frames(&frames);
-                frames
-                    .into_iter()
-                    .for_each(|frame| worker.handle(now, Input::Frame(frame), &mut self.effects));
+                worker.handle(now, Input::Peer(from, message), &mut self.effects);
             }
             self.arrived[node].clear();
             self.end_tick(node);
@@ -129,9 +126,9 @@ impl Grid {
             worker.handle(now, Input::Tick, &mut self.effects);
         }
         worker.flush(now, &mut self.effects);
-        worker.send_frames(|to, _, frames| {
+        worker.send(|to, _, message| {
             let written = bincode::serde::encode_into_std_write(
-                frames.as_slice(),
+                (replica(node).node, message),
                 &mut self.sent[to.0 as usize - 1],
                 standard(),
             );
@@ -184,6 +181,7 @@ fn replica(node: usize) -> Replica {
 fn worker(node: usize) -> Worker {
     let mut worker = Worker::new(Setup {
         me: replica(node).node,
+        incarnation: Incarnation(1),
         number: 0,
         workers: 1,
         partitions: PARTITIONS,

@@ -169,6 +169,28 @@ mutants! {
     /// Rule 15: a grant lasts no longer than the lease.
     GrantsTooShort,
 
+    // Links.
+    /// Rule 86: a backup that adopts a configuration drops the entries that it has from a link.
+    DropsTailAtDetach,
+    /// Rule 87: an acknowledgement also counts for the partitions that it refuses.
+    AcknowledgesDetached,
+    /// Rule 87: the backups' worker goes on after a gap in a stream.
+    IgnoresStreamGaps,
+    /// Rule 88: a backup applies the entries that it has acknowledged, whatever the commit mark.
+    AppliesBeyondMark,
+    /// Rule 88: a partition that waits for another replica stays attached, and holds the commit mark back.
+    HoldsMarkForEver,
+    /// Rule 89: a backup that adopts a configuration does not refuse its partition, so echoes go on renewing the lease.
+    LeasesDetached,
+    /// Rule 89: a backup does not record the lease that its link's echo grants.
+    ForgetsLinkGrant,
+    /// Rule 89: a link counts as alive for as long as its node does, even if the worker or the stream hangs.
+    EchoesFromNode,
+    /// Rule 89: attached replicas are not compared.
+    ComparesOnlyDetached,
+    /// Rule 89: attached replicas that are idle do not log their commit point.
+    LogsCommitsOnlyDetached,
+
     // Moving.
     /// Rule 17: the copy overwrites rows that entries have written since, and checksums are not compared.
     CopyOverwrites,

@@ -79,3 +79,6 @@ pub use scores::{
 pub use upkeep::eviction::{Evicted, Eviction};
 pub use view::{Cutover, MapView, View, drift::NewLabel, redaction::redact_error};
 pub use write::invocation::{ProcessorOutput, ProcessorTask, RowEdit};
+
+pub(crate) use replica::packed::Packer;
+pub(crate) use replication::Attachment;

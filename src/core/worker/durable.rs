@@ -141,11 +141,11 @@ impl Worker {
     ) {
         let (unit, node) = (&mut self.units[at], self.setup.me);
         let partition = unit.partition;
-        self.due_us[at] = u64::MAX;
+        self.deadlines.set(at, u64::MAX);
         if let Some(change) = report(held, node, unit.dormant.as_deref()) {
             let Configuration { generation, epoch, .. } = *held;
             effects.push(Effect::Propose(Proposed { partition, generation, epoch, change }));
-            self.due_us[at] = now.mono_us + self.setup.timing.proposal_us;
+            self.deadlines.set(at, now.mono_us + self.setup.timing.proposal_us);
         } else if held.former_holder(node).is_none() && std::mem::take(&mut unit.is_on_disk) {
             effects.extend(unit.dormant.take().map(Effect::Free));
             self.writes.push((partition, DiskWrite::Discard));

@@ -16,8 +16,8 @@ use crate::{
 };
 use embergrid_base::types::{Error, NodeId, PartitionId, PlacementVersion};
 
-/// An action that the caller carries out for the worker. Frames for other nodes are not effects: see
-/// [`Worker::send_frames`](super::Worker::send_frames).
+/// An action that the caller carries out for the worker. Messages for other nodes are not effects: see
+/// [`Worker::send`](super::Worker::send).
 pub enum Effect {
     /// Answer a request.
     Reply {

@@ -1,11 +1,16 @@
-//! Frame coalescing: the frames of one tick for another node are sent in one message, where they fit.
+//! The messages between nodes. The frames of one tick for another node are sent in one message, where they fit.
 
 use std::vec::Drain;
 
+use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
-use crate::partition::{Body, Frame};
-use embergrid_base::types::NodeId;
+use super::{Effect, LinkMessage, Worker, WorkerId};
+use crate::{
+    partition::{Body, Frame, Input},
+    store::{PREFETCH_BATCH, PrefetchGuard},
+};
+use embergrid_base::types::{JoinId, NodeId, Now};
 
 /// Bytes of frames after which a message is full, about.
 const MESSAGE_BYTES: usize = 4 << 20;
@@ -17,6 +22,95 @@ pub enum Traffic {
     Replication,
     /// Parts of the copies that fill learners: large, and in no hurry.
     Fill,
+}
+
+/// A message from a worker to another node.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum PeerMessage {
+    /// Frames from this worker, each for the worker of its partition.
+    Frames(WorkerId, Vec<Frame>),
+    /// For the one worker that it names.
+    Link(Box<LinkMessage>),
+}
+
+impl PeerMessage {
+    /// Splits a message among the `workers` of the receiving node. `deliver` gets the number of a worker, and its part.
+    pub fn route(self, workers: usize, mut deliver: impl FnMut(usize, PeerMessage)) {
+        match self {
+            PeerMessage::Link(link) if usize::from(link.to) >= workers => {}
+            PeerMessage::Link(ref link) => deliver(link.to.into(), self),
+            PeerMessage::Frames(..) if workers == 1 => deliver(0, self),
+            PeerMessage::Frames(from, frames) => {
+                let mut by_worker = vec![Vec::new(); workers];
+                frames
+                    .into_iter()
+                    .for_each(|frame| by_worker[usize::from(frame.partition.0) % workers].push(frame));
+                for (worker, frames) in
+                    by_worker.into_iter().enumerate().filter(|(_, frames)| !frames.is_empty())
+                {
+                    deliver(worker, PeerMessage::Frames(from, frames));
+                }
+            }
+        }
+    }
+}
+
+impl Worker {
+    /// Hands out the messages of a tick. Those between partitions may be for this node. Keep those of one kind of traffic in order.
+    /// The caller may drop messages when its queues are full; the cores retransmit.
+    pub fn send(&mut self, mut send: impl FnMut(NodeId, Traffic, PeerMessage)) {
+        // The frames of a partition that was just detached continue from its entries in the batches.
+        self.send_links(|to, message| send(to, Traffic::Replication, PeerMessage::Link(Box::new(message))));
+        let from = self.id();
+        self.frames
+            .send(|to, traffic, frames| send(to, traffic, PeerMessage::Frames(from, frames.collect())));
+    }
+
+    pub(super) fn receive(
+        &mut self,
+        now: Now,
+        node: NodeId,
+        message: PeerMessage,
+        effects: &mut Vec<Effect>,
+    ) {
+        let (remote, mut frames) = match message {
+            PeerMessage::Link(message) => return self.handle_link(now, node, *message, effects),
+            PeerMessage::Frames(remote, frames) => (remote, frames.into_iter()),
+        };
+        // Only replicas need a link: the messages between partitions come from all workers.
+        if frames
+            .as_slice()
+            .iter()
+            .any(|frame| matches!(frame.body, Body::Prepared { .. } | Body::Lease { .. }))
+        {
+            self.open_link(node, remote);
+        }
+        while frames.len() > 0 {
+            self.prefetch_frames(&frames.as_slice()[..PREFETCH_BATCH.min(frames.len())]);
+            frames.by_ref().take(PREFETCH_BATCH).for_each(|frame| self.handle_frame(now, frame, effects));
+        }
+    }
+
+    pub(super) fn handle_frame(&mut self, now: Now, frame: Frame, effects: &mut Vec<Effect>) {
+        match frame.body {
+            Body::Exchange { from, message } => {
+                self.tell(now, frame.partition, Input::Exchange(from, message), effects)
+            }
+            _ if frame.to == JoinId::NOBODY => self.answer_survey(&frame),
+            _ => self.tell(now, frame.partition, Input::Frame(frame), effects),
+        }
+    }
+
+    /// Software prefetch for the records that these frames are about to read.
+    fn prefetch_frames(&self, frames: &[Frame]) {
+        let mut rows = SmallVec::<[_; 4 * PREFETCH_BATCH]>::new();
+        for frame in frames {
+            if let Some(core) = self.core(frame.partition) {
+                core.rows_of_frame(frame, |row| rows.push(row));
+            }
+        }
+        PrefetchGuard::load_all(rows.drain(..));
+    }
 }
 
 /// Frames on their way out, by destination. The buffers keep their capacity from tick to tick.

@@ -2,13 +2,13 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use super::{LogRead, Refused};
+use super::{LogRead, PeerMessage, Refused};
 use crate::{
     binding::Scores,
     catalog::Catalog,
     feed,
     partition::{
-        Entry, Frame, JobBatch, KeyLimit, Origin, ProcessorOutput, Receipt, Request, SourceBatch, Ticket,
+        Entry, JobBatch, KeyLimit, Origin, ProcessorOutput, Receipt, Request, SourceBatch, Ticket,
         UpdateBatch, View,
     },
 };
@@ -31,8 +31,8 @@ pub enum Input {
     Explained(PartitionId, Ticket, Result<String>),
     /// The result of an [`Effect::Score`](super::Effect::Score), under the ticket that came with it.
     Scored(PartitionId, Ticket, Result<Scores>),
-    /// A frame from a replica on another node, or from the primary of a partition on any node.
-    Frame(Frame),
+    /// This worker's [part](PeerMessage::route) of a message from a node, which may be its own.
+    Peer(NodeId, PeerMessage),
     /// A proposed configuration change will never take effect.
     Refused(Refused),
     /// A new placement of partitions. Replicas are started and dropped to match it.

@@ -6,31 +6,32 @@ use std::{
 };
 
 use super::{
-    Effect, Forward, Input, Primaries, Proposed, Refused, Traffic,
+    Effect, Forward, Input, Primaries, Proposed, Refused,
+    deadlines::Deadlines,
     durable::{LogRead, LogReader},
     eviction::Balances,
     frames::Frames,
     full_nodes::FullNodes,
+    link::Links,
     per_unit::BytesPerUnit,
-    unit::{Replica, Unit},
+    unit::{Unit, core_in},
 };
 use crate::{
     catalog::{Catalog, Configuration},
     expr::StepBudget,
     feed,
-    partition::{
-        self, Account, Body, Core, DiskWrite, Exchange, Frame, Limits, Origin, Request, Timing, View,
-    },
-    store::{PREFETCH_BATCH, PrefetchGuard},
+    partition::{self, Account, Core, DiskWrite, Exchange, Frame, Limits, Origin, Request, Timing, View},
+    store::PrefetchGuard,
 };
-use embergrid_base::types::{Error, JoinId, KeyUser, NodeId, Now, PartitionId};
-use smallvec::SmallVec;
+use embergrid_base::types::{Error, Incarnation, KeyUser, NodeId, Now, PartitionId};
 
 /// The parameters of a new worker.
 #[derive(Clone, Copy, Debug)]
 pub struct Setup {
     /// The node.
     pub me: NodeId,
+    /// This start of it.
+    pub incarnation: Incarnation,
     /// The worker's number on its node: it owns partition `number`, `number + workers`, and so on.
     pub number: usize,
     /// The number of workers that share the node's partitions.
@@ -54,7 +55,7 @@ pub struct Worker {
     pub(super) setup: Setup,
     pub(super) units: Vec<Unit>,
     /// By unit: when its core has to be woken.
-    pub(super) due_us: Vec<u64>,
+    pub(super) deadlines: Deadlines,
     pub(super) view: Arc<View>,
     /// The latest placement that this worker has received.
     pub(super) placement: Arc<Catalog>,
@@ -72,17 +73,18 @@ pub struct Worker {
     /// The writes of units that have lost their replica.
     pub(super) writes: Vec<(PartitionId, DiskWrite)>,
     pub(super) frames: Frames,
+    pub(super) links: Links,
     /// Units whose cores took an input in this tick.
     pub(super) touched: Vec<usize>,
     /// Units whose feeds have something to tell, in turn.
-    published: VecDeque<usize>,
+    pub(super) published: VecDeque<usize>,
     /// The remaining step budget of feeds in this tick.
-    feed_steps: StepBudget,
+    pub(super) feed_steps: StepBudget,
     /// The last tick was too short for all feeds.
-    has_feeds_left: bool,
+    pub(super) has_feeds_left: bool,
     /// Filled and emptied within a call; kept for their capacity.
     pub(super) from_core: Vec<partition::Effect>,
-    events: Vec<feed::Effect>,
+    pub(super) events: Vec<feed::Effect>,
 }
 
 impl Worker {
@@ -93,7 +95,7 @@ impl Worker {
             partitions.skip(setup.number).step_by(setup.workers).map(Unit::empty).collect();
         Worker {
             setup,
-            due_us: vec![u64::MAX; units.len()],
+            deadlines: Deadlines::new(units.len()),
             rows: BytesPerUnit::new(units.len()),
             keys: BytesPerUnit::new(units.len()),
             answers: BytesPerUnit::new(units.len()),
@@ -105,6 +107,7 @@ impl Worker {
             is_durable: false,
             writes: Vec::new(),
             frames: Frames::default(),
+            links: Links::default(),
             touched: Vec::new(),
             published: VecDeque::new(),
             feed_steps: StepBudget::new(setup.feed_steps),
@@ -138,13 +141,7 @@ impl Worker {
             Input::Scored(partition, ticket, result) => {
                 self.tell(now, partition, partition::Input::Scored { ticket, result }, effects);
             }
-            Input::Frame(Frame { partition, body: Body::Exchange { from, message }, .. }) => {
-                self.tell(now, partition, partition::Input::Exchange(from, message), effects);
-            }
-            Input::Frame(frame) if frame.to == JoinId::NOBODY => self.answer_survey(&frame),
-            Input::Frame(frame) => {
-                self.tell(now, frame.partition, partition::Input::Frame(frame), effects);
-            }
+            Input::Peer(node, message) => self.receive(now, node, message, effects),
             Input::Refused(Refused { partition, epoch, join }) => {
                 self.tell(now, partition, partition::Input::Refused { epoch, join }, effects);
             }
@@ -188,73 +185,47 @@ impl Worker {
         {
             self.feed_core(now, unit, partition::Input::EvictAnswers, effects);
         }
-        let mut touched = std::mem::take(&mut self.touched);
-        for unit in touched.drain(..) {
-            self.units[unit].is_touched = false;
-            let Some(replica) = &mut self.units[unit].replica else { continue };
-            if replica.core.is_to_flush() {
-                replica.core.flush(now, &mut self.from_core);
-            }
-            self.due_us[unit] = replica.core.next_deadline().unwrap_or(u64::MAX);
-            self.rows.note(unit, replica.core.row_bytes());
-            self.keys.note(unit, replica.core.key_bytes());
-            if replica.publish_commits() {
-                self.published.push_back(unit);
-            }
-            let is_led = replica.core.is_serving();
-            self.answers.note(unit, if is_led { replica.core.answer_bytes() as u64 } else { 0 });
+        self.flush_links(now, effects);
+        // A unit that is detached in its flush is touched again.
+        let mut flushed = 0;
+        while let Some(&unit) = self.touched.get(flushed) {
+            self.flush_unit(now, unit, effects);
+            flushed += 1;
+        }
+        self.touched.clear();
+    }
+
+    fn flush_unit(&mut self, now: Now, unit: usize, effects: &mut Vec<Effect>) {
+        self.units[unit].is_touched = false;
+        self.attach(now, unit);
+        if let Some(replica) = self.units[unit].replica.as_mut().filter(|replica| replica.core.is_to_flush())
+        {
+            replica.core.flush(now, &mut self.from_core);
             self.perform(unit, effects);
         }
-        self.touched = touched;
-    }
-
-    /// Hands out the frames for each node, coalesced into messages. Those between partitions may be for this node. The caller
-    /// may drop messages when its queues are full; the cores retransmit.
-    pub fn send_frames(&mut self, send: impl FnMut(NodeId, Traffic, std::vec::Drain<'_, Frame>)) {
-        self.frames.send(send);
-    }
-
-    /// Tells subscribers what was committed in this tick, as far as its step budget goes.
-    pub fn serve_feeds(&mut self, effects: &mut Vec<Effect>) {
-        while !self.feed_steps.is_exhausted()
-            && let Some(unit) = self.published.pop_front()
-        {
-            if let Some(replica) = &mut self.units[unit].replica {
-                replica.serve_feed(&self.feed_steps, &mut self.events);
-            }
-            self.pass_events(unit, effects);
+        self.stream(now, unit);
+        let Some(replica) = &mut self.units[unit].replica else { return };
+        self.deadlines.set(unit, replica.core.next_deadline().unwrap_or(u64::MAX));
+        self.rows.note(unit, replica.core.row_bytes());
+        self.keys.note(unit, replica.core.key_bytes());
+        if replica.publish_commits() {
+            self.published.push_back(unit);
         }
-        self.feed_steps = StepBudget::new(self.setup.feed_steps);
-        self.has_feeds_left = !self.published.is_empty();
-    }
-
-    /// Whether the last tick was too short to tell subscribers everything. The next one may come at once, after others had their
-    /// turn.
-    pub fn has_feeds_left(&self) -> bool {
-        self.has_feeds_left
+        let is_led = replica.core.is_serving();
+        self.answers.note(unit, if is_led { replica.core.answer_bytes() as u64 } else { 0 });
     }
 
     /// When to hand in [`Input::Tick`] at the latest, on the clock of `mono_us`; `u64::MAX` if nothing is due. Feeds that are left
     /// are another matter: see [`Worker::has_feeds_left`].
     pub fn next_deadline(&self) -> u64 {
-        self.due_us.iter().copied().chain(self.balances.next_deadline()).min().unwrap_or(u64::MAX)
+        let eviction_us = self.balances.next_deadline().unwrap_or(u64::MAX);
+        self.deadlines.earliest().min(self.links.next_deadline()).min(eviction_us)
     }
 
     /// Software prefetch for the rows of requests that are about to be handled.
     pub fn prefetch<'a>(&self, requests: impl Iterator<Item = (PartitionId, &'a Request)>) {
         let rows = requests.filter_map(|(partition, request)| self.core(partition)?.row_of_request(request));
         PrefetchGuard::load_all(rows);
-    }
-
-    /// Software prefetch for the records that these frames are about to read or commit.
-    pub fn prefetch_frames(&self, frames: &[Frame]) {
-        let mut rows = SmallVec::<[_; 4 * PREFETCH_BATCH]>::new();
-        for frame in frames {
-            if let Some(core) = self.core(frame.partition) {
-                core.rows_of_frame(frame, |row| rows.push(row));
-            }
-        }
-        PrefetchGuard::load_all(rows.drain(..));
     }
 
     /// The bytes of all rows that this worker holds, with those of idempotency keys.
@@ -279,8 +250,7 @@ impl Worker {
 
     /// The replica of a partition, if this worker holds one.
     pub fn core(&self, partition: PartitionId) -> Option<&Core> {
-        let unit = self.unit(partition)?;
-        self.units[unit].replica.as_ref().map(|replica| &replica.core)
+        core_in(&self.units, self.setup.workers, partition)
     }
 
     /// The catalog that the replicas go by.
@@ -351,7 +321,7 @@ impl Worker {
     /// Wakes the cores whose deadline has come.
     fn wake(&mut self, now: Now, effects: &mut Vec<Effect>) {
         for unit in 0..self.units.len() {
-            if self.due_us[unit] > now.mono_us {
+            if self.deadlines.get(unit) > now.mono_us {
                 continue;
             }
             if self.units[unit].replica.is_some() {
@@ -375,7 +345,30 @@ impl Worker {
         if !is_read {
             self.touch(unit);
         }
-        self.perform(unit, effects);
+        if !self.from_core.is_empty() {
+            self.perform(unit, effects);
+        }
+    }
+
+    /// Runs a step of a link on the core of a partition, if there is one. Its unit is flushed only after a commit, or for a write to disk.
+    #[inline]
+    pub(super) fn with_core<T>(
+        &mut self,
+        partition: PartitionId,
+        effects: &mut Vec<Effect>,
+        step: impl FnOnce(&mut Core, &mut Vec<partition::Effect>) -> T,
+    ) -> Option<T> {
+        let unit = self.unit(partition)?;
+        let core = &mut self.units[unit].replica.as_mut()?.core;
+        let committed = core.position().seq;
+        let result = step(core, &mut self.from_core);
+        if core.position().seq != committed || (self.is_durable && core.has_writes()) {
+            self.touch(unit);
+        }
+        if !self.from_core.is_empty() {
+            self.perform(unit, effects);
+        }
+        Some(result)
     }
 
     /// Has a unit flushed at the end of the tick.
@@ -444,68 +437,11 @@ impl Worker {
         }
     }
 
-    pub(super) fn handle_feed(
-        &mut self,
-        now: Now,
-        partition: PartitionId,
-        input: feed::Input,
-        effects: &mut Vec<Effect>,
-    ) {
-        let elsewhere = || Primaries::elsewhere(partition, primary_of(&self.placement, partition));
-        let Some(unit) = self.unit(partition) else { return };
-        // If other feeds are waiting for their turn, this one queues behind them.
-        let none = StepBudget::new(0);
-        let steps = if self.has_feeds_left { &none } else { &self.feed_steps };
-        match (&mut self.units[unit].replica, input) {
-            (Some(replica), input) => {
-                replica.handle_feed(input, now.mono_us, elsewhere, steps, &mut self.events);
-            }
-            (None, feed::Input::Subscribe { id, .. }) => {
-                self.events.push(feed::Effect::End { to: id, error: elsewhere() });
-            }
-            (None, _) => {}
-        }
-        self.pass_events(unit, effects);
-    }
-
-    fn bookmark(&mut self, now: Now, effects: &mut Vec<Effect>) {
-        for unit in 0..self.units.len() {
-            let partition = self.units[unit].partition;
-            if self.units[unit].replica.as_ref().is_some_and(Replica::has_subscribers) {
-                self.handle_feed(now, partition, feed::Input::Bookmark, effects);
-            }
-        }
-    }
-
-    /// Ends the subscriptions to a partition that is led here no longer.
-    pub(super) fn close_feed(&mut self, unit: usize, effects: &mut Vec<Effect>) {
-        let elsewhere = self.elsewhere(self.units[unit].partition);
-        if let Some(replica) = self.units[unit].replica.as_mut().filter(|replica| replica.has_subscribers()) {
-            replica.close_feed(&elsewhere, &mut self.events);
-            self.pass_events(unit, effects);
-        }
-    }
-
-    fn pass_events(&mut self, unit: usize, effects: &mut Vec<Effect>) {
-        let Unit { partition, replica, .. } = &mut self.units[unit];
-        effects.extend(self.events.drain(..).map(|event| Effect::Feed(*partition, event)));
-        for (id, range) in replica.iter_mut().flat_map(|replica| replica.feed.take_reads()) {
-            effects.push(Effect::ReadLog(LogRead {
-                partition: *partition,
-                range,
-                reader: LogReader::Subscriber(id),
-            }));
-        }
-        if replica.as_mut().is_some_and(Replica::publish_rest) {
-            self.published.push_back(unit);
-        }
-    }
-
-    fn elsewhere(&self, partition: PartitionId) -> Error {
+    pub(super) fn elsewhere(&self, partition: PartitionId) -> Error {
         Primaries::elsewhere(partition, primary_of(&self.placement, partition))
     }
 }
 
-fn primary_of(placement: &Catalog, partition: PartitionId) -> Option<NodeId> {
+pub(super) fn primary_of(placement: &Catalog, partition: PartitionId) -> Option<NodeId> {
     placement.configuration(partition).and_then(Configuration::primary_node)
 }

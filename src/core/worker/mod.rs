@@ -4,7 +4,7 @@
 //! simulator's scheduler):
 //!
 //! - [`Worker`]: owns a share of the partitions. It feeds their cores, starts and drops replicas as the placement says, serves
-//!   subscriptions, and coalesces the frames for each node;
+//!   subscriptions, and replicates their entries over one link to each other worker;
 //! - [`Supervision`](supervision::Supervision): connects the node's failure detector with its workers and its peers;
 //! - [`Proposals`]: batches the configuration changes that the node's primaries propose.
 //!
@@ -13,7 +13,7 @@
 //! 1. [`Worker::handle`], once for each message; scores that are there at once are handed back before the tick ends;
 //!    so are the receipts for [`Worker::take_writes`];
 //! 2. [`Worker::flush`]: caches are evicted on full nodes, and the cores that took part append what they have to send;
-//! 3. [`Worker::send_frames`]: one message for each node, where it fits;
+//! 3. [`Worker::send`]: one message for each link, and one with the frames for each node;
 //! 4. [`Worker::serve_feeds`]: subscribers hear of what was committed, as far as the tick's step budget goes.
 //!
 //! Architecture invariants:
@@ -22,12 +22,15 @@
 //! - A placement reaches the workers before any lease that was granted by it.
 //! - Nothing here waits: what is lost on its way is repeated by the cores.
 
+mod deadlines;
 mod durable;
 mod effect;
 mod eviction;
+mod feeds;
 mod frames;
 mod full_nodes;
 mod input;
+mod link;
 mod machine;
 mod memory;
 mod per_unit;
@@ -43,8 +46,9 @@ mod unit;
 
 pub use durable::LogRead;
 pub use effect::{Effect, Forward};
-pub use frames::Traffic;
+pub use frames::{PeerMessage, Traffic};
 pub use input::Input;
+pub use link::{LinkMessage, WorkerId};
 pub use machine::{Setup, Worker};
 pub use memory::{MemoryGauge, Sample};
 pub use primaries::Primaries;

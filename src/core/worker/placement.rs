@@ -21,6 +21,7 @@ impl Worker {
                 }
             }
         }
+        self.links.keep_nodes(|node| catalog.member(node).is_some());
     }
 
     fn configure(&mut self, now: Now, unit: usize, configuration: &Configuration, effects: &mut Vec<Effect>) {
@@ -35,6 +36,7 @@ impl Worker {
         }
         let configuration = Arc::new(configuration.clone());
         if let Some(join) = held.map(|replica| replica.join) {
+            self.leave_links(self.units[unit].partition);
             // It is told even if it is dropped next: requests that wait in it are refused or forwarded.
             self.feed_core(now, unit, Input::Configuration(configuration.clone()), effects);
             if mine != Some(join) {
@@ -85,7 +87,7 @@ impl Worker {
         if let Some(replica) = self.units[unit].replica.take() {
             self.retain(unit, Box::new(replica.core.into_dormant()), effects);
         }
-        self.due_us[unit] = u64::MAX;
+        self.deadlines.set(unit, u64::MAX);
         self.rows.note(unit, 0);
         self.keys.note(unit, 0);
         self.answers.note(unit, 0);

@@ -99,3 +99,10 @@ impl Unit {
         Unit { partition, replica: None, dormant: None, is_on_disk: false, is_touched: false }
     }
 }
+
+/// The replica of a partition among the units of one of so many workers.
+#[inline]
+pub(super) fn core_in(units: &[Unit], workers: usize, partition: PartitionId) -> Option<&Core> {
+    let unit = units.get(usize::from(partition.0) / workers).filter(|unit| unit.partition == partition)?;
+    Some(&unit.replica.as_ref()?.core)
+}

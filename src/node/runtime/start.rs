@@ -246,6 +246,7 @@ async fn start_workers(
 
     let setup = worker::Setup {
         me: started.node,
+        incarnation: started.incarnation,
         number: 0,
         workers,
         partitions,

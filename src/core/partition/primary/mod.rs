@@ -136,10 +136,7 @@ impl PrimaryState {
                 earliest([Some(hand_over.next_us()), self.maintenance.outbox.next_due_us(&self.phase)])
             }
         };
-        let peers = &self.peers.all;
-        let heartbeat = (!peers.is_empty()).then_some(self.peers.heartbeat_at_us);
-        let peers = peers.iter().filter_map(|peer| peer.next_us(now_us, &env.timing)).min();
-        earliest([own, heartbeat, peers, self.deferred.next_deadline_us()])
+        earliest([own, self.peers.next_us(now_us, &env.timing), self.deferred.next_deadline_us()])
     }
 
     fn next_due_us(&self, env: &ReplicaEnv, state: &ReplicaState) -> Option<u64> {
@@ -313,7 +310,7 @@ impl Primary<'_> {
         if self.primary.has_deliveries() {
             self.exchanges().fold_deliveries(effects);
         }
-        if self.primary.peers.all.is_empty() {
+        if !self.primary.peers.is_one_detached() {
             return;
         }
         self.membership().propose_changes(effects);
@@ -384,7 +381,7 @@ impl Primary<'_> {
         Membership { log: self.log() }
     }
 
-    fn anti_entropy(&mut self) -> AntiEntropy<'_> {
+    pub(crate) fn anti_entropy(&mut self) -> AntiEntropy<'_> {
         let PrimaryState { phase, peers, comparison, .. } = &mut *self.primary;
         AntiEntropy { env: self.env, state: self.state, phase, peers, comparison }
     }

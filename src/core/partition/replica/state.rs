@@ -1,11 +1,12 @@
 //! The replicated state: rows, log and session records. Every replica has it, whatever its role.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use embergrid_base::types::{CatalogVersion, JoinId, Position, Seq, SessionId, Timestamp};
 
 use super::{
     env::ReplicaEnv,
+    packed::PackedEntry,
     persistence::{Mode, Persistence},
     sessions::Sessions,
     tail::Tail,
@@ -81,7 +82,7 @@ impl ReplicaState {
 
     /// The last entry's position, committed or not.
     pub(crate) fn end(&self) -> Position {
-        self.tail.last().map_or(self.log.last(), |entry| entry.position)
+        self.tail.end().unwrap_or(self.log.last())
     }
 
     /// The position of an entry, if the log still has it.
@@ -145,6 +146,45 @@ impl ReplicaState {
         }
         self.apply_rows(entry);
         self.apply_answer(entry.answered.as_ref(), entry.time);
+    }
+
+    /// The same for an entry from a link, which may lack the row that it replaces. None if it is malformed.
+    #[inline]
+    pub(crate) fn apply_packed(&mut self, packed: &PackedEntry) -> Option<()> {
+        let ReplicaState { store, log, .. } = self;
+        let Some(put) = packed.view().as_put() else {
+            let mut entry = packed.view().unpack_over(|map, key| store.find(map, store.hash(key), key))?;
+            self.apply(&mut entry);
+            return Some(());
+        };
+        log.push_put(&put);
+        store.put_ref(put.map, store.hash(put.row.key()), put.row, |old| {
+            if put.replaces {
+                log.push_replaced(put.map, old);
+            }
+        });
+        self.apply_answer(put.answered.as_ref(), put.time);
+        Some(())
+    }
+
+    /// The uncommitted entries, each with the row that it will replace. They end before one that is malformed.
+    pub(crate) fn uncommitted(&self) -> Vec<Entry> {
+        let mut entries: Vec<Entry> = self.tail.iter().cloned().collect();
+        let (mut written, mut seen) = (BTreeMap::new(), 0);
+        for packed in &self.tail.packed {
+            let rows = entries[seen..].iter().flat_map(|entry| &entry.changes).filter_map(Change::row);
+            written.extend(rows.filter_map(|(map, _, new)| Some(((map, new?.key().to_vec()), new?.clone()))));
+            seen = entries.len();
+            let latest = |map, key: &[u8]| {
+                written
+                    .get(&(map, key.to_vec()))
+                    .cloned()
+                    .or_else(|| self.store.find(map, self.store.hash(key), key))
+            };
+            let Some(entry) = packed.view().unpack_over(latest) else { break };
+            entries.push(entry);
+        }
+        entries
     }
 
     /// Publishes the entry that was just applied, if anybody looks at it, and then trims the log.

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use embergrid_base::types::{Position, Seq};
 
+use super::packed::PackedEntry;
 use crate::partition::Entry;
 
 /// Entries that have a seq and are not committed, without gaps. Every replica has them; only the primary
@@ -11,11 +12,18 @@ use crate::partition::Entry;
 #[derive(Debug, Default)]
 pub(crate) struct Tail {
     entries: VecDeque<Entry>,
+    /// At a backup, the entries after those, as a link has brought them. Only [`Tail::is_empty`] and [`Tail::end`] count them.
+    pub(crate) packed: VecDeque<PackedEntry>,
 }
 
 impl Tail {
     pub(crate) fn is_empty(&self) -> bool {
-        self.entries.is_empty()
+        self.entries.is_empty() && self.packed.is_empty()
+    }
+
+    /// The position of the last entry.
+    pub(crate) fn end(&self) -> Option<Position> {
+        self.packed.back().map(PackedEntry::position).or_else(|| Some(self.last()?.position))
     }
 
     pub(crate) fn last(&self) -> Option<&Entry> {

@@ -10,8 +10,8 @@ use embergrid_base::{
 
 use super::{Body, FillKind, Part, Receiver, Verdict, anti_entropy, fill::Shipment};
 use crate::partition::{
-    Effect, Entry,
-    replica::{env::ReplicaEnv, log::is_unbroken, state::ReplicaState},
+    Effect, Entry, PackedEntry,
+    replica::{env::ReplicaEnv, log::is_unbroken, state::ReplicaState, tail::push_back},
 };
 
 /// Follows the primary's log.
@@ -127,6 +127,54 @@ impl Follower {
         state.tail.push(entry);
     }
 
+    /// Whether the log is known to equal the primary's up to this entry, and no further.
+    pub(super) fn matches(&self, seq: Seq) -> bool {
+        self.matched == seq
+    }
+
+    /// Appends the next entry from a link. Any beyond `matched` are of earlier epochs, and are truncated.
+    #[inline]
+    pub(super) fn append_packed(&mut self, entry: PackedEntry, state: &mut ReplicaState) {
+        self.matched = entry.position().seq;
+        if state.tail.at(self.matched).is_some() {
+            state.tail.truncate(self.matched);
+            state.persistence.truncate(self.matched);
+        }
+        if state.persistence.is_logging() {
+            state.persistence.append(entry.clone(), self.committed);
+        }
+        push_back(&mut state.tail.packed, entry);
+    }
+
+    /// Applies the entries up to one that a link's commit mark has passed. None if one of them is malformed.
+    #[inline]
+    pub(super) fn apply_upto(
+        &mut self,
+        seq: Seq,
+        env: &ReplicaEnv,
+        state: &mut ReplicaState,
+        effects: &mut Vec<Effect>,
+    ) -> Option<()> {
+        self.committed = self.committed.max(seq);
+        if state.tail.last().is_some() {
+            self.apply(env, state, None, effects);
+        }
+        while let Some(entry) = state.tail.packed.pop_front_if(|entry| entry.position().seq <= seq) {
+            state.apply_packed(&entry)?;
+            state.publish(env, effects);
+        }
+        Some(())
+    }
+
+    /// The last entry that may be acknowledged (rule 37).
+    pub(super) fn logged(&self, state: &ReplicaState) -> Seq {
+        if Mutant::AcknowledgesUnlogged.is_on() {
+            self.matched
+        } else {
+            state.persistence.logged(self.matched)
+        }
+    }
+
     /// The primary has told its commit point outside of a frame with entries.
     fn note_committed(&mut self, committed: Seq) {
         self.committed = self.committed.max(committed);
@@ -159,11 +207,7 @@ impl Follower {
 
     /// Sends what is due to the primary, once a tick.
     pub(crate) fn flush(&mut self, env: &ReplicaEnv, state: &ReplicaState, effects: &mut Vec<Effect>) {
-        let upto = if Mutant::AcknowledgesUnlogged.is_on() {
-            self.matched
-        } else {
-            state.persistence.logged(self.matched)
-        };
+        let upto = self.logged(state);
         if self.is_ack_due && (upto == self.matched || upto > self.acked) {
             debug_assert!(upto <= state.end().seq, "an entry is acknowledged that the log lacks");
             (self.acked, self.is_ack_due) = (upto, upto < self.matched);

@@ -3,11 +3,8 @@
 
 use embergrid_base::mutant::Mutant;
 
-use super::{Body, Peers, Phase, handover::HandOver};
-use crate::{
-    partition::{Effect, replica::env::ReplicaEnv},
-    store::Writer,
-};
+use super::{Peers, Phase, handover::HandOver};
+use crate::{partition::replica::env::ReplicaEnv, store::Writer};
 
 /// The next multiple of a period. The heartbeats of all partitions are sent at the same moments, so that one
 /// packet carries those for one node.
@@ -17,11 +14,10 @@ pub(super) fn next_multiple_us(now_us: u64, period_us: u64) -> u64 {
 }
 
 impl ReplicaEnv {
-    /// Grants the sender of a heartbeat a lease: this replica will not be promoted before it has run out.
-    pub(crate) fn grant(&mut self, sent_us: u64, effects: &mut Vec<Effect>) {
+    /// Grants the primary a lease: this replica will not be promoted before it has run out.
+    pub(crate) fn grant(&mut self) {
         let until_us = self.now.mono_us.saturating_add(self.timing.grant_us());
         self.granted_until_us = self.granted_until_us.max(until_us);
-        self.tell_primary(Body::Lease { sent_us }, effects);
     }
 }
 

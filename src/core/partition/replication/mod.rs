@@ -6,6 +6,7 @@
 //! - `takeover`, `handover`: a new primary begins, an old one hands its role over;
 //! - `send`: log replication, the primary's side; `peers`: its record of the other replicas;
 //! - `follow`: log replication, the side of backups and learners;
+//! - `attached`: both sides while a link takes the place of these frames;
 //! - `lease`: the lease without which a primary does not serve;
 //! - `membership`: joins and removals that the primary proposes;
 //! - `fill`: the copy that a learner starts from;
@@ -25,6 +26,7 @@
 //! - What a replica has learned from frames of one epoch is void in the next, unless the same primary goes on.
 
 mod anti_entropy;
+mod attached;
 mod fill;
 mod follow;
 mod frame;
@@ -44,6 +46,8 @@ pub use membership::Proposal;
 pub use role::RoleKind;
 pub use timing::Timing;
 pub use verification::Standing;
+
+pub(crate) use attached::Attachment;
 
 pub(super) use anti_entropy::{AntiEntropy, Comparison};
 pub(super) use fill::Receiver;

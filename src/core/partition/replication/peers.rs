@@ -3,7 +3,7 @@
 
 use embergrid_base::{
     mutant::Mutant,
-    types::{Epoch, JoinId, Seq},
+    types::{Epoch, JoinId, NodeId, Seq},
 };
 use smallvec::SmallVec;
 
@@ -27,6 +27,8 @@ pub(crate) struct Peer {
     is_eligible: bool,
     /// It has acknowledged something in this epoch.
     pub(crate) is_confirmed: bool,
+    /// A link carries its entries and heartbeats, and watches their timeouts (rule 86).
+    pub(crate) is_attached: bool,
     /// The last entry that it has acknowledged.
     pub(crate) acked: Seq,
     /// The last entry that was sent.
@@ -81,6 +83,7 @@ impl Peer {
             state: PeerState::InSync,
             is_eligible: false,
             is_confirmed: false,
+            is_attached: false,
             acked: committed,
             sent: committed,
             is_probe_due: true,
@@ -114,11 +117,25 @@ impl Peer {
         (self.is_in_sync() || self.is_eligible) && !self.is_confirmed && seq <= self.acked
     }
 
-    /// Whether it gets new entries.
+    /// Whether a link can take over from the frames: it answers, and waits for no other replica.
+    pub(crate) fn may_attach(&self, committed: Seq, now_us: u64) -> bool {
+        !self.is_attached
+            && self.is_in_sync()
+            && self.is_responsive(now_us)
+            && !self.is_probe_due
+            && self.acked <= committed
+    }
+
+    /// Frames take over from the link. The first asks how far it is.
+    pub(crate) fn detach(&mut self) {
+        (self.is_attached, self.is_confirmed, self.is_probe_due) = (false, false, true);
+    }
+
+    /// Whether it gets new entries in frames.
     pub(crate) fn follows(&self) -> bool {
         match &self.state {
             PeerState::Filling(sender) => sender.pinned.is_some(),
-            _ => true,
+            _ => !self.is_attached,
         }
     }
 
@@ -188,7 +205,7 @@ impl Peer {
 
     /// Prepares a retransmission if the timeout has passed.
     pub(crate) fn retransmit(&mut self, now_us: u64) {
-        if self.waiting_since_us.is_some() && self.retransmit_at_us <= now_us {
+        if !self.is_attached && self.waiting_since_us.is_some() && self.retransmit_at_us <= now_us {
             self.retransmissions = (self.retransmissions + 1).min(MAX_BACKOFF);
             self.rewind();
         }
@@ -207,6 +224,7 @@ impl Peer {
 
     /// It has answered the heartbeat that was sent at `sent_us`, and so granted a lease.
     pub(crate) fn grant(&mut self, sent_us: u64, now_us: u64, timing: &Timing) {
+        let sent_us = if Mutant::LeasesFromAnswer.is_on() { now_us } else { sent_us };
         // Heartbeats queue behind entries, so the round trip shows the load as well.
         self.timeout.record(now_us.saturating_sub(sent_us), timing.failure_us);
         self.lease_until_us = self.lease_until_us.max(sent_us.saturating_add(timing.lease_us));
@@ -315,6 +333,7 @@ impl Peers {
             peer.is_eligible = next.is_eligible;
             // It may have failed since.
             peer.is_confirmed = false;
+            debug_assert!(!peer.is_attached, "a partition is detached before its epoch ends");
             // It drops the frames of the previous epoch, and is not to blame for missing answers.
             peer.heartbeat_us = None;
             peer.waiting_since_us = None;
@@ -327,6 +346,22 @@ impl Peers {
 
     pub(crate) fn find(&mut self, join: JoinId) -> Option<&mut Peer> {
         self.all.iter_mut().find(|peer| peer.replica.join == join)
+    }
+
+    /// The attached backup on a node.
+    pub(crate) fn attached(&mut self, node: NodeId) -> Option<&mut Peer> {
+        self.all.iter_mut().find(|peer| peer.is_attached && peer.replica.node == node)
+    }
+
+    /// Whether any replica depends on frames.
+    pub(crate) fn is_one_detached(&self) -> bool {
+        self.all.iter().any(|peer| !peer.is_attached)
+    }
+
+    /// When a frame or a proposal is due.
+    pub(crate) fn next_us(&self, now_us: u64, timing: &Timing) -> Option<u64> {
+        let detached = self.all.iter().filter(|peer| !peer.is_attached);
+        detached.map(|peer| peer.next_us(now_us, timing).unwrap_or(u64::MAX).min(self.heartbeat_at_us)).min()
     }
 
     /// The other members of the in-sync set.

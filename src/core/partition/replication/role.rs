@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use embergrid_base::types::{Class, Error, JoinId, PartitionId};
+use embergrid_base::{
+    mutant::Mutant,
+    types::{Class, Error, JoinId, PartitionId},
+};
 
 use super::{Follower, Learner};
 use crate::{
@@ -56,6 +59,10 @@ impl Core {
     /// if the same primary went on all the time. The configuration's tenure tells that, even if this replica
     /// has missed configurations in between.
     pub(crate) fn configure(&mut self, configuration: Arc<Configuration>, effects: &mut Vec<Effect>) {
+        if Mutant::DropsTailAtDetach.is_on() {
+            self.state.tail.packed.clear();
+        }
+        self.unpack_tail();
         let before = &self.env.configuration;
         if (configuration.generation, configuration.epoch) <= (before.generation, before.epoch) {
             return;

@@ -7,7 +7,7 @@ use embergrid_base::{
     types::{Epoch, JoinId, Position, Seq},
 };
 
-use super::{Body, PeerState, Proposal, Verdict, lease::next_multiple_us, membership::give_up};
+use super::{Body, PeerState, Proposal, Verdict, membership::give_up};
 use crate::partition::{Effect, Entry, primary::log_writer::LogWriter, replica::state::ReplicaState};
 
 /// Entries in one frame at most.
@@ -72,7 +72,7 @@ impl Replication<'_> {
         if self.log.peers.heartbeat_at_us > now_us {
             return;
         }
-        self.log.peers.heartbeat_at_us = next_multiple_us(now_us, env.timing.beacon_us);
+        self.log.peers.heartbeat_at_us = env.timing.next_beacon_us(now_us);
         let committed = self.log.state.committed().seq;
         self.log.state.persistence.note_committed(committed);
         let body = Body::Beacon { sent_us: now_us, committed };
@@ -104,8 +104,7 @@ impl Replication<'_> {
                 env.propose(Proposal::RemoveStale { join: from }, effects);
             }
             Body::Lease { sent_us } if sent_us <= now_us => {
-                let from_us = if Mutant::LeasesFromAnswer.is_on() { now_us } else { sent_us };
-                peer.grant(from_us, now_us, &env.timing);
+                peer.grant(sent_us, now_us, &env.timing);
                 self.log.lease().renew();
             }
             Body::Filled { fill, number, verdict } => {

@@ -1,5 +1,6 @@
 //! Timeouts and intervals of replication.
 
+use super::lease::next_multiple_us;
 use embergrid_base::mutant::Mutant;
 
 /// Timeouts and intervals in microseconds. All replicas of a cluster use the same.
@@ -36,6 +37,11 @@ impl Default for Timing {
 }
 
 impl Timing {
+    /// The time of the heartbeats after those at `now_us`.
+    pub(crate) fn next_beacon_us(&self, now_us: u64) -> u64 {
+        next_multiple_us(now_us, self.beacon_us)
+    }
+
     /// The duration of a lease at the replica that granted it, counted from the receipt of the heartbeat. It
     /// outlasts the lease at the primary by the drift that clocks may have (5 %), and a margin.
     pub fn grant_us(&self) -> u64 {

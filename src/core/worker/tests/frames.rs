@@ -7,7 +7,9 @@ use crate::{
     partition::{Body, Frame, Limits, Timing, View, tests::bench::*},
     worker::{Input, Setup, Traffic, Worker},
 };
-use embergrid_base::types::{Epoch, Generation, JoinId, NodeId, Now, PartitionId, PlacementVersion};
+use embergrid_base::types::{
+    Epoch, Generation, Incarnation, JoinId, NodeId, Now, PartitionId, PlacementVersion,
+};
 
 const PARTITIONS: u16 = 3;
 
@@ -15,6 +17,7 @@ const PARTITIONS: u16 = 3;
 fn worker() -> Worker {
     let mut worker = Worker::new(Setup {
         me: NodeId(1),
+        incarnation: Incarnation(1),
         number: 0,
         workers: 1,
         partitions: PARTITIONS,
@@ -31,18 +34,17 @@ fn worker() -> Worker {
     };
     let catalog = Catalog::placed(PlacementVersion(1), vec![configuration; usize::from(PARTITIONS)]);
     let view = View::compile(&Bench::bound("").catalog).unwrap();
-    let leases = (0..PARTITIONS).map(|partition| {
-        Input::Frame(Frame {
-            partition: PartitionId(partition),
-            generation: Generation(1),
-            epoch: Epoch(1),
-            from: JoinId(2),
-            to: JoinId(1),
-            body: Body::Lease { sent_us: 0 },
-        })
+    let leases = (0..PARTITIONS).map(|partition| Frame {
+        partition: PartitionId(partition),
+        generation: Generation(1),
+        epoch: Epoch(1),
+        from: JoinId(2),
+        to: JoinId(1),
+        body: Body::Lease { sent_us: 0 },
     });
     let inputs = [Input::View(Arc::new(view)), Input::Placement(Arc::new(catalog))];
-    inputs.into_iter().chain(leases).for_each(|input| handle(&mut worker, input));
+    inputs.into_iter().for_each(|input| handle(&mut worker, input));
+    leases.for_each(|lease| worker.handle_frame(Now::default(), lease, &mut Vec::new()));
     worker
 }
 
@@ -54,7 +56,7 @@ fn handle(worker: &mut Worker, input: Input) {
 fn messages(worker: &mut Worker) -> Vec<(NodeId, Traffic, usize)> {
     worker.flush(Now::default(), &mut Vec::new());
     let mut messages = Vec::new();
-    worker.send_frames(|to, traffic, frames| messages.push((to, traffic, frames.count())));
+    worker.frames.send(|to, traffic, frames| messages.push((to, traffic, frames.count())));
     messages
 }
 

@@ -7,7 +7,7 @@ use crate::{
     partition::{Limits, Timing, View},
     worker::{Effect, Input, Setup, Worker},
 };
-use embergrid_base::types::{Epoch, Error, Generation, JoinId, NodeId, Now, PlacementVersion};
+use embergrid_base::types::{Epoch, Error, Generation, Incarnation, JoinId, NodeId, Now, PlacementVersion};
 
 pub(super) const PARTITIONS: u16 = 50;
 
@@ -15,6 +15,7 @@ pub(super) const PARTITIONS: u16 = 50;
 pub(super) fn sole_holder(maps: &Catalog, limits: Limits) -> Worker {
     let mut worker = Worker::new(Setup {
         me: NodeId(1),
+        incarnation: Incarnation(1),
         number: 0,
         workers: 1,
         partitions: PARTITIONS,

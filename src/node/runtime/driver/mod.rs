@@ -21,7 +21,7 @@ use super::{
 use embergrid_base::types::{CatalogVersion, Error, MapId, Now, PartitionId, Timestamp};
 use embergrid_core::{
     feed,
-    partition::{Account, Frame, Served, Ticket},
+    partition::{Account, Served, Ticket},
     store::PREFETCH_BATCH,
     worker::{Effect, Forward, Input, RecentWrites, Traffic, Worker},
 };
@@ -35,8 +35,6 @@ pub(super) enum Message {
     Input(Input),
     /// The results of a batch that ran on the score pool.
     Scored(Box<scores::Finished>),
-    /// Frames from other nodes.
-    Frames(Vec<Frame>),
     /// Requests the replication progress of the partitions that this worker leads.
     Accounts(oneshot::Sender<Vec<Account>>),
     /// Requests the writes to a map from a time on, in the partitions that this worker leads.
@@ -172,7 +170,7 @@ impl Driver {
         match message {
             Message::Input(input) => self.handle_input(shared, now, input),
             Message::Scored(finished) => self.finish_batch(shared, now, *finished),
-            Message::Frames(frames) => self.handle_frames(shared, now, frames),
+
             // The caller may be gone.
             Message::Accounts(answer) => drop(answer.send(self.worker.accounts())),
             Message::RecentWrites(map, since, answer) => {
@@ -185,16 +183,6 @@ impl Driver {
                     journal.snapshot(now, partition, &mut self.worker, &mut self.effects);
                     self.perform_all(shared, now);
                 }
-            }
-        }
-    }
-
-    fn handle_frames(&mut self, shared: &Arc<Shared>, now: Now, frames: Vec<Frame>) {
-        let mut frames = frames.into_iter();
-        while !frames.as_slice().is_empty() {
-            self.worker.prefetch_frames(&frames.as_slice()[..PREFETCH_BATCH.min(frames.len())]);
-            for frame in frames.by_ref().take(PREFETCH_BATCH) {
-                self.handle_input(shared, now, Input::Frame(frame));
             }
         }
     }
@@ -262,11 +250,11 @@ impl Driver {
         }
     }
 
-    /// Flushes the tick's output. Frames go first, because commits wait for them.
+    /// Flushes the tick's output. Messages for peers go first, because commits wait for them.
     fn end_tick(&mut self, shared: &Arc<Shared>, now: Now) {
         self.invocations.end_tick();
         self.worker.flush(now, &mut self.effects);
-        self.send_frames(shared);
+        self.send_messages(shared);
         self.perform_all(shared, now);
         // Reply before evaluating subscription filters, so that writers do not wait for them.
         self.deliveries.flush(&shared.connections);
@@ -290,18 +278,18 @@ impl Driver {
         self.publish_status(shared, deadline_us);
     }
 
-    fn send_frames(&mut self, shared: &Shared) {
-        // One stream per worker keeps the frames of a partition in order.
+    fn send_messages(&mut self, shared: &Shared) {
+        // One stream per worker keeps its frames and batches in order.
         let stream = self.number as u16;
-        self.worker.send_frames(|to, traffic, frames| {
+        self.worker.send(|to, traffic, message| {
             let lane = match traffic {
                 Traffic::Replication => Lane::Data,
                 Traffic::Fill => Lane::Bulk,
             };
             if to == shared.me {
-                peer::deliver(shared, frames);
+                peer::deliver(shared, to, message);
             } else if let Some(net) = &shared.net {
-                net.send(to, lane, stream, &peer::Frames(frames.as_slice()));
+                net.send(to, lane, stream, &message);
             }
         });
     }

@@ -157,6 +157,7 @@ impl Process {
         let Setup { node, incarnation, partitions, limits, timing, settings } = setup;
         let worker = worker::Setup {
             me: node,
+            incarnation,
             number: 0,
             workers: 1,
             partitions,

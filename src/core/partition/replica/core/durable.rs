@@ -39,6 +39,11 @@ impl Core {
         self.state.persistence.take_writes(write);
     }
 
+    /// Whether [`Core::take_writes`] would hand out any.
+    pub(crate) fn has_writes(&self) -> bool {
+        self.state.persistence.has_writes()
+    }
+
     /// The whole state at this moment. It takes a handle of every row, and copies none.
     pub fn snapshot(&self) -> Snapshot {
         Snapshot::of(&self.state)

@@ -9,7 +9,7 @@ use crate::partition::{RoleKind, primary::Primary, replication::Phase};
 impl Core {
     /// Runs one step of the state machine, and checks its result.
     #[inline(always)]
-    pub(super) fn checked(&mut self, step: impl FnOnce(&mut Self)) {
+    pub(crate) fn checked(&mut self, step: impl FnOnce(&mut Self)) {
         if !(cfg!(test) || checks_whole_state()) {
             return step(self);
         }
@@ -24,6 +24,7 @@ impl Core {
             );
         }
         let seqs = self.state.tail.iter().map(|entry| entry.position.seq.0);
+        let seqs = seqs.chain(self.state.tail.packed.iter().map(|entry| entry.position().seq.0));
         assert!(seqs.eq(self.position().seq.0 + 1..=self.end().seq.0), "the log has a gap");
         match self.primary() {
             Some(mut primary) => primary.assert_invariants(),

@@ -175,7 +175,7 @@ impl Core {
     /// Whether [`Core::flush`] could have an effect.
     pub fn is_to_flush(&self) -> bool {
         match &self.role {
-            Role::Primary(primary) => !primary.peers.all.is_empty() || primary.has_deliveries(),
+            Role::Primary(primary) => primary.peers.is_one_detached() || primary.has_deliveries(),
             Role::Backup(follower) => follower.has_to_flush(),
             Role::Learner(learner) => learner.has_to_flush(),
             Role::Outside => false,
@@ -196,8 +196,12 @@ impl Core {
             self.env.fenced += 1;
             return;
         }
+        self.unpack_tail();
         match frame.body {
-            Body::Beacon { sent_us, .. } => self.env.grant(sent_us, effects),
+            Body::Beacon { sent_us, .. } => {
+                self.env.grant();
+                self.env.tell_primary(Body::Lease { sent_us }, effects);
+            }
             Body::Survey { end } => return self.answer_survey(end, effects),
             _ => {}
         }

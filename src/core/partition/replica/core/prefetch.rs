@@ -1,10 +1,10 @@
 //! Prefetches the rows that inputs are about to touch: see [`crate::store::prefetch`].
 
-use embergrid_base::types::MapId;
+use embergrid_base::types::{MapId, Seq};
 
 use super::Core;
 use crate::{
-    partition::{Body, Change, Delivery, Exchange, Frame, OutboxEvent, Request},
+    partition::{Body, Delivery, Exchange, Frame, OutboxEvent, Request},
     store::{PREFETCH_BATCH, PrefetchGuard},
 };
 
@@ -14,21 +14,22 @@ impl Core {
         self.row_of_key(request.map, request.key.packed())
     }
 
-    /// Visits the first records that a frame reads, or replaces by advancing the commit point.
+    /// Visits the first records that an entry from a link replaces.
+    pub(crate) fn rows_of_entry<'a>(&'a self, seq: Seq, mut visit: impl FnMut(PrefetchGuard<'a>)) {
+        let packed = &self.state.tail.packed;
+        let index = packed.front().and_then(|first| seq.0.checked_sub(first.position().seq.0));
+        if let Some(entry) = index.and_then(|index| packed.get(index as usize)) {
+            entry.view().visit_keys(PREFETCH_BATCH, |table, key| {
+                self.row_of_key(table, key).into_iter().for_each(&mut visit)
+            });
+        }
+    }
+
+    /// Visits the first records that a frame from another partition reads.
     pub(crate) fn rows_of_frame<'a>(&'a self, frame: &Frame, mut visit: impl FnMut(PrefetchGuard<'a>)) {
         let mut add =
             |(table, key): (MapId, &[u8])| self.row_of_key(table, key).into_iter().for_each(&mut visit);
         match &frame.body {
-            Body::Prepare { committed, .. }
-            | Body::Beacon { committed, .. }
-            | Body::Prepared { upto: committed } => {
-                let entries = self.state.tail.iter().take_while(|entry| entry.position.seq <= *committed);
-                entries
-                    .flat_map(|entry| &entry.changes)
-                    .take(PREFETCH_BATCH)
-                    .filter_map(replaced)
-                    .for_each(add);
-            }
             Body::Exchange { message: Exchange::Read(read), .. } => {
                 let enricher = self.view().maps.get(&read.map).and_then(|map| map.enricher.as_ref());
                 if let Some(section) = enricher.and_then(|enricher| enricher.section(read.id.section)) {
@@ -47,13 +48,5 @@ impl Core {
 
     fn row_of_key(&self, map: MapId, key: &[u8]) -> Option<PrefetchGuard<'_>> {
         self.state.store.prefetch(map, self.state.store.hash(key))
-    }
-}
-
-/// The table and the key of the record that a change replaces.
-fn replaced(change: &Change) -> Option<(MapId, &[u8])> {
-    match change {
-        Change::Window { map, change } => Some((map.window_states(), change.record().key())),
-        change => change.row().and_then(|(map, old, new)| Some((map, new.or(old)?.key()))),
     }
 }

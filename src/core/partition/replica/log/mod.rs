@@ -17,7 +17,7 @@ use embergrid_base::{
     types::{CatalogVersion, MapId, Position, Seq, Timestamp},
 };
 
-use super::packed::{EntryRef, Handle};
+use super::packed::{EntryRef, Handle, PutRef};
 use crate::{
     partition::{Change, Entry, Limits},
     store::{Record, Writer},
@@ -171,6 +171,17 @@ impl Log {
         self.catalog = entry.view;
         self.open.begin(entry.position, &[]);
         self.open.pack(|mut packer| packer.entry(entry));
+    }
+
+    /// The same for a put that is packed already. [`Log::push_replaced`] completes it.
+    pub(crate) fn push_put(&mut self, put: &PutRef<'_>) {
+        self.catalog = put.view;
+        self.open.begin(put.position, put.bytes);
+    }
+
+    /// Appends the row that the last entry has replaced.
+    pub(crate) fn push_replaced(&mut self, map: MapId, row: &Record) {
+        self.open.pack(|mut packer| packer.replaced(map, row));
     }
 
     /// Seals the open segment if it is full, and drops the oldest ones beyond the limits.

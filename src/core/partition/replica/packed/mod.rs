@@ -81,6 +81,15 @@ pub struct PackedEntry {
 }
 
 impl PackedEntry {
+    /// None if the bytes do not begin with a position.
+    pub(crate) fn new(bytes: Bytes) -> Option<Self> {
+        Some(PackedEntry { position: EntryRef::new(&bytes, &[]).position()?, bytes })
+    }
+
+    pub(crate) fn view(&self) -> EntryRef<'_> {
+        EntryRef::new(&self.bytes, &[])
+    }
+
     /// The entry's position in the log.
     pub fn position(&self) -> Position {
         self.position

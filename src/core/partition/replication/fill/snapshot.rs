@@ -16,6 +16,9 @@ pub struct Snapshot {
 
 impl Snapshot {
     pub(crate) fn of(state: &ReplicaState) -> Self {
-        Snapshot { parts: Sender::all_parts(state), tail: state.tail.iter().cloned().map(Arc::new).collect() }
+        Snapshot {
+            parts: Sender::all_parts(state),
+            tail: state.uncommitted().into_iter().map(Arc::new).collect(),
+        }
     }
 }

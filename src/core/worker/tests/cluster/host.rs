@@ -9,7 +9,7 @@ use crate::{
     store::Reader,
     worker::{Effect, Input, Setup, Worker},
 };
-use embergrid_base::types::{Generation, NodeId, Now, PlacementVersion, Timestamp};
+use embergrid_base::types::{Generation, Incarnation, NodeId, Now, PlacementVersion, Timestamp};
 
 pub(crate) struct Host {
     pub(crate) node: NodeId,
@@ -76,6 +76,11 @@ impl Host {
         self.worker.handle(now, input, effects);
     }
 
+    /// Takes a frame without its sender's id, so no link is opened: these tests are about frames.
+    pub(crate) fn handle_frame(&mut self, now_us: u64, frame: Frame, effects: &mut Vec<Effect>) {
+        self.worker.handle_frame(self.now(now_us), frame, effects);
+    }
+
     pub(crate) fn flush(&mut self, now_us: u64, effects: &mut Vec<Effect>) {
         let now = self.now(now_us);
         self.worker.flush(now, effects);
@@ -85,7 +90,7 @@ impl Host {
     /// Takes its outgoing frames.
     pub(crate) fn frames(&mut self) -> Vec<(NodeId, Frame)> {
         let mut sent = Vec::new();
-        self.worker.send_frames(|to, _, frames| sent.extend(frames.map(|frame| (to, frame))));
+        self.worker.frames.send(|to, _, frames| sent.extend(frames.map(|frame| (to, frame))));
         sent
     }
 
@@ -124,6 +129,7 @@ impl Host {
 fn started(node: NodeId, limits: Limits) -> Worker {
     Worker::new(Setup {
         me: node,
+        incarnation: Incarnation(1),
         number: 0,
         workers: 1,
         partitions: 1,

@@ -201,7 +201,9 @@ impl Cluster {
 
     /// Delivers one frame.
     pub(crate) fn deliver(&mut self, letter: Letter) {
-        self.input(letter.to.0, Input::Frame(letter.frame));
+        let (now_us, mut effects) = (self.now_us, Vec::new());
+        self.host(letter.to.0).handle_frame(now_us, letter.frame, &mut effects);
+        self.perform(letter.to, effects);
     }
 
     /// Delivers the frames in the bag for which `is_wanted`, in order; what they bring about stays in the bag.

@@ -1,0 +1,226 @@
+//! One stream, at the primaries' end: its batches, and the entries in them that are not committed yet.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    mem,
+};
+
+use bytes::Bytes;
+use embergrid_base::{
+    mutant::Mutant,
+    types::{PartitionId, Seq},
+};
+
+use super::message::{Batch, Echo, Records, StreamId};
+use crate::partition::{Attachment, Entry, Timing};
+
+/// A batch that holds this many bytes takes no further entry.
+const BATCH_BYTES: usize = 256 << 10;
+/// Flow control: the bytes beyond the commit mark from which a stream takes no further entry.
+const WINDOW_BYTES: usize = 8 << 20;
+
+pub(super) struct Sender {
+    pub(super) stream: StreamId,
+    timing: Timing,
+    /// The attached partitions, each with the batch that has attached it.
+    attached: BTreeMap<PartitionId, u64>,
+    /// The batch that is being built: its number, records and stamp.
+    number: u64,
+    records: Records,
+    stamp_us: Option<u64>,
+    /// Earlier batches of this tick.
+    sealed: VecDeque<Batch>,
+    /// The entries beyond the commit mark, oldest first. So many of them are acknowledged.
+    sent: VecDeque<Sent>,
+    acknowledged: usize,
+    sent_bytes: usize,
+    /// Entries were committed since the last batch.
+    is_mark_new: bool,
+    next_stamp_us: u64,
+    /// The last time at which an entry was acknowledged.
+    progress_us: u64,
+    /// The first stamp since the last echo.
+    unechoed_us: Option<u64>,
+}
+
+/// An entry in a batch.
+#[derive(Clone, Copy)]
+struct Sent {
+    batch: u64,
+    partition: PartitionId,
+    seq: Seq,
+    bytes: u32,
+    /// When it was sent, and later when it was acknowledged.
+    since_us: u64,
+}
+
+impl Sender {
+    pub(super) fn new(stream: StreamId, timing: Timing) -> Self {
+        Sender {
+            stream,
+            timing,
+            attached: BTreeMap::new(),
+            number: 1,
+            records: Records::default(),
+            stamp_us: None,
+            sealed: VecDeque::new(),
+            sent: VecDeque::new(),
+            acknowledged: 0,
+            sent_bytes: 0,
+            is_mark_new: false,
+            next_stamp_us: 0,
+            progress_us: 0,
+            unechoed_us: None,
+        }
+    }
+
+    pub(super) fn is_in_use(&self) -> bool {
+        !self.attached.is_empty()
+    }
+
+    pub(super) fn attached(&self) -> Vec<PartitionId> {
+        self.attached.keys().copied().collect()
+    }
+
+    /// Attaches a partition, unless the window is half full. Returns whether it did.
+    pub(super) fn attach(&mut self, partition: PartitionId, attachment: Attachment, now_us: u64) -> bool {
+        if self.sent_bytes >= WINDOW_BYTES / 2 {
+            return false;
+        }
+        if !self.is_in_use() {
+            (self.next_stamp_us, self.unechoed_us) = (self.timing.next_beacon_us(now_us), None);
+        }
+        self.attached.insert(partition, self.number);
+        self.records.attach(partition, attachment);
+        self.sent.push_back(Sent {
+            batch: self.number,
+            partition,
+            seq: attachment.after,
+            bytes: 0,
+            since_us: now_us,
+        });
+        true
+    }
+
+    /// Detaches a partition and forgets its entries. Returns whether it was attached.
+    pub(super) fn detach(&mut self, partition: PartitionId) -> bool {
+        if self.attached.remove(&partition).is_none() {
+            return false;
+        }
+        self.records.detach(partition);
+        let is_kept = |sent: &Sent| sent.partition != partition;
+        self.acknowledged = self.sent.range(..self.acknowledged).filter(|sent| is_kept(sent)).count();
+        self.sent.retain(is_kept);
+        self.sent_bytes = self.sent.iter().map(|sent| sent.bytes as usize).sum();
+        true
+    }
+
+    /// Appends the next entry of an attached partition, unless the window is full. Returns whether it did.
+    #[inline]
+    pub(super) fn push(
+        &mut self,
+        partition: PartitionId,
+        entry: &Entry,
+        with_replaced: bool,
+        now_us: u64,
+    ) -> bool {
+        if self.sent_bytes >= WINDOW_BYTES {
+            return false;
+        }
+        let bytes = self.records.entry(partition, entry, with_replaced);
+        self.sent_bytes += bytes as usize;
+        self.sent.push_back(Sent {
+            batch: self.number,
+            partition,
+            seq: entry.position.seq,
+            bytes,
+            since_us: now_us,
+        });
+        if self.records.0.len() >= BATCH_BYTES {
+            let records = mem::take(&mut self.records.0).into();
+            let full = self.seal(records);
+            self.sealed.push_back(full);
+        }
+        true
+    }
+
+    /// The next entry that an acknowledgement of the batches up to `upto` covers.
+    #[inline]
+    pub(super) fn next_acknowledged(&mut self, upto: u64, now_us: u64) -> Option<(PartitionId, Seq)> {
+        let sent = self.sent.get_mut(self.acknowledged).filter(|sent| sent.batch <= upto)?;
+        self.acknowledged += 1;
+        (sent.since_us, self.progress_us) = (now_us, now_us);
+        Some((sent.partition, sent.seq))
+    }
+
+    /// Moves the commit mark past the committed entries. Returns a partition that has held it back for too long.
+    #[inline]
+    pub(super) fn advance_mark(
+        &mut self,
+        now_us: u64,
+        is_committed: impl Fn(PartitionId, Seq) -> bool,
+    ) -> Option<PartitionId> {
+        while self.acknowledged > 0 {
+            let Sent { partition, seq, bytes, since_us, .. } = *self.sent.front()?;
+            if !is_committed(partition, seq) {
+                let is_late = since_us.saturating_add(self.timing.beacon_us) <= now_us;
+                return (is_late && !Mutant::HoldsMarkForEver.is_on()).then_some(partition);
+            }
+            self.sent.pop_front();
+            self.acknowledged -= 1;
+            self.sent_bytes -= bytes as usize;
+            self.is_mark_new = true;
+        }
+        None
+    }
+
+    /// Stamps the batch if a heartbeat is due. Returns whether it did.
+    pub(super) fn stamp(&mut self, now_us: u64) -> bool {
+        let is_due = self.is_in_use() && self.next_stamp_us <= now_us;
+        if is_due {
+            (self.stamp_us, self.next_stamp_us) = (Some(now_us), self.timing.next_beacon_us(now_us));
+            self.unechoed_us.get_or_insert(now_us);
+        }
+        is_due
+    }
+
+    /// Takes an echo, and returns the partitions whose leases it renews.
+    pub(super) fn take_echo(&mut self, echo: Echo) -> Vec<PartitionId> {
+        self.unechoed_us.take_if(|first_us| *first_us <= echo.stamp_us);
+        self.attached
+            .iter()
+            .filter(|(_, since)| **since <= echo.batch)
+            .map(|(partition, _)| *partition)
+            .collect()
+    }
+
+    /// When the stream is given up, unless the other end answers.
+    pub(super) fn timeout_us(&self) -> u64 {
+        if !self.is_in_use() || Mutant::EchoesFromNode.is_on() {
+            return u64::MAX;
+        }
+        let waiting_us =
+            self.sent.get(self.acknowledged).map_or(u64::MAX, |sent| sent.since_us.max(self.progress_us));
+        waiting_us.min(self.unechoed_us.unwrap_or(u64::MAX)).saturating_add(self.timing.failure_us / 2)
+    }
+
+    pub(super) fn next_deadline(&self) -> u64 {
+        if self.is_in_use() { self.next_stamp_us.min(self.timeout_us()) } else { u64::MAX }
+    }
+
+    /// The next batch to send. A new commit mark alone waits for a message that leaves anyway.
+    #[inline]
+    pub(super) fn take_batch(&mut self, has_message: bool) -> Option<Batch> {
+        let is_due =
+            !self.records.0.is_empty() || self.stamp_us.is_some() || (has_message && self.is_mark_new);
+        self.sealed.pop_front().or_else(|| is_due.then(|| self.seal(Bytes::copy_from_slice(&self.records.0))))
+    }
+
+    fn seal(&mut self, records: Bytes) -> Batch {
+        let number = self.number;
+        (self.number, self.is_mark_new) = (number + 1, false);
+        self.records.0.clear();
+        let mark = self.sent.front().map_or(number, |oldest| oldest.batch) - 1;
+        Batch { stream: self.stream, number, mark, stamp_us: self.stamp_us.take(), records }
+    }
+}
