@@ -118,6 +118,9 @@ fn plans_for(mutant: Mutant) -> fn(u64) -> Plan {
     if mutant == Mutant::ShipsNoOlderLog {
         return |seed| Plan { only_moves: true, ..durable(seed) };
     }
+    if mutant == Mutant::LogsCommitsOnlyDetached {
+        return durable;
+    }
     if mutant == Mutant::JobDecidesAgain {
         return processors;
     }

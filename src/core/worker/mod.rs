@@ -48,7 +48,7 @@ pub use durable::LogRead;
 pub use effect::{Effect, Forward};
 pub use frames::{PeerMessage, Traffic};
 pub use input::Input;
-pub use link::{LinkMessage, WorkerId};
+pub use link::{LinkMessage, LinkSummary, WorkerId};
 pub use machine::{Setup, Worker};
 pub use memory::{MemoryGauge, Sample};
 pub use primaries::Primaries;

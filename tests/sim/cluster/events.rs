@@ -6,6 +6,7 @@ use embergrid_core::partition::Outcome;
 use embergrid_core::store::{Reader, Record};
 use embergrid_core::worker::{Forward, Input, supervision};
 
+use super::channel::{ChannelId, Packet};
 use super::control::{Answer, Asked, Asker};
 use super::draft::{Reply, Sent, What};
 use super::faults::{Flap, Swap};
@@ -91,6 +92,10 @@ pub(crate) enum Event {
 /// What comes over the network.
 pub(crate) enum Arrival {
     Post(Message),
+    /// The messages of a channel that are due.
+    Ordered(ChannelId),
+    /// A message of a worker that keeps no order with others.
+    Unordered(ChannelId, Packet),
     Heard(supervision::Message),
     /// What another node passes on.
     Passed(Batch),

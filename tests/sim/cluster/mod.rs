@@ -4,7 +4,7 @@
 //!
 //! - [`world`]: what happens, when, to whom; `events` says what can happen;
 //! - `machine`, `clock`, `disk`, `process`: a machine, its clocks, its disk, and the node that runs on it;
-//! - `network`, `control`: what lies between them;
+//! - `network`, `channel`, `control`: what lies between them;
 //! - `clients`, `subscriber`: who uses the cluster;
 //! - `connection`, `stream`, `draft`: how clients do;
 //! - `topic`, `target`: what a source reads, and sinks write;
@@ -13,6 +13,7 @@
 //! - `oracle`: what must hold all the same;
 //! - `trace`, `seen`: a hash of all that happens, and what a run came to.
 
+mod channel;
 mod clients;
 mod clock;
 mod connection;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use embergrid_base::types::NodeId;
 
+use super::channel::ChannelId;
 use crate::dice::Dice;
 
 /// Who sends or receives.
@@ -30,6 +31,8 @@ pub(crate) struct Weather {
     pub(crate) twice: u64,
     /// Some take up to so long.
     pub(crate) slow_us: u64,
+    /// Channels keep no order, and lose and repeat the messages of links too.
+    pub(crate) is_unordered: bool,
 }
 
 /// All links.
@@ -39,6 +42,8 @@ pub(crate) struct Network {
     cut: BTreeMap<(Place, Place), u64>,
     /// What nodes replicate gets through no longer, one way or the other, though they hear each other; and until when.
     stuck: BTreeMap<NodeId, u64>,
+    /// The same for single channels.
+    stalled: BTreeMap<ChannelId, u64>,
     pub(crate) weather: Weather,
 }
 
@@ -57,6 +62,12 @@ impl Network {
         *until = until_us.max(*until);
     }
 
+    /// One channel hangs.
+    pub(crate) fn stall(&mut self, channel: ChannelId, until_us: u64) {
+        let until = self.stalled.entry(channel).or_default();
+        *until = until_us.max(*until);
+    }
+
     pub(crate) fn heal(&mut self) {
         *self = Network::default();
     }
@@ -69,21 +80,29 @@ impl Network {
     /// What was to last until now is over.
     pub(crate) fn mend(&mut self, now_us: u64) {
         self.cut.retain(|_, until_us| now_us < *until_us);
+        self.stalled.retain(|_, until_us| now_us < *until_us);
         self.stuck.retain(|_, until_us| now_us < *until_us);
     }
 
     /// Whether nothing is cut or stuck, and the weather is fair.
     pub(crate) fn is_whole(&self) -> bool {
-        self.cut.is_empty() && self.stuck.is_empty() && self.weather == Weather::default()
+        self.cut.is_empty()
+            && self.stuck.is_empty()
+            && self.stalled.is_empty()
+            && self.weather == Weather::default()
     }
 
     pub(crate) fn is_cut(&self, from: Place, to: Place) -> bool {
         self.cut.contains_key(&(from, to))
     }
 
-    /// Whether nothing that these nodes replicate gets through.
-    pub(crate) fn is_stuck(&self, from: NodeId, to: NodeId) -> bool {
-        self.stuck.contains_key(&from) || self.stuck.contains_key(&to)
+    /// Whether nothing gets through a channel.
+    pub(crate) fn blocks(&self, channel: ChannelId) -> bool {
+        let ChannelId { from, to, .. } = channel;
+        self.is_cut(from.into(), to.into())
+            || self.stuck.contains_key(&from)
+            || self.stuck.contains_key(&to)
+            || self.stalled.contains_key(&channel)
     }
 
     /// Whether both hear each other.

@@ -66,6 +66,21 @@ pub(crate) struct Seen {
     pub(crate) glimpses: u64,
     /// Links that went down in a series.
     pub(crate) flaps: u64,
+    /// Entries that have reached another replica by link, and in frames.
+    pub(crate) entries_by_link: u64,
+    pub(crate) entries_by_frame: u64,
+    /// Runs in which links have carried more entries than frames have, repeats included.
+    pub(crate) mostly_by_link: u64,
+    /// Entries that follow one of another partition on their link.
+    pub(crate) entries_on_shared_link: u64,
+    /// Entries on a link between nodes that differ in their number of workers.
+    pub(crate) entries_on_uneven_link: u64,
+    pub(crate) link_detaches: u64,
+    pub(crate) link_refusals: u64,
+    /// Reports of a broken stream.
+    pub(crate) link_gaps: u64,
+    /// Channels that have stalled, and then delivered everything.
+    pub(crate) resumed_channels: u64,
     /// Requests that went with it.
     pub(crate) forwarded: u64,
     /// Replicas that were one too many.
@@ -165,7 +180,7 @@ impl Seen {
     }
 
     /// All counts by name, without the trace.
-    pub(crate) fn each(&mut self) -> [(&'static str, &mut u64); 94] {
+    pub(crate) fn each(&mut self) -> [(&'static str, &mut u64); 103] {
         [
             ("steps", &mut self.steps),
             ("operations", &mut self.operations),
@@ -209,6 +224,15 @@ impl Seen {
             ("stranded", &mut self.stranded),
             ("glimpses", &mut self.glimpses),
             ("flaps", &mut self.flaps),
+            ("entries_by_link", &mut self.entries_by_link),
+            ("entries_by_frame", &mut self.entries_by_frame),
+            ("mostly_by_link", &mut self.mostly_by_link),
+            ("entries_on_shared_link", &mut self.entries_on_shared_link),
+            ("entries_on_uneven_link", &mut self.entries_on_uneven_link),
+            ("link_detaches", &mut self.link_detaches),
+            ("link_refusals", &mut self.link_refusals),
+            ("link_gaps", &mut self.link_gaps),
+            ("resumed_channels", &mut self.resumed_channels),
             ("forwarded", &mut self.forwarded),
             ("retired", &mut self.retired),
             ("joined", &mut self.joined),

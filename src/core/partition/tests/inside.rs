@@ -15,11 +15,6 @@ pub(crate) fn admit_at_most(core: &mut Core, ops: usize) {
     core.primary().unwrap().primary.admission = Admission::new(&Limits { ops, ..Limits::default() });
 }
 
-/// Until when a replica has promised not to be promoted.
-pub(crate) fn granted_until_us(core: &Core) -> u64 {
-    core.env.granted_until_us
-}
-
 /// Whether a retry is known to be of a session that is over.
 pub(crate) fn is_over(core: &Core, session: u64) -> bool {
     let id = RequestId { session: SessionId(session), number: 1 };

@@ -46,6 +46,38 @@ pub struct LinkMessage {
     pub(super) acknowledgement: Option<Acknowledgement>,
 }
 
+/// The contents of a [`LinkMessage`], for an observer such as the simulator.
+#[derive(Debug, Default)]
+pub struct LinkSummary {
+    /// The partition of each entry.
+    pub entries: Vec<PartitionId>,
+    /// The number of partitions that it detaches.
+    pub detached: usize,
+    /// The number of partitions that it refuses.
+    pub refused: usize,
+    /// It reports a gap in the stream of the other direction.
+    pub is_broken: bool,
+}
+
+impl LinkMessage {
+    /// Summarizes the message, up to the first malformed record.
+    pub fn summary(&self) -> LinkSummary {
+        let mut summary = LinkSummary::default();
+        if let Some(Acknowledgement { upto, refused, .. }) = &self.acknowledgement {
+            (summary.refused, summary.is_broken) = (refused.len(), upto.is_none());
+        }
+        let mut records = self.batch.as_ref().map(|batch| batch.records.clone()).unwrap_or_default();
+        while let Some((partition, record)) = Record::take(&mut records) {
+            match record {
+                Record::Entry(_) => summary.entries.push(partition),
+                Record::Attach(_) => {}
+                Record::Detach => summary.detached += 1,
+            }
+        }
+        summary
+    }
+}
+
 /// Names one stream of a worker. Later ones are greater.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct StreamId {

@@ -21,7 +21,7 @@ use embergrid_base::{
 
 use super::{Effect, Worker};
 use message::StreamId;
-pub use message::{LinkMessage, WorkerId};
+pub use message::{LinkMessage, LinkSummary, WorkerId};
 use receiver::Receiver;
 use sender::Sender;
 

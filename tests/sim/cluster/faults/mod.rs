@@ -61,8 +61,13 @@ impl World {
             None
         };
         let step = dice.percent(10).then(|| self.step_clock(&mut dice));
-        if let Some(what) =
-            what.into_iter().chain(beside).chain(step).reduce(|what, beside| format!("{what}; {beside}"))
+        let stall = (!self.plan.only_moves && dice.percent(20)).then(|| self.stall(&mut dice)).flatten();
+        if let Some(what) = what
+            .into_iter()
+            .chain(beside)
+            .chain(step)
+            .chain(stall)
+            .reduce(|what, beside| format!("{what}; {beside}"))
         {
             self.tell_trouble(number, what);
         }

@@ -1,10 +1,12 @@
 //! The network is cut, flaps, and has its weather.
 
-use embergrid_base::types::NodeId;
+use embergrid_base::types::{NodeId, PartitionId};
 
+use crate::cluster::channel::ChannelId;
 use crate::cluster::events::Event;
 use crate::cluster::network::{Place, Weather};
-use crate::cluster::world::World;
+use crate::cluster::process::Setup;
+use crate::cluster::world::{PARTITIONS, World};
 use crate::dice::Dice;
 
 /// A link that is down and up again, many times.
@@ -30,6 +32,25 @@ impl World {
         }
         let ways = if both_ways { ", and back" } else { "" };
         (from != to).then(|| format!("cut from node {from} to node {to}{ways}"))
+    }
+
+    /// One channel between a primary and a backup stalls, while their nodes hear each other.
+    pub(super) fn stall(&mut self, dice: &mut Dice) -> Option<String> {
+        let partition = PartitionId(dice.below(u64::from(PARTITIONS)) as u16);
+        let held = self.control.latest().configuration(partition)?;
+        let primary = held.primary_node()?;
+        let backups: Vec<_> =
+            held.in_sync.iter().map(|replica| replica.node).filter(|node| *node != primary).collect();
+        let backup = (!backups.is_empty()).then(|| dice.one_of(&backups))?;
+        let (from, to) = dice.one_of(&[(primary, backup), (backup, primary)]);
+        let process = self.machine(from).process.as_ref()?;
+        let (Setup { incarnation, workers, .. }, worker) = (&process.setup, process.worker_of(partition));
+        let channel = ChannelId { from, to, incarnation: *incarnation, worker, workers: *workers };
+        // Most end before the link gives up its stream.
+        let for_us = if dice.percent(65) { dice.between(1, 200_000) } else { lasts_us(dice) };
+        self.network.stall(channel, self.now_us + for_us);
+        self.after(for_us, Event::Mend);
+        Some(format!("the channel from worker {worker} of node {from} to node {to} stalls for {for_us} us"))
     }
 
     pub(super) fn isolate(&mut self, dice: &mut Dice) -> Option<String> {
@@ -120,6 +141,7 @@ impl World {
             lost: dice.below(15),
             twice: dice.below(15),
             slow_us: dice.one_of(&[0, 5_000, 30_000, 150_000]),
+            is_unordered: dice.percent(60),
         };
         self.network.weather = weather;
         let after_us = dice.below(2_000_000);

@@ -165,6 +165,7 @@ impl World {
         let until_us = self.now_us + pause_us;
         let machine = self.machine(node);
         machine.paused_until_us = machine.paused_until_us.max(until_us);
+        self.oracles.links.pause(node, until_us);
         format!("node {node} stands still until {until_us}")
     }
 

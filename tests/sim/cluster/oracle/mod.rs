@@ -15,6 +15,7 @@ pub(crate) mod feeds;
 pub(crate) mod heirs;
 mod history;
 pub(crate) mod leases;
+pub(crate) mod links;
 pub(crate) mod lists;
 pub(crate) mod losses;
 pub(crate) mod moves;
@@ -63,6 +64,7 @@ pub(crate) struct Oracles {
     pub(crate) once: once::Sums,
     pub(crate) tallies: once::Sums,
     pub(crate) acknowledged: acknowledged::Members,
+    pub(crate) links: links::Links,
     pub(crate) lists: lists::Lists,
     pub(crate) turns: Turns,
     pub(crate) recoveries: recoveries::Recoveries,
@@ -84,6 +86,7 @@ impl Oracles {
             once: once::Sums::default(),
             tallies: once::Sums::default(),
             acknowledged: acknowledged::Members::default(),
+            links: links::Links::default(),
             lists: lists::Lists::default(),
             turns: Turns::default(),
             recoveries: recoveries::Recoveries::default(),

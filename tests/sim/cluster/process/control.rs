@@ -3,7 +3,7 @@
 use embergrid_core::catalog::supervisor::{self, Headroom, MemoryUse};
 use embergrid_core::worker::{self, BatchId, Input, Primaries, supervision};
 
-use super::{Message, Out, Process};
+use super::{Out, Process};
 use crate::cluster::clock::Clock;
 use crate::cluster::control::{Answer, Asker};
 
@@ -89,8 +89,7 @@ impl Process {
             Answer::Unknown => worker::Outcome::Unknown,
         };
         let settled = self.proposals.settle(batch, outcome);
-        let refused = settled.refused.into_iter().map(|refused| Message::Input(Input::Refused(refused)));
-        self.mailbox.extend(refused);
+        settled.refused.into_iter().for_each(|refused| self.post(Input::Refused(refused)));
         self.propose(out);
     }
 }

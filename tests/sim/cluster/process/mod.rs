@@ -6,42 +6,47 @@ mod overruns;
 mod sessions;
 mod shadows;
 mod storage;
+mod workers;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use embergrid_base::types::{Error, Incarnation, NodeId, Now, PartitionId, SessionId};
+use embergrid_base::types::{Error, Incarnation, JoinId, NodeId, Now, PartitionId, SessionId};
 use embergrid_core::catalog::supervisor::Settings;
 use embergrid_core::catalog::{Catalog, Command};
 use embergrid_core::enrich::Incident;
 use embergrid_core::feed::{self, SubscriberId};
 use embergrid_core::filter::RowFilter;
 use embergrid_core::partition::{
-    Core, Difference, Entry, Frame, Limits, Origin, Outcome, ProcessorOutput, ScoreTask, Ticket, Timing, View,
+    Core, Difference, Entry, Limits, Origin, Outcome, ProcessorOutput, Proposal, ScoreTask, Ticket, Timing,
+    View,
 };
 use embergrid_core::store::Reader;
 use embergrid_core::worker::supervision::{self, Supervision};
-use embergrid_core::worker::{self, Effect, Forward, Input, Primaries, Proposals, Worker};
+use embergrid_core::worker::{
+    self, Effect, Forward, Input, PeerMessage, Primaries, Proposals, Traffic, Worker,
+};
 
 use self::storage::DiskWork;
+use super::channel::ChannelId;
 use super::clock::Clock;
 use super::control::Asker;
 use super::models::{self, Scored};
 use super::oracle::recoveries::OfferedLog;
 use super::oracle::silence::Vigil;
 use super::trace::Trace;
+use super::world::PARTITIONS;
 use embergrid_core::storage::{RecoveredState, Storage};
 use overruns::Overruns;
 
 /// Enough for a few rows: most feeds are interrupted again and again.
 const FEED_STEPS: u64 = 500;
 
-/// A message in the worker's mailbox.
+/// A message for a node's workers.
 #[derive(Debug)]
 pub(crate) enum Message {
     Input(Input),
     Scored(Vec<Scored>),
-    Frames(Vec<Frame>),
     Subscribe(PartitionId, Subscription),
     Compact(PartitionId),
 }
@@ -65,10 +70,7 @@ pub(crate) struct Subscription {
 /// What the node does to the world.
 #[derive(Debug)]
 pub(crate) enum Out {
-    Frames {
-        to: NodeId,
-        frames: Vec<Frame>,
-    },
+    Peer(ChannelId, Traffic, PeerMessage),
     Send {
         to: NodeId,
         message: supervision::Message,
@@ -110,6 +112,8 @@ pub(crate) enum Out {
     },
     /// Replicas hold different rows.
     Differ(Difference),
+    /// A primary asks for the removal of a replica.
+    Reported(PartitionId, JoinId),
     /// A former holder offers its copy.
     Offered(PartitionId, OfferedLog),
 }
@@ -118,6 +122,7 @@ pub(crate) enum Out {
 pub(crate) struct Setup {
     pub(crate) node: NodeId,
     pub(crate) incarnation: Incarnation,
+    pub(crate) workers: usize,
     pub(crate) partitions: u16,
     pub(crate) limits: Limits,
     pub(crate) timing: Timing,
@@ -127,11 +132,12 @@ pub(crate) struct Setup {
 /// One start of a node.
 pub(crate) struct Process {
     pub(crate) setup: Setup,
-    worker: Worker,
+    workers: Vec<Worker>,
     supervision: Supervision,
     pub(crate) disk: Option<DiskWork>,
     proposals: Proposals,
-    mailbox: Vec<Message>,
+    /// By worker.
+    mailboxes: Vec<Vec<Message>>,
     /// By partition; none where this node is not the primary.
     readers: Vec<Option<Reader>>,
     primaries: Primaries,
@@ -144,22 +150,39 @@ pub(crate) struct Process {
     wants_sessions: bool,
     /// Entries that were dropped for others.
     pub(crate) truncated: u64,
-    /// Its worker has been told that the rows are at their limit.
+    /// Its workers have been told that the rows are at their limit.
     is_full: bool,
     effects: Vec<Effect>,
-    /// The hash of all effects of its worker and its supervision.
+    /// The hash of all effects of its workers and its supervision.
     pub(crate) trace: Trace,
+}
+
+/// One tick of one worker.
+struct Tick<'a> {
+    worker: usize,
+    now: Now,
+    tasks: Vec<(PartitionId, ScoreTask)>,
+    out: &'a mut Vec<Out>,
+}
+
+impl Tick<'_> {
+    /// Hands the tasks so far to the models.
+    fn score(&mut self) {
+        if !self.tasks.is_empty() {
+            self.out.push(Out::Score(std::mem::take(&mut self.tasks)));
+        }
+    }
 }
 
 impl Process {
     /// A node that has just started: it has what its disk had, and knows the catalog in which its start is recorded.
     pub(crate) fn new(setup: Setup, view: Arc<View>, found: Option<(Storage, RecoveredState)>) -> Self {
-        let Setup { node, incarnation, partitions, limits, timing, settings } = setup;
+        let Setup { node, incarnation, workers, partitions, limits, timing, settings } = setup;
         let worker = worker::Setup {
             me: node,
             incarnation,
             number: 0,
-            workers: 1,
+            workers,
             partitions,
             limits,
             timing,
@@ -167,18 +190,13 @@ impl Process {
             feed_steps: FEED_STEPS,
             seed: 0,
         };
-        let (worker, disk) = match found {
-            Some((storage, on_disk)) => {
-                (Worker::durable(worker, on_disk.into_states()), Some(DiskWork::new(storage)))
-            }
-            None => (Worker::new(worker), None),
-        };
+        let (storage, on_disk) = found.unzip();
         Process {
-            worker,
-            disk,
+            workers: workers::start(worker, on_disk),
+            disk: storage.map(|storage| DiskWork::new(storage, workers)),
             supervision: Supervision::new(node, incarnation, settings),
             proposals: Proposals::default(),
-            mailbox: vec![Message::Input(Input::View(view))],
+            mailboxes: (0..workers).map(|_| vec![Input::View(view.clone()).into()]).collect(),
             readers: vec![None; usize::from(partitions)],
             primaries: Primaries::default(),
             vigil: Vigil::default(),
@@ -194,14 +212,6 @@ impl Process {
         }
     }
 
-    pub(crate) fn has_mail(&self) -> bool {
-        !self.mailbox.is_empty()
-    }
-
-    pub(crate) fn post(&mut self, message: impl Into<Message>) {
-        self.mailbox.push(message.into());
-    }
-
     /// What reads the partition, if this node is its primary as far as it knows.
     pub(crate) fn reader(&self, partition: PartitionId) -> Result<Reader, Error> {
         let reader = self.readers[usize::from(partition.0)].clone();
@@ -213,7 +223,7 @@ impl Process {
     }
 
     pub(crate) fn core(&self, partition: PartitionId) -> Option<&Core> {
-        self.worker.core(partition)
+        self.workers[self.worker_of(partition)].core(partition)
     }
 
     pub(crate) fn catalog(&self) -> &Arc<Catalog> {
@@ -222,14 +232,6 @@ impl Process {
 
     pub(crate) fn overruns(&self) -> u64 {
         self.overruns.count()
-    }
-
-    /// When the worker has to be woken, on the node's clock.
-    pub(crate) fn deadline_us(&self) -> Option<u64> {
-        if self.worker.has_feeds_left() {
-            return Some(0);
-        }
-        Some(self.worker.next_deadline()).filter(|due_us| *due_us < u64::MAX)
     }
 
     /// When the supervision wants a tick, on the node's clock.
@@ -242,109 +244,86 @@ impl Process {
         self.supervision.offset().now(clock.mono_us(now_us))
     }
 
-    /// One tick of the worker.
+    /// One tick of each worker that has mail.
     pub(crate) fn work(&mut self, clock: &Clock, now_us: u64, out: &mut Vec<Out>) {
         let now = self.now(clock, now_us);
-        let mut tasks = Vec::new();
-        for message in std::mem::take(&mut self.mailbox) {
-            self.dispatch(now, message, &mut tasks, out);
-        }
-        while self
-            .disk
-            .as_mut()
-            .is_some_and(|disk| disk.journal.commit(now, &mut self.worker, &mut self.effects))
-        {
-            self.perform(&mut tasks, out);
-        }
-        if !tasks.is_empty() {
-            out.push(Out::Score(std::mem::take(&mut tasks)));
-        }
-        self.worker.flush(now, &mut self.effects);
-        self.worker.send_frames(|to, _, frames| out.push(Out::Frames { to, frames: frames.collect() }));
-        self.worker.serve_feeds(&mut self.effects);
-        self.perform(&mut tasks, out);
-        // A hand-over that the flush has given up resumes the writes that were waiting for it.
-        if !tasks.is_empty() {
-            out.push(Out::Score(tasks));
+        for worker in 0..self.workers.len() {
+            if !self.mailboxes[worker].is_empty() {
+                self.tick(&mut Tick { worker, now, tasks: Vec::new(), out });
+            }
         }
         self.propose(out);
     }
 
-    fn dispatch(
-        &mut self,
-        now: Now,
-        message: Message,
-        tasks: &mut Vec<(PartitionId, ScoreTask)>,
-        out: &mut Vec<Out>,
-    ) {
+    fn tick(&mut self, tick: &mut Tick<'_>) {
+        let Tick { worker, now, .. } = *tick;
+        let Setup { node: from, incarnation, workers, .. } = self.setup;
+        for message in std::mem::take(&mut self.mailboxes[worker]) {
+            self.dispatch(message, tick);
+        }
+        while let Some(disk) = &mut self.disk
+            && disk.journals[worker].commit(now, &mut self.workers[worker], &mut self.effects)
+        {
+            self.perform(tick);
+        }
+        tick.score();
+        self.workers[worker].flush(now, &mut self.effects);
+        self.workers[worker].send(|to, traffic, message| {
+            tick.out.push(Out::Peer(ChannelId { from, to, incarnation, worker, workers }, traffic, message));
+        });
+        self.workers[worker].serve_feeds(&mut self.effects);
+        self.perform(tick);
+        // A hand-over that the flush has given up resumes the writes that were waiting for it.
+        tick.score();
+    }
+
+    fn dispatch(&mut self, message: Message, tick: &mut Tick<'_>) {
         match message {
             Message::Input(Input::Request(partition, request)) => {
-                let (origin, from) = (request.origin, out.len());
-                self.handle(now, Input::Request(partition, request), tasks, out);
-                for reply in &mut out[from..] {
+                let (origin, from) = (request.origin, tick.out.len());
+                self.handle(Input::Request(partition, request), tick);
+                for reply in &mut tick.out[from..] {
                     if let Out::Reply { origin: of, at_once, .. } = reply {
                         *at_once = *of == origin;
                     }
                 }
             }
-            Message::Input(input) => self.handle(now, input, tasks, out),
+            Message::Input(input @ Input::Peer(..)) => self.handle_peer(input, tick),
+            Message::Input(input) => self.handle(input, tick),
             Message::Compact(partition) => {
-                self.disk.as_mut().unwrap().journal.snapshot(
-                    now,
-                    partition,
-                    &mut self.worker,
-                    &mut self.effects,
-                );
-                self.perform(tasks, out);
+                let journal = &mut self.disk.as_mut().unwrap().journals[tick.worker];
+                journal.snapshot(tick.now, partition, &mut self.workers[tick.worker], &mut self.effects);
+                self.perform(tick);
             }
-            Message::Scored(scores) => {
-                for (partition, ticket, result) in scores {
-                    self.handle(now, Input::Scored(partition, ticket, result), tasks, out);
-                }
-            }
-            Message::Frames(frames) => {
-                for frame in frames {
-                    self.take_frame(now, frame, tasks, out);
-                }
-            }
+            Message::Scored(_) => unreachable!("scores are posted one by one"),
             Message::Subscribe(partition, subscription) => match self.subscribe(partition, subscription) {
-                Ok(input) => self.handle(now, Input::Feed(partition, input), tasks, out),
-                Err(effect) => out.push(Out::Feed { partition, effect }),
+                Ok(input) => self.handle(Input::Feed(partition, input), tick),
+                Err(effect) => tick.out.push(Out::Feed { partition, effect }),
             },
         }
     }
 
-    fn handle(
-        &mut self,
-        now: Now,
-        input: Input,
-        tasks: &mut Vec<(PartitionId, ScoreTask)>,
-        out: &mut Vec<Out>,
-    ) {
-        self.worker.handle(now, input, &mut self.effects);
-        self.perform(tasks, out);
+    fn handle(&mut self, input: Input, tick: &mut Tick<'_>) {
+        self.workers[tick.worker].handle(tick.now, input, &mut self.effects);
+        self.perform(tick);
     }
 
     /// Counts the entries that give way to others.
-    fn take_frame(
-        &mut self,
-        now: Now,
-        frame: Frame,
-        tasks: &mut Vec<(PartitionId, ScoreTask)>,
-        out: &mut Vec<Out>,
-    ) {
-        let partition = frame.partition;
-        let ends = |worker: &Worker| worker.core(partition).map(|core| (core.position(), core.end()));
-        let before = ends(&self.worker);
-        self.handle(now, Input::Frame(frame), tasks, out);
-        if let (Some(before), Some((committed, end))) = (before, ends(&self.worker)) {
+    fn handle_peer(&mut self, input: Input, tick: &mut Tick<'_>) {
+        let before: [_; PARTITIONS as usize] = std::array::from_fn(|partition| {
+            let core = self.core(PartitionId(partition as u16))?;
+            (core.end() > core.position()).then(|| (core.partition(), core.end()))
+        });
+        self.handle(input, tick);
+        for (partition, before) in before.into_iter().flatten() {
             let is_cut =
-                before.1 > before.0 && end != before.1 && end.seq <= before.1.seq && committed == before.0;
+                self.core(partition).map(Core::end).is_some_and(|end| end != before && end.seq <= before.seq);
             self.truncated += u64::from(is_cut);
         }
     }
 
-    fn perform(&mut self, tasks: &mut Vec<(PartitionId, ScoreTask)>, out: &mut Vec<Out>) {
+    fn perform(&mut self, Tick { worker, tasks, out, .. }: &mut Tick<'_>) {
+        let worker = &self.workers[*worker];
         let has_stepped_down = self.effects.iter().any(|effect| matches!(effect, Effect::Read(..)));
         let mut is_late = false;
         for effect in self.effects.drain(..) {
@@ -367,14 +346,14 @@ impl Process {
                 Effect::Invoke(partition, task) => out.push(Out::Invoked(
                     partition,
                     task.ticket,
-                    crate::processors::run(self.worker.view(), &task),
+                    crate::processors::run(worker.view(), &task),
                 )),
                 Effect::Explain(partition, task) => {
-                    out.push(Out::Explain(partition, task.ticket, models::reasons(self.worker.view(), &task)))
+                    out.push(Out::Explain(partition, task.ticket, models::reasons(worker.view(), &task)))
                 }
                 Effect::Forward(forward) => out.push(Out::Forward(forward)),
                 Effect::Propose(proposed) => {
-                    if let Some(copy) = self.worker.dormant(proposed.partition) {
+                    if let Some(copy) = worker.dormant(proposed.partition) {
                         out.push(Out::Offered(
                             proposed.partition,
                             OfferedLog {
@@ -383,12 +362,15 @@ impl Process {
                             },
                         ));
                     }
+                    if let Proposal::Remove { join } = proposed.change {
+                        out.push(Out::Reported(proposed.partition, join));
+                    }
                     self.proposals.add(proposed);
                 }
                 Effect::ReadLog(read) => self.disk.as_mut().unwrap().reads.push(read),
                 Effect::Read(partition, reader) => self.readers[usize::from(partition.0)] = reader,
                 Effect::Feed(partition, effect) => {
-                    let needless = self.overruns.note(partition, &effect, self.worker.core(partition));
+                    let needless = self.overruns.note(partition, &effect, worker.core(partition));
                     out.extend(needless.map(|(id, why)| Out::Needless { partition, id, why }));
                     out.push(Out::Feed { partition, effect });
                 }
@@ -412,7 +394,8 @@ impl Process {
         subscription: Subscription,
     ) -> Result<feed::Input, feed::Effect> {
         let Subscription { id, map, condition, start, credits } = subscription;
-        let Some(map) = self.worker.view().maps.values().find(|view| view.map.name == map) else {
+        let view = self.workers[self.worker_of(partition)].view();
+        let Some(map) = view.maps.values().find(|view| view.map.name == map) else {
             let error = Primaries::elsewhere(partition, self.primary(partition));
             return Err(feed::Effect::End { to: id, error });
         };

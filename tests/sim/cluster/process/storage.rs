@@ -17,7 +17,8 @@ const SYNC_EVERY_US: u64 = 1_000_000;
 /// The storage of a process, and the work that waits for it.
 pub(crate) struct DiskWork {
     pub(crate) storage: Arc<Storage>,
-    pub(super) journal: Journal,
+    /// By worker.
+    pub(super) journals: Vec<Journal>,
     pub(super) reads: Vec<LogRead>,
     pub(super) used: DiskUse,
     tasks: VecDeque<Task>,
@@ -26,12 +27,12 @@ pub(crate) struct DiskWork {
 }
 
 impl DiskWork {
-    pub(super) fn new(storage: Storage) -> Self {
+    pub(super) fn new(storage: Storage, workers: usize) -> Self {
         let storage = Arc::new(storage);
-        let journal = Journal::new(storage.clone());
+        let journals = (0..workers).map(|_| Journal::new(storage.clone())).collect();
         DiskWork {
             storage,
-            journal,
+            journals,
             reads: Vec::new(),
             used: DiskUse::default(),
             tasks: VecDeque::new(),
@@ -42,11 +43,11 @@ impl DiskWork {
 }
 
 impl Process {
-    /// True if the worker waits for a sync that has yet to begin.
+    /// True if a worker waits for a sync that has yet to begin.
     pub(crate) fn begin_sync(&mut self) -> bool {
-        self.disk
-            .as_mut()
-            .is_some_and(|disk| disk.journal.is_waiting() && !std::mem::replace(&mut disk.is_syncing, true))
+        self.disk.as_mut().is_some_and(|disk| {
+            disk.journals.iter().any(Journal::is_waiting) && !std::mem::replace(&mut disk.is_syncing, true)
+        })
     }
 
     pub(crate) fn end_sync(&mut self) {
@@ -69,20 +70,21 @@ impl Process {
             disk.synced_us = now.mono_us;
             disk.storage.sync();
         }
+        let mut mail = Vec::new();
         for read in disk.reads.drain(..) {
             let entries = disk.storage.read(read.partition, read.range);
             seen.disk_reads += u64::from(!entries.is_empty());
-            self.mailbox.push(Input::LogRead(read, entries).into());
+            mail.push(Input::LogRead(read, entries).into());
         }
-        disk.tasks.extend(disk.journal.take_tasks());
+        disk.tasks.extend(disk.journals.iter_mut().flat_map(Journal::take_tasks));
         while let Some(task) = disk.tasks.pop_front_if(|task| dice.percent(40) && disk.storage.run(task)) {
-            self.mailbox
-                .extend(task.receipt().map(|(partition, receipt)| Input::Written(partition, receipt).into()));
+            mail.extend(task.receipt().map(|(partition, receipt)| Input::Written(partition, receipt).into()));
         }
         disk.used = disk.storage.upkeep(now.wall);
         if let Some(partition) = disk.storage.due_snapshot() {
             seen.snapshots += 1;
-            self.mailbox.push(Message::Compact(partition));
+            mail.push(Message::Compact(partition));
         }
+        mail.into_iter().for_each(|message| self.post(message));
     }
 }

@@ -53,8 +53,6 @@ impl Trace {
         match message {
             Message::Compact(partition) => self.add(partition),
             Message::Input(input) => self.add_input(input),
-            // Their content was hashed when they were sent.
-            Message::Frames(frames) => self.add(frames.len()),
             other => self.add_text(other),
         }
     }
@@ -77,6 +75,8 @@ impl Trace {
                 self.add((partition, batch.origin, batch.map.map.id));
                 self.add_kind(&batch.work);
             }
+            // Its content was hashed when it was sent.
+            Input::Peer(from, _) => self.add(from),
             Input::LogRead(read, entries) => self.add_encoded((read.partition, entries)),
             other => self.add_text(other),
         }

@@ -99,7 +99,7 @@ impl Trace {
         self.add(node);
         self.add_kind(out);
         match out {
-            Out::Frames { to, frames } => self.add_encoded((to, frames)),
+            Out::Peer(channel, _, message) => self.add_encoded((channel.to, message)),
             Out::Send { to, message } => self.add_encoded((to, message)),
             Out::Propose { by, command } => {
                 self.add_text(by);
@@ -116,6 +116,7 @@ impl Trace {
             | Out::Score(_)
             | Out::Feed { .. }
             | Out::Needless { .. }
+            | Out::Reported(..)
             | Out::Differ(_) => {}
         }
     }

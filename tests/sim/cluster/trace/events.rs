@@ -61,6 +61,8 @@ impl Trace {
         self.add_kind(arrival);
         match arrival {
             Arrival::Post(message) => self.add_message(message),
+            // Their content was hashed when it was sent.
+            Arrival::Ordered(channel) | Arrival::Unordered(channel, _) => self.add(channel),
             Arrival::Heard(message) => self.add_text(message),
             Arrival::Passed(Batch { number, from, session, acknowledged_below, ops }) => {
                 self.add((number, from, session, acknowledged_below));

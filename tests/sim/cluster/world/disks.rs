@@ -1,6 +1,6 @@
 //! Nodes that start from their disks.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use embergrid_base::types::{NodeId, PartitionId, Position, Result, Seq, Timestamp};
 use embergrid_core::{
@@ -85,6 +85,41 @@ impl World {
             }
         }
         Ok(())
+    }
+
+    /// The commit points of the replicas on one intact disk. Reading all disks would take a noticeable part of a run.
+    pub(super) fn commit_points(&self) -> Vec<(PartitionId, Replica, Position)> {
+        let node = self.any_node(&mut Dice::new(self.seed));
+        let machine = &self.machines[node.0 as usize - 1];
+        let process =
+            machine.process.as_ref().filter(|_| self.plan.durable && !machine.disk.0.lock().was_damaged);
+        let point = |partition| {
+            let core = process?.core(partition)?;
+            Some((
+                partition,
+                *core.configuration().in_sync.iter().find(|replica| replica.node == node)?,
+                core.position(),
+            ))
+        };
+        (0..PARTITIONS).map(PartitionId).filter_map(point).collect()
+    }
+
+    /// A few heartbeats later the disk proves those commit points, even if no entry has followed (rules 37 and 89).
+    pub(super) fn check_logged(&self, points: &[(PartitionId, Replica, Position)]) -> Verdict {
+        let Some(&(_, Replica { node, .. }, _)) = points.first() else { return Ok(()) };
+        let copy = self.machines[node.0 as usize - 1].disk.0.lock().clone();
+        let (_, on_disk) =
+            self.recover(node, Arc::new(FaultyDisk(copy.into()))).map_err(|error| error.to_string())?;
+        let logged: BTreeMap<_, _> =
+            on_disk.into_states().filter_map(|(of, state)| Some((of, state?.committed().seq))).collect();
+        points.iter().try_for_each(|(partition, replica, committed)| {
+            let in_sync = &self.control.latest().configuration(*partition).ok_or("lost")?.in_sync;
+            let logged = logged.get(partition).copied().unwrap_or_default();
+            // A sole replica has no heartbeats.
+            ensure(logged >= committed.seq || in_sync.len() == 1 || !in_sync.contains(replica), || {
+                format!("node {node} has long committed {committed} of partition {partition}, and its disk proves only {logged}")
+            })
+        })
     }
 
     /// The last committed entry of a partition that the disk of any in-sync replica has.

@@ -33,7 +33,9 @@ impl World {
         self.outlast_disk(PATIENCE_US)?;
         self.outlast_memory_limit(PATIENCE_US)?;
         self.get_well()?;
+        let committed = self.commit_points();
         self.let_expire()?;
+        self.check_logged(&committed)?;
         // A goodbye may have come meanwhile.
         self.get_well()?;
         self.check_retention()?;
@@ -238,6 +240,7 @@ impl World {
                 self.seen.add(&timeline.ledger.seen);
             }
         }
+        self.seen.mostly_by_link = u64::from(self.seen.entries_by_link > self.seen.entries_by_frame);
         if let Some(ledger) = &self.oracles.context {
             self.seen.add(&ledger.seen);
         }

@@ -1,6 +1,7 @@
 //! The scheduler: what happens, when, to whom.
 
 mod backfills;
+mod channels;
 mod clients;
 mod connections;
 mod connectors;
@@ -9,6 +10,7 @@ mod control;
 mod disks;
 mod forwards;
 mod heal;
+mod links;
 mod nodes;
 mod reads;
 mod relay;
@@ -29,6 +31,7 @@ use embergrid_core::catalog::{ConnectorSupport, Founding, Node};
 use embergrid_core::feed::SubscriberId;
 use embergrid_core::partition::{Limits, Timing, View};
 
+use super::channel::{Channel, ChannelId};
 use super::clients::{self as users, Client};
 use super::clock::Clock;
 use super::connection::WINDOW;
@@ -200,6 +203,9 @@ pub(crate) struct World {
     voters: BTreeSet<NodeId>,
     pub(super) machines: Vec<Machine>,
     pub(super) network: Network,
+    channels: BTreeMap<ChannelId, Channel>,
+    /// Each start of a node has up to so many workers. With one, the most partitions share a link.
+    max_workers: u64,
     pub(super) control: Control,
     clients: Vec<Client>,
     backfills: [backfills::Backfill; PARTITIONS as usize],
@@ -318,6 +324,8 @@ impl World {
             voters: (1..=founders).map(NodeId).collect(),
             machines,
             network: Network::default(),
+            channels: BTreeMap::new(),
+            max_workers: dice.one_of(&[1, 3]),
             control,
             clients,
             backfills: Default::default(),

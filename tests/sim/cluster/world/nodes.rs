@@ -5,7 +5,7 @@ use std::sync::Arc;
 use embergrid_base::types::{Error, Incarnation, NodeId, PartitionId};
 use embergrid_core::catalog::supervisor::{Headroom, Input};
 use embergrid_core::catalog::{Command, Replica};
-use embergrid_core::partition::{Entry, Frame};
+use embergrid_core::partition::Entry;
 use embergrid_core::worker;
 use embergrid_core::worker::supervision::{self, BEACON_EVERY_US};
 
@@ -18,7 +18,6 @@ use super::super::process::{Message, Out, Process, Setup};
 use super::backfills::JOBS;
 use super::connectors::CONNECTORS;
 use super::{PARTITIONS, World};
-use embergrid_core::partition::{Body, Part};
 
 /// The polling interval for the workers' deadlines. It is the shortest gap between two wake-ups in a real node.
 const WAKE_EVERY_US: u64 = 5_000;
@@ -35,6 +34,8 @@ impl World {
         let mut out = Vec::new();
         match arrival {
             Arrival::Post(message) => process.post(message),
+            Arrival::Ordered(channel) => self.receive_ordered(channel),
+            Arrival::Unordered(channel, packet) => self.receive(channel, &packet),
             Arrival::Heard(message) => process.hear(&machine.clock, now_us, message, &mut out),
             Arrival::Passed(batch) => self.take_batch(node, batch),
             Arrival::Forwarded { from, forwarded, until_us } => {
@@ -70,7 +71,7 @@ impl World {
                     return Ok(());
                 }
                 machine.wake_us = None;
-                process.post(worker::Input::Tick);
+                process.wake(machine.clock.mono_us(now_us));
             }
             Inner::SupervisorTick(at_us) => {
                 if machine.tick_us != Some(at_us) {
@@ -87,6 +88,7 @@ impl World {
                 process.beacon(&machine.clock, now_us, headroom, &mut out);
                 let taken = process.now(&machine.clock, now_us).wall;
                 time::check_node(taken, clock::elapsed(now_us), machine.clock.right(now_us))?;
+                self.check_links(node)?;
                 self.within_after(node, BEACON_EVERY_US, Inner::Beat);
             }
             Inner::Bookmark => {
@@ -141,9 +143,14 @@ impl World {
 
     fn perform_one(&mut self, node: NodeId, out: Out) -> Verdict {
         match out {
-            Out::Frames { to, frames } => {
-                self.check_exchanges(&frames)?;
-                self.send_frames(node, to, frames);
+            Out::Peer(channel, traffic, message) => {
+                if let worker::PeerMessage::Frames(_, frames) = &message {
+                    self.check_exchanges(frames)?;
+                }
+                self.send_to_peer(channel, traffic, message);
+            }
+            Out::Reported(partition, join) => {
+                self.oracles.links.note_report(partition, node, join, self.now_us)
             }
             Out::Send { to, message } => {
                 if let supervision::Message::Grant(grant) = message {
@@ -252,27 +259,6 @@ impl World {
         held.map_or(Ok(()), |(held, committed)| copies::check(committed, held, core))
     }
 
-    fn send_frames(&mut self, from: NodeId, to: NodeId, frames: Vec<Frame>) {
-        if from == to {
-            // Between the partitions of one node: through its mailbox, so never lost.
-            let delay_us = self.dice.below(200);
-            return self.within_after(to, delay_us, Inner::Post(Message::Frames(frames)));
-        }
-        if self.network.is_stuck(from, to) {
-            return;
-        }
-        self.seen.caught_up += frames
-            .iter()
-            .filter(|frame| matches!(frame.body, Body::Fill { part: Part::Resume { .. }, .. }))
-            .count() as u64;
-        let again = self.network.arrives_twice(&mut self.dice).then(|| frames.clone());
-        for frames in [Some(frames), again].into_iter().flatten() {
-            if let Some(delay_us) = self.network.delay_us(&mut self.dice, from.into(), to.into()) {
-                self.after(delay_us, Event::Arrives(to, Arrival::Post(Message::Frames(frames))));
-            }
-        }
-    }
-
     /// Schedules the node's next tick, and its supervisor's.
     pub(super) fn wake(&mut self, node: NodeId) {
         let now_us = self.now_us;
@@ -352,11 +338,12 @@ impl World {
     }
 
     pub(super) fn boot(&mut self, node: NodeId, incarnation: Incarnation, index: usize) {
-        self.say(|| format!("node {node} starts, for the {incarnation}. time"));
+        let workers = 1 + self.dice.below(self.max_workers) as usize;
+        self.say(|| format!("node {node} starts, for the {incarnation}. time, with {workers} workers"));
         let catalog = self.control.state(index).clone();
         let view = self.control.view(&catalog);
         let (limits, timing, settings) = (self.limits, self.timing, self.settings);
-        let setup = Setup { node, incarnation, partitions: PARTITIONS, limits, timing, settings };
+        let setup = Setup { node, incarnation, workers, partitions: PARTITIONS, limits, timing, settings };
         let now_us = self.now_us;
         let machine = self.machine(node);
         let found = machine.recovered.take().map(|(recovery, mut on_disk)| {

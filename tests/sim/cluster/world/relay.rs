@@ -44,6 +44,7 @@ impl World {
     /// Something reaches a machine on which no node runs.
     pub(super) fn miss(&mut self, arrival: &Arrival) {
         match arrival {
+            Arrival::Ordered(channel) => self.receive_ordered(*channel),
             Arrival::Passed(Batch { number, from, .. }) => self.lose(*from, *number),
             Arrival::Forwarded { from, forwarded, .. } => {
                 self.lose_forwarded(*from, forwarded.request.origin.tag);

@@ -66,6 +66,7 @@ impl World {
 
     /// The network is whole again.
     pub(in crate::cluster) fn flow_again(&mut self) {
+        self.resume_channels();
         let all: Vec<StreamId> = self.streams.keys().copied().collect();
         all.into_iter().for_each(|id| self.flow(id));
     }

@@ -341,6 +341,11 @@ impl Core {
         self.state.is_verified
     }
 
+    /// The end of the leases that it has granted, on the clock of `mono_us`. Unless it is handed the role, it does not serve before.
+    pub fn granted_until_us(&self) -> u64 {
+        self.env.granted_until_us
+    }
+
     /// A checksum over all committed rows: equal on replicas that have applied the same entries.
     pub fn checksum(&self) -> u64 {
         self.state.store.checksum()

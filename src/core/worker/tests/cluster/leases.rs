@@ -32,7 +32,7 @@ fn a_lease_counts_from_when_the_beacon_was_sent() {
     assert_eq!(cluster.read(1, PLAIN, "a"), Ok(None));
     cluster.now_us += 1;
     assert_eq!(cluster.read(1, PLAIN, "a"), Err(NotServing::NoLease));
-    let granted_us = inside::granted_until_us(cluster.core(2));
+    let granted_us = cluster.core(2).granted_until_us();
     assert_eq!(granted_us, sent_us + 300_000 + 550_000, "the grantor counts from the receipt, and longer");
 }
 

@@ -1,0 +1,44 @@
+//! The ordered channel from a worker to another node: a stream of the real transport.
+
+use std::collections::VecDeque;
+
+use bincode::config::standard;
+use embergrid_base::types::{Incarnation, NodeId, PartitionId};
+use embergrid_core::worker::PeerMessage;
+
+/// Names a channel. Those of an earlier process may still deliver after those of its successor.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct ChannelId {
+    pub(crate) from: NodeId,
+    pub(crate) to: NodeId,
+    pub(crate) incarnation: Incarnation,
+    /// The sending worker, one of so many.
+    pub(crate) worker: usize,
+    pub(crate) workers: usize,
+}
+
+#[derive(Default)]
+pub(crate) struct Channel {
+    /// The messages in flight, each with the earliest time of its arrival. None overtakes another.
+    pub(crate) in_flight: VecDeque<(u64, Packet)>,
+    /// It delivers nothing until the network is mended.
+    pub(crate) is_stalled: bool,
+    /// The partition of the last entry that came by link.
+    pub(crate) last_partition: Option<PartitionId>,
+}
+
+/// A message in its wire format, so that nodes share no memory.
+#[derive(Clone)]
+pub(crate) struct Packet(Vec<u8>);
+
+impl Packet {
+    pub(crate) fn encode(message: &PeerMessage) -> Self {
+        let mut bytes = Vec::with_capacity(256);
+        bincode::serde::encode_into_std_write(message, &mut bytes, standard()).unwrap();
+        Packet(bytes)
+    }
+
+    pub(crate) fn decode(&self) -> PeerMessage {
+        bincode::serde::decode_from_slice(&self.0, standard()).unwrap().0
+    }
+}
