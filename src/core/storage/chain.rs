@@ -74,6 +74,8 @@ pub(super) struct Slot {
     pub(super) chain: Option<Chain>,
     /// The start of its recovery; none if its snapshot has everything.
     pub(super) pin: Option<Lsn>,
+    /// Its last record of a commit point. That is no part of the chain, but an earlier snapshot may lack it.
+    pub(super) last_commit: Lsn,
     /// Its snapshots that are yet to be written.
     pub(super) saving: u32,
     /// A file that its recovery needs is gone, so a snapshot is due.

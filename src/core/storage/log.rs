@@ -71,7 +71,7 @@ impl Log {
             }
             Logged::Begin(_) => (slot.chain, slot.pin, slot.held) = (Some(Chain::new(at)), Some(at), None),
             Logged::Anchor => (slot.chain, slot.pin) = (Some(Chain::new(at)), slot.pin.or(Some(at))),
-            Logged::Committed(_) => {}
+            Logged::Committed(_) => (slot.pin, slot.last_commit) = (slot.pin.or(Some(at)), at),
             Logged::Discard => (slot.chain, slot.pin, slot.held) = (None, None, None),
         }
         Ok(())

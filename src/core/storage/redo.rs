@@ -253,6 +253,7 @@ impl Replica {
             }
             (Logged::Committed(seq), Some(state), Some(chain)) if chain.last == header.link.previous => {
                 state.commit(seq);
+                self.slot.pin.get_or_insert(at);
                 return true;
             }
             (Logged::Committed(_), ..) => return true,

@@ -131,7 +131,11 @@ impl Storage {
         if is_saved {
             let mut log = self.log.lock();
             let slot = log.slot(partition);
-            slot.pin = slot.chain.as_ref().filter(|chain| chain.last >= head.cut).map(|_| head.cut);
+            slot.pin = slot
+                .chain
+                .as_ref()
+                .filter(|chain| chain.last.max(slot.last_commit) >= head.cut)
+                .map(|_| head.cut);
             slot.held = None;
         } else {
             self.check(self.disk.remove(File::NextSnapshot));
