@@ -39,6 +39,17 @@ const TABLE: [(&str, u64); 28] = [
     ("upgrades", 60),
 ];
 
+/// The same for links, in every mode.
+const LINKS: [(&str, u64); 7] = [
+    ("mostly_by_link", 60),
+    ("entries_on_shared_link", 2_000),
+    ("entries_on_uneven_link", 20_000),
+    ("link_detaches", 2_000),
+    ("link_refusals", 2_000),
+    ("link_gaps", 300),
+    ("resumed_channels", 200),
+];
+
 /// The same where clients write events.
 pub(crate) const ROLLING: [(&str, u64); 13] = [
     ("promotions", 250),
@@ -125,7 +136,7 @@ pub(crate) const DURABLE: [(&str, u64); 12] = [
 
 /// What happens so often that a few short seeds are sure to have it.
 pub(crate) fn common() -> impl Iterator<Item = &'static str> {
-    TABLE.into_iter().filter(|(_, least)| *least >= 150).map(|(name, _)| name)
+    TABLE.into_iter().chain(LINKS).filter(|(_, least)| *least >= 150).map(|(name, _)| name)
 }
 
 /// What was reached of one of them.
@@ -168,5 +179,5 @@ pub(crate) fn reached(plan: &Plan, seen: &Seen, seeds: u64) -> Vec<Floor> {
         (false, false) if plan.context => &CONTEXT,
         (false, false) => &TABLE,
     };
-    table.iter().copied().map(floor).collect()
+    table.iter().copied().chain(LINKS).map(floor).collect()
 }

@@ -1,8 +1,9 @@
 //! Mutation testing of the simulator: with each known fault (`embergrid_base::mutant`), some seed must fail that passes without it.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::process::ExitCode;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use embergrid_base::mutant::{Mutant, switch};
 use serde_json::json;
@@ -13,14 +14,48 @@ use super::seeds::{self, Failure, attempt};
 
 /// The default number of seeds that a mutant may survive.
 const SEEDS: u64 = 2_000;
+/// A change of the product shifts the schedule of a recorded seed, but leaves its cluster and its troubles. So many other throws
+/// of the rest are tried before any other seed.
+const CHANCES: u64 = 30;
 /// The number of mutants that `--rotate` selects.
 const A_DAY: usize = 5;
 /// The seed that has last caught each mutant, by name. An outdated one costs time, and nothing else.
 const RECORD: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/sim/mutant_seeds.json");
 
+/// A seed and its `--chance`. It is written as `SEED`, or as `SEED/CHANCE`.
+#[derive(Clone, Copy, PartialEq)]
+struct Throw {
+    seed: u64,
+    chance: u64,
+}
+
+impl Throw {
+    fn parse(text: &str) -> Self {
+        let (seed, chance) = text.split_once('/').unwrap_or((text, "0"));
+        Throw { seed: seed.parse().unwrap(), chance: chance.parse().unwrap() }
+    }
+
+    fn plan(self, mutant: Mutant) -> Plan {
+        Plan { chance: self.chance, ..plans_for(mutant)(self.seed) }
+    }
+
+    fn failure(self, mutant: Mutant) -> Option<(Throw, Failure)> {
+        Some((self, attempt(self.seed, &self.plan(mutant)).err()?))
+    }
+}
+
+impl fmt::Display for Throw {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.chance {
+            0 => write!(f, "{}", self.seed),
+            chance => write!(f, "{}/{chance}", self.seed),
+        }
+    }
+}
+
 /// A seed that fails only with the mutant.
 struct Caught {
-    seed: u64,
+    seed: Throw,
     message: String,
     /// Whether the trace had changed by the time of the failure. An assertion or an oracle that reads the state of a replica may
     /// come before the first wrong effect.
@@ -44,17 +79,17 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     }
     // A mutant may well make the product panic: that is a way to be caught.
     std::panic::set_hook(Box::new(|_| {}));
-    let mut recorded: BTreeMap<String, u64> =
+    let mut recorded: BTreeMap<String, String> =
         serde_json::from_slice(&std::fs::read(RECORD).unwrap()).unwrap();
     let most = arguments.most.unwrap_or(SEEDS);
     let (mut passed, mut failed, mut traced) = (0, 0, 0);
     for mutant in chosen {
-        let verdict = judge(mutant, recorded.get(&mutant.name()).copied(), most);
+        let verdict = judge(mutant, recorded.get(&mutant.name()).map(|text| Throw::parse(text)), most);
         println!("{}", describe(mutant, &verdict, arguments.json));
         match verdict {
             Ok(Caught { seed, changes_trace, .. }) => {
                 (passed, traced) = (passed + 1, traced + usize::from(changes_trace));
-                recorded.insert(mutant.name(), seed);
+                recorded.insert(mutant.name(), seed.to_string());
             }
             Err(_) => failed += 1,
         }
@@ -85,14 +120,19 @@ fn chosen(arguments: &Arguments) -> Result<Vec<Mutant>, String> {
 }
 
 /// Runs seeds with a mutant until one fails, and then that seed without the mutant.
-fn judge(mutant: Mutant, recorded: Option<u64>, most: u64) -> Result<Caught, String> {
-    let plan = plans_for(mutant);
+fn judge(mutant: Mutant, recorded: Option<Throw>, most: u64) -> Result<Caught, String> {
+    let near = recorded
+        .into_iter()
+        .flat_map(|Throw { seed, .. }| (0..CHANCES.min(most)).map(move |chance| Throw { seed, chance }));
+    let others: Vec<_> = near
+        .chain((0..most).map(|seed| Throw { seed, chance: 0 }))
+        .filter(|throw| Some(*throw) != recorded)
+        .collect();
     switch(Some(mutant));
-    let again = recorded.and_then(|seed| Some((seed, attempt(seed, &plan(seed)).err()?)));
-    let found = again.or_else(|| hunt(most, plan));
+    let found = recorded.and_then(|throw| throw.failure(mutant)).or_else(|| hunt(mutant, &others));
     switch(None);
     let (seed, Failure { broken, trace, .. }) = found.ok_or_else(|| format!("NOT CAUGHT in {most} seeds"))?;
-    let clean = attempt(seed, &Plan { trace_limit: Some(trace.length()), ..plan(seed) })
+    let clean = attempt(seed.seed, &Plan { trace_limit: Some(trace.length()), ..seed.plan(mutant) })
         .map_err(|failure| format!("seed {seed} FAILS WITHOUT THE MUTANT: {}", failure.broken))?;
     Ok(Caught { seed, message: shortened(&broken), changes_trace: clean.trace != trace.value() })
 }
@@ -102,7 +142,7 @@ fn describe(mutant: Mutant, verdict: &Result<Caught, String>, as_json: bool) -> 
     let (name, rule) = (mutant.name(), mutant.rule());
     match verdict {
         Ok(Caught { seed, message, changes_trace }) if as_json => {
-            json!({ "name": name, "caught": true, "seed": seed, "changes_trace": changes_trace, "message": message }).to_string()
+            json!({ "name": name, "caught": true, "seed": seed.seed, "chance": seed.chance, "changes_trace": changes_trace, "message": message }).to_string()
         }
         Err(message) if as_json => json!({ "name": name, "caught": false, "message": message }).to_string(),
         Ok(Caught { seed, message, changes_trace }) => {
@@ -175,18 +215,18 @@ fn plan(seed: u64) -> Plan {
     }
 }
 
-/// The first of the seeds that fails, whichever thread is quicker.
-fn hunt(seeds: u64, plan: fn(u64) -> Plan) -> Option<(u64, Failure)> {
-    let (next, failed) = (AtomicU64::new(0), AtomicU64::new(seeds));
+/// The first of the throws that fails, whichever thread is quicker.
+fn hunt(mutant: Mutant, throws: &[Throw]) -> Option<(Throw, Failure)> {
+    let (next, failed) = (AtomicUsize::new(0), AtomicUsize::new(throws.len()));
     let work = || {
         loop {
-            let seed = next.fetch_add(1, Ordering::Relaxed);
-            if seed >= failed.load(Ordering::Relaxed) {
+            let at = next.fetch_add(1, Ordering::Relaxed);
+            if at >= failed.load(Ordering::Relaxed) {
                 return None;
             }
-            if let Err(failure) = attempt(seed, &plan(seed)) {
-                failed.fetch_min(seed, Ordering::Relaxed);
-                return Some((seed, failure));
+            if let Some(found) = throws[at].failure(mutant) {
+                failed.fetch_min(at, Ordering::Relaxed);
+                return Some((at, found));
             }
         }
     };
@@ -194,7 +234,7 @@ fn hunt(seeds: u64, plan: fn(u64) -> Plan) -> Option<(u64, Failure)> {
     std::thread::scope(|scope| {
         let workers: Vec<_> = (0..threads).map(|_| scope.spawn(work)).collect();
         let caught = workers.into_iter().filter_map(|worker| worker.join().expect("panics are caught"));
-        caught.min_by_key(|(seed, _)| *seed)
+        caught.min_by_key(|(at, _)| *at).map(|(_, found)| found)
     })
 }
 

@@ -66,10 +66,10 @@ pub(crate) struct Seen {
     pub(crate) glimpses: u64,
     /// Links that went down in a series.
     pub(crate) flaps: u64,
-    /// Entries that have reached another replica by link, and in frames.
+    /// Entries that have reached another replica by link, and those in frames that it lacked.
     pub(crate) entries_by_link: u64,
     pub(crate) entries_by_frame: u64,
-    /// Runs in which links have carried more entries than frames have, repeats included.
+    /// Runs in which links have carried more entries than frames have.
     pub(crate) mostly_by_link: u64,
     /// Entries that follow one of another partition on their link.
     pub(crate) entries_on_shared_link: u64,

@@ -1,6 +1,7 @@
 //! A primary and its backup make progress, whatever becomes of the partitions that share their link (rules 3, 20, 88 and 89):
 //!
 //! - while nothing disturbs the two, the backup soon applies what is committed, and their rows are compared;
+//! - a partition that cannot commit soon goes on with frames, so that it holds up no other;
 //! - a backup whose worker is not heard is reported, even if its node is.
 
 use std::collections::BTreeMap;
@@ -17,6 +18,8 @@ use crate::cluster::world::PARTITIONS;
 /// The oracle's view of all primaries and their backups. All times are true times.
 #[derive(Default)]
 pub(crate) struct Links {
+    /// The time that slow disks may add to an acknowledgement.
+    pub(crate) disk_delay_us: u64,
     /// By sender and receiver.
     routes: BTreeMap<(NodeId, NodeId), Route>,
     paused_until_us: BTreeMap<NodeId, u64>,
@@ -29,8 +32,9 @@ pub(crate) struct Links {
 struct Route {
     /// Until then some were lost or late.
     disturbed_us: u64,
-    /// By partition: the last message from its worker, and its last checksum.
+    /// By partition: the last message from its worker, its last frame of entries or heartbeats, and its last checksum.
     heard_us: [u64; PARTITIONS as usize],
+    framed_us: [u64; PARTITIONS as usize],
     compared_us: [u64; PARTITIONS as usize],
 }
 
@@ -38,6 +42,8 @@ struct Route {
 struct Tenure {
     of: (Incarnation, Epoch),
     since_us: u64,
+    /// An entry that it has to commit.
+    uncommitted: Awaited,
     backups: BTreeMap<JoinId, Backup>,
 }
 
@@ -46,9 +52,25 @@ struct Backup {
     reported_us: u64,
     /// When it was last down, or in another epoch.
     absent_us: u64,
-    /// An entry that it has to apply, and since when.
-    owed: Position,
-    owed_us: u64,
+    /// An entry that it has to apply.
+    unapplied: Awaited,
+}
+
+/// A position that a replica has yet to reach.
+#[derive(Default)]
+struct Awaited {
+    position: Position,
+    since_us: u64,
+}
+
+impl Awaited {
+    /// Awaits `next` once this one is reached. Returns when the present wait began.
+    fn advance(&mut self, reached: Position, next: Position, now_us: u64) -> u64 {
+        if reached >= self.position {
+            *self = Awaited { position: next, since_us: now_us };
+        }
+        self.since_us
+    }
 }
 
 impl Links {
@@ -72,8 +94,14 @@ impl Links {
             .step_by(channel.workers)
             .for_each(|heard_us| *heard_us = now_us);
         if let PeerMessage::Frames(_, frames) = message {
-            for frame in frames.iter().filter(|frame| matches!(frame.body, Body::Checksum { .. })) {
-                route.compared_us[usize::from(frame.partition.0)] = now_us;
+            for frame in frames {
+                match frame.body {
+                    Body::Prepare { .. } | Body::Beacon { .. } => {
+                        route.framed_us[usize::from(frame.partition.0)] = now_us
+                    }
+                    Body::Checksum { .. } => route.compared_us[usize::from(frame.partition.0)] = now_us,
+                    _ => {}
+                }
             }
         }
     }
@@ -94,7 +122,8 @@ impl Links {
         now_us: u64,
     ) -> Verdict {
         let (partition, of) = (primary.partition(), (incarnation, primary.configuration().epoch));
-        let begin = || Tenure { of, since_us: now_us, backups: BTreeMap::new() };
+        let begin =
+            || Tenure { of, since_us: now_us, uncommitted: Awaited::default(), backups: BTreeMap::new() };
         let tenure = self.tenures.entry((partition, node)).or_insert_with(begin);
         if tenure.of != of {
             *tenure = begin();
@@ -122,22 +151,16 @@ impl Links {
             backup.absent_us = now_us;
             return Ok(());
         };
-        if core.position() >= backup.owed {
-            (backup.owed, backup.owed_us) = (primary.position(), now_us);
-        }
+        let unapplied_us = backup.unapplied.advance(core.position(), primary.position(), now_us);
+        let uncommitted_us = tenure.uncommitted.advance(primary.position(), primary.end(), now_us);
         let calm_us = [paused_us(replica.node), backup.absent_us, there.disturbed_us, back.disturbed_us]
             .into_iter()
             .fold(awake_us, u64::max);
         // After a disturbance, frames may have to wait out their backoff.
-        within(
-            backup.owed_us.max(calm_us + timing.failure_us),
-            0,
-            "the backup has not applied a committed entry",
-        )?;
-        within(
-            back.compared_us[usize::from(partition.0)].max(calm_us + timing.failure_us),
-            timing.compare_us,
-            "the replicas have not been compared",
-        )
+        let (calm_us, at) = (calm_us + timing.failure_us, usize::from(partition.0));
+        within(calm_us.max(unapplied_us), 0, "the backup has not applied a committed entry")?;
+        within(calm_us.max(back.compared_us[at]), timing.compare_us, "the replicas are not compared")?;
+        let held_us = calm_us.max(uncommitted_us).max(there.framed_us[at]);
+        within(held_us, self.disk_delay_us, "an uncommitted entry holds up the link")
     }
 }

@@ -19,6 +19,9 @@ use crate::{
     dice::Dice,
 };
 
+/// The longest sync of a disk that does not hang.
+pub(super) const SLOW_SYNC_US: u64 = 200_000;
+
 impl World {
     /// Reads a node's disk, unless its process has done so. False if it cannot be used: then the process ends.
     pub(super) fn read_disk(&mut self, node: NodeId) -> bool {
@@ -185,7 +188,7 @@ impl World {
     /// Begins the sync that a worker waits for. Now and then it takes long.
     pub(super) fn begin_sync(&mut self, node: NodeId) {
         if self.machine(node).process.as_mut().is_some_and(|process| process.begin_sync()) {
-            let longest_us = if !self.is_calm && self.dice.percent(1) { 200_000 } else { 4_000 };
+            let longest_us = if !self.is_calm && self.dice.percent(1) { SLOW_SYNC_US } else { 4_000 };
             let delay_us = self.dice.between(200, longest_us);
             self.within_after(node, delay_us, Inner::Synced);
         }

@@ -308,6 +308,8 @@ impl World {
         };
         let mut oracles = Oracles::new(PARTITIONS);
         oracles.compiled(&view);
+        // An entry may wait for the sync that is under way, and then for its own.
+        oracles.links.disk_delay_us = if plan.durable { 2 * disks::SLOW_SYNC_US } else { 0 };
         let machine = |id| match id <= founders {
             true => Machine::new(NodeId(id), Clock::new(&mut dice)),
             false => Machine::spare(NodeId(id), Clock::new(&mut dice)),
