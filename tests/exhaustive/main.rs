@@ -6,6 +6,9 @@
 //! model is of the rules alone (`protocol` 1 to 5, 8, 13 to 15, 17, 18, 22), and takes every path there is within its bounds.
 //! Each wrong variant of the rules gives a counterexample; `--tell` shows its steps.
 //!
+//! A second model, [`link`], has two partitions on one link (`protocol` 86 to 89), and states its own bounds and abstractions.
+//! `cargo exhaustive link` checks it alone. The rest of this page describes the first.
+//!
 //! Bounded, by [`scope::Scope`]: nodes (3), partitions (1), entries that are prepared (1 or 2), faults (2), learners that are
 //! added (1), successors that are appointed (0 or 1), copies of one proposal (2). Nothing else is: epochs, repetitions, reads
 //! and the age of what is under way have no bound but these.
@@ -40,6 +43,7 @@
 mod check;
 mod configuration;
 mod grid;
+mod link;
 mod log;
 mod properties;
 mod replica;
