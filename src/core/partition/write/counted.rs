@@ -8,8 +8,14 @@ use embergrid_base::{
 };
 use xxhash_rust::xxh3::xxh3_64;
 
-/// For each section whose entity has changed, its number and 24 bits of the hash of its first entity. That is too few to recover an
-/// erased value, and a collision only makes the windows missing.
+/// 24 bits of the hash of an entity, or one of the two constants below. A collision only makes the windows missing.
+type Fingerprint = [u8; 3];
+/// The first entity is erased, and is not the present one.
+const ANOTHER: Fingerprint = [0, 0, 0];
+/// The first entity is erased, and may be the present one.
+const ANY: Fingerprint = [0, 0, 1];
+
+/// For each section whose entity has changed, its number and the fingerprint of its first entity.
 #[derive(Debug, Default)]
 pub(super) struct FirstEntities(Vec<[u8; 4]>);
 
@@ -23,31 +29,47 @@ impl FirstEntities {
 
     /// Notes that the row leaves an entity.
     pub(super) fn leave(&mut self, section: u8, entity: Option<&Key>) {
-        if !self.has_left(section) {
-            self.0.push(entry(section, entity));
+        match self.get(section) {
+            None => self.set(section, fingerprint(entity)),
+            Some(ANOTHER) => self.set(section, ANY),
+            Some(_) => {}
+        }
+    }
+
+    /// Drops the fingerprint, which identifies an entity among few values. `present` is the entity that the row has now.
+    pub(super) fn erase(&mut self, section: u8, present: Option<&Key>) {
+        if self.get(section) != Some(fingerprint(None)) {
+            let may_be_first = present.is_some_and(|entity| self.may_be_first(section, entity));
+            self.set(section, if may_be_first { ANY } else { ANOTHER });
         }
     }
 
     /// Whether the row has ever changed its entity.
     pub(super) fn has_left(&self, section: u8) -> bool {
-        self.0.iter().any(|[known, ..]| *known == section)
+        self.get(section).is_some()
     }
 
-    /// Whether the row's present entity is its first.
-    pub(super) fn is_first(&self, section: u8, entity: &Key) -> bool {
-        self.0
-            .iter()
-            .find(|[known, ..]| *known == section)
-            .is_none_or(|first| *first == entry(section, Some(entity)))
+    /// Whether the row's present entity may be its first.
+    pub(super) fn may_be_first(&self, section: u8, entity: &Key) -> bool {
+        self.get(section).is_none_or(|first| first == ANY || first == fingerprint(Some(entity)))
     }
 
     /// The value of the column; none if no entity has changed.
     pub(super) fn value(&self) -> Option<Scalar<'_>> {
         (!self.0.is_empty()).then(|| Scalar::Bytes(self.0.as_flattened()))
     }
+
+    fn get(&self, section: u8) -> Option<Fingerprint> {
+        self.0.iter().find_map(|&[known, first @ ..]| (known == section).then_some(first))
+    }
+
+    fn set(&mut self, section: u8, [a, b, c]: Fingerprint) {
+        self.0.retain(|[known, ..]| *known != section);
+        self.0.push([section, a, b, c]);
+    }
 }
 
-fn entry(section: u8, entity: Option<&Key>) -> [u8; 4] {
+fn fingerprint(entity: Option<&Key>) -> Fingerprint {
     let [a, b, c, ..] = xxh3_64(entity.map_or(&[], Key::packed)).to_le_bytes();
-    [section, a, b, c]
+    [a.max(1), b, c]
 }

@@ -9,6 +9,7 @@ use embergrid_base::{
 use super::{
     counted::FirstEntities,
     operation::{Operation, Write},
+    policy::Issuer,
 };
 use crate::{
     enrich::Section,
@@ -56,7 +57,7 @@ impl Refresh {
             return Ok(Refresh { starts_over: true, ..Refresh::default() });
         }
         let mut refresh = Refresh { first_entities: FirstEntities::of(write.before), ..Refresh::default() };
-        let rekeyed = refresh.leave_keys(&write);
+        let rekeyed = refresh.leave_keys(op, &write);
         refresh.outdated = rekeyed.iter().copied().chain(write.outdated_unseen()).collect();
         if map.is_pending(old) {
             // The replay fills nulls.
@@ -73,13 +74,17 @@ impl Refresh {
         Ok(refresh)
     }
 
-    /// Remembers the entities that the row leaves. Returns the columns of the sections whose keys change.
-    fn leave_keys(&mut self, write: &Overwrite<'_>) -> Vec<usize> {
+    /// Remembers the entities that the row leaves, unless the write may be an erasure: that of a job, or one that sets null.
+    /// Returns the columns of the sections whose keys change.
+    fn leave_keys(&mut self, op: &Operation, write: &Overwrite<'_>) -> Vec<usize> {
         let mut columns = Vec::new();
         for section in write.rekeyed() {
             columns.extend(section.columns());
-            if let Some([old, _]) = section.windows().and_then(|_| write.keys(section)) {
+            if let Some([old, new]) = section.windows().and_then(|_| write.keys(section)) {
                 self.first_entities.leave(section.number, old.as_ref());
+                if new.is_none() || matches!(op.issuer, Issuer::Job(_)) {
+                    self.first_entities.erase(section.number, new.as_ref());
+                }
             }
         }
         columns
@@ -94,7 +99,7 @@ impl Refresh {
             .flat_map(|enricher| enricher.windows())
             .filter(|(_, windows)| windows.on.is_none());
         let is_counting = |section: &Section| match write.keys(section) {
-            Some([_, Some(entity)]) => self.first_entities.is_first(section.number, &entity),
+            Some([_, Some(entity)]) => self.first_entities.may_be_first(section.number, &entity),
             _ => false,
         };
         let is_read = |section: &Section| section.columns().any(|at| columns.contains(&at));

@@ -266,3 +266,24 @@ fn a_label_keeps_what_a_binding_has_decided_after_its_model_or_its_rules_are_gon
         );
     }
 }
+
+#[test]
+fn an_erasure_leaves_no_trace_of_an_entity() {
+    for is_job in [false, true] {
+        let [one, other] = ["s", "t"].map(|shop| {
+            let mut map = Payments::deciding(&[ROLLING, SALES], "", &["sales > 0"]);
+            map.pay("a1", &[("shop", Scalar::Str(shop))]);
+            map.update("a1", "SET shop = 'u'");
+            if is_job {
+                map.run_job("SET shop = 'erased'", false);
+            } else {
+                map.update("a1", "SET shop = NULL");
+            }
+            let erased = map.record("a1").unwrap();
+            map.update("a1", &format!("SET shop = '{shop}'"));
+            assert_eq!(map.decision("a1"), "review r0@1:fallback", "it counts itself");
+            erased
+        });
+        assert_eq!(one.value(), other.value());
+    }
+}
