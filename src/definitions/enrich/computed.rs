@@ -40,16 +40,19 @@ impl ComputedColumns {
         mut failed: impl FnMut(usize),
     ) -> Result<Vec<u8>> {
         let (mut computed, steps) = (None::<Vec<u8>>, StepBudget::for_row());
+        // A missing column is evaluated again for the value that models get. That must not starve the other columns.
+        let substitute_steps = StepBudget::for_row();
         for layer in &self.layers {
             let before = computed.as_deref().unwrap_or(row);
             let row = RowRef::trusted(schema, before)?;
-            let source = Source::row(row, key, &steps);
+            let [source, substitute] = [&steps, &substitute_steps].map(|steps| Source::row(row, key, steps));
             let mut values: SmallVec<[Cell<'_>; 16]> = SmallVec::new();
             for (column, expression) in layer {
                 let known = expression.eval_known(&source);
                 let is_missing = (known.is_none() || expression.columns().any(|at| row.is_missing(at)))
                     && !Mutant::ComputedHidesMissing.is_on();
-                let value = known.or_else(|| expression.eval(&source).inspect_err(|_| failed(*column)).ok());
+                let value =
+                    known.or_else(|| expression.eval(&substitute).inspect_err(|_| failed(*column)).ok());
                 values.push(Cell { column: *column, value: value.unwrap_or(Value::Null), is_missing });
             }
             let after = store(schema, before, &values, &mut failed)?;

@@ -1,6 +1,7 @@
 //! Rule 68: computed columns follow their inputs, and refuse no write.
 
 use super::*;
+use crate::expr::MAX_ROW_STEPS;
 
 #[test]
 fn computed_columns_read_context_and_each_other_and_follow_an_update() {
@@ -20,4 +21,16 @@ fn an_error_gives_null_and_is_counted() {
     let mut map = Payments::new(&[computed]);
     assert_eq!(map.pay("a1", &[]), ["a1 x=6 y=6 z=2"]);
     assert_eq!(map.update("a1", "SET amount = 0"), ["ComputeError(\"x\")", "a1 y=-1 z=1"]);
+}
+
+#[test]
+fn a_missing_input_does_not_halve_the_step_budget() {
+    let computed = "computed = [
+        { name = 'x', expr = '6 / amount' }, { name = 'y', expr = 'length(md5(shop)) + coalesce(x, 0)' },
+    ]\n";
+    let mut map = Payments::new(&[computed]);
+    // `md5` takes three steps for each byte.
+    let shop = "s".repeat(MAX_ROW_STEPS as usize / 5);
+    assert_eq!(map.pay("a1", &[("shop", Scalar::Str(&shop))]), ["a1 x=6 y=38"]);
+    assert_eq!(map.update("a1", "SET amount = 0"), ["ComputeError(\"x\")", "a1 y=32"]);
 }
