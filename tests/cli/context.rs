@@ -455,3 +455,18 @@ fn the_label_of_a_pending_row_does_not_hide_served_rows() {
     let sent = grid.send("update", labels, &[]);
     assert!(sent.json()["recompute_note"].is_string(), "{sent:?}");
 }
+
+#[test]
+fn the_part_of_a_lookup_that_history_does_not_bring_is_missing() {
+    let computed =
+        "computed = [{ name = 'gap', expr = 'missing(customer) or missing(customer_age)' }]\n[rolling]";
+    let grid = Grid::with_schema(Node::start(&[]), &PAYMENTS.replace("[rolling]", computed));
+    let rows = "id,card,time,merchant,customer,customer_age
+1,a,2024-01-01T00:00:00Z,4,true,41
+2,a,2024-01-02T00:00:00Z,4,false,
+3,a,2024-01-03T00:00:00Z,4,true,
+4,a,2024-01-04T00:00:00Z,4,,41
+";
+    grid.send("load", rows, &["--history"]).json();
+    assert_eq!(grid.column("gap"), json!([false, false, true, true]));
+}

@@ -133,6 +133,11 @@ impl Section {
         self.key.columns().any(|at| row.lacks(at))
     }
 
+    /// Whether it is a lookup, and the row says that the other map did not have its key.
+    pub fn has_found_nothing(&self, row: RowRef<'_>) -> bool {
+        matches!(&self.kind, SectionKind::Lookup(lookup) if row.value(lookup.found) == Scalar::Bool(false))
+    }
+
     /// The values of a row whose key is null: a lookup finds nothing, and all other columns are null.
     pub fn without_key(&self) -> Features<'_> {
         let is_found = |at| matches!(&self.kind, SectionKind::Lookup(lookup) if lookup.found == at);

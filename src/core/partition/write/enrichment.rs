@@ -157,8 +157,10 @@ impl<'a, 'b> Enrichment<'a, 'b> {
         editor.mark(derived_columns(row).filter(|at| !row.schema().columns()[*at].is_hidden()));
         let is_brought =
             |section: &&Section| rewrite.is_history && section.columns().any(|at| !row.is_null(at));
-        for at in enricher.active().filter(is_brought).flat_map(Section::columns) {
-            editor.set(at, row.value(at))?;
+        for section in enricher.active().filter(is_brought) {
+            // A packed row does not tell a null from a column that the file lacks.
+            let is_known = |at: &usize| !row.is_null(*at) || section.has_found_nothing(row);
+            section.columns().filter(is_known).try_for_each(|at| editor.set(at, row.value(at)))?;
         }
         if let Some(context) = enricher.context.filter(|_| enricher.active().next().is_some()) {
             let (status, progress) = match rewrite.is_history {
