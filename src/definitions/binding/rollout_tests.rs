@@ -3,7 +3,7 @@
 use super::admit;
 use crate::catalog::{
     Binding, Catalog, ChangeSet, Command, Founding, GuardCounts, GuardVerdict, MAX_REVISION_LOG_BYTES, Node,
-    RECENT_REVISIONS, Response, RestoreStep, kind_named, sample_version,
+    RECENT_REVISIONS, Response, RestoreStep, RolloutChange, RolloutCommand, kind_named, sample_version,
 };
 use embergrid_base::{
     resource::{Json, Source, rollout::RolloutAction},
@@ -419,6 +419,7 @@ fn a_rare_outcome_needs_evidence_but_not_for_ever() {
         (1_000, [5, 0, 0], "canary for 50 %"),
         (9_000, [0, 0, 2], "more evidence"),
         (10_000, [0, 0, 2], "canary for 50 %"),
+        (10_000, [0, 2, 0], "more evidence: decision = biopsy from 2 to 0 rows"),
         (
             10_000,
             [0, 20, 20],
@@ -428,6 +429,21 @@ fn a_rare_outcome_needs_evidence_but_not_for_ever() {
         let end = after_biopsies("", compared, rows);
         assert!(end.contains(expected), "{rows:?} of {compared}: {end}");
     }
+}
+
+#[test]
+fn a_candidate_that_abolishes_an_unseen_outcome_passes_only_if_that_is_exempt() {
+    let mut counts = GuardCounts { compared: 100_000, ..GuardCounts::default() };
+    counts.add_decisions("decision", ["home"; 2], counts.compared);
+    let judge = |exempt: &str| {
+        let file = BINDING.replace("'biopsy'", "'home'").replace("max_added = { biopsy = 0.01 }", exempt);
+        Cluster::after([shadow_with(BINDING, &file), GUARDED]).judge(&counts, true, 1000)
+    };
+    assert!(judge("exempt = []").unwrap_err().contains("biopsy never seen, and the candidate has no rule"));
+    assert!(matches!(
+        judge("exempt = ['biopsy']"),
+        Ok(Command::Rollout(RolloutCommand { change: RolloutChange::Verdict { has_passed: true, .. }, .. }))
+    ));
 }
 
 #[test]

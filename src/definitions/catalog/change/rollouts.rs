@@ -85,9 +85,9 @@ impl Rollout<'_> {
             Some(present) if present.binding.spec == binding.spec => Ok(()),
             Some(present) => Err(bindings::in_rollout(present, "a map has one candidate at a time")),
             None => {
-                let percent = Percent::ZERO;
+                let (percent, abolished) = (Percent::ZERO, &self.stable.outcomes() - &binding.outcomes());
                 self.begin_step(
-                    Candidate { binding, step: 0, percent, by: None, plan: None, since: self.at },
+                    Candidate { binding, abolished, step: 0, percent, by: None, plan: None, since: self.at },
                     "",
                 );
                 Ok(())

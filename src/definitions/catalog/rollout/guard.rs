@@ -7,10 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{Candidate, RolloutChange, RolloutCommand, outcome::OutcomeCounts};
 use embergrid_base::{
     mutant::Mutant,
-    resource::{
-        decision::DecisionSpec,
-        rollout::{Percent, RolloutSpec, Share},
-    },
+    resource::rollout::{Percent, RolloutSpec, Share},
     types::Timestamp,
 };
 
@@ -75,8 +72,8 @@ impl GuardCounts {
         self.outcomes.entry((column.to_owned(), outcome.to_owned())).or_default()
     }
 
-    /// The guards that have rows to judge by, and those of the outcomes that a `decision` names but no row has got.
-    fn guards(&self, plan: &RolloutSpec, decision: Option<&DecisionSpec>) -> Vec<Guard> {
+    /// The guards that have rows to judge by, and those of the outcomes that either revision names but no row has got.
+    fn guards(&self, plan: &RolloutSpec, candidate: &Candidate) -> Vec<Guard> {
         let mut shares = vec![
             Guard::share("failed", self.failed, self.compared, plan.max_failed),
             Guard::share("changed", self.changed, self.compared, plan.max_changed),
@@ -89,13 +86,19 @@ impl GuardCounts {
         }));
         let mut guards: Vec<Guard> = shares.into_iter().flatten().collect();
         let mut outcomes = self.outcomes.clone();
-        if let Some(DecisionSpec { column, rules, otherwise, .. }) = decision {
-            for outcome in rules.iter().map(|rule| &rule.then).chain([otherwise]) {
-                outcomes.entry((column.clone(), outcome.clone())).or_default();
+        if let Some(decision) = &candidate.binding.spec.decision {
+            for outcome in candidate.binding.outcomes().union(&candidate.abolished) {
+                outcomes.entry((decision.column.clone(), outcome.clone())).or_default();
             }
         }
         for ((column, outcome), rows) in outcomes.iter().filter(|((_, it), _)| !plan.exempt.contains(it)) {
-            guards.push(Guard::outcome(&format!("{column} = {outcome}"), *rows, self.compared, plan));
+            let mut guard = Guard::outcome(&format!("{column} = {outcome}"), *rows, self.compared, plan);
+            // No number of rows without an outcome shows that it can be abolished.
+            if rows.totals() == [0, 0] && candidate.abolished.contains(outcome) {
+                guard.finding = Finding::Open;
+                guard.figures.push_str(", and the candidate has no rule for it");
+            }
+            guards.push(guard);
         }
         guards
     }
@@ -205,7 +208,7 @@ impl Candidate {
     /// a partition has answered.
     pub fn judge(&self, counts: &GuardCounts, is_complete: bool, now: Timestamp) -> Option<GuardVerdict> {
         let plan = self.plan.as_ref()?;
-        let guards = counts.guards(plan, self.binding.spec.decision.as_ref());
+        let guards = counts.guards(plan, self);
         let figures = |is_shown: fn(&Guard) -> bool| {
             guards.iter().filter(|guard| is_shown(guard)).map(Guard::to_string).collect::<Vec<_>>().join(", ")
         };

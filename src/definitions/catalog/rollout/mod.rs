@@ -23,6 +23,8 @@ use embergrid_base::{
 pub struct Candidate {
     /// Its definition, with a pinned version and without former definitions: see [`Catalog::with_promoted`].
     pub binding: Arc<Binding>,
+    /// The outcomes that the rules of the stable revision have, and its own lack.
+    pub abolished: BTreeSet<String>,
     /// Rises with every change of the fields below. Guards count the rows of one step.
     pub step: u32,
     /// The part of the entities that it serves.
@@ -104,6 +106,12 @@ impl Binding {
     /// The revision that a rollout acts on: the candidate, or else the stable one.
     pub fn newest_revision(&self) -> u32 {
         self.candidate.as_ref().map_or(self.revision, |candidate| candidate.binding.revision)
+    }
+
+    /// The outcomes of its rules and of `otherwise`.
+    pub(super) fn outcomes(&self) -> BTreeSet<String> {
+        let Some(decision) = &self.spec.decision else { return BTreeSet::new() };
+        decision.rules.iter().map(|rule| &rule.then).chain([&decision.otherwise]).cloned().collect()
     }
 
     /// The command for a user's request, which fails if another revision has come or gone meanwhile.
