@@ -121,7 +121,7 @@ fn limits() -> Vec<(&'static str, usize)> {
         ("revisions of a binding that are kept although no row names them", catalog::RECENT_REVISIONS),
         ("bytes of those, over all bindings of a map", catalog::RECENT_REVISION_BYTES),
         (
-            "bytes of all past revisions of a map; beyond, the oldest are forgotten",
+            "bytes of all past revisions of a map; beyond, a new one needs `--force`, which forgets the oldest",
             catalog::MAX_REVISION_LOG_BYTES,
         ),
         ("steps of a rollout", embergrid_base::resource::rollout::MAX_STEPS),

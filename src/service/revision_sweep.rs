@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use serde::{Deserialize, Serialize};
-use tokio::task::yield_now;
+use tokio::{task::yield_now, time::MissedTickBehavior};
 
 use super::{
     gather::{self, PartitionRequest, Parts, gather},
@@ -25,13 +25,24 @@ use embergrid_node::runtime::Grid;
 
 /// Debounce: the changes of the catalog within this time share one sweep.
 const PAUSE: Duration = Duration::from_secs(1);
+/// The interval between the sweeps of a full log, which takes no new revision.
+const FULL_LOG_INTERVAL: Duration = Duration::from_secs(300);
 
 /// Sweeps a map whenever it has a new surplus revision, while this node is the control leader. Only a new revision makes a log grow,
-/// so a sweep that fails can wait for the next one.
+/// so a sweep that fails can wait for the next one, unless the log is full.
 pub(super) async fn run(grid: Grid) {
     let mut changes = grid.follow();
     let mut swept = BTreeSet::new();
-    while changes.changed().await.is_ok() {
+    let mut retries = tokio::time::interval(FULL_LOG_INTERVAL);
+    retries.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        let is_retry = tokio::select! {
+            changed = changes.changed() => match changed {
+                Ok(()) => false,
+                Err(_) => return,
+            },
+            _ = retries.tick() => true,
+        };
         tokio::time::sleep(PAUSE).await;
         if grid.leader() != Some(grid.me()) {
             continue;
@@ -41,7 +52,7 @@ pub(super) async fn run(grid: Grid) {
         for (map, revisions) in surplus {
             let keys: BTreeSet<_> =
                 revisions.iter().map(|one| (map, one.binding.clone(), one.number)).collect();
-            if !keys.is_subset(&swept)
+            if (!keys.is_subset(&swept) || (is_retry && grid.catalog().is_revision_log_full(map)))
                 && let Err(error) = sweep(&grid, map, revisions).await
             {
                 tracing::warn!(%error, map = map.0, "failed to drop the revisions that no row names");

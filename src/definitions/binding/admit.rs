@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use super::{Compiled, Decider, TrafficSplit, compile, reasons, rollback};
-use crate::catalog::{Binding, Catalog, Command, Map};
+use crate::catalog::{Binding, Catalog, Command, Map, RolloutChange, RolloutCommand};
 use embergrid_base::{
-    resource::rollout::CandidateSource,
+    resource::rollout::{CandidateSource, RolloutAction},
     types::{Error, Result},
 };
 
@@ -38,7 +38,22 @@ pub fn admit(catalog: &Catalog, command: &Command) -> Result<Catalog> {
     if matches!(command, Command::Apply(set) if !set.force) {
         rollback::check_kept(catalog, &after)?;
     }
+    if needs_room(command) {
+        catalog.check_room_for_revisions(&after)?;
+    }
     Ok(after)
+}
+
+/// Whether a full revision log refuses the revisions of a command. A rollback is urgent, and cannot be repeated.
+fn needs_room(command: &Command) -> bool {
+    match command {
+        Command::Apply(set) => !set.force,
+        Command::Rollout(RolloutCommand { change, .. }) => {
+            matches!(change, RolloutChange::Action(RolloutAction::Shadow(_)))
+        }
+        Command::AddModel { .. } => true,
+        _ => false,
+    }
 }
 
 /// A copy of the catalog in which `source` is the stable revision of a binding. It fails as a shadow of it would.

@@ -266,16 +266,35 @@ fn the_revision_log_is_bounded_and_outlives_its_binding_but_not_its_map() {
     cluster.run(&Command::ForgetRevisions { map, revisions });
     let is_kept = [1, 2, 3, 102].map(|number| cluster.0.binding_at("screen", number).is_ok());
     assert_eq!(is_kept, [true, false, true, true]);
-    assert_eq!(cluster.0.revision_log_warning(map), None);
+    cluster.run(&Command::delete("binding", "screen"));
+    cluster.run(&Command::delete("map", "screening"));
+    assert!(!Json::of(&cluster.0.metadata()).to_string().contains("screen"));
+}
+
+#[test]
+fn a_full_revision_log_forgets_only_by_force_and_allows_a_rollback() {
+    let mut cluster = Cluster::after([]);
+    let (first, map) = (cluster.0.clone(), cluster.binding().map);
+    assert_eq!(first.revision_log_warning(&first, map), None);
     for number in 0..MAX_REVISION_LOG_BYTES / 100_000 + 10 {
         let limit = format!("{}{number}", " ".repeat(100_000));
         cluster.0.apply(&apply(&BINDING.replace("0.9", &limit))).unwrap();
     }
-    assert!(cluster.0.revision_bytes() < MAX_REVISION_LOG_BYTES + 210_000);
-    assert!(cluster.0.revision_log_warning(map).is_some());
-    cluster.run(&Command::delete("binding", "screen"));
-    cluster.run(&Command::delete("map", "screening"));
-    assert!(!Json::of(&cluster.0.metadata()).to_string().contains("screen"));
+    for limit in ["0.1", "0.2"] {
+        cluster.0.apply(&apply(&BINDING.replace("0.9", limit))).unwrap();
+    }
+    assert!(cluster.0.revision_log_warning(&first, map).unwrap().contains("needs `--force`"));
+    for command in [apply(BINDING), deploy(3, "champion"), cluster.command(shadow("cancer@2"))] {
+        cluster.refuses(&command, "revisions take over 16 MiB");
+    }
+    cluster.act(RolloutAction::Rollback { only_candidate: false });
+    let full = cluster.0.clone();
+    assert!(full.binding_at("screen", 1).is_ok());
+
+    let Command::Apply(set) = apply(BINDING) else { unreachable!() };
+    cluster.run(&Command::Apply(ChangeSet { force: true, ..set }));
+    assert!(cluster.0.binding_at("screen", 1).is_err() && !cluster.0.is_revision_log_full(map));
+    assert!(cluster.0.revision_log_warning(&full, map).unwrap().contains("this forgets"));
 }
 
 #[test]

@@ -120,7 +120,7 @@ pub const MAX_BINDINGS_OF_A_MAP: usize = 16;
 pub const RECENT_REVISIONS: usize = 100;
 /// The most bytes of those, over all bindings of a map.
 pub const RECENT_REVISION_BYTES: usize = 2 << 20;
-/// The most bytes of a map's revisions that are no longer in use, even if rows name them.
+/// The bytes of a map's unused revisions beyond which its log is full.
 pub const MAX_REVISION_LOG_BYTES: usize = 16 << 20;
 /// The most connections of a cluster.
 pub const MAX_CONNECTIONS: usize = 256;

@@ -108,7 +108,7 @@ impl Service {
                 if applied.outcome != Outcome::Unchanged {
                     applied.changes.extend(describe_reasons(&after, binding)?);
                 }
-                applied.changes.extend(after.revision_log_warning(binding.map));
+                applied.changes.extend(after.revision_log_warning(&catalog, binding.map));
             }
             Ok((report, after, set))
         });

@@ -62,7 +62,7 @@ impl Service {
             }
             let mut report = kind_named(BindingSpec::KIND)?.report(&catalog, &after, &binding.name, now)?;
             report.resource.spec = caller.disclose_binding(&binding.name, &report.resource.spec)?;
-            report.changes.extend(after.revision_log_warning(binding.map));
+            report.changes.extend(after.revision_log_warning(&catalog, binding.map));
             if !caller.may(read) {
                 report.diff.clear();
                 report.changes.retain(|change| !change.contains(RULE_ORDER));

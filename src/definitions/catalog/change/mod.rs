@@ -69,7 +69,10 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
         }
         Command::Apply(set) if set.is_outdated(catalog)? => Ok((Response::Outdated, false)),
         Command::Apply(set) => set.apply(catalog).map(|outcomes| {
-            revision_log::record_new(catalog, set.at);
+            let maps = revision_log::record_new(catalog, set.at);
+            if set.force {
+                revision_log::evict(catalog, &maps);
+            }
             let changed = outcomes.iter().any(|outcome| *outcome != Outcome::Unchanged);
             (Response::Applied(outcomes), changed)
         }),

@@ -30,7 +30,6 @@ pub(super) fn apply(catalog: &mut Catalog, command: &RolloutCommand) -> Change {
     if is_changed {
         *catalog = rollout.catalog;
         catalog.resource_versions.record(BindingSpec::KIND, &stable.name, catalog.version);
-        revision_log::trim(catalog);
     }
     Ok((Response::Done, is_changed))
 }

@@ -5,12 +5,15 @@
 
 mod retention;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use serde::{Deserialize, Serialize};
 
 pub use self::retention::{RevisionRef, SurplusRevision};
-pub(in crate::catalog) use self::retention::{forget, trim};
+pub(in crate::catalog) use self::retention::{evict, forget, trim};
 use crate::catalog::{Binding, BindingFile, BindingSpec, Catalog, Map, Quantity, RECENT_REVISION_BYTES};
 use embergrid_base::{
     report::revisions::{RevisionLog, RevisionReport, RevisionState},
@@ -100,17 +103,15 @@ pub(in crate::catalog) fn record(catalog: &mut Catalog, binding: &Binding, event
     revisions.insert(binding.revision, Arc::new(revision));
 }
 
-/// Adds the revisions that an apply or the move of an alias has made.
-pub(in crate::catalog) fn record_new(catalog: &mut Catalog, at: Timestamp) {
+/// Adds the revisions that an apply or the move of an alias has made. Returns their maps.
+pub(in crate::catalog) fn record_new(catalog: &mut Catalog, at: Timestamp) -> BTreeSet<MapId> {
     let is_new = |binding: &&Arc<Binding>| catalog.revision(&binding.name, binding.revision).is_none();
     let new: Vec<_> = catalog.bindings().filter(is_new).cloned().collect();
     for binding in &new {
         let has_moved = catalog.previous(binding).is_some_and(|previous| previous.spec == binding.spec);
         record(catalog, binding, Event::new(at, if has_moved { "its alias was moved" } else { "applied" }));
     }
-    if !new.is_empty() {
-        trim(catalog);
-    }
+    new.iter().map(|binding| binding.map).collect()
 }
 
 /// Notes that a model was deleted.

@@ -1,7 +1,7 @@
 //! Retention of revisions, by mark and sweep.
 //!
-//! Recent revisions always stay. An older one is *surplus*: it stays until a scan of its map finds no row that names it. A hard limit
-//! bounds the log even if rows name all of it, so that rules can always be changed.
+//! Recent revisions always stay. An older one is *surplus*: it stays until a scan of its map finds no row that names it. A log that
+//! is full of named revisions takes no new one, except by a rollback, or by a forced apply, which evicts the oldest.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,8 +11,8 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use super::Revision;
-use crate::catalog::{Catalog, MAX_REVISION_LOG_BYTES, RECENT_REVISION_BYTES, RECENT_REVISIONS};
-use embergrid_base::types::{BindingId, MapId};
+use crate::catalog::{Binding, Catalog, MAX_REVISION_LOG_BYTES, RECENT_REVISION_BYTES, RECENT_REVISIONS};
+use embergrid_base::types::{BindingId, Error, MapId, Result};
 
 /// A way in which a row names a revision, with the revision's number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -50,6 +50,10 @@ struct Unused<'a> {
 impl Unused<'_> {
     fn is_surplus(&self) -> bool {
         self.rank > RECENT_REVISIONS || self.total_bytes > RECENT_REVISION_BYTES
+    }
+
+    fn is_beyond_limit(&self) -> bool {
+        self.total_bytes > MAX_REVISION_LOG_BYTES
     }
 }
 
@@ -92,13 +96,18 @@ fn remove(catalog: &mut Catalog, selects: &dyn Fn(&Unused<'_>) -> bool) -> bool 
     is_changed
 }
 
-/// Forgets the revisions of dropped maps, and the oldest ones beyond the hard limit of their map.
+/// Forgets the revisions of dropped maps.
 pub(in crate::catalog) fn trim(catalog: &mut Catalog) {
     let stored = &mut catalog.stored;
-    for revisions in Arc::make_mut(&mut stored.revision_logs).values_mut() {
+    Arc::make_mut(&mut stored.revision_logs).retain(|_, revisions| {
         revisions.retain(|_, revision| stored.maps.contains_key(&revision.map));
-    }
-    remove(catalog, &|one| one.total_bytes > MAX_REVISION_LOG_BYTES);
+        !revisions.is_empty()
+    });
+}
+
+/// Forgets the oldest revisions of these maps beyond the limit, even if rows name them.
+pub(in crate::catalog) fn evict(catalog: &mut Catalog, maps: &BTreeSet<MapId>) {
+    remove(catalog, &|one| maps.contains(&one.revision.map) && one.is_beyond_limit());
 }
 
 /// Forgets those of these revisions that are still surplus. Returns whether there were any.
@@ -129,15 +138,41 @@ impl Catalog {
         by_map
     }
 
-    /// A warning if the revisions of a map take over three quarters of their hard limit.
-    pub fn revision_log_warning(&self, map: MapId) -> Option<String> {
+    /// Whether the unused revisions of a map exceed their limit.
+    pub fn is_revision_log_full(&self, map: MapId) -> bool {
+        unused(self).iter().any(|one| one.revision.map == map && one.is_beyond_limit())
+    }
+
+    /// Refuses a change that adds a revision to a full log.
+    pub(crate) fn check_room_for_revisions(&self, after: &Catalog) -> Result<()> {
+        let is_new = |binding: &Binding| self.revision(&binding.name, binding.newest_revision()).is_none();
+        match after.bindings().find(|binding| is_new(binding) && self.is_revision_log_full(binding.map)) {
+            Some(_) => Err(Error::conflict(format!(
+                "this change adds a revision to a map whose revisions take over {} MiB, the limit", MAX_REVISION_LOG_BYTES >> 20
+            ))
+            .hint("remove the rows that name old ones and wait ten minutes; or save them with `embergrid --json binding revisions`, and \
+                   apply a changed binding with `--force` (in the APIs, `force`), which forgets the oldest")),
+            None => Ok(()),
+        }
+    }
+
+    /// A warning if a change since `before` has evicted revisions of a map, or if they take over three quarters of their limit.
+    pub fn revision_log_warning(&self, before: &Catalog, map: MapId) -> Option<String> {
+        let is_evicted =
+            |one: &&Unused<'_>| one.revision.map == map && self.revision(one.name, one.number).is_none();
+        let evicted = unused(before).iter().filter(is_evicted).count();
+        if evicted > 0 {
+            return Some(format!(
+                "warning: this forgets {evicted} of the oldest revisions of its map, although rows may name them"
+            ));
+        }
         let all = self.stored.revision_logs.values().flat_map(BTreeMap::values);
         let bytes: usize = all.filter(|revision| revision.map == map).map(|revision| revision.bytes).sum();
         let (taken, limit) = (bytes >> 20, MAX_REVISION_LOG_BYTES >> 20);
         (bytes > MAX_REVISION_LOG_BYTES / 4 * 3).then(|| {
             format!(
-                "warning: the revisions of its map take {taken} MiB, and beyond {limit} MiB the oldest are forgotten even if rows name \
-                 them: save them with `embergrid --json binding revisions`, or remove old rows"
+                "warning: the revisions of its map take {taken} MiB, and beyond {limit} MiB a new one needs `--force`, which forgets the \
+                 oldest: save them with `embergrid --json binding revisions`, or remove old rows"
             )
         })
     }
