@@ -252,7 +252,7 @@ impl Client {
 
     fn remove_model(&self, name: String, version: u32) -> Call {
         let client = self.0.clone();
-        Call::new(async move { client.remove_model(&name, Some(version)).await })
+        Call::new(async move { client.remove_model(&name, Some(version)).await.map(drop) })
     }
 
     /// Gives an `Explanation` as JSON. The rows are as for `predict`.

@@ -109,13 +109,14 @@ impl Client {
     }
 
     /// Removes one version of a model, or with `None` the whole model. Every node frees its memory and its file.
+    /// Returns a sentence if that ends the explanations of stored rows.
     ///
     /// A conflict while a binding uses it, or an alias names that one version.
-    pub async fn remove_model(&self, name: &str, version: Option<u32>) -> Result<()> {
-        let Some(version) = version else { return self.delete(ModelSpec::KIND, name).await.map(drop) };
+    pub async fn remove_model(&self, name: &str, version: Option<u32>) -> Result<Vec<String>> {
+        let Some(version) = version else { return self.delete(ModelSpec::KIND, name).await };
         let request = v1::RemoveModelRequest { name: name.to_string(), version };
-        let v1::RemoveModelReply {} = self.admin("RemoveModel", Effect::Once, request).await?;
-        Ok(())
+        let v1::RemoveModelReply { leftovers } = self.admin("RemoveModel", Effect::Once, request).await?;
+        Ok(leftovers)
     }
 
     /// Applies the text of a binding file. Returns the result and the number of stored rows without its score, which is 0 for a
@@ -142,9 +143,9 @@ impl Client {
         self.list::<BindingSpec>().await
     }
 
-    /// Deletes a binding. Stored scores are kept.
-    pub async fn delete_binding(&self, name: &str) -> Result<()> {
-        self.delete(BindingSpec::KIND, name).await.map(drop)
+    /// Deletes a binding. Stored scores are kept. Returns one sentence for each rollback that this ends.
+    pub async fn delete_binding(&self, name: &str) -> Result<Vec<String>> {
+        self.delete(BindingSpec::KIND, name).await
     }
 
     /// The status of the cluster, and if requested of each partition.

@@ -84,7 +84,9 @@ async fn every_node_explains_a_row_by_its_revision_until_that_is_gone() {
             assert_eq!(rounded, [5.0 - 1.0, contribution], "a vector is one feature");
         }
     }
-    client.remove_model("stumps", Some(1)).await.unwrap();
+    assert!(
+        client.remove_model("stumps", Some(1)).await.unwrap().concat().contains("no longer be explained")
+    );
     cluster.wait_until("it is removed", |grid| grid.catalog().model_version("stumps", 1).is_err()).await;
     for (key, part) in [(0, "is null"), (1, "stumps@1")] {
         let error = map.explain(key, None).await.unwrap_err();
@@ -203,4 +205,20 @@ async fn an_old_revision_stays_while_a_row_names_it() {
     client.apply_binding(&revision(0)).await.unwrap();
     cluster.wait_until("revision 1 is dropped", |grid| grid.catalog().binding_at("sum", 1).is_err()).await;
     assert_eq!(map.explain(0, None).await.unwrap().scored_by.unwrap().revision, 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_row_is_explained_without_its_binding_and_deletions_say_what_they_end() {
+    let cluster = Cluster::found(1).await;
+    let client = cluster.client(0).await;
+    let map = decided(&client).await;
+    assert!(client.delete_binding("sum").await.unwrap().concat().contains("no longer be rolled back"));
+    assert_eq!(map.explain(1, None).await.unwrap().rows[0].score, 14.0);
+    assert!(client.remove_model("stumps", None).await.unwrap().concat().contains("no longer be explained"));
+    client.deploy(stumps()).await.unwrap();
+    assert_eq!(
+        client.remove_model("stumps", None).await.unwrap(),
+        [""; 0],
+        "the namesake has scored nothing"
+    );
 }

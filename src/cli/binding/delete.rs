@@ -4,7 +4,7 @@ use clap::Args;
 
 use serde_json::json;
 
-use crate::{command_env::CommandEnv, failure::Result};
+use crate::{command_env::CommandEnv, delete, failure::Result};
 
 /// Delete a binding; a stored score stays until its row is written or scored again.
 #[derive(Debug, Args)]
@@ -16,8 +16,8 @@ pub(super) struct Delete {
 
 impl Delete {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
-        env.connect().await?.delete_binding(&self.name).await?;
+        let leftovers = env.connect().await?.delete_binding(&self.name).await?;
         let text = format!("deleted the binding {}; the scores it stored stay", self.name);
-        Ok(env.output.answer(&json!({ "binding": self.name }), text)?)
+        delete::answer(env, json!({ "binding": self.name }), text, leftovers)
     }
 }

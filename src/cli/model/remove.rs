@@ -5,6 +5,7 @@ use serde_json::json;
 
 use crate::{
     command_env::CommandEnv,
+    delete,
     failure::{Failure, Result},
 };
 use embergrid_base::types::Error;
@@ -23,9 +24,9 @@ pub(super) struct Remove {
 impl Remove {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let (name, version) = split_version("model", &self.model)?;
-        env.connect().await?.remove_model(name, version).await?;
+        let leftovers = env.connect().await?.remove_model(name, version).await?;
         let object = json!({ "name": name, "version": version });
-        Ok(env.output.answer(&object, format_args!("removed the model {}", self.model))?)
+        delete::answer(env, object, format!("removed the model {}", self.model), leftovers)
     }
 }
 

@@ -40,7 +40,7 @@ pub use features::{Features, Matrix};
 pub use former::Former;
 pub use observe::Observation;
 pub use reasons::{ReasonsPlan, describe_reasons};
-pub use rollback::{LostRollback, lost_rollbacks};
+pub use rollback::{LostRollback, lost_rollbacks, rollbacks_lost_by_deletion};
 pub use scores::{Score, ScoreValue, Scores};
 pub use split::TrafficSplit;
 

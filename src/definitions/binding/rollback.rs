@@ -3,9 +3,9 @@
 use std::fmt;
 
 use super::{Decider, compile_all, reasons};
-use crate::catalog::{Binding, Catalog};
+use crate::catalog::{Binding, BindingSpec, Catalog, Command};
 use embergrid_base::{
-    resource::rollout::RolloutAction,
+    resource::{Spec, rollout::RolloutAction},
     types::{Error, Result, Timestamp},
 };
 
@@ -39,6 +39,20 @@ pub fn lost_rollbacks<'a>(before: &'a Catalog, after: &'a Catalog) -> impl Itera
             .is_ok_and(|old| old.previous == binding.previous && try_rollback(before, old).is_err());
         (!was_lost).then_some(LostRollback { binding, revision, cause })
     })
+}
+
+/// One sentence for each rollback that the deletion of a binding ends: its own, and those to rules that read its scores.
+pub fn rollbacks_lost_by_deletion(catalog: &Catalog, name: &str) -> Result<Vec<String>> {
+    let mut after = catalog.clone();
+    after.apply(&Command::delete(BindingSpec::KIND, name))?;
+    let own = catalog.binding(name)?.previous.map(|previous| {
+        format!("it can no longer be rolled back: `embergrid binding revisions {name} --revision {previous}` prints the file to apply instead")
+    });
+    // The cause is left out: it may quote a rule, which needs the grant `read`.
+    let others = lost_rollbacks(catalog, &after).map(|lost| {
+        format!("`{}` can no longer be rolled back to revision {}", lost.binding.name, lost.revision)
+    });
+    Ok(own.into_iter().chain(others).collect())
 }
 
 /// Refuses a change that makes a rollback impossible.

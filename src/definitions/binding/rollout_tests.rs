@@ -1,6 +1,6 @@
 //! Rules 80 and 81 in the catalog, with commands admitted as the control leader does.
 
-use super::admit;
+use super::{admit, rollbacks_lost_by_deletion};
 use crate::catalog::{
     Binding, Catalog, ChangeSet, Command, Founding, GuardCounts, GuardVerdict, MAX_REVISION_LOG_BYTES, Node,
     RECENT_REVISIONS, Response, RestoreStep, RolloutChange, RolloutCommand, kind_named, sample_version,
@@ -186,6 +186,20 @@ fn an_apply_that_ends_a_rollback_needs_force_once() {
     let mut cluster = Cluster::after([]);
     cluster.run(&apply(&format!("{with_twice}\n{reads_twice}")));
     cluster.refuses(&apply(&format!("{MAP}\n{BINDING}")), "cannot be rolled back to revision 2");
+}
+
+#[test]
+fn a_deletion_names_the_rollbacks_that_need_its_scores() {
+    let second =
+        "[binding.second]\nmap = 'screening'\nmodel = 'cancer@1'\noutputs = { other = 'p.malignant' }";
+    let mut cluster = Cluster::after([]);
+    for text in [second, &BINDING.replace("risk > 0.9", "other > 0.9"), BINDING] {
+        cluster.run(&apply(text));
+    }
+    assert_eq!(
+        rollbacks_lost_by_deletion(&cluster.0, "second").unwrap(),
+        ["`screen` can no longer be rolled back to revision 2"]
+    );
 }
 
 #[test]

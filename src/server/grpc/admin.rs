@@ -147,7 +147,7 @@ impl Adapter {
     async fn remove_model(&self, request: Request<v1::RemoveModelRequest>) -> Reply<v1::RemoveModelReply> {
         let (caller, request) = accept(request)?;
         let result = self.service.remove_model_version(&caller, &request.name, request.version).await;
-        self.reply(&caller, result.map(|()| v1::RemoveModelReply {}))
+        self.reply(&caller, result.map(|leftovers| v1::RemoveModelReply { leftovers }))
     }
 
     async fn deploy_processor(

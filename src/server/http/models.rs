@@ -2,16 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use axum::{
-    http::{StatusCode, header::CONTENT_TYPE},
-    response::{IntoResponse, Response},
-};
+use axum::{http::header::CONTENT_TYPE, response::Response};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use multer::{Constraints, Multipart, SizeLimit};
 use serde_json::json;
 
-use super::{call::Call, encode::respond, route::Need};
+use super::{call::Call, encode::respond, resources::deleted, route::Need};
 use embergrid_base::{
     resource::model::Training,
     types::{Error, Result, check_name},
@@ -30,8 +27,7 @@ pub(super) fn version(call: &Call) -> Result<u32> {
 }
 
 pub(super) async fn remove_version(call: Call) -> Result<Response> {
-    call.service.remove_model_version(&call.caller, call.segment("model"), version(&call)?).await?;
-    Ok(StatusCode::NO_CONTENT.into_response())
+    deleted(call.service.remove_model_version(&call.caller, call.segment("model"), version(&call)?).await?)
 }
 
 pub(super) async fn deploy(call: Call) -> Result<Response> {

@@ -45,7 +45,11 @@ pub(super) async fn put(call: Call) -> Result<Response> {
 
 pub(super) async fn delete(call: Call) -> Result<Response> {
     let (kind, name) = named(&call);
-    let leftovers = call.service.delete_resource(&call.caller, kind, name).await?;
+    deleted(call.service.delete_resource(&call.caller, kind, name).await?)
+}
+
+/// The response to a deletion.
+pub(super) fn deleted(leftovers: Vec<String>) -> Result<Response> {
     if leftovers.is_empty() {
         return Ok(StatusCode::NO_CONTENT.into_response());
     }

@@ -201,6 +201,7 @@ fn maps() -> Vec<Route> {
             .gives(200, "Applied"),
         Route::new("DELETE binding", BINDING, Define, resources::delete_binding)
             .says("Deletes a binding.")
+            .gives(200, "Leftovers")
             .gives(204, "Done"),
     ]
 }
@@ -233,9 +234,11 @@ fn deployed_models() -> Vec<Route> {
             .gives(200, "Applied"),
         Route::new("DELETE version", "/v1/models/{model}/versions/{number}", Deploy, models::remove_version)
             .says("Removes a version that no alias and no binding names.")
+            .gives(200, "Leftovers")
             .gives(204, "Done"),
         Route::new("DELETE model", "/v1/models/{model}", Deploy, resources::delete)
             .says("Removes a model that no binding names.")
+            .gives(200, "Leftovers")
             .gives(204, "Done"),
     ]
 }

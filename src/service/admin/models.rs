@@ -45,12 +45,18 @@ impl Service {
         self.perform_detailed(act, work.boxed(), &details).await
     }
 
-    /// Removes one version of a model.
-    pub async fn remove_model_version(&self, caller: &Caller, name: &str, version: u32) -> Result<()> {
+    /// Removes one version of a model. Returns the consequences, as [`Service::delete_resource`] does.
+    pub async fn remove_model_version(
+        &self,
+        caller: &Caller,
+        name: &str,
+        version: u32,
+    ) -> Result<Vec<String>> {
         let reference = format!("{}@{version}", shown_name(name));
         let mut act = caller.begin("Admin/RemoveModel", Action::Deploy(name), &reference)?;
         act.add_details(detail::model(&self.grid.catalog(), &reference));
-        self.propose(act, Command::RemoveModel { model: name.to_owned(), version }).await.map(drop)
+        self.propose(act, Command::RemoveModel { model: name.to_owned(), version }).await?;
+        Ok(Vec::from_iter(self.grid.catalog().model_removal_warning(name, version)))
     }
 
     /// Adds each version's executor on this node to a model's status.

@@ -14,7 +14,7 @@ use embergrid_base::{
 };
 use embergrid_control::random_token;
 use embergrid_core::{
-    binding::{admit, describe_reasons, lost_rollbacks},
+    binding::{admit, describe_reasons, lost_rollbacks, rollbacks_lost_by_deletion},
     catalog::{Action, Catalog, ChangeSet, Command, Need, ResourceKind, Response, kind_named, kinds},
 };
 
@@ -207,7 +207,11 @@ impl Service {
             kind.get(&catalog, name, self.grid.time_of_day())?;
             self.grid.change_resources(Command::delete(kind.name(), name)).await.map(drop)
         };
-        let leftovers = kind.leftovers(&catalog, name);
+        let mut leftovers = kind.leftovers(&catalog, name);
+        if kind.name() == BindingSpec::KIND {
+            // The deletion itself reports an error, and audits it.
+            leftovers.extend(rollbacks_lost_by_deletion(&catalog, name).unwrap_or_default());
+        }
         self.perform_detailed(act, work.boxed(), &|()| leftovers.clone()).await?;
         if let Some(source) = catalog.sources().get(name).filter(|_| kind.name() == SourceSpec::KIND) {
             self.clean_up_source(&catalog, source).boxed().await?;

@@ -75,6 +75,12 @@ impl Kind for ModelSpec {
         models::drop(catalog, name)
     }
 
+    fn leftovers(catalog: &Catalog, model: &Model) -> Vec<String> {
+        Vec::from_iter(
+            model.versions.values().find_map(|one| catalog.model_removal_warning(&one.name, one.version)),
+        )
+    }
+
     fn side_effects(before: &Catalog, after: &Catalog, name: &str) -> Vec<String> {
         after.unfollowed_moves(before, name)
     }

@@ -175,6 +175,19 @@ impl Catalog {
             .map(|(name, _)| name.as_str())
     }
 
+    /// A warning if logged revisions have scored with a model version that is removed. It names none of them: the
+    /// user who removes a model may not see its bindings.
+    pub fn model_removal_warning(&self, model: &str, version: u32) -> Option<String> {
+        let all = self.stored.revision_logs.values().flat_map(BTreeMap::values);
+        all.filter(|revision| !revision.is_orphaned)
+            .filter_map(|revision| revision.model())
+            .any(|scorer| scorer == (model, version))
+            .then(|| {
+                "rows that it has scored keep their scores and stored reasons, but can no longer be explained"
+                    .to_owned()
+            })
+    }
+
     /// Whether a logged revision has stored its outcomes in this column of a map.
     pub fn has_decided_into(&self, map: MapId, column: &str) -> bool {
         let mut revisions = self
