@@ -88,6 +88,7 @@ class JobInfo(TypedDict):
     total: int | None
     done: int | None
     refused: int | None
+    uncounted_rows: int | None
     reason: str | None
     refusal: str | None
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import warnings
 from collections.abc import Callable, Iterable
 from typing import Any, TypeVar
 
@@ -61,6 +62,9 @@ async def run_job(session: Session, start: _native.Call[_native.JobInfo], wait: 
     except Error as error:
         # A caller who retries after an ordinary error would start the job again.
         raise JobError(job) from error
+    if job.uncounted_rows:
+        changed = f"job {job.id} has changed columns that windows have read, in {job.uncounted_rows:,} of its rows"
+        warnings.warn(f"{changed}: live windows do not count that, but a backfill does", stacklevel=2)
     if job.state != "done" or job.refused:
         raise JobError(job)
     return job

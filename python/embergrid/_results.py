@@ -65,6 +65,7 @@ class Job:
     Attributes:
         state: `running`, `paused`, `done`, `cancelled` or `failed`.
         total: The number of rows to process; an estimate until the job is done.
+        uncounted_rows: The number of rows in which an update has changed a column after a window read it.
         reason: Why it has failed, or has paused by itself.
         refusal: The error of one of the `refused` rows.
     """
@@ -74,6 +75,7 @@ class Job:
     total: int | None
     done: int | None
     refused: int | None
+    uncounted_rows: int | None
     reason: str | None
     refusal: str | None
 

@@ -29,20 +29,22 @@ pub(crate) struct JobInfo {
     total: Option<u64>,
     done: Option<u64>,
     refused: Option<u64>,
+    uncounted_rows: Option<u64>,
     reason: Option<String>,
     refusal: Option<String>,
 }
 
 impl From<JobDescription> for JobInfo {
     fn from(job: JobDescription) -> Self {
-        let [total, done, refused] =
-            [job.total, job.done, job.refused].map(|rows| (!job.counts_withheld).then_some(rows));
+        let [total, done, refused, uncounted_rows] = [job.total, job.done, job.refused, job.uncounted_rows]
+            .map(|rows| (!job.counts_withheld).then_some(rows));
         JobInfo {
             id: job.job,
             state: job.state,
             total,
             done,
             refused,
+            uncounted_rows,
             reason: job.reason,
             refusal: job.refusal,
         }

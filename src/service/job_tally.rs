@@ -19,10 +19,7 @@ impl PartitionRequest for TallyOf {
     async fn answer(&self, grid: &Grid, partitions: Vec<PartitionId>) -> Parts<JobTally> {
         let tally = |partition| async move {
             let position = grid.job_position(self.0, partition).await;
-            (
-                partition,
-                position.map(|at| JobTally { done: at.done, refused: at.refused, ..JobTally::default() }),
-            )
+            (partition, position.map(|at| at.tally()))
         };
         join_all(partitions.into_iter().map(tally)).await
     }

@@ -470,3 +470,13 @@ fn the_part_of_a_lookup_that_history_does_not_bring_is_missing() {
     grid.send("load", rows, &["--history"]).json();
     assert_eq!(grid.column("gap"), json!([false, false, true, true]));
 }
+
+#[test]
+fn a_job_counts_the_rows_in_which_it_changes_what_a_window_has_read() {
+    let grid = Grid::new();
+    grid.send("load", ROWS, &["--history", "--label-delay", "7d"]).json();
+    for (rows, expected) in [("id = 1", json!(1)), ("true", json!(2)), ("true", Value::Null)] {
+        let job = grid.node.run(&["job", "update", "payments", "SET tip = 1", "--where", rows]).json();
+        assert_eq!(job["uncounted_rows"], expected, "{job}");
+    }
+}

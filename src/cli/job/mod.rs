@@ -91,9 +91,13 @@ pub(super) fn text(job: &JobDescription) -> String {
         0 => String::new(),
         rows => format!(", {} left with the scores behind their decisions", count(rows)),
     };
+    let uncounted = match job.uncounted_rows {
+        0 => String::new(),
+        rows => format!(", {} with a change that windows do not count", count(rows)),
+    };
     let user = job.user.as_ref().map(|user| format!(" of {user}")).unwrap_or_default();
     format!(
-        "job {}{user} {task}: {}{stage}{reason}{counts}{kept}, in {}",
+        "job {}{user} {task}: {}{stage}{reason}{counts}{kept}{uncounted}, in {}",
         job.job,
         job.state,
         duration(job.seconds)

@@ -155,6 +155,8 @@ pub struct JobTally {
     pub passed: u64,
     /// Rows that keep their scores, because a decision rests on them.
     pub kept: u64,
+    /// Updated rows in which a column has changed after a window read it. They are also `done`.
+    pub uncounted: u64,
 }
 
 /// The result of a finished partition.
@@ -292,5 +294,6 @@ impl std::ops::AddAssign for JobTally {
         self.refused = self.refused.saturating_add(other.refused);
         self.passed = self.passed.saturating_add(other.passed);
         self.kept = self.kept.saturating_add(other.kept);
+        self.uncounted = self.uncounted.saturating_add(other.uncounted);
     }
 }

@@ -202,6 +202,7 @@ fn description(caller: &Caller, job: &Job, user: Option<String>, now: Timestamp)
         done: count((job.tally.done + job.tally.refused).saturating_sub(job.refused())),
         refused: count(job.refused()),
         kept_for_decisions: count(job.tally.kept),
+        uncounted_rows: count(job.tally.uncounted),
         include_decided: matches!(job.task, JobTask::Score { includes_decided: true, .. }),
         counts_withheld: !may_read,
         seconds: job.ran_ms(now) as f64 / 1e3,

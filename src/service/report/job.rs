@@ -56,6 +56,10 @@ pub struct Job {
     /// without the grant `read`.
     #[serde(skip_serializing_if = "Option::is_none")]
     kept_for_decisions: Option<u64>,
+    /// Rows in which an update has changed a column after a window read it. Live windows do not count such a change. Absent if there
+    /// are none, and without the grant `read`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    uncounted_rows: Option<u64>,
     /// Running time, excluding pauses.
     seconds: f64,
     /// The reason for the state `failed`, the error that has paused an update, or why the counts of a cancelled one are incomplete.
@@ -94,6 +98,7 @@ impl From<v1::JobDescription> for Job {
             done: disclosed(job.done),
             refused: disclosed(job.refused),
             kept_for_decisions: Some(job.kept_for_decisions).filter(|rows| *rows > 0),
+            uncounted_rows: Some(job.uncounted_rows).filter(|rows| *rows > 0),
             seconds: job.seconds,
             reason: job.reason,
             refusal: job.refusal,

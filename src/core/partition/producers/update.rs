@@ -144,7 +144,8 @@ impl WritePath<'_> {
         run.state = RunState::Ready;
         match answer {
             Ok(outcome) if outcome.applied || op.output.is_some() => {
-                run.position.advance(&op.request.key, None)
+                run.position.uncounted += u64::from(!outcome.uncounted().is_empty());
+                run.position.advance(&op.request.key, None);
             }
             Ok(_) => {}
             Err(error) if error.concerns_row() => run.position.advance(&op.request.key, Some(&error)),

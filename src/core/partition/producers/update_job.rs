@@ -10,7 +10,7 @@ use bytes::{Buf, BufMut};
 use embergrid_base::types::{Error, JobId, Key, KeyRef, Result, RowVersion, Timestamp};
 
 use crate::{
-    catalog::{Catalog, Job, JobPart, JobState, JobTask, Map, RowUpdate},
+    catalog::{Catalog, Job, JobPart, JobState, JobTally, JobTask, Map, RowUpdate},
     filter::RowFilter,
     partition::{Op, Origin},
     store::{Parts, Record},
@@ -102,6 +102,8 @@ pub struct JobPosition {
     last_key: Vec<u8>,
     /// The number of rows on which the update has run.
     pub done: u64,
+    /// The number of those in which it has changed a column after a window read it.
+    pub uncounted: u64,
     /// The number of rows on which it has failed.
     pub refused: u64,
     /// The error of the first of those.
@@ -113,13 +115,18 @@ impl JobPosition {
     pub fn of(row: Option<&Record>) -> Result<JobPosition> {
         let decode = |mut rest: &[u8]| {
             let (done, refused) = (rest.try_get_u64_le().ok()?, rest.try_get_u64_le().ok()?);
-            let key_bytes = rest.try_get_u16_le().ok()?;
+            let (uncounted, key_bytes) = (rest.try_get_u64_le().ok()?, rest.try_get_u16_le().ok()?);
             let (key, refusal) = rest.split_at_checked(key_bytes.into())?;
             let refusal = (refused > 0).then(|| String::from_utf8_lossy(refusal).into_owned());
-            Some(JobPosition { last_key: key.to_vec(), done, refused, refusal })
+            Some(JobPosition { last_key: key.to_vec(), done, uncounted, refused, refusal })
         };
         let Some(row) = row else { return Ok(JobPosition::default()) };
         decode(row.value()).ok_or_else(|| Error::internal("the position of the job is damaged"))
+    }
+
+    /// The results of the rows so far.
+    pub fn tally(&self) -> JobTally {
+        JobTally { done: self.done, refused: self.refused, uncounted: self.uncounted, ..JobTally::default() }
     }
 
     /// Whether the job has yet to reach this packed key.
@@ -152,6 +159,7 @@ impl JobPosition {
         let mut value = Vec::with_capacity(64);
         value.put_u64_le(self.done);
         value.put_u64_le(self.refused);
+        value.put_u64_le(self.uncounted);
         value.put_u16_le(self.last_key.len() as u16);
         value.put_slice(&self.last_key);
         value.put_slice(self.refusal.as_deref().unwrap_or_default().as_bytes());

@@ -39,8 +39,7 @@ async fn visit_rows(grid: &Grid, target: &Target, job: JobId) -> Result<JobPart>
         let (keys, rest) = blocking(move || Ok((next_keys(&mut rows, &plan), rows))).await?;
         let keys = match keys {
             Err(error) if !error.is_transient() => {
-                let tally = JobTally { kept: 0, done: position.done, refused: position.refused, passed: 0 };
-                return Ok(target.report_failed_condition(tally, error));
+                return Ok(target.report_failed_condition(position.tally(), error));
             }
             keys => keys?,
         };
@@ -49,9 +48,9 @@ async fn visit_rows(grid: &Grid, target: &Target, job: JobId) -> Result<JobPart>
             position = submit(target, job, keys).await?;
         }
     }
-    let JobPosition { done, refused, refusal, .. } = position;
-    let tally = JobTally { done, refused, passed: row_count.saturating_sub(done + refused), kept: 0 };
-    Ok(JobPart { partition: target.partition, tally, refusal, failure: None })
+    let tally =
+        JobTally { passed: row_count.saturating_sub(position.done + position.refused), ..position.tally() };
+    Ok(JobPart { partition: target.partition, tally, refusal: position.refusal, failure: None })
 }
 
 /// The number of all rows, and those after the position in descending order of their keys.

@@ -28,7 +28,7 @@ fn part(partition: u16, done: u64, refused: u64, passed: u64) -> JobPart {
     let refusal = (refused > 0).then(|| format!("{partition}").repeat(JobPart::MAX_REFUSAL_CHARS + 1));
     JobPart {
         partition: PartitionId(partition),
-        tally: JobTally { done, refused, passed, kept: 0 },
+        tally: JobTally { done, refused, passed, ..JobTally::default() },
         refusal,
         failure: None,
     }

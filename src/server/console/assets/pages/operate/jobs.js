@@ -39,9 +39,9 @@ function task({ binding, update, processor, where, decide_again, include_decided
   return html`${what}${where && html` where <code>${where}</code>`}${decide_again && ", and decide again"}${include_decided && ", decided rows too"}${[reason, refusal].map((text) => text && html`<div class="muted">${text}</div>`)}`;
 }
 
-function progress({ map, state, done, total, refused, kept_for_decisions: kept }) {
+function progress({ map, state, done, total, refused, kept_for_decisions: kept, uncounted_rows: uncounted }) {
   if (done == null) return html`<span class="null">needs read:${map}</span>`;
-  return html`<${Meter} share=${state === "done" ? 1 : done / (total || 1)} />${count(done)} of ${count(total)}${refused > 0 && `, ${count(refused)} refused`}${kept > 0 && `, ${count(kept)} left with the scores behind their decisions`}`;
+  return html`<${Meter} share=${state === "done" ? 1 : done / (total || 1)} />${count(done)} of ${count(total)}${refused > 0 && `, ${count(refused)} refused`}${kept > 0 && `, ${count(kept)} left with the scores behind their decisions`}${uncounted > 0 && `, ${count(uncounted)} with a change that windows do not count`}`;
 }
 
 function actions({ job, map, state }) {
