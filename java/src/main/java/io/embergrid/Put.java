@@ -104,6 +104,11 @@ public final class Put {
         return answer.path("missed").asBoolean();
     }
 
+    /** {@return the columns that the write has changed after a window read them; none without the grant {@code read}} */
+    public List<String> uncounted() {
+        return Json.list(answer.path("uncounted"), JsonNode::asText);
+    }
+
     @Override
     public String toString() {
         return answer.toString();

@@ -74,6 +74,11 @@ public final class Row {
         return Json.list(stored.path("unscored"), Unscored::read);
     }
 
+    /** {@return for the result of a SQL update, the columns of {@link Put#uncounted}} */
+    public List<String> uncounted() {
+        return Json.list(stored.path("uncounted"), JsonNode::asText);
+    }
+
     @Override
     public String toString() {
         return key + " (version " + version() + "): " + stored.path("row");

@@ -136,6 +136,14 @@ class ScoringTest extends ProxiedTest {
     }
 
     @Test
+    void aWriteNamesTheColumnsThatItChangesAfterAWindowReadThem() {
+        GridMap visits = grid.map(node.createMap(EVENTS + CONTEXT));
+        assertEquals(List.of(), visits.put(ONE, new Visit("card", 1, NOW)).uncounted());
+        assertEquals(List.of("shop"), visits.put(ONE, new Visit("card", 2, NOW)).uncounted());
+        assertEquals(List.of("shop"), visits.executeOnKey(ONE.withAffinity("card"), "SET shop = 3").uncounted());
+    }
+
+    @Test
     void adviceIsInTheTermsOfJava() {
         GridMap visits = grid.map(node.createMap(EVENTS));
         Map<String, Object> seconds = Map.of("card", "card", "shop", 0, "time", NOW.getEpochSecond());
