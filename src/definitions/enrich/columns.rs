@@ -29,9 +29,12 @@ pub fn with_columns(
     enrichment: &Enrichment,
     other: OtherMaps<'_, '_>,
 ) -> Result<Schema> {
+    let computed: Vec<_> = enrichment.active_computed().collect();
+    // The computed columns that read context fail here. The second pass reports real errors.
+    let (readable, _) = with_computed(schema.clone(), key, &computed)?;
     let column_of = |feature: &Feature| {
-        check_not_enriched(feature, &Scope::feature(schema, key), enrichment)?;
-        feature_column(feature, schema, key)
+        check_not_enriched(feature, &Scope::feature(&readable, key), enrichment)?;
+        feature_column(feature, &readable, key)
     };
     let mut columns = Vec::new();
     for (_, section) in enrichment.active() {
@@ -45,16 +48,15 @@ pub fn with_columns(
         columns.extend([Column::derived(CONTEXT, Kind::Str), Column::derived(BACKFILL, Kind::I64)]);
     }
     columns.extend(enrichment.windows().next().map(|_| Column::derived(COUNTED, Kind::Bytes)));
-    with_computed(extended(schema, columns)?, key, &enrichment.active_computed().collect::<Vec<_>>())
+    let (schema, failure) = with_computed(extended(schema, columns)?, key, &computed)?;
+    failure.map_or(Ok(schema), Err)
 }
 
-/// Refuses a feature that reads a context column or a computed one, which the scope does not have yet.
+/// Refuses a feature that reads a context column or one that is computed from it, which the scope does not have yet.
 fn check_not_enriched(feature: &Feature, scope: &Scope<'_>, enrichment: &Enrichment) -> Result<()> {
     let fills = |section: &Section, name: &str| match section {
         Section::Windows(windows) => windows.active().any(|feature| feature.name == name),
-        Section::Lookup(lookup) => {
-            lookup.name == name || lookup.columns.iter().any(|column| lookup.copy_of(column) == name)
-        }
+        Section::Lookup(lookup) => lookup.column_names().any(|column| column == name),
     };
     let is_enriched = |name: &String| {
         enrichment.active().any(|(_, section)| fills(section, name))
@@ -71,7 +73,7 @@ fn check_not_enriched(feature: &Feature, scope: &Scope<'_>, enrichment: &Enrichm
 /// The error for a section that reads a column which clients do not write.
 pub(super) fn filled_by_grid(column: &str) -> Error {
     Error::invalid(format!("the column `{column}` is filled by the grid"))
-        .hint("a new row and a row of history lack it: read columns that clients write, or repeat the expression of a computed column")
+        .hint("a new row and a row of history lack it: read columns that clients write, or with `on` columns that are computed from those")
 }
 
 /// The schema with more derived columns, before its scores.
@@ -103,28 +105,33 @@ pub(super) fn copied<'a>(lookup: &Lookup, other: MapShape<'a>, name: &str) -> Re
     Ok((at, &schema.columns()[at]))
 }
 
-/// Adds each computed column after those that it reads, because its type depends on theirs.
-fn with_computed(mut schema: Schema, key: Option<KeyKind>, computed: &[&Computed]) -> Result<Schema> {
-    let mut failure = None;
+/// Adds each computed column after those that it reads, because its type depends on theirs. Skips those that fail, and returns the
+/// first of their errors.
+fn with_computed(
+    mut schema: Schema,
+    key: Option<KeyKind>,
+    computed: &[&Computed],
+) -> Result<(Schema, Option<Error>)> {
+    let (mut failure, mut has_failed) = (None, vec![false; computed.len()]);
     let visited = visit(computed.len(), |at| {
-        if failure.is_some() {
-            return None;
-        }
         let Computed { name, expression, .. } = computed[at];
         let scope = Scope::feature(&schema, key);
         let unknown = Expr::unknown_column(expression, &scope);
         let awaited = unknown.and_then(|unknown| computed.iter().position(|other| other.name == unknown));
-        if awaited.is_some() {
+        if awaited.is_some_and(|awaited| !has_failed[awaited]) {
             return awaited;
         }
         match kind(expression, &scope).and_then(|kind| extended(&schema, vec![Column::derived(name, kind)])) {
             Ok(extended) => schema = extended,
-            Err(error) => failure = Some(error.within(computed[at])),
+            Err(error) => {
+                has_failed[at] = true;
+                failure.get_or_insert_with(|| error.within(computed[at]));
+            }
         }
         None
     });
     visited.map_err(|cycle| cycle_error(&cycle, computed))?;
-    failure.map_or(Ok(schema), Err)
+    Ok((schema, failure))
 }
 
 fn kind(expression: &str, scope: &Scope<'_>) -> Result<Kind> {

@@ -49,14 +49,15 @@ impl Enricher {
     pub fn compile(map: MapShape<'_>, partitions: u16, other: OtherMaps<'_, '_>) -> Result<Option<Enricher>> {
         let enrichment = map.enrichment;
         let Some(schema) = map.schema.filter(|_| !enrichment.is_empty()) else { return Ok(None) };
-        let compiler = Compiler { map, schema };
+        let mut compiler = Compiler { map, schema, computed: ComputedColumns::default() };
+        compiler.computed = compiler.computed()?;
         compiler.check_features(map.rolling.into_iter().flat_map(Rolling::active), false)?;
         Ok(Some(Enricher {
             map: map.id,
             schema: schema.clone(),
             labels: compiler.labels()?,
             sections: compiler.sections(other)?,
-            computed: compiler.computed()?,
+            computed: compiler.computed,
             context: schema
                 .column(CONTEXT)
                 .zip(schema.column(BACKFILL))
@@ -71,6 +72,7 @@ impl Enricher {
 struct Compiler<'a> {
     map: MapShape<'a>,
     schema: &'a Arc<Schema>,
+    computed: ComputedColumns,
 }
 
 impl Compiler<'_> {
@@ -121,9 +123,11 @@ impl Compiler<'_> {
             ))
             .hint("cast it, for example `cast(zip as bigint)`"));
         }
+        let plan = Arc::new(Plan::compile(self.schema, self.map.key, &windows.rolling(rolling))?);
         let kind = SectionKind::Windows(Windows {
             id: self.map.id.section(number),
-            plan: Arc::new(Plan::compile(self.schema, self.map.key, &windows.rolling(rolling))?),
+            computed: self.computed.needed_for(plan.inputs()),
+            plan,
             on: windows.on.as_deref().map(|label| self.schema.require(&label_time(label))).transpose()?,
         });
         Ok(Section { number, name: windows.entity.clone(), key: entity, kind })
@@ -180,7 +184,8 @@ impl Compiler<'_> {
         Ok((self.schema.require(&computed.name)?, expression))
     }
 
-    /// Features whose event is a label may read labels, except for `unseen`, which also evaluates the row that is scored.
+    /// Features whose event is a label may read labels, and columns that are computed from written ones. `unseen` may not:
+    /// it also evaluates the row that is scored.
     fn check_features<'f>(
         &self,
         mut features: impl Iterator<Item = &'f Feature>,
@@ -191,6 +196,7 @@ impl Compiler<'_> {
             let reads_labels = is_on_label && feature.aggregate != Aggregate::Unseen;
             let is_checked = |at: &usize| !(reads_labels && labels.contains(*at));
             feature_inputs(feature, self.schema, self.map.key)
+                .map(|inputs| if reads_labels { Vec::from_iter(self.computed.roots(inputs)) } else { inputs })
                 .and_then(|inputs| self.check_written(inputs.into_iter().filter(is_checked)))
                 .and_then(|()| self.check_null_tests(feature, &labels))
                 .map_err(|error| error.within(format_args!("rolling feature `{}`", feature.name)))

@@ -1,5 +1,7 @@
 //! Computed columns: expressions over the other columns of a row (protocol rule 68).
 
+use std::collections::BTreeSet;
+
 use embergrid_base::{
     mutant::Mutant,
     row::{Editor, RowRef, Schema},
@@ -25,6 +27,27 @@ impl ComputedColumns {
     /// The columns with their expressions, each after those that it reads.
     pub fn iter(&self) -> impl Iterator<Item = (usize, &Expr)> {
         self.layers.iter().flatten().map(|(column, expression)| (*column, expression))
+    }
+
+    /// Those among some columns and those that they read, each after its inputs.
+    pub(super) fn needed_for(&self, columns: impl IntoIterator<Item = usize>) -> Vec<(usize, Expr)> {
+        let mut read = BTreeSet::from_iter(columns);
+        for (column, expression) in self.layers.iter().rev().flatten() {
+            if read.contains(column) {
+                read.extend(expression.columns());
+            }
+        }
+        self.layers.iter().flatten().filter(|(column, _)| read.contains(column)).cloned().collect()
+    }
+
+    /// Some columns, with the computed ones replaced by the other columns that they are derived from.
+    pub(super) fn roots(&self, columns: impl IntoIterator<Item = usize>) -> BTreeSet<usize> {
+        let mut roots = BTreeSet::from_iter(columns);
+        for (column, expression) in self.needed_for(roots.clone()).iter().rev() {
+            roots.remove(column);
+            roots.extend(expression.columns());
+        }
+        roots
     }
 
     /// The packed row with the values of all computed columns. A column whose expression fails, or whose value the row cannot

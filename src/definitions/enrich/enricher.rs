@@ -3,13 +3,13 @@
 use std::{ops::Range, sync::Arc};
 
 use embergrid_base::{
-    row::{RowRef, Scalar, Schema, enrichment::ContextStatus},
+    row::{RowRef, Scalar, Schema, enrichment::ContextStatus, with_scores},
     topology::partition_of,
     types::{Key, MapId, PartitionId, Result, SchemaId, Timestamp},
 };
 
 use super::{ComputedColumns, Labels, Section, SectionEvent, Windows};
-use crate::{expr::Source, rolling::Plan};
+use crate::expr::{Source, Value};
 
 /// The labels, the context and the computed columns of a map, compiled for one schema.
 #[derive(Debug)]
@@ -148,7 +148,7 @@ impl Enricher {
             let plan = &windows.plan;
             let series = plan.series_upto(added.start)..plan.series_upto(added.end);
             if let Some(entity) = section.key(row)?
-                && let Some(event) = self.event(plan, row, time, series, failed)?
+                && let Some(event) = self.event(windows, row, time, series, failed)?
             {
                 events.push(SectionEvent { section: section.number, entity, event });
             }
@@ -159,16 +159,27 @@ impl Enricher {
     /// The packed event of a row, which reads the labels as of its own time.
     fn event(
         &self,
-        plan: &Plan,
+        Windows { plan, computed, .. }: &Windows,
         source: &Source<'_>,
         time: Timestamp,
         series: Range<usize>,
         failed: &mut dyn FnMut(usize),
     ) -> Result<Option<Vec<u8>>> {
-        let Some(row) = source.as_row().filter(|_| plan.inputs().any(|at| self.labels.is_dated(at))) else {
+        let needs_copy = !computed.is_empty() || plan.inputs().any(|at| self.labels.is_dated(at));
+        let Some(row) = source.as_row().filter(|_| needs_copy) else {
             return plan.partial_event(source, time, series, failed);
         };
-        let known = self.labels.as_of(row, time)?;
+        let mut known = self.labels.as_of(row, time)?;
+        // A write finds its events before it computes its columns, and counts their errors then.
+        for (column, expression) in computed {
+            known = {
+                let value = expression
+                    .eval(&source.with_row(RowRef::trusted(&self.schema, &known)?))
+                    .unwrap_or(Value::Null);
+                let with = |value| with_scores(&self.schema, &known, &[(*column, value)]);
+                with(value.scalar()).or_else(|_| with(Scalar::Null))?
+            };
+        }
         plan.partial_event(&source.with_row(RowRef::trusted(&self.schema, &known)?), time, series, failed)
     }
 }

@@ -43,6 +43,8 @@ pub struct Windows {
     pub plan: Arc<Plan>,
     /// The time column of the label whose turning true is the event; none if the event is the creation of the row.
     pub on: Option<usize>,
+    /// The computed columns that its events read, each after its inputs.
+    pub(super) computed: Vec<(usize, Expr)>,
 }
 
 /// A lookup in another map.

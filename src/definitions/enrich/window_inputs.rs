@@ -36,9 +36,10 @@ impl WindowInputs {
             }
         };
         own.inputs().chain((!own.is_retired()).then_some(own.time)).for_each(|at| add(at, None));
-        for (section, windows) in enricher.into_iter().flat_map(Enricher::windows) {
+        let Some(enricher) = enricher else { return inputs };
+        for (section, windows) in enricher.windows() {
             section.key.columns().chain([own.time]).for_each(|at| add(at, None));
-            windows.plan.inputs().for_each(|at| add(at, windows.on));
+            enricher.computed.roots(windows.plan.inputs()).into_iter().for_each(|at| add(at, windows.on));
         }
         inputs
     }

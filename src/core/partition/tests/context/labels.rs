@@ -163,3 +163,20 @@ fn a_later_load_of_the_same_history_keeps_the_time_of_a_label() {
     assert_eq!(load(-2), first);
     assert_eq!(load(-4), first);
 }
+
+#[test]
+fn the_event_of_a_label_reads_columns_that_are_computed_from_written_ones() {
+    let computed = "computed = [{ name = 'y', expr = 'x + 1' }, { name = 'x', expr = '10 * amount' }]\n";
+    let last = FRAUDS.replace("'count'", "'last', of = 'y'");
+    let mut map = Payments::new(&[computed, ROLLING, &last]);
+    map.write(map.payment("a1", PutMode::History, &[("time", at(-9)), FRAUD, ("is_fraud_at", at(-5))]));
+    assert_eq!(map.pay("b1", &[]), ["b1 frauds=11 n=0 x=10 y=11"]);
+    map.wait_until(500);
+    map.update("b1", "SET is_fraud = true, amount = 2");
+    assert_eq!(map.pay("c1", &[]), ["c1 frauds=21 n=0 x=10 y=11"]);
+    map.update("b1", "SET amount = 3");
+    assert_eq!(map.changed_inputs, ["amount"]);
+
+    let of_feature = payments(&[&computed.replace("amount", "n"), ROLLING, &last]);
+    assert!(Payments::new(&[]).refusal(&of_feature).contains("`n` is filled by the grid"));
+}
