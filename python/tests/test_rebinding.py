@@ -73,3 +73,20 @@ def test_the_expression_of_a_dropped_feature_goes(grid, name, bind, frame):
     grid.apply([binding])
     with pytest.warns(UserWarning, match="- .*b / 100"):
         bind(rows, model=f"{name}@2")
+
+
+def test_a_change_that_ends_a_rollback_needs_force(grid, name):
+    schema = {"key": {"name": "id", "type": "i64"}, "columns": [{"name": "x", "type": "i64"}]}
+    schema["scores"] = [{"name": "decision", "type": "str"}]
+    grid.create_map(name, **schema, computed=[{"name": "twice", "expr": "2 * x"}])
+    for when in ["twice > 2", "x > 1"]:
+        rules = [{"name": "large", "when": when, "then": "no"}]
+        decision = {"column": "decision", "rules": rules, "otherwise": "yes", "fallback": "no"}
+        grid.apply({"binding": {name: {"map": name, "decision": decision}}})
+    lost = "cannot be rolled back to revision 1"
+    with pytest.raises(embergrid.ConflictError, match=lost):
+        grid.create_map(name, **schema)
+    [applied] = grid.apply({"map": {name: schema}}, dry_run=True, force=True)
+    assert lost in "".join(applied.changes)
+    with pytest.warns(UserWarning, match=lost):
+        grid.create_map(name, **schema, force=True)

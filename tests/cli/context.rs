@@ -480,3 +480,20 @@ fn a_job_counts_the_rows_in_which_it_changes_what_a_window_has_read() {
         assert_eq!(job["uncounted_rows"], expected, "{job}");
     }
 }
+
+#[test]
+fn a_backfill_leaves_windows_over_a_newer_column_missing() {
+    let grid = Grid::new();
+    grid.node.run(&["map", "put", "payments", "1", ROW]).json();
+    let head = "computed = [{ name = 'gaps', expr = 'missing(own) and missing(others)' }]
+        columns = [{ name = 'fee', type = 'f64', nullable = true },";
+    let mut schema = PAYMENTS.replacen("columns = [", head, 1);
+    for (name, next) in [("own", r#"{ name = "n""#), ("others", r#"{ name = "sales""#)] {
+        schema = schema
+            .replace(next, &format!("{{ name = '{name}', agg = 'sum', of = 'fee', over = '1d' }}, {next}"));
+    }
+    grid.node.run(&["map", "create", "payments", "--schema", &grid.file("schema.toml", &schema)]).json();
+    grid.node.run(&["job", "backfill", "payments"]).json();
+    grid.node.run(&["map", "put", "payments", "2", ROW]).json();
+    assert_eq!(grid.column("gaps"), json!([true, false]));
+}

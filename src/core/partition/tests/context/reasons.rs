@@ -4,7 +4,7 @@ use embergrid_base::types::{Epoch, Error, JobId};
 
 use super::*;
 use crate::{
-    binding::{Score, ScoreValue},
+    binding::{Score, ScoreValue, compile_to_explain},
     catalog::{BindingFile, kind_named},
     partition::{JobBatch, JobWork, Origin, Outcome, ScoredRow, Ticket},
 };
@@ -143,4 +143,22 @@ fn the_account_counts_pending_reasons() {
     assert_eq!(map.bench.core.account().unwrap().pending_reasons, 1);
     map.explained(2, Ok("amount"));
     assert_eq!(map.bench.core.account().unwrap().pending_reasons, 0);
+}
+
+#[test]
+fn owed_reasons_outlast_the_retirement_of_their_inputs() {
+    let mut map = Payments::new(&["computed = [{ name = 'twice', expr = '2 * amount' }]"]);
+    map.apply(binding(&format!(
+        "features = {{ amount = 'twice' }}\n{}",
+        WHY.replace("0.5", "0.5 and twice > 0")
+    )));
+    map.begin("a1");
+    map.score(1, Ok(0.9));
+    map.apply(binding(WHY));
+    map.apply(payments(&[]));
+    map.explained(2, Err(Error::overloaded("no")));
+    assert_eq!(map.wait_until(1_000), ["explain 3: a1 twice=2 by 1"]);
+    let (catalog, first) = (map.catalog(), map.catalog().binding_at("fraud", 1).unwrap());
+    let model = catalog.model_of(&first).unwrap().unwrap();
+    assert!(compile_to_explain(&first, catalog.map("payments").unwrap(), model).unwrap().reasons.is_some());
 }
