@@ -86,15 +86,17 @@ def test_a_connector_is_paused_and_resumed_and_the_audit_log_has_both_nodes(grid
         expect(console.row("Audit lines", action)).to_contain_text(re.compile(f"ops.*done.*{node}"))
 
 
-def test_a_paused_job_is_cancelled(grid, console):
-    def start_and_pause():
-        job = grid.http("maps/payments/jobs/score", {"binding": "fraud", "where": "id > 0", "include_decided": True})["job"]
-        assert grid.http(f"jobs/{job}/pause", {})["state"] == "paused", "it has finished first"
-
-    eventually(start_and_pause, (AssertionError, OSError))
+def test_a_paused_job_is_cancelled(empty, open_console):
+    # The processor asks a model that is not deployed, so the job pauses and cannot finish.
+    empty.run("apply", "-f", "models/processors/maps.toml")
+    empty.run("processor", "deploy", "balance-check", "models/processors/balance-check.wasm")
+    empty.run("map", "put", "accounts", "a", '{"cents": 9}')
+    empty.run("job", "update", "accounts", "--processor", "balance-check", "--argument", '{"cents": 5}', "--all", "--detach")
+    eventually(lambda: empty.http("jobs/1")["state"] == "paused")
+    console = open_console(empty.nodes[0].address)
     console.go("operate/jobs")
     console.act(console.row("Jobs", "paused"), "Cancel job")
-    expect(console.row("Jobs", "id > 0").first).to_contain_text("cancelled")
+    expect(console.row("Jobs", "balance-check")).to_contain_text("cancelled")
 
 
 def test_the_first_user_keeps_its_token_and_its_session(empty, open_console):
