@@ -93,6 +93,12 @@ impl<'a> RowRef<'a> {
             .is_some_and(|(column, slot)| column.is_score && self.is_marked(slot))
     }
 
+    /// Whether column `i` has a value that is not [identical](Scalar::is_identical) to that of another row.
+    #[inline]
+    pub fn differs(&self, other: &RowRef<'_>, i: usize) -> bool {
+        !self.value(i).is_identical(other.value(i))
+    }
+
     /// The value of column `i`.
     #[inline]
     pub fn value(&self, i: usize) -> Scalar<'a> {

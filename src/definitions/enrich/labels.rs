@@ -142,7 +142,7 @@ impl Labels {
     /// Whether a write over a row only labels it: no other column changes, and it is more than a repeated put.
     pub fn is_labelling(&self, old: RowRef<'_>, new: RowRef<'_>, is_put: bool) -> bool {
         let is_omitted = |at: usize| is_put && new.is_null(at) && self.contains(at);
-        let is_changed = |at: &usize| !is_omitted(*at) && !old.value(*at).is_identical(new.value(*at));
+        let is_changed = |at: &usize| !is_omitted(*at) && old.differs(&new, *at);
         let mut changed = (0..new.schema().data_columns()).filter(is_changed).peekable();
         (changed.peek().is_some() || !is_put) && changed.all(|column| self.contains(column))
     }

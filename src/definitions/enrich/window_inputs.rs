@@ -51,7 +51,7 @@ impl WindowInputs {
 
     /// The columns that an overwrite changes after an event of the row has read them.
     pub fn changed<'a>(&'a self, old: RowRef<'a>, new: RowRef<'a>) -> impl Iterator<Item = usize> + 'a {
-        let changed = self.0.iter().filter(move |(at, _)| !old.value(**at).is_identical(new.value(**at)));
+        let changed = self.0.iter().filter(move |(at, _)| old.differs(&new, **at));
         changed.filter_map(move |(at, input)| {
             let is_visible =
                 |event: i64| !input.is_label_time || new.i64(*at).is_some_and(|time| time <= event);

@@ -154,7 +154,7 @@ impl ScoredRow {
         let schema = map.map.schema().filter(|_| stored.row_version() != self.before.row_version())?;
         let [read, written] = [&self.before, stored].map(|row| RowRef::trusted(schema, row.value()).ok());
         let (read, written) = read.zip(written)?;
-        if binding.input_columns().any(|at| !read.value(at).is_identical(written.value(at))) {
+        if binding.input_columns().any(|at| read.differs(&written, at)) {
             return None;
         }
         ScoredRow::new(stored.clone(), map, binding, job, self.scores.as_ref()?).ok().map(|row| row.after)

@@ -33,7 +33,7 @@ impl<'a> Overwrite<'a> {
     /// Whether a column has another value.
     #[inline]
     pub(crate) fn differs(&self, column: usize) -> bool {
-        !self.before.value(column).is_identical(self.after.value(column))
+        self.before.differs(&self.after, column)
     }
 
     /// Whether the writer changes a column, or what the row contributes to a derived one. Derived values are not compared: they
