@@ -38,7 +38,7 @@ pub struct Traffic {
     pub(super) canary: CanaryTraffic,
 }
 
-/// The cause for which a row is left out.
+/// The reason why a comparison skips a row.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum Exclusion {
     /// A model may have been trained on it.

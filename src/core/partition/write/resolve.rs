@@ -98,7 +98,7 @@ impl WritePath<'_> {
         if let Some(node) = self.log.full_node(old.as_ref(), value).filter(|_| op.policy.stores) {
             return Err(memory_limit_error(node, self.log.env.partition));
         }
-        if adds_values(view) || (old.is_some() && !view.retired_outcomes.is_empty()) || !op.policy.stores {
+        if adds_values(view) || !op.policy.stores {
             return Ok(Stage::Prepare(Write::new(value.clone(), lifetime, view.clone(), old)));
         }
         let new = Record::new(&lifetime.stamp(Parts::of(op.request.key.packed(), value), &self.log));
@@ -110,6 +110,7 @@ impl WritePath<'_> {
 fn adds_values(view: &MapView) -> bool {
     !view.bindings.is_empty()
         || !view.deciders.is_empty()
+        || !view.retired_outcomes.is_empty()
         || view.rolling.is_some()
         || view.enricher.is_some()
 }
