@@ -22,7 +22,7 @@ pub trait Call: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// The unique name of the call: `module.verb`.
     const NAME: &'static str;
 
-    /// The lane that it uses: [`Lane::Control`] or [`Lane::Bulk`].
+    /// The lane that it uses. Calls on [`Lane::Data`] overtake replication, so that is for heartbeats only.
     const LANE: Lane = Lane::Control;
 
     /// The response.
@@ -86,7 +86,6 @@ pub(super) async fn call<C: Call>(
     within: Duration,
     metrics: &LaneMetrics,
 ) -> Result<C::Answer> {
-    const { assert!(!matches!(C::LANE, Lane::Data), "the data lane takes no calls") };
     let framed = frame_request(request, within)?;
     // Without a response it is unknown whether the request took effect.
     match tokio::time::timeout(within, exchange(connection, framed, C::LANE, metrics)).await {

@@ -2,7 +2,7 @@
 
 use std::{net::SocketAddr, pin::pin, time::Duration};
 
-use quinn::Connection;
+use quinn::{Connection, ConnectionError};
 use tokio::{
     sync::watch,
     time::{sleep, timeout},
@@ -221,6 +221,7 @@ async fn in_time<T>(handshake: impl Future<Output = Result<T, Refusal>>) -> Resu
 /// than the local error.
 pub(super) fn close_with(connection: &Connection, refusal: Refusal) -> Refusal {
     match connection.close_reason() {
+        Some(ConnectionError::LocallyClosed) => refusal,
         Some(reason) => reason.into(),
         None => {
             refusal.close(connection);

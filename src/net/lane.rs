@@ -2,12 +2,22 @@
 
 use serde::{Deserialize, Serialize};
 
+/// The number of streams for the one-way messages of the data lane, and of the bulk lane. Messages with the same key share one.
+pub(super) const KEYED_STREAMS: usize = 8;
+/// The stream of a data connection that carries the one-way messages of the control lane. Heartbeats thus share packets and
+/// acknowledgements with replication, and do not compete with forwarded requests.
+pub(super) const HEARTBEAT_STREAM: usize = KEYED_STREAMS;
+/// The flow control window of a stream.
+pub(super) const STREAM_WINDOW: u32 = 2 << 20;
+/// The windows of a data connection. The keyed streams together cannot exhaust them, and so cannot block heartbeats.
+const DATA_WINDOW: u32 = (KEYED_STREAMS as u32 + 2) * STREAM_WINDOW;
+
 /// A class of traffic with connections of its own, so that copies of partitions do not delay beacons.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Lane {
     /// Beacons, consensus, forwarded requests: small and urgent.
     Control = 0,
-    /// Replication of partitions.
+    /// Replication of partitions. Its connection also carries heartbeats, ahead of all else.
     Data = 1,
     /// Copies of partitions and models: large and not urgent.
     Bulk = 2,
@@ -35,19 +45,33 @@ impl Lane {
         }
     }
 
-    /// The number of streams for one-way messages. Messages with the same key share one, and so stay in order.
+    /// The number of streams for one-way messages on its connection.
     pub(super) fn streams(self) -> usize {
         match self {
             Lane::Control => 1,
-            Lane::Data | Lane::Bulk => 8,
+            Lane::Data => KEYED_STREAMS + 1,
+            Lane::Bulk => KEYED_STREAMS,
+        }
+    }
+
+    /// The lane of the messages on one of those streams.
+    pub(super) fn of_stream(self, index: usize) -> Lane {
+        if index == HEARTBEAT_STREAM { Lane::Control } else { self }
+    }
+
+    /// The priority of its one-way messages within a connection. Calls have 0, and higher ones are sent first.
+    pub(super) fn priority(self) -> i32 {
+        match self {
+            Lane::Control => 1,
+            Lane::Data => -1,
+            Lane::Bulk => 0,
         }
     }
 
     /// The maximum number of concurrent calls from one peer.
     pub(super) fn calls(self) -> u32 {
         match self {
-            Lane::Control => 256,
-            Lane::Data => 0,
+            Lane::Control | Lane::Data => 256,
             Lane::Bulk => 8,
         }
     }
@@ -65,7 +89,16 @@ impl Lane {
     pub(super) fn receive_window(self) -> u32 {
         match self {
             Lane::Control => 4 << 20,
-            Lane::Data | Lane::Bulk => 8 << 20,
+            Lane::Data => DATA_WINDOW,
+            Lane::Bulk => 8 << 20,
+        }
+    }
+
+    /// The maximum unacknowledged bytes on a connection.
+    pub(super) fn send_window(self) -> u64 {
+        match self {
+            Lane::Data => DATA_WINDOW.into(),
+            Lane::Control | Lane::Bulk => 8 << 20,
         }
     }
 }

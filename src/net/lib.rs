@@ -1,9 +1,10 @@
 //! QUIC between nodes, and a node's metrics ([`telemetry`]).
 //!
 //! # Connections
-//! A connection carries messages one way only: a node dials every peer that it sends to, and reads from every
-//! peer that dials it. So two nodes need not agree on which one dials, and a one-way partition is visible as
-//! such. Each direction has three connections, one per [`Lane`]. Members of the cluster are dialled
+//! Two nodes share one connection per [`Lane`], for both directions, so that QUIC's acknowledgements travel with the
+//! replies. Either node dials a lane that it needs; if both do, the one with the lower id turns the other down.
+//!
+//! Members of the cluster are dialled
 //! indefinitely ([`Net::list`]). Other nodes, found through a seed or because they dialled, get only a
 //! control connection until the catalog lists them as members.
 //!
@@ -16,7 +17,8 @@
 //! # Messages
 //! * *Calls* ([`Call`]): request and response, with a deadline, each on a stream of its own.
 //! * *One-way messages* ([`Net::send`]): beacons on the control lane, frames of the partition replicas on the
-//!   data lane, copies of partitions on the bulk lane. They wait in an outbox of bounded size, and messages
+//!   data lane, copies of partitions on the bulk lane. The sender writes them to their stream itself. While
+//!   flow control blocks that, they wait in an outbox of bounded size. Messages
 //!   with the same key stay in order. A message is dropped, and counted, if the outbox is full or there is no
 //!   connection: the replicas retransmit it.
 //!
@@ -46,10 +48,12 @@ mod links;
 mod log_throttle;
 mod outbox;
 mod raw;
+mod receive;
 mod refusal;
 mod resolve;
 mod seeds;
 mod shared;
+mod socket;
 mod start;
 mod stream;
 pub mod telemetry;

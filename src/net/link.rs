@@ -4,13 +4,18 @@ use std::{net::SocketAddr, pin::pin, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use quinn::Connection;
-use tokio::{sync::Notify, time::Instant};
+use tokio::{
+    sync::{Notify, watch},
+    task::JoinSet,
+    time::{Instant, timeout},
+};
 
 use super::{
-    dial::{Address, PeerConnection, REDIAL},
+    dial::{Address, HANDSHAKE, PeerConnection, REDIAL, close_with},
     hello::Hello,
-    lane::Lane,
-    outbox::Outbox,
+    lane::{HEARTBEAT_STREAM, KEYED_STREAMS, Lane},
+    outbox::{Outbox, Pushed},
+    receive::Receiver,
     refusal::{Reason, Refusal},
     shared::{ConnectedPeers, Seen, Shared},
     write::write_outbox,
@@ -22,6 +27,8 @@ use embergrid_types::NodeId;
 const STALE_ATTEMPT: Duration = Duration::from_millis(300);
 /// A peer that is not a member is forgotten after this long without a connection.
 const FORGET_AFTER: Duration = Duration::from_secs(60);
+/// The close reason when the same node opens a newer connection.
+const SUPERSEDED: &str = "the node has connected again: if this process did not, another one runs with a copy of its data directory";
 
 /// The connections to one peer.
 pub(super) struct Link {
@@ -34,9 +41,18 @@ pub(super) struct Link {
 
 struct LaneState {
     outbox: Outbox,
-    connection: Mutex<Option<LiveConnection>>,
-    /// Held by the task that maintains the lane. The next task waits until the previous one has cleaned up.
-    maintainer: tokio::sync::Mutex<()>,
+    connection: watch::Sender<Option<LiveConnection>>,
+    /// The newest connection, which may still wait for `serving`.
+    latest: Mutex<Option<Connection>>,
+    /// Held while a connection is served. Otherwise the messages of two connections would mix, and lose their order.
+    serving: tokio::sync::Mutex<()>,
+}
+
+impl LaneState {
+    async fn wait_until(&self, is_connected: bool) {
+        // The sender lives as long as `self`.
+        let _ = self.connection.subscribe().wait_for(|live| live.is_some() == is_connected).await;
+    }
 }
 
 struct LiveConnection {
@@ -49,27 +65,34 @@ impl Link {
     pub(super) fn new(node: NodeId, address: String) -> Self {
         let state = |lane: Lane| LaneState {
             outbox: Outbox::new(lane.streams(), lane.outbox_bytes()),
-            connection: Mutex::default(),
-            maintainer: tokio::sync::Mutex::default(),
+            connection: watch::Sender::new(None),
+            latest: Mutex::default(),
+            serving: tokio::sync::Mutex::default(),
         };
         let address = Address { advertised: address, seen_at: None };
         Link { node, address: Mutex::new(address), lanes: Lane::ALL.map(state), wake: Notify::new() }
     }
 
-    /// The outbox for one-way messages of a lane.
-    #[inline]
-    pub(super) fn outbox(&self, lane: Lane) -> &Outbox {
-        &self.lanes[lane as usize].outbox
+    /// Sends a framed one-way message. Control messages use the data connection, if there is one.
+    pub(super) fn send(&self, lane: Lane, key: u16, message: &[u8]) -> Pushed {
+        let push = |lane: Lane, stream| self.lanes[lane as usize].outbox.push(stream, message);
+        match lane {
+            Lane::Control => match push(Lane::Data, HEARTBEAT_STREAM) {
+                Pushed::Queued => Pushed::Queued,
+                Pushed::Full | Pushed::Closed => push(Lane::Control, 0),
+            },
+            Lane::Data | Lane::Bulk => push(lane, usize::from(key) % KEYED_STREAMS),
+        }
     }
 
     /// The lane's connection, if there is one.
     pub(super) fn connection(&self, lane: Lane) -> Option<Connection> {
-        self.lanes[lane as usize].connection.lock().as_ref().map(|live| live.connection.clone())
+        self.lanes[lane as usize].connection.borrow().as_ref().map(|live| live.connection.clone())
     }
 
     /// The remote address of the control connection, if it leads to a process other than `process`.
     pub(super) fn other_process(&self, process: u64) -> Option<SocketAddr> {
-        let live = self.lanes[Lane::Control as usize].connection.lock();
+        let live = self.lanes[Lane::Control as usize].connection.borrow();
         live.as_ref().filter(|live| live.process != process).map(|live| live.connection.remote_address())
     }
 
@@ -85,7 +108,7 @@ impl Link {
     /// has just connected.
     pub(super) fn close_stale(&self, process: u64) {
         for lane in &self.lanes {
-            if let Some(live) = lane.connection.lock().as_ref().filter(|live| live.process != process) {
+            if let Some(live) = lane.connection.borrow().as_ref().filter(|live| live.process != process) {
                 Refusal::new(Reason::Superseded, "the node has restarted").close(&live.connection);
             }
         }
@@ -93,10 +116,16 @@ impl Link {
 
     /// Keeps a lane connected until the task is aborted, or a peer that is not a member cannot be reached.
     pub(super) async fn maintain(self: Arc<Self>, shared: Arc<Shared>, lane: Lane) {
-        let _maintainer = self.lanes[lane as usize].maintainer.lock().await;
+        let state = &self.lanes[lane as usize];
         let mut backoff = REDIAL;
         let mut last_connected = Instant::now();
         loop {
+            if self.connection(lane).is_some() {
+                // The peer has dialled.
+                state.wait_until(false).await;
+                last_connected = Instant::now();
+                backoff.reset();
+            }
             let address = self.address.lock().clone();
             let who = format!("node {} at {}", self.node, address.advertised);
             // Registered before the attempt, so that no wake-up is missed.
@@ -111,13 +140,19 @@ impl Link {
             };
             let refusal = match dialled {
                 Ok(peer) => {
-                    let ended = self.run(&shared, lane, peer).await;
+                    let ended = self.serve(&shared, lane, peer).await;
                     last_connected = Instant::now();
                     if !ended.reason.is_refusal() {
                         backoff.reset();
                     }
                     ended
                 }
+                // The peer dials instead. Another attempt would make it restart a slow handshake.
+                Err(refusal) if refusal.reason == Reason::Done => {
+                    let _ = timeout(HANDSHAKE, state.wait_until(true)).await;
+                    continue;
+                }
+                Err(_) if self.connection(lane).is_some() => continue,
                 Err(refusal) => refusal,
             };
             shared.not_connected(&who, &refusal);
@@ -132,15 +167,32 @@ impl Link {
         }
     }
 
-    /// Sends the outbox over a connection until that ends.
-    async fn run(&self, shared: &Shared, lane: Lane, peer: PeerConnection) -> Refusal {
+    /// Sends and receives on a connection until it ends, whichever side has dialled it. It replaces the lane's previous one.
+    pub(super) async fn serve(&self, shared: &Arc<Shared>, lane: Lane, peer: PeerConnection) -> Refusal {
         let PeerConnection { connection, mut hellos, hello, mut own } = peer;
-        let registration = Registration::new(shared, self, lane, &connection, &hello);
-        let publish = |hello: &Hello| registration.publish(hello);
-        tokio::select! {
-            refusal = shared.exchange_hellos(&connection, &mut hellos, &hello, &mut own, publish) => refusal,
-            refusal = write_outbox(&connection, lane, self.outbox(lane), shared.lane(lane)) => refusal,
+        let state = &self.lanes[lane as usize];
+        if let Some(previous) = state.latest.lock().replace(connection.clone()) {
+            Refusal::new(Reason::Superseded, SUPERSEDED).close(&previous);
         }
+        let _serving = state.serving.lock().await;
+        let registration = Registration::new(shared, self, lane, &connection, &hello);
+        let receiver = Receiver { shared: Arc::clone(shared), lane, peer: Arc::new(Mutex::new(hello.peer)) };
+        let publish = |hello: &Hello| {
+            *receiver.peer.lock() = hello.peer;
+            registration.publish(hello);
+        };
+        let mut streams = JoinSet::new();
+        let refusal = tokio::select! {
+            // A hello applies to the calls that arrive with it.
+            biased;
+            refusal = shared.exchange_hellos(&connection, &mut hellos, &hello, &mut own, publish) => refusal,
+            refusal = receiver.run(&connection, &mut streams) => refusal,
+            refusal = write_outbox(&connection, lane, &state.outbox) => refusal,
+        };
+        let refusal = close_with(&connection, refusal);
+        drop(registration);
+        streams.shutdown().await;
+        refusal
     }
 }
 
@@ -154,7 +206,7 @@ struct Registration<'a> {
 impl<'a> Registration<'a> {
     fn new(shared: &'a Shared, link: &'a Link, lane: Lane, connection: &Connection, hello: &Hello) -> Self {
         let live = LiveConnection { connection: connection.clone(), process: hello.process };
-        *link.lanes[lane as usize].connection.lock() = Some(live);
+        link.lanes[lane as usize].connection.send_replace(Some(live));
         shared.lane(lane).connections.rise();
         let registration = Registration { shared, link, lane };
         registration.publish(hello);
@@ -181,10 +233,14 @@ impl<'a> Registration<'a> {
 
 impl Drop for Registration<'_> {
     fn drop(&mut self) {
-        if let Some(live) = self.link.lanes[self.lane as usize].connection.lock().take() {
+        let state = &self.link.lanes[self.lane as usize];
+        if let Some(live) = state.connection.send_replace(None) {
+            state.latest.lock().take_if(|latest| latest.stable_id() == live.connection.stable_id());
             // Without effect if the connection has ended already.
             Refusal::new(Reason::Unlisted, "the connection is no longer needed").close(&live.connection);
         }
+        // After the connection: a stream that is dropped before would end within a message.
+        state.outbox.close();
         self.shared.lane(self.lane).connections.fall();
         if self.lane == Lane::Control {
             self.shared.seen.send_modify(|peers| {

@@ -39,7 +39,7 @@ impl Entry {
         }
     }
 
-    /// Disconnects a lane.
+    /// Stops dialling a lane, and closes its connection unless the peer has dialled that.
     fn disconnect(&mut self, lane: Lane) {
         if let Some(task) = self.tasks[lane as usize].take() {
             task.abort();
@@ -52,6 +52,11 @@ impl Links {
     #[inline]
     pub(super) fn find(&self, node: NodeId) -> Option<Arc<Link>> {
         self.0.read().get(&node).map(|entry| Arc::clone(&entry.link))
+    }
+
+    /// Whether this node keeps a lane to a peer connected.
+    pub(super) fn dials(&self, node: NodeId, lane: Lane) -> bool {
+        self.0.read().get(&node).is_some_and(|entry| entry.tasks[lane as usize].is_some())
     }
 
     /// Updates the address of a peer that is known to be up. Starts dialling it if it is new.

@@ -1,19 +1,21 @@
-//! The send buffer for one-way messages to one peer.
+//! The streams for one-way messages to one peer, and their send buffers.
 
 use std::{
-    sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst},
-    task::Waker,
+    io,
+    pin::Pin,
+    sync::atomic::{AtomicUsize, Ordering::Relaxed},
+    task::{Context, Poll, Waker, ready},
 };
 
+use bytes::{Buf, BytesMut};
 use parking_lot::Mutex;
-
-/// A buffer that grew past this is released once it is empty.
-const MAX_RETAINED_BYTES: usize = 1 << 20;
+use quinn::SendStream;
+use tokio::io::AsyncWrite;
 
 /// The result of [`Outbox::push`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Pushed {
-    /// It is written unless the connection is lost first.
+    /// It is sent unless the connection is lost first.
     Queued,
     /// Dropped: the outbox is full.
     Full,
@@ -21,182 +23,154 @@ pub(super) enum Pushed {
     Closed,
 }
 
-/// Framed messages for one peer and lane. Any thread pushes without waiting, and one task writes.
-///
-/// Messages with the same key share a queue, and each queue is written to one stream: so they stay in order. The limit counts all
-/// messages that are not written yet, those that the writer has taken included.
+/// Write-through buffers for the streams of one connection. Any thread writes to a stream without waiting. The bytes that flow
+/// control holds back form the stream's backlog, which the connection's task flushes.
 #[derive(Debug)]
-pub(super) struct Outbox {
+pub(super) struct Outbox<S = SendStream> {
+    /// The limit of `backlog_bytes`. Concurrent senders may exceed it by one message for each stream.
     limit: usize,
-    bytes: AtomicUsize,
-    is_open: AtomicBool,
-    queues: Box<[Mutex<Queue>]>,
-    writer: Mutex<Option<Waker>>,
+    backlog_bytes: AtomicUsize,
+    /// `None` while there is no connection.
+    writers: Box<[Mutex<Option<Writer<S>>>]>,
 }
 
-/// Concatenated messages.
-#[derive(Debug, Default)]
-struct Queue {
-    bytes: Vec<u8>,
-    messages: u64,
+#[derive(Debug)]
+struct Writer<S> {
+    stream: S,
+    backlog: BytesMut,
+    /// The task that calls [`Outbox::poll_flush`].
+    flusher: Waker,
 }
 
-impl Outbox {
+impl<S: AsyncWrite + Unpin> Outbox<S> {
     /// A closed outbox.
-    pub(super) fn new(queues: usize, limit: usize) -> Self {
+    pub(super) fn new(streams: usize, limit: usize) -> Self {
         Outbox {
             limit,
-            bytes: AtomicUsize::new(0),
-            is_open: AtomicBool::new(false),
-            queues: (0..queues).map(|_| Mutex::default()).collect(),
-            writer: Mutex::default(),
+            backlog_bytes: AtomicUsize::new(0),
+            writers: (0..streams).map(|_| Mutex::new(None)).collect(),
         }
     }
 
     /// Accepts messages from now on.
-    pub(super) fn open(&self) {
-        self.is_open.store(true, SeqCst);
-    }
-
-    /// Closes the outbox and drops all messages. Returns their number. The writer must have ended.
-    pub(super) fn close(&self) -> u64 {
-        self.is_open.store(false, SeqCst);
-        self.writer.lock().take();
-        // A concurrent push that saw the outbox open holds the lock of its queue: it is included.
-        let dropped = self.queues.iter().map(|queue| std::mem::take(&mut *queue.lock()).messages).sum();
-        self.bytes.store(0, SeqCst);
-        dropped
-    }
-
-    /// Appends a framed message to the queue of its key.
-    pub(super) fn push(&self, key: usize, message: &[u8]) -> Pushed {
-        let mut queue = self.queues[key % self.queues.len()].lock();
-        if !self.is_open.load(SeqCst) {
-            return Pushed::Closed;
+    pub(super) fn open(&self, streams: Vec<S>) {
+        for (writer, stream) in self.writers.iter().zip(streams) {
+            *writer.lock() =
+                Some(Writer { stream, backlog: BytesMut::new(), flusher: Waker::noop().clone() });
         }
-        if self.bytes.fetch_add(message.len(), SeqCst) + message.len() > self.limit {
-            self.bytes.fetch_sub(message.len(), SeqCst);
+    }
+
+    /// Drops the streams and their backlogs.
+    pub(super) fn close(&self) {
+        self.writers.iter().for_each(|writer| *writer.lock() = None);
+        self.backlog_bytes.store(0, Relaxed);
+    }
+
+    /// Writes a framed message to a stream, or appends it to the stream's backlog.
+    pub(super) fn push(&self, stream: usize, mut message: &[u8]) -> Pushed {
+        let mut writer = self.writers[stream].lock();
+        let Some(Writer { stream, backlog, flusher }) = &mut *writer else { return Pushed::Closed };
+        if self.backlog_bytes.load(Relaxed) + message.len() > self.limit {
             return Pushed::Full;
         }
-        queue.bytes.extend_from_slice(message);
-        queue.messages += 1;
-        drop(queue);
-        if let Some(writer) = self.writer.lock().take() {
-            writer.wake();
+        if backlog.is_empty() {
+            // After an error the flusher tries again, and reports it.
+            if let Poll::Ready(Ok(written)) =
+                Pin::new(stream).poll_write(&mut Context::from_waker(flusher), message)
+            {
+                message.advance(written);
+            }
+            if message.is_empty() {
+                return Pushed::Queued;
+            }
+            flusher.wake_by_ref();
         }
+        backlog.extend_from_slice(message);
+        self.backlog_bytes.fetch_add(message.len(), Relaxed);
         Pushed::Queued
     }
 
-    /// Sets the waker for the next message. Call it before reading the queues.
-    pub(super) fn register(&self, writer: &Waker) {
-        let mut present = self.writer.lock();
-        match &mut *present {
-            Some(present) => present.clone_from(writer),
-            none => *none = Some(writer.clone()),
+    /// Writes the backlogs. A blocked stream does not block the others. Resolves only with an error.
+    pub(super) fn poll_flush(&self, cx: &mut Context<'_>) -> Poll<io::Error> {
+        let mut polls =
+            self.writers.iter().filter_map(|writer| Some(self.poll_backlog(writer.lock().as_mut()?, cx)));
+        polls.find(Poll::is_ready).unwrap_or(Poll::Pending)
+    }
+
+    fn poll_backlog(&self, writer: &mut Writer<S>, cx: &mut Context<'_>) -> Poll<io::Error> {
+        writer.flusher.clone_from(cx.waker());
+        while !writer.backlog.is_empty() {
+            match ready!(Pin::new(&mut writer.stream).poll_write(cx, &writer.backlog)) {
+                Ok(written) => {
+                    writer.backlog.advance(written);
+                    self.backlog_bytes.fetch_sub(written, Relaxed);
+                }
+                Err(error) => return Poll::Ready(error),
+            }
         }
-    }
-
-    /// Swaps the content of a queue with the empty buffer `into`. Returns the number of messages.
-    pub(super) fn take(&self, queue: usize, into: &mut Vec<u8>) -> u64 {
-        debug_assert!(into.is_empty());
-        if into.capacity() > MAX_RETAINED_BYTES {
-            *into = Vec::new();
-        }
-        let mut queue = self.queues[queue].lock();
-        std::mem::swap(&mut queue.bytes, into);
-        std::mem::take(&mut queue.messages)
-    }
-
-    /// Releases the capacity of `bytes` that were taken and have been written.
-    pub(super) fn written(&self, bytes: usize) {
-        self.bytes.fetch_sub(bytes, SeqCst);
-    }
-
-    /// The number of queues.
-    pub(super) fn queues(&self) -> usize {
-        self.queues.len()
+        // Releases the memory.
+        writer.backlog = BytesMut::new();
+        Poll::Pending
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::{
-        sync::{Arc, atomic::AtomicU64},
-        task::Wake,
-    };
+    use tokio::io::{AsyncReadExt, DuplexStream, duplex};
 
     use super::*;
 
-    #[derive(Default)]
-    struct Count(AtomicU64);
-
-    impl Wake for Count {
-        fn wake(self: Arc<Self>) {
-            self.0.fetch_add(1, SeqCst);
-        }
+    /// Opens two streams with a window of four bytes, and returns their other ends.
+    fn open(outbox: &Outbox<DuplexStream>) -> Vec<DuplexStream> {
+        let (near, far) = (0..2).map(|_| duplex(4)).unzip();
+        outbox.open(near);
+        far
     }
 
-    fn open(queues: usize, limit: usize) -> Outbox {
-        let outbox = Outbox::new(queues, limit);
-        outbox.open();
-        outbox
-    }
-
-    fn taken(outbox: &Outbox, queue: usize) -> (Vec<u8>, u64) {
+    async fn read(stream: &mut DuplexStream) -> Vec<u8> {
         let mut bytes = Vec::new();
-        let messages = outbox.take(queue, &mut bytes);
-        (bytes, messages)
+        stream.read_buf(&mut bytes).await.unwrap();
+        bytes
     }
 
-    #[test]
-    fn one_key_is_one_queue_in_order() {
-        let outbox = open(2, 100);
-        for (key, message) in [(0, b"a0"), (1, b"b0"), (2, b"a1"), (1, b"b1")] {
-            assert_eq!(outbox.push(key, message), Pushed::Queued);
-        }
-        assert_eq!(taken(&outbox, 0), (b"a0a1".to_vec(), 2));
-        assert_eq!(taken(&outbox, 1), (b"b0b1".to_vec(), 2));
-        assert_eq!(taken(&outbox, 1), (Vec::new(), 0));
+    fn flush(outbox: &Outbox<DuplexStream>) -> Poll<io::Error> {
+        outbox.poll_flush(&mut Context::from_waker(Waker::noop()))
     }
 
-    #[test]
-    fn the_limit_counts_messages_until_they_are_written() {
-        let outbox = open(2, 5);
-        assert_eq!(outbox.push(0, b"123"), Pushed::Queued);
-        assert_eq!(outbox.push(1, b"123"), Pushed::Full);
-        assert_eq!(outbox.push(1, b"12"), Pushed::Queued);
-        let (bytes, _) = taken(&outbox, 0);
-        assert_eq!(outbox.push(0, b"1"), Pushed::Full);
-        outbox.written(bytes.len());
-        assert_eq!(outbox.push(0, b"123"), Pushed::Queued);
-        assert_eq!(outbox.push(0, b"1"), Pushed::Full);
+    #[tokio::test]
+    async fn a_message_needs_no_flush_unless_its_stream_has_a_backlog() {
+        let outbox = Outbox::new(2, 100);
+        let mut far = open(&outbox);
+        outbox.push(0, b"123456");
+        outbox.push(1, b"ab");
+        assert_eq!(read(&mut far[1]).await, b"ab");
+        assert_eq!(read(&mut far[0]).await, b"1234");
+        outbox.push(0, b"7");
+        assert!(flush(&outbox).is_pending());
+        assert_eq!(read(&mut far[0]).await, b"567");
     }
 
-    #[test]
-    fn a_closed_outbox_keeps_no_messages() {
-        let outbox = Outbox::new(1, 3);
+    #[tokio::test]
+    async fn the_limit_counts_bytes_until_they_are_written() {
+        let outbox = Outbox::new(2, 7);
+        let mut far = open(&outbox);
+        assert_eq!(outbox.push(0, b"1234567"), Pushed::Queued);
+        assert_eq!(outbox.push(1, b"abcde"), Pushed::Full);
+        read(&mut far[0]).await;
+        assert!(flush(&outbox).is_pending());
+        assert_eq!(outbox.push(1, b"abcde"), Pushed::Queued);
+    }
+
+    #[tokio::test]
+    async fn a_broken_stream_is_reported_and_the_next_one_starts_empty() {
+        let outbox = Outbox::new(2, 3);
+        drop(open(&outbox));
+        assert_eq!(outbox.push(0, b"old"), Pushed::Queued);
+        assert!(flush(&outbox).is_ready());
+        outbox.close();
         assert_eq!(outbox.push(0, b"1"), Pushed::Closed);
-        outbox.open();
-        assert_eq!(outbox.push(0, b"1"), Pushed::Queued);
-        assert_eq!(taken(&outbox, 0).1, 1);
-        assert_eq!(outbox.push(0, b"2"), Pushed::Queued);
-        assert_eq!(outbox.close(), 1);
-        assert_eq!(outbox.push(0, b"1"), Pushed::Closed);
-        outbox.open();
-        assert_eq!(taken(&outbox, 0), (Vec::new(), 0));
-        assert_eq!(outbox.push(0, b"123"), Pushed::Queued);
-    }
-
-    #[test]
-    fn the_writer_is_woken_once() {
-        let outbox = open(1, 100);
-        let count = Arc::new(Count::default());
-        outbox.register(&Arc::clone(&count).into());
-        outbox.push(0, b"1");
-        outbox.push(0, b"2");
-        assert_eq!(count.0.load(SeqCst), 1);
-        outbox.register(&Arc::clone(&count).into());
-        outbox.push(0, b"3");
-        assert_eq!(count.0.load(SeqCst), 2);
+        let mut far = open(&outbox);
+        assert_eq!(outbox.push(0, b"new"), Pushed::Queued);
+        assert_eq!(read(&mut far[0]).await, b"new");
     }
 }

@@ -10,7 +10,6 @@ use tokio::{
 };
 
 use super::{
-    accept::LaneLocks,
     handlers::Handlers,
     hello::{Hello, Peer, Purpose},
     identity::Identity,
@@ -53,7 +52,6 @@ pub(super) struct Shared {
     pub(super) failed_seeds: Mutex<BTreeMap<String, Refusal>>,
     pub(super) handlers: Handlers,
     pub(super) links: Links,
-    pub(super) lane_locks: LaneLocks,
     pub(super) lanes: [LaneMetrics; Lane::ALL.len()],
     pub(super) metrics: Arc<Metrics>,
     log_throttle: Mutex<LogThrottle<(String, Reason)>>,
@@ -90,7 +88,6 @@ impl Shared {
             failed_seeds: Mutex::default(),
             handlers: Handlers::default(),
             links: Links::default(),
-            lane_locks: LaneLocks::default(),
             metrics: parts.metrics,
             log_throttle: Mutex::new(LogThrottle::new()),
             tasks: Mutex::new(Some(JoinSet::new())),

@@ -145,19 +145,22 @@ impl Net {
     }
 
     /// Sends a one-way message, from any thread and without waiting. Messages with the same key arrive in
-    /// order, as long as the connection lasts.
+    /// order, as long as the connection lasts. Those of the control lane may change connections, and so overtake each other.
     ///
     /// Returns false, and counts a drop, if there is no connection, the outbox is full, or the message
     /// exceeds the lane's limit. An accepted message may still be lost with the connection.
     pub fn send<M: Serialize>(&self, to: NodeId, lane: Lane, key: u16, message: &M) -> bool {
-        let sent = self.0.links.find(to).is_some_and(|link| {
-            with_framed(lane, message, |framed| link.outbox(lane).push(usize::from(key), framed))
-                == Some(Pushed::Queued)
+        let metrics = self.0.lane(lane);
+        let pushed = self.0.links.find(to).and_then(|link| {
+            with_framed(lane, message, |framed| (link.send(lane, key, framed), framed.len()))
         });
-        if !sent {
-            self.0.lane(lane).dropped.add(1);
-        }
-        sent
+        let Some((Pushed::Queued, bytes)) = pushed else {
+            metrics.dropped.add(1);
+            return false;
+        };
+        metrics.messages_sent.add(1);
+        metrics.bytes_sent.add(bytes as u64);
+        true
     }
 
     /// Closes all connections, ends all tasks and drops the handlers.

@@ -14,27 +14,23 @@ use quinn::{
 use quinn_proto::HashedConnectionIdGenerator;
 use socket2::{Domain, Protocol, Socket, Type};
 
-use super::identity::Identity;
+use super::{identity::Identity, lane::STREAM_WINDOW, socket::PeerSocket};
 
 /// The idle timeout. Beacons detect failures much earlier; this only frees the connection.
-const IDLE_MS: u32 = 3_000;
-/// The interval of keep-alive packets.
-const KEEP_ALIVE: Duration = Duration::from_millis(500);
+const IDLE_MS: u32 = 3_500;
+/// The silence after which the side that has dialled sends a keep-alive packet.
+const KEEP_ALIVE: Duration = Duration::from_secs(1);
 /// Peers are close. With the standard's 333 ms, each packet lost in the handshake would cost a third of a
 /// second.
 const INITIAL_RTT: Duration = Duration::from_millis(10);
-/// The flow control window of a stream.
-const STREAM_WINDOW: u32 = 2 << 20;
-/// The maximum unacknowledged data on a connection.
-const SEND_WINDOW: u64 = 8 << 20;
 /// The limit of path MTU discovery. On loopback and with jumbo frames one packet holds the frames of a worker's tick. A system
 /// call sends ten packets, which fit into its 64 KiB.
 const MAX_PACKET_BYTES: u16 = 6_000;
-/// The number of packets per acknowledgement. Data flows one way on a connection, so each acknowledgement
-/// costs a packet. The number is below the initial congestion window.
-const ACK_THRESHOLD: u32 = 8;
-/// The longest delay of an acknowledgement.
-const ACK_DELAY: Duration = Duration::from_millis(5);
+/// The number of packets whose acknowledgement may wait for a packet in the other direction. A sender whose congestion window
+/// has shrunk to this stalls for [`ACK_DELAY`].
+const ACK_THRESHOLD: u32 = 3;
+/// The longest delay of an acknowledgement: QUIC's default, and the most that quinn allows between near peers.
+const ACK_DELAY: Duration = Duration::from_millis(25);
 /// The maximum number of handshakes that wait to be accepted, and their buffer sizes.
 const MAX_INCOMING: usize = 256;
 const INCOMING_BYTES: u64 = 16 << 10;
@@ -56,13 +52,16 @@ pub(super) fn endpoint(listen: SocketAddr, identity: &Identity) -> io::Result<En
         .max_incoming(MAX_INCOMING)
         .incoming_buffer_size(INCOMING_BYTES)
         .incoming_buffer_size_total(ALL_INCOMING_BYTES);
-    Endpoint::new(config, Some(server), socket(listen)?, Arc::new(TokioRuntime))
+    let socket = Arc::new(PeerSocket::new(socket(listen)?)?);
+    Endpoint::new_with_abstract_socket(config, Some(server), socket, Arc::new(TokioRuntime))
 }
 
-/// The configuration of outgoing connections, on which the peer opens no streams.
+/// The configuration of outgoing connections, on which the peer may open streams only after the hellos.
 pub(super) fn client(identity: &Identity) -> ClientConfig {
     let mut config = ClientConfig::new(identity.client.clone());
-    config.transport_config(Arc::new(transport(0)));
+    let mut transport = transport(0);
+    transport.keep_alive_interval(Some(KEEP_ALIVE));
+    config.transport_config(Arc::new(transport));
     config
 }
 
@@ -77,11 +76,9 @@ fn transport(bidirectional: u32) -> TransportConfig {
         .max_concurrent_bidi_streams(bidirectional.into())
         .max_concurrent_uni_streams(0u32.into())
         .max_idle_timeout(Some(IdleTimeout::from(VarInt::from_u32(IDLE_MS))))
-        .keep_alive_interval(Some(KEEP_ALIVE))
         .initial_rtt(INITIAL_RTT)
         .stream_receive_window(STREAM_WINDOW.into())
         .receive_window(STREAM_WINDOW.into())
-        .send_window(SEND_WINDOW)
         .send_fairness(false)
         .ack_frequency_config(Some(acks))
         .mtu_discovery_config(Some(sizes))

@@ -275,7 +275,7 @@ async fn oversized_and_malformed_messages_end_the_connection() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_newer_connection_of_the_same_lane_ends_the_older() {
-    let one = Node::start(options(1, &[]));
+    let one = Node::start(options(9, &[]));
     let client = Client::new(SECRET, 5);
     let older = member(&one, &client, Lane::Data).await;
     let newer = member(&one, &client, Lane::Data).await;
@@ -293,10 +293,14 @@ async fn a_peer_cannot_open_more_streams_than_the_lane_allows() {
     let client = Client::new(SECRET, 5);
     let member = member(&one, &client, Lane::Data).await;
     let mut streams = Vec::new();
-    for _ in 0..8 {
+    for _ in 0..Lane::Data.streams() {
         streams.push(soon(member.connection.open_uni()).await.unwrap());
     }
     assert!(futures_pending(member.connection.open_uni()).await);
+    let mut calls = Vec::new();
+    for _ in 0..Lane::Data.calls() {
+        calls.push(soon(member.connection.open_bi()).await.unwrap());
+    }
     assert!(futures_pending(member.connection.open_bi()).await);
 }
 

@@ -108,3 +108,15 @@ async fn what_finds_nobody_is_dropped_and_counted() {
     assert!(!one.net.send(NodeId(9), Lane::Data, 0, &(0u16, 0u64)));
     assert_eq!(one.metrics.lane("data").dropped.value(), 2);
 }
+
+#[tokio::test]
+async fn a_heartbeat_overtakes_replication_that_fills_all_streams() {
+    let (one, two) = pair().await;
+    let mut heartbeats = arrivals(&two, Lane::Control);
+    one.opens(two.id, Lane::Data, &(0, 0)).await;
+    let long = "z".repeat(3 << 20);
+    assert!((0..8).all(|key| one.net.send(two.id, Lane::Data, key, &long)));
+    assert!(one.net.send(two.id, Lane::Control, 0, &(0u16, 7u64)));
+    assert_eq!(soon(heartbeats.recv()).await, Some((one.id, 0, 7)));
+    assert!(two.metrics.lane("data").bytes_received.value() < long.len() as u64);
+}

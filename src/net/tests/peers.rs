@@ -63,7 +63,7 @@ async fn identity_changes_reach_connected_peers() {
             .is_some_and(|seen| (seen.peer.incarnation, seen.peer.cluster) == (Incarnation(4), CLUSTER))
     };
     soon(seen.wait_for(told)).await.unwrap();
-    // The receiving side of the other connection is updated too.
+    // The sender of its messages is updated too.
     let incarnation = async {
         loop {
             two.opens(one.id, Lane::Control, &(0, 0)).await;
@@ -177,6 +177,7 @@ async fn an_unexpected_node_keeps_its_connections() {
 async fn a_former_member_keeps_only_the_control_lane() {
     let (one, two) = pair().await;
     one.opens(two.id, Lane::Data, &(0, 0)).await;
+    two.net.list(&BTreeMap::new());
     one.net.list(&BTreeMap::new());
     let left = async {
         while one.net.send(two.id, Lane::Data, 0, &0u64) {
@@ -222,4 +223,33 @@ async fn a_peer_whose_name_leads_elsewhere_is_dialled_where_it_connected_from() 
         one.opens(two.id, Lane::Data, &(0, 0)).await;
         assert_eq!(one.reaches(two.id), Some(two.net.listening_at()));
     }
+}
+
+#[tokio::test]
+async fn both_directions_share_the_connection_that_the_lower_id_dials() {
+    let (one, two) = pair().await;
+    for lane in Lane::ALL {
+        one.opens(two.id, lane, &(0, 0)).await;
+        two.opens(one.id, lane, &(0, 0)).await;
+        assert!(one.connection(two.id, lane).side().is_client());
+        assert!(two.connection(one.id, lane).side().is_server());
+    }
+    assert_eq!(one.refused("superseded") + two.refused("superseded"), 0);
+}
+
+#[tokio::test]
+async fn a_lane_that_only_the_higher_id_needs_is_connected_too() {
+    let (one, two) = (Node::start(options(1, &[])), Node::start(options(2, &[])));
+    two.list(&one);
+    one.opens(two.id, Lane::Bulk, &(0, 0)).await;
+    one.list(&two);
+    let connection = one.connection(two.id, Lane::Bulk);
+    assert!(connection.side().is_server());
+    connection.close(0u32.into(), b"");
+    let redialled = async {
+        while !one.net.reaches(two.id, Lane::Bulk) || one.connection(two.id, Lane::Bulk).side().is_server() {
+            tokio::task::yield_now().await;
+        }
+    };
+    soon(redialled).await;
 }

@@ -1,0 +1,115 @@
+//! The reading side of a connection: one-way messages and calls.
+
+use std::{sync::Arc, time::Duration};
+
+use parking_lot::Mutex;
+use quinn::{Connection, RecvStream, SendStream};
+use tokio::{task::JoinSet, time::timeout};
+
+use super::{
+    call::{Request, frame_answer, timed_out},
+    hello::Peer,
+    lane::Lane,
+    refusal::{Reason, Refusal},
+    shared::Shared,
+    stream::{Messages, write},
+};
+use embergrid_types::Error;
+
+/// A reader yields to other tasks after this many bytes. Reading buffered data from quinn never yields by
+/// itself, and the copy of a partition is a long stream.
+const YIELD_BYTES: usize = 64 << 10;
+
+/// The state that all streams of a connection share.
+#[derive(Clone)]
+pub(super) struct Receiver {
+    pub(super) shared: Arc<Shared>,
+    pub(super) lane: Lane,
+    /// The identity in the peer's latest hello.
+    pub(super) peer: Arc<Mutex<Peer>>,
+}
+
+impl Receiver {
+    /// Spawns a task in `streams` for each stream that the peer opens, until the connection ends or the peer violates the protocol.
+    pub(super) async fn run(
+        &self,
+        connection: &Connection,
+        streams: &mut JoinSet<Result<(), Refusal>>,
+    ) -> Refusal {
+        connection.set_receive_window(self.lane.receive_window().into());
+        connection.set_max_concurrent_uni_streams(u32::try_from(self.lane.streams()).unwrap_or(1).into());
+        // A peer that has dialled has also opened the stream of the hellos.
+        let hellos = u32::from(connection.side().is_server());
+        connection.set_max_concurrent_bi_streams((self.lane.calls() + hellos).into());
+        loop {
+            tokio::select! {
+                stream = connection.accept_uni() => match stream {
+                    Ok(stream) => drop(streams.spawn(self.clone().read(stream))),
+                    Err(error) => return error.into(),
+                },
+                call = connection.accept_bi() => match call {
+                    Ok(call) => drop(streams.spawn(self.clone().answer(call))),
+                    Err(error) => return error.into(),
+                },
+                Some(ended) = streams.join_next() => match ended {
+                    Ok(Err(refusal)) if refusal.reason == Reason::Protocol => return refusal,
+                    Ok(_) => {}
+                    Err(_) => return Refusal::protocol("a message could not be handled"),
+                },
+            }
+        }
+    }
+
+    /// Delivers the one-way messages of a stream, in order.
+    async fn read(self, stream: RecvStream) -> Result<(), Refusal> {
+        let lane = self.lane.of_stream(stream.id().index() as usize);
+        let metrics = self.shared.lane(lane);
+        let mut messages = Messages::new(stream, lane.max_bytes());
+        let mut handled = 0;
+        while let Some(message) = messages.next().await? {
+            metrics.messages_received.add(1);
+            metrics.bytes_received.add(message.len() as u64);
+            let from = *self.peer.lock();
+            let taken = self.shared.handlers.deliver(lane, from, &message);
+            if !taken.map_err(Refusal::protocol)? {
+                metrics.dropped.add(1);
+            }
+            handled += message.len();
+            if handled >= YIELD_BYTES {
+                handled = 0;
+                tokio::task::yield_now().await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Answers one call.
+    async fn answer(self, (mut send, receive): (SendStream, RecvStream)) -> Result<(), Refusal> {
+        let metrics = self.shared.lane(self.lane);
+        let request = Request::read(&mut Messages::new(receive, self.lane.max_bytes())).await?;
+        metrics.messages_received.add(1);
+        metrics.bytes_received.add(request.body.len() as u64);
+        let from = *self.peer.lock();
+        let answer = match self.shared.handlers.find(&request.head.name, self.lane) {
+            Some(answer) => {
+                let within = Duration::from_micros(request.head.within_us);
+                let answered = timeout(within, answer(from, request.body)).await;
+                answered.unwrap_or_else(|_| {
+                    let late = timed_out(self.shared.me(), &request.head.name, within);
+                    frame_answer::<()>(&Err(late), self.lane).into()
+                })
+            }
+            None => frame_answer::<()>(&Err(no_handler(&request.head.name)), self.lane).into(),
+        };
+        metrics.messages_sent.add(1);
+        metrics.bytes_sent.add(answer.len() as u64);
+        write(&mut send, answer).await?;
+        // Fails if the caller has given up.
+        let _ = send.finish();
+        Ok(())
+    }
+}
+
+fn no_handler(name: &str) -> Error {
+    Error::unavailable(format!("the node does not serve `{}` yet", name.escape_debug()))
+}
