@@ -9,7 +9,7 @@
 use super::election_timer::REPLACED_STEPS;
 
 /// The time for which a leader keeps sending without responses from a majority: 500 ms.
-const SENDING_STEPS: u32 = 25;
+const SENDING_STEPS: u32 = 10;
 /// The pause that follows, long enough for the followers to elect a new leader.
 const SILENT_STEPS: u32 = REPLACED_STEPS + SENDING_STEPS;
 

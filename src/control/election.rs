@@ -10,17 +10,18 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
-use tokio::{
-    task::JoinSet,
-    time::{MissedTickBehavior, interval},
-};
+use tokio::task::JoinSet;
 
 use super::{
-    check_quorum::CheckQuorum, data_dir::random, election_timer::STEP_MS, group::Group, raft::LogId,
+    check_quorum::CheckQuorum,
+    data_dir::random,
+    election_timer::STEP_MS,
+    group::Group,
+    raft::{HEARTBEAT_MS, LogId},
 };
 use embergrid_base::types::NodeId;
 use embergrid_definitions::catalog::voters::is_majority;
-use embergrid_net::{Call, Net};
+use embergrid_net::{Call, Net, on_beat};
 
 /// The timeout of a pre-vote request.
 const PRE_VOTE_TIMEOUT: Duration = Duration::from_millis(150);
@@ -92,20 +93,23 @@ pub(super) fn answer(group: &Arc<Group>, net: &Net) {
     });
 }
 
-/// Runs the election timer until the group shuts down. On the leader, it clears `may_send` if no majority
+/// Runs the election timer until the group shuts down. On the leader, it sends the heartbeats, and clears `may_send` if no majority
 /// responds or the leader is no longer a voter, so that another node gets elected.
 pub(super) async fn watch(group: Weak<Group>, may_send: Arc<AtomicBool>) {
     let mut check_quorum = CheckQuorum::default();
-    let mut steps = interval(Duration::from_millis(STEP_MS));
     // Time for which this process was paused does not count as silence of the leader.
-    steps.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    loop {
+    let mut steps = on_beat(Duration::from_millis(STEP_MS));
+    for step in 0_u64.. {
         steps.tick().await;
         let Some(group) = group.upgrade() else { return };
         let leads = group.leads();
         let has_quorum = check_quorum.step(!leads || group.is_answered());
         may_send.store(has_quorum && !(leads && group.has_handed_over_vote()), Ordering::Relaxed);
         if leads {
+            if step.is_multiple_of(HEARTBEAT_MS / STEP_MS) {
+                // Fails only once Raft has stopped.
+                let _ = group.raft.trigger().heartbeat().await;
+            }
             let mut timer = group.election_timer.lock();
             timer.heard(random());
             timer.verified();

@@ -12,14 +12,14 @@ use super::raft::LogId;
 use embergrid_base::types::NodeId;
 
 /// The duration of a step.
-pub(super) const STEP_MS: u64 = 20;
+pub(super) const STEP_MS: u64 = 50;
 /// The time after contact with the leader during which a voter grants no pre-vote. It is slightly longer than
 /// openraft's leader lease, so that the real vote is granted too.
-pub(super) const LEASE_STEPS: u32 = 16;
+pub(super) const LEASE_STEPS: u32 = 7;
 /// The maximum random delay on top of the lease.
-const JITTER_STEPS: u32 = 10;
+const JITTER_STEPS: u32 = 3;
 /// The time allowed for an election, after this node has started one or granted a pre-vote.
-const ELECTING_STEPS: u32 = 12;
+const ELECTING_STEPS: u32 = 5;
 /// The time within which a silent leader is replaced, if the others can elect one.
 pub(super) const REPLACED_STEPS: u32 = LEASE_STEPS + JITTER_STEPS + ELECTING_STEPS;
 
@@ -173,13 +173,13 @@ mod tests {
     #[test]
     fn a_node_asks_once_the_leader_was_silent_and_its_draw_is_over() {
         let mut timer = node(1);
-        assert_eq!(steps(&mut timer, 10), None);
-        timer.heard(4);
-        assert_eq!(steps(&mut timer, 40), Some(LEASE_STEPS + 4));
+        assert_eq!(steps(&mut timer, LEASE_STEPS), None);
+        timer.heard(1);
+        assert_eq!(steps(&mut timer, 40), Some(LEASE_STEPS + 1));
         assert!(!timer.finish_pre_vote(false, 0));
         assert_eq!(steps(&mut timer, 40), Some(1));
-        assert!(timer.finish_pre_vote(true, 6));
-        assert_eq!(steps(&mut timer, 40), Some(ELECTING_STEPS + 7));
+        assert!(timer.finish_pre_vote(true, 2));
+        assert_eq!(steps(&mut timer, 40), Some(ELECTING_STEPS + 3));
         timer.heard(0);
         assert!(!timer.finish_pre_vote(true, 0));
     }

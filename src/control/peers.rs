@@ -27,9 +27,9 @@ use super::{
     raft::{LogId, SnapshotMeta, Types, Vote},
 };
 use embergrid_base::types::{Class, Error, NodeId, Result};
-use embergrid_net::{Call, Net, Raw};
+use embergrid_net::{Call, Lane, Net, Peer, Raw};
 
-/// The delay before an unreachable node is retried: one heartbeat interval. With a longer delay, a node that
+/// The delay before an unreachable node is retried: below a heartbeat interval. With a longer delay, a node that
 /// has come back could time out and start an election.
 const RETRY_DELAY: Duration = Duration::from_millis(60);
 /// The timeout of an AppendEntries request that carries entries.
@@ -38,6 +38,10 @@ const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
 /// Raft's AppendEntries: log entries, or a heartbeat.
 #[derive(Serialize, Deserialize)]
 struct Append(Json<AppendEntriesRequest<Types>>);
+
+/// An [`Append`] without entries, on the connection that carries the other heartbeats.
+#[derive(Serialize, Deserialize)]
+struct Heartbeat(Append);
 
 /// Raft's RequestVote.
 #[derive(Serialize, Deserialize)]
@@ -60,6 +64,12 @@ impl Call for Append {
     type Answer = Answer<AppendEntriesResponse<u64>>;
 }
 
+impl Call for Heartbeat {
+    const NAME: &'static str = "control.heartbeat";
+    const LANE: Lane = Lane::Data;
+    type Answer = <Append as Call>::Answer;
+}
+
 impl Call for RequestVote {
     const NAME: &'static str = "control.vote";
     type Answer = Answer<VoteResponse<u64>>;
@@ -72,19 +82,8 @@ impl Call for Install {
 
 /// Registers the handlers of the Raft RPCs.
 pub(super) fn answer(group: &Arc<Group>, net: &Net) {
-    group.answer(net, async |group, from, Append(Json(request))| {
-        group.belongs(from)?;
-        group.check_leader_log(&request)?;
-        let committed = request.leader_commit;
-        let answer = group.raft.append_entries(request).await;
-        if matches!(answer, Ok(AppendEntriesResponse::Success)) && group.log.last() >= committed {
-            group.election_timer.lock().verified();
-        }
-        if !matches!(answer, Err(_) | Ok(AppendEntriesResponse::HigherVote(_))) {
-            group.election_timer.lock().heard(random());
-        }
-        Ok(Json(answer))
-    });
+    group.answer(net, async |group, from, request: Append| append(&group, from, request).await);
+    group.answer(net, async |group, from, Heartbeat(request)| append(&group, from, request).await);
     group.answer(net, async |group, from, RequestVote(Json(request))| {
         group.belongs(from)?;
         Ok(Json(group.raft.vote(request).await))
@@ -105,6 +104,24 @@ pub(super) fn answer(group: &Arc<Group>, net: &Net) {
         }
         Ok(Json(answer))
     });
+}
+
+async fn append(
+    group: &Group,
+    from: Peer,
+    Append(Json(request)): Append,
+) -> Result<<Append as Call>::Answer> {
+    group.belongs(from)?;
+    group.check_leader_log(&request)?;
+    let committed = request.leader_commit;
+    let answer = group.raft.append_entries(request).await;
+    if matches!(answer, Ok(AppendEntriesResponse::Success)) && group.log.last() >= committed {
+        group.election_timer.lock().verified();
+    }
+    if !matches!(answer, Err(_) | Ok(AppendEntriesResponse::HigherVote(_))) {
+        group.election_timer.lock().heard(random());
+    }
+    Ok(Json(answer))
 }
 
 /// Creates a [`PeerClient`] for each node. Without a network, all their calls fail.
@@ -199,8 +216,11 @@ impl RaftNetwork<Types> for PeerClient {
         option: RPCOption,
     ) -> Outcome<AppendEntriesResponse<u64>> {
         let Some(last) = request.entries.last().map(|entry| entry.log_id) else {
-            return call(self.peers.net_of_leader(), self.to, &Append(Json(request)), option.hard_ttl())
-                .await;
+            let (net, request) = (self.peers.net_of_leader(), Append(Json(request)));
+            return match net.as_ref().is_ok_and(|net| net.reaches(self.to, Heartbeat::LANE)) {
+                true => call(net, self.to, &Heartbeat(request), option.hard_ttl()).await,
+                false => call(net, self.to, &request, option.hard_ttl()).await,
+            };
         };
         let extent = (request.vote, request.prev_log_id, last);
         let in_flight = match self.in_flight.take() {

@@ -35,15 +35,19 @@ const SNAPSHOT_PART_BYTES: u64 = 1 << 20;
 /// The timeout for one chunk. For the last chunk, it includes writing the snapshot to disk.
 const SNAPSHOT_PART_MS: u64 = 10_000;
 
-/// Heartbeats every 60 ms, and an election timeout of 200 to 300 ms: two loaded cores can sustain that (see
+/// The interval of heartbeats, and the timeout of each.
+pub(super) const HEARTBEAT_MS: u64 = 100;
+
+/// An election timeout of 200 to 300 ms: two loaded cores can sustain that (see
 /// failure detection in the protocol document).
 ///
-/// With peers, the node's own [timer](super::election_timer) starts elections instead of openraft's.
+/// With peers, the node's own [timer](super::election_timer) starts elections and sends heartbeats, instead of openraft's.
 pub(super) fn config(has_peers: bool) -> Result<Arc<Config>> {
     let config = Config {
         enable_elect: !has_peers,
         cluster_name: "embergrid".into(),
-        heartbeat_interval: 60,
+        enable_heartbeat: !has_peers,
+        heartbeat_interval: HEARTBEAT_MS,
         election_timeout_min: 200,
         election_timeout_max: 300,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(SNAPSHOT_ENTRIES),

@@ -7,7 +7,7 @@ use std::{
 };
 
 use openraft::ChangeMembers;
-use tokio::time::{MissedTickBehavior, interval, timeout};
+use tokio::time::timeout;
 
 use super::group::Group;
 use embergrid_base::types::NodeId;
@@ -15,6 +15,7 @@ use embergrid_definitions::catalog::{
     Catalog, Member,
     voters::{self, Change, Standing},
 };
+use embergrid_net::on_beat;
 
 /// The interval of the loop.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -27,8 +28,7 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Reconciles the voters whenever this node is the leader, until the group shuts down.
 pub(super) async fn reconcile(group: Weak<Group>, dead_after: Duration) {
-    let mut ticks = interval(POLL_INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticks = on_beat(POLL_INTERVAL);
     // Counted in polls, so that the timeout stretches when this node itself is slow.
     let dead_polls = u32::try_from(dead_after.as_millis() / POLL_INTERVAL.as_millis()).unwrap_or(u32::MAX);
     let mut silent = Silence { dead_polls, polls: BTreeMap::new() };

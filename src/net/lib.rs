@@ -33,6 +33,7 @@
 //! for each accepted connection, for each lane to a peer, and for each seed.
 
 mod accept;
+mod beat;
 mod call;
 mod certificate;
 pub mod codec;
@@ -62,6 +63,7 @@ mod tests;
 mod transport;
 mod write;
 
+pub use beat::{BEAT, on_beat, since_beat};
 pub use call::Call;
 pub use certificate::{Certified, generate_authority, issue};
 pub use hello::Peer;

@@ -5,12 +5,11 @@ use std::{collections::VecDeque, sync::Arc, time::Duration};
 use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use tokio::time::MissedTickBehavior;
 
 use super::{Caller, Service, peers::REPORT_TIMEOUT};
 use embergrid_base::types::{Error, Result, Timestamp};
 use embergrid_core::catalog::Action;
-use embergrid_net::{Call, Net, telemetry::Traffic};
+use embergrid_net::{Call, Net, on_beat, telemetry::Traffic};
 use embergrid_node::runtime::Grid;
 
 /// The number of seconds that a node keeps.
@@ -61,8 +60,7 @@ impl Call for GetTraffic {
 impl RecentTraffic {
     /// Once a second, appends the increase of the node's totals, and drops the series of maps that are gone.
     pub(super) async fn record(self, grid: Grid) {
-        let mut ticks = tokio::time::interval(Duration::from_secs(1));
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+        let mut ticks = on_beat(Duration::from_secs(1));
         ticks.tick().await;
         let (start_us, mut recorded, mut before) = (grid.mono_us(), 0, grid.metrics().traffic());
         loop {

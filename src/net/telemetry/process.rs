@@ -1,5 +1,7 @@
 //! The CPU and memory use of this process.
 
+use std::{fs::File, os::unix::fs::FileExt, sync::LazyLock};
+
 use rustix::time::{ClockId, clock_gettime};
 
 /// The CPU time that this process has used, in microseconds.
@@ -10,7 +12,11 @@ pub fn cpu_us() -> u64 {
 
 /// The resident set size of this process, in bytes; `None` without `/proc`.
 pub fn resident_bytes() -> Option<u64> {
-    field(&std::fs::read_to_string("/proc/self/status").ok()?, "VmRSS:")
+    // A node asks at every heartbeat, so the file stays open, and is read with one system call.
+    static STATUS: LazyLock<Option<File>> = LazyLock::new(|| File::open("/proc/self/status").ok());
+    let mut text = [0; 8 << 10];
+    let length = STATUS.as_ref()?.read_at(&mut text, 0).ok()?;
+    field(&String::from_utf8_lossy(&text[..length]), "VmRSS:")
 }
 
 /// The bytes in a line of `/proc` such as `VmRSS:  1024 kB`.

@@ -19,6 +19,11 @@ impl Clock {
         Clock { origin_us: boottime_us() }
     }
 
+    /// A clock whose durations count from the last beat, so that deadlines at multiples of [`embergrid_net::BEAT`] fall on one.
+    pub(super) fn start_on_beat() -> Self {
+        Clock { origin_us: boottime_us().saturating_sub(embergrid_net::since_beat().as_micros() as u64) }
+    }
+
     /// Microseconds since the start.
     pub fn mono_us(&self) -> u64 {
         boottime_us().saturating_sub(self.origin_us)

@@ -170,10 +170,11 @@ async fn task_failed(tasks: &mut JoinSet<()>) -> Error {
 /// backups.
 async fn disk_failed(grid: &Grid) -> Error {
     let Some(handle) = &grid.inner.shared.storage else { return pending().await };
+    let mut polls = net::on_beat(2 * net::BEAT);
     loop {
         match handle.storage.failure() {
             Some(error) if !holds_alone(grid) && !grid.is_needed_voter() => return error.clone(),
-            _ => tokio::time::sleep(Duration::from_millis(100)).await,
+            _ => _ = polls.tick().await,
         }
     }
 }
@@ -264,7 +265,7 @@ async fn start_workers(
         me: started.node,
         cluster: first.cluster,
         net,
-        clock: Clock::start(),
+        clock: Clock::start_on_beat(),
         time: ClusterTime::unknown(),
         runtime: Handle::current(),
         connections: Connections::default(),

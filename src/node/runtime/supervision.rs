@@ -10,7 +10,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::{
     sync::{mpsc, watch},
     task::JoinSet,
-    time::{MissedTickBehavior, interval, sleep},
+    time::sleep,
 };
 
 use super::{cluster_events::cluster_events, memory::MemoryWatch, shared::Shared, threads::outcome, time};
@@ -26,7 +26,7 @@ use embergrid_core::{
         supervision::{BEACON_EVERY_US, Effect, Message, Supervision as Machine},
     },
 };
-use embergrid_net::{Lane, Peer};
+use embergrid_net::{Lane, Peer, on_beat};
 
 /// The delay before a new control leader retries the confirmation of its leadership.
 const CONFIRM_PAUSE: Duration = Duration::from_millis(50);
@@ -117,8 +117,7 @@ impl Supervision {
     pub(super) async fn run(mut self) {
         let mut catalog = self.control.watch();
         let mut leadership = self.control.leadership();
-        let mut beacons = interval(Duration::from_micros(BEACON_EVERY_US));
-        beacons.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut beacons = on_beat(Duration::from_micros(BEACON_EVERY_US));
         catalog.mark_changed();
         leadership.mark_changed();
         loop {

@@ -10,10 +10,7 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
-use tokio::{
-    sync::watch,
-    time::{MissedTickBehavior, interval},
-};
+use tokio::sync::watch;
 
 use super::{grid::Grid, shared::Shared};
 use embergrid_base::types::{Error, NodeId, Now, Result, Timestamp, rough_duration};
@@ -21,6 +18,7 @@ use embergrid_core::{
     catalog::Command,
     worker::{ClockStatus, Offset},
 };
+use embergrid_net::on_beat;
 
 /// The interval at which partition time is compared with cluster time.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -105,8 +103,7 @@ impl Grid {
 
 /// Measures partition time, and logs every change of this node's [`ClockStatus`], until the node ends.
 pub(super) async fn watch(grid: Grid) {
-    let mut ticks = interval(POLL_INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticks = on_beat(POLL_INTERVAL);
     // Cluster time is briefly unknown after every start. Do not warn about that.
     ticks.reset_after(2 * POLL_INTERVAL);
     let mut logged = ClockStatus { skew_ms: Some(0), partitions_ahead_ms: None };

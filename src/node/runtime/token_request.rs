@@ -91,8 +91,9 @@ impl Grid {
     /// requester does.
     pub async fn serve_token_requests<F: Future>(self, audit: impl Fn(TokenRequest, Option<Error>) -> F) {
         let Some(data_dir) = self.inner.options.data_dir.clone() else { return std::future::pending().await };
+        let mut polls = embergrid_net::on_beat(2 * POLL);
         loop {
-            tokio::time::sleep(POLL).await;
+            polls.tick().await;
             let Some(request) = self.next_token_request(data_dir.join(REQUEST)).await else { continue };
             let answer = self.issue_token(&request.user).await.map(|token| token.reveal());
             audit(request, answer.clone().err()).await;

@@ -2,8 +2,6 @@
 
 use std::{sync::atomic::Ordering, time::Duration};
 
-use tokio::time::{MissedTickBehavior, interval};
-
 use super::{
     grid::Grid,
     memory::{definition_bytes, report_models},
@@ -11,6 +9,7 @@ use super::{
 };
 use crate::budget::Owner;
 use embergrid_core::worker::Input;
+use embergrid_net::on_beat;
 
 /// The shortest time between two wake-ups of the workers, in microseconds. Deadlines that are close together share one.
 const WAKE_GAP_US: u64 = 5_000;
@@ -46,8 +45,7 @@ pub(super) async fn bound_subscribers(grid: Grid) {
 /// stalled clients, and updates gauges.
 pub(super) async fn bookmark(grid: Grid) {
     let shared = &grid.inner.shared;
-    let mut ticks = interval(BOOKMARK_EVERY);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticks = on_beat(BOOKMARK_EVERY);
     let mut measured = None;
     loop {
         ticks.tick().await;

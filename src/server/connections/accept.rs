@@ -5,11 +5,11 @@ use std::{io, time::Duration};
 use tokio::{
     net::TcpListener,
     sync::mpsc,
-    time::{Instant, Interval, MissedTickBehavior, interval},
+    time::{Instant, Interval},
 };
 
 use super::{Connections, Place};
-use embergrid_net::LogThrottle;
+use embergrid_net::{LogThrottle, on_beat};
 
 /// The maximum number of accepted connections queued for one thread.
 pub(crate) const ACCEPT_BACKLOG: usize = 16;
@@ -31,8 +31,7 @@ pub(crate) async fn accept(
     connections: &Connections,
     threads: Vec<mpsc::Sender<Accepted>>,
 ) {
-    let mut sweeps = interval(SWEEP_EVERY);
-    sweeps.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut sweeps = on_beat(SWEEP_EVERY);
     // The first tick completes immediately.
     let now = sweeps.tick().await;
     let mut acceptor = Acceptor { listener, connections, sweeps, now, warnings: LogThrottle::new() };

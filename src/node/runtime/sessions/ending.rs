@@ -3,16 +3,13 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use serde::{Deserialize, Serialize};
-use tokio::{
-    task::yield_now,
-    time::{MissedTickBehavior, interval},
-};
+use tokio::task::yield_now;
 
 use super::BLOCK;
 use crate::runtime::grid::{Grid, WeakGrid};
 use embergrid_base::types::{Error, Result, SessionId};
 use embergrid_core::worker::Input;
-use embergrid_net::{Call, Net};
+use embergrid_net::{Call, Net, on_beat};
 
 /// The interval for finding abandoned sessions, and for retrying nodes that did not respond.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -77,8 +74,7 @@ fn reached(node: &WeakGrid, sessions: &[SessionId]) -> Result<Grid> {
 
 /// Prefetches session ids, ends abandoned sessions, and notifies the other nodes of ended ones.
 pub(in crate::runtime) async fn keep(grid: Grid) {
-    let mut ticks = interval(POLL_INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticks = on_beat(POLL_INTERVAL);
     loop {
         tokio::select! {
             _ = ticks.tick() => {

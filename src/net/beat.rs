@@ -1,0 +1,43 @@
+//! Timer coalescing: the periodic tasks of a process share one beat, and so their wake-ups and packets.
+
+use std::{sync::LazyLock, time::Duration};
+
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
+
+/// The time between two beats.
+pub const BEAT: Duration = Duration::from_millis(50);
+
+static FIRST_BEAT: LazyLock<Instant> = LazyLock::new(Instant::now);
+
+/// The time since the last beat.
+pub fn since_beat() -> Duration {
+    last_beat().elapsed()
+}
+
+/// An interval that ticks at once, and from then on with the beat. `period` is a multiple of [`BEAT`]. Missed ticks are skipped.
+pub fn on_beat(period: Duration) -> Interval {
+    let mut ticks = interval_at(last_beat(), period);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    ticks
+}
+
+fn last_beat() -> Instant {
+    let (first, now) = (*FIRST_BEAT, Instant::now());
+    now - Duration::from_nanos(((now - first).as_nanos() % BEAT.as_nanos()) as u64)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn intervals_are_in_phase_whenever_they_start_or_stall() {
+        let first = on_beat(BEAT).tick().await;
+        tokio::time::sleep(BEAT / 3).await;
+        let mut later = on_beat(BEAT);
+        tokio::time::sleep(BEAT).await;
+        for _ in 0..2 {
+            assert_eq!((later.tick().await - first).as_nanos() % BEAT.as_nanos(), 0);
+        }
+    }
+}
