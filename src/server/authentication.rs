@@ -39,7 +39,7 @@ pub(super) struct Authenticator {
 }
 
 impl Authenticator {
-    /// Identifies the caller of a request, who is charged its memory from now on. A refusal is written to the audit log.
+    /// Identifies the caller of a request, who is charged its memory and time from now on. A refusal is written to the audit log.
     pub(super) async fn caller(&self, request: &Parts) -> Result<Caller> {
         let connection = request.extensions.get::<Connection>();
         let (call, address) = (call_at(request.uri.path()), connection.and_then(|it| it.address));
@@ -48,6 +48,9 @@ impl Authenticator {
                 .inspect_err(|error| self.service.audit_refusal(call, address, error))?;
         }
         let caller = self.service.authenticate(call, address, || bearer_token(&request.headers)).await?;
+        if let Some(connection) = connection {
+            connection.assign(caller.tenant());
+        }
         if let Some(memory) = request.extensions.get::<Arc<Reservation>>() {
             memory.assign(caller.tenant());
         }

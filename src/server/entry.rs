@@ -5,6 +5,7 @@
 
 use std::{
     convert::Infallible,
+    future::poll_fn,
     panic::AssertUnwindSafe,
     sync::Arc,
     task::{Context, Poll},
@@ -90,7 +91,10 @@ impl Service<Request<tonic::body::Body>> for Entry {
     }
 
     fn call(&mut self, request: Request<tonic::body::Body>) -> Self::Future {
-        self.0.clone().admit(request.map(Body::new)).map(Ok).boxed()
+        let gate = request.extensions().get::<Connection>().map(Connection::gate);
+        let mut answering = self.0.clone().admit(request.map(Body::new)).map(Ok).boxed();
+        let Some(mut gate) = gate else { return answering };
+        poll_fn(move |cx| gate.poll(cx, |cx| answering.poll_unpin(cx))).boxed()
     }
 }
 

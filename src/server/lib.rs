@@ -156,7 +156,7 @@ impl Server {
         let (service, mut background) = Service::start(grid.clone(), options)?;
         let authenticator = Authenticator { service: service.clone(), requires_tls: self.tls.is_required };
         let shutdown = CancellationToken::new();
-        let lanes = Lanes::start(grid.workers())?;
+        let lanes = Lanes::start(&grid)?;
         let (tls, renewing) = Tls::start(self.tls.clone(), grid.clone(), self.names()?).boxed().await;
         let mut renewal = JoinSet::from_iter([renewing]);
         let hosts = Hosts::of(grid.clone(), self.address()?, self.hosts);
@@ -194,11 +194,12 @@ impl Server {
             () = stop => {
                 background.end_streams();
                 shutdown.cancel();
-                // Requests that have not finished by then are dropped with their thread.
+                // Requests that have not finished by then lose their connection.
                 let _ = tokio::time::timeout(SHUTDOWN_GRACE, serving.join_all()).await;
                 Ok(())
             }
         };
+        connections.close_all();
         background.stop().await;
         ended
     }

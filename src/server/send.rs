@@ -14,7 +14,7 @@ use axum::{
 use futures_util::future::BoxFuture;
 use http_body::{Frame, SizeHint};
 
-use super::connections::{ActiveRequest, Unsent};
+use super::connections::{ActiveRequest, Gate, Unsent};
 use embergrid_node::budget::{Budget, FREE_BYTES, Reservation, Tenant};
 
 /// Shorter chunks are counted only together with later ones.
@@ -28,6 +28,8 @@ pub(super) struct ResponseBody {
     active: Option<ActiveRequest>,
     budget: Arc<Budget>,
     tenant: Tenant,
+    /// `None` for a body that is complete, and takes no time.
+    gate: Option<Gate>,
     /// The bytes of the short chunks since the last charge. Chunks leave in order, so a later one carries their charge.
     uncharged: usize,
     /// The wait for evictions before the next chunk.
@@ -57,7 +59,8 @@ impl ResponseBody {
         tenant: Tenant,
     ) -> Self {
         let uncharged = if version == Version::HTTP_2 { STREAM_BYTES } else { 0 };
-        ResponseBody { body, active, budget, tenant, uncharged, pause: None }
+        let gate = active.as_ref().filter(|_| body.size_hint().exact().is_none()).map(ActiveRequest::gate);
+        ResponseBody { body, active, gate, budget, tenant, uncharged, pause: None }
     }
 
     /// Waits before a stream encodes its next chunk. Otherwise all streams that are ready would encode theirs before the first evicted
@@ -71,6 +74,14 @@ impl ResponseBody {
             self.pause = None;
         }
         Poll::Ready(())
+    }
+
+    fn poll_body(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        let body = Pin::new(&mut self.body);
+        match &mut self.gate {
+            Some(gate) => gate.poll(cx, |cx| body.poll_frame(cx)),
+            None => body.poll_frame(cx),
+        }
     }
 
     fn charge(&mut self, bytes: Bytes) -> Bytes {
@@ -99,7 +110,7 @@ impl HttpBody for ResponseBody {
             return Poll::Ready(Some(Err(axum::Error::new("the connection is closed"))));
         }
         ready!(self.poll_evictions(cx));
-        Pin::new(&mut self.body).poll_frame(cx).map_ok(|frame| frame.map_data(|bytes| self.charge(bytes)))
+        self.poll_body(cx).map_ok(|frame| frame.map_data(|bytes| self.charge(bytes)))
     }
 
     fn is_end_stream(&self) -> bool {

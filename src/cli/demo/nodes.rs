@@ -4,7 +4,6 @@ use std::{future::pending, io, net::UdpSocket, path::PathBuf, sync::Arc};
 
 use ring::rand::{SecureRandom, SystemRandom};
 use tempfile::TempDir;
-use tokio::runtime::Runtime;
 
 use super::phase::Outage;
 use crate::{clock::now, config::Exposure, running::Running};
@@ -28,11 +27,8 @@ struct DemoNode {
     address: String,
     grid: Grid,
     /// `None` after the node was killed.
-    runtime: Option<NodeRuntime>,
+    runtime: Option<runtime::RuntimeThread>,
 }
-
-/// A runtime that shuts down in the background when it is dropped: to wait for that inside another runtime would panic.
-struct NodeRuntime(Option<Runtime>);
 
 impl Nodes {
     /// Starts `count` nodes and bootstraps a cluster. The first listens for clients on `first_port`, or on any if that is 0.
@@ -117,18 +113,10 @@ impl Nodes {
     }
 }
 
-impl Drop for NodeRuntime {
-    fn drop(&mut self) {
-        if let Some(runtime) = self.0.take() {
-            runtime.shutdown_background();
-        }
-    }
-}
-
 impl DemoNode {
     async fn start(options: runtime::Options, port: u16, audit_file: PathBuf) -> Result<Self> {
-        let runtime = runtime::runtime()?;
-        let started = runtime.spawn(async move {
+        let runtime = runtime::RuntimeThread::start("node", runtime::runtime()?)?;
+        let started = runtime.handle().spawn(async move {
             let server = Server::bind(&format!("127.0.0.1:{port}")).await;
             let server = server
                 .map_err(
@@ -148,10 +136,9 @@ impl DemoNode {
             });
             Ok::<_, Error>((address, grid))
         });
-        let runtime = Some(NodeRuntime(Some(runtime)));
         let (address, grid) =
             started.await.map_err(|panic| Error::internal(format!("failed to start a node: {panic}")))??;
-        Ok(DemoNode { address, grid, runtime })
+        Ok(DemoNode { address, grid, runtime: Some(runtime) })
     }
 
     /// The partitions for which this node is primary.

@@ -73,6 +73,12 @@ impl<O: Owner> Combiner<O> {
         self.deferred.notify_one();
     }
 
+    /// Defers all of `messages`, and leaves the vector empty.
+    pub(super) fn defer_all(&self, messages: &mut Vec<O::Message>) {
+        self.enqueue(messages);
+        self.deferred.notify_one();
+    }
+
     /// Posts all of `messages` without draining, and leaves the vector empty. The caller has some thread call
     /// [`Combiner::drain`].
     pub(super) fn enqueue(&self, messages: &mut Vec<O::Message>) {

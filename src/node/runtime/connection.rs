@@ -5,6 +5,8 @@ use std::{
     task::{Context, Poll},
 };
 
+use tokio::runtime::Handle;
+
 use super::{
     driver::Message,
     grid::Grid,
@@ -15,11 +17,15 @@ use embergrid_core::{partition::Request, worker::Input};
 
 /// Minimum number of writes for one worker that is worth the wake-up of another thread.
 const PARALLEL_SHARE: usize = 64;
+/// On the thread of the peers, writes are deferred while fewer than this wait. They then share a tick and its packets with the
+/// messages that have arrived together with them. A lone write suggests an idle node, and runs at once.
+const MAX_DEFERRED: usize = 64;
 
 /// A client connection: operations are submitted in batches, and replies arrive in any order.
 pub struct Connection {
     grid: Grid,
     number: u32,
+    is_on_peer_thread: bool,
     outbox: Arc<Outbox>,
     /// The messages for each worker; empty between calls.
     sorted: Vec<Vec<Message>>,
@@ -29,12 +35,16 @@ impl Connection {
     pub(super) fn open(grid: Grid) -> Self {
         let (number, outbox) = grid.inner.shared.connections.open();
         let sorted = (0..grid.workers()).map(|_| Vec::new()).collect();
-        Connection { grid, number, outbox, sorted }
+        let here = Handle::try_current().ok().map(|runtime| runtime.id());
+        let is_on_peer_thread =
+            grid.inner.shared.peer_thread().is_some_and(|runtime| Some(runtime.id()) == here);
+        Connection { grid, number, is_on_peer_thread, outbox, sorted }
     }
 
     /// Hands operations to the workers of their partitions, leaving the vector empty. `origin.tag` comes back
     /// with the answer; `origin.connection` is filled in here.
     pub fn submit(&mut self, requests: &mut Vec<(PartitionId, Box<Request>)>) {
+        let may_defer = self.is_on_peer_thread && requests.len() > 1;
         self.sort(requests);
         let shared = &self.grid.inner.shared;
         // This thread runs one of the large shares, and idle threads run the others meanwhile.
@@ -44,7 +54,13 @@ impl Connection {
             shared.post_on_pool(number, messages);
         }
         for (number, messages) in self.sorted.iter_mut().enumerate() {
-            shared.post_all(number, messages);
+            match shared.worker(number).filter(|_| !messages.is_empty()) {
+                Some(worker) if may_defer && worker.waiting() + messages.len() < MAX_DEFERRED => {
+                    worker.defer_all(messages)
+                }
+                Some(worker) => worker.post_all(messages),
+                None => {}
+            }
         }
     }
 

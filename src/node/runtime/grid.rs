@@ -70,6 +70,7 @@ pub(super) struct Inner {
     pub(super) view: watch::Receiver<Arc<View>>,
     pub(super) sessions: Sessions,
     pub(super) options: Options,
+    pub(super) parallelism: usize,
     pub(super) deploys: Deploys,
     pub(super) backups: OpenSnapshots,
     pub(super) inference: InferenceQueue,
@@ -241,6 +242,11 @@ impl Grid {
     /// The number of workers on this node.
     pub fn workers(&self) -> usize {
         self.inner.shared.status.len()
+    }
+
+    /// The number of threads for connections, and for the scans of a query: the configured number of workers, or else of cores.
+    pub fn parallelism(&self) -> usize {
+        self.inner.parallelism
     }
 
     /// The number of threads that score on this node.

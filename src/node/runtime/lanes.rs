@@ -4,70 +4,60 @@
 //! each other, and gain nothing from parallelism. Migrating them between threads would cost cache misses and
 //! constant wake-ups.
 
-use std::thread;
+use tokio::runtime::Handle;
 
-use tokio::{
-    runtime::{Builder, Handle},
-    sync::oneshot,
+use super::{
+    grid::Grid,
+    threads::{RuntimeThread, with_threads},
 };
+use embergrid_base::types::Result;
 
-use embergrid_base::types::{Error, Result};
-
-/// A set of single-threaded runtimes. Dropping it stops the threads and cancels their tasks.
+/// A set of single-threaded runtimes. If one thread carries all peer traffic, it is the first of them: a replicated write then
+/// wakes no other. Dropping the set stops the other threads and cancels their tasks.
 #[derive(Debug)]
-pub struct Lanes(Vec<Lane>);
-
-#[derive(Debug)]
-struct Lane {
-    runtime: Handle,
-    /// Ends the thread when it is dropped.
-    _keep: oneshot::Sender<()>,
+pub struct Lanes {
+    peer_thread: Option<Handle>,
+    own: Vec<RuntimeThread>,
 }
 
 impl Lanes {
-    /// Starts `count` threads, at least one.
-    pub fn start(count: usize) -> Result<Self> {
-        let lanes = (0..count.max(1)).map(Lane::start).collect::<std::io::Result<Vec<_>>>();
-        lanes
-            .map(Lanes)
-            .map_err(|error| Error::internal(format!("failed to start the connection threads: {error}")))
+    /// Provides [`Grid::parallelism`] threads.
+    pub fn start(grid: &Grid) -> Result<Self> {
+        let peer_thread = grid.inner.shared.peer_thread().cloned();
+        let numbers = usize::from(peer_thread.is_some())..grid.parallelism();
+        let own = numbers
+            .map(|number| RuntimeThread::start(&format!("lane-{number}"), with_threads(1)?))
+            .collect::<Result<_>>()?;
+        Ok(Lanes { peer_thread, own })
     }
 
     /// The runtime handle of each thread.
-    pub fn runtimes(&self) -> impl ExactSizeIterator<Item = &Handle> {
-        self.0.iter().map(|lane| &lane.runtime)
-    }
-}
-
-impl Lane {
-    fn start(number: usize) -> std::io::Result<Self> {
-        let runtime = Builder::new_current_thread().enable_all().build()?;
-        let handle = runtime.handle().clone();
-        let (keep, ended) = oneshot::channel();
-        thread::Builder::new().name(format!("lane-{number}")).spawn(move || {
-            // Resolves when the sender is dropped.
-            let _ = runtime.block_on(ended);
-            runtime.shutdown_background();
-        })?;
-        Ok(Lane { runtime: handle, _keep: keep })
+    pub fn runtimes(&self) -> impl Iterator<Item = &Handle> {
+        self.peer_thread.iter().chain(self.own.iter().map(RuntimeThread::handle))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::thread;
+
     use super::*;
+    use crate::runtime::{Node, Options};
 
     #[tokio::test]
-    async fn a_lane_is_one_thread_for_all_its_tasks() {
-        let lanes = Lanes::start(2).unwrap();
-        let mut threads = Vec::new();
-        for runtime in lanes.runtimes() {
-            let of = async || thread::current().id();
-            let (outer, inner) =
-                runtime.spawn(async move { (of().await, tokio::spawn(of()).await.unwrap()) }).await.unwrap();
-            assert_eq!(outer, inner);
-            threads.push(outer);
+    async fn the_first_lane_is_the_thread_of_the_peers_if_there_can_be_any() {
+        for secret in ["", "a secret of the tests"] {
+            let peer_listen = "127.0.0.1:0".to_owned();
+            let options =
+                Options { secret: secret.into(), peer_listen, workers: Some(2), ..Options::default() };
+            let node = Node::start(options).await.unwrap();
+            let (lanes, mut is_shared) = (Lanes::start(&node.grid()).unwrap(), Vec::new());
+            for runtime in lanes.runtimes() {
+                let thread = runtime.spawn(async { thread::current().id() }).await.unwrap();
+                is_shared.push(thread == thread::current().id());
+            }
+            assert_eq!(is_shared, [!secret.is_empty(), false]);
+            node.shutdown().await;
         }
-        assert_ne!(threads[0], threads[1]);
     }
 }

@@ -78,7 +78,7 @@ pub use replies::Reply;
 pub use retry_budget::RetryBudget;
 pub use start::Node;
 pub use subscription::{Notice, Subscription};
-pub use threads::runtime;
+pub use threads::{RuntimeThread, runtime};
 pub use token_request::TokenRequest;
 
 pub use embergrid_core::{catalog::Durability, worker::Primaries};

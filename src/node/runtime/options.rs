@@ -67,7 +67,7 @@ pub struct Options {
     pub connectors: ConnectorSupport,
     /// The memory use above which the node accepts no more rows.
     pub memory_limit: MemoryLimit,
-    /// The number of workers; by default one per core.
+    /// The number of workers; by default one per core, but only one on two cores if there are seeds.
     pub workers: Option<usize>,
     /// The number of threads in the score pool, which runs batches too expensive to run inline. The default
     /// is one less than the number of cores, and at least one.
@@ -132,6 +132,12 @@ impl Options {
     /// The effective durability: `Off` without a data directory.
     pub fn durability(&self) -> Durability {
         if self.data_dir.is_some() { self.durability } else { Durability::Off }
+    }
+
+    /// The number of workers on a machine with so many cores. On two, one thread runs all replication, and a second worker would
+    /// only halve its batches.
+    pub(super) fn workers(&self, cores: usize) -> usize {
+        self.workers.unwrap_or(if cores <= 2 && !self.seeds.is_empty() { 1 } else { cores })
     }
 
     /// The limits of one partition, such that all `partitions` together stay within their share of the memory

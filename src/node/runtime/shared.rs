@@ -13,7 +13,7 @@ use std::{
 use arc_swap::{ArcSwap, ArcSwapOption};
 use parking_lot::Mutex;
 use tokio::{
-    runtime::Handle,
+    runtime::{Handle, RuntimeFlavor},
     sync::{Notify, mpsc, watch},
 };
 
@@ -128,6 +128,12 @@ pub(super) struct Shared {
 }
 
 impl Shared {
+    /// The node's runtime, if it is a single thread that carries peer traffic.
+    pub(super) fn peer_thread(&self) -> Option<&Handle> {
+        (self.net.is_some() && self.runtime.runtime_flavor() == RuntimeFlavor::CurrentThread)
+            .then_some(&self.runtime)
+    }
+
     /// Hands a message to the worker of a partition.
     pub(super) fn post(&self, partition: PartitionId, message: impl Into<Message>) {
         self.post_to(self.worker_of(partition), message);

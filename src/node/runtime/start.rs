@@ -235,7 +235,7 @@ async fn start_workers(
     let catalog = control.watch();
     let first = catalog.borrow().clone();
     let started = control.started();
-    let workers = options.workers.unwrap_or_else(cores).clamp(1, usize::from(partitions).max(1));
+    let workers = options.workers(cores()).clamp(1, usize::from(partitions).max(1));
     let memory_limit = options.memory_limit.bytes();
     tracing::info!(bytes = memory_limit, "the memory limit of this node");
     let score_threads = options.score_threads.unwrap_or_else(|| cores().saturating_sub(1));
@@ -308,6 +308,7 @@ async fn start_workers(
         control: control.clone(),
         catalog,
         view,
+        parallelism: options.workers.map_or_else(cores, |_| workers),
         sessions: Sessions::new(SecretKey::of(&first)?),
         options,
         forwarded: watch::Sender::new(()),

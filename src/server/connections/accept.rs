@@ -1,6 +1,6 @@
 //! Accepts client connections, and hands them to the threads that serve them.
 
-use std::{io, time::Duration};
+use std::{io, sync::Arc, time::Duration};
 
 use tokio::{
     net::TcpListener,
@@ -8,7 +8,7 @@ use tokio::{
     time::{Instant, Interval},
 };
 
-use super::{Connections, Place};
+use super::{Connections, Place, Scheduler};
 use embergrid_net::{LogThrottle, on_beat};
 
 /// The maximum number of accepted connections queued for one thread.
@@ -25,7 +25,7 @@ pub(crate) struct Accepted {
     pub(super) place: Place,
 }
 
-/// Accepts connections and distributes them round-robin. Returns when one of the threads has stopped.
+/// Accepts connections and distributes them among the threads. Returns when one of the threads has stopped.
 pub(crate) async fn accept(
     listener: &TcpListener,
     connections: &Connections,
@@ -35,19 +35,19 @@ pub(crate) async fn accept(
     // The first tick completes immediately.
     let now = sweeps.tick().await;
     let mut acceptor = Acceptor { listener, connections, sweeps, now, warnings: LogThrottle::new() };
-    for number in 0.. {
-        let accepted = acceptor.next().await;
-        let Some(thread) = threads.get(lane_of(number, threads.len())) else { return };
-        if thread.send(accepted).await.is_err() {
+    let schedulers = Vec::from_iter(threads.iter().map(|_| Arc::default()));
+    loop {
+        let (lane, accepted) = acceptor.next(&schedulers).await;
+        if threads[lane].send(accepted).await.is_err() {
             return;
         }
     }
 }
 
-/// Chooses the thread for a connection: round-robin, shifted by one each round. The SDK opens a busy and an
-/// idle connection together, so without the shift all busy ones would land on every second thread.
-fn lane_of(number: usize, lanes: usize) -> usize {
-    (number + number / lanes.max(1)) % lanes.max(1)
+/// Chooses the thread for a connection by their open connections: the first with the fewest pairs. The SDK opens a busy and an idle
+/// connection together, and the first thread is the cheapest if it also carries peer traffic.
+fn lane_of(connections: impl Iterator<Item = usize>) -> usize {
+    connections.enumerate().min_by_key(|(_, count)| count / 2).map_or(0, |(lane, _)| lane)
 }
 
 struct Acceptor<'a> {
@@ -68,8 +68,8 @@ enum Trouble {
 }
 
 impl Acceptor<'_> {
-    /// Waits for the next connection that can be admitted.
-    async fn next(&mut self) -> Accepted {
+    /// Waits for the next connection that can be admitted. Returns it with the number of its thread.
+    async fn next(&mut self, schedulers: &[Arc<Scheduler>]) -> (usize, Accepted) {
         loop {
             let socket = tokio::select! {
                 accepted = self.listener.accept() => accepted.and_then(|(socket, _)| {
@@ -82,9 +82,10 @@ impl Acceptor<'_> {
                     continue;
                 }
             };
+            let lane = lane_of(schedulers.iter().map(|scheduler| scheduler.connections()));
             match socket {
-                Ok(socket) => match self.connections.admit() {
-                    Some(place) => return Accepted { socket, place },
+                Ok(socket) => match self.connections.admit(schedulers[lane].clone()) {
+                    Some(place) => return (lane, Accepted { socket, place }),
                     None => self.warn_at_limit(),
                 },
                 Err(error) => self.recover(&error).await,
@@ -115,11 +116,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_second_connection_uses_all_threads() {
-        for lanes in 1..=8 {
-            let mut busy = vec![0; lanes];
-            (1..4 * lanes * lanes).step_by(2).for_each(|number| busy[lane_of(number, lanes)] += 1);
-            assert!(busy.iter().all(|count| *count == 2 * lanes), "{busy:?}");
-        }
+    fn pairs_of_connections_fill_the_threads_from_the_first() {
+        let mut open = [0; 3];
+        let lanes = [(); 8].map(|()| {
+            let lane = lane_of(open.into_iter());
+            open[lane] += 1;
+            lane
+        });
+        assert_eq!(lanes, [0, 0, 1, 1, 2, 2, 0, 0]);
     }
 }

@@ -1,8 +1,10 @@
-//! Client connections: the connection limit, and the eviction of idle connections.
+//! Client connections: the connection limit, the eviction of idle connections, and their shares of the threads.
 
 mod accept;
 mod activity;
+mod fair_queue;
 mod head;
+mod scheduler;
 mod stream;
 mod table;
 
@@ -23,10 +25,12 @@ use tokio::sync::oneshot;
 
 pub(super) use self::{
     accept::{ACCEPT_BACKLOG, Accepted, accept},
+    scheduler::Gate,
     stream::streams,
 };
 use self::{
     activity::Activity,
+    scheduler::{Scheduler, TimeShare},
     table::{ConnectionId, ConnectionTable},
 };
 use embergrid_base::types::Result;
@@ -47,13 +51,24 @@ impl Connections {
         Connections(Arc::new(Mutex::new(ConnectionTable::new(max))))
     }
 
-    /// Admits a connection; `None` if the table is full.
-    fn admit(&self) -> Option<Place> {
+    /// Closes all connections, even if requests are in flight.
+    pub(super) fn close_all(&self) {
+        *self.0.lock() = ConnectionTable::new(0);
+    }
+
+    /// Admits a connection to the thread of `scheduler`; `None` if the table is full.
+    fn admit(&self, scheduler: Arc<Scheduler>) -> Option<Place> {
         let (closer, closed) = oneshot::channel();
         let activity = Arc::<Activity>::default();
         let id = self.0.lock().admit(closer, activity.clone())?;
-        let slot =
-            Arc::new(Slot { id, all: self.clone(), activity, is_closed: false.into(), unsent: 0.into() });
+        let slot = Arc::new(Slot {
+            id,
+            all: self.clone(),
+            activity,
+            is_closed: false.into(),
+            unsent: 0.into(),
+            time: TimeShare::new(scheduler),
+        });
         let connection = Connection { slot, address: None, is_encrypted: false };
         Some(Place { connection, closed: Some(closed) })
     }
@@ -68,6 +83,7 @@ struct Slot {
     is_closed: AtomicBool,
     /// The bytes of its [`Unsent`] chunks.
     unsent: AtomicUsize,
+    time: Arc<TimeShare>,
 }
 
 impl Slot {
@@ -101,6 +117,16 @@ impl Connection {
         ActiveRequest { slot: self.slot.clone(), is_within_limit, is_free, _memory: None }
     }
 
+    /// A gate for one of its tasks.
+    pub(super) fn gate(&self) -> Gate {
+        Gate::new(self.slot.time.clone())
+    }
+
+    /// Charges its time to this user from now on.
+    pub(super) fn assign(&self, tenant: Tenant) {
+        self.slot.time.assign(tenant);
+    }
+
     /// A function that closes the connection, even if requests are in flight.
     pub(super) fn closer(&self) -> Disconnect {
         self.slot.closer()
@@ -129,6 +155,11 @@ impl ActiveRequest {
             self._memory = Some(budget.reserve(Owner::Calls, tenant(), CALL_BYTES)?);
         }
         Ok(())
+    }
+
+    /// See [`Connection::gate`].
+    pub(super) fn gate(&self) -> Gate {
+        Gate::new(self.slot.time.clone())
     }
 
     /// See [`Connection::closer`].
@@ -203,7 +234,7 @@ impl Drop for Place {
 impl Connection {
     /// Creates a connection from a client at this address.
     pub(super) fn from(address: IpAddr, is_encrypted: bool) -> Self {
-        let place = Connections::new(1).admit().expect("the table is not full");
+        let place = Connections::new(1).admit(Arc::default()).expect("the table is not full");
         Connection { address: Some(address), is_encrypted, ..place.connection.clone() }
     }
 }

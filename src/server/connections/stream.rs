@@ -1,10 +1,11 @@
 //! A client's connection, which the node can close.
 
 use std::{
+    future::poll_fn,
     io::{self, ErrorKind, IoSlice},
-    pin::Pin,
+    pin::{Pin, pin},
     sync::atomic::Ordering::Relaxed,
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
 };
 
 use futures_util::{StreamExt, stream::BoxStream};
@@ -17,12 +18,14 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::either::Either;
 use tonic::transport::server::Connected;
 
-use super::{Accepted, Connection, Place, head::HeadMemory};
+use super::{Accepted, Connection, Gate, Place, head::HeadMemory};
 use crate::tls::{Tls, Transport};
 use embergrid_node::budget::Budget;
 
 /// The longest read of HTTP/1. hyper doubles its buffer whenever a read fills it, and an idle connection keeps that buffer.
 const MAX_READ_BYTES: u64 = (32 << 10) - 1;
+/// HTTP/2 parses frames outside of any request, where its time cannot be measured. So reads are charged at this rate.
+const PARSED_BYTES_PER_US: usize = 128;
 
 /// A client's connection, on the thread that serves it. After eviction, I/O fails instead of waiting.
 #[derive(Debug)]
@@ -30,6 +33,7 @@ pub(crate) struct ClientStream {
     transport: Transport,
     place: Place,
     head: HeadMemory,
+    gate: Gate,
 }
 
 /// Yields one thread's connections after their first byte and any TLS handshake. Poll it on the runtime that
@@ -60,12 +64,13 @@ impl ClientStream {
         let Accepted { socket, mut place } = accepted;
         place.connection.address = socket.peer_addr().ok().map(|address| address.ip().to_canonical());
         let socket = TcpStream::from_std(socket)?;
+        let (mut gate, mut handshake) = (place.connection.gate(), pin!(tls.accept(socket)));
         let transport = tokio::select! {
-            transport = tls.accept(socket) => transport?,
+            transport = poll_fn(|cx| gate.poll(cx, |cx| handshake.as_mut().poll(cx))) => transport?,
             () = place.closed() => return Err(ErrorKind::ConnectionAborted.into()),
         };
         place.connection.is_encrypted = matches!(transport, Either::Right(_));
-        Ok(ClientStream { transport, place, head })
+        Ok(ClientStream { transport, place, head, gate })
     }
 
     /// Turns I/O into an error if the connection was evicted. Writes need this too, because a
@@ -95,9 +100,15 @@ impl AsyncRead for ClientStream {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        if !self.head.is_http1() {
+            ready!(self.gate.poll_turn(cx));
+        }
         let (before, limit) =
             (buffer.filled().len(), if self.head.is_http1() { MAX_READ_BYTES } else { u64::MAX });
         let read = Pin::new(&mut (&mut self.transport).take(limit)).poll_read(cx, buffer);
+        if read.is_ready() {
+            self.gate.charge((buffer.filled().len() - before).div_ceil(PARSED_BYTES_PER_US) as u64);
+        }
         if self.place.connection.slot.activity.is_idle() {
             self.head.receive(&buffer.filled()[before..]).map_err(io::Error::other)?;
         }

@@ -80,7 +80,7 @@ impl PartitionRequest for Round {
         let budget = &RoundBudget { until_us: grid.mono_us() + ROUND_US, rows: AtomicUsize::new(0) };
         let page = |partition| async move { (partition, self.page(grid, backtest, partition, budget).await) };
         // Two batches for each core keep the score pool busy.
-        stream::iter(partitions).map(page).buffer_unordered(2 * grid.workers()).collect().await
+        stream::iter(partitions).map(page).buffer_unordered(2 * grid.parallelism()).collect().await
     }
 }
 

@@ -185,7 +185,7 @@ impl<S: Scanner> DistributedScan<S> {
     /// The most reads at one node. Rows that stream wait for their client, and a lookup is short, so they gain nothing from several.
     fn max_reads(&self) -> usize {
         match (&self.scan.access, self.scan.scanner.is_blocking()) {
-            (Access::Scan, true) => self.open.parallel_reads().min(self.grid.workers()),
+            (Access::Scan, true) => self.open.parallel_reads().min(self.grid.parallelism()),
             _ => 1,
         }
     }
