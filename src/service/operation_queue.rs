@@ -21,6 +21,8 @@ pub(super) struct OperationQueue {
     order: Option<PartitionOrder>,
     /// The rank and the position of each operation that has been taken from `elements`. The next one is last.
     window: Vec<Reverse<(u16, usize)>>,
+    /// The position of the operation that was taken last.
+    last: usize,
 }
 
 /// The rule by which operations are sorted.
@@ -66,7 +68,7 @@ impl OperationQueue {
     pub(super) fn new(elements: Elements, batch_len: usize, order: impl FnOnce() -> PartitionOrder) -> Self {
         // Sorting takes time too, and gains nothing within one batch.
         let is_sorted = batch_len < SORT_WINDOW && elements.has_more_than(batch_len);
-        OperationQueue { elements, order: is_sorted.then(order), window: Vec::new() }
+        OperationQueue { elements, order: is_sorted.then(order), window: Vec::new(), last: 0 }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -75,12 +77,18 @@ impl OperationQueue {
 
     /// Takes the next operation.
     pub(super) fn pop(&mut self) -> Option<Element<'_>> {
-        let Some(order) = &self.order else { return self.elements.read_next() };
         if self.window.is_empty() {
+            self.last = self.elements.position();
+            let Some(order) = &self.order else { return self.elements.read_next() };
             order.fill_window(&mut self.window, &mut self.elements);
         }
-        let Reverse((_, position)) = self.window.pop()?;
-        self.elements.read_at(position)
+        Reverse((_, self.last)) = self.window.pop()?;
+        self.elements.read_at(self.last)
+    }
+
+    /// Undoes the last [`pop`](Self::pop).
+    pub(super) fn put_back(&mut self) {
+        self.window.push(Reverse((0, self.last)));
     }
 }
 
@@ -187,5 +195,20 @@ columns = [{ name = "size", type = "i64" }]"#;
         let mut frame = frame(100);
         frame.push_packed(&[0xff], &[]);
         assert!(executed(frame, 64).into_iter().eq((0..100).chain([u32::MAX])));
+    }
+
+    #[test]
+    fn an_operation_that_is_put_back_comes_next_in_either_order() {
+        for batch_len in [1, SORT_WINDOW] {
+            let order = || PartitionOrder { partition_count: PARTITIONS, unsorted_maps: Vec::new() };
+            let mut queue = OperationQueue::new(frame(5).elements(), batch_len, order);
+            for _ in 0..5 {
+                let tag = queue.pop().unwrap().tag();
+                queue.put_back();
+                assert!(!queue.is_empty());
+                assert_eq!(queue.pop().unwrap().tag(), tag);
+            }
+            assert!(queue.is_empty());
+        }
     }
 }

@@ -9,6 +9,7 @@ use super::{
     pipeline::{WindowTurns, WriteOptions, read_row, write_row},
     query::{Lookups, Scans},
     rates::RecentTraffic,
+    throttle::Throttle,
 };
 use embergrid_base::types::{Error, Key, Result, Timestamp};
 use embergrid_client::wire::v1::{self, op::Verb};
@@ -30,6 +31,7 @@ pub struct Service {
     pub(super) scans: Scans,
     pub(super) lookups: Lookups,
     pub(super) window_turns: WindowTurns,
+    pub(super) throttle: Arc<Throttle>,
     pub(super) traffic: RecentTraffic,
     pub(super) audit_file: Option<PathBuf>,
     /// Held by the backtest that this node coordinates, which bounds the memory of samples.

@@ -8,6 +8,7 @@
 use std::{
     future::Future,
     pin::Pin,
+    sync::Arc,
     task::{Context, Poll, ready},
     time::Duration,
 };
@@ -21,7 +22,7 @@ use crate::{
     operation_queue::{OperationQueue, PartitionOrder},
     pipeline::{ANSWER_BYTES, EncodedReplies, Operation, Pipeline},
     service::Service,
-    throttle::RecheckTimer,
+    throttle::{BULK_IN_FLIGHT, BULK_OPERATIONS, PendingPermit, Throttle},
     turn::SessionTurns,
 };
 use embergrid_base::types::{Error, Result, SessionId};
@@ -29,7 +30,7 @@ use embergrid_client::wire::{ClientFrame, MAX_OUTSTANDING, ServerFrame, v1};
 use embergrid_core::catalog::Action;
 use embergrid_node::{
     budget::{Budget, Disconnect, Owner, Reservation, Tenant},
-    runtime::Grid,
+    runtime::{Grid, Queue},
 };
 
 /// Timeout for the client's `hello`.
@@ -113,7 +114,9 @@ impl Service {
             reservations: Vec::new(),
             has_new_frame: false,
             turns: SessionTurns::new(),
-            recheck: RecheckTimer::new(),
+            throttle: self.throttle.clone(),
+            is_long_frame: false,
+            pending_permit: None,
             busy_poll: BusyPoll::new(limits.busy_poll_us.into()),
             has_said_goodbye: false,
             stop: Some(Box::pin(caller.clone().ended())),
@@ -140,7 +143,11 @@ pub struct Session {
     /// Whether a frame has arrived since memory was last reserved for the operations in flight.
     has_new_frame: bool,
     turns: SessionTurns,
-    recheck: RecheckTimer,
+    throttle: Arc<Throttle>,
+    /// Whether the last frame has at least [`BULK_OPERATIONS`].
+    is_long_frame: bool,
+    /// Set while the session is throttled.
+    pending_permit: Option<PendingPermit>,
     busy_poll: BusyPoll,
     has_said_goodbye: bool,
     caller: Caller,
@@ -165,7 +172,9 @@ impl Stream for Session {
             if this.has_operations() {
                 ready!(this.turns.poll_turn(cx));
             }
-            if let Err(error) = this.execute() {
+            // If so, `execute` polls the permit, which will wake this task.
+            let was_throttled = this.pending_permit.is_some();
+            if let Err(error) = this.execute(cx) {
                 this.frames = None;
                 let error = Error::invalid(format!("an operation is malformed: {error}"));
                 return Poll::Ready(Some(Err(error)));
@@ -187,8 +196,8 @@ impl Stream for Session {
                 return Poll::Pending;
             }
             if this.has_operations() {
-                if !this.pipeline.has_backlog() && this.is_throttled(this.grid.mono_us()) {
-                    ready!(this.recheck.restart(cx));
+                if !this.pipeline.has_backlog() && was_throttled && this.pending_permit.is_some() {
+                    return Poll::Pending;
                 }
                 continue;
             }
@@ -245,9 +254,11 @@ impl Session {
         self.has_new_frame = true;
         self.frame_us = self.grid.mono_us();
         self.pipeline.acknowledge(frame.acknowledged_below);
-        let batch_len = (self.turns.batch_work() / OPERATION_WORK) as usize;
+        let batch_len = (self.turns.batch_work(self.grid.slack()) / OPERATION_WORK) as usize;
         let order = || PartitionOrder::new(&self.grid.view(), self.grid.partition_count());
-        self.ops = OperationQueue::new(frame.ops.elements(), batch_len, order);
+        let elements = frame.ops.elements();
+        self.is_long_frame = elements.has_more_than(BULK_OPERATIONS - 1);
+        self.ops = OperationQueue::new(elements, batch_len, order);
         if frame.goodbye {
             self.has_said_goodbye = true;
             self.frames = None;
@@ -258,18 +269,26 @@ impl Session {
         !self.ops.is_empty() || self.pipeline.has_backlog()
     }
 
-    fn is_throttled(&mut self, now_us: u64) -> bool {
-        !self.ops.is_empty() && self.pipeline.is_throttled(self.frame_us, now_us)
+    /// The congested queue for which this session's writes have to wait, if they are a bulk write.
+    fn congested(&self) -> Option<Queue> {
+        let is_bulk =
+            self.pipeline.under_way() >= BULK_IN_FLIGHT || (self.is_long_frame && self.grid.is_shared());
+        is_bulk.then(|| self.grid.congested())?
     }
 
     /// Executes operations of the last frame while there is credit, and buffer space for replies.
-    fn execute(&mut self) -> std::result::Result<(), DecodeError> {
+    fn execute(&mut self, cx: &mut Context<'_>) -> std::result::Result<(), DecodeError> {
         if !self.has_operations() {
             return Ok(());
         }
         let (since_us, mut work) = (self.grid.mono_us(), 0);
+        // A permit is held until the batch is submitted.
+        let permit = self.pending_permit.as_mut().map(|pending| Pin::new(pending).poll(cx));
+        self.pending_permit.take_if(|_| matches!(permit, Some(Poll::Ready(_))));
+        let congested = if permit.is_none() { self.congested() } else { None };
         // An empty batch still answers the reads that are queued.
-        let max_work = if self.is_throttled(since_us) { 0 } else { self.turns.batch_work() };
+        let max_work =
+            if self.pending_permit.is_some() { 0 } else { self.turns.batch_work(self.grid.slack()) };
         self.pipeline.refresh();
         let cluster = self.grid.cluster();
         let mut batch = self.pipeline.begin_since(self.frame_us);
@@ -280,6 +299,12 @@ impl Session {
             work += OPERATION_WORK;
             match Operation::decode(element, cluster)? {
                 (_, Ok(operation)) => {
+                    if let Some(queue) = congested.filter(|queue| batch.adds_to(*queue, &operation)) {
+                        self.pending_permit =
+                            Some(self.throttle.join(&self.grid, queue, self.reserver.tenant));
+                        self.ops.put_back();
+                        break;
+                    }
                     work += operation.text_bytes() as u64;
                     batch.push(operation);
                 }

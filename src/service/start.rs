@@ -72,6 +72,7 @@ impl Service {
             audit_file,
             backtest_turn: Arc::default(),
             window_turns: Default::default(),
+            throttle: Arc::default(),
             has_operators_certificate,
             connectors: host,
         };

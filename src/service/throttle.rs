@@ -1,113 +1,128 @@
-//! Throttling of a session that floods a congested node (protocol rule 12). Its writes then queue in its own connection, and not
-//! in front of those of other clients.
+//! Throttling of bulk writes at a congested node (protocol rule 12). They then queue in their own connections, where the deadlines
+//! of bindings do not run, and not in front of the writes of other clients.
 
 use std::{
-    pin::Pin,
-    task::{Context, Poll},
+    collections::BTreeMap,
+    sync::{Arc, Weak},
     time::Duration,
 };
 
-use tokio::time::{Sleep, sleep};
+use parking_lot::Mutex;
+use tokio::{
+    sync::{Mutex as FifoLock, oneshot},
+    time::timeout,
+};
 
-use embergrid_node::runtime::Queue;
+use embergrid_core::{binding::Mode, partition::MapView};
+use embergrid_node::{
+    budget::Tenant,
+    runtime::{Grid, Queue},
+};
 
-/// A session with fewer writes in flight is never throttled.
-const MIN_WRITES: usize = 64;
-/// The longest time for which a frame is held back, in microseconds. The congestion may be another client's, and the frame may
-/// have reads too.
-const MAX_DELAY_US: u64 = 100_000;
-/// The interval at which a throttled session checks the congestion, unless its own answers wake it. These may take any time.
-const POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// So many operations in one frame or request are a bulk write, if the node has other clients.
+pub(super) const BULK_OPERATIONS: usize = 16;
+/// With so many operations in flight, all further writes of a session count as a bulk write.
+pub(super) const BULK_IN_FLIGHT: usize = 64;
+/// The longest wait at the head of a line. The congestion may come from writes that are not throttled.
+const MAX_HEAD_WAIT: Duration = Duration::from_millis(100);
+/// The time for which the line waits for an admitted batch. A session whose client does not read is not polled.
+const MAX_SUBMIT_WAIT: Duration = Duration::from_millis(20);
 
-/// Counts the writes of a session that are in flight at this node, and decides whether the rest of its frame has to wait.
+/// The admission of bulk writes to a node.
 #[derive(Debug, Default)]
 pub(super) struct Throttle {
-    /// The writes of earlier frames do not count. They have outlasted the longest delay, so they may be waiting for something
-    /// else, such as a replica that has failed, and would delay each further frame as long.
-    counted_from_us: u64,
-    writes: usize,
-    /// Those of them whose map has a synchronous binding.
-    scored: usize,
+    workers: Line,
+    score_pool: Line,
 }
+
+/// The permission to submit one batch. Dropping it admits the next.
+pub(super) type Permit = oneshot::Sender<()>;
+/// A place in a line, which is given up when this is dropped. It fails only during shutdown.
+pub(super) type PendingPermit = oneshot::Receiver<Permit>;
 
 impl Throttle {
-    /// A write of the frame that arrived at `frame_us` is submitted.
-    pub(super) fn note_write(&mut self, frame_us: u64, is_scored: bool) {
-        if frame_us >= self.counted_from_us {
-            self.writes += 1;
-            self.scored += usize::from(is_scored);
-        }
-    }
-
-    /// That write is answered.
-    pub(super) fn note_answer(&mut self, frame_us: u64, is_scored: bool) {
-        if frame_us >= self.counted_from_us {
-            self.writes -= 1;
-            self.scored -= usize::from(is_scored);
-        }
-    }
-
-    /// Whether the rest of the latest frame, which arrived at `frame_us`, has to wait.
-    pub(super) fn holds(&mut self, frame_us: u64, now_us: u64, is_congested: impl Fn(Queue) -> bool) -> bool {
-        if now_us >= frame_us + MAX_DELAY_US {
-            *self = Throttle { counted_from_us: frame_us + 1, writes: 0, scored: 0 };
-        }
-        (self.writes >= MIN_WRITES && is_congested(Queue::Workers))
-            || (self.scored >= MIN_WRITES && is_congested(Queue::ScorePool))
+    /// Joins the line for a congested queue. A task keeps the place, so that the line moves even if the caller is not polled.
+    pub(super) fn join(self: &Arc<Self>, grid: &Grid, queue: Queue, tenant: Tenant) -> PendingPermit {
+        let (throttle, grid, (admit, pending)) = (self.clone(), grid.clone(), oneshot::channel());
+        tokio::spawn(async move {
+            let (line, name) = match queue {
+                Queue::Workers => (&throttle.workers, "workers"),
+                Queue::ScorePool => (&throttle.score_pool, "score_pool"),
+            };
+            grid.metrics().throttled_batches(name).add(1);
+            line.admit(tenant, grid.decongested(queue), admit).await;
+        });
+        pending
     }
 }
 
-/// Wakes a throttled session for its next check.
-#[derive(Debug)]
-pub(super) struct RecheckTimer(Pin<Box<Sleep>>);
+/// Whether the writes to a map pass through a queue.
+pub(super) fn passes(map: &MapView, queue: Queue) -> bool {
+    queue == Queue::Workers || map.bindings.iter().any(|binding| binding.mode == Mode::Sync)
+}
 
-impl RecheckTimer {
-    pub(super) fn new() -> Self {
-        RecheckTimer(Box::pin(sleep(Duration::ZERO)))
+/// Round robin on two levels: a batch waits behind the others of its user, then behind one of each other user.
+#[derive(Debug, Default)]
+struct Line {
+    users: Mutex<BTreeMap<Tenant, Weak<FifoLock<()>>>>,
+    head: FifoLock<()>,
+}
+
+impl Line {
+    async fn admit(
+        &self,
+        tenant: Tenant,
+        relieved: impl Future<Output = ()>,
+        mut admit: oneshot::Sender<Permit>,
+    ) {
+        let waiting = async {
+            let locks = (self.of_user(tenant).lock_owned().await, self.head.lock().await);
+            let _ = timeout(MAX_HEAD_WAIT, relieved).await;
+            locks
+        };
+        let _locks = tokio::select! {
+            locks = waiting => locks,
+            () = admit.closed() => return,
+        };
+        let (permit, submitted) = oneshot::channel();
+        if admit.send(permit).is_ok() {
+            let _ = timeout(MAX_SUBMIT_WAIT, submitted).await;
+        }
     }
 
-    /// Starts the interval again. It is ready only if the thread has stalled for all of it.
-    pub(super) fn restart(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        self.0.set(sleep(POLL_INTERVAL));
-        self.0.as_mut().poll(cx)
+    fn of_user(&self, tenant: Tenant) -> Arc<FifoLock<()>> {
+        let mut users = self.users.lock();
+        users.retain(|_, line| line.strong_count() > 0);
+        let line = users.get(&tenant).and_then(Weak::upgrade).unwrap_or_default();
+        users.insert(tenant, Arc::downgrade(&line));
+        line
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::future::pending;
+
+    use futures_util::future::join_all;
+
     use super::*;
 
-    fn with_writes(count: usize, is_scored: bool) -> Throttle {
-        let mut throttle = Throttle::default();
-        (0..count).for_each(|_| throttle.note_write(0, is_scored));
-        throttle
+    #[tokio::test]
+    async fn users_take_turns_even_if_no_batch_is_submitted() {
+        let (line, order) = (&Line::default(), &Mutex::new(Vec::new()));
+        let batches = ["a1", "a2", "a3", "b1", "b2"].map(|name| async move {
+            let (admit, _never_polled) = oneshot::channel();
+            line.admit(Tenant::of(&&name[..1]), async { order.lock().push(name) }, admit).await;
+        });
+        let head = line.head.lock().await;
+        tokio::join!(join_all(batches), async { drop(head) });
+        assert_eq!(*order.lock(), ["a1", "b1", "a2", "b2", "a3"]);
     }
 
-    #[test]
-    fn a_frame_waits_while_many_writes_are_in_flight_and_the_node_is_congested() {
-        let mut throttle = with_writes(MIN_WRITES, false);
-        assert!(throttle.holds(0, MAX_DELAY_US - 1, |_| true));
-        assert!(!throttle.holds(0, 0, |_| false));
-        throttle.note_answer(0, false);
-        assert!(!throttle.holds(0, 0, |_| true));
-    }
-
-    #[test]
-    fn only_scored_writes_wait_for_the_score_pool() {
-        let is_congested = |queue| queue == Queue::ScorePool;
-        assert!(!with_writes(1_000, false).holds(0, 0, is_congested));
-        assert!(with_writes(MIN_WRITES, true).holds(0, 0, is_congested));
-    }
-
-    #[test]
-    fn stalled_writes_delay_one_frame_only() {
-        let (mut throttle, later_us) = (with_writes(1_000, true), MAX_DELAY_US);
-        assert!(!throttle.holds(0, later_us, |_| true));
-        (0..MIN_WRITES).for_each(|_| throttle.note_write(0, true));
-        assert!(!throttle.holds(later_us, later_us, |_| true), "nor does the rest of that frame count");
-
-        (0..MIN_WRITES).for_each(|_| throttle.note_write(later_us, true));
-        (0..1_000).for_each(|_| throttle.note_answer(0, true));
-        assert!(throttle.holds(later_us, later_us, |_| true), "a flood beside them is still throttled");
+    #[tokio::test]
+    async fn a_congestion_that_never_ends_still_admits_batches() {
+        let (admit, permit) = oneshot::channel();
+        Line::default().admit(Tenant::ANONYMOUS, pending(), admit).await;
+        assert!(permit.await.is_ok());
     }
 }

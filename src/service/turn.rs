@@ -56,9 +56,9 @@ impl SessionTurns {
         SessionTurns { batch_work: Self::MAX_WORK, spent_us: 0, pause: Pause::default() }
     }
 
-    /// The work at which the next batch is full.
-    pub(super) fn batch_work(&self) -> u64 {
-        self.batch_work
+    /// The work at which the next batch is full, if it may take `slack` times as long as usual.
+    pub(super) fn batch_work(&self, slack: u64) -> u64 {
+        (self.batch_work * slack).min(Self::MAX_WORK)
     }
 
     /// Records a batch that was executed.
@@ -139,7 +139,7 @@ mod tests {
         let batches = [(4_096, 8_000), (4, 5_000), (1_024, 1_000), (2_048, 0), (4_096, 1_000_000)];
         let sizes = batches.map(|(work, took_us)| {
             turns.record(work, took_us);
-            turns.batch_work()
+            turns.batch_work(1)
         });
         assert_eq!(sizes, [1_024, 1_024, 2_048, SessionTurns::MAX_WORK, SessionTurns::MIN_WORK]);
     }

@@ -227,3 +227,19 @@ async fn a_score_keeps_its_name_for_a_handle_that_has_missed_a_new_column() {
         (Some(expected), None)
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_bulk_writes_of_many_connections_are_all_scored_in_their_order() {
+    let node = node::start().await;
+    screening(&node.client().await).await;
+    let patients = patients();
+    let write = async |connection: i64| {
+        let map = node.client().await.map("screening").await.unwrap();
+        let rows = (0..200).zip(&patients).map(|(number, (_, row))| (100 * connection + number % 100, row));
+        let puts = Vec::from_iter(map.put_all(rows).await.unwrap().into_iter().map(Result::unwrap));
+        assert!(puts.iter().all(|put| put.score("malignant").is_some()));
+        assert!(puts.iter().zip(&puts[100..]).all(|(first, second)| first.version < second.version));
+    };
+    futures_util::future::join_all((0..20).map(write)).await;
+    node.stop().await;
+}

@@ -11,6 +11,7 @@ use super::{
 #[derive(Debug)]
 pub(super) struct Clients {
     pub(super) sessions: Family<Gauge>,
+    pub(super) throttled_batches: Family<Counter>,
     pub(super) subscriptions: Family<Gauge>,
     pub(super) events: Family<Counter>,
     pub(super) overruns: Family<Counter>,
@@ -23,6 +24,12 @@ impl Clients {
     pub(super) fn new() -> Self {
         Clients {
             sessions: Family::new("embergrid_sessions", "Client sessions open.", &[], Gauge::default),
+            throttled_batches: Family::new(
+                "embergrid_throttled_batches_total",
+                "Batches of bulk writes that waited for their turn, because the `workers` or the `score_pool` were congested.",
+                &["queue"],
+                Counter::default,
+            ),
             subscriptions: Family::new("embergrid_subscriptions", "Subscriptions open.", &[], Gauge::default),
             events: Family::new(
                 "embergrid_events_total",
@@ -53,6 +60,7 @@ impl Clients {
 
     pub(super) fn write(&self, out: &mut String) -> fmt::Result {
         self.sessions.write(out)?;
+        self.throttled_batches.write(out)?;
         self.subscriptions.write(out)?;
         self.events.write(out)?;
         self.overruns.write(out)?;

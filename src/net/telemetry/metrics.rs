@@ -198,6 +198,11 @@ impl Metrics {
         self.clients.sessions.with(&[])
     }
 
+    /// Batches of bulk writes that waited for a congested queue.
+    pub fn throttled_batches(&self, queue: &str) -> Arc<Counter> {
+        self.clients.throttled_batches.with(&[queue])
+    }
+
     /// Lines that could not be written to the audit log.
     pub fn lost_audit_lines(&self) -> Arc<Counter> {
         self.clients.lost_audit_lines.with(&[])

@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Weak, atomic::Ordering},
+    sync::{Arc, Weak},
 };
 
 use tokio::sync::{oneshot, watch};
@@ -29,20 +29,6 @@ use embergrid_core::{
     worker::{Primaries, RecentWrites},
 };
 use embergrid_net::{Net, telemetry::Metrics};
-
-/// The node is congested if a worker's mailbox has more messages than this, or if each thread of the score pool has more than so
-/// many microseconds of work queued. Less would let them run dry before a session has submitted more.
-const CONGESTED_MAILBOX: usize = 256;
-const CONGESTED_SCORING_US: u64 = 1_000;
-
-/// A queue in which writes wait.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Queue {
-    /// The mailbox of any worker.
-    Workers,
-    /// The task queue of the score pool.
-    ScorePool,
-}
 
 /// The servers' handle to a node. Cheap to clone.
 #[derive(Clone)]
@@ -257,21 +243,6 @@ impl Grid {
     /// The partition of a key.
     pub fn partition_of(&self, key: &Key) -> PartitionId {
         partition_of(key, self.partition_count())
-    }
-
-    /// Whether further writes would wait for long in a queue.
-    pub fn is_congested(&self, queue: Queue) -> bool {
-        let Shared { pool, workers, status, .. } = &*self.inner.shared;
-        match queue {
-            Queue::Workers => {
-                workers.get().into_iter().flatten().any(|worker| worker.waiting() > CONGESTED_MAILBOX)
-            }
-            Queue::ScorePool => {
-                let queued_us: u64 =
-                    status.iter().map(|worker| worker.queued_scores_us.load(Ordering::Relaxed)).sum();
-                pool.backlog_us() + queued_us / pool.threads() as u64 > CONGESTED_SCORING_US
-            }
-        }
     }
 
     /// The memory usage of each member, from its last heartbeat.

@@ -269,6 +269,7 @@ async fn start_workers(
         time: ClusterTime::unknown(),
         runtime: Handle::current(),
         connections: Connections::default(),
+        congestion: Default::default(),
         shadows: Shadows::start()?,
         subscribers: Subscribers::new(started.incarnation, budget.ceiling(Owner::Events)),
         budget,

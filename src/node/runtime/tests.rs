@@ -108,9 +108,9 @@ async fn a_full_mailbox_congests_the_node_until_it_is_drained() {
     let (node, grid, _) = plain_map().await;
     let worker = grid.inner.shared.worker(0).unwrap();
     assert!(!grid.is_congested(Queue::Workers));
-    worker.enqueue(&mut (0..1_000).map(|_| Message::Frames(Vec::new())).collect());
+    worker.enqueue(&mut (0..2_000).map(|_| Message::Synced).collect());
     assert!(grid.is_congested(Queue::Workers));
-    worker.drain();
+    tokio::join!(grid.decongested(Queue::Workers), async { worker.drain() });
     assert!(!grid.is_congested(Queue::Workers));
     node.shutdown().await;
 }

@@ -18,6 +18,7 @@ use crate::{
     idempotency::{IdempotencyKey, KeyedWrite},
     offload::offload,
     service::Service,
+    throttle::{BULK_OPERATIONS, Permit, passes},
 };
 use embergrid_base::{
     row::{EventOrder, LoadPlan, event_order},
@@ -165,17 +166,30 @@ impl Bulk {
         self.service.grid.writes_within_deadline(&self.map).min(Self::WINDOW)
     }
 
+    /// Waits for the turn of a bulk write, if the node is congested.
+    async fn admit(&self, window: &[BulkOperation]) -> Option<Permit> {
+        let Service { grid, throttle, .. } = &self.service;
+        if window.iter().filter(|op| !op.verb.is_read()).count() < BULK_OPERATIONS {
+            return None;
+        }
+        let queue = grid.congested().filter(|queue| passes(&self.map, *queue))?;
+        throttle.join(grid, queue, self.caller.tenant()).await.ok()
+    }
+
     async fn execute(&mut self, window: &[BulkOperation]) -> Vec<Result<Done>> {
         yield_now().await;
         let Service { grid, limits, window_turns, .. } = &self.service;
         let is_slow = are_scored(window) && self.max_writes() < Self::WINDOW;
         let turn =
             if is_slow { window_turns.take(self.map.map.id, grid.score_threads()).await } else { None };
+        let permit = self.admit(window).await;
         let answers = window
             .iter()
             .map(|op| SingleAnswer::new(&self.map, &op.key, &op.verb, op.keyed.is_some()))
             .collect();
         let mut pipeline = Pipeline::open(grid.clone(), *limits, SessionId::default(), &self.caller, answers);
+        // The next batch is admitted by a task of this thread, and so after this one is submitted.
+        drop(permit);
         let mut failure = with_turn(turn, attempt(&mut pipeline, &self.map, window)).await;
         let mut tried = window.len();
         while let Some(refused) = reopen_overloaded(&mut pipeline.answers, window, tried) {

@@ -15,11 +15,9 @@ use super::{
     answer::{Answer, AnswerSink},
     operation::{BatchEnv, Checked, LastUpdate, Operation, no_map},
 };
-use crate::throttle::Throttle;
 use embergrid_base::types::{Class, Error, Key, MapId, PartitionId, Result};
 use embergrid_client::wire::v1::op::Verb;
 use embergrid_core::{
-    binding::Mode,
     partition::{MapView, Op, Request, View},
     store::PREFETCH_BATCH,
 };
@@ -45,7 +43,6 @@ pub(super) struct LocalExecutor {
     under_way: Slab<Write>,
     /// The total size of the writes in flight.
     bytes: usize,
-    throttle: Throttle,
     /// Empty between calls; kept for its capacity.
     received: Vec<Reply>,
     last_update: LastUpdate,
@@ -91,7 +88,6 @@ impl LocalExecutor {
             requests: Vec::new(),
             under_way: Slab::new(),
             bytes: 0,
-            throttle: Throttle::default(),
             received: Vec::new(),
             last_update: LastUpdate::default(),
         }
@@ -100,11 +96,6 @@ impl LocalExecutor {
     /// The number of writes in flight.
     pub(super) fn under_way(&self) -> usize {
         self.under_way.len()
-    }
-
-    /// See [`Throttle::holds`].
-    pub(super) fn is_throttled(&mut self, frame_us: u64, now_us: u64) -> bool {
-        self.throttle.holds(frame_us, now_us, |queue| self.grid.is_congested(queue))
     }
 
     /// The total size of the writes in flight, in bytes.
@@ -157,7 +148,6 @@ impl LocalExecutor {
                     since_us,
                 });
                 self.bytes += bytes;
-                self.throttle.note_write(since_us, awaits_scores(map));
                 self.requests.push((partition, request));
             }
             Err(error) => self.refuse(tag, (id, kind), error, answers),
@@ -264,7 +254,6 @@ impl LocalExecutor {
         for Reply { tag: slot, answer: mut outcome } in received.drain(..) {
             let Some(write) = self.under_way.try_remove(slot as usize) else { continue };
             self.bytes -= write.bytes;
-            self.throttle.note_answer(write.since_us, awaits_scores(&write.map));
             if let (Ok(outcome), false) = (&mut outcome, write.wants_old) {
                 outcome.old = None;
             }
@@ -295,10 +284,6 @@ fn wants_old(op: &Op) -> bool {
 
 fn copies_row(op: &Op) -> bool {
     matches!(op, Op::Update(_) | Op::Patch(_) | Op::Invoke(_) | Op::SetTtl { .. })
-}
-
-fn awaits_scores(map: &MapView) -> bool {
-    map.bindings.iter().any(|binding| binding.mode == Mode::Sync)
 }
 
 fn label(map: &MapView) -> MapLabel<'_> {

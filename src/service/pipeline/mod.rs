@@ -39,10 +39,10 @@ pub use self::{
 };
 
 use self::{forward::Forwarder, local::LocalExecutor, operation::BatchEnv, permissions::Permissions};
-use super::{Limits, access::Caller, peers::CALL_TIMEOUT};
+use super::{Limits, access::Caller, peers::CALL_TIMEOUT, throttle::passes};
 use embergrid_base::types::{Error, SessionId};
 use embergrid_core::partition::View;
-use embergrid_node::runtime::{Grid, Primaries};
+use embergrid_node::runtime::{Grid, Primaries, Queue};
 
 /// Backpressure threshold: no further operation is executed while unsent answers exceed this size.
 pub const ANSWER_BYTES: usize = 256 << 10;
@@ -106,6 +106,7 @@ impl<S: AnswerSink> Pipeline<S> {
 
     /// Begins a batch of operations that arrived at `arrived_us`. Their deadlines and durations count from then.
     pub(super) fn begin_since(&mut self, arrived_us: u64) -> Batch<'_, S> {
+        self.grid.note_client(self.session);
         Batch { pipeline: self, now_us: arrived_us }
     }
 
@@ -144,11 +145,6 @@ impl<S: AnswerSink> Pipeline<S> {
         self.local.under_way() + self.forwarder.under_way()
     }
 
-    /// Whether further operations that arrived at `arrived_us` should wait, because this client floods a congested node.
-    pub(super) fn is_throttled(&mut self, arrived_us: u64, now_us: u64) -> bool {
-        self.local.is_throttled(arrived_us, now_us)
-    }
-
     /// Whether reads are queued until the answer buffer drains.
     pub(super) fn has_backlog(&self) -> bool {
         self.local.has_reads()
@@ -159,6 +155,12 @@ impl<S: AnswerSink> Batch<'_, S> {
     /// Whether there is credit for another operation, and buffer space for its answer.
     pub(super) fn has_capacity(&self) -> bool {
         self.pipeline.answers.bytes() < ANSWER_BYTES && self.pipeline.has_credit()
+    }
+
+    /// Whether an operation would add to a queue.
+    pub(super) fn adds_to(&self, queue: Queue, operation: &Operation<'_>) -> bool {
+        !operation.verb.is_read()
+            && self.pipeline.view.maps.get(&operation.map).is_some_and(|map| passes(map, queue))
     }
 
     /// Adds an operation. Every operation of every client passes through here.

@@ -301,6 +301,7 @@ impl Driver {
         status.deadline_us.store(deadline_us, Ordering::SeqCst);
         shared.alarm.set(deadline_us);
         status.queued_scores_us.store(self.queued_scores_us(), Ordering::Relaxed);
+        shared.congestion.note_progress();
         status.row_bytes.store(self.worker.row_bytes(), Ordering::Relaxed);
         self.keys.record(&self.worker, &shared.budget);
         let version = self.worker.view().version;

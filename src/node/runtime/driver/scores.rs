@@ -167,6 +167,7 @@ impl Driver {
         let (number, node, binding, is_awaited) =
             (self.number, shared.clone(), queue.binding.clone(), queue.is_awaited);
         let run = move || {
+            node.congestion.note_progress();
             if let Some(scores) = node.guard(|| node.run_batch(batch, since_us)) {
                 node.post_to(
                     number,

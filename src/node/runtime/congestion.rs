@@ -1,0 +1,115 @@
+//! Congestion signals, by which the service throttles bulk writes (protocol rule 12).
+
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use tokio::sync::Notify;
+
+use super::{grid::Grid, shared::Shared};
+use embergrid_base::types::SessionId;
+
+/// The factor by which batches and queues may be longer while they delay no other client.
+const SOLE_CLIENT_SLACK: u64 = 4;
+/// The time for which a node counts as shared after one client has followed another, in microseconds.
+const SHARED_FOR_US: u64 = 100_000;
+/// The node is congested if a worker's mailbox has more messages than this, or if each thread of the score pool has more than so
+/// many microseconds of work queued. Less would let them run dry before a session has submitted more.
+const CONGESTED_MAILBOX: u64 = 256;
+const CONGESTED_SCORING_US: u64 = 1_000;
+
+/// A queue in which writes wait.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Queue {
+    /// The mailbox of any worker.
+    Workers,
+    /// The task queue of the score pool.
+    ScorePool,
+}
+
+/// Tracks whether a node has several active clients, and when its queues shrink.
+#[derive(Debug, Default)]
+pub(super) struct Congestion {
+    last_session: AtomicU64,
+    shared_until_us: AtomicU64,
+    /// By [`Queue`].
+    progress: [Notify; 2],
+}
+
+impl Congestion {
+    /// Signals that the queues may have become shorter.
+    pub(super) fn note_progress(&self) {
+        self.progress.iter().for_each(Notify::notify_one);
+    }
+
+    fn note_client(&self, session: SessionId, now_us: u64) {
+        // Renewed after half of the time, so that threads mostly just read the cache line.
+        if self.shared_until_us.load(Relaxed) < now_us + SHARED_FOR_US / 2
+            && (session == SessionId::default() || self.last_session.swap(session.0, Relaxed) != session.0)
+        {
+            self.shared_until_us.store(now_us + SHARED_FOR_US, Relaxed);
+        }
+    }
+
+    fn is_shared(&self, now_us: u64) -> bool {
+        now_us < self.shared_until_us.load(Relaxed)
+    }
+}
+
+impl Grid {
+    /// Records the activity of a client. Those without a session cannot be told apart, and always count as several.
+    pub fn note_client(&self, session: SessionId) {
+        self.inner.shared.congestion.note_client(session, self.mono_us());
+    }
+
+    /// Whether several clients have been active lately.
+    pub fn is_shared(&self) -> bool {
+        self.inner.shared.congestion.is_shared(self.mono_us())
+    }
+
+    /// The factor for the lengths of batches and queues: 1 while the node [is shared](Self::is_shared).
+    pub fn slack(&self) -> u64 {
+        if self.is_shared() { 1 } else { SOLE_CLIENT_SLACK }
+    }
+
+    /// The first queue in which further writes would wait for long.
+    pub fn congested(&self) -> Option<Queue> {
+        [Queue::Workers, Queue::ScorePool].into_iter().find(|queue| self.is_congested(*queue))
+    }
+
+    /// Waits until a queue is not congested. Only one task at a time may wait for each.
+    pub async fn decongested(&self, queue: Queue) {
+        while self.is_congested(queue) {
+            self.inner.shared.congestion.progress[queue as usize].notified().await;
+        }
+    }
+
+    pub(super) fn is_congested(&self, queue: Queue) -> bool {
+        let Shared { pool, workers, status, .. } = &*self.inner.shared;
+        let slack = self.slack();
+        match queue {
+            Queue::Workers => workers
+                .get()
+                .into_iter()
+                .flatten()
+                .any(|worker| worker.waiting() as u64 > slack * CONGESTED_MAILBOX),
+            Queue::ScorePool => {
+                let queued_us: u64 = status.iter().map(|worker| worker.queued_scores_us.load(Relaxed)).sum();
+                pool.backlog_us() + queued_us / pool.threads() as u64 > slack * CONGESTED_SCORING_US
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_is_shared_while_clients_alternate_or_have_no_session() {
+        let congestion = Congestion::default();
+        let is_shared = [(1, 0), (1, 1), (2, 1), (1, 2), (1, 3), (0, 4), (0, 5)].map(|(session, period)| {
+            congestion.note_client(SessionId(session), period * SHARED_FOR_US);
+            congestion.is_shared(period * SHARED_FOR_US)
+        });
+        assert_eq!(is_shared, [true, false, true, true, false, true, true]);
+    }
+}
