@@ -2,7 +2,8 @@
 
     python3 benches/flood.py target/dist/embergrid [BASELINE_BINARY ..] [--rounds 5]
 
-The flood is 50 callers with batches of 64 payments. The steady client sends 500 writes a second, whatever the replies do: scored
+The flood is 50 callers with batches of 64 payments, over one connection and over 50.
+The steady client sends 500 writes a second, whatever the replies do: scored
 ones to the same map, then plain sets. Each round starts a new node of each binary in turn, and the result is the median of the
 rounds. A refused write has no latency, so refusals are shown too, summed over the rounds. It needs Linux.
 """
@@ -22,12 +23,13 @@ STEADY = ["--rate", 500, "--requests", 2_000]
 WARM_UP_SECONDS = 1
 
 
-def measure(binary):
+def measure(binary, connections):
     with contextlib.ExitStack() as stack:
         cluster = Cluster(binary, 1, "off", stack)
         rows = cluster.serve_precomputed(rows=10_000)
         score = ["score", "--map", "payments", "--key", "id", "--rows", rows]
-        flood = subprocess.Popen(cluster.command("bench", *score, *FLOOD), stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
+        command = cluster.command("bench", *score, *FLOOD, "--connections", connections)
+        flood = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
         stack.callback(flood.kill)
         time.sleep(WARM_UP_SECONDS)
         figures = {}
@@ -44,7 +46,12 @@ def measure(binary):
 
 def main():
     arguments = comparison_parser(__doc__, rounds=5).parse_args()
-    rounds = [[measure(binary) for binary in arguments.binaries] for _ in range(arguments.rounds)]
+    for connections in (1, 50):
+        print(f"\nconnections of the flood: {connections}")
+        print_figures([[measure(binary, connections) for binary in arguments.binaries] for _ in range(arguments.rounds)])
+
+
+def print_figures(rounds):
     for name in rounds[0][0]:
         combine = sum if name.endswith("refused") else statistics.median
         results = [combine(figures[name] for figures in of_binary) for of_binary in zip(*rounds)]

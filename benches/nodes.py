@@ -19,13 +19,13 @@ START_SECONDS = 60
 
 
 class Cluster:
-    """Nodes on loopback. With more than one, a write is refused unless two have it."""
+    """Nodes on loopback. With more than one, a write is refused unless `copies` have it."""
 
-    def __init__(self, binary, nodes, durability, stack):
+    def __init__(self, binary, nodes, durability, stack, copies=2):
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         peers = free_addresses(socket.SOCK_DGRAM, nodes)
         addresses = free_addresses(socket.SOCK_STREAM, nodes)
-        copies = min(nodes, 2)
+        copies = min(nodes, copies)
         environment = os.environ | {
             "EMBERGRID_CLUSTER_SECRET": "a secret of the benches",
             "EMBERGRID_NODE__BACKUP_COUNT": str(copies - 1),

@@ -1,10 +1,12 @@
 """The work that a write costs the nodes and the client: CPU time, context switches, system calls and packets.
 
-    python3 benches/work.py target/dist/embergrid [BASELINE_BINARY ..] [--rounds 15] [--only TEXT] [--syscalls]
+    python3 benches/work.py target/dist/embergrid [BASELINE_BINARY ..] [--rounds 15] [--only REGEX] [--syscalls] [--redis]
 
 The counts vary by a few percent between runs, and are taken once, with the nodes of one binary at a time. CPU time varies
 nearly as much as throughput, so for these two the nodes of all binaries stay up, and take turns in short runs. The result is the
-median of the rounds, and that of their ratios to the last binary, with its quartiles.
+median of the rounds, and that of their ratios to the last binary, with its quartiles. With `--redis`, as many Redis primaries as nodes, with
+as many copies, take their turns at the sets too, and a further line has their figure and each binary's ratio to it.
+For idle nodes, 10,000 us of CPU time are 1 % of a core.
 
 It needs Linux, `wrk` and an idle machine, as the kernel counts packets for all processes together. `--syscalls` needs `perf` and the
 right to use tracepoints. It repeats each load, because tracing takes time.
@@ -25,16 +27,19 @@ import statistics
 import subprocess
 import sys
 import tempfile
+import time
 from dataclasses import dataclass
 from pathlib import Path
 
 from http_rows import Wrk
 from nodes import Cluster, comparison_parser
 from processes import cpu_seconds
+from redis_shards import RedisShards
 
 WARM_UP_RUNS = 2
 #: The deadline of a score outlasts the stalls of a virtual machine.
 DEADLINE_MS = 5_000
+REPORTED = {"ops_per_s": "rows a second", "p50_us": "median latency, us"}
 
 
 @dataclass(frozen=True)
@@ -49,12 +54,20 @@ class Load:
     callers: int = 50
     batch: int = 1
     durability: str = "off"
+    copies: int = 2
+    #: Rows a second, whatever the replies do; 0 for callers that wait.
+    rate: int = 0
 
 
 LOADS = [
     Load("two copies, one by one", "sets", nodes=3, size=30_000),
     Load("two copies, batches of 16", "sets", nodes=3, size=100_000, batch=16),
     Load("two copies, one caller", "sets", nodes=3, size=3_000, callers=1),
+    Load("two copies, 10,000 sets a second", "sets", nodes=3, size=10_000, rate=10_000),
+    Load("two copies, one by one, async", "sets", nodes=3, size=30_000, durability="async"),
+    Load("two copies, batches of 16, async", "sets", nodes=3, size=100_000, batch=16, durability="async"),
+    Load("three copies, one by one", "sets", nodes=3, size=30_000, copies=3),
+    Load("three copies, batches of 16", "sets", nodes=3, size=100_000, batch=16, copies=3),
     Load("one node, batches of 16", "sets", nodes=1, size=250_000, batch=16),
     Load("one node, batches of 16, async", "sets", nodes=1, size=200_000, batch=16, durability="async"),
     Load("one node, one caller", "sets", nodes=1, size=8_000, callers=1),
@@ -71,7 +84,7 @@ class Writer:
     """Runs a load on a new cluster, up to `runs` times after a warm-up."""
 
     def __init__(self, binary, load, runs, stack):
-        self.cluster, self.load = Cluster(binary, load.nodes, load.durability, stack), load
+        self.cluster, self.load = Cluster(binary, load.nodes, load.durability, stack, load.copies), load
         self.files = None
         if load.kind == "payments":
             self.files = self.prepare_payments(WARM_UP_RUNS + runs)
@@ -94,26 +107,42 @@ class Writer:
         return iter(files)
 
     def run(self, prefix=()):
-        """Runs the load, and returns its rows, and those of a second. For idle nodes, a second counts as a row."""
+        """Runs the load, and returns its report. For idle nodes, a second counts as a row."""
         load = self.load
         if load.kind == "idle":
+            start = time.monotonic()
             subprocess.run([*prefix, "sleep", str(load.size)], check=True)
-            return load.size, 1
+            return {"rows": load.size if prefix else time.monotonic() - start}
         if self.wrk:
             report = self.wrk.run(load.size, prefix)
         else:
             verb = ["score", "--map", "payments", "--key", "id", "--rows", next(self.files)] if self.files else ["set"]
             options = ["--callers", load.callers, "--batch", load.batch, "--requests", load.size]
+            options += ["--rate", load.rate] if load.rate else []
             report = self.cluster.bench(*verb, *options, prefix=prefix) | {"rows": load.size}
         if report["errors"]:
             sys.exit(f"{load.name}: {report['errors']} writes have failed")
-        return report["rows"], report["ops_per_s"]
+        return report
 
-    def measure(self, read):
-        """Runs the load. Returns the growth of the counters that `read` returns, by row, and the rows of a second."""
-        before = read(self.cluster.pids)
-        rows, rate = self.run()
-        return {name: (after - before[name]) / rows for name, after in read(self.cluster.pids).items()}, rate
+
+class RedisWriter:
+    """Runs a load of sets on new Redis servers."""
+
+    def __init__(self, load, stack):
+        self.cluster = RedisShards(load.nodes, min(load.nodes, load.copies), load.durability, load.callers * load.batch, stack)
+        self.load = load
+        for _ in range(WARM_UP_RUNS):
+            self.run()
+
+    def run(self):
+        return self.cluster.run(self.load.size)
+
+
+def measure(writer, read):
+    """Runs a load. Returns the growth of the counters that `read` returns, by row, and the report."""
+    before = read(writer.cluster.pids)
+    report = writer.run()
+    return {name: (after - before[name]) / report["rows"] for name, after in read(writer.cluster.pids).items()}, report
 
 
 def context_switches(pid):
@@ -156,7 +185,7 @@ def system_calls(writer):
         return ["perf", "stat", "--event", "raw_syscalls:sys_enter", "--field-separator", ",", "--output", output.name, *options, "--"]
 
     with tempfile.NamedTemporaryFile("r") as nodes, tempfile.NamedTemporaryFile("r") as client:
-        rows, _ = writer.run(prefix=perf(nodes, "--pid", ",".join(map(str, writer.cluster.pids))) + perf(client))
+        rows = writer.run(prefix=perf(nodes, "--pid", ",".join(map(str, writer.cluster.pids))) + perf(client))["rows"]
         totals = [re.search(r"^(\d+),", output.read(), re.MULTILINE) for output in (nodes, client)]
     if not all(totals):
         sys.exit("perf counts no system calls: may this user trace?")
@@ -166,17 +195,18 @@ def system_calls(writer):
 def count_alone(binary, load, with_system_calls):
     with contextlib.ExitStack() as stack:
         writer = Writer(binary, load, 1 + with_system_calls, stack)
-        return writer.measure(counts)[0] | (system_calls(writer) if with_system_calls else {})
+        return measure(writer, counts)[0] | (system_calls(writer) if with_system_calls else {})
 
 
-def time_in_turns(binaries, load, rounds):
-    """The figures of each round and binary. The order of the binaries is reversed from round to round."""
+def time_in_turns(binaries, load, rounds, with_redis):
+    """The figures of each round and binary, followed by those of Redis. Their turns are reversed from round to round."""
     with contextlib.ExitStack() as stack:
         writers = [Writer(binary, load, rounds, stack) for binary in binaries]
+        writers += [RedisWriter(load, stack)] if with_redis else []
         for number in range(rounds):
             step = -1 if number % 2 else 1
-            measured = [writer.measure(times) for writer in writers[::step]]
-            yield [figures | {"rows a second": rate} for figures, rate in measured[::step]]
+            measured = [measure(writer, times) for writer in writers[::step]]
+            yield [figures | {name: report[key] for key, name in REPORTED.items() if key in report} for figures, report in measured[::step]]
 
 
 def ratio(ours, baseline):
@@ -187,31 +217,43 @@ def ratio(ours, baseline):
     return f"{median:.2f}x ({low:.2f} to {high:.2f})"
 
 
-def print_figures(load, rounds):
+def cell(series):
+    median = statistics.median(series)
+    return f"{median:>12,.{0 if median >= 100 else 3}f}"
+
+
+def print_figures(load, rounds, with_redis=False):
     """`rounds` has the figures of each round and binary."""
     for name in sorted(rounds[0][0], key=str.lower):
-        if load.kind == "idle" and name.startswith(("client", "rows")):
+        if load.kind == "idle" and name.startswith("client"):
             continue
-        *others, last = series = [[figures[name] for figures in of_binary] for of_binary in zip(*rounds)]
-        cells = [f"{median:>12,.{0 if median >= 100 else 3}f}" for median in map(statistics.median, series)]
-        print(f"  {name:<24}", *cells, *(ratio(other, last) for other in others if all(last)), flush=True)
+        series = [[figures[name] for figures in of_binary] for of_binary in zip(*rounds)]
+        redis = series.pop() if with_redis else None
+        *others, last = series
+        print(f"  {name:<24}", *map(cell, series), *(ratio(other, last) for other in others if all(last)), flush=True)
+        if redis and not name.startswith("client"):
+            print(f"    {'Redis':<22}", cell(redis), *(ratio(ours, redis) for ours in series), flush=True)
 
 
 def main():
     parser = comparison_parser(__doc__, rounds=15)
-    parser.add_argument("--only", default="", metavar="TEXT", help="only the loads with this in their name")
+    parser.add_argument("--only", default="", metavar="REGEX", help="only the loads with this in their name")
+    parser.add_argument("--redis", action="store_true", help="measure Redis too")
     parser.add_argument("--syscalls", action="store_true", help="count system calls too")
     arguments = parser.parse_args()
-    loads = [load for load in LOADS if arguments.only in load.name]
+    loads = [load for load in LOADS if re.search(arguments.only, load.name)]
     if not loads:
         parser.error("nothing to measure; the loads are: " + "; ".join(load.name for load in LOADS))
     if arguments.syscalls and not shutil.which("perf"):
         parser.error("--syscalls needs `perf` on the PATH")
+    if arguments.redis and not shutil.which("redis-server"):
+        parser.error("--redis needs `redis-server` on the PATH")
     if inherited := sorted(name for name in os.environ if name.startswith("EMBERGRID_")):
         print("set in the environment:", *inherited)
     for load in loads:
         print(f"\n{load.name}")
-        print_figures(load, list(time_in_turns(arguments.binaries, load, arguments.rounds)))
+        with_redis = arguments.redis and load.kind == "sets" and not load.rate
+        print_figures(load, list(time_in_turns(arguments.binaries, load, arguments.rounds, with_redis)), with_redis)
         print_figures(load, [[count_alone(binary, load, arguments.syscalls) for binary in arguments.binaries]])
 
 
