@@ -160,7 +160,7 @@ pub(super) struct PeerClient {
     in_flight: Option<InFlight>,
 }
 
-/// An AppendEntries request in flight. openraft cancels a request after one heartbeat interval and sends it
+/// An AppendEntries request in flight. openraft cancels a request after the heartbeat timeout and sends it
 /// again, so a large entry would never arrive. The request therefore runs in its own task, and an identical
 /// retry waits for that task.
 struct InFlight {

@@ -35,10 +35,13 @@ const SNAPSHOT_PART_BYTES: u64 = 1 << 20;
 /// The timeout for one chunk. For the last chunk, it includes writing the snapshot to disk.
 const SNAPSHOT_PART_MS: u64 = 10_000;
 
-/// The interval of heartbeats, and the timeout of each.
+/// The interval of heartbeats.
 pub(super) const HEARTBEAT_MS: u64 = 100;
+/// The timeout of a heartbeat, which openraft takes from `heartbeat_interval`. A heartbeat that times out counts on neither side,
+/// so a shorter timeout would depose a leader that is only busy.
+const HEARTBEAT_TIMEOUT_MS: u64 = 250;
 
-/// An election timeout of 200 to 300 ms: two loaded cores can sustain that (see
+/// A leader lease of 300 ms: two loaded cores can sustain that (see
 /// failure detection in the protocol document).
 ///
 /// With peers, the node's own [timer](super::election_timer) starts elections and sends heartbeats, instead of openraft's.
@@ -47,8 +50,8 @@ pub(super) fn config(has_peers: bool) -> Result<Arc<Config>> {
         enable_elect: !has_peers,
         cluster_name: "embergrid".into(),
         enable_heartbeat: !has_peers,
-        heartbeat_interval: HEARTBEAT_MS,
-        election_timeout_min: 200,
+        heartbeat_interval: HEARTBEAT_TIMEOUT_MS,
+        election_timeout_min: HEARTBEAT_TIMEOUT_MS + 1,
         election_timeout_max: 300,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(SNAPSHOT_ENTRIES),
         max_in_snapshot_log_to_keep: SNAPSHOT_ENTRIES,
