@@ -47,8 +47,12 @@ impl Core {
 
     /// Returns the backup on a node to frames, from the next flush on.
     pub(crate) fn detach(&mut self, node: NodeId) {
-        if let Some(peer) = self.primary().and_then(|this| this.primary.peers.attached(node)) {
+        if let Some(this) = self.primary()
+            && let Some(peer) = this.primary.peers.attached(node)
+        {
             peer.detach();
+            // The echo of the last stamp no longer counts.
+            this.primary.peers.heartbeat_at_us = 0;
         }
     }
 

@@ -29,6 +29,10 @@ pub(crate) struct Peer {
     pub(crate) is_confirmed: bool,
     /// A link carries its entries and heartbeats, and watches their timeouts (rule 86).
     pub(crate) is_attached: bool,
+    /// It has acknowledged no frame since it was detached.
+    is_in_doubt: bool,
+    /// The last entry that it had acknowledged then. Until that commits, it would hold a commit mark back.
+    detached_at: Seq,
     /// The last entry that it has acknowledged.
     pub(crate) acked: Seq,
     /// The last entry that was sent.
@@ -84,6 +88,8 @@ impl Peer {
             is_eligible: false,
             is_confirmed: false,
             is_attached: false,
+            is_in_doubt: false,
+            detached_at: Seq(0),
             acked: committed,
             sent: committed,
             is_probe_due: true,
@@ -123,12 +129,14 @@ impl Peer {
             && self.is_in_sync()
             && self.is_responsive(now_us)
             && !self.is_probe_due
-            && self.acked <= committed
+            && !self.is_in_doubt
+            && self.detached_at <= committed
     }
 
     /// Frames take over from the link. The first asks how far it is.
     pub(crate) fn detach(&mut self) {
-        (self.is_attached, self.is_confirmed, self.is_probe_due) = (false, false, true);
+        (self.is_attached, self.is_in_doubt, self.is_probe_due) = (false, true, true);
+        self.detached_at = self.acked;
     }
 
     /// Whether it gets new entries in frames.
@@ -173,7 +181,7 @@ impl Peer {
 
     /// It has every entry up to `upto`.
     pub(crate) fn acknowledge(&mut self, upto: Seq, now_us: u64) {
-        self.is_confirmed = true;
+        (self.is_confirmed, self.is_in_doubt) = (true, false);
         if upto >= self.sent {
             self.waiting_since_us = None;
         } else if upto > self.acked {

@@ -35,9 +35,7 @@ impl Worker {
     #[inline]
     pub(super) fn note_logged(&mut self, link: usize) {
         self.links.all[link].receiver.note_logged(|partition, seq| {
-            !self.is_durable
-                || core_in(&self.units, self.setup.workers, partition)
-                    .is_some_and(|core| core.has_logged(seq))
+            core_in(&self.units, self.setup.workers, partition).is_some_and(|core| core.has_logged(seq))
         });
     }
 
