@@ -41,7 +41,11 @@ impl<'a> RecordRef<'a> {
     }
 
     pub(super) fn digest(&self, seed: u64) -> u64 {
-        xxh3_64_with_seed(self.bytes, seed)
+        match self.bytes.split_first_chunk::<128>() {
+            // At these lengths, two of XXH3's short hashes take fewer instructions than one of all bytes.
+            Some((head, rest)) if rest.len() <= 128 => xxh3_64_with_seed(rest, xxh3_64_with_seed(head, seed)),
+            _ => xxh3_64_with_seed(self.bytes, seed),
+        }
     }
 
     /// Whether others hold it too. A copy in the store would then take its memory a second time.

@@ -197,10 +197,12 @@ impl Worker {
 
     fn flush_unit(&mut self, now: Now, unit: usize, effects: &mut Vec<Effect>) {
         self.units[unit].is_touched = false;
-        self.attach(now, unit);
-        if let Some(replica) = self.units[unit].replica.as_mut().filter(|replica| replica.core.is_to_flush())
-        {
-            replica.core.flush(now, &mut self.from_core);
+        if self.units[unit].replica.as_ref().is_some_and(|replica| replica.core.is_to_flush()) {
+            self.attach(now, unit);
+            self.units[unit]
+                .replica
+                .iter_mut()
+                .for_each(|replica| replica.core.flush(now, &mut self.from_core));
             self.perform(unit, effects);
         }
         self.stream(now, unit);

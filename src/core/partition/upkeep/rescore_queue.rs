@@ -93,6 +93,9 @@ impl RescoreQueue {
 
     /// When [`RescoreQueue::next`] has a row at the latest.
     pub(crate) fn next_due_us(&self) -> Option<u64> {
+        if self.schedules.is_empty() {
+            return None;
+        }
         self.first().map(|(due_us, ..)| due_us)
     }
 

@@ -12,7 +12,6 @@ use crate::worker::{Effect, Worker, unit::core_in};
 
 impl Worker {
     /// Attaches a partition to the links that can take it. Call it before the flush, so that its earlier frames have left.
-    #[inline]
     pub(in crate::worker) fn attach(&mut self, now: Now, unit: usize) {
         let (links, unit) = (&mut self.links, &mut self.units[unit]);
         let Some(replica) = &mut unit.replica else { return };

@@ -34,6 +34,9 @@ pub(crate) use write::Packer;
 /// The longest row that the retained log copies. For a longer one, a handle takes less memory.
 pub(crate) const MAX_INLINE_BYTES: usize = 168;
 
+/// The longest LEB128 encoding of 64 bits.
+const MAX_NUMBER_BYTES: usize = 10;
+
 /// The kinds of changes. Those up to `TTL` have the old row after the new one, except for the first two.
 mod kind {
     pub(super) const INSERT: u8 = 0;

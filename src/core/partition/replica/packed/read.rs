@@ -13,7 +13,7 @@ use embergrid_base::types::{
 use serde::de::DeserializeOwned;
 use smallvec::SmallVec;
 
-use super::{Details, Handle, MAX_INLINE_BYTES, flag, kind};
+use super::{Details, Handle, MAX_INLINE_BYTES, MAX_NUMBER_BYTES, flag, kind};
 use crate::{
     partition::{Answered, Change, Entry, Outcome, WindowChange},
     store::{Record, RecordRef},
@@ -204,7 +204,7 @@ impl<'a> EntryRef<'a> {
     #[inline(always)]
     fn number(&mut self) -> Option<u64> {
         let mut number = 0;
-        for group in 0..10 {
+        for group in 0..MAX_NUMBER_BYTES {
             let byte = self.byte()?;
             number |= u64::from(byte & 0x7f) << (7 * group);
             if byte < 0x80 {

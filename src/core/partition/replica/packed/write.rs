@@ -4,7 +4,7 @@ use bincode::config::standard;
 use embergrid_base::types::{Fingerprint, MapId, Position, RowVersion};
 use serde::Serialize;
 
-use super::{Details, Handle, MAX_INLINE_BYTES, flag, kind};
+use super::{Details, Handle, MAX_INLINE_BYTES, MAX_NUMBER_BYTES, flag, kind};
 use crate::{
     partition::{Answered, Change, Entry, Outcome, WindowChange},
     store::Record,
@@ -101,6 +101,7 @@ impl<'a> Packer<'a> {
         }
     }
 
+    #[inline(always)]
     fn row(&mut self, map: MapId, row: &Record, is_charged: bool) {
         if let Some(handles) = self.handles.as_mut().filter(|_| row.size() > MAX_INLINE_BYTES) {
             let index = handles.len() as u64;
@@ -121,13 +122,22 @@ impl<'a> Packer<'a> {
 
     #[inline(always)]
     fn numbers<const N: usize>(&mut self, numbers: [u64; N]) {
+        // Written into a slice, because each `push` would load and store the buffer's length.
+        let (start, mut length) = (self.out.len(), 0);
+        self.out.extend_from_slice([[0; MAX_NUMBER_BYTES]; N].as_flattened());
+        let space = self.out.split_at_mut(start).1;
         for mut number in numbers {
-            while number >= 0x80 {
-                self.out.push(number as u8 | 0x80);
+            for byte in space.split_at_mut(length).1.split_at_mut(MAX_NUMBER_BYTES).0 {
+                length += 1;
+                if number < 0x80 {
+                    *byte = number as u8;
+                    break;
+                }
+                *byte = number as u8 | 0x80;
                 number >>= 7;
             }
-            self.out.push(number as u8);
         }
+        self.out.truncate(start + length);
     }
 }
 
