@@ -31,7 +31,7 @@ use super::{Caller, Service, access::Act, gather, stream};
 
 const METADATA: &str = "metadata.json";
 /// The format version of all these files.
-const FORMAT: u32 = 11;
+const FORMAT: u32 = 12;
 
 /// The content of `metadata.json`.
 #[derive(Serialize, Deserialize)]
