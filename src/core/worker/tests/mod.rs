@@ -4,6 +4,7 @@ mod answers;
 mod cluster;
 mod eviction;
 mod frames;
+mod links;
 mod proposals;
 mod sole;
 mod supervision;

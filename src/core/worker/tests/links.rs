@@ -1,0 +1,163 @@
+//! Two partitions on one link, at sizes that the simulator does not reach.
+
+use std::sync::Arc;
+
+use embergrid_base::types::{
+    Epoch, Generation, Incarnation, JoinId, NodeId, Now, PartitionId, PlacementVersion,
+};
+
+use crate::{
+    catalog::{Catalog, Configuration, Replica},
+    partition::{
+        Limits, Timing, View,
+        tests::bench::{Bench, put},
+    },
+    worker::{Effect, Input, PeerMessage, Setup, Worker},
+};
+
+const PARTITIONS: [PartitionId; 2] = [PartitionId(0), PartitionId(1)];
+const PRIMARY: usize = 0;
+const BACKUP: usize = 1;
+
+struct Pair {
+    workers: [Worker; 2],
+    now: Now,
+    effects: Vec<Effect>,
+}
+
+fn replica(node: usize) -> Replica {
+    Replica { join: JoinId(node as u64 + 1), node: NodeId(node as u64 + 1) }
+}
+
+impl Pair {
+    fn attached() -> Self {
+        let workers = [PRIMARY, BACKUP].map(|node| {
+            Worker::new(Setup {
+                me: replica(node).node,
+                incarnation: Incarnation(1),
+                number: 0,
+                workers: 1,
+                partitions: 2,
+                limits: Limits::default(),
+                timing: Timing::default(),
+                feed_steps: u64::MAX,
+                reports_commits: false,
+                seed: 0,
+            })
+        });
+        let mut pair = Pair { workers, now: Now::default(), effects: Vec::new() };
+        let in_sync = vec![replica(PRIMARY), replica(BACKUP)];
+        let configuration =
+            Configuration { in_sync, ..Configuration::sole(Generation(1), Epoch(1), replica(PRIMARY)) };
+        let placement = Arc::new(Catalog::placed(PlacementVersion(1), vec![configuration; 2]));
+        let view = Arc::new(View::compile(&Bench::bound("").catalog).unwrap());
+        for node in [PRIMARY, BACKUP] {
+            pair.handle(node, Input::View(view.clone()));
+            pair.handle(node, Input::Placement(placement.clone()));
+        }
+        pair.beat();
+        pair
+    }
+
+    fn handle(&mut self, node: usize, input: Input) {
+        self.workers[node].handle(self.now, input, &mut self.effects);
+    }
+
+    /// Writes one key in both partitions.
+    fn write(&mut self, value: &str) {
+        PARTITIONS.into_iter().for_each(|partition| {
+            self.handle(PRIMARY, Input::Request(partition, Box::new(put(1, "a", value))))
+        });
+    }
+
+    fn end_tick(&mut self, node: usize) -> Vec<PeerMessage> {
+        let mut messages = Vec::new();
+        self.workers[node].flush(self.now, &mut self.effects);
+        self.workers[node].send(|_, _, message| messages.push(message));
+        messages
+    }
+
+    /// Exchanges messages until there are none. Returns the size of each.
+    fn settle(&mut self) -> Vec<usize> {
+        let mut sizes = Vec::new();
+        for (from, to) in [(PRIMARY, BACKUP), (BACKUP, PRIMARY)].repeat(8) {
+            for message in self.end_tick(from) {
+                sizes.push(
+                    bincode::serde::encode_to_vec(&message, bincode::config::standard()).unwrap().len(),
+                );
+                self.handle(to, Input::Peer(replica(from).node, message));
+            }
+        }
+        sizes
+    }
+
+    fn beat(&mut self) -> Vec<usize> {
+        self.now.mono_us += Timing::default().beacon_us;
+        self.handle(PRIMARY, Input::Tick);
+        self.settle()
+    }
+
+    fn replies(&mut self) -> usize {
+        self.effects.drain(..).filter(|effect| matches!(effect, Effect::Reply { answer: Ok(_), .. })).count()
+    }
+
+    fn assert_equal_and_attached(&mut self) {
+        self.beat();
+        for partition in PARTITIONS {
+            let cores = self.workers.each_ref().map(|worker| worker.core(partition).unwrap());
+            let [primary, backup] =
+                cores.map(|core| (core.checksum(), core.log().upto(core.end().seq).collect::<Vec<_>>()));
+            assert!(primary == backup);
+            assert!(cores.iter().all(|core| !core.is_to_flush() && core.next_deadline().is_none()));
+        }
+    }
+}
+
+#[test]
+fn a_tick_takes_one_message_each_way_without_the_replaced_rows() {
+    let mut pair = Pair::attached();
+    for bytes in [100, 100, 1_000, 1_000, 100] {
+        pair.write(&"x".repeat(bytes));
+        let sizes = pair.settle();
+        assert!(matches!(sizes[..], [batch, ..20] if batch < 2 * (bytes + 50)), "{sizes:?}");
+        assert_eq!(pair.replies(), 2);
+    }
+    pair.assert_equal_and_attached();
+    assert!(matches!(pair.beat()[..], [..30, ..30]), "one stamp and its echo");
+}
+
+#[test]
+fn frames_continue_after_a_full_window_and_repeat_nothing() {
+    let (mut pair, value) = (Pair::attached(), "x".repeat(1 << 20));
+    (0..5).for_each(|_| pair.write(&value));
+    // Eight rows in batches, and two in frames with the rows that they replace.
+    assert_eq!(pair.settle().iter().sum::<usize>() >> 20, 12);
+    assert_eq!(pair.replies(), 10);
+    pair.assert_equal_and_attached();
+}
+
+#[test]
+fn the_next_stamp_finds_a_lost_batch() {
+    let mut pair = Pair::attached();
+    pair.write("lost");
+    assert_eq!(pair.end_tick(PRIMARY).len(), 1);
+    pair.beat();
+    assert_eq!(pair.replies(), 2);
+    pair.assert_equal_and_attached();
+}
+
+#[test]
+fn a_row_that_a_reader_holds_is_not_overwritten() {
+    let mut pair = Pair::attached();
+    let mut write_and_read = |value| {
+        pair.write(value);
+        pair.settle();
+        let (request, reader) =
+            (put(1, "a", ""), pair.workers[PRIMARY].core(PARTITIONS[0]).unwrap().reader());
+        reader.read(request.map, request.key.packed(), || 0).unwrap().unwrap()
+    };
+    let address = write_and_read("one").value().as_ptr();
+    let held = write_and_read("two");
+    assert_eq!(held.value().as_ptr(), address, "in place");
+    assert_eq!((write_and_read("six").value(), held.value()), (&b"six"[..], &b"two"[..]));
+}
