@@ -88,13 +88,16 @@ impl<'a> Batch<'a> {
         let Ok(seqs) = source.log.after(from) else { return Reading::Gone };
         let mut read = from;
         for seq in seqs {
+            if self.is_full() && !Mutant::SkipsWhatDoesNotFit.is_on() {
+                break;
+            }
             let Some(entry) = unpacked.get(source.log, seq) else { return Reading::Gone };
-            if self.is_full() && Mutant::SkipsWhatDoesNotFit.is_on() {
+            if self.is_full() {
                 read = entry.position;
                 continue;
             }
-            if self.is_full() {
-                break;
+            if entry.changes.is_empty() {
+                self.steps.spend(READ_STEPS);
             }
             for (number, change) in entry.changes.iter().enumerate().skip(mem::take(&mut skip)) {
                 if self.steps.is_exhausted() {

@@ -20,6 +20,8 @@ use embergrid_base::types::{MapId, affinity_of};
 /// The shards of a table. Few, because there is a table for every map and partition.
 pub(crate) const SHARDS: usize = 4;
 
+/// Longer rows are not overwritten in place: readers would wait while they are hashed and copied.
+const MAX_IN_PLACE_BYTES: usize = 1_024;
 /// Smaller shards grow when they are full.
 const STAGGERED_BUCKETS: usize = 64;
 /// Rows among which one is chosen to be evicted. More would come closer to the least used of all, and take longer.
@@ -222,9 +224,15 @@ impl Table {
         let mut shard = shard(self.records(), hash).write();
         if let Some((stored, _)) = shard.get_mut(hash.0, |(stored, _)| stored.key() == key) {
             visit_old(stored);
-            self.note(added, self.share((&*stored).into()));
-            if row.is_shared() || !stored.overwrite(&row) {
-                *stored = row.to_record();
+            if stored.size() <= MAX_IN_PLACE_BYTES && !row.is_shared() {
+                self.note(added, self.share((&*stored).into()));
+                if !stored.overwrite(&row) {
+                    *stored = row.to_record();
+                }
+            } else {
+                let old = std::mem::replace(stored, row.to_record());
+                drop(shard);
+                self.note(added, self.share((&old).into()));
             }
         } else {
             self.note(added, Share::default());

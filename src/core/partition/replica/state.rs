@@ -17,6 +17,9 @@ use crate::{
     store::Writer,
 };
 
+/// The most of the retained log that goes into a new log on disk. Its long rows are copied at once, and count against no limit.
+const MAX_REWRITTEN_BYTES: usize = 16 << 20;
+
 /// One replica's copy of the partition. Store, log and sessions are as of the last committed entry.
 pub(crate) struct ReplicaState {
     pub(crate) store: Writer,
@@ -123,7 +126,12 @@ impl ReplicaState {
 
     pub(crate) fn replace_on_disk(&mut self, mode: Mode) {
         let (snapshot, committed) = (Snapshot::of(self), self.committed().seq);
-        let entries = self.log.upto(committed).chain(snapshot.tail.clone());
+        let mut bytes = 0;
+        let newest = self.log.upto(committed).rev().take_while(|entry| {
+            bytes += entry.payload();
+            bytes <= MAX_REWRITTEN_BYTES
+        });
+        let entries = newest.collect::<Vec<_>>().into_iter().rev().chain(snapshot.tail.clone());
         self.persistence.replace(entries, snapshot, committed, mode);
     }
 

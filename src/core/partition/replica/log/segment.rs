@@ -29,8 +29,8 @@ impl Segment {
         }
         self.bytes.clear();
         self.starts.clear();
-        self.handles.clear();
-        Segment { last: position, handle_bytes: 0, ..self }
+
+        Segment { last: position, handles: Vec::new(), handle_bytes: 0, ..self }
     }
 
     /// The number of entries.

@@ -1,6 +1,9 @@
 use super::*;
-use crate::store::Parts;
-use embergrid_base::types::{Epoch, Generation, JoinId, Key};
+use crate::{
+    partition::{Answered, Outcome},
+    store::Parts,
+};
+use embergrid_base::types::{Epoch, Generation, JoinId, Key, RequestId, SessionId};
 
 /// An entry without changes whose seq takes two bytes, with its offset.
 const EMPTY_BYTES: usize = 10;
@@ -163,4 +166,22 @@ fn is_bounded_by_bytes_and_uses_most_of_them() {
         assert!(log.bytes() > 90_000, "{bytes}: {}", log.bytes());
         assert!(log.upto(Seq(3_000)).all(|entry| entry.changes[0] == change));
     }
+}
+
+#[test]
+fn the_stored_rows_of_refusals_and_jobs_are_not_copied() {
+    let mut log = log(4_096, 1 << 20);
+    let row = |bytes| Record::new(&Parts::of(Key::from(1).packed(), &vec![0; bytes]));
+    let answered = Some(Answered {
+        id: RequestId { session: SessionId(1), number: 1 },
+        acknowledged_below: 0,
+        fingerprint: Default::default(),
+        map: None,
+        answer: Ok(Outcome { old: Some(row(100_000)), ..Outcome::default() }),
+    });
+    let changes = vec![Change::Put { map: MapId(1), old: None, new: row(150) }; 100].into();
+    let entry = Entry { position: at(1, 1), time: Timestamp(0), view: CatalogVersion(0), answered, changes };
+    log.push(&entry);
+    assert!(log.bytes() < 3_000, "{}", log.bytes());
+    assert!(log.get(Seq(1)).as_deref() == Some(&entry));
 }

@@ -6,7 +6,7 @@
 //! time, view
 //! flags (1)
 //! request        only with ANSWERED: session, number, and its distance from the watermark
-//! details        only with DETAILS: a section of bincode, with all of the answer that the flags do not say
+//! details        only with DETAILS: the answer as a section of bincode; then, for each of its two rows, 0, or 1 and the row
 //! replaced row   only if the first change is a REPLACING_PUT, and the receiver does not take it from its own store
 //! ```
 //!

@@ -163,13 +163,24 @@ impl<'a> EntryRef<'a> {
         let id = RequestId { session: SessionId(self.number()?), number: self.number()? };
         let acknowledged_below = id.number.wrapping_sub(self.number()?);
         let (fingerprint, map, answer): Details = if has(flag::DETAILS) {
-            self.section()?
+            self.details()?
         } else {
             let version = has(flag::NEW_VERSION).then_some(RowVersion(seq.0));
             let (applied, overwrote) = (has(flag::APPLIED), has(flag::OVERWROTE));
             (Fingerprint::default(), None, Ok(Outcome { applied, version, overwrote, ..Outcome::default() }))
         };
         Some(Some(Answered { id, acknowledged_below, fingerprint, map, answer }))
+    }
+
+    #[inline(always)]
+    fn details(&mut self) -> Option<Details> {
+        let mut details: Details = self.section()?;
+        let mut row = || if self.byte()? == 0 { Some(None) } else { self.row().map(Some) };
+        let rows = (row()?, row()?);
+        if let Ok(outcome) = &mut details.2 {
+            (outcome.old, outcome.record) = rows;
+        }
+        Some(details)
     }
 
     fn row(&mut self) -> Option<Record> {

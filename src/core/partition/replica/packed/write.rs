@@ -10,21 +10,26 @@ use crate::{
     store::Record,
 };
 
+/// The changes from which an entry counts as that of a job.
+const BULK_CHANGES: usize = 16;
+
 /// Appends to a buffer.
 pub(crate) struct Packer<'a> {
     out: &'a mut Vec<u8>,
     handles: Option<&'a mut Vec<Handle>>,
+    /// Whether the entry has so many changes that copies of its new rows would crowd others out of the log.
+    is_bulk: bool,
 }
 
 impl<'a> Packer<'a> {
     /// A packer that copies all rows.
     pub(crate) fn new(out: &'a mut Vec<u8>) -> Self {
-        Packer { out, handles: None }
+        Packer { out, handles: None, is_bulk: false }
     }
 
     /// A packer that adds long rows to `handles`.
     pub(crate) fn with_handles(out: &'a mut Vec<u8>, handles: &'a mut Vec<Handle>) -> Self {
-        Packer { out, handles: Some(handles) }
+        Packer { out, handles: Some(handles), is_bulk: false }
     }
 
     pub(crate) fn entry(&mut self, entry: &Entry) {
@@ -36,6 +41,7 @@ impl<'a> Packer<'a> {
 
     pub(crate) fn entry_without_replaced(&mut self, entry: &Entry) {
         let Position { generation, epoch, seq } = entry.position;
+        self.is_bulk = entry.changes.len() >= BULK_CHANGES;
         self.numbers([generation.0.into(), epoch.0, seq.0, entry.changes.len() as u64]);
         for (index, change) in entry.changes.iter().enumerate() {
             self.change(change, index == 0);
@@ -92,18 +98,28 @@ impl<'a> Packer<'a> {
         self.out.push(flags);
         self.numbers([id.session.0, id.number, id.number.wrapping_sub(acknowledged_below)]);
         if flags & flag::DETAILS != 0 {
-            let rest = answer.clone().map(|outcome| Outcome {
-                old: outcome.old.filter(|_| flags & flag::SHOWS_OLD == 0),
-                record: outcome.record.filter(|_| flags & flag::SHOWS_NEW == 0),
-                ..outcome
-            });
-            self.section::<Details>(&(fingerprint, map, rest));
+            self.details((fingerprint, map, answer.clone()), flags);
+        }
+    }
+
+    /// Appends an answer, and then its rows that are not those of the first change. They are mostly the store's.
+    #[cold]
+    fn details(&mut self, mut details: Details, flags: u8) {
+        let (old, new) =
+            details.2.as_mut().map_or((None, None), |outcome| (outcome.old.take(), outcome.record.take()));
+        self.section(&details);
+        for (row, flag) in [(old, flag::SHOWS_OLD), (new, flag::SHOWS_NEW)] {
+            let row = row.filter(|_| flags & flag == 0);
+            self.out.push(row.is_some().into());
+            row.iter().for_each(|row| self.row(details.1.unwrap_or_default(), row, false));
         }
     }
 
     #[inline(always)]
     fn row(&mut self, map: MapId, row: &Record, is_charged: bool) {
-        if let Some(handles) = self.handles.as_mut().filter(|_| row.size() > MAX_INLINE_BYTES) {
+        if let Some(handles) =
+            self.handles.as_mut().filter(|_| row.size() > MAX_INLINE_BYTES || (self.is_bulk && !is_charged))
+        {
             let index = handles.len() as u64;
             handles.push(Handle { row: row.clone(), map, is_charged });
             self.numbers([index << 1 | 1]);
