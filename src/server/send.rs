@@ -30,6 +30,8 @@ pub(super) struct ResponseBody {
     tenant: Tenant,
     /// `None` for a body that is complete, and takes no time.
     gate: Option<Gate>,
+    /// Whether the body has been polled. Until then, a unary answer is built but not charged, so it must not wait at the gate.
+    has_begun: bool,
     /// The bytes of the short chunks since the last charge. Chunks leave in order, so a later one carries their charge.
     uncharged: usize,
     /// The wait for evictions before the next chunk.
@@ -60,7 +62,7 @@ impl ResponseBody {
     ) -> Self {
         let uncharged = if version == Version::HTTP_2 { STREAM_BYTES } else { 0 };
         let gate = active.as_ref().filter(|_| body.size_hint().exact().is_none()).map(ActiveRequest::gate);
-        ResponseBody { body, active, gate, budget, tenant, uncharged, pause: None }
+        ResponseBody { body, active, gate, has_begun: false, budget, tenant, uncharged, pause: None }
     }
 
     /// Waits before a stream encodes its next chunk. Otherwise all streams that are ready would encode theirs before the first evicted
@@ -79,6 +81,7 @@ impl ResponseBody {
     fn poll_body(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
         let body = Pin::new(&mut self.body);
         match &mut self.gate {
+            Some(gate) if !std::mem::replace(&mut self.has_begun, true) => gate.run(|| body.poll_frame(cx)),
             Some(gate) => gate.poll(cx, |cx| body.poll_frame(cx)),
             None => body.poll_frame(cx),
         }

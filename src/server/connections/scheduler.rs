@@ -142,8 +142,13 @@ impl Gate {
         poll: impl FnOnce(&mut Context<'_>) -> Poll<T>,
     ) -> Poll<T> {
         ready!(self.poll_turn(cx));
+        self.run(|| poll(cx))
+    }
+
+    /// Calls `poll` out of turn, and charges its time.
+    pub(crate) fn run<T>(&self, poll: impl FnOnce() -> T) -> T {
         let since_us = self.share.clock.mono_us();
-        let polled = poll(cx);
+        let polled = poll();
         self.charge(self.share.clock.mono_us() - since_us);
         polled
     }

@@ -5,7 +5,7 @@ use std::{
     io::{self, ErrorKind, IoSlice},
     pin::{Pin, pin},
     sync::atomic::Ordering::Relaxed,
-    task::{Context, Poll, ready},
+    task::{Context, Poll},
 };
 
 use futures_util::{StreamExt, stream::BoxStream};
@@ -100,8 +100,8 @@ impl AsyncRead for ClientStream {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if !self.head.is_http1() {
-            ready!(self.gate.poll_turn(cx));
+        if !self.head.is_http1() && self.gate.poll_turn(cx).is_pending() {
+            return self.unless_closed(cx, Poll::Pending);
         }
         let (before, limit) =
             (buffer.filled().len(), if self.head.is_http1() { MAX_READ_BYTES } else { u64::MAX });
