@@ -25,6 +25,8 @@ pub(super) const BULK_OPERATIONS: usize = 16;
 pub(super) const BULK_IN_FLIGHT: usize = 64;
 /// The longest wait at the head of a line. The congestion may come from writes that are not throttled.
 const MAX_HEAD_WAIT: Duration = Duration::from_millis(100);
+/// The longest wait in all, however long the line is: the deadlines of operations run meanwhile.
+const MAX_WAIT: Duration = Duration::from_secs(2);
 /// The time for which the line waits for an admitted batch. A session whose client does not read is not polled.
 const MAX_SUBMIT_WAIT: Duration = Duration::from_millis(20);
 
@@ -81,7 +83,7 @@ impl Line {
             locks
         };
         let _locks = tokio::select! {
-            locks = waiting => locks,
+            locks = timeout(MAX_WAIT, waiting) => locks,
             () = admit.closed() => return,
         };
         let (permit, submitted) = oneshot::channel();
