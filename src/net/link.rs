@@ -149,8 +149,12 @@ impl Link {
                 }
                 // The peer dials instead. Another attempt would make it restart a slow handshake.
                 Err(refusal) if refusal.reason == Reason::Done => {
-                    let _ = timeout(HANDSHAKE, state.wait_until(true)).await;
-                    continue;
+                    match timeout(HANDSHAKE, state.wait_until(true)).await {
+                        Ok(_) => continue,
+                        Err(_) => Refusal::unreachable(
+                            "it has declined the connection, and has not dialled this node",
+                        ),
+                    }
                 }
                 Err(_) if self.connection(lane).is_some() => continue,
                 Err(refusal) => refusal,
