@@ -89,8 +89,12 @@ fn a_full_node_answers_repeats_and_takes_no_new_key() {
 fn a_client_that_acknowledges_can_remove_rows_from_a_full_node() {
     let mut bench = Bench::new();
     fill(&mut bench);
-    let mut is_taken =
-        |client, number| bench.request(counted(client, number, remove(1, "a", None))).len() == 2;
+    let mut is_taken = |client, number| {
+        bench
+            .request(counted(client, number, remove(1, "a", None)))
+            .iter()
+            .any(|line| line.starts_with("publish"))
+    };
     let clients = (1..10_000).take_while(|client| is_taken(*client, 1)).count();
     assert!((100..1_000).contains(&clients), "the reserve holds {clients} clients");
     assert!((2..100).all(|number| is_taken(1, number)), "each answer takes the place of the one before");

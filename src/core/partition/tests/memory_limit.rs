@@ -30,7 +30,7 @@ fn a_full_node_takes_what_adds_no_bytes() {
     fill(&mut bench, &[1]);
     assert!(is_refused(&bench.request(put(3, "c", "")), 3, 1), "a key takes bytes, too");
     assert!(is_refused(&bench.request(put(4, "a", "fives")), 4, 1));
-    let shorter = ["reply 5 applied v4 old a=four@2", "publish 4 [put a=four@2 -> a=same@4]"];
+    let shorter = ["grown by 0", "reply 5 applied v4 old a=four@2", "publish 4 [put a=four@2 -> a=same@4]"];
     assert_eq!(bench.request(put(5, "a", "same")), shorter);
     bench.request(op(6, PLAIN, "a", Op::SetTtl { ttl: Some(Ttl { ms: 50 }) }));
     assert_eq!(bench.row(PLAIN, "a"), "a=same@4 until +50");

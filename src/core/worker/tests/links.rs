@@ -9,8 +9,8 @@ use embergrid_base::types::{
 use crate::{
     catalog::{Catalog, Configuration, Replica},
     partition::{
-        Limits, Timing, View,
-        tests::bench::{Bench, put},
+        Limits, Op, PutMode, Timing, View,
+        tests::bench::{Bench, PLAIN, key, op},
     },
     worker::{Effect, Input, PeerMessage, Setup, Worker},
 };
@@ -65,9 +65,11 @@ impl Pair {
 
     /// Writes one key in both partitions.
     fn write(&mut self, value: &str) {
-        PARTITIONS.into_iter().for_each(|partition| {
-            self.handle(PRIMARY, Input::Request(partition, Box::new(put(1, "a", value))))
-        });
+        let set =
+            Op::Put { value: value.to_owned().into(), mode: PutMode::Always, want_old: false, ttl: None };
+        for partition in PARTITIONS {
+            self.handle(PRIMARY, Input::Request(partition, Box::new(op(1, PLAIN, "a", set.clone()))));
+        }
     }
 
     fn end_tick(&mut self, node: usize) -> Vec<PeerMessage> {
@@ -152,9 +154,13 @@ fn a_row_that_a_reader_holds_is_not_overwritten() {
     let mut write_and_read = |value| {
         pair.write(value);
         pair.settle();
-        let (request, reader) =
-            (put(1, "a", ""), pair.workers[PRIMARY].core(PARTITIONS[0]).unwrap().reader());
-        reader.read(request.map, request.key.packed(), || 0).unwrap().unwrap()
+        pair.workers[PRIMARY]
+            .core(PARTITIONS[0])
+            .unwrap()
+            .reader()
+            .read(PLAIN, key("a").packed(), || 0)
+            .unwrap()
+            .unwrap()
     };
     let address = write_and_read("one").value().as_ptr();
     let held = write_and_read("two");
