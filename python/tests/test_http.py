@@ -132,5 +132,6 @@ def test_from_files_to_scores(address):
         assert "row 1" in call("POST", f"{model}/predict", 400, json=[rows[0], wrong])["error"]
 
     call("DELETE", f"{model}/versions/1", 409)
-    for defined in [f"{url}/bindings/b", model, url]:
-        call("DELETE", defined, 204)
+    call("DELETE", f"{url}/bindings/b", 204)
+    assert "no longer be explained" in call("DELETE", model)["leftovers"][0]
+    call("DELETE", url, 204)
