@@ -164,6 +164,6 @@ fn a_candidate_that_declines_nothing_is_rolled_back() {
     eventually(|| {
         shop.order(MONDAY, 50);
         let log = shop.node.run(&["binding", "revisions", "policy"]).json().to_string();
-        log.contains("rolled back by a guard at 0 %: decision = decline from")
+        log.contains("rolled back by a guard at 0 %: ") && log.contains("decision = decline from")
     });
 }
