@@ -43,7 +43,7 @@ const EDGE: &[&str] = &["cli", "client", "net"];
 /// Crates that few modules may name, so that they can be replaced. TLS is spoken on two ports, and by connectors.
 const FENCED: &[(&str, &[&str])] = &[
     ("axum::", &["server"]),
-    ("bincode::", &["net", "storage", "partition", "worker"]),
+    ("bincode::", &["types", "storage"]),
     ("burn_backend", &["engine"]),
     ("burn_ndarray", &["engine"]),
     ("burn_wgpu", &["engine"]),

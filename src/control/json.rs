@@ -42,8 +42,9 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
+    use embergrid_base::types::codec;
     use embergrid_definitions::catalog::{Command, MapFile};
-    use embergrid_net::{Raw, codec};
+    use embergrid_net::Raw;
 
     #[test]
     fn commands_and_bytes_survive_the_codec() {

@@ -6,13 +6,13 @@ use bytes::BytesMut;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{
-    codec, framing,
+    framing,
     lane::Lane,
     refusal::Refusal,
     stream::{Messages, write},
 };
 use crate::telemetry::LaneMetrics;
-use embergrid_types::{Error, NodeId, Result};
+use embergrid_types::{Error, NodeId, Result, codec};
 
 /// The longest header of a call, in bytes.
 const MAX_HEAD_BYTES: usize = 256;

@@ -8,11 +8,13 @@ use serde::de::DeserializeOwned;
 
 use super::{
     call::{Call, frame_answer},
-    codec::{self, Fault},
     hello::Peer,
     lane::Lane,
 };
-use embergrid_types::{Error, Result};
+use embergrid_types::{
+    Error, Result,
+    codec::{self, Fault},
+};
 
 type Answering = Pin<Box<dyn Future<Output = Bytes> + Send>>;
 type Answer = Arc<dyn Fn(Peer, BytesMut) -> Answering + Send + Sync>;

@@ -22,7 +22,7 @@
 //!   with the same key stay in order. A message is dropped, and counted, if the outbox is full or there is no
 //!   connection: the replicas retransmit it.
 //!
-//! Higher layers define the message types. This crate knows only the [`codec`] that encodes them.
+//! Higher layers define the message types. This crate knows only the [`codec`](embergrid_types::codec) that encodes them.
 //!
 //! # Limits
 //! All input is bounded before memory is allocated for it: concurrent handshakes, hellos, messages, streams,
@@ -36,7 +36,6 @@ mod accept;
 mod beat;
 mod call;
 mod certificate;
-pub mod codec;
 mod dial;
 mod duplicate;
 mod framing;

@@ -40,7 +40,7 @@ impl<'de> Deserialize<'de> for Raw {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::codec;
+    use embergrid_types::codec;
 
     #[test]
     fn bytes_survive() {

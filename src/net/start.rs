@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use super::{
     accept,
     call::{self, Call},
-    codec, framing,
+    framing,
     hello::Peer,
     identity::Identity,
     lane::Lane,
@@ -21,7 +21,7 @@ use super::{
     transport,
 };
 use crate::telemetry::Metrics;
-use embergrid_types::{Error, Incarnation, NodeId, Result};
+use embergrid_types::{Error, Incarnation, NodeId, Result, codec};
 
 /// The time in which peers should acknowledge the shutdown.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);

@@ -6,6 +6,8 @@
 mod access_token;
 mod backoff;
 mod categories;
+#[cfg(feature = "codec")]
+pub mod codec;
 mod document;
 mod error;
 mod id;

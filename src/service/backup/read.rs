@@ -6,11 +6,11 @@ use std::{
 };
 
 use bytes::Bytes;
+use embergrid_base::types::codec;
 use embergrid_base::types::{Digest, Error, MapId, PartitionId, Result, Seq};
 use embergrid_client::wire::v1::BackupPiece;
 use embergrid_control::MetadataJson;
 use embergrid_core::partition::MapView;
-use embergrid_net::codec;
 use embergrid_node::{
     budget::{Owner, Reservation, Tenant},
     runtime::{BackupCursor, BackupPage, Grid},

@@ -4,6 +4,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use bytes::{Buf, BytesMut};
+use embergrid_base::types::codec;
 use embergrid_base::{
     topology::partition_of_packed,
     types::{Error, MapId, PartitionId, Result, Seq},
@@ -14,7 +15,6 @@ use embergrid_core::{
     catalog::{Command, RestoreStep},
     partition::Watermark,
 };
-use embergrid_net::codec;
 use embergrid_node::{
     budget::{Owner, Reservation, Tenant},
     runtime::{Block, Grid},

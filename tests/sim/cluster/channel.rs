@@ -2,8 +2,7 @@
 
 use std::collections::VecDeque;
 
-use bincode::config::standard;
-use embergrid_base::types::{Incarnation, NodeId, PartitionId};
+use embergrid_base::types::{Incarnation, NodeId, PartitionId, codec};
 use embergrid_core::worker::PeerMessage;
 
 /// Names a channel. Those of an earlier process may still deliver after those of its successor.
@@ -34,11 +33,11 @@ pub(crate) struct Packet(Vec<u8>);
 impl Packet {
     pub(crate) fn encode(message: &PeerMessage) -> Self {
         let mut bytes = Vec::with_capacity(256);
-        bincode::serde::encode_into_std_write(message, &mut bytes, standard()).unwrap();
+        codec::encode_into(message, &mut bytes).unwrap();
         Packet(bytes)
     }
 
     pub(crate) fn decode(&self) -> PeerMessage {
-        bincode::serde::decode_from_slice(&self.0, standard()).unwrap().0
+        codec::decode(&self.0).unwrap()
     }
 }

@@ -9,9 +9,8 @@
 //! body            a packed entry, an attachment in bincode, or nothing
 //! ```
 
-use bincode::config::standard;
 use bytes::{Buf, Bytes};
-use embergrid_base::types::{Incarnation, PartitionId};
+use embergrid_base::types::{Incarnation, PartitionId, codec};
 use serde::{Deserialize, Serialize};
 
 use crate::partition::{Attachment, Entry, PackedEntry, Packer};
@@ -133,7 +132,7 @@ impl Record {
         let body = (length <= records.len()).then(|| records.split_to(length))?;
         let record = match kind {
             ENTRY => Record::Entry(PackedEntry::new(body)?),
-            ATTACH => Record::Attach(bincode::serde::decode_from_slice(&body, standard()).ok()?.0),
+            ATTACH => Record::Attach(codec::decode(&body).ok()?),
             DETACH => Record::Detach,
             _ => return None,
         };
@@ -156,8 +155,7 @@ impl Records {
 
     pub(super) fn attach(&mut self, partition: PartitionId, attachment: Attachment) {
         self.push(ATTACH, partition, |out| {
-            bincode::serde::encode_into_std_write(attachment, out, standard())
-                .expect("numbers can be encoded");
+            codec::encode_into(&attachment, out).expect("numbers can be encoded");
         });
     }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use embergrid_base::types::{
-    Epoch, Generation, Incarnation, JoinId, NodeId, Now, PartitionId, PlacementVersion,
+    Epoch, Generation, Incarnation, JoinId, NodeId, Now, PartitionId, PlacementVersion, codec,
 };
 
 use crate::{
@@ -84,9 +84,7 @@ impl Pair {
         let mut sizes = Vec::new();
         for (from, to) in [(PRIMARY, BACKUP), (BACKUP, PRIMARY)].repeat(8) {
             for message in self.end_tick(from) {
-                sizes.push(
-                    bincode::serde::encode_to_vec(&message, bincode::config::standard()).unwrap().len(),
-                );
+                sizes.push(codec::encode(&message).unwrap().len());
                 self.handle(to, Input::Peer(replica(from).node, message));
             }
         }

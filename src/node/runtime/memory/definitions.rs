@@ -3,8 +3,8 @@
 use serde::Serialize;
 use serde_json::Value;
 
+use embergrid_base::types::codec;
 use embergrid_core::{catalog::Catalog, expr::compiled_definition_bytes};
-use embergrid_net::codec;
 
 /// The memory of a map without rows, in one partition.
 const TABLE_BYTES: usize = 700;

@@ -1,12 +1,12 @@
 //! Distributes, loads and deletes the blobs of reference data.
 
 use crate::runtime::grid::Grid;
+use embergrid_base::types::codec;
 use embergrid_base::types::{Class, Error, Result};
 use embergrid_core::{
     catalog::{Blob, Catalog},
     drift::Reference,
 };
-use embergrid_net::codec;
 
 impl Grid {
     /// Stores reference data on every node that is up.

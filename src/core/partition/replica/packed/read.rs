@@ -1,14 +1,8 @@
 //! Reads packed entries. Malformed bytes give `None`.
 
-use bincode::{
-    BorrowDecode,
-    config::standard,
-    de::{Decoder, DecoderImpl, read::SliceReader},
-    serde::BorrowCompat,
-};
 use embergrid_base::types::{
     CatalogVersion, Epoch, Fingerprint, Generation, MapId, Position, RequestId, RowVersion, Seq, SessionId,
-    Timestamp,
+    Timestamp, codec,
 };
 use serde::de::DeserializeOwned;
 use smallvec::SmallVec;
@@ -199,7 +193,7 @@ impl<'a> EntryRef<'a> {
     #[inline(always)]
     fn section<T: DeserializeOwned>(&mut self) -> Option<T> {
         let length = self.length()?;
-        decode(self.bytes.split_off(..length)?)
+        codec::decode(self.bytes.split_off(..length)?).ok()
     }
 
     #[inline(always)]
@@ -229,14 +223,4 @@ impl<'a> EntryRef<'a> {
     fn byte(&mut self) -> Option<u8> {
         self.bytes.split_off_first().copied()
     }
-}
-
-/// Decodes a section with memory in proportion to its size, whatever lengths it claims.
-#[inline(never)]
-fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
-    // bincode's limit is a constant, and counts numbers at their full width. So the excess is spent in advance.
-    const LIMIT: usize = 1 << 30;
-    let mut decoder = DecoderImpl::new(SliceReader::new(bytes), standard().with_limit::<LIMIT>(), ());
-    decoder.claim_bytes_read(LIMIT.saturating_sub(bytes.len().saturating_mul(size_of::<u64>()))).ok()?;
-    BorrowCompat::borrow_decode(&mut decoder).ok().map(|BorrowCompat(value)| value)
 }

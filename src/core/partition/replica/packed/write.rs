@@ -1,7 +1,6 @@
 //! Packs entries.
 
-use bincode::config::standard;
-use embergrid_base::types::{Fingerprint, MapId, Position, RowVersion};
+use embergrid_base::types::{Fingerprint, MapId, Position, RowVersion, codec};
 use serde::Serialize;
 
 use super::{Details, Handle, MAX_INLINE_BYTES, MAX_NUMBER_BYTES, flag, kind};
@@ -130,8 +129,7 @@ impl<'a> Packer<'a> {
     }
 
     fn section<T: Serialize>(&mut self, value: &T) {
-        let bytes =
-            bincode::serde::encode_to_vec(value, standard()).expect("bincode supports the types of an entry");
+        let bytes = codec::encode(value).expect("bincode supports the types of an entry");
         self.numbers([bytes.len() as u64]);
         self.out.extend_from_slice(&bytes);
     }

@@ -1,8 +1,7 @@
 //! The codec of all messages between nodes: serde types in bincode.
 //!
 //! The format contains no field names: a type must not use `flatten`, `untagged`, `tag` or `skip_serializing_if`. Bytes
-//! should be [`Raw`](super::Raw), which is copied as a whole; a `Vec<u8>` is encoded byte by byte. No other file of the network names the
-//! crate, so that it can be replaced.
+//! should use `serialize_bytes`, which copies them as a whole; a `Vec<u8>` is encoded byte by byte.
 
 use bincode::{
     BorrowDecode,
@@ -16,7 +15,7 @@ use bincode::{
 };
 use serde::{Serialize, de::DeserializeOwned};
 
-use embergrid_types::Error;
+use crate::Error;
 
 /// The longest message that can be decoded.
 const MAX_BYTES: usize = 64 << 20;
@@ -75,7 +74,7 @@ mod tests {
     use serde::Deserialize;
 
     use super::*;
-    use embergrid_types::{Class, Position, Seq};
+    use crate::{Class, Position, Seq};
 
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     enum Sample {
