@@ -54,9 +54,9 @@ async fn receive(shared: Arc<Shared>, incoming: Incoming, slot: OwnedSemaphorePe
     if let Err(refusal) = shared.refuse_duplicate(&peer).await {
         return shared.incoming_ended(from, &close_with(&peer.connection, refusal));
     }
-    shared.links.discover(&shared, peer.hello.peer.node, &peer.hello.address, from);
-    if let Some(link) = shared.links.find(peer.hello.peer.node) {
-        link.close_stale(peer.hello.process);
+    shared.remotes.discover(&shared, peer.hello.peer.node, &peer.hello.address, from);
+    if let Some(remote) = shared.remotes.find(peer.hello.peer.node) {
+        remote.close_stale(peer.hello.process);
     }
     let ended = match peer.hello.purpose {
         Purpose::Probe => serve_probe(&shared, peer).await,
@@ -107,15 +107,15 @@ async fn serve_lane(
     slot: OwnedSemaphorePermit,
 ) -> Refusal {
     let node = peer.hello.peer.node;
-    let Some(link) = shared.links.find(node) else {
+    let Some(remote) = shared.remotes.find(node) else {
         return close_with(&peer.connection, Refusal::new(Reason::Busy, "too many peers are not members"));
     };
-    if shared.me() < node && shared.links.dials(node, lane) {
+    if shared.me() < node && shared.remotes.dials(node, lane) {
         return close_with(&peer.connection, Refusal::new(Reason::Done, "the node with the lower id dials"));
     }
     if let Err(refusal) = peer.hellos.send(&shared.hello(Purpose::Lane(lane))).await {
         return close_with(&peer.connection, refusal);
     }
     drop(slot);
-    link.serve(shared, lane, peer).await
+    remote.serve(shared, lane, peer).await
 }

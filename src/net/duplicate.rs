@@ -20,7 +20,7 @@ impl Shared {
     /// responds.
     pub(super) async fn refuse_duplicate(&self, newcomer: &PeerConnection) -> Result<(), Refusal> {
         let (peer, process) = (newcomer.hello.peer, newcomer.hello.process);
-        let known = self.links.find(peer.node).and_then(|link| link.other_process(process));
+        let known = self.remotes.find(peer.node).and_then(|remote| remote.other_process(process));
         // Two processes cannot listen at one address.
         let Some(at) = known.filter(|at| *at != newcomer.connection.remote_address()) else { return Ok(()) };
         let Ok(Ok(other)) = timeout(PROBE_TIMEOUT, self.dial_at(at, Some(peer.node), Purpose::Probe)).await

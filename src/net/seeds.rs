@@ -49,7 +49,7 @@ async fn probe_all(
         match shared.dial_at(at, None, Purpose::Probe).await {
             Ok(found) => {
                 known.insert(at, found.hello.peer.node);
-                shared.links.discover(shared, found.hello.peer.node, &found.hello.address, at);
+                shared.remotes.discover(shared, found.hello.peer.node, &found.hello.address, at);
                 close_with(&found.connection, Refusal::new(Reason::Done, "the node is known"));
             }
             Err(refusal) if refusal.reason == Reason::OwnAddress => drop(known.insert(at, shared.me())),

@@ -14,9 +14,9 @@ use super::{
     hello::{Hello, Peer, Purpose},
     identity::Identity,
     lane::Lane,
-    links::Links,
     log_throttle::LogThrottle,
     refusal::{Reason, Refusal},
+    remotes::Remotes,
 };
 use crate::telemetry::{LaneMetrics, Metrics};
 use embergrid_types::NodeId;
@@ -51,7 +51,7 @@ pub(super) struct Shared {
     /// The outcome of the last lookup of each seed that has failed.
     pub(super) failed_seeds: Mutex<BTreeMap<String, Refusal>>,
     pub(super) handlers: Handlers,
-    pub(super) links: Links,
+    pub(super) remotes: Remotes,
     pub(super) lanes: [LaneMetrics; Lane::ALL.len()],
     pub(super) metrics: Arc<Metrics>,
     log_throttle: Mutex<LogThrottle<(String, Reason)>>,
@@ -87,7 +87,7 @@ impl Shared {
             duplicate: watch::Sender::new(None),
             failed_seeds: Mutex::default(),
             handlers: Handlers::default(),
-            links: Links::default(),
+            remotes: Remotes::default(),
             metrics: parts.metrics,
             log_throttle: Mutex::new(LogThrottle::new()),
             tasks: Mutex::new(Some(JoinSet::new())),

@@ -104,7 +104,7 @@ impl Net {
     /// Sets the members of the cluster and their addresses. Members are dialled indefinitely, on all lanes.
     /// Other nodes are dialled only on the control lane, and forgotten once they are unreachable.
     pub fn list(&self, members: &BTreeMap<NodeId, String>) {
-        self.0.links.list(&self.0, members);
+        self.0.remotes.list(&self.0, members);
     }
 
     /// Registers the handler of a call. Its future is dropped at the caller's deadline.
@@ -128,7 +128,7 @@ impl Net {
 
     /// Whether a peer is connected on a lane.
     pub fn reaches(&self, to: NodeId, lane: Lane) -> bool {
-        self.0.links.find(to).and_then(|link| link.connection(lane)).is_some()
+        self.0.remotes.find(to).and_then(|remote| remote.connection(lane)).is_some()
     }
 
     /// Calls another node.
@@ -136,7 +136,7 @@ impl Net {
     /// Without a connection it fails at once with `unavailable`. A later `unavailable` or `deadline` means that the request may
     /// have taken effect.
     pub async fn call<C: Call>(&self, to: NodeId, request: &C, within: Duration) -> Result<C::Answer> {
-        let connection = self.0.links.find(to).and_then(|link| link.connection(C::LANE));
+        let connection = self.0.remotes.find(to).and_then(|remote| remote.connection(C::LANE));
         let connection = connection.ok_or_else(|| {
             Error::unavailable(format!("node {to} is not connected"))
                 .hint("this node keeps trying to connect")
@@ -151,8 +151,8 @@ impl Net {
     /// exceeds the lane's limit. An accepted message may still be lost with the connection.
     pub fn send<M: Serialize>(&self, to: NodeId, lane: Lane, key: u16, message: &M) -> bool {
         let metrics = self.0.lane(lane);
-        let pushed = self.0.links.find(to).and_then(|link| {
-            with_framed(lane, message, |framed| (link.send(lane, key, framed), framed.len()))
+        let pushed = self.0.remotes.find(to).and_then(|remote| {
+            with_framed(lane, message, |framed| (remote.send(lane, key, framed), framed.len()))
         });
         let Some((Pushed::Queued, bytes)) = pushed else {
             metrics.dropped.add(1);

@@ -94,13 +94,13 @@ impl Node {
     }
 
     fn connection(&self, to: NodeId, lane: Lane) -> quinn::Connection {
-        self.net.0.links.find(to).and_then(|link| link.connection(lane)).expect("it is connected")
+        self.net.0.remotes.find(to).and_then(|remote| remote.connection(lane)).expect("it is connected")
     }
 
     /// The remote address of the control connection to a node.
     fn reaches(&self, to: NodeId) -> Option<std::net::SocketAddr> {
-        let link = self.net.0.links.find(to)?;
-        link.connection(Lane::Control).map(|connection| connection.remote_address())
+        let remote = self.net.0.remotes.find(to)?;
+        remote.connection(Lane::Control).map(|connection| connection.remote_address())
     }
 
     fn refused(&self, reason: &str) -> u64 {

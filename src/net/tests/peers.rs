@@ -165,7 +165,7 @@ async fn an_unexpected_node_keeps_its_connections() {
     let kept = one.connection(other.id, Lane::Control);
     let address = address.to_string();
     for _ in 0..3 {
-        // The link keeps dialling like this for as long as the old node is a member.
+        // The node keeps dialling like this for as long as the old node is a member.
         let sought = one.net.0.dial(&address, Some(NodeId(2)), Purpose::Lane(Lane::Control));
         let refusal = soon(sought).await.err().expect("it is another");
         assert_eq!(refusal.text, "node 0000000000000003 answers where node 0000000000000002 was expected");

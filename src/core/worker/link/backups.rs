@@ -3,7 +3,7 @@
 use embergrid_base::types::{Now, PartitionId, Seq};
 use smallvec::SmallVec;
 
-use super::message::{Batch, Record};
+use super::message::{Batch, LinkRecord};
 use crate::{
     store::{PREFETCH_BATCH, PrefetchGuard},
     worker::{Effect, Worker, unit::core_in},
@@ -16,7 +16,7 @@ impl Worker {
             return;
         }
         while !batch.records.is_empty() {
-            match Record::take(&mut batch.records) {
+            match LinkRecord::take(&mut batch.records) {
                 Some((partition, record)) => self.take_record(link, partition, record, effects),
                 None => return self.links.all[link].receiver.break_off(),
             }
@@ -44,25 +44,25 @@ impl Worker {
         &mut self,
         link: usize,
         partition: PartitionId,
-        record: Record,
+        record: LinkRecord,
         effects: &mut Vec<Effect>,
     ) {
         match record {
-            Record::Entry(_) if self.links.all[link].receiver.is_refused(partition) => {}
-            Record::Entry(entry) => {
+            LinkRecord::Entry(_) if self.links.all[link].receiver.is_refused(partition) => {}
+            LinkRecord::Entry(entry) => {
                 let seq = entry.position().seq;
                 match self.with_core(partition, effects, |core, _| core.append_packed(entry)) {
                     Some(true) => self.links.all[link].receiver.push(partition, seq),
                     _ => self.links.all[link].receiver.refuse(partition),
                 }
             }
-            Record::Attach(attachment) => {
+            LinkRecord::Attach(attachment) => {
                 match self.core(partition).is_some_and(|core| core.accepts(attachment)) {
                     true => self.links.all[link].receiver.attach(partition, attachment.after),
                     false => self.links.all[link].receiver.refuse(partition),
                 }
             }
-            Record::Detach => _ = self.links.all[link].receiver.detach(partition),
+            LinkRecord::Detach => _ = self.links.all[link].receiver.detach(partition),
         }
     }
 

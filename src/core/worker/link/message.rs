@@ -66,11 +66,11 @@ impl LinkMessage {
             (summary.refused, summary.is_broken) = (refused.len(), upto.is_none());
         }
         let mut records = self.batch.as_ref().map(|batch| batch.records.clone()).unwrap_or_default();
-        while let Some((partition, record)) = Record::take(&mut records) {
+        while let Some((partition, record)) = LinkRecord::take(&mut records) {
             match record {
-                Record::Entry(_) => summary.entries.push(partition),
-                Record::Attach(_) => {}
-                Record::Detach => summary.detached += 1,
+                LinkRecord::Entry(_) => summary.entries.push(partition),
+                LinkRecord::Attach(_) => {}
+                LinkRecord::Detach => summary.detached += 1,
             }
         }
         summary
@@ -116,24 +116,24 @@ pub(super) struct Echo {
 }
 
 /// The content of a record.
-pub(super) enum Record {
+pub(super) enum LinkRecord {
     Entry(PackedEntry),
     Attach(Attachment),
     Detach,
 }
 
-impl Record {
+impl LinkRecord {
     /// Splits the first record off. None if it is malformed.
     #[inline]
-    pub(super) fn take(records: &mut Bytes) -> Option<(PartitionId, Record)> {
+    pub(super) fn take(records: &mut Bytes) -> Option<(PartitionId, LinkRecord)> {
         let [kind, low, high, length @ ..] = *records.first_chunk::<7>()?;
         records.advance(7);
         let length = u32::from_le_bytes(length) as usize;
         let body = (length <= records.len()).then(|| records.split_to(length))?;
         let record = match kind {
-            ENTRY => Record::Entry(PackedEntry::new(body)?),
-            ATTACH => Record::Attach(codec::decode(&body).ok()?),
-            DETACH => Record::Detach,
+            ENTRY => LinkRecord::Entry(PackedEntry::new(body)?),
+            ATTACH => LinkRecord::Attach(codec::decode(&body).ok()?),
+            DETACH => LinkRecord::Detach,
             _ => return None,
         };
         Some((PartitionId(u16::from_le_bytes([low, high])), record))

@@ -1,22 +1,22 @@
-//! The links to all peers.
+//! The connections to all peers.
 
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 
 use parking_lot::RwLock;
 use tokio::task::AbortHandle;
 
-use super::{lane::Lane, link::Link, shared::Shared};
+use super::{lane::Lane, remote::Remote, shared::Shared};
 use embergrid_types::NodeId;
 
 /// The maximum number of non-members that are dialled. All of them know the secret.
 const MAX_UNLISTED: usize = 64;
 
-/// A link for each peer: to members on all lanes, to others on the control lane alone.
+/// The connections of each peer: to members on all lanes, to others on the control lane alone.
 #[derive(Default)]
-pub(super) struct Links(RwLock<BTreeMap<NodeId, Entry>>);
+pub(super) struct Remotes(RwLock<BTreeMap<NodeId, Entry>>);
 
 struct Entry {
-    link: Arc<Link>,
+    remote: Arc<Remote>,
     /// The address in the member list; `None` if the peer is not a member.
     listed: Option<String>,
     tasks: [Option<AbortHandle>; Lane::ALL.len()],
@@ -25,7 +25,7 @@ struct Entry {
 impl Entry {
     fn new(node: NodeId, address: &str) -> Self {
         Entry {
-            link: Arc::new(Link::new(node, address.to_owned())),
+            remote: Arc::new(Remote::new(node, address.to_owned())),
             listed: None,
             tasks: [const { None }; 3],
         }
@@ -35,7 +35,7 @@ impl Entry {
     fn connect(&mut self, shared: &Arc<Shared>, lane: Lane) {
         let task = &mut self.tasks[lane as usize];
         if task.is_none() {
-            *task = shared.spawn(Arc::clone(&self.link).maintain(Arc::clone(shared), lane));
+            *task = shared.spawn(Arc::clone(&self.remote).maintain(Arc::clone(shared), lane));
         }
     }
 
@@ -47,11 +47,11 @@ impl Entry {
     }
 }
 
-impl Links {
-    /// The link to a peer, if there is one.
+impl Remotes {
+    /// The connections to a peer, if it is known.
     #[inline]
-    pub(super) fn find(&self, node: NodeId) -> Option<Arc<Link>> {
-        self.0.read().get(&node).map(|entry| Arc::clone(&entry.link))
+    pub(super) fn find(&self, node: NodeId) -> Option<Arc<Remote>> {
+        self.0.read().get(&node).map(|entry| Arc::clone(&entry.remote))
     }
 
     /// Whether this node keeps a lane to a peer connected.
@@ -61,14 +61,14 @@ impl Links {
 
     /// Updates the address of a peer that is known to be up. Starts dialling it if it is new.
     pub(super) fn discover(&self, shared: &Arc<Shared>, node: NodeId, address: &str, at: SocketAddr) {
-        if let Some(link) = self.find(node) {
-            return link.set_address(address, Some(at));
+        if let Some(remote) = self.find(node) {
+            return remote.set_address(address, Some(at));
         }
         let mut entries = self.0.write();
         let unlisted = entries.values().filter(|entry| entry.listed.is_none()).count();
         if node != shared.me() && unlisted < MAX_UNLISTED {
             let entry = entries.entry(node).or_insert_with(|| Entry::new(node, address));
-            entry.link.set_address(address, Some(at));
+            entry.remote.set_address(address, Some(at));
             entry.connect(shared, Lane::Control);
         }
     }
@@ -81,7 +81,7 @@ impl Links {
             // A peer announces a new address before the list has it. So an unchanged entry must not overwrite
             // the address.
             if entry.listed.as_ref() != Some(address) {
-                entry.link.set_address(address, None);
+                entry.remote.set_address(address, None);
                 entry.listed = Some(address.clone());
             }
             Lane::ALL.into_iter().for_each(|lane| entry.connect(shared, lane));

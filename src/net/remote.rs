@@ -31,7 +31,7 @@ const FORGET_AFTER: Duration = Duration::from_secs(60);
 const SUPERSEDED: &str = "the node has connected again: if this process did not, another one runs with a copy of its data directory";
 
 /// The connections to one peer.
-pub(super) struct Link {
+pub(super) struct Remote {
     pub(super) node: NodeId,
     address: Mutex<Address>,
     lanes: [LaneState; Lane::ALL.len()],
@@ -61,7 +61,7 @@ struct LiveConnection {
     process: u64,
 }
 
-impl Link {
+impl Remote {
     pub(super) fn new(node: NodeId, address: String) -> Self {
         let state = |lane: Lane| LaneState {
             outbox: Outbox::new(lane.streams(), lane.outbox_bytes()),
@@ -70,7 +70,7 @@ impl Link {
             serving: tokio::sync::Mutex::default(),
         };
         let address = Address { advertised: address, seen_at: None };
-        Link { node, address: Mutex::new(address), lanes: Lane::ALL.map(state), wake: Notify::new() }
+        Remote { node, address: Mutex::new(address), lanes: Lane::ALL.map(state), wake: Notify::new() }
     }
 
     /// Sends a framed one-way message. Control messages use the data connection, if there is one.
@@ -161,7 +161,7 @@ impl Link {
             };
             shared.not_connected(&who, &refusal);
             let is_lost = lane == Lane::Control && last_connected.elapsed() > FORGET_AFTER;
-            if is_lost && shared.links.forget(self.node) {
+            if is_lost && shared.remotes.forget(self.node) {
                 return;
             }
             tokio::select! {
@@ -203,22 +203,28 @@ impl Link {
 /// Registers a connection for others to use. Dropping it closes the connection.
 struct Registration<'a> {
     shared: &'a Shared,
-    link: &'a Link,
+    remote: &'a Remote,
     lane: Lane,
 }
 
 impl<'a> Registration<'a> {
-    fn new(shared: &'a Shared, link: &'a Link, lane: Lane, connection: &Connection, hello: &Hello) -> Self {
+    fn new(
+        shared: &'a Shared,
+        remote: &'a Remote,
+        lane: Lane,
+        connection: &Connection,
+        hello: &Hello,
+    ) -> Self {
         let live = LiveConnection { connection: connection.clone(), process: hello.process };
-        link.lanes[lane as usize].connection.send_replace(Some(live));
+        remote.lanes[lane as usize].connection.send_replace(Some(live));
         shared.lane(lane).connections.rise();
-        let registration = Registration { shared, link, lane };
+        let registration = Registration { shared, remote, lane };
         registration.publish(hello);
         let at = connection.remote_address();
         match lane {
-            Lane::Control => tracing::info!("node {} is connected at {at}", link.node),
+            Lane::Control => tracing::info!("node {} is connected at {at}", remote.node),
             Lane::Data | Lane::Bulk => {
-                tracing::debug!("node {} is connected at {at} for {}", link.node, lane.name())
+                tracing::debug!("node {} is connected at {at} for {}", remote.node, lane.name())
             }
         }
         registration
@@ -229,7 +235,7 @@ impl<'a> Registration<'a> {
         if self.lane == Lane::Control {
             let seen = Seen { peer: hello.peer, address: hello.address.clone() };
             self.shared.seen.send_modify(|peers: &mut ConnectedPeers| {
-                Arc::make_mut(peers).insert(self.link.node, seen);
+                Arc::make_mut(peers).insert(self.remote.node, seen);
             });
         }
     }
@@ -237,7 +243,7 @@ impl<'a> Registration<'a> {
 
 impl Drop for Registration<'_> {
     fn drop(&mut self) {
-        let state = &self.link.lanes[self.lane as usize];
+        let state = &self.remote.lanes[self.lane as usize];
         if let Some(live) = state.connection.send_replace(None) {
             state.latest.lock().take_if(|latest| latest.stable_id() == live.connection.stable_id());
             // Without effect if the connection has ended already.
@@ -248,7 +254,7 @@ impl Drop for Registration<'_> {
         self.shared.lane(self.lane).connections.fall();
         if self.lane == Lane::Control {
             self.shared.seen.send_modify(|peers| {
-                Arc::make_mut(peers).remove(&self.link.node);
+                Arc::make_mut(peers).remove(&self.remote.node);
             });
         }
     }
