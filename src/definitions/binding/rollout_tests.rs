@@ -301,6 +301,11 @@ fn a_full_revision_log_forgets_only_by_force_and_allows_a_rollback() {
     for command in [apply(BINDING), deploy(3, "champion"), cluster.command(shadow("cancer@2"))] {
         cluster.refuses(&command, "revisions take over 16 MiB");
     }
+    let Command::Apply(set) = Command::set_alias("cancer", "champion", 2) else { unreachable!() };
+    let moved = admit(&cluster.0, &Command::Apply(ChangeSet { force: true, ..set })).unwrap();
+    assert!(moved.alias_eviction_warning(&cluster.0, "cancer").unwrap().contains("this forgets"));
+    assert_eq!(moved.alias_eviction_warning(&cluster.0, "another"), None);
+
     cluster.act(RolloutAction::Rollback { only_candidate: false });
     let full = cluster.0.clone();
     assert!(full.binding_at("screen", 1).is_ok());

@@ -102,6 +102,7 @@ impl Service {
             let mut report = set.report(&catalog, &after, now)?;
             if set.force {
                 warn_of_lost_rollbacks(&catalog, &after, &mut report);
+                warn_of_alias_evictions(&catalog, &after, &mut report);
             }
             for applied in report.iter_mut().filter(|applied| applied.resource.kind == BindingSpec::KIND) {
                 let binding = after.binding(&applied.resource.name)?;
@@ -250,6 +251,13 @@ fn warn_of_lost_rollbacks(before: &Catalog, after: &Catalog, report: &mut [Appli
         if let Some(applied) = changed.find(|applied| is_cause(&applied.resource)) {
             applied.changes.push(format!("warning: {lost}"));
         }
+    }
+}
+
+/// Adds a warning to each model whose moved aliases evict revisions. The bindings that follow them need not be in the report.
+fn warn_of_alias_evictions(before: &Catalog, after: &Catalog, report: &mut [Applied]) {
+    for applied in report.iter_mut().filter(|applied| applied.resource.kind == ModelSpec::KIND) {
+        applied.changes.extend(after.alias_eviction_warning(before, &applied.resource.name));
     }
 }
 

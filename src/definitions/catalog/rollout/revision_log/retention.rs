@@ -156,11 +156,33 @@ impl Catalog {
         }
     }
 
+    /// The number of revisions of these maps that were evicted since `before`.
+    fn evicted_since(&self, before: &Catalog, maps: &[MapId]) -> usize {
+        let is_evicted = |one: &&Unused<'_>| {
+            maps.contains(&one.revision.map) && self.revision(one.name, one.number).is_none()
+        };
+        unused(before).iter().filter(is_evicted).count()
+    }
+
+    /// A warning if bindings have followed an alias of a model since `before`, and so evicted revisions. It names no binding and
+    /// no map: moving an alias needs no grant on them.
+    pub fn alias_eviction_warning(&self, before: &Catalog, model: &str) -> Option<String> {
+        let has_followed = |binding: &&Arc<Binding>| {
+            binding.spec.model_name() == Some(model)
+                && before
+                    .binding(&binding.name)
+                    .is_ok_and(|old| old.spec == binding.spec && old.revision != binding.revision)
+        };
+        let maps: Vec<MapId> = self.bindings().filter(has_followed).map(|binding| binding.map).collect();
+        let evicted = self.evicted_since(before, &maps);
+        (evicted > 0).then(|| {
+            format!("warning: this forgets {evicted} of the oldest revisions of the maps that it scores, although rows may name them")
+        })
+    }
+
     /// A warning if a change since `before` has evicted revisions of a map, or if they take over three quarters of their limit.
     pub fn revision_log_warning(&self, before: &Catalog, map: MapId) -> Option<String> {
-        let is_evicted =
-            |one: &&Unused<'_>| one.revision.map == map && self.revision(one.name, one.number).is_none();
-        let evicted = unused(before).iter().filter(is_evicted).count();
+        let evicted = self.evicted_since(before, &[map]);
         if evicted > 0 {
             return Some(format!(
                 "warning: this forgets {evicted} of the oldest revisions of its map, although rows may name them"
