@@ -301,6 +301,9 @@ fn a_full_revision_log_forgets_only_by_force_and_allows_a_rollback() {
     for command in [apply(BINDING), deploy(3, "champion"), cluster.command(shadow("cancer@2"))] {
         cluster.refuses(&command, "revisions take over 16 MiB");
     }
+    let refusal = admit(&cluster.0, &apply(BINDING)).map(drop).unwrap_err();
+    assert!(refusal.hint.unwrap().contains("binding rollback"));
+
     let Command::Apply(set) = Command::set_alias("cancer", "champion", 2) else { unreachable!() };
     let moved = admit(&cluster.0, &Command::Apply(ChangeSet { force: true, ..set })).unwrap();
     assert!(moved.alias_eviction_warning(&cluster.0, "cancer").unwrap().contains("this forgets"));

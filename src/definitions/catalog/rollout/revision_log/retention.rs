@@ -151,7 +151,8 @@ impl Catalog {
                 "this change adds a revision to a map whose revisions take over {} MiB, the limit", MAX_REVISION_LOG_BYTES >> 20
             ))
             .hint("remove the rows that name old ones and wait ten minutes; or save them with `embergrid --json binding revisions`, and \
-                   apply a changed binding with `--force` (in the APIs, `force`), which forgets the oldest")),
+                   apply a changed binding with `--force` (in the APIs, `force`), which forgets the oldest. \
+                   `embergrid binding rollback` works even now")),
             None => Ok(()),
         }
     }
