@@ -52,6 +52,7 @@ impl ComputedColumns {
 
     /// The packed row with the values of all computed columns. A column whose expression fails, or whose value the row cannot
     /// hold, is null and missing, and is passed to `failed`. One that reads a missing value or makes NaN is missing too, whatever its result.
+    /// One that exceeds the row's step budget is missing and passed to `failed`, even if it gets a value for models.
     ///
     /// # Errors
     /// `internal` if `schema` does not read the row.
@@ -74,8 +75,11 @@ impl ComputedColumns {
                 let known = expression.eval_known(&source);
                 let is_missing = (known.is_none() || expression.columns().any(|at| row.is_missing(at)))
                     && !Mutant::ComputedHidesMissing.is_on();
-                let value =
-                    known.or_else(|| expression.eval(&substitute).inspect_err(|_| failed(*column)).ok());
+                let is_out_of_steps = known.is_none() && steps.is_exhausted();
+                let value = known.or_else(|| expression.eval(&substitute).ok());
+                if is_out_of_steps || value.is_none() {
+                    failed(*column);
+                }
                 values.push(Cell { column: *column, value: value.unwrap_or(Value::Null), is_missing });
             }
             let after = store(schema, before, &values, &mut failed)?;

@@ -34,3 +34,14 @@ fn a_missing_input_does_not_halve_the_step_budget() {
     assert_eq!(map.pay("a1", &[("shop", Scalar::Str(&shop))]), ["a1 x=6 y=38"]);
     assert_eq!(map.update("a1", "SET amount = 0"), ["ComputeError(\"x\")", "a1 y=32"]);
 }
+
+#[test]
+fn running_out_of_steps_is_counted() {
+    let computed = "computed = [
+        { name = 'x', expr = 'length(md5(shop))' }, { name = 'y', expr = 'length(md5(shop)) + 1' },
+    ]\n";
+    let mut map = Payments::new(&[computed]);
+    // The budget suffices for one `md5`.
+    let shop = "s".repeat(MAX_ROW_STEPS as usize / 5);
+    assert_eq!(map.pay("a1", &[("shop", Scalar::Str(&shop))]), ["ComputeError(\"y\")", "a1 x=32 y=33"]);
+}
