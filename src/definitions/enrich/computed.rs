@@ -29,21 +29,24 @@ impl ComputedColumns {
         self.layers.iter().flatten().map(|(column, expression)| (*column, expression))
     }
 
-    /// Those among some columns and those that they read, each after its inputs.
-    pub(super) fn needed_for(&self, columns: impl IntoIterator<Item = usize>) -> Vec<(usize, Expr)> {
+    /// Those among some columns and those that they read.
+    pub(super) fn needed_for(&self, columns: impl IntoIterator<Item = usize>) -> ComputedColumns {
         let mut read = BTreeSet::from_iter(columns);
         for (column, expression) in self.layers.iter().rev().flatten() {
             if read.contains(column) {
                 read.extend(expression.columns());
             }
         }
-        self.layers.iter().flatten().filter(|(column, _)| read.contains(column)).cloned().collect()
+        let mut layers = self.layers.clone();
+        layers.iter_mut().for_each(|layer| layer.retain(|(column, _)| read.contains(column)));
+        layers.retain(|layer| !layer.is_empty());
+        ComputedColumns { layers }
     }
 
     /// Some columns, with the computed ones replaced by the other columns that they are derived from.
     pub(super) fn roots(&self, columns: impl IntoIterator<Item = usize>) -> BTreeSet<usize> {
         let mut roots = BTreeSet::from_iter(columns);
-        for (column, expression) in self.needed_for(roots.clone()).iter().rev() {
+        for (column, expression) in self.needed_for(roots.clone()).layers.iter().rev().flatten() {
             roots.remove(column);
             roots.extend(expression.columns());
         }

@@ -3,13 +3,13 @@
 use std::{ops::Range, sync::Arc};
 
 use embergrid_base::{
-    row::{RowRef, Scalar, Schema, enrichment::ContextStatus, with_scores},
+    row::{RowRef, Scalar, Schema, enrichment::ContextStatus},
     topology::partition_of,
     types::{Key, MapId, PartitionId, Result, SchemaId, Timestamp},
 };
 
 use super::{ComputedColumns, Labels, Section, SectionEvent, Windows};
-use crate::expr::{Source, Value};
+use crate::expr::Source;
 
 /// The labels, the context and the computed columns of a map, compiled for one schema.
 #[derive(Debug)]
@@ -170,15 +170,9 @@ impl Enricher {
             return plan.partial_event(source, time, series, failed);
         };
         let mut known = self.labels.as_of(row, time)?;
-        // A write finds its events before it computes its columns, and counts their errors then.
-        for (column, expression) in computed {
-            known = {
-                let value = expression
-                    .eval(&source.with_row(RowRef::trusted(&self.schema, &known)?))
-                    .unwrap_or(Value::Null);
-                let with = |value| with_scores(&self.schema, &known, &[(*column, value)]);
-                with(value.scalar()).or_else(|_| with(Scalar::Null))?
-            };
+        if !computed.is_empty() {
+            // A write finds its events before it computes its columns, and counts their errors then.
+            known = computed.apply(&self.schema, source.key(), &known, drop)?;
         }
         plan.partial_event(&source.with_row(RowRef::trusted(&self.schema, &known)?), time, series, failed)
     }

@@ -7,6 +7,7 @@ use embergrid_base::{
     types::{Error, Key, KeyRef, MapId, Result, SchemaId, Timestamp},
 };
 
+use super::ComputedColumns;
 use crate::{
     expr::{Expr, Source, Value},
     rolling::{Features, Plan, Untimely, WindowState},
@@ -43,8 +44,8 @@ pub struct Windows {
     pub plan: Arc<Plan>,
     /// The time column of the label whose turning true is the event; none if the event is the creation of the row.
     pub on: Option<usize>,
-    /// The computed columns that its events read, each after its inputs.
-    pub(super) computed: Vec<(usize, Expr)>,
+    /// The computed columns that its events read.
+    pub(super) computed: ComputedColumns,
 }
 
 /// A lookup in another map.

@@ -87,6 +87,11 @@ impl<'a> Source<'a> {
         if let Stored::Row(row) = self.value { Some(row) } else { None }
     }
 
+    /// The key of its row or value.
+    pub(crate) fn key(&self) -> KeyRef<'a> {
+        self.key
+    }
+
     /// Another row, under the same key and budget.
     pub(crate) fn with_row(self, row: RowRef<'a>) -> Self {
         Source { value: Stored::Row(row), ..self }

@@ -1,7 +1,7 @@
 //! Rule 66: a label counts once, at the time when it became known.
 
 use super::*;
-use crate::rolling::MAX_AHEAD_MS;
+use crate::{expr::MAX_ROW_STEPS, rolling::MAX_AHEAD_MS};
 
 const FRAUD: (&str, Scalar<'_>) = ("is_fraud", Scalar::Bool(true));
 
@@ -179,4 +179,18 @@ fn the_event_of_a_label_reads_columns_that_are_computed_from_written_ones() {
 
     let of_feature = payments(&[&computed.replace("amount", "n"), ROLLING, &last]);
     assert!(Payments::new(&[]).refusal(&of_feature).contains("`n` is filled by the grid"));
+}
+
+#[test]
+fn a_computed_column_takes_no_steps_from_the_event_of_a_label() {
+    let computed = "computed = [{ name = 'x', expr = 'length(md5(shop))' }]\n";
+    let last =
+        FRAUDS.replace("'shop'", "'amount'").replace("'count'", "'last', of = 'x + length(md5(shop))'");
+    let mut map = Payments::new(&[computed, ROLLING, &last]);
+    // A budget suffices for one `md5`.
+    let shop = "s".repeat(MAX_ROW_STEPS as usize / 5);
+    map.pay("a1", &[("shop", Scalar::Str(&shop))]);
+    map.wait_until(500);
+    map.update("a1", "SET is_fraud = true");
+    assert_eq!(map.pay("b1", &[]), ["b1 frauds=64 n=0 x=32"]);
 }
