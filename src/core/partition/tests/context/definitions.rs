@@ -299,6 +299,7 @@ fn expressions_and_lookups_are_checked_against_the_catalog() {
         ("of = 'tip'", "of = 'hour'", "the column `hour` is filled by the grid"),
         ("over = '30d'", "over = '30d', of = 'user_age'", "the column `user_age` is filled by the grid"),
         ("over = '30d'", "over = '30d', of = 'frauds'", "the column `frauds` is filled by the grid"),
+        ("over = '30d'", "over = '30d', of = 'malignant'", "the column `malignant` is a score"),
         ("over = '30d'", "over = '30d', where = 'fraud is null'", "never null in a window"),
         ("key = 'user_id'", "key = 'hour'", "the column `hour` is filled by the grid"),
         ("key = 'user_id'", "key = 'card'", "the map `users` has keys of the type i64, but `card` is str"),
