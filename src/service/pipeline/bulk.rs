@@ -188,9 +188,10 @@ impl Bulk {
             .map(|op| SingleAnswer::new(&self.map, &op.key, &op.verb, op.keyed.is_some()))
             .collect();
         let mut pipeline = Pipeline::open(grid.clone(), *limits, SessionId::default(), &self.caller, answers);
-        // The next batch is admitted by a task of this thread, and so after this one is submitted.
+        submit(&mut pipeline, &self.map, window);
+        // The throttle must see this window in the queues before it admits the next batch.
         drop(permit);
-        let mut failure = with_turn(turn, attempt(&mut pipeline, &self.map, window)).await;
+        let mut failure = with_turn(turn, await_answers(&mut pipeline)).await;
         let mut tried = window.len();
         while let Some(refused) = reopen_overloaded(&mut pipeline.answers, window, tried) {
             tried = refused;
@@ -249,6 +250,12 @@ async fn attempt(
     map: &MapView,
     window: &[BulkOperation],
 ) -> Option<Error> {
+    submit(pipeline, map, window);
+    await_answers(pipeline).await
+}
+
+/// Submits the operations that have no final answer.
+fn submit(pipeline: &mut Pipeline<Vec<SingleAnswer<'_>>>, map: &MapView, window: &[BulkOperation]) {
     let mut batch = pipeline.begin();
     for (tag, BulkOperation { key, verb, keyed }) in (0..).zip(window) {
         if matches!(batch.pipeline.answers[tag as usize].result, None | Some(Err(Failure::Transient(_)))) {
@@ -267,6 +274,10 @@ async fn attempt(
         }
     }
     batch.submit();
+}
+
+/// Waits for all submitted operations. Returns the error of one that may be retried.
+async fn await_answers(pipeline: &mut Pipeline<Vec<SingleAnswer<'_>>>) -> Option<Error> {
     while pipeline.under_way() > 0 {
         poll_fn(|cx| pipeline.poll_answers(cx)).await;
     }
