@@ -14,7 +14,7 @@ use super::{
     full_nodes::FullNodes,
     link::Links,
     per_unit::BytesPerUnit,
-    unit::{Unit, core_in},
+    unit::{Unit, core_in, unit_in},
 };
 use crate::{
     catalog::{Catalog, Configuration},
@@ -268,8 +268,7 @@ impl Worker {
 
     /// The unit of a partition; none for another worker's.
     pub(super) fn unit(&self, partition: PartitionId) -> Option<usize> {
-        let unit = usize::from(partition.0) / self.setup.workers;
-        self.units.get(unit).is_some_and(|unit| unit.partition == partition).then_some(unit)
+        unit_in(&self.units, self.setup.workers, partition)
     }
 
     /// Passes an input that needs a reply to a core. Without a core, the client is redirected to the primary.

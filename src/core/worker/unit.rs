@@ -100,9 +100,15 @@ impl Unit {
     }
 }
 
-/// The replica of a partition among the units of one of so many workers.
+/// The index of a partition among the units of one of so many workers; none for another worker's.
+#[inline]
+pub(super) fn unit_in(units: &[Unit], workers: usize, partition: PartitionId) -> Option<usize> {
+    let unit = usize::from(partition.0) / workers;
+    (units.get(unit)?.partition == partition).then_some(unit)
+}
+
+/// The replica of a partition among those units.
 #[inline]
 pub(super) fn core_in(units: &[Unit], workers: usize, partition: PartitionId) -> Option<&Core> {
-    let unit = units.get(usize::from(partition.0) / workers).filter(|unit| unit.partition == partition)?;
-    Some(&unit.replica.as_ref()?.core)
+    Some(&units[unit_in(units, workers, partition)?].replica.as_ref()?.core)
 }

@@ -36,11 +36,10 @@ impl Core {
         };
         let committed = this.state.committed().seq;
         for peer in &mut this.primary.peers.all {
-            if peer.may_attach(committed, this.env.now.mono_us) {
-                peer.is_attached = attach(
-                    peer.replica.node,
-                    Attachment { generation, epoch, primary, backup: peer.replica.join, after: peer.sent },
-                );
+            let attachment =
+                Attachment { generation, epoch, primary, backup: peer.replica.join, after: peer.sent };
+            if peer.may_attach(committed, this.env.now.mono_us) && attach(peer.replica.node, attachment) {
+                peer.attach();
             }
         }
     }
@@ -60,7 +59,7 @@ impl Core {
     #[inline]
     pub(crate) fn stream(&mut self, now: Now, mut send: impl FnMut(NodeId, &Entry) -> bool) {
         let Some(this) = self.primary() else { return };
-        for peer in this.primary.peers.all.iter_mut().filter(|peer| peer.is_attached) {
+        for peer in this.primary.peers.all.iter_mut().filter(|peer| peer.is_attached()) {
             while let Some(entry) = this.state.tail.at(Seq(peer.sent.0 + 1))
                 && send(peer.replica.node, entry)
             {

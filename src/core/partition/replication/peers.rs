@@ -27,12 +27,7 @@ pub(crate) struct Peer {
     is_eligible: bool,
     /// It has acknowledged something in this epoch.
     pub(crate) is_confirmed: bool,
-    /// A link carries its entries and heartbeats, and watches their timeouts (rule 86).
-    pub(crate) is_attached: bool,
-    /// It has acknowledged no frame since it was detached.
-    is_in_doubt: bool,
-    /// The last entry that it had acknowledged then. Until that commits, it would hold a commit mark back.
-    detached_at: Seq,
+    carrier: Carrier,
     /// The last entry that it has acknowledged.
     pub(crate) acked: Seq,
     /// The last entry that was sent.
@@ -51,6 +46,18 @@ pub(crate) struct Peer {
     timeout: AdaptiveTimeout,
     /// It is not reported again before.
     reported_until_us: u64,
+}
+
+/// The way in which entries and heartbeats reach a replica (rule 86).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Carrier {
+    /// A link, which also watches their timeouts.
+    Link,
+    /// Frames, of which the replica has acknowledged none since it was detached.
+    Probe,
+    /// Frames. `detached_at` is the last entry that the replica acknowledged by link: until that commits, it would hold a commit
+    /// mark back.
+    Frames { detached_at: Seq },
 }
 
 /// The state of a replica, which determines whether commits and leases need it.
@@ -87,9 +94,7 @@ impl Peer {
             state: PeerState::InSync,
             is_eligible: false,
             is_confirmed: false,
-            is_attached: false,
-            is_in_doubt: false,
-            detached_at: Seq(0),
+            carrier: Carrier::Frames { detached_at: Seq(0) },
             acked: committed,
             sent: committed,
             is_probe_due: true,
@@ -125,25 +130,30 @@ impl Peer {
 
     /// Whether a link can take over from the frames: it answers, and waits for no other replica.
     pub(crate) fn may_attach(&self, committed: Seq, now_us: u64) -> bool {
-        !self.is_attached
+        matches!(self.carrier, Carrier::Frames { detached_at } if detached_at <= committed)
             && self.is_in_sync()
             && self.is_responsive(now_us)
             && !self.is_probe_due
-            && !self.is_in_doubt
-            && self.detached_at <= committed
+    }
+
+    pub(crate) fn attach(&mut self) {
+        self.carrier = Carrier::Link;
+    }
+
+    pub(crate) fn is_attached(&self) -> bool {
+        self.carrier == Carrier::Link
     }
 
     /// Frames take over from the link. The first asks how far it is.
     pub(crate) fn detach(&mut self) {
-        (self.is_attached, self.is_in_doubt, self.is_probe_due) = (false, true, true);
-        self.detached_at = self.acked;
+        (self.carrier, self.is_probe_due) = (Carrier::Probe, true);
     }
 
     /// Whether it gets new entries in frames.
     pub(crate) fn follows(&self) -> bool {
         match &self.state {
             PeerState::Filling(sender) => sender.pinned.is_some(),
-            _ => !self.is_attached,
+            _ => !self.is_attached(),
         }
     }
 
@@ -181,7 +191,10 @@ impl Peer {
 
     /// It has every entry up to `upto`.
     pub(crate) fn acknowledge(&mut self, upto: Seq, now_us: u64) {
-        (self.is_confirmed, self.is_in_doubt) = (true, false);
+        self.is_confirmed = true;
+        if self.carrier == Carrier::Probe {
+            self.carrier = Carrier::Frames { detached_at: self.acked };
+        }
         if upto >= self.sent {
             self.waiting_since_us = None;
         } else if upto > self.acked {
@@ -213,7 +226,7 @@ impl Peer {
 
     /// Prepares a retransmission if the timeout has passed.
     pub(crate) fn retransmit(&mut self, now_us: u64) {
-        if !self.is_attached && self.waiting_since_us.is_some() && self.retransmit_at_us <= now_us {
+        if !self.is_attached() && self.waiting_since_us.is_some() && self.retransmit_at_us <= now_us {
             self.retransmissions = (self.retransmissions + 1).min(MAX_BACKOFF);
             self.rewind();
         }
@@ -341,7 +354,7 @@ impl Peers {
             peer.is_eligible = next.is_eligible;
             // It may have failed since.
             peer.is_confirmed = false;
-            debug_assert!(!peer.is_attached, "a partition is detached before its epoch ends");
+            debug_assert!(!peer.is_attached(), "a partition is detached before its epoch ends");
             // It drops the frames of the previous epoch, and is not to blame for missing answers.
             peer.heartbeat_us = None;
             peer.waiting_since_us = None;
@@ -358,17 +371,17 @@ impl Peers {
 
     /// The attached backup on a node.
     pub(crate) fn attached(&mut self, node: NodeId) -> Option<&mut Peer> {
-        self.all.iter_mut().find(|peer| peer.is_attached && peer.replica.node == node)
+        self.all.iter_mut().find(|peer| peer.is_attached() && peer.replica.node == node)
     }
 
     /// Whether any replica depends on frames.
     pub(crate) fn is_one_detached(&self) -> bool {
-        self.all.iter().any(|peer| !peer.is_attached)
+        self.all.iter().any(|peer| !peer.is_attached())
     }
 
     /// When a frame or a proposal is due.
     pub(crate) fn next_us(&self, now_us: u64, timing: &Timing) -> Option<u64> {
-        let detached = self.all.iter().filter(|peer| !peer.is_attached);
+        let detached = self.all.iter().filter(|peer| !peer.is_attached());
         detached.map(|peer| peer.next_us(now_us, timing).unwrap_or(u64::MAX).min(self.heartbeat_at_us)).min()
     }
 

@@ -25,7 +25,7 @@ pub struct WorkerId {
     pub(super) incarnation: Incarnation,
     pub(super) number: u16,
     pub(super) workers: u16,
-    /// Its replicas log their entries, so these need the rows that they replace.
+    /// The worker's replicas log their entries, so these need the rows that they replace.
     pub(super) is_durable: bool,
 }
 
@@ -54,7 +54,7 @@ pub struct LinkSummary {
     pub detached: usize,
     /// The number of partitions that it refuses.
     pub refused: usize,
-    /// It reports a gap in the stream of the other direction.
+    /// The message reports a gap in the stream of the other direction.
     pub is_broken: bool,
 }
 

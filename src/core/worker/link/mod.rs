@@ -11,6 +11,7 @@
 mod backups;
 mod message;
 mod primaries;
+mod queue;
 mod receiver;
 mod sender;
 

@@ -1,16 +1,16 @@
 //! One stream, at the backups' end: the entries in its batches that are not applied yet, and the acknowledgement that is due.
 
-use std::{
-    collections::{BTreeSet, VecDeque},
-    mem,
-};
+use std::{collections::BTreeSet, mem};
 
 use embergrid_base::{
     mutant::Mutant,
     types::{PartitionId, Seq},
 };
 
-use super::message::{Acknowledgement, Batch, Echo, StreamId};
+use super::{
+    message::{Acknowledgement, Batch, Echo, StreamId},
+    queue::AckQueue,
+};
 
 #[derive(Default)]
 pub(super) struct Receiver {
@@ -21,9 +21,7 @@ pub(super) struct Receiver {
     attached: BTreeSet<PartitionId>,
     /// The partitions that only the sender takes to be attached.
     refused: BTreeSet<PartitionId>,
-    /// The entries beyond the commit mark, oldest first. So many of them are logged.
-    received: VecDeque<Received>,
-    logged: usize,
+    received: AckQueue<Received>,
     echo: Option<Echo>,
     is_acknowledgement_due: bool,
 }
@@ -80,7 +78,7 @@ impl Receiver {
 
     /// Notes an entry of the last batch.
     pub(super) fn push(&mut self, partition: PartitionId, seq: Seq) {
-        self.received.push_back(Received { batch: self.number, partition, seq });
+        self.received.push(Received { batch: self.number, partition, seq });
     }
 
     /// Detaches a partition and forgets its entries. Returns whether the sender has taken it to be attached.
@@ -88,9 +86,7 @@ impl Receiver {
         if !self.attached.remove(&partition) {
             return self.refused.remove(&partition);
         }
-        let is_kept = |received: &Received| received.partition != partition;
-        self.logged = self.received.range(..self.logged).filter(|received| is_kept(received)).count();
-        self.received.retain(is_kept);
+        self.received.retain(|received| received.partition != partition);
         // The rest of a batch may have waited for it.
         self.is_acknowledgement_due = true;
         true
@@ -110,8 +106,7 @@ impl Receiver {
     /// Finds the entries that may be acknowledged by now.
     #[inline]
     pub(super) fn note_logged(&mut self, is_logged: impl Fn(PartitionId, Seq) -> bool) {
-        while self.received.get(self.logged).is_some_and(|next| is_logged(next.partition, next.seq)) {
-            self.logged += 1;
+        while self.received.acknowledge_if(|next| is_logged(next.partition, next.seq)).is_some() {
             self.is_acknowledgement_due = true;
         }
     }
@@ -119,10 +114,8 @@ impl Receiver {
     /// Takes the oldest entry, if the commit mark has passed it.
     #[inline]
     pub(super) fn next_committed(&mut self, mark: u64) -> Option<(PartitionId, Seq)> {
-        let logged = self.logged.checked_sub(1)?;
         let oldest =
-            self.received.pop_front_if(|oldest| oldest.batch <= mark || Mutant::AppliesBeyondMark.is_on())?;
-        self.logged = logged;
+            self.received.pop_if(|oldest| oldest.batch <= mark || Mutant::AppliesBeyondMark.is_on())?;
         Some((oldest.partition, oldest.seq))
     }
 
@@ -131,7 +124,7 @@ impl Receiver {
         mem::take(&mut self.is_acknowledgement_due).then(|| Acknowledgement {
             stream: self.stream,
             upto: (!self.is_broken)
-                .then(|| self.received.get(self.logged).map_or(self.number, |next| next.batch - 1)),
+                .then(|| self.received.oldest_unacknowledged().map_or(self.number, |next| next.batch - 1)),
             echo: self.echo.take(),
             refused: self.refused.iter().copied().collect(),
         })

@@ -11,7 +11,10 @@ use embergrid_base::{
     types::{PartitionId, Seq},
 };
 
-use super::message::{Batch, Echo, Records, StreamId};
+use super::{
+    message::{Batch, Echo, Records, StreamId},
+    queue::AckQueue,
+};
 use crate::partition::{Attachment, Entry, Timing};
 
 /// A batch that holds this many bytes takes no further entry.
@@ -30,9 +33,7 @@ pub(super) struct Sender {
     stamp_us: Option<u64>,
     /// Earlier batches of this tick.
     sealed: VecDeque<Batch>,
-    /// The entries beyond the commit mark, oldest first. So many of them are acknowledged.
-    sent: VecDeque<Sent>,
-    acknowledged: usize,
+    sent: AckQueue<Sent>,
     sent_bytes: usize,
     /// Entries were committed since the last batch.
     is_mark_new: bool,
@@ -64,8 +65,7 @@ impl Sender {
             records: Records::default(),
             stamp_us: None,
             sealed: VecDeque::new(),
-            sent: VecDeque::new(),
-            acknowledged: 0,
+            sent: AckQueue::default(),
             sent_bytes: 0,
             is_mark_new: false,
             next_stamp_us: 0,
@@ -92,7 +92,7 @@ impl Sender {
         }
         self.attached.insert(partition, self.number);
         self.records.attach(partition, attachment);
-        self.sent.push_back(Sent {
+        self.sent.push(Sent {
             batch: self.number,
             partition,
             seq: attachment.after,
@@ -108,10 +108,12 @@ impl Sender {
             return false;
         }
         self.records.detach(partition);
-        let is_kept = |sent: &Sent| sent.partition != partition;
-        self.acknowledged = self.sent.range(..self.acknowledged).filter(|sent| is_kept(sent)).count();
-        self.sent.retain(is_kept);
-        self.sent_bytes = self.sent.iter().map(|sent| sent.bytes as usize).sum();
+        self.sent.retain(|sent| {
+            if sent.partition == partition {
+                self.sent_bytes -= sent.bytes as usize;
+            }
+            sent.partition != partition
+        });
         true
     }
 
@@ -129,7 +131,7 @@ impl Sender {
         }
         let bytes = self.records.entry(partition, entry, with_replaced);
         self.sent_bytes += bytes as usize;
-        self.sent.push_back(Sent {
+        self.sent.push(Sent {
             batch: self.number,
             partition,
             seq: entry.position.seq,
@@ -147,8 +149,7 @@ impl Sender {
     /// The next entry that an acknowledgement of the batches up to `upto` covers.
     #[inline]
     pub(super) fn next_acknowledged(&mut self, upto: u64, now_us: u64) -> Option<(PartitionId, Seq)> {
-        let sent = self.sent.get_mut(self.acknowledged).filter(|sent| sent.batch <= upto)?;
-        self.acknowledged += 1;
+        let sent = self.sent.acknowledge_if(|sent| sent.batch <= upto)?;
         (sent.since_us, self.progress_us) = (now_us, now_us);
         Some((sent.partition, sent.seq))
     }
@@ -160,18 +161,13 @@ impl Sender {
         now_us: u64,
         is_committed: impl Fn(PartitionId, Seq) -> bool,
     ) -> Option<PartitionId> {
-        while self.acknowledged > 0 {
-            let Sent { partition, seq, bytes, since_us, .. } = *self.sent.front()?;
-            if !is_committed(partition, seq) {
-                let is_late = since_us.saturating_add(self.timing.beacon_us) <= now_us;
-                return (is_late && !Mutant::HoldsMarkForEver.is_on()).then_some(partition);
-            }
-            self.sent.pop_front();
-            self.acknowledged -= 1;
-            self.sent_bytes -= bytes as usize;
+        while let Some(sent) = self.sent.pop_if(|sent| is_committed(sent.partition, sent.seq)) {
+            self.sent_bytes -= sent.bytes as usize;
             self.is_mark_new = true;
         }
-        None
+        let oldest = self.sent.oldest_acknowledged()?;
+        let is_late = oldest.since_us.saturating_add(self.timing.beacon_us) <= now_us;
+        (is_late && !Mutant::HoldsMarkForEver.is_on()).then_some(oldest.partition)
     }
 
     /// Stamps the batch if a heartbeat is due. Returns whether it did.
@@ -200,7 +196,7 @@ impl Sender {
             return u64::MAX;
         }
         let waiting_us =
-            self.sent.get(self.acknowledged).map_or(u64::MAX, |sent| sent.since_us.max(self.progress_us));
+            self.sent.oldest_unacknowledged().map_or(u64::MAX, |sent| sent.since_us.max(self.progress_us));
         waiting_us.min(self.unechoed_us.unwrap_or(u64::MAX)).saturating_add(self.timing.failure_us / 2)
     }
 
@@ -220,7 +216,7 @@ impl Sender {
         let number = self.number;
         (self.number, self.is_mark_new) = (number + 1, false);
         self.records.0.clear();
-        let mark = self.sent.front().map_or(number, |oldest| oldest.batch) - 1;
+        let mark = self.sent.oldest().map_or(number, |oldest| oldest.batch) - 1;
         Batch { stream: self.stream, number, mark, stamp_us: self.stamp_us.take(), records }
     }
 }
