@@ -320,7 +320,7 @@ impl LogWriter<'_> {
         }
         on_commit.others.into_iter().for_each(|reply| reply.send(effects));
         self.maintenance.inbox.acknowledge(seq, effects);
-        self.state.publish(self.env, effects);
+        self.state.publish_and_trim(self.env, effects);
     }
 
     /// Takes over the entries that a previous primary left uncommitted, as if they were appended here. Their requests

@@ -143,7 +143,7 @@ impl ReplicaState {
         }
     }
 
-    /// Applies a committed entry, which follows the last one. [`ReplicaState::publish`] completes that.
+    /// Applies a committed entry, which follows the last one. [`ReplicaState::publish_and_trim`] completes that.
     ///
     /// The entry loses the row that its first put replaces, so that the store can overwrite that in place.
     pub(crate) fn apply(&mut self, entry: &mut Entry) {
@@ -156,7 +156,7 @@ impl ReplicaState {
         self.apply_answer(entry.answered.as_ref(), entry.time);
     }
 
-    /// The same for an entry from a link, which may lack the row that it replaces. None if it is malformed.
+    /// Applies an entry from a link, which may lack the row that it replaces. None if it is malformed.
     #[inline]
     pub(crate) fn apply_packed(&mut self, packed: &PackedEntry) -> Option<()> {
         let ReplicaState { store, log, .. } = self;
@@ -197,7 +197,7 @@ impl ReplicaState {
 
     /// Publishes the entry that was just applied, if anybody looks at it, and then trims the log.
     #[inline]
-    pub(crate) fn publish(&mut self, env: &ReplicaEnv, effects: &mut Vec<Effect>) {
+    pub(crate) fn publish_and_trim(&mut self, env: &ReplicaEnv, effects: &mut Vec<Effect>) {
         if env.publishes {
             effects.extend(self.log.get(self.committed().seq).map(Effect::Publish));
         }

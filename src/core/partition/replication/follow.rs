@@ -161,7 +161,7 @@ impl Follower {
         }
         while let Some(entry) = state.tail.packed.pop_front_if(|entry| entry.position().seq <= seq) {
             state.apply_packed(&entry)?;
-            state.publish(env, effects);
+            state.publish_and_trim(env, effects);
         }
         Some(())
     }
@@ -194,7 +194,7 @@ impl Follower {
             if let Some(receiver) = &mut receiver {
                 receiver.note(&entry);
             }
-            state.publish(env, effects);
+            state.publish_and_trim(env, effects);
         }
     }
 

@@ -132,7 +132,9 @@ impl Log {
 
     /// Unpacks the entry at `seq`, if it is retained.
     pub fn get(&self, seq: Seq) -> Option<Arc<Entry>> {
-        self.packed(seq)?.unpack().map(Arc::new)
+        Some(Arc::new(
+            self.packed(seq)?.unpack().expect("a retained entry was packed or checked by this replica"),
+        ))
     }
 
     /// Visits the rows of a map that were put, or got a score that was owed, from the partition time `since` on, newest first. It
@@ -169,11 +171,10 @@ impl Log {
     /// Appends an entry. Call [`Log::trim`] before the next one.
     pub(crate) fn push(&mut self, entry: &Entry) {
         self.catalog = entry.view;
-        self.open.begin(entry.position, &[]);
-        self.open.pack(|mut packer| packer.entry(entry));
+        self.open.push(entry);
     }
 
-    /// The same for a put that is packed already. [`Log::push_replaced`] completes it.
+    /// Appends a put that is packed already. [`Log::push_replaced`] completes it.
     pub(crate) fn push_put(&mut self, put: &PutRef<'_>) {
         self.catalog = put.view;
         self.open.begin(put.position, put.bytes);
@@ -265,8 +266,7 @@ impl Log {
     fn push_front(&mut self, floor: Position, entries: &[Arc<Entry>]) {
         let (mut segments, mut open) = (Vec::new(), Segment::default());
         for entry in entries {
-            open.begin(entry.position, &[]);
-            open.pack(|mut packer| packer.entry(entry));
+            open.push(entry);
             if self.is_full(&open) || entry.position == self.floor {
                 open.seal();
                 self.sealed_bytes += open.size();

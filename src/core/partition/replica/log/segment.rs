@@ -2,7 +2,10 @@
 
 use embergrid_base::types::{MapId, Position, Seq};
 
-use crate::partition::replica::packed::{EntryRef, Handle, MAX_INLINE_BYTES, Packer};
+use crate::partition::{
+    Entry,
+    replica::packed::{EntryRef, Handle, MAX_INLINE_BYTES, Packer},
+};
 
 /// The size of a segment in a log that is long enough.
 pub(super) const SEGMENT_BYTES: usize = 16 << 10;
@@ -41,6 +44,12 @@ impl Segment {
     /// The bytes that count against the log's limit.
     pub(super) fn size(&self) -> usize {
         self.bytes.len() + size_of_val(self.starts.as_slice()) + self.handle_bytes
+    }
+
+    #[inline]
+    pub(super) fn push(&mut self, entry: &Entry) {
+        self.begin(entry.position, &[]);
+        self.pack(|mut packer| packer.entry(entry));
     }
 
     /// Begins the next entry with these bytes.

@@ -121,7 +121,11 @@ impl Serialize for Entry {
 
 impl<'de> Deserialize<'de> for Entry {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let entry = EntryRef::new(&Bytes::deserialize(deserializer)?, &[]).unpack();
-        entry.ok_or_else(|| D::Error::custom("the packed entry is malformed"))
+        let mut is_whole = true;
+        let entry = EntryRef::new(&Bytes::deserialize(deserializer)?, &[]).unpack_over(|_, _| {
+            is_whole = false;
+            None
+        });
+        entry.filter(|_| is_whole).ok_or_else(|| D::Error::custom("the packed entry is malformed"))
     }
 }

@@ -1,7 +1,7 @@
 use std::sync::Arc;
 
 use embergrid_base::types::{
-    CatalogVersion, Epoch, Error, Generation, Key, RequestId, RowVersion, Seq, SessionId, Timestamp,
+    CatalogVersion, Epoch, Error, Generation, Key, RequestId, RowVersion, Seq, SessionId, Timestamp, codec,
 };
 use proptest::{collection::vec, option, prelude::*, sample::Index};
 
@@ -84,6 +84,8 @@ proptest! {
         assert_eq!(EntryRef::new(&whole.bytes, &[]).unpack().unwrap(), entry);
         assert_eq!(EntryRef::new(&retained, &handles).unpack().unwrap(), entry);
         assert_eq!(EntryRef::new(&short, &[]).unpack_over(stored).unwrap(), entry);
+        let decoded = codec::decode::<Entry>(&codec::encode(&short).unwrap());
+        assert_eq!(decoded.is_ok(), short == whole.bytes, "disks and frames need the replaced row");
         if let Some(put) = EntryRef::new(&whole.bytes, &[]).as_put() {
             assert_eq!((put.bytes, put.time, put.answered), (&short[..], entry.time, entry.answered));
         }
