@@ -5,7 +5,6 @@ import json
 import os
 import re
 import signal
-import socket
 import subprocess
 import sys
 import tempfile
@@ -23,8 +22,8 @@ class Cluster:
 
     def __init__(self, binary, nodes, durability, stack, copies=2):
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        peers = free_addresses(socket.SOCK_DGRAM, nodes)
-        addresses = free_addresses(socket.SOCK_STREAM, nodes)
+        free = free_addresses(2 * nodes)
+        addresses, peers = free[:nodes], free[nodes:]
         copies = min(nodes, copies)
         environment = os.environ | {
             "EMBERGRID_CLUSTER_SECRET": "a secret of the benches",

@@ -5,10 +5,10 @@ import socket
 import time
 
 
-def free_addresses(kind, count):
-    """Distinct addresses on loopback at which no socket of this kind is bound."""
+def free_addresses(count):
+    """Distinct addresses on loopback at which no TCP socket is bound."""
     with contextlib.ExitStack() as stack:
-        sockets = [stack.enter_context(socket.socket(type=kind)) for _ in range(count)]
+        sockets = [stack.enter_context(socket.socket()) for _ in range(count)]
         for bound in sockets:
             bound.bind(("127.0.0.1", 0))
         return [f"127.0.0.1:{bound.getsockname()[1]}" for bound in sockets]

@@ -40,7 +40,7 @@ class RedisShards:
 
     def __init__(self, shards, copies, durability, round_size, stack):
         self.pids, self.connections, self.replicas, self.round_size = [], [], copies - 1, round_size
-        ports = (address.split(":")[1] for address in free_addresses(socket.SOCK_STREAM, shards * copies))
+        ports = (address.split(":")[1] for address in free_addresses(shards * copies))
         for primary in ports:
             self.start(primary, PERSISTENCE[durability], stack)
             connection = stack.enter_context(connect(primary))

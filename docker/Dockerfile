@@ -31,8 +31,8 @@ ENV PATH=/opt/embergrid:$PATH \
     EMBERGRID_TOKEN_FILE=/var/lib/embergrid/admin.token
 USER 7700:7700
 VOLUME /var/lib/embergrid
-# Clients (gRPC, HTTP); peers (QUIC).
-EXPOSE 7700/tcp 7701/udp
+# Clients (gRPC, HTTP); peers (QUIC, TLS).
+EXPOSE 7700/tcp 7701/udp 7701/tcp
 STOPSIGNAL SIGTERM
 HEALTHCHECK --interval=2s --timeout=5s --start-period=60s --retries=5 CMD ["embergrid", "health", "ready"]
 ENTRYPOINT ["embergrid", "node"]

@@ -35,7 +35,7 @@
 //! | `client` | `wire` | generated protobuf; the one codec | types, row, resource, report |
 //! | | `client` | the SDK | base, wire |
 //! | `net` | `telemetry` | metrics | types |
-//! | | `net` | QUIC between nodes | types, telemetry |
+//! | | `net` | QUIC and TCP between nodes | types, telemetry |
 //! | `control` | `control` | consensus around catalog, its durable log | base, catalog, net, telemetry |
 //! | `node` | `scoring` | batches, pools and deadlines over models; explanations | base, catalog, binding, drift, engine |
 //! | | `budget` | the node's memory by owner: shares and reservations | base, catalog, partition |

@@ -1,6 +1,6 @@
 //! Clusters on this machine: each node a process with a data folder of its own.
 
-use std::net::UdpSocket;
+use std::net::{TcpListener, UdpSocket};
 use std::time::Duration;
 
 use super::Server;
@@ -47,6 +47,10 @@ fn sees_all_healthy(node: &Server) -> bool {
 }
 
 pub(super) fn free_peer_address() -> String {
-    let socket = UdpSocket::bind("127.0.0.1:0").expect("loopback");
-    socket.local_addr().expect("bound").to_string()
+    let free_for_tcp =
+        || TcpListener::bind("127.0.0.1:0").and_then(|socket| socket.local_addr()).expect("loopback");
+    std::iter::repeat_with(free_for_tcp)
+        .find(|address| UdpSocket::bind(address).is_ok())
+        .expect("endless")
+        .to_string()
 }

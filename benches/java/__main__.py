@@ -11,7 +11,6 @@ import argparse
 import json
 import math
 import os
-import socket
 import statistics
 import subprocess
 import sys
@@ -97,7 +96,7 @@ def build(directory):
 
 
 def start_embergrid(stack, binary, class_path, rows):
-    peers = free_addresses(socket.SOCK_DGRAM, SERVERS)
+    peers = free_addresses(SERVERS)
     node = [binary, "--json", "node", "--listen", "127.0.0.1:0", "--seeds", ",".join(peers), "--expect", SERVERS]
     settings = os.environ | NODE_SETTINGS
     nodes = [start(stack, *node, "--peer-listen", peer, env=settings, stderr=subprocess.DEVNULL) for peer in peers]
@@ -116,7 +115,7 @@ def start_embergrid(stack, binary, class_path, rows):
 
 def start_hazelcast(stack, class_path, rows):
     java = ["java", *HAZELCAST_OPTIONS, "-cp", class_path]
-    addresses = free_addresses(socket.SOCK_STREAM, SERVERS)
+    addresses = free_addresses(SERVERS)
     ports, seeds = [address.partition(":")[2] for address in addresses], ",".join(addresses)
     members = [start(stack, *java, "ScoringMember", port, seeds, MODEL / "model.onnx") for port in ports]
     for member in members:

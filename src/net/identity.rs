@@ -25,6 +25,7 @@ use rustls::{
     server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier},
     version::TLS13,
 };
+use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use embergrid_types::{Error, NodeId, Result};
 
@@ -41,6 +42,8 @@ const PKCS8_HEAD: [u8; 16] = [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x
 pub(super) struct Identity {
     pub(super) server: Arc<QuicServerConfig>,
     pub(super) client: Arc<QuicClientConfig>,
+    pub(super) acceptor: TlsAcceptor,
+    pub(super) connector: TlsConnector,
     certificate: CertificateDer<'static>,
     /// The key for stateless resets, which a restarted node uses to end its previous connections at once.
     pub(super) reset_key: hmac::Key,
@@ -62,7 +65,10 @@ impl Identity {
             roots.push(previous.root);
         }
         let (server, client) = configs(roots, &chain, &key.serialize_der()).map_err(failed)?;
+        let (server, client) = (Arc::new(server), Arc::new(client));
         Ok(Identity {
+            acceptor: Arc::clone(&server).into(),
+            connector: Arc::clone(&client).into(),
             server: Arc::new(QuicServerConfig::try_from(server).map_err(failed)?),
             client: Arc::new(QuicClientConfig::try_from(client).map_err(failed)?),
             certificate,
@@ -90,7 +96,7 @@ pub(super) fn names(connection: &quinn::Connection, node: NodeId) -> bool {
 }
 
 /// The peer's certificate, verified by TLS.
-fn peer_certificate(connection: &quinn::Connection) -> Option<CertificateDer<'static>> {
+pub(super) fn peer_certificate(connection: &quinn::Connection) -> Option<CertificateDer<'static>> {
     let chain = connection.peer_identity()?.downcast::<Vec<CertificateDer<'static>>>().ok()?;
     chain.into_iter().next()
 }

@@ -1,4 +1,4 @@
-//! QUIC between nodes, and a node's metrics ([`telemetry`]).
+//! QUIC and TCP between nodes, and a node's metrics ([`telemetry`]).
 //!
 //! # Connections
 //! Two nodes share one connection per [`Lane`], for both directions, so that QUIC's acknowledgements travel with the
@@ -21,6 +21,8 @@
 //!   flow control blocks that, they wait in an outbox of bounded size. Messages
 //!   with the same key stay in order. A message is dropped, and counted, if the outbox is full or there is no
 //!   connection: the replicas retransmit it.
+//!
+//! The data lane also has [`tcp`] connections, which carry one-way messages at less cost ([`Net::send_by_tcp`]).
 //!
 //! Higher layers define the message types. This crate knows only the [`codec`](embergrid_types::codec) that encodes them.
 //!
@@ -56,6 +58,7 @@ mod shared;
 mod socket;
 mod start;
 mod stream;
+mod tcp;
 pub mod telemetry;
 #[cfg(test)]
 mod tests;

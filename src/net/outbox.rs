@@ -15,7 +15,7 @@ use tokio::io::AsyncWrite;
 /// The result of [`Outbox::push`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Pushed {
-    /// It is sent unless the connection is lost first.
+    /// The message is sent unless the connection is lost first.
     Queued,
     /// Dropped: the outbox is full.
     Full,
@@ -110,7 +110,8 @@ impl<S: AsyncWrite + Unpin> Outbox<S> {
         }
         // Releases the memory.
         writer.backlog = BytesMut::new();
-        Poll::Pending
+        // TLS keeps the records that its socket has not taken.
+        ready!(Pin::new(&mut writer.stream).poll_flush(cx)).map_or_else(Poll::Ready, |()| Poll::Pending)
     }
 }
 

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use quinn::{Connection, RecvStream, SendStream};
-use tokio::{task::JoinSet, time::timeout};
+use tokio::{io::AsyncRead, task::JoinSet, time::timeout};
 
 use super::{
     call::{Request, frame_answer, timed_out},
@@ -14,6 +14,7 @@ use super::{
     shared::Shared,
     stream::{Messages, write},
 };
+use crate::telemetry::LaneMetrics;
 use embergrid_types::Error;
 
 /// A reader yields to other tasks after this many bytes. Reading buffered data from quinn never yields by
@@ -60,10 +61,18 @@ impl Receiver {
         }
     }
 
-    /// Delivers the one-way messages of a stream, in order.
     async fn read(self, stream: RecvStream) -> Result<(), Refusal> {
         let lane = self.lane.of_stream(stream.id().index() as usize);
-        let metrics = self.shared.lane(lane);
+        self.deliver(stream, lane, self.shared.lane(lane)).await
+    }
+
+    /// Delivers the one-way messages of a stream, in order.
+    pub(super) async fn deliver(
+        &self,
+        stream: impl AsyncRead + Unpin,
+        lane: Lane,
+        metrics: &LaneMetrics,
+    ) -> Result<(), Refusal> {
         let mut messages = Messages::new(stream, lane.max_bytes());
         let mut handled = 0;
         while let Some(message) = messages.next().await? {

@@ -18,6 +18,7 @@ use super::{
     receive::Receiver,
     refusal::{Reason, Refusal},
     shared::{ConnectedPeers, Seen, Shared},
+    tcp::{self, Slot},
     write::write_outbox,
 };
 use embergrid_types::NodeId;
@@ -35,6 +36,7 @@ pub(super) struct Remote {
     pub(super) node: NodeId,
     address: Mutex<Address>,
     lanes: [LaneState; Lane::ALL.len()],
+    pub(super) tcp: [Arc<Slot>; tcp::SLOTS],
     /// Ends the backoff early when the peer shows signs of life.
     wake: Notify,
 }
@@ -70,7 +72,13 @@ impl Remote {
             serving: tokio::sync::Mutex::default(),
         };
         let address = Address { advertised: address, seen_at: None };
-        Remote { node, address: Mutex::new(address), lanes: Lane::ALL.map(state), wake: Notify::new() }
+        Remote {
+            node,
+            address: Mutex::new(address),
+            lanes: Lane::ALL.map(state),
+            tcp: std::array::from_fn(|index| Arc::new(Slot::new(index))),
+            wake: Notify::new(),
+        }
     }
 
     /// Sends a framed one-way message. Control messages use the data connection, if there is one.
@@ -186,6 +194,11 @@ impl Remote {
             registration.publish(hello);
         };
         let mut streams = JoinSet::new();
+        if lane == Lane::Data {
+            for slot in &self.tcp {
+                streams.spawn(Arc::clone(slot).maintain(connection.clone(), receiver.clone()));
+            }
+        }
         let refusal = tokio::select! {
             // A hello applies to the calls that arrive with it.
             biased;

@@ -53,6 +53,7 @@ pub(super) struct Shared {
     pub(super) handlers: Handlers,
     pub(super) remotes: Remotes,
     pub(super) lanes: [LaneMetrics; Lane::ALL.len()],
+    pub(super) tcp: LaneMetrics,
     pub(super) metrics: Arc<Metrics>,
     log_throttle: Mutex<LogThrottle<(String, Reason)>>,
     /// `None` after the shutdown.
@@ -76,6 +77,7 @@ impl Shared {
         let lane = |lane: Lane| parts.metrics.lane(lane.name());
         Arc::new(Shared {
             lanes: Lane::ALL.map(lane),
+            tcp: parts.metrics.lane("tcp"),
             identity: parts.identity,
             endpoint: parts.endpoint,
             client: parts.client,

@@ -16,11 +16,12 @@ use super::{
     lane::Lane,
     outbox::Pushed,
     refusal::Reason,
+    remote::Remote,
     seeds,
     shared::{Parts, Seen, Shared},
-    transport,
+    tcp, transport,
 };
-use crate::telemetry::Metrics;
+use crate::telemetry::{LaneMetrics, Metrics};
 use embergrid_types::{Error, Incarnation, NodeId, Result, codec};
 
 /// The time in which peers should acknowledge the shutdown.
@@ -71,6 +72,7 @@ impl Net {
             metrics,
         });
         shared.spawn(accept::accept(Arc::clone(&shared)));
+        shared.spawn(tcp::listen(Arc::clone(&shared)));
         for seed in options.seeds {
             shared.spawn(seeds::watch(Arc::clone(&shared), seed));
         }
@@ -150,14 +152,37 @@ impl Net {
     /// Returns false, and counts a drop, if there is no connection, the outbox is full, or the message
     /// exceeds the lane's limit. An accepted message may still be lost with the connection.
     pub fn send<M: Serialize>(&self, to: NodeId, lane: Lane, key: u16, message: &M) -> bool {
-        let metrics = self.0.lane(lane);
-        let pushed = self.0.remotes.find(to).and_then(|remote| {
-            with_framed(lane, message, |framed| (remote.send(lane, key, framed), framed.len()))
-        });
-        let Some((Pushed::Queued, bytes)) = pushed else {
+        self.push(to, lane, message, |remote, framed| (remote.send(lane, key, framed), self.0.lane(lane)))
+    }
+
+    /// Sends a one-way message of the data lane by TCP, or like [`send`](Self::send) while there is no TCP connection. The two keep no
+    /// order with each other. TCP takes less CPU time than QUIC, but may stall for a second after lost packets.
+    pub fn send_by_tcp<M: Serialize>(&self, to: NodeId, key: u16, message: &M) -> bool {
+        self.push(to, Lane::Data, message, |remote, framed| {
+            match remote.tcp[usize::from(key) % tcp::SLOTS].send(framed) {
+                Pushed::Closed => (remote.send(Lane::Data, key, framed), self.0.lane(Lane::Data)),
+                pushed => (pushed, &self.0.tcp),
+            }
+        })
+    }
+
+    /// Frames a message for `send`, and counts the outcome in the metrics that this returns.
+    fn push<'a, M: Serialize>(
+        &'a self,
+        to: NodeId,
+        lane: Lane,
+        message: &M,
+        send: impl FnOnce(&Remote, &[u8]) -> (Pushed, &'a LaneMetrics),
+    ) -> bool {
+        let sent =
+            self.0.remotes.find(to).and_then(|remote| {
+                with_framed(lane, message, |framed| (send(&remote, framed), framed.len()))
+            });
+        let ((pushed, metrics), bytes) = sent.unwrap_or(((Pushed::Closed, self.0.lane(lane)), 0));
+        if pushed != Pushed::Queued {
             metrics.dropped.add(1);
             return false;
-        };
+        }
         metrics.messages_sent.add(1);
         metrics.bytes_sent.add(bytes as u64);
         true

@@ -2,7 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use quinn::{RecvStream, SendStream};
-use tokio::io::AsyncReadExt;
+use tokio::io::{AsyncRead, AsyncReadExt};
 
 use super::{
     framing::{self, Deframer, Oversized},
@@ -17,14 +17,14 @@ impl From<Oversized> for Refusal {
 }
 
 /// Reads messages from a stream. Its futures are cancel-safe.
-pub(super) struct Messages {
-    stream: RecvStream,
+pub(super) struct Messages<S = RecvStream> {
+    stream: S,
     deframer: Deframer,
 }
 
-impl Messages {
+impl<S: AsyncRead + Unpin> Messages<S> {
     /// Refuses messages of more than `max` bytes.
-    pub(super) fn new(stream: RecvStream, max: usize) -> Self {
+    pub(super) fn new(stream: S, max: usize) -> Self {
         Messages { stream, deframer: Deframer::new(max) }
     }
 

@@ -35,9 +35,13 @@ impl Way {
 pub(crate) fn cut(node: Node, way: Way, from: Option<Node>) -> Told<()> {
     let peer = from.map(Node::peer_address).transpose()?;
     let drop = |chain: &'static str, side: &'static str| {
-        let mut rule = vec!["--append", chain, "--protocol", "udp", "--dport", PORT, "--jump", "DROP"];
-        rule.extend(peer.iter().flat_map(|address| [side, address.as_str()]));
-        filter(node, &rule)
+        [("udp", "--dport"), ("tcp", "--dport"), ("tcp", "--sport")].into_iter().try_for_each(
+            |(protocol, end)| {
+                let mut rule = vec!["--append", chain, "--protocol", protocol, end, PORT, "--jump", "DROP"];
+                rule.extend(peer.iter().flat_map(|address| [side, address.as_str()]));
+                filter(node, &rule)
+            },
+        )
     };
     if way != Way::Mute {
         drop("INPUT", "--source")?;

@@ -27,3 +27,4 @@ spec:
   ports:
     - { name: client, port: 7700, targetPort: client }
     - { name: peer, port: 7701, targetPort: peer, protocol: UDP }
+    - { name: peer-tcp, port: 7701, targetPort: peer-tcp, protocol: TCP }

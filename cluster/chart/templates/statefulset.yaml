@@ -103,6 +103,7 @@ spec:
           ports:
             - { name: client, containerPort: 7700 }
             - { name: peer, containerPort: 7701, protocol: UDP }
+            - { name: peer-tcp, containerPort: 7701, protocol: TCP }
           # A pod is not ready before this passes, which holds a rollout until all copies are complete.
           startupProbe:
             httpGet: { path: /health/started, port: client }

@@ -45,7 +45,7 @@ pub struct NodeSection {
     pub zone: Option<String>,
     /// Address to listen on for clients.
     pub listen: String,
-    /// Address to listen on for peers (UDP).
+    /// Address to listen on for peers (UDP and TCP).
     pub peer_listen: String,
     /// Whether to serve clients on other machines even if the cluster has no users.
     pub insecure: bool,

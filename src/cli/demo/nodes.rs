@@ -1,6 +1,12 @@
 //! The demo's in-process nodes. Each has its own runtime, data directory and sockets.
 
-use std::{future::pending, io, net::UdpSocket, path::PathBuf, sync::Arc};
+use std::{
+    future::pending,
+    io,
+    net::{TcpListener, UdpSocket},
+    path::PathBuf,
+    sync::Arc,
+};
 
 use ring::rand::{SecureRandom, SystemRandom};
 use tempfile::TempDir;
@@ -164,9 +170,15 @@ fn options(ports: &[String]) -> Result<runtime::Options> {
     Ok(runtime::Options { seeds: ports.to_vec(), expect, secret, ..runtime::Options::default() })
 }
 
-/// Finds a free local UDP port. The socket is closed at once, so that a node can bind the port.
+/// Finds a local port that is free for TCP and UDP. The sockets are closed at once, so that a node can bind the port.
 fn free_port() -> io::Result<String> {
-    Ok(UdpSocket::bind("127.0.0.1:0")?.local_addr()?.to_string())
+    loop {
+        let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
+        match UdpSocket::bind(address) {
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse => {}
+            bound => return bound.map(|_| address.to_string()),
+        }
+    }
 }
 
 fn failed(what: &'static str) -> impl Fn(io::Error) -> Error {

@@ -18,10 +18,26 @@ const MESSAGE_BYTES: usize = 4 << 20;
 /// A kind of traffic. Each has a connection of its own, so that a copy never delays a commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Traffic {
-    /// Entries, acknowledgements and leases.
+    /// The steady flow of writes, which should take the cheapest way: the entries and acknowledgements of links, and the messages
+    /// between partitions.
+    Writes,
+    /// The frames of replication, and the heartbeats of idle links. They must arrive even while [`Traffic::Writes`] stalls.
     Replication,
     /// Parts of the copies that fill learners: large, and in no hurry.
     Fill,
+}
+
+impl Traffic {
+    const ALL: [Traffic; 3] = [Traffic::Writes, Traffic::Replication, Traffic::Fill];
+
+    fn of(frame: &Frame) -> Self {
+        match frame.body {
+            // A backup answers no comparison that a later commit mark has overtaken.
+            Body::Exchange { .. } | Body::Compare { .. } => Traffic::Writes,
+            Body::Fill { .. } => Traffic::Fill,
+            _ => Traffic::Replication,
+        }
+    }
 }
 
 /// A message from a worker to another node.
@@ -60,7 +76,7 @@ impl Worker {
     /// The caller may drop messages when its queues are full; the cores retransmit.
     pub fn send(&mut self, mut send: impl FnMut(NodeId, Traffic, PeerMessage)) {
         // The frames of a partition that was just detached continue from its entries in the batches.
-        self.send_links(|to, message| send(to, Traffic::Replication, PeerMessage::Link(Box::new(message))));
+        self.send_links(|to, traffic, message| send(to, traffic, PeerMessage::Link(Box::new(message))));
         let from = self.id();
         self.frames
             .send(|to, traffic, frames| send(to, traffic, PeerMessage::Frames(from, frames.collect())));
@@ -122,27 +138,22 @@ pub(super) struct Frames {
 
 struct ToNode {
     node: NodeId,
-    replication: Vec<Frame>,
-    fills: Vec<Frame>,
+    by_traffic: [Vec<Frame>; Traffic::ALL.len()],
 }
 
 impl Frames {
     pub(super) fn push(&mut self, node: NodeId, frame: Frame) {
         let at = self.nodes.iter().position(|to| to.node == node).unwrap_or_else(|| {
-            self.nodes.push(ToNode { node, replication: Vec::new(), fills: Vec::new() });
+            self.nodes.push(ToNode { node, by_traffic: Default::default() });
             self.nodes.len() - 1
         });
-        let to = &mut self.nodes[at];
-        match frame.body {
-            Body::Fill { .. } => to.fills.push(frame),
-            _ => to.replication.push(frame),
-        }
+        self.nodes[at].by_traffic[Traffic::of(&frame) as usize].push(frame);
     }
 
     /// Hands out one message after the other.
     pub(super) fn send(&mut self, mut send: impl FnMut(NodeId, Traffic, Drain<'_, Frame>)) {
-        for ToNode { node, replication, fills } in &mut self.nodes {
-            for (traffic, frames) in [(Traffic::Replication, replication), (Traffic::Fill, fills)] {
+        for ToNode { node, by_traffic } in &mut self.nodes {
+            for (traffic, frames) in Traffic::ALL.into_iter().zip(by_traffic) {
                 while !frames.is_empty() {
                     let count = fitting(frames);
                     send(*node, traffic, frames.drain(..count));

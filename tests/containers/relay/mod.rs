@@ -2,7 +2,8 @@
 //! node, behind which the node can be reached by the others, and sends a packet on from the port of its sender: so both
 //! sides see the relay in place of each other, and it needs to know nothing of their connections.
 //!
-//! What becomes of a packet is decided by a seeded generator, one for each direction of each pair.
+//! What becomes of a packet is decided by a seeded generator, one for each direction of each pair. Only UDP is relayed, so
+//! links fall back to QUIC; `benches/lossy.py` disturbs TCP too.
 
 mod later;
 mod weather;

@@ -60,8 +60,8 @@ pub(crate) enum Action {
     TimeOut,
     /// The backups' worker closes the link, and opens it again.
     ResetReceiver,
-    /// A batch arrives.
-    DeliverBatch { stream: u8, number: u8 },
+    /// The batch at this index of those in flight arrives.
+    DeliverBatch(usize),
     /// The backups' disk has one more batch.
     LogBatch,
     /// An acknowledgement arrives.
@@ -100,10 +100,10 @@ impl Link {
         if left.resets > 0 && receiver.stream > 1 {
             actions.push(Action::ResetReceiver);
         }
-        for batch in state.batches.iter().filter(|batch| receiver.is_news(batch)) {
+        for (index, batch) in state.batches.iter().enumerate().filter(|(_, batch)| receiver.is_news(batch)) {
             // A gap in the last stream would begin one beyond the scope.
             if batch.stream < self.scope.streams || receiver.is_next(batch) {
-                actions.push(Action::DeliverBatch { stream: batch.stream, number: batch.number });
+                actions.push(Action::DeliverBatch(index));
             }
         }
         actions.extend(state.acknowledgements.iter().copied().map(Action::DeliverAcknowledgement));

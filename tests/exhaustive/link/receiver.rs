@@ -41,15 +41,18 @@ impl Receiver {
         *self = Receiver { stream: 1, is_broken: true, ..Receiver::default() };
     }
 
-    /// Whether a batch has an effect. Repeats have none, nor have the batches of earlier or broken streams (rule 87).
+    /// Whether a batch has an effect. Repeated records have none, nor have the batches of earlier or broken streams (rule 87).
     pub(super) fn is_news(&self, batch: &Batch) -> bool {
+        let is_heartbeat = batch.records.is_empty()
+            && (batch.stamp.is_some() || self.pending.iter().any(|entry| entry.batch <= batch.mark));
         batch.stream > self.stream
-            || (batch.stream == self.stream && !self.is_broken && batch.number > self.taken)
+            || (batch.stream == self.stream && !self.is_broken && (batch.number > self.taken || is_heartbeat))
     }
 
     /// Whether a batch leaves no gap.
     pub(super) fn is_next(&self, batch: &Batch) -> bool {
-        batch.number == if batch.stream == self.stream { self.taken + 1 } else { 1 }
+        batch.number - u8::from(!batch.records.is_empty())
+            <= if batch.stream == self.stream { self.taken } else { 0 }
     }
 
     /// Takes a batch that is news: first its records, then its mark and its stamp (rule 88).
@@ -61,7 +64,7 @@ impl Receiver {
             self.is_broken = true;
             return;
         }
-        self.taken = batch.number;
+        self.taken = self.taken.max(batch.number);
         if !link.scope.has_disk {
             self.logged = self.taken;
         }
@@ -73,7 +76,7 @@ impl Receiver {
         }
         self.apply(if link.has(Variant::AppliesBeyondMark) { batch.number } else { batch.mark }, partitions);
         if let Some(stamp) = batch.stamp {
-            self.grant(stamp, partitions, link);
+            self.grant(Echo { stamp, batch: batch.number }, partitions, link);
         }
     }
 
@@ -122,15 +125,15 @@ impl Receiver {
     }
 
     /// Records a grant in each attached partition, and echoes the stamp (rule 89).
-    fn grant(&mut self, stamp: u8, partitions: &mut [Partition], link: &Link) {
+    fn grant(&mut self, echo: Echo, partitions: &mut [Partition], link: &Link) {
         for (status, replicas) in self.statuses.into_iter().zip(partitions) {
             // A take-over waits only for the grants from before it began.
             let is_in_time = replicas.primary_in(replicas.backup.epoch) == Holder::Sender;
             if status == Status::Attached && is_in_time && !link.has(Variant::ForgetsLinkGrant) {
-                replicas.backup.grant = stamp;
+                replicas.backup.grant = replicas.backup.grant.max(echo.stamp);
             }
         }
-        self.echo = Some(Echo { stamp, batch: self.taken });
+        self.echo = Some(echo);
     }
 
     pub(super) fn acknowledge(&mut self, link: &Link) -> Acknowledgement {

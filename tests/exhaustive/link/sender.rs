@@ -79,7 +79,7 @@ impl Sender {
     }
 
     pub(super) fn send(&mut self, is_stamped: bool) -> Batch {
-        self.sent += 1;
+        self.sent += u8::from(!self.records.is_empty());
         self.stamps += u8::from(is_stamped);
         self.sent_mark = self.mark();
         Batch {

@@ -46,9 +46,8 @@ impl State {
             Action::Send { is_stamped } => batches.push(sender.send(is_stamped)),
             Action::TimeOut => sender.restart(partitions, link),
             Action::ResetReceiver => receiver.reset(),
-            Action::DeliverBatch { stream, number } => {
-                let batch = batches.iter().find(|batch| (batch.stream, batch.number) == (stream, number));
-                receiver.take(batch.expect("the batch is in flight"), partitions, link);
+            Action::DeliverBatch(index) => {
+                receiver.take(&batches[index], partitions, link);
                 acknowledgements.push(receiver.acknowledge(link));
             }
             Action::LogBatch => {

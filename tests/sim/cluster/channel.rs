@@ -14,6 +14,8 @@ pub(crate) struct ChannelId {
     /// The sending worker, one of so many.
     pub(crate) worker: usize,
     pub(crate) workers: usize,
+    /// The worker's channel for writes, which keeps no order with that for frames.
+    pub(crate) is_tcp: bool,
 }
 
 #[derive(Default)]

@@ -128,12 +128,13 @@ impl Peer {
         (self.is_in_sync() || self.is_eligible) && !self.is_confirmed && seq <= self.acked
     }
 
-    /// Whether a link can take over from the frames: it answers, and waits for no other replica.
+    /// Whether a link can take over from the frames: the replica has acknowledged them all, and waits for no other.
     pub(crate) fn may_attach(&self, committed: Seq, now_us: u64) -> bool {
         matches!(self.carrier, Carrier::Frames { detached_at } if detached_at <= committed)
             && self.is_in_sync()
             && self.is_responsive(now_us)
             && !self.is_probe_due
+            && self.acked == self.sent
     }
 
     pub(crate) fn attach(&mut self) {

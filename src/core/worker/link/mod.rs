@@ -20,7 +20,7 @@ use embergrid_base::{
     types::{NodeId, Now, PartitionId},
 };
 
-use super::{Effect, Worker};
+use super::{Effect, Traffic, Worker};
 use message::StreamId;
 pub use message::{LinkMessage, LinkSummary, WorkerId};
 use receiver::Receiver;
@@ -65,7 +65,7 @@ impl Worker {
         WorkerId { incarnation: self.setup.incarnation, number, workers, is_durable: self.is_durable }
     }
 
-    pub(super) fn send_links(&mut self, mut send: impl FnMut(NodeId, LinkMessage)) {
+    pub(super) fn send_links(&mut self, mut send: impl FnMut(NodeId, Traffic, LinkMessage)) {
         let from = self.id();
         for Link { node, remote, sender, receiver } in &mut self.links.all {
             let mut acknowledgement = receiver.take_acknowledgement();
@@ -74,8 +74,11 @@ impl Worker {
                 if batch.is_none() && acknowledgement.is_none() {
                     break;
                 }
+                let is_busy = (batch.is_some() && !sender.is_idle())
+                    || (acknowledgement.is_some() && !receiver.is_idle());
                 send(
                     *node,
+                    if is_busy { Traffic::Writes } else { Traffic::Replication },
                     LinkMessage { from, to: remote.number, batch, acknowledgement: acknowledgement.take() },
                 );
             }

@@ -38,23 +38,31 @@ impl Receiver {
         !self.attached.is_empty()
     }
 
+    /// Whether all entries are applied.
+    pub(super) fn is_idle(&self) -> bool {
+        self.received.oldest().is_none()
+    }
+
     pub(super) fn attached(&self) -> Vec<PartitionId> {
         self.attached.iter().copied().collect()
     }
 
-    /// Returns whether a batch is the next one. The caller then has to take its records, and to grant the leases of its stamp.
+    /// Returns whether a batch is new and leaves no gap. The caller then has to take its records, and to grant the leases of its stamp.
     pub(super) fn take(&mut self, batch: &Batch) -> bool {
         if batch.stream > self.stream {
             *self = Receiver { stream: batch.stream, ..Receiver::default() };
         }
-        if batch.stream < self.stream || batch.number <= self.number {
+        let has_records = !batch.records.is_empty();
+        if batch.stream < self.stream || (has_records && batch.number <= self.number) {
             return false;
         }
-        if self.is_broken || (batch.number - 1 > self.number && !Mutant::IgnoresStreamGaps.is_on()) {
+        if self.is_broken
+            || (batch.number - u64::from(has_records) > self.number && !Mutant::IgnoresStreamGaps.is_on())
+        {
             self.break_off();
             return false;
         }
-        self.number = batch.number;
+        self.number = self.number.max(batch.number);
         if let Some(stamp_us) = batch.stamp_us {
             (self.echo, self.is_acknowledgement_due) = (Some(Echo { batch: batch.number, stamp_us }), true);
         }

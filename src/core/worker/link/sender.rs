@@ -35,6 +35,8 @@ pub(super) struct Sender {
     sealed: VecDeque<Batch>,
     sent: AckQueue<Sent>,
     sent_bytes: usize,
+    /// The last batch that is acknowledged.
+    acknowledged: u64,
     /// Entries were committed since the last batch.
     is_mark_new: bool,
     next_stamp_us: u64,
@@ -67,6 +69,7 @@ impl Sender {
             sealed: VecDeque::new(),
             sent: AckQueue::default(),
             sent_bytes: 0,
+            acknowledged: 0,
             is_mark_new: false,
             next_stamp_us: 0,
             progress_us: 0,
@@ -76,6 +79,11 @@ impl Sender {
 
     pub(super) fn is_in_use(&self) -> bool {
         !self.attached.is_empty()
+    }
+
+    /// Whether all batches with records are acknowledged.
+    pub(super) fn is_idle(&self) -> bool {
+        self.acknowledged >= self.number - 1
     }
 
     pub(super) fn attached(&self) -> Vec<PartitionId> {
@@ -149,6 +157,7 @@ impl Sender {
     /// The next entry that an acknowledgement of the batches up to `upto` covers.
     #[inline]
     pub(super) fn next_acknowledged(&mut self, upto: u64, now_us: u64) -> Option<(PartitionId, Seq)> {
+        self.acknowledged = self.acknowledged.max(upto);
         let sent = self.sent.acknowledge_if(|sent| sent.batch <= upto)?;
         (sent.since_us, self.progress_us) = (now_us, now_us);
         Some((sent.partition, sent.seq))
@@ -213,10 +222,10 @@ impl Sender {
     }
 
     fn seal(&mut self, records: Bytes) -> Batch {
-        let number = self.number;
-        (self.number, self.is_mark_new) = (number + 1, false);
+        let mark = self.sent.oldest().map_or(self.number, |oldest| oldest.batch) - 1;
+        self.number += u64::from(!records.is_empty());
+        self.is_mark_new = false;
         self.records.0.clear();
-        let mark = self.sent.oldest().map_or(number, |oldest| oldest.batch) - 1;
-        Batch { stream: self.stream, number, mark, stamp_us: self.stamp_us.take(), records }
+        Batch { stream: self.stream, number: self.number - 1, mark, stamp_us: self.stamp_us.take(), records }
     }
 }

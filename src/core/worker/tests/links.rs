@@ -12,7 +12,7 @@ use crate::{
         Limits, Op, PutMode, Timing, View,
         tests::bench::{Bench, PLAIN, key, op},
     },
-    worker::{Effect, Input, PeerMessage, Setup, Worker},
+    worker::{Effect, Input, PeerMessage, Setup, Traffic, Worker},
 };
 
 const PARTITIONS: [PartitionId; 2] = [PartitionId(0), PartitionId(1)];
@@ -23,6 +23,8 @@ struct Pair {
     workers: [Worker; 2],
     now: Now,
     effects: Vec<Effect>,
+    /// The kind of traffic that does not arrive.
+    blocked: Option<Traffic>,
 }
 
 fn replica(node: usize) -> Replica {
@@ -45,7 +47,7 @@ impl Pair {
                 seed: 0,
             })
         });
-        let mut pair = Pair { workers, now: Now::default(), effects: Vec::new() };
+        let mut pair = Pair { workers, now: Now::default(), effects: Vec::new(), blocked: None };
         let in_sync = vec![replica(PRIMARY), replica(BACKUP)];
         let configuration =
             Configuration { in_sync, ..Configuration::sole(Generation(1), Epoch(1), replica(PRIMARY)) };
@@ -75,7 +77,8 @@ impl Pair {
     fn end_tick(&mut self, node: usize) -> Vec<PeerMessage> {
         let mut messages = Vec::new();
         self.workers[node].flush(self.now, &mut self.effects);
-        self.workers[node].send(|_, _, message| messages.push(message));
+        self.workers[node]
+            .send(|_, traffic, message| messages.extend((self.blocked != Some(traffic)).then_some(message)));
         messages
     }
 
@@ -164,4 +167,65 @@ fn a_row_that_a_reader_holds_is_not_overwritten() {
     let held = write_and_read("two");
     assert_eq!(held.value().as_ptr(), address, "in place");
     assert_eq!((write_and_read("six").value(), held.value()), (&b"six"[..], &b"two"[..]));
+}
+
+#[test]
+fn an_idle_link_does_not_use_the_channel_for_writes() {
+    let mut pair = Pair::attached();
+    pair.blocked = Some(Traffic::Replication);
+    pair.write("last");
+    pair.settle();
+    assert_eq!(pair.replies(), 2);
+    pair.blocked = Some(Traffic::Writes);
+    (0..6).for_each(|_| assert_eq!(pair.beat().len(), 2));
+    pair.assert_equal_and_attached();
+}
+
+#[test]
+fn entries_may_overtake_the_stamp_of_an_idle_link() {
+    let mut pair = Pair::attached();
+    pair.now.mono_us += Timing::default().beacon_us;
+    let stamp = pair.end_tick(PRIMARY).pop().unwrap();
+    pair.write("first");
+    assert_eq!(pair.settle().len(), 2, "a batch and its acknowledgement");
+    pair.handle(BACKUP, Input::Peer(replica(PRIMARY).node, stamp));
+    assert_eq!(pair.settle().len(), 1, "the echo");
+    pair.assert_equal_and_attached();
+}
+
+#[test]
+fn a_stalled_channel_for_writes_costs_no_replica_and_no_write() {
+    let mut pair = Pair::attached();
+    pair.blocked = Some(Traffic::Writes);
+    for _ in 0..30 {
+        pair.write("stalled");
+        pair.settle();
+        pair.beat();
+    }
+    pair.blocked = None;
+    (0..3).for_each(|_| drop(pair.beat()));
+    assert!(!pair.effects.iter().any(|effect| matches!(effect, Effect::Propose(_))));
+    assert_eq!(pair.replies(), 60);
+    pair.assert_equal_and_attached();
+}
+
+#[test]
+fn no_damaged_byte_of_a_batch_panics() {
+    let mut first = Pair::attached();
+    first.write("x");
+    let batch = codec::encode(&first.end_tick(PRIMARY)[0]).unwrap();
+    let mut refused = 0;
+    for (at, flipped) in (0..batch.len()).flat_map(|at| [(at, 1), (at, 0x80)]) {
+        let mut damaged = batch.clone();
+        damaged[at] ^= flipped;
+        let Ok(message) = codec::decode(&damaged) else { continue };
+        let mut pair = Pair::attached();
+        pair.write("x");
+        pair.end_tick(PRIMARY);
+        pair.handle(BACKUP, Input::Peer(replica(PRIMARY).node, message));
+        pair.settle();
+        refused += usize::from(pair.replies() < 2);
+        pair.beat();
+    }
+    assert!(refused > 0);
 }

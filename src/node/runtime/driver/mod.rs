@@ -279,17 +279,17 @@ impl Driver {
     }
 
     fn send_messages(&mut self, shared: &Shared) {
-        // One stream per worker keeps its frames and batches in order.
+        // One stream per worker keeps each kind of its traffic in order.
         let stream = self.number as u16;
         self.worker.send(|to, traffic, message| {
-            let lane = match traffic {
-                Traffic::Replication => Lane::Data,
-                Traffic::Fill => Lane::Bulk,
-            };
             if to == shared.me {
                 peer::deliver(shared, to, message);
             } else if let Some(net) = &shared.net {
-                net.send(to, lane, stream, &message);
+                match traffic {
+                    Traffic::Writes => net.send_by_tcp(to, stream, &message),
+                    Traffic::Replication => net.send(to, Lane::Data, stream, &message),
+                    Traffic::Fill => net.send(to, Lane::Bulk, stream, &message),
+                };
             }
         });
     }

@@ -34,7 +34,7 @@ impl World {
         (from != to).then(|| format!("cut from node {from} to node {to}{ways}"))
     }
 
-    /// One channel between a primary and a backup stalls, while their nodes hear each other.
+    /// One or both channels between a primary and a backup stall, while their nodes hear each other.
     pub(super) fn stall(&mut self, dice: &mut Dice) -> Option<String> {
         let partition = PartitionId(dice.below(u64::from(PARTITIONS)) as u16);
         let held = self.control.latest().configuration(partition)?;
@@ -45,10 +45,13 @@ impl World {
         let (from, to) = dice.one_of(&[(primary, backup), (backup, primary)]);
         let process = self.machine(from).process.as_ref()?;
         let (Setup { incarnation, workers, .. }, worker) = (&process.setup, process.worker_of(partition));
-        let channel = ChannelId { from, to, incarnation: *incarnation, worker, workers: *workers };
+        let channel =
+            ChannelId { from, to, incarnation: *incarnation, worker, workers: *workers, is_tcp: true };
         // Most end before the link gives up its stream.
         let for_us = if dice.percent(65) { dice.between(1, 200_000) } else { lasts_us(dice) };
-        self.network.stall(channel, self.now_us + for_us);
+        for is_tcp in dice.one_of(&[[true, true], [false, false], [true, false]]) {
+            self.network.stall(ChannelId { is_tcp, ..channel }, self.now_us + for_us);
+        }
         self.after(for_us, Event::Mend);
         Some(format!("the channel from worker {worker} of node {from} to node {to} stalls for {for_us} us"))
     }

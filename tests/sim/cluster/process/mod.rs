@@ -269,7 +269,9 @@ impl Process {
         tick.score();
         self.workers[worker].flush(now, &mut self.effects);
         self.workers[worker].send(|to, traffic, message| {
-            tick.out.push(Out::Peer(ChannelId { from, to, incarnation, worker, workers }, traffic, message));
+            let channel =
+                ChannelId { from, to, incarnation, worker, workers, is_tcp: traffic == Traffic::Writes };
+            tick.out.push(Out::Peer(channel, traffic, message));
         });
         self.workers[worker].serve_feeds(&mut self.effects);
         self.perform(tick);

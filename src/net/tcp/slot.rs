@@ -1,0 +1,153 @@
+//! One TCP connection to a peer, which is replaced whenever it fails.
+
+use std::{future::poll_fn, io, sync::Arc, time::Duration};
+
+use parking_lot::Mutex;
+use quinn::Connection;
+use tokio::{
+    io::{WriteHalf, split},
+    sync::Notify,
+    time::{Instant, sleep, timeout},
+};
+
+use super::handshake::{self, Stream};
+use crate::{
+    dial::HANDSHAKE,
+    lane::Lane,
+    outbox::{Outbox, Pushed},
+    receive::Receiver,
+    refusal::{Reason, Refusal},
+    telemetry::LaneMetrics,
+};
+use embergrid_types::Backoff;
+
+/// The longest delay before a slot is dialled again. Only a connection that has lasted as long resets the backoff: a path that
+/// drops large packets would otherwise stall writes again and again.
+const MAX_REDIAL_DELAY: Duration = Duration::from_secs(30);
+const REDIAL: Backoff = Backoff::new(Duration::from_millis(250), MAX_REDIAL_DELAY);
+/// The time for which attempts fail before that is logged. By then, the QUIC connection to a dead node has ended.
+const WARN_AFTER: Duration = Duration::from_secs(5);
+
+/// The place of one TCP connection.
+pub(crate) struct Slot {
+    index: usize,
+    outbox: Outbox<WriteHalf<Stream>>,
+    /// The newest accepted stream, until it is checked.
+    offered: Mutex<Option<Box<Stream>>>,
+    has_offer: Notify,
+}
+
+impl Slot {
+    pub(crate) fn new(index: usize) -> Self {
+        Slot {
+            index,
+            outbox: Outbox::new(1, Lane::Data.outbox_bytes()),
+            offered: Mutex::default(),
+            has_offer: Notify::new(),
+        }
+    }
+
+    /// Sends a framed message.
+    pub(crate) fn send(&self, message: &[u8]) -> Pushed {
+        self.outbox.push(0, message)
+    }
+
+    /// Hands over a stream whose dialler has named this slot.
+    pub(super) fn offer(&self, stream: Stream) {
+        *self.offered.lock() = Some(Box::new(stream));
+        self.has_offer.notify_one();
+    }
+
+    /// Keeps the slot connected to the peer of a QUIC connection, until the task is aborted or the peer violates the protocol.
+    pub(crate) async fn maintain(
+        self: Arc<Self>,
+        quic: Connection,
+        receiver: Receiver,
+    ) -> Result<(), Refusal> {
+        match quic.side().is_client() {
+            true => self.keep_dialling(&quic, &receiver).await,
+            false => self.keep_accepting(&quic, &receiver).await,
+        }
+    }
+
+    async fn keep_dialling(&self, quic: &Connection, receiver: &Receiver) -> Result<(), Refusal> {
+        let (mut backoff, mut failing_since) = (REDIAL, None);
+        loop {
+            let started = Instant::now();
+            let dialled = timeout(HANDSHAKE, handshake::dial(&receiver.shared, quic, self.index)).await;
+            let cause = match dialled.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
+                Ok(stream) => self.serve(stream, receiver).await?,
+                Err(error) => error.to_string(),
+            };
+            if started.elapsed() > MAX_REDIAL_DELAY {
+                (backoff, failing_since) = (REDIAL, None);
+            }
+            if failing_since.get_or_insert_with(Instant::now).elapsed() > WARN_AFTER {
+                let who = format!("node {} at TCP {}", receiver.peer.lock().node, quic.remote_address());
+                let text = format!(
+                    "{cause}. Replication takes more CPU time without it: open the peer port for TCP as well as UDP"
+                );
+                receiver.shared.not_connected(who, &Refusal::unreachable(text));
+            }
+            sleep(backoff.next_delay(fastrand::u64(..))).await;
+        }
+    }
+
+    async fn keep_accepting(&self, quic: &Connection, receiver: &Receiver) -> Result<(), Refusal> {
+        let mut stream = self.next_offer(quic).await;
+        loop {
+            let served = async move {
+                if handshake::confirm(&mut stream).await.is_ok() {
+                    self.serve(stream, receiver).await?;
+                }
+                Ok::<(), Refusal>(())
+            };
+            // The dialler may have given up a connection that this end takes to be open.
+            stream = tokio::select! {
+                Err(refusal) = served => return Err(refusal),
+                newer = self.next_offer(quic) => newer,
+            };
+        }
+    }
+
+    async fn next_offer(&self, quic: &Connection) -> Stream {
+        loop {
+            self.has_offer.notified().await;
+            if let Some(stream) = self.offered.lock().take()
+                && handshake::check_peer(&stream, quic).is_ok()
+            {
+                return *stream;
+            }
+        }
+    }
+
+    /// Sends and receives until the connection is lost, and returns the cause. Fails if the peer violates the protocol.
+    async fn serve(&self, stream: Stream, receiver: &Receiver) -> Result<String, Refusal> {
+        let ((reader, writer), metrics) = (split(stream), &receiver.shared.tcp);
+        self.outbox.open(vec![writer]);
+        metrics.connections.rise();
+        let _open = CloseOnDrop { slot: self, metrics };
+        tokio::select! {
+            // Before the reader, which may use up the task's budget.
+            biased;
+            error = poll_fn(|cx| self.outbox.poll_flush(cx)) => Ok(error.to_string()),
+            ended = receiver.deliver(reader, Lane::Data, metrics) => match ended {
+                Err(refusal) if refusal.reason == Reason::Protocol => Err(refusal),
+                Err(refusal) => Ok(refusal.text),
+                Ok(()) => Ok("the peer has closed the connection".to_owned()),
+            },
+        }
+    }
+}
+
+struct CloseOnDrop<'a> {
+    slot: &'a Slot,
+    metrics: &'a LaneMetrics,
+}
+
+impl Drop for CloseOnDrop<'_> {
+    fn drop(&mut self) {
+        self.slot.outbox.close();
+        self.metrics.connections.fall();
+    }
+}

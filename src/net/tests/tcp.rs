@@ -1,0 +1,109 @@
+use std::net::TcpListener;
+
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::TcpStream,
+    sync::mpsc::{UnboundedReceiver, unbounded_channel},
+};
+use tokio_rustls::client::TlsStream;
+
+use super::*;
+use crate::{identity::ANY_NODE, tcp::SLOTS};
+
+/// Two members. The second accepts the connections, once the listener that takes its TCP port is dropped.
+async fn blocked_pair() -> (Node, Node, TcpListener) {
+    let start = || {
+        let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+        Some((
+            Node::try_start(Options { listen: taken.local_addr().unwrap(), ..options(2, &[]) }).ok()?,
+            taken,
+        ))
+    };
+    let (one, (two, taken)) =
+        (Node::start(options(1, &[])), std::iter::repeat_with(start).flatten().next().unwrap());
+    one.list(&two);
+    two.list(&one);
+    until(|| one.net.reaches(two.id, Lane::Data) && two.net.reaches(one.id, Lane::Data)).await;
+    (one, two, taken)
+}
+
+async fn connected_pair() -> (Node, Node) {
+    let (one, two, _) = blocked_pair().await;
+    until(|| connections(&one) == SLOTS && connections(&two) == SLOTS).await;
+    (one, two)
+}
+
+async fn until(condition: impl Fn() -> bool) {
+    soon(async {
+        while !condition() {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    })
+    .await;
+}
+
+fn connections(node: &Node) -> usize {
+    node.metrics.lane("tcp").connections.value() as usize
+}
+
+fn lengths(node: &Node) -> UnboundedReceiver<usize> {
+    let (sender, lengths) = unbounded_channel();
+    node.net.receive(Lane::Data, move |_, text: String| _ = sender.send(text.len()));
+    lengths
+}
+
+/// Connects with the certificate of `from`, and claims a slot of node 1. Returns the stream if it is confirmed.
+async fn claim(from: &Node, to: &Node, slot: u8) -> Option<TlsStream<TcpStream>> {
+    let socket = TcpStream::connect(to.net.listening_at()).await.unwrap();
+    let mut stream =
+        from.net.0.identity.connector.connect(ANY_NODE.try_into().unwrap(), socket).await.ok()?;
+    stream.write_all(&[1, 0, 0, 0, 0, 0, 0, 0, slot]).await.ok()?;
+    soon(stream.read_u8()).await.ok().map(|_| stream)
+}
+
+#[tokio::test]
+async fn messages_stay_in_order_in_both_directions_when_the_socket_is_full() {
+    let (one, two) = connected_pair().await;
+    for (from, to) in [(&one, &two), (&two, &one)] {
+        let (mut arrived, sent) = (lengths(to), [1, 12 << 20, 2, 70_000, 0]);
+        assert!(sent.iter().all(|length| from.net.send_by_tcp(to.id, 5, &"z".repeat(*length))));
+        for length in sent {
+            assert_eq!(soon(arrived.recv()).await, Some(length));
+        }
+        assert_eq!(to.metrics.lane("tcp").messages_received.value(), 5);
+    }
+}
+
+#[tokio::test]
+async fn quic_carries_the_messages_while_the_port_is_closed() {
+    let (one, two, _taken) = blocked_pair().await;
+    let mut arrived = lengths(&two);
+    until(|| one.net.send_by_tcp(two.id, 0, &"abc")).await;
+    assert_eq!(soon(arrived.recv()).await, Some(3));
+    assert_eq!((connections(&one), two.metrics.lane("data").messages_received.value()), (0, 1));
+}
+
+#[tokio::test]
+async fn only_the_connected_process_can_claim_a_slot() {
+    let (one, two) = connected_pair().await;
+    for other in
+        [options(1, &[]), options(3, &[]), Options { secret: b"another".to_vec(), ..options(1, &[]) }]
+    {
+        assert!(claim(&Node::start(other), &two, 0).await.is_none());
+    }
+    assert!(claim(&one, &two, SLOTS as u8).await.is_none());
+    // The claim replaces the node's own connection. The node dials again, and replaces the claim.
+    let mut claimed = claim(&one, &two, 0).await.unwrap();
+    assert!(soon(claimed.read_u8()).await.is_err());
+    until(|| connections(&one) == SLOTS && connections(&two) == SLOTS).await;
+}
+
+#[tokio::test]
+async fn a_malformed_message_ends_all_connections_of_the_lane() {
+    let (one, two) = connected_pair().await;
+    let (_arrived, quic) = (lengths(&two), one.connection(two.id, Lane::Data));
+    assert!(one.net.send_by_tcp(two.id, 0, &u64::MAX));
+    assert!(soon(quic.closed()).await.to_string().contains("failed to decode"));
+    one.net.shutdown().await;
+    until(|| connections(&one) + connections(&two) == 0).await;
+}
