@@ -1,6 +1,6 @@
 //! The CPU and memory use of this process.
 
-use std::{fs::File, os::unix::fs::FileExt, sync::LazyLock};
+use std::{fs::File, os::unix::fs::FileExt, sync::OnceLock};
 
 use rustix::time::{ClockId, clock_gettime};
 
@@ -13,9 +13,12 @@ pub fn cpu_us() -> u64 {
 /// The resident set size of this process, in bytes; `None` without `/proc`.
 pub fn resident_bytes() -> Option<u64> {
     // A node asks at every heartbeat, so the file stays open, and is read with one system call.
-    static STATUS: LazyLock<Option<File>> = LazyLock::new(|| File::open("/proc/self/status").ok());
+    static STATUS: OnceLock<File> = OnceLock::new();
+    if STATUS.get().is_none() {
+        let _ = STATUS.set(File::open("/proc/self/status").ok()?);
+    }
     let mut text = [0; 8 << 10];
-    let length = STATUS.as_ref()?.read_at(&mut text, 0).ok()?;
+    let length = STATUS.get()?.read_at(&mut text, 0).ok()?;
     field(&String::from_utf8_lossy(&text[..length]), "VmRSS:")
 }
 
