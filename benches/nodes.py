@@ -20,10 +20,12 @@ START_SECONDS = 60
 class Cluster:
     """Nodes on loopback. With more than one, a write is refused unless `copies` have it."""
 
-    def __init__(self, binary, nodes, durability, stack, copies=2):
+    def __init__(self, binary, nodes, durability, stack, copies=2, peer_hosts=("127.0.0.1", "127.0.0.1")):
+        """`peer_hosts` are the address at which nodes listen for peers, and the one that they advertise."""
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         free = free_addresses(2 * nodes)
-        addresses, peers = free[:nodes], free[nodes:]
+        addresses = free[:nodes]
+        peers, seeds = ([address.replace("127.0.0.1", host) for address in free[nodes:]] for host in peer_hosts)
         copies = min(nodes, copies)
         environment = os.environ | {
             "EMBERGRID_CLUSTER_SECRET": "a secret of the benches",
@@ -35,7 +37,7 @@ class Cluster:
             command = [binary, "node", "--listen", address, "--peer-listen", peer]
             command += ["--durability", durability, "--data-dir", directory / str(number)]
             if nodes > 1:
-                command += ["--seeds", ",".join(peers), "--expect", str(nodes)]
+                command += ["--seeds", ",".join(seeds), "--peer-advertise", seeds[number], "--expect", str(nodes)]
             log = stack.enter_context((directory / f"{number}.log").open("w"))
             node = stack.enter_context(subprocess.Popen(command, env=environment, stdout=log, stderr=log))
             stack.callback(node.kill)

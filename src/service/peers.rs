@@ -14,9 +14,9 @@ pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Answers the calls of other nodes from now on.
-pub(super) fn serve(Service { grid, limits, scans, traffic, audit_file, .. }: &Service) {
+pub(super) fn serve(Service { grid, limits, scans, traffic, audit_file, throttle, .. }: &Service) {
     let Some(net) = grid.net() else { return };
-    pipeline::serve(grid, net);
+    pipeline::serve(grid, net, throttle);
     query::serve(grid, net, scans);
     size::serve(grid, net);
     comparison::serve(grid, net);

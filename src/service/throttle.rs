@@ -43,6 +43,17 @@ pub(super) type Permit = oneshot::Sender<()>;
 pub(super) type PendingPermit = oneshot::Receiver<Permit>;
 
 impl Throttle {
+    /// Waits for the turn of a bulk write to a map, if a queue on its way is congested.
+    pub(super) async fn admit(
+        self: &Arc<Self>,
+        grid: &Grid,
+        map: &MapView,
+        tenant: Tenant,
+    ) -> Option<Permit> {
+        let queue = grid.congested().filter(|queue| passes(map, *queue))?;
+        self.join(grid, queue, tenant).await.ok()
+    }
+
     /// Joins the line for a congested queue. A task keeps the place, so that the line moves even if the caller is not polled.
     pub(super) fn join(self: &Arc<Self>, grid: &Grid, queue: Queue, tenant: Tenant) -> PendingPermit {
         let (throttle, grid, (admit, pending)) = (self.clone(), grid.clone(), oneshot::channel());

@@ -34,7 +34,7 @@ use embergrid_core::{catalog::supervisor::BytesByOwner, partition::KeyLimit};
 pub const FREE_BYTES: usize = 16 << 10;
 
 /// The unit of fairness within an owner's share: a user, or a pool of instances.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
 pub struct Tenant(u64);
 
 impl Tenant {

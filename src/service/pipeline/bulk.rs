@@ -18,7 +18,7 @@ use crate::{
     idempotency::{IdempotencyKey, KeyedWrite},
     offload::offload,
     service::Service,
-    throttle::{BULK_OPERATIONS, Permit, passes},
+    throttle::{BULK_OPERATIONS, Permit},
 };
 use embergrid_base::{
     row::{EventOrder, LoadPlan, event_order},
@@ -172,8 +172,7 @@ impl Bulk {
         if window.iter().filter(|op| !op.verb.is_read()).count() < BULK_OPERATIONS {
             return None;
         }
-        let queue = grid.congested().filter(|queue| passes(&self.map, *queue))?;
-        throttle.join(grid, queue, self.caller.tenant()).await.ok()
+        throttle.admit(grid, &self.map, self.caller.tenant()).await
     }
 
     async fn execute(&mut self, window: &[BulkOperation]) -> Vec<Result<Done>> {

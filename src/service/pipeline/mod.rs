@@ -81,7 +81,7 @@ impl<S: AnswerSink> Pipeline<S> {
             view: grid.view(),
             primaries: grid.primaries(),
             local: LocalExecutor::open(grid.clone(), caller.tenant()),
-            forwarder: Forwarder::new(grid.clone(), session, answers.needs_rows()),
+            forwarder: Forwarder::new(grid.clone(), session, caller.tenant(), answers.needs_rows()),
             forward_timeout: CALL_TIMEOUT,
             answers,
             grid,

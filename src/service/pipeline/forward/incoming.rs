@@ -1,6 +1,6 @@
 //! Batches that other nodes forward to this one.
 
-use std::{collections::BTreeSet, future::poll_fn};
+use std::{collections::BTreeSet, future::poll_fn, sync::Arc};
 
 use super::{ForwardedBatch, ForwardedReplies, NewerCatalog, REPLY_BYTES};
 use crate::pipeline::{
@@ -8,11 +8,12 @@ use crate::pipeline::{
     local::LocalExecutor,
     operation::{BatchEnv, Operation},
 };
+use crate::throttle::{Permit, Throttle};
 use embergrid_base::types::{Error, MapId, Result};
 use embergrid_client::wire::Elements;
 use embergrid_net::Raw;
 use embergrid_node::{
-    budget::{FREE_BYTES, Owner, Tenant},
+    budget::{FREE_BYTES, Owner},
     runtime::{Grid, Primaries},
 };
 
@@ -20,17 +21,23 @@ use embergrid_node::{
 const OPS: u32 = 3;
 
 /// Executes a batch and returns all replies. Nothing is forwarded a second time.
-pub(super) async fn execute(grid: Grid, batch: ForwardedBatch) -> Result<ForwardedReplies> {
+pub(super) async fn execute(
+    grid: Grid,
+    throttle: &Arc<Throttle>,
+    mut batch: ForwardedBatch,
+) -> Result<ForwardedReplies> {
     let _under_way = grid.delay_goodbye();
     // The sender may know a map that this node has not seen yet.
     let known = batch.catalog;
     grid.adopt(known).await?;
+    let permit = admit(&grid, throttle, &mut batch).await;
     let mut replies = EncodedReplies::with_rows(batch.needs_rows);
-    let mut executor = LocalExecutor::open(grid.clone(), Tenant::ANONYMOUS);
+    let mut executor = LocalExecutor::open(grid.clone(), batch.tenant);
     executor.answer_memory =
-        Some(grid.budget().reservation(Owner::Requests, Tenant::ANONYMOUS).with_allowance(FREE_BYTES));
+        Some(grid.budget().reservation(Owner::Requests, batch.tenant).with_allowance(FREE_BYTES));
     let maps = push_all(&grid, &mut executor, batch, &mut replies)?;
     executor.submit();
+    drop(permit);
     while executor.under_way() > 0 {
         poll_fn(|cx| executor.poll_answers(cx, &mut replies)).await;
     }
@@ -39,6 +46,21 @@ pub(super) async fn execute(grid: Grid, batch: ForwardedBatch) -> Result<Forward
         .then(|| NewerCatalog::of(&view, maps, replies.has_decisions));
     let memory = executor.answer_memory.take().filter(|_| replies.bytes() > FREE_BYTES);
     Ok(ForwardedReplies { catalog, memory, replies: Raw(replies.take(usize::MAX).into_bytes()) })
+}
+
+/// Waits for the turn of a bulk write, if this node is congested. The wait counts against the deadlines of its operations.
+async fn admit(grid: &Grid, throttle: &Arc<Throttle>, batch: &mut ForwardedBatch) -> Option<Permit> {
+    let (view, since_us) = (grid.view(), grid.mono_us());
+    grid.note_client(batch.session);
+    for id in &batch.bulk_maps {
+        if let Some(map) = view.maps.get(id)
+            && let Some(permit) = throttle.admit(grid, map, batch.tenant).await
+        {
+            batch.waited_us = batch.waited_us.saturating_add(grid.mono_us() - since_us);
+            return Some(permit);
+        }
+    }
+    None
 }
 
 /// Decodes the operations in their order. Writes are submitted only after all are decoded, so that a malformed batch

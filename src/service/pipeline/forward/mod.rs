@@ -8,15 +8,18 @@
 mod incoming;
 mod outgoing;
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-use crate::idempotency::KeyedWrite;
+use crate::{idempotency::KeyedWrite, throttle::Throttle};
 use embergrid_base::types::{CatalogVersion, MapId, SchemaId, SessionId};
 use embergrid_core::partition::View;
 use embergrid_net::{Call, Net, Raw};
-use embergrid_node::{budget::Reservation, runtime::Grid};
+use embergrid_node::{
+    budget::{Reservation, Tenant},
+    runtime::Grid,
+};
 
 pub(super) use self::outgoing::Forwarder;
 
@@ -31,6 +34,10 @@ struct ForwardedBatch {
     /// The client's session. Ignored for operations without a request number.
     session: SessionId,
     acknowledged_below: u64,
+    /// The client's user.
+    tenant: Tenant,
+    /// The maps that the batch writes to, if it is a bulk write (rule 12).
+    bulk_maps: BTreeSet<MapId>,
     /// The catalog version that the sender knows.
     catalog: CatalogVersion,
     /// The age of the batch. Deadlines are relative to its creation.
@@ -89,10 +96,10 @@ struct ForwardedReplies {
 }
 
 /// Registers the handler for batches from other nodes.
-pub(crate) fn serve(grid: &Grid, net: &Net) {
-    let grid = grid.downgrade();
+pub(crate) fn serve(grid: &Grid, net: &Net, throttle: &Arc<Throttle>) {
+    let (grid, throttle) = (grid.downgrade(), throttle.clone());
     net.answer(move |_, batch: ForwardedBatch| {
-        let grid = grid.upgrade();
-        async move { incoming::execute(grid?, batch).await }
+        let (grid, throttle) = (grid.upgrade(), throttle.clone());
+        async move { incoming::execute(grid?, &throttle, batch).await }
     });
 }

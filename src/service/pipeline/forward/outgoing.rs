@@ -1,7 +1,7 @@
 //! Forwarder: sends operations to the nodes that lead their partitions.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     future::Future,
     pin::Pin,
     task::{Context, Poll},
@@ -18,11 +18,12 @@ use crate::{
         answer::{Answer, AnswerSink},
         operation::Operation,
     },
+    throttle::BULK_OPERATIONS,
 };
-use embergrid_base::types::{CallError, Class, Error, NodeId, Result, SessionId};
+use embergrid_base::types::{CallError, Class, Error, MapId, NodeId, Result, SessionId};
 use embergrid_client::wire::{Elements, Packed, TAG, v1};
 use embergrid_net::{Call, Raw};
-use embergrid_node::runtime::Grid;
+use embergrid_node::{budget::Tenant, runtime::Grid};
 
 /// The maximum number of concurrent calls to one node. Further operations join the next batch.
 const CALLS_PER_NODE: usize = 4;
@@ -38,6 +39,7 @@ const REPLIES: u32 = 2;
 pub(in crate::pipeline) struct Forwarder {
     grid: Grid,
     session: SessionId,
+    tenant: Tenant,
     needs_rows: bool,
     nodes: BTreeMap<NodeId, Outbox>,
     /// Operations without a reply, including those in queued batches.
@@ -62,6 +64,7 @@ struct PendingBatch {
     since_us: u64,
     ops: Packed<3>,
     keyed: Vec<(u32, KeyedWrite)>,
+    written: BTreeSet<MapId>,
     slots: Vec<usize>,
 }
 
@@ -82,7 +85,14 @@ struct Returned {
 
 impl PendingBatch {
     fn new(number: u64, since_us: u64) -> Self {
-        PendingBatch { number, since_us, ops: Packed::default(), keyed: Vec::new(), slots: Vec::new() }
+        PendingBatch {
+            number,
+            since_us,
+            ops: Packed::default(),
+            keyed: Vec::new(),
+            written: BTreeSet::new(),
+            slots: Vec::new(),
+        }
     }
 
     fn fits(&self, bytes: usize) -> bool {
@@ -91,6 +101,7 @@ impl PendingBatch {
 
     fn push(&mut self, operation: Operation<'_>, slot: usize, now_us: u64) {
         self.slots.push(slot);
+        self.written.extend((!operation.verb.is_read()).then_some(operation.map));
         // Fewer than 2^32 operations are in flight.
         let tag = slot as u32;
         self.keyed.extend(operation.keyed.map(|keyed| (tag, *keyed)));
@@ -123,10 +134,11 @@ impl PendingBatch {
 }
 
 impl Forwarder {
-    pub(in crate::pipeline) fn new(grid: Grid, session: SessionId, needs_rows: bool) -> Self {
+    pub(in crate::pipeline) fn new(grid: Grid, session: SessionId, tenant: Tenant, needs_rows: bool) -> Self {
         Forwarder {
             grid,
             session,
+            tenant,
             needs_rows,
             nodes: BTreeMap::new(),
             under_way: Slab::new(),
@@ -164,12 +176,19 @@ impl Forwarder {
     pub(in crate::pipeline) fn send(&mut self, acknowledged_below: u64, timeout: Duration) {
         for (&node, outbox) in &mut self.nodes {
             while outbox.calls < CALLS_PER_NODE
-                && let Some(PendingBatch { number, since_us, ops, keyed, slots }) = outbox.waiting.pop_front()
+                && let Some(PendingBatch { number, since_us, ops, keyed, written, slots }) =
+                    outbox.waiting.pop_front()
             {
                 outbox.calls += 1;
                 let batch = ForwardedBatch {
                     session: self.session,
                     acknowledged_below,
+                    tenant: self.tenant,
+                    bulk_maps: if self.under_way.len() >= BULK_OPERATIONS {
+                        written
+                    } else {
+                        BTreeSet::new()
+                    },
                     catalog: self.grid.view().version,
                     waited_us: self.grid.mono_us().saturating_sub(since_us),
                     needs_rows: self.needs_rows,
@@ -285,7 +304,7 @@ fn unanswered(node: NodeId, error: Error) -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use embergrid_base::types::{Key, MapId};
+    use embergrid_base::types::Key;
 
     fn operation(tag: u32, deadline_ms: u32) -> Operation<'static> {
         let verb = v1::op::Verb::Get(v1::GetOp::default());
