@@ -37,6 +37,8 @@ from processes import cpu_seconds
 from redis_shards import RedisShards
 
 WARM_UP_RUNS = 2
+#: So many sets fill the retained logs. Until then a node grows, and pays for page faults that it never has again.
+WARM_UP_SETS = 1_200_000
 #: The deadline of a score outlasts the stalls of a virtual machine.
 DEADLINE_MS = 5_000
 REPORTED = {"ops_per_s": "rows a second", "p50_us": "median latency, us"}
@@ -57,6 +59,8 @@ class Load:
     copies: int = 2
     #: Rows a second, whatever the replies do; 0 for callers that wait.
     rate: int = 0
+    #: Whether the sets are measured while the retained logs still grow.
+    is_growing: bool = False
 
 
 LOADS = [
@@ -77,6 +81,7 @@ LOADS = [
     Load("scored, one node, batches of 64", "scored", nodes=1, size=60_000, batch=64),
     Load("scored, two copies, batches of 64", "scored", nodes=3, size=30_000, batch=64),
     Load("HTTP, one scored row a request", "http", nodes=1, size=1),
+    Load("two copies, batches of 16, growing logs", "sets", nodes=3, size=100_000, batch=16, is_growing=True),
 ]
 
 
@@ -91,6 +96,10 @@ class Writer:
         elif load.kind == "scored":
             self.files = itertools.repeat(self.cluster.serve_precomputed(rows=10_000, deadline_ms=DEADLINE_MS))
         self.wrk = Wrk(self.cluster, "payments") if load.kind == "http" else None
+        if load.kind == "sets":
+            keys = max(load.size, 30_000)
+            for _ in range(0, 0 if load.is_growing else WARM_UP_SETS, keys):
+                self.cluster.bench("set", "--batch", 64, "--requests", keys)
         # Afterwards sets replace rows, and cards have window states.
         for _ in range(WARM_UP_RUNS):
             self.run()
