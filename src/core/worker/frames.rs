@@ -18,10 +18,9 @@ const MESSAGE_BYTES: usize = 4 << 20;
 /// A kind of traffic. Each has a connection of its own, so that a copy never delays a commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Traffic {
-    /// The steady flow of writes, which should take the cheapest way: the entries and acknowledgements of links, and the messages
-    /// between partitions.
+    /// The steady flow of writes, which should take the cheapest way: the entries and acknowledgements of links.
     Writes,
-    /// The frames of replication, and the heartbeats of idle links. They must arrive even while [`Traffic::Writes`] stalls.
+    /// Frames, and the heartbeats of idle links. They must arrive even while [`Traffic::Writes`] stalls.
     Replication,
     /// Parts of the copies that fill learners: large, and in no hurry.
     Fill,
@@ -33,7 +32,7 @@ impl Traffic {
     fn of(frame: &Frame) -> Self {
         match frame.body {
             // A backup answers no comparison that a later commit mark has overtaken.
-            Body::Exchange { .. } | Body::Compare { .. } => Traffic::Writes,
+            Body::Compare { .. } => Traffic::Writes,
             Body::Fill { .. } => Traffic::Fill,
             _ => Traffic::Replication,
         }
@@ -75,7 +74,7 @@ impl Worker {
     /// Hands out the messages of a tick. Those between partitions may be for this node. Keep those of one kind of traffic in order.
     /// The caller may drop messages when its queues are full; the cores retransmit.
     pub fn send(&mut self, mut send: impl FnMut(NodeId, Traffic, PeerMessage)) {
-        // The frames of a partition that was just detached continue from its entries in the batches.
+        // Batches first: a frame that overtakes the entries of its partition has them sent again.
         self.send_links(|to, traffic, message| send(to, traffic, PeerMessage::Link(Box::new(message))));
         let from = self.id();
         self.frames

@@ -38,8 +38,9 @@ impl Core {
         for peer in &mut this.primary.peers.all {
             let attachment =
                 Attachment { generation, epoch, primary, backup: peer.replica.join, after: peer.sent };
-            if peer.may_attach(committed, this.env.now.mono_us) && attach(peer.replica.node, attachment) {
-                peer.attach();
+            if peer.may_attach(committed, this.env.now.mono_us) {
+                let node = peer.replica.node;
+                peer.attach(|| attach(node, attachment));
             }
         }
     }

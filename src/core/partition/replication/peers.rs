@@ -58,6 +58,8 @@ enum Carrier {
     /// Frames. `detached_at` is the last entry that the replica acknowledged by link: until that commits, it would hold a commit
     /// mark back.
     Frames { detached_at: Seq },
+    /// Frames, of which no new ones are sent, so that a link can take over. Its `Attach` might overtake those in flight.
+    Draining,
 }
 
 /// The state of a replica, which determines whether commits and leases need it.
@@ -128,17 +130,31 @@ impl Peer {
         (self.is_in_sync() || self.is_eligible) && !self.is_confirmed && seq <= self.acked
     }
 
-    /// Whether a link can take over from the frames: the replica has acknowledged them all, and waits for no other.
+    /// Whether a link can take over from the frames: the replica answers, and waits for no other.
     pub(crate) fn may_attach(&self, committed: Seq, now_us: u64) -> bool {
         matches!(self.carrier, Carrier::Frames { detached_at } if detached_at <= committed)
             && self.is_in_sync()
             && self.is_responsive(now_us)
             && !self.is_probe_due
-            && self.acked == self.sent
     }
 
-    pub(crate) fn attach(&mut self) {
-        self.carrier = Carrier::Link;
+    /// Attaches the replica if no frame is in flight and `attach` succeeds. Frames in flight are drained first.
+    pub(crate) fn attach(&mut self, attach: impl FnOnce() -> bool) {
+        if self.acked < self.sent {
+            self.carrier = Carrier::Draining;
+        } else if attach() {
+            self.carrier = Carrier::Link;
+        }
+    }
+
+    pub(crate) fn is_draining(&self) -> bool {
+        self.carrier == Carrier::Draining
+    }
+
+    fn end_draining(&mut self) {
+        if self.is_draining() {
+            self.carrier = Carrier::Frames { detached_at: Seq(0) };
+        }
     }
 
     pub(crate) fn is_attached(&self) -> bool {
@@ -198,6 +214,7 @@ impl Peer {
         }
         if upto >= self.sent {
             self.waiting_since_us = None;
+            self.end_draining();
         } else if upto > self.acked {
             self.waiting_since_us = Some(now_us);
         }
@@ -215,6 +232,7 @@ impl Peer {
 
     /// Sends the unacknowledged entries again.
     fn rewind(&mut self) {
+        self.end_draining();
         self.sent = self.acked;
         self.is_probe_due = true;
     }

@@ -39,6 +39,7 @@ impl Replication<'_> {
         let (committed, end) = (state.committed().seq, state.end().seq);
         let peer = &mut self.log.peers.all[index];
         while peer.follows()
+            && !peer.is_draining()
             && (peer.is_probe_due || peer.sent < end)
             && peer.sent.0 - peer.acked.0 < if peer.is_probing() { 1 } else { MAX_IN_FLIGHT }
         {

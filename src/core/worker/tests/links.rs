@@ -1,6 +1,6 @@
 //! Two partitions on one link, at sizes that the simulator does not reach.
 
-use std::sync::Arc;
+use std::{collections::VecDeque, sync::Arc};
 
 use embergrid_base::types::{
     Epoch, Generation, Incarnation, JoinId, NodeId, Now, PartitionId, PlacementVersion, codec,
@@ -228,4 +228,23 @@ fn no_damaged_byte_of_a_batch_panics() {
         pair.beat();
     }
     assert!(refused > 0);
+}
+
+#[test]
+fn a_partition_attaches_although_it_is_written_several_times_in_each_round_trip() {
+    let mut pair = Pair::attached();
+    pair.write("lost");
+    pair.end_tick(PRIMARY);
+    let mut in_flight = VecDeque::from([Vec::new(), Vec::new(), Vec::new()]);
+    for _ in 0..40 {
+        pair.write("hot");
+        in_flight.push_back(pair.end_tick(PRIMARY));
+        for message in in_flight.pop_front().unwrap() {
+            pair.handle(BACKUP, Input::Peer(replica(PRIMARY).node, message));
+        }
+        for message in pair.end_tick(BACKUP) {
+            pair.handle(PRIMARY, Input::Peer(replica(BACKUP).node, message));
+        }
+    }
+    assert!(in_flight.iter().all(|messages| matches!(messages[..], [PeerMessage::Link(_)])));
 }
