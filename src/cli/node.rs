@@ -17,7 +17,7 @@ use embergrid_node::runtime::{self, ReplicaCounts};
 use embergrid_server::Server;
 
 /// File descriptors reserved for peers, threads, models and closing connections. The rest are for clients.
-const OWN_FILES: usize = 128;
+const OWN_FILES: usize = 256;
 
 /// Run a node until Ctrl-C or SIGTERM; a second signal stops it immediately.
 ///

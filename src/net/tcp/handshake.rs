@@ -1,7 +1,7 @@
 //! Opens TCP connections. After the TLS handshake, the dialler sends its node id (8 bytes) and the index of a slot (1 byte). The
 //! other end confirms with one byte.
 
-use std::{io, net::SocketAddr, sync::Arc, time::Duration};
+use std::{collections::VecDeque, io, net::SocketAddr, sync::Arc, time::Duration};
 
 use quinn::Connection;
 use rustls::pki_types::ServerName;
@@ -9,7 +9,6 @@ use socket2::{SockRef, TcpKeepalive};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, BufReader},
     net::{TcpListener, TcpSocket, TcpStream},
-    task::JoinSet,
     time::{sleep, timeout},
 };
 use tokio_rustls::TlsStream;
@@ -21,8 +20,8 @@ use crate::{
 };
 use embergrid_types::NodeId;
 
-/// The maximum number of concurrent handshakes, and of the connections that wait for one.
-const MAX_HANDSHAKES: usize = 16;
+/// A handshake is aborted once so many have begun after it. Silent strangers thus hold few sockets, and keep no node out.
+const MAX_HANDSHAKES: usize = 64;
 const BACKLOG: u32 = 1_024;
 /// The delay before the listener tries again after an error.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -66,15 +65,19 @@ pub(super) async fn confirm(stream: &mut Stream) -> io::Result<()> {
 /// Accepts connections and hands them to their slots, until the task is aborted.
 pub(crate) async fn listen(shared: Arc<Shared>) {
     let listener = bind_when_free(shared.local).await;
-    let mut handshakes = JoinSet::new();
+    let mut handshakes = VecDeque::new();
     loop {
-        tokio::select! {
-            accepted = listener.accept(), if handshakes.len() < MAX_HANDSHAKES => match accepted {
-                Ok((socket, _)) => drop(handshakes.spawn(timeout(HANDSHAKE, accept(Arc::clone(&shared), socket)))),
-                Err(_) => sleep(RETRY_DELAY).await,
-            },
-            // A node logs the failures of its own attempts. All others are strangers, such as port scanners.
-            Some(_) = handshakes.join_next() => {}
+        let Ok((socket, _)) = listener.accept().await else {
+            sleep(RETRY_DELAY).await;
+            continue;
+        };
+        let handshake = timeout(HANDSHAKE, accept(Arc::clone(&shared), socket));
+        // A node logs the failures of its own attempts. All others are strangers, such as port scanners.
+        handshakes.extend(shared.spawn(async { drop(handshake.await) }));
+        if handshakes.len() > MAX_HANDSHAKES
+            && let Some(oldest) = handshakes.pop_front()
+        {
+            oldest.abort();
         }
     }
 }

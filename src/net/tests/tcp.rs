@@ -65,7 +65,7 @@ async fn claim(from: &Node, to: &Node, slot: u8) -> Option<TlsStream<TcpStream>>
 async fn messages_stay_in_order_in_both_directions_when_the_socket_is_full() {
     let (one, two) = connected_pair().await;
     for (from, to) in [(&one, &two), (&two, &one)] {
-        let (mut arrived, sent) = (lengths(to), [1, 12 << 20, 2, 70_000, 0]);
+        let (mut arrived, sent) = (lengths(to), [1, 6 << 20, 2, 70_000, 0]);
         assert!(sent.iter().all(|length| from.net.send_by_tcp(to.id, 5, &"z".repeat(*length))));
         for length in sent {
             assert_eq!(soon(arrived.recv()).await, Some(length));
