@@ -9,7 +9,7 @@ use std::{
 
 use parking_lot::Mutex;
 use tokio::{
-    sync::{Mutex as FifoLock, oneshot},
+    sync::{Mutex as FifoLock, Semaphore, oneshot},
     time::timeout,
 };
 
@@ -30,11 +30,26 @@ const MAX_WAIT: Duration = Duration::from_secs(2);
 /// The time for which the line waits for an admitted batch. A session whose client does not read is not polled.
 const MAX_SUBMIT_WAIT: Duration = Duration::from_millis(20);
 
+/// The most forwarded batches that wait. Each holds one of the 256 calls that a peer may make at a time, which Raft needs too.
+const MAX_FORWARDED: usize = 192;
+
 /// The admission of bulk writes to a node.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Throttle {
     workers: Line,
     score_pool: Line,
+    /// The places in the lines for forwarded batches.
+    pub(super) forwarded: Semaphore,
+}
+
+impl Default for Throttle {
+    fn default() -> Self {
+        Throttle {
+            workers: Line::default(),
+            score_pool: Line::default(),
+            forwarded: Semaphore::new(MAX_FORWARDED),
+        }
+    }
 }
 
 /// The permission to submit one batch. Dropping it admits the next.

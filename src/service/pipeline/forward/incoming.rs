@@ -53,6 +53,7 @@ async fn admit(grid: &Grid, throttle: &Arc<Throttle>, batch: &mut ForwardedBatch
     let (view, since_us) = (grid.view(), grid.mono_us());
     grid.note_client(batch.session);
     for id in &batch.bulk_maps {
+        let _place = throttle.forwarded.try_acquire().ok()?;
         if let Some(map) = view.maps.get(id)
             && let Some(permit) = throttle.admit(grid, map, batch.tenant).await
         {

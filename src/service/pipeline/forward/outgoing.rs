@@ -18,7 +18,7 @@ use crate::{
         answer::{Answer, AnswerSink},
         operation::Operation,
     },
-    throttle::BULK_OPERATIONS,
+    throttle::{BULK_IN_FLIGHT, BULK_OPERATIONS},
 };
 use embergrid_base::types::{CallError, Class, Error, MapId, NodeId, Result, SessionId};
 use embergrid_client::wire::{Elements, Packed, TAG, v1};
@@ -49,6 +49,8 @@ pub(in crate::pipeline) struct Forwarder {
     /// Polled by the pipeline's own task, so they progress only while the client reads its replies.
     calls: Vec<Pin<Box<dyn Future<Output = Returned> + Send>>>,
     last_batch: u64,
+    /// The writes that were queued since batches were last sent.
+    new_writes: usize,
 }
 
 /// Batches for one node.
@@ -145,6 +147,7 @@ impl Forwarder {
             bytes: 0,
             calls: Vec::new(),
             last_batch: 0,
+            new_writes: 0,
         }
     }
 
@@ -169,11 +172,14 @@ impl Forwarder {
         let Some(batch) = outbox.waiting.back_mut() else { return };
         let slot = self.under_way.insert(Forwarded { tag, bytes, batch: batch.number });
         self.bytes += bytes;
+        self.new_writes += usize::from(!operation.verb.is_read());
         batch.push(operation, slot, now_us);
     }
 
     /// Sends queued batches, up to the limit of concurrent calls per node.
     pub(in crate::pipeline) fn send(&mut self, acknowledged_below: u64, timeout: Duration) {
+        let is_bulk =
+            std::mem::take(&mut self.new_writes) >= BULK_OPERATIONS || self.under_way.len() >= BULK_IN_FLIGHT;
         for (&node, outbox) in &mut self.nodes {
             while outbox.calls < CALLS_PER_NODE
                 && let Some(PendingBatch { number, since_us, ops, keyed, written, slots }) =
@@ -184,11 +190,7 @@ impl Forwarder {
                     session: self.session,
                     acknowledged_below,
                     tenant: self.tenant,
-                    bulk_maps: if self.under_way.len() >= BULK_OPERATIONS {
-                        written
-                    } else {
-                        BTreeSet::new()
-                    },
+                    bulk_maps: if is_bulk { written } else { BTreeSet::new() },
                     catalog: self.grid.view().version,
                     waited_us: self.grid.mono_us().saturating_sub(since_us),
                     needs_rows: self.needs_rows,
