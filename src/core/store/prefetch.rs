@@ -1,58 +1,78 @@
 //! Software prefetch for a batch of lookups.
 //!
-//! A lookup waits for memory several times: for the slot in the table, for the handle, for the bytes of the row. A
-//! CPU can wait for many addresses at once, but it does not look past the locks and atomic counters between two
-//! operations. So a caller that has many operations prefetches all their rows first: it takes all locks, then reads all
-//! slots, then all rows.
+//! A lookup waits for memory several times: for the table, its shard, the slot, the bytes of the row. A CPU can wait for many
+//! addresses at once, but it does not look past the locks and atomic counters between two operations. So a caller that has many
+//! operations takes each of these steps for all of them (*group prefetching*: Chen, Ailamaki, Gibbons and Mowry, 2004).
 
 use embergrid_base::types::MapId;
 use smallvec::SmallVec;
 
-use super::{
-    KeyHash, Reader, Record,
-    table::{Shard, ShardGuard},
-};
+use super::{Reader, Record, table::Table};
 
 /// The best size of a batch: about as many cache misses as a CPU can have outstanding.
 pub const PREFETCH_BATCH: usize = 16;
+const CACHE_LINE_BYTES: usize = 64;
 
-/// Holds the shard of a row that is being prefetched. Drop it before anything is written.
-pub struct PrefetchGuard<'a> {
-    shard: ShardGuard<'a>,
-    hash: KeyHash,
+/// Asks the CPU to load a value into its cache, and does not wait for that.
+#[inline(always)]
+pub(crate) fn prefetch_value<T>(value: &T) {
+    prefetch_range(std::ptr::from_ref(value).cast(), size_of::<T>());
 }
 
-impl<'a> PrefetchGuard<'a> {
-    pub(super) fn new(shard: ShardGuard<'a>, hash: KeyHash) -> Self {
-        PrefetchGuard { shard, hash }
+/// Asks the CPU to load a range of memory, which need not be valid. Stable Rust has that instruction only for x86.
+#[inline(always)]
+pub(crate) fn prefetch_range(start: *const u8, bytes: usize) {
+    for line in 0..=bytes.div_ceil(CACHE_LINE_BYTES) {
+        let _address = start.wrapping_add(bytes.saturating_sub(1).min(line * CACHE_LINE_BYTES));
+        #[cfg(target_arch = "x86_64")]
+        // SAFETY: every x86-64 has SSE, and a prefetch has no effect that a program can observe, whatever its address.
+        #[allow(unsafe_code)]
+        unsafe {
+            std::arch::x86_64::_mm_prefetch(_address.cast(), std::arch::x86_64::_MM_HINT_T0);
+        }
+    }
+}
+
+/// A row that is about to be looked up.
+#[derive(Clone, Copy)]
+pub(crate) struct Lookup<'a> {
+    table: &'a Table,
+    key: &'a [u8],
+}
+
+impl<'a> Lookup<'a> {
+    #[inline]
+    pub(super) fn new(table: &'a Table, key: &'a [u8]) -> Self {
+        prefetch_value(table);
+        Lookup { table, key }
     }
 
-    /// Prefetches the rows of these guards, a batch at a time.
-    pub(crate) fn load_all(guards: impl Iterator<Item = Self>) {
-        let mut guards = guards.peekable();
-        while guards.peek().is_some() {
-            let batch: SmallVec<[Self; PREFETCH_BATCH]> = guards.by_ref().take(PREFETCH_BATCH).collect();
-            let records: SmallVec<[&Record; PREFETCH_BATCH]> = batch.iter().filter_map(Self::row).collect();
+    /// Prefetches the rows. Those whose shards are locked by a writer are skipped: that costs time and nothing else.
+    pub(crate) fn prefetch_all(lookups: &[Self]) {
+        for batch in lookups.chunks(PREFETCH_BATCH) {
+            let shards = batch.iter().filter_map(|lookup| lookup.table.locate(lookup.key));
+            let shards: SmallVec<[_; PREFETCH_BATCH]> =
+                shards.inspect(|(shard, _)| prefetch_value(*shard)).collect();
+            let locked: SmallVec<[_; PREFETCH_BATCH]> =
+                shards.iter().filter_map(|(shard, hash)| Some((shard.try_read()?, hash.0))).collect();
+            // The first row with the hash is very likely the right one, so keys are not compared.
+            let records: SmallVec<[_; PREFETCH_BATCH]> =
+                locked.iter().filter_map(|(shard, hash)| Some(&shard.get(*hash, |_| true)?.0)).collect();
             Record::prefetch(&records);
         }
     }
-
-    /// The row with this hash. It is very likely the right one, but its key was not compared.
-    fn row(&self) -> Option<&Record> {
-        let shard: &Shard = &self.shard;
-        shard.get(self.hash.0, |_| true).map(|(record, _)| record)
-    }
 }
 
-/// Prefetches rows that are about to be read. Rows whose shards are locked by a writer are skipped: that
-/// costs time and nothing else.
+/// Prefetches rows that are about to be read.
 pub fn prefetch(rows: &[(&Reader, MapId, &[u8])]) {
     for rows in rows.chunks(PREFETCH_BATCH) {
         // Recursive, because two rows may be of one partition.
         let tables: SmallVec<[_; PREFETCH_BATCH]> =
             rows.iter().map(|(reader, ..)| reader.shared.tables.try_read_recursive()).collect();
-        PrefetchGuard::load_all(rows.iter().zip(&tables).filter_map(|((reader, map, key), tables)| {
-            tables.as_ref()?.get(map)?.prefetch(reader.shared.seed.hash(key))
-        }));
+        let lookups = rows
+            .iter()
+            .zip(&tables)
+            .filter_map(|((_, map, key), tables)| Some(Lookup::new(tables.as_ref()?.get(map)?, key)));
+        Lookup::prefetch_all(&lookups.collect::<SmallVec<[_; PREFETCH_BATCH]>>());
     }
 }

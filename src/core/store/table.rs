@@ -9,12 +9,12 @@ use std::sync::{
     atomic::{AtomicU64, Ordering},
 };
 
-use dashmap::{DashMap, RwLock, RwLockReadGuard, SharedValue};
+use dashmap::{DashMap, RwLock, SharedValue};
 use hashbrown::raw::RawTable;
 use smallvec::SmallVec;
 use xxhash_rust::xxh3::{Xxh3DefaultBuilder, xxh3_64_with_seed};
 
-use super::{AffinityIndex, PREFETCH_BATCH, PrefetchGuard, Record, RecordRef, ages::Ages, uses::Uses};
+use super::{AffinityIndex, PREFETCH_BATCH, Record, RecordRef, ages::Ages, uses::Uses};
 use embergrid_base::types::{MapId, affinity_of};
 
 /// The shards of a table. Few, because there is a table for every map and partition.
@@ -31,8 +31,6 @@ const PROBES: usize = 256;
 
 /// The content of a `DashMap` shard, which has a lock of its own.
 pub(super) type Shard = RawTable<(Record, SharedValue<()>)>;
-/// A shard that is locked for reading.
-pub(super) type ShardGuard<'a> = RwLockReadGuard<'a, Shard>;
 
 /// The seed of a partition's tables.
 #[derive(Clone, Copy, Debug)]
@@ -283,9 +281,11 @@ impl Table {
         Some(record)
     }
 
-    /// Locks the key's shard to prefetch the row; none if a writer has it locked.
-    pub(super) fn prefetch(&self, hash: KeyHash) -> Option<PrefetchGuard<'_>> {
-        Some(PrefetchGuard::new(shard(self.records.get()?, hash).try_read()?, hash))
+    /// The shard and the hash of a key; none while the table has never had a row.
+    #[inline]
+    pub(super) fn locate(&self, key: &[u8]) -> Option<(&RwLock<Shard>, KeyHash)> {
+        let hash = self.seed.hash(key);
+        Some((shard(self.records.get()?, hash), hash))
     }
 
     /// The handles of one shard, copied under its lock; none past the last shard.

@@ -2,12 +2,19 @@
 
 use std::sync::Arc;
 
-use super::{KeyHash, PrefetchGuard, Reader, Record, RecordRef, Shared, Tables, lease::Lease, table::Table};
+use super::{
+    KeyHash, Lookup, Reader, Record, RecordRef, Shared, Tables,
+    lease::Lease,
+    prefetch_value,
+    table::{Seed, Table},
+};
 use embergrid_base::types::{Epoch, JoinId, MapId};
 
 /// The only handle that can change a replica's rows. The partition's core owns it.
 pub struct Writer {
     shared: Arc<Shared>,
+    /// A copy of the shared seed, which spares a cache miss.
+    seed: Seed,
     /// The writer's own copy of the shared index, which it can read without the lock.
     tables: Tables,
     /// The bytes of all rows.
@@ -20,6 +27,7 @@ impl Writer {
     pub fn new(join: JoinId, epoch: Epoch, seed: u64) -> Self {
         let mut writer = Writer {
             shared: Arc::new(Shared::new(seed)),
+            seed: Seed(seed),
             tables: Tables::new(),
             bytes: 0,
             lease: Arc::new(Lease::new(join, epoch)),
@@ -59,7 +67,7 @@ impl Writer {
 
     /// The key's hash, for the calls that follow.
     pub fn hash(&self, key: &[u8]) -> KeyHash {
-        self.shared.seed.hash(key)
+        self.seed.hash(key)
     }
 
     /// The committed row under `key`.
@@ -72,9 +80,15 @@ impl Writer {
         self.tables.get(&map)?.read(hash, key)
     }
 
-    /// Prefetches a row that is about to be written; see [`super::prefetch`].
-    pub fn prefetch(&self, map: MapId, hash: KeyHash) -> Option<PrefetchGuard<'_>> {
-        self.tables.get(&map)?.prefetch(hash)
+    /// Names a row for [`Lookup::prefetch_all`].
+    #[inline]
+    pub(crate) fn lookup<'a>(&'a self, map: MapId, key: &'a [u8]) -> Option<Lookup<'a>> {
+        Some(Lookup::new(self.tables.get(&map)?, key))
+    }
+
+    /// Prefetches the lease, which every request checks.
+    pub(crate) fn prefetch_lease(&self) {
+        prefetch_value(&*self.lease);
     }
 
     /// The bytes of a map's rows.
@@ -201,7 +215,7 @@ impl Writer {
     }
 
     fn create(&mut self, maps: &[MapId], is_indexed: bool) {
-        let seed = self.shared.seed;
+        let seed = self.seed;
         for map in maps {
             let table =
                 self.tables.entry(*map).or_insert_with(|| Arc::new(Table::new(seed, *map, is_indexed)));

@@ -7,8 +7,8 @@ use smallvec::SmallVec;
 
 use super::{Effect, LinkMessage, Worker, WorkerId};
 use crate::{
-    partition::{Body, Frame, Input},
-    store::{PREFETCH_BATCH, PrefetchGuard},
+    partition::{Body, Frame, Input, Upcoming},
+    store::PREFETCH_BATCH,
 };
 use embergrid_base::types::{JoinId, NodeId, Now};
 
@@ -101,7 +101,7 @@ impl Worker {
             self.open_link(node, remote);
         }
         while frames.len() > 0 {
-            self.prefetch_frames(&frames.as_slice()[..PREFETCH_BATCH.min(frames.len())]);
+            self.prefetch(frames.as_slice().iter().map(|frame| (frame.partition, Upcoming::Frame(frame))));
             frames.by_ref().take(PREFETCH_BATCH).for_each(|frame| self.handle_frame(now, frame, effects));
         }
     }
@@ -114,17 +114,6 @@ impl Worker {
             _ if frame.to == JoinId::NOBODY => self.answer_survey(&frame),
             _ => self.tell(now, frame.partition, Input::Frame(frame), effects),
         }
-    }
-
-    /// Software prefetch for the records that these frames are about to read.
-    fn prefetch_frames(&self, frames: &[Frame]) {
-        let mut rows = SmallVec::<[_; 4 * PREFETCH_BATCH]>::new();
-        for frame in frames {
-            if let Some(core) = self.core(frame.partition) {
-                core.rows_of_frame(frame, |row| rows.push(row));
-            }
-        }
-        PrefetchGuard::load_all(rows.drain(..));
     }
 }
 

@@ -5,6 +5,8 @@ use std::{
     sync::Arc,
 };
 
+use smallvec::SmallVec;
+
 use super::{
     Effect, Forward, Input, Primaries, Proposed, Refused,
     deadlines::Deadlines,
@@ -20,8 +22,8 @@ use crate::{
     catalog::{Catalog, Configuration},
     expr::StepBudget,
     feed,
-    partition::{self, Account, Core, DiskWrite, Exchange, Frame, Limits, Origin, Request, Timing, View},
-    store::PrefetchGuard,
+    partition::{self, Account, Core, DiskWrite, Exchange, Frame, Limits, Origin, Timing, Upcoming, View},
+    store::PREFETCH_BATCH,
 };
 use embergrid_base::types::{Error, Incarnation, KeyUser, NodeId, Now, PartitionId};
 
@@ -224,10 +226,14 @@ impl Worker {
         self.deadlines.earliest().min(self.links.next_deadline()).min(eviction_us)
     }
 
-    /// Software prefetch for the rows of requests that are about to be handled.
-    pub fn prefetch<'a>(&self, requests: impl Iterator<Item = (PartitionId, &'a Request)>) {
-        let rows = requests.filter_map(|(partition, request)| self.core(partition)?.row_of_request(request));
-        PrefetchGuard::load_all(rows);
+    /// Software prefetch for the first [`PREFETCH_BATCH`] of the steps that partitions are about to take.
+    pub fn prefetch<'a>(&self, steps: impl Iterator<Item = (PartitionId, Upcoming<'a>)>) {
+        let steps =
+            steps.take(PREFETCH_BATCH).filter_map(|(partition, step)| Some((self.core(partition)?, step)));
+        let mut steps: SmallVec<[_; PREFETCH_BATCH]> = steps.collect();
+        if !steps.is_empty() {
+            Core::prefetch(&mut steps);
+        }
     }
 
     /// The bytes of all rows that this worker holds, with those of idempotency keys.

@@ -11,7 +11,7 @@ use crate::{
     partition::{
         Answer, Effect, Entry, Origin,
         int_map::IntMap,
-        replica::tail::{Tail, push_back},
+        replica::tail::{Tail, prefetch_front, push_back},
         write::key_locks::MapKeyHash,
     },
     store::{KeyHash, Record},
@@ -57,6 +57,10 @@ pub(crate) struct PendingCommits {
 impl PendingCommits {
     pub(crate) fn len(&self) -> usize {
         self.entries.len()
+    }
+
+    pub(crate) fn prefetch(&self) {
+        prefetch_front(&self.entries);
     }
 
     /// An entry was added to the tail.

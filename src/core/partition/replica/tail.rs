@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use embergrid_base::types::{Position, Seq};
 
 use super::packed::PackedEntry;
-use crate::partition::Entry;
+use crate::{partition::Entry, store::prefetch_range};
 
 /// Entries that have a seq and are not committed, without gaps. Every replica has them; only the primary
 /// knows which replies wait for them.
@@ -19,6 +19,11 @@ pub(crate) struct Tail {
 impl Tail {
     pub(crate) fn is_empty(&self) -> bool {
         self.entries.is_empty() && self.packed.is_empty()
+    }
+
+    pub(crate) fn prefetch(&self) {
+        prefetch_front(&self.entries);
+        prefetch_front(&self.packed);
     }
 
     /// The position of the last entry.
@@ -76,4 +81,12 @@ pub(crate) fn push_back<T>(queue: &mut VecDeque<T>, item: T) {
         queue.clear();
     }
     queue.push_back(item);
+}
+
+/// Prefetches the first item of such a queue or, if it is empty, the slot that [`push_back`] will fill.
+#[inline]
+pub(crate) fn prefetch_front<T>(queue: &VecDeque<T>) {
+    if queue.capacity() > 0 {
+        prefetch_range(queue.as_slices().0.as_ptr().cast(), size_of::<T>());
+    }
 }

@@ -59,6 +59,14 @@ impl ScoreRequests {
         ticket.epoch == self.epoch && self.in_flight.contains_key(&ticket.nonce)
     }
 
+    /// The operation that waits for a ticket's scores.
+    pub(crate) fn operation_of(&self, ticket: Ticket) -> Option<OpId> {
+        match self.in_flight.get(&ticket.nonce)? {
+            Requester::Operation(id) if ticket.epoch == self.epoch => Some(*id),
+            _ => None,
+        }
+    }
+
     /// The score requests of parked writes.
     pub(crate) fn of_operations(&self) -> impl Iterator<Item = (Ticket, OpId)> {
         self.in_flight.iter().filter_map(|(nonce, requester)| match requester {

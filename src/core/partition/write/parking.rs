@@ -17,10 +17,12 @@ use super::{
     wake::Wake,
 };
 use crate::partition::{
+    Request,
     int_map::IntMap,
     primary::admission::Cost,
     producers::{source::Ingestion, update::Updates},
 };
+use crate::store::prefetch_value;
 
 /// The operations in progress at a primary.
 #[derive(Debug, Default)]
@@ -70,6 +72,15 @@ impl OperationTable {
     /// A parked operation.
     pub(crate) fn operation_mut(&mut self, id: OpId) -> Option<&mut Operation> {
         Some(&mut self.parked.get_mut(&id)?.op)
+    }
+
+    /// Prefetches a parked operation, and returns its request.
+    pub(crate) fn prefetch(&self, id: OpId) -> Option<&Request> {
+        let parked = self.parked.get(&id)?;
+        prefetch_value(parked);
+        prefetch_value(&*parked.op.request);
+        parked.stage.write().inspect(|write| prefetch_value(*write));
+        Some(&parked.op.request)
     }
 
     /// The row of a parked operation; none while it waits for its key or its processor.

@@ -1,11 +1,10 @@
 //! Connects the receivers of a worker's links with its backups.
 
-use embergrid_base::types::{Now, PartitionId, Seq};
-use smallvec::SmallVec;
+use embergrid_base::types::{Now, PartitionId};
 
 use super::message::{Batch, LinkRecord};
 use crate::{
-    store::{PREFETCH_BATCH, PrefetchGuard},
+    partition::Core,
     worker::{Effect, Worker, unit::core_in},
 };
 
@@ -21,7 +20,7 @@ impl Worker {
                 None => return self.links.all[link].receiver.break_off(),
             }
         }
-        self.apply_committed(link, batch.mark, effects);
+        self.commit_each(link, effects, |link| link.receiver.next_committed(batch.mark), Core::apply_upto);
         if batch.stamp_us.is_some() {
             for partition in self.links.all[link].receiver.attached() {
                 if self.with_core(partition, effects, |core, _| core.grant_lease(now)) != Some(true) {
@@ -64,36 +63,5 @@ impl Worker {
             }
             LinkRecord::Detach => _ = self.links.all[link].receiver.detach(partition),
         }
-    }
-
-    /// Applies the entries up to the commit mark. Their rows are prefetched together.
-    fn apply_committed(&mut self, link: usize, mark: u64, effects: &mut Vec<Effect>) {
-        let mut entries = SmallVec::<[(PartitionId, Seq); PREFETCH_BATCH]>::new();
-        loop {
-            while entries.len() < PREFETCH_BATCH
-                && let Some(entry) = self.links.all[link].receiver.next_committed(mark)
-            {
-                entries.push(entry);
-            }
-            match entries.len() {
-                0 => return,
-                1 => {}
-                _ => self.prefetch_entries(&entries),
-            }
-            for &(partition, seq) in &entries {
-                self.with_core(partition, effects, |core, effects| core.apply_upto(seq, effects));
-            }
-            entries.clear();
-        }
-    }
-
-    fn prefetch_entries(&self, entries: &[(PartitionId, Seq)]) {
-        let mut rows = SmallVec::<[_; 4 * PREFETCH_BATCH]>::new();
-        for &(partition, seq) in entries {
-            if let Some(core) = self.core(partition) {
-                core.rows_of_entry(seq, |row| rows.push(row));
-            }
-        }
-        PrefetchGuard::load_all(rows.drain(..));
     }
 }

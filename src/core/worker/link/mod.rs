@@ -15,12 +15,19 @@ mod queue;
 mod receiver;
 mod sender;
 
+use std::iter;
+
 use embergrid_base::{
     mutant::Mutant,
-    types::{NodeId, Now, PartitionId},
+    types::{NodeId, Now, PartitionId, Seq},
 };
+use smallvec::SmallVec;
 
 use super::{Effect, Traffic, Worker};
+use crate::{
+    partition::{self, Core, Upcoming},
+    store::PREFETCH_BATCH,
+};
 use message::StreamId;
 pub use message::{LinkMessage, LinkSummary, WorkerId};
 use receiver::Receiver;
@@ -133,6 +140,28 @@ impl Worker {
             let receiver = &mut self.links.all[link].receiver;
             if receiver.detach(partition) && !Mutant::LeasesDetached.is_on() {
                 receiver.refuse(partition);
+            }
+        }
+    }
+
+    /// Takes the entries that `next` yields through their commit. They are prefetched in groups.
+    #[inline]
+    fn commit_each(
+        &mut self,
+        link: usize,
+        effects: &mut Vec<Effect>,
+        mut next: impl FnMut(&mut Link) -> Option<(PartitionId, Seq)>,
+        commit: impl Fn(&mut Core, Seq, &mut Vec<partition::Effect>),
+    ) {
+        loop {
+            let entries: SmallVec<[_; PREFETCH_BATCH]> =
+                iter::from_fn(|| next(&mut self.links.all[link])).take(PREFETCH_BATCH).collect();
+            self.prefetch(entries.iter().map(|&(partition, seq)| (partition, Upcoming::Commit(seq))));
+            for &(partition, seq) in &entries {
+                self.with_core(partition, effects, |core, effects| commit(core, seq, effects));
+            }
+            if entries.len() < PREFETCH_BATCH {
+                return;
             }
         }
     }

@@ -67,9 +67,8 @@ impl Worker {
 
     fn commit_acknowledged(&mut self, now: Now, link: usize, upto: u64, effects: &mut Vec<Effect>) {
         let node = self.links.all[link].node;
-        while let Some((partition, seq)) = self.links.all[link].sender.next_acknowledged(upto, now.mono_us) {
-            self.with_core(partition, effects, |core, effects| core.acknowledge(now, node, seq, effects));
-        }
+        let next = |link: &mut Link| link.sender.next_acknowledged(upto, now.mono_us);
+        self.commit_each(link, effects, next, |core, seq, effects| core.acknowledge(now, node, seq, effects));
     }
 
     /// Advances the commit mark, gives up a stream that has stalled, and stamps the batch if that is due.

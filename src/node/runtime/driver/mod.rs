@@ -21,7 +21,7 @@ use super::{
 use embergrid_base::types::{CatalogVersion, Error, MapId, Now, PartitionId, Timestamp};
 use embergrid_core::{
     feed,
-    partition::{Account, Served, Ticket},
+    partition::{Account, Served, Ticket, Upcoming},
     store::PREFETCH_BATCH,
     worker::{Effect, Forward, Input, RecentWrites, Traffic, Worker},
 };
@@ -161,7 +161,9 @@ impl Driver {
     /// Prefetches the rows that the requests among the messages will access.
     fn prefetch(&self, messages: &[Message]) {
         self.worker.prefetch(messages.iter().filter_map(|message| match message {
-            Message::Input(Input::Request(partition, request)) => Some((*partition, &**request)),
+            Message::Input(Input::Request(partition, request)) => {
+                Some((*partition, Upcoming::Request(request)))
+            }
             _ => None,
         }));
     }

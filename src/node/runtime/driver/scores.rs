@@ -11,7 +11,8 @@ use crate::{
 use embergrid_base::types::{Error, Now, PartitionId, Result};
 use embergrid_core::{
     binding::{Compiled, Scores},
-    partition::ScoreTask,
+    partition::{ScoreTask, Upcoming},
+    store::PREFETCH_BATCH,
     worker::{Input, Worker},
 };
 use embergrid_engine::Backend;
@@ -188,9 +189,14 @@ impl Driver {
     }
 
     fn hand_back(&mut self, shared: &Arc<Shared>, now: Now, scores: Vec<(Tag, Result<Scores>)>) {
-        for (((partition, ticket), drawn), result) in scores {
-            Drawn::complete(drawn, result.as_ref().ok());
-            self.handle_input(shared, now, Input::Scored(partition, ticket, result));
+        let mut scores = scores.into_iter();
+        while scores.len() > 0 {
+            let rows = scores.as_slice().iter().map(|((row, _), _)| *row);
+            self.worker.prefetch(rows.map(|(partition, ticket)| (partition, Upcoming::Scores(ticket))));
+            for (((partition, ticket), drawn), result) in scores.by_ref().take(PREFETCH_BATCH) {
+                Drawn::complete(drawn, result.as_ref().ok());
+                self.handle_input(shared, now, Input::Scored(partition, ticket, result));
+            }
         }
     }
 }

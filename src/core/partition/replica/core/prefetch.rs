@@ -1,52 +1,119 @@
-//! Prefetches the rows that inputs are about to touch: see [`crate::store::prefetch`].
+//! Prefetches the memory that inputs are about to touch: see [`crate::store::prefetch`].
+//!
+//! A tick has few writes for each of many partitions, so the end of a replica's log and its sessions are as cold as its rows.
+//! Prefetching the replica itself costs more time than it saves.
 
-use embergrid_base::types::{MapId, Seq};
+use embergrid_base::types::{MapId, Seq, SessionId};
+use smallvec::SmallVec;
 
 use super::Core;
 use crate::{
-    partition::{Body, Delivery, Exchange, Frame, OutboxEvent, Request},
-    store::{PREFETCH_BATCH, PrefetchGuard},
+    partition::{Body, Change, Delivery, Exchange, Frame, OutboxEvent, Request, Ticket, replication::Role},
+    store::{Lookup, PREFETCH_BATCH, prefetch_value},
 };
 
+/// A step that a replica is about to take.
+#[derive(Clone, Copy)]
+pub enum Upcoming<'a> {
+    /// A client's write.
+    Request(&'a Request),
+    /// The scores for a ticket.
+    Scores(Ticket),
+    /// The entry at a seq is applied.
+    Commit(Seq),
+    /// A frame from another replica or partition.
+    Frame(&'a Frame),
+}
+
 impl Core {
-    /// The row that a request names.
-    pub(crate) fn row_of_request(&self, request: &Request) -> Option<PrefetchGuard<'_>> {
-        self.row_of_key(request.map, request.key.packed())
+    /// Prefetches for a batch of steps. Each loop follows the pointers that an earlier one has loaded.
+    pub(crate) fn prefetch<'a>(steps: &mut [(&'a Core, Upcoming<'a>)]) {
+        steps.iter().for_each(|(core, step)| core.prefetch_parts(*step));
+        for (core, step) in &mut *steps {
+            *step = core.prefetch_primary(*step).map_or(*step, Upcoming::Request);
+        }
+        let mut rows = SmallVec::<[_; 2 * PREFETCH_BATCH]>::new();
+        let mut sessions = SmallVec::<[_; PREFETCH_BATCH]>::new();
+        for &mut (core, step) in steps {
+            let add = |table, key| {
+                if let Some(row) = core.state.store.lookup(table, key) {
+                    rows.push(row)
+                }
+            };
+            if let Some(session) = core.visit_keys(step, add) {
+                sessions.push((&core.state.sessions, session));
+            }
+        }
+        sessions.iter().for_each(|(sessions, id)| sessions.prefetch(*id));
+        Lookup::prefetch_all(&rows);
     }
 
-    /// Visits the first records that an entry from a link replaces.
-    pub(crate) fn rows_of_entry<'a>(&'a self, seq: Seq, mut visit: impl FnMut(PrefetchGuard<'a>)) {
-        let packed = &self.state.tail.packed;
-        let index = packed.front().and_then(|first| seq.0.checked_sub(first.position().seq.0));
-        if let Some(entry) = index.and_then(|index| packed.get(index as usize)) {
-            entry.view().visit_keys(PREFETCH_BATCH, |table, key| {
-                self.row_of_key(table, key).into_iter().for_each(&mut visit)
-            });
+    fn prefetch_parts(&self, step: Upcoming<'_>) {
+        prefetch_value(&self.env.configuration.epoch);
+        self.state.tail.prefetch();
+        if !matches!(step, Upcoming::Frame(_)) {
+            self.state.log.prefetch_end();
+        }
+        if matches!(step, Upcoming::Request(_)) {
+            self.state.store.prefetch_lease();
         }
     }
 
-    /// Visits the first records that a frame from another partition reads.
-    pub(crate) fn rows_of_frame<'a>(&'a self, frame: &Frame, mut visit: impl FnMut(PrefetchGuard<'a>)) {
-        let mut add =
-            |(table, key): (MapId, &[u8])| self.row_of_key(table, key).into_iter().for_each(&mut visit);
-        match &frame.body {
-            Body::Exchange { message: Exchange::Read(read), .. } => {
+    /// Returns the request that waits for a step's scores.
+    fn prefetch_primary(&self, step: Upcoming<'_>) -> Option<&Request> {
+        let Role::Primary(primary) = &self.role else { return None };
+        primary.head.pending.prefetch();
+        let Upcoming::Scores(ticket) = step else { return None };
+        primary.operations.prefetch(primary.score_requests.operation_of(ticket)?)
+    }
+
+    /// Visits the tables and keys of the first records that a step touches. Returns its session.
+    fn visit_keys<'a>(
+        &'a self,
+        step: Upcoming<'a>,
+        mut visit: impl FnMut(MapId, &'a [u8]),
+    ) -> Option<SessionId> {
+        match step {
+            Upcoming::Request(request) => {
+                visit(request.map, request.key.packed());
+                Some(request.id?.session)
+            }
+            Upcoming::Commit(seq) => self.visit_entry(seq, visit),
+            Upcoming::Frame(Frame { body: Body::Exchange { message, .. }, .. }) => {
+                self.visit_exchange(message, visit);
+                None
+            }
+            Upcoming::Frame(_) | Upcoming::Scores(_) => None,
+        }
+    }
+
+    fn visit_entry<'a>(&'a self, seq: Seq, mut visit: impl FnMut(MapId, &'a [u8])) -> Option<SessionId> {
+        let tail = &self.state.tail;
+        let Some(entry) = tail.at(seq) else {
+            let index = seq.0.checked_sub(tail.packed.front()?.position().seq.0)?;
+            return tail.packed.get(index as usize)?.view().visit_keys(PREFETCH_BATCH, visit);
+        };
+        if let Some(Change::Put { map, new, .. }) = entry.changes.first() {
+            visit(*map, new.key());
+        }
+        Some(entry.answered.as_ref()?.id.session)
+    }
+
+    fn visit_exchange<'a>(&self, message: &'a Exchange, mut visit: impl FnMut(MapId, &'a [u8])) {
+        match message {
+            Exchange::Read(read) => {
                 let enricher = self.view().maps.get(&read.map).and_then(|map| map.enricher.as_ref());
                 if let Some(section) = enricher.and_then(|enricher| enricher.section(read.id.section)) {
-                    add((section.table(), read.key.packed()));
+                    visit(section.table(), read.key.packed());
                 }
             }
-            Body::Exchange { message: Exchange::Deliver(Delivery { map, events, .. }), .. } => {
-                let events = events.iter().take(PREFETCH_BATCH).filter_map(OutboxEvent::parts);
-                events
-                    .map(|(section, entity, _)| (map.section(section).window_states(), entity))
-                    .for_each(add);
+            Exchange::Deliver(Delivery { map, events, .. }) => {
+                for (section, entity, _) in events.iter().take(PREFETCH_BATCH).filter_map(OutboxEvent::parts)
+                {
+                    visit(map.section(section).window_states(), entity);
+                }
             }
             _ => {}
         }
-    }
-
-    fn row_of_key(&self, map: MapId, key: &[u8]) -> Option<PrefetchGuard<'_>> {
-        self.state.store.prefetch(map, self.state.store.hash(key))
     }
 }

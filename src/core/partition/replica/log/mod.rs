@@ -168,6 +168,10 @@ impl Log {
             .map_or(since, |oldest| oldest.time)
     }
 
+    pub(crate) fn prefetch_end(&self) {
+        self.open.prefetch_end();
+    }
+
     /// Appends an entry. Call [`Log::trim`] before the next one.
     pub(crate) fn push(&mut self, entry: &Entry) {
         self.catalog = entry.view;

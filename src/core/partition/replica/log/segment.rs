@@ -6,6 +6,7 @@ use crate::partition::{
     Entry,
     replica::packed::{EntryRef, Handle, MAX_INLINE_BYTES, Packer},
 };
+use crate::store::prefetch_range;
 
 /// The size of a segment in a log that is long enough.
 pub(super) const SEGMENT_BYTES: usize = 16 << 10;
@@ -62,6 +63,12 @@ impl Segment {
         self.starts.push(u16::try_from(start).expect("a full segment is sealed"));
         self.bytes.extend_from_slice(bytes);
         self.last = position;
+    }
+
+    /// Prefetches the space of the next entry. A recycled segment has long left the cache.
+    pub(super) fn prefetch_end(&self) {
+        prefetch_range(self.bytes.as_ptr_range().end, ENTRY_BYTES);
+        prefetch_range(self.starts.as_ptr_range().end.cast(), 0);
     }
 
     /// Continues the last entry.

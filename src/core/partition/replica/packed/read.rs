@@ -103,18 +103,25 @@ impl<'a> EntryRef<'a> {
         })
     }
 
-    /// Visits the table and the key of the first `max` records that the entry changes, as far as they are cheap to find.
-    pub(crate) fn visit_keys(mut self, max: usize, mut visit: impl FnMut(MapId, &'a [u8])) -> Option<()> {
+    /// Visits the table and the key of the first `max` records that the entry changes, as far as they are cheap to find. If those were
+    /// all, returns the session that the entry answers.
+    pub(crate) fn visit_keys(
+        mut self,
+        max: usize,
+        mut visit: impl FnMut(MapId, &'a [u8]),
+    ) -> Option<SessionId> {
         self.take_position()?;
-        for _ in 0..self.number()?.min(max as u64) {
-            let (kind, map) = (self.byte().filter(|kind| *kind != kind::OTHER)?, self.map()?);
+        for index in 0..self.number()? {
+            let (kind, map) =
+                (self.byte().filter(|kind| *kind != kind::OTHER && index < max as u64)?, self.map()?);
             let table = if matches!(kind, kind::EVENT | kind::EVENTS) { map.window_states() } else { map };
             visit(table, RecordRef::key_in(self.inline_row()?)?);
             if matches!(kind, kind::PUT | kind::SCORED | kind::TTL) {
                 self.inline_row()?;
             }
         }
-        Some(())
+        self.time_view_and_flags().filter(|(.., flags)| flags & flag::ANSWERED != 0)?;
+        self.number().map(SessionId)
     }
 
     #[inline(always)]

@@ -26,6 +26,7 @@ use serde::{Deserialize, Serialize};
 
 use self::keys::Keys;
 use crate::partition::{Answer, Answered, Limits, int_map::IntMap, write::key_locks::OpId};
+use crate::store::{prefetch_range, prefetch_value};
 
 pub(crate) use copy::Cursor;
 pub use copy::SessionCopy;
@@ -146,6 +147,17 @@ impl Sessions {
 
     fn records_of(&mut self, id: SessionId) -> &mut Records {
         if id.is_keyed() { &mut self.keys.records } else { &mut self.open }
+    }
+
+    /// Prefetches the answers of a session that its next request will drop, and the place of that one's.
+    pub(crate) fn prefetch(&self, id: SessionId) {
+        if let Some(session) = self.get(id) {
+            prefetch_value(session);
+            if let Some((oldest, newest)) = session.answers.front().zip(session.answers.back()) {
+                prefetch_value(oldest);
+                prefetch_range(std::ptr::from_ref(newest).cast(), 2 * size_of::<KeptAnswer>());
+            }
+        }
     }
 
     /// The progress of a request.
