@@ -1,6 +1,6 @@
 """Replicated sets between nodes that lose and delay their packets, of UDP and TCP alike. It fails if a replica is removed or a write fails.
 
-    unshare --net python3 benches/lossy.py target/release/embergrid [--loss 0.01] [--delay-ms 1] [--seconds 30]
+    unshare --net python3 benches/lossy.py target/release/embergrid [--loss 0.01] [--delay-ms 1]
 
 It needs Linux, `ip`, and the right to create a network namespace. It needs no netem: the nodes advertise an address behind a TUN device,
 where a thread returns each packet with its addresses swapped.
@@ -24,8 +24,8 @@ from nodes import Cluster
 
 NEAR, FAR = "10.177.78.1", "10.177.78.2"
 TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x400454CA, 0x1, 0x1000
-#: Lone packets are the hardest case for TCP, which needs later ones to notice a loss.
-LOADS = [("one caller", 1, 1), ("50 callers", 50, 1), ("50 callers, batches of 16", 50, 16)]
+#: Name, callers, batch, sets. Lone packets are the hardest case for TCP, which needs later ones to notice a loss.
+LOADS = [("one caller", 1, 1, 5_000), ("50 callers", 50, 1, 200_000), ("50 callers, batches of 16", 50, 16, 600_000)]
 
 
 def open_device():
@@ -50,7 +50,7 @@ def reflect(device, loss, delay_s):
 
 def epochs(cluster):
     """Every removal of a replica begins an epoch."""
-    return sum(partition["epoch"] for partition in json.loads(cluster.run("cluster", "status", "--partitions"))["partitions"]["all"])
+    return sum(partition["epoch"] for partition in json.loads(cluster.run("cluster", "status", "--partitions"))["partitions"]["each"])
 
 
 def main():
@@ -58,15 +58,14 @@ def main():
     parser.add_argument("binary")
     parser.add_argument("--loss", type=float, default=0.01, help="the share of packets that is lost")
     parser.add_argument("--delay-ms", type=float, default=1, help="in each direction")
-    parser.add_argument("--seconds", type=int, default=30, help="for each load")
     arguments = parser.parse_args()
     threading.Thread(target=reflect, args=(open_device(), arguments.loss, arguments.delay_ms / 1_000), daemon=True).start()
     with contextlib.ExitStack() as stack:
         cluster, faults = Cluster(arguments.binary, 3, "off", stack, peer_hosts=(NEAR, FAR)), 0
-        for name, callers, batch in LOADS:
+        for name, callers, batch, sets in LOADS:
             before = epochs(cluster)
-            report = cluster.bench("set", "--callers", callers, "--batch", batch, "--seconds", arguments.seconds)
-            figures = {key: report[key] for key in ["ops_per_s", "p50_us", "p99_us", "max_us", "errors"]} | {"new_epochs": epochs(cluster) - before}
+            report = cluster.bench("set", "--callers", callers, "--batch", batch, "--requests", sets)
+            figures = {key: report[key] for key in ["ops_per_s", "p50_us", "p99_us", "p999_us", "errors"]} | {"new_epochs": epochs(cluster) - before}
             print(f"{name}:", json.dumps(figures), flush=True)
             faults += figures["errors"] + figures["new_epochs"]
     sys.exit("writes have failed, or replicas were removed" if faults else 0)
