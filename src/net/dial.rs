@@ -214,7 +214,9 @@ impl Shared {
 
 /// Applies the handshake timeout.
 async fn in_time<T>(handshake: impl Future<Output = Result<T, Refusal>>) -> Result<T, Refusal> {
-    timeout(HANDSHAKE, handshake).await.unwrap_or_else(|_| Err(Refusal::unreachable("no answer")))
+    timeout(HANDSHAKE, handshake).await.unwrap_or_else(|_| {
+        Err(Refusal::unreachable("no answer by UDP: the node is down, or a firewall drops its peer port"))
+    })
 }
 
 /// Closes a connection. If the peer has closed it first, returns the peer's reason, which is more informative

@@ -151,6 +151,12 @@ impl From<ConnectionError> for Refusal {
         match &error {
             ConnectionError::TransportError(fault) if fault.code == unknown => wrong_secret(),
             ConnectionError::ConnectionClosed(close) if close.error_code == unknown => wrong_secret(),
+            // QUIC hides the reason of a close during the handshake. A node abandons an attempt when it begins a newer one.
+            ConnectionError::ConnectionClosed(close)
+                if close.error_code == TransportErrorCode::APPLICATION_ERROR =>
+            {
+                Refusal::unreachable("the peer has abandoned the handshake")
+            }
             ConnectionError::ApplicationClosed(close) => {
                 let sent = usize::try_from(close.error_code.into_inner()).unwrap_or(usize::MAX);
                 let reason = Reason::SENT.get(sent).copied().unwrap_or(Reason::Protocol);

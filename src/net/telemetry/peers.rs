@@ -60,7 +60,7 @@ impl Peers {
             ),
             connections: Family::new(
                 "embergrid_peer_connections",
-                "Connections to other nodes.",
+                "Connections to other nodes, by `lane`. For each peer there is one of `control`, `data` and `bulk` (QUIC), and four of `tcp`.",
                 LANE,
                 Gauge::default,
             ),
