@@ -425,3 +425,18 @@ tests:
             exp_annotations:
               summary: the connector in has missed changes
               description: It fell behind the retained log, and writes a snapshot instead. Raise `storage.retain` and `storage.retain_bytes`.
+
+  - name: a firewall lets only UDP through to one peer
+    interval: 15s
+    input_series:
+      - { series: 'embergrid_peer_connections{job="grid", instance="a", lane="data"}', values: 2x60 }
+      - { series: 'embergrid_peer_connections{job="grid", instance="a", lane="tcp"}', values: 8x30 4x30 }
+    alert_rule_test:
+      - { eval_time: 7m, alertname: EmbergridPeerPortClosedForTcp, exp_alerts: [] }
+      - eval_time: 14m
+        alertname: EmbergridPeerPortClosedForTcp
+        exp_alerts:
+          - exp_labels: { job: grid, instance: a, severity: warning }
+            exp_annotations:
+              summary: a lacks TCP connections to its peers
+              description: Replication falls back to QUIC, and takes more CPU time. Open the peer port for TCP as well as UDP.

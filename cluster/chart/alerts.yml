@@ -31,6 +31,14 @@ groups:
           description: >-
             They are served, but the next failure may lose rows. A node is missing, or none has capacity for another copy.
 
+      - alert: EmbergridPeerPortClosedForTcp
+        expr: embergrid_peer_connections{lane="tcp"} < ignoring (lane) 4 * embergrid_peer_connections{lane="data"}
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} lacks TCP connections to its peers"
+          description: Replication falls back to QUIC, and takes more CPU time. Open the peer port for TCP as well as UDP.
+
       - alert: EmbergridNodeDown
         expr: min by (job, node, name) (embergrid_node_up) == 0
         for: 1m
