@@ -27,22 +27,23 @@ pub(crate) struct Attachment {
 
 /// The primary's side.
 impl Core {
-    /// Offers `attach` each backup that a link can take over. It returns whether one has.
-    pub(crate) fn attach(&mut self, mut attach: impl FnMut(NodeId, Attachment) -> bool) {
-        let Some(this) = self.primary().filter(|this| this.is_serving()) else { return };
+    /// Attaches the next backup that is ready, on a node for which `find_link` has a link.
+    pub(crate) fn attach_next<L>(
+        &mut self,
+        find_link: impl Fn(NodeId) -> Option<L>,
+    ) -> Option<(L, Attachment)> {
+        let this = self.primary().filter(|this| this.is_serving())?;
         let Configuration { generation, epoch, primary, successor: None, .. } = *this.env.configuration
         else {
-            return;
+            return None;
         };
-        let committed = this.state.committed().seq;
-        for peer in &mut this.primary.peers.all {
+        let (committed, now_us) = (this.state.committed().seq, this.env.now.mono_us);
+        this.primary.peers.all.iter_mut().filter(|peer| peer.may_attach(committed, now_us)).find_map(|peer| {
+            let link = find_link(peer.replica.node)?;
             let attachment =
                 Attachment { generation, epoch, primary, backup: peer.replica.join, after: peer.sent };
-            if peer.may_attach(committed, this.env.now.mono_us) {
-                let node = peer.replica.node;
-                peer.attach(|| attach(node, attachment));
-            }
-        }
+            peer.attach().then_some((link, attachment))
+        })
     }
 
     /// Returns the backup on a node to frames, from the next flush on.

@@ -138,13 +138,10 @@ impl Peer {
             && !self.is_probe_due
     }
 
-    /// Attaches the replica if no frame is in flight and `attach` succeeds. Frames in flight are drained first.
-    pub(crate) fn attach(&mut self, attach: impl FnOnce() -> bool) {
-        if self.acked < self.sent {
-            self.carrier = Carrier::Draining;
-        } else if attach() {
-            self.carrier = Carrier::Link;
-        }
+    /// Attaches the replica, and returns true, if no frame is in flight. Otherwise the frames are drained first.
+    pub(crate) fn attach(&mut self) -> bool {
+        self.carrier = if self.acked < self.sent { Carrier::Draining } else { Carrier::Link };
+        self.is_attached()
     }
 
     pub(crate) fn is_draining(&self) -> bool {

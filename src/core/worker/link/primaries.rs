@@ -15,10 +15,11 @@ impl Worker {
     pub(in crate::worker) fn attach(&mut self, now: Now, unit: usize) {
         let (links, unit) = (&mut self.links, &mut self.units[unit]);
         let Some(replica) = &mut unit.replica else { return };
-        replica.core.attach(|node, attachment| {
-            let link = links.position(node, unit.partition);
-            link.is_some_and(|link| links.all[link].sender.attach(unit.partition, attachment, now.mono_us))
-        });
+        while let Some((link, attachment)) = replica.core.attach_next(|node| {
+            links.position(node, unit.partition).filter(|link| links.all[*link].sender.may_attach())
+        }) {
+            links.all[link].sender.attach(unit.partition, attachment, now.mono_us);
+        }
     }
 
     /// Appends the new entries of a partition to its links, and detaches it from those that are full.

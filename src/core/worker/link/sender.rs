@@ -90,11 +90,12 @@ impl Sender {
         self.attached.keys().copied().collect()
     }
 
-    /// Attaches a partition, unless the window is half full. Returns whether it did.
-    pub(super) fn attach(&mut self, partition: PartitionId, attachment: Attachment, now_us: u64) -> bool {
-        if self.sent_bytes >= WINDOW_BYTES / 2 {
-            return false;
-        }
+    /// Whether the window is less than half full.
+    pub(super) fn may_attach(&self) -> bool {
+        self.sent_bytes < WINDOW_BYTES / 2
+    }
+
+    pub(super) fn attach(&mut self, partition: PartitionId, attachment: Attachment, now_us: u64) {
         if !self.is_in_use() {
             (self.next_stamp_us, self.unechoed_us) = (self.timing.next_beacon_us(now_us), None);
         }
@@ -107,7 +108,6 @@ impl Sender {
             bytes: 0,
             since_us: now_us,
         });
-        true
     }
 
     /// Detaches a partition and forgets its entries. Returns whether it was attached.
