@@ -7,7 +7,7 @@ use quinn::Connection;
 use tokio::{
     io::{WriteHalf, split},
     sync::Notify,
-    time::{Instant, sleep, timeout},
+    time::{Instant, timeout},
 };
 
 use super::handshake::{self, Stream};
@@ -89,7 +89,7 @@ impl Slot {
                 );
                 receiver.shared.not_connected(who, &Refusal::unreachable(text));
             }
-            sleep(backoff.next_delay(fastrand::u64(..))).await;
+            tokio::time::sleep(backoff.next_delay(fastrand::u64(..))).await;
         }
     }
 

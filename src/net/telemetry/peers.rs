@@ -30,7 +30,7 @@ pub struct LaneMetrics {
     pub messages_received: Arc<Counter>,
     /// Their bytes.
     pub bytes_received: Arc<Counter>,
-    /// One-way messages that were dropped: the outbox was full, there was no connection, or they were too
+    /// One-way messages that were dropped: the send buffer was full, there was no connection, or they were too
     /// long.
     pub dropped: Arc<Counter>,
     /// Connections on which this node sends.
@@ -55,7 +55,7 @@ impl Peers {
             ),
             dropped: family(
                 "embergrid_peer_messages_dropped_total",
-                "One-way messages dropped because the outbox was full or there was no connection. Senders \
+                "One-way messages dropped because the send buffer was full or there was no connection. Senders \
                  retransmit them.",
             ),
             connections: Family::new(

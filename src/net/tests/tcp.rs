@@ -103,7 +103,8 @@ async fn a_malformed_message_ends_all_connections_of_the_lane() {
     let (one, two) = connected_pair().await;
     let (_arrived, quic) = (lengths(&two), one.connection(two.id, Lane::Data));
     assert!(one.net.send_by_tcp(two.id, 0, &u64::MAX));
-    assert!(soon(quic.closed()).await.to_string().contains("failed to decode"));
+    soon(quic.closed()).await;
+    two.refuses("protocol", 1).await;
     one.net.shutdown().await;
     until(|| connections(&one) + connections(&two) == 0).await;
 }
