@@ -62,6 +62,8 @@ pub enum Effect {
     Served(Served),
     /// Count a fill of a replica on this node that begins.
     Fill(FillKind),
+    /// Count a stream that was given up because its other end was silent.
+    LinkTimeout,
 }
 
 /// A request that waited while its primary handed over its role (protocol rule 18). It is not resolved yet, and it

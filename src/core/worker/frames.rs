@@ -28,15 +28,6 @@ pub enum Traffic {
 
 impl Traffic {
     const ALL: [Traffic; 3] = [Traffic::Writes, Traffic::Replication, Traffic::Fill];
-
-    fn of(frame: &Frame) -> Self {
-        match frame.body {
-            // A backup answers no comparison that a later commit mark has overtaken.
-            Body::Compare { .. } => Traffic::Writes,
-            Body::Fill { .. } => Traffic::Fill,
-            _ => Traffic::Replication,
-        }
-    }
 }
 
 /// A message from a worker to another node.
@@ -131,11 +122,15 @@ struct ToNode {
 
 impl Frames {
     pub(super) fn push(&mut self, node: NodeId, frame: Frame) {
+        self.push_as(Traffic::Replication, node, frame);
+    }
+
+    pub(super) fn push_as(&mut self, traffic: Traffic, node: NodeId, frame: Frame) {
         let at = self.nodes.iter().position(|to| to.node == node).unwrap_or_else(|| {
             self.nodes.push(ToNode { node, by_traffic: Default::default() });
             self.nodes.len() - 1
         });
-        self.nodes[at].by_traffic[Traffic::of(&frame) as usize].push(frame);
+        self.nodes[at].by_traffic[traffic as usize].push(frame);
     }
 
     /// Hands out one message after the other.

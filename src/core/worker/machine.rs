@@ -410,7 +410,7 @@ impl Worker {
                     continue;
                 }
                 partition::Effect::Send { to, frame } => {
-                    self.frames.push(to.node, frame);
+                    self.frames.push_as(self.links.traffic_of(to.node, &frame), to.node, frame);
                     continue;
                 }
                 partition::Effect::Exchange { to, message } => {

@@ -218,6 +218,11 @@ impl Metrics {
         self.replication.differences.with(&[])
     }
 
+    /// The streams of replication that were given up.
+    pub fn link_timeouts(&self) -> Arc<Counter> {
+        self.replication.link_timeouts.with(&[])
+    }
+
     /// Replicas that this node began to receive, by kind of transfer.
     pub fn fills(&self, kind: &str) -> Arc<Counter> {
         self.replication.fills.with(&[kind])

@@ -13,6 +13,7 @@ pub(super) struct Replication {
     pub(super) control_commits: Family<Histogram>,
     pub(super) differences: Family<Counter>,
     pub(super) fills: Family<Counter>,
+    pub(super) link_timeouts: Family<Counter>,
 }
 
 impl Replication {
@@ -32,6 +33,13 @@ impl Replication {
                 &[],
                 Counter::default,
             ),
+            link_timeouts: Family::new(
+                "embergrid_link_timeouts_total",
+                "Times that replication to another node stalled, and went on by QUIC. If this keeps rising \
+                 while all nodes are up, TCP between them or a disk is slow.",
+                &[],
+                Counter::default,
+            ),
             fills: Family::new(
                 "embergrid_fills_total",
                 "Replicas that this node began to receive: as a whole `copy`, or by `catch_up` from the log.",
@@ -44,6 +52,7 @@ impl Replication {
     pub(super) fn write(&self, out: &mut String) -> fmt::Result {
         self.control_commits.write(out)?;
         self.differences.write(out)?;
+        self.link_timeouts.write(out)?;
         self.fills.write(out)
     }
 }

@@ -10,6 +10,7 @@
 
 mod backups;
 mod message;
+mod pause;
 mod primaries;
 mod queue;
 mod receiver;
@@ -25,11 +26,12 @@ use smallvec::SmallVec;
 
 use super::{Effect, Traffic, Worker};
 use crate::{
-    partition::{self, Core, Upcoming},
+    partition::{self, Body, Core, Frame, Upcoming},
     store::PREFETCH_BATCH,
 };
 use message::StreamId;
 pub use message::{LinkMessage, LinkSummary, WorkerId};
+use pause::Pause;
 use receiver::Receiver;
 use sender::Sender;
 
@@ -46,6 +48,13 @@ struct Link {
     remote: WorkerId,
     sender: Sender,
     receiver: Receiver,
+    pause: Pause,
+}
+
+impl Link {
+    fn may_attach(&self, now_us: u64) -> bool {
+        self.pause.is_over(now_us) && self.sender.may_attach()
+    }
 }
 
 impl Links {
@@ -57,6 +66,19 @@ impl Links {
     /// Drops the unused links to nodes that are no longer members.
     pub(super) fn keep_nodes(&mut self, is_member: impl Fn(NodeId) -> bool) {
         self.all.retain(|link| is_member(link.node) || link.sender.is_in_use() || link.receiver.is_in_use());
+    }
+
+    /// The kind of traffic of a frame for a node.
+    pub(super) fn traffic_of(&self, node: NodeId, frame: &Frame) -> Traffic {
+        let is_attached = |link: usize| self.all[link].sender.is_attached(frame.partition);
+        match frame.body {
+            // A backup answers no comparison that a later commit mark has overtaken.
+            Body::Compare { .. } if self.position(node, frame.partition).is_some_and(is_attached) => {
+                Traffic::Writes
+            }
+            Body::Fill { .. } => Traffic::Fill,
+            _ => Traffic::Replication,
+        }
     }
 
     /// The link to the worker that has a partition on another node.
@@ -74,7 +96,7 @@ impl Worker {
 
     pub(super) fn send_links(&mut self, mut send: impl FnMut(NodeId, Traffic, LinkMessage)) {
         let from = self.id();
-        for Link { node, remote, sender, receiver } in &mut self.links.all {
+        for Link { node, remote, sender, receiver, .. } in &mut self.links.all {
             let mut acknowledgement = receiver.take_acknowledgement();
             loop {
                 let batch = sender.take_batch(acknowledgement.is_some());
@@ -105,7 +127,13 @@ impl Worker {
             self.links.all.remove(stale);
         }
         let sender = self.new_sender();
-        self.links.all.push(Link { node, remote, sender, receiver: Receiver::default() });
+        self.links.all.push(Link {
+            node,
+            remote,
+            sender,
+            receiver: Receiver::default(),
+            pause: Pause::default(),
+        });
         self.links.all.len() - 1
     }
 

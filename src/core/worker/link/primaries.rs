@@ -16,7 +16,7 @@ impl Worker {
         let (links, unit) = (&mut self.links, &mut self.units[unit]);
         let Some(replica) = &mut unit.replica else { return };
         while let Some((link, attachment)) = replica.core.attach_next(|node| {
-            links.position(node, unit.partition).filter(|link| links.all[*link].sender.may_attach())
+            links.position(node, unit.partition).filter(|link| links.all[*link].may_attach(now.mono_us))
         }) {
             links.all[link].sender.attach(unit.partition, attachment, now.mono_us);
         }
@@ -60,7 +60,7 @@ impl Worker {
         self.commit_acknowledged(now, link, upto, effects);
         if let Some(echo) = echo.filter(|echo| echo.stamp_us <= now.mono_us) {
             let node = self.links.all[link].node;
-            for partition in self.links.all[link].sender.take_echo(echo) {
+            for partition in self.links.all[link].sender.take_echo(echo, now.mono_us) {
                 self.with_core(partition, effects, |core, _| core.renew_lease(now, node, echo.stamp_us));
             }
         }
@@ -80,8 +80,10 @@ impl Worker {
         }) {
             self.detach(link, late);
         }
-        let Link { node, ref mut sender, .. } = self.links.all[link];
+        let Link { node, ref mut sender, ref mut pause, .. } = self.links.all[link];
         if sender.timeout_us() <= now.mono_us {
+            pause.begin(now.mono_us, self.setup.timing.failure_us);
+            effects.push(Effect::LinkTimeout);
             self.restart_stream(link);
         } else if sender.stamp(now.mono_us) {
             for partition in sender.attached() {

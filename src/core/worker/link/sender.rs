@@ -15,7 +15,10 @@ use super::{
     message::{Batch, Echo, Records, StreamId},
     queue::AckQueue,
 };
-use crate::partition::{Attachment, Entry, Timing};
+use crate::{
+    catalog::AdaptiveTimeout,
+    partition::{Attachment, Entry, Timing},
+};
 
 /// A batch that holds this many bytes takes no further entry.
 const BATCH_BYTES: usize = 256 << 10;
@@ -44,6 +47,7 @@ pub(super) struct Sender {
     progress_us: u64,
     /// The first stamp since the last echo.
     unechoed_us: Option<u64>,
+    failure: AdaptiveTimeout,
 }
 
 /// An entry in a batch.
@@ -74,6 +78,7 @@ impl Sender {
             next_stamp_us: 0,
             progress_us: 0,
             unechoed_us: None,
+            failure: AdaptiveTimeout::default(),
         }
     }
 
@@ -84,6 +89,10 @@ impl Sender {
     /// Whether all batches with records are acknowledged.
     pub(super) fn is_idle(&self) -> bool {
         self.acknowledged >= self.number - 1
+    }
+
+    pub(super) fn is_attached(&self, partition: PartitionId) -> bool {
+        self.attached.contains_key(&partition)
     }
 
     pub(super) fn attached(&self) -> Vec<PartitionId> {
@@ -190,7 +199,8 @@ impl Sender {
     }
 
     /// Takes an echo, and returns the partitions whose leases it renews.
-    pub(super) fn take_echo(&mut self, echo: Echo) -> Vec<PartitionId> {
+    pub(super) fn take_echo(&mut self, echo: Echo, now_us: u64) -> Vec<PartitionId> {
+        self.failure.record(now_us - echo.stamp_us, self.timing.failure_us);
         self.unechoed_us.take_if(|first_us| *first_us <= echo.stamp_us);
         self.attached
             .iter()
@@ -204,9 +214,10 @@ impl Sender {
         if !self.is_in_use() || Mutant::EchoesFromNode.is_on() {
             return u64::MAX;
         }
-        let waiting_us =
-            self.sent.oldest_unacknowledged().map_or(u64::MAX, |sent| sent.since_us.max(self.progress_us));
-        waiting_us.min(self.unechoed_us.unwrap_or(u64::MAX)).saturating_add(self.timing.failure_us / 2)
+        let waiting_us = self.sent.oldest_unacknowledged().map_or(u64::MAX, |sent| sent.since_us);
+        // A stamp queues behind entries, so a stream that acknowledges those is slow, and has not stalled.
+        let silent_us = waiting_us.min(self.unechoed_us.unwrap_or(u64::MAX)).max(self.progress_us);
+        silent_us.saturating_add(self.failure.timeout_us(self.timing.failure_us) / 2)
     }
 
     pub(super) fn next_deadline(&self) -> u64 {

@@ -100,6 +100,10 @@ impl Pair {
         self.settle()
     }
 
+    fn timeouts(&self) -> usize {
+        self.effects.iter().filter(|effect| matches!(effect, Effect::LinkTimeout)).count()
+    }
+
     fn replies(&mut self) -> usize {
         self.effects.drain(..).filter(|effect| matches!(effect, Effect::Reply { answer: Ok(_), .. })).count()
     }
@@ -197,15 +201,16 @@ fn entries_may_overtake_the_stamp_of_an_idle_link() {
 fn a_stalled_channel_for_writes_costs_no_replica_and_no_write() {
     let mut pair = Pair::attached();
     pair.blocked = Some(Traffic::Writes);
-    for _ in 0..30 {
+    for _ in 0..40 {
         pair.write("stalled");
         pair.settle();
         pair.beat();
     }
     pair.blocked = None;
-    (0..3).for_each(|_| drop(pair.beat()));
+    (0..70).for_each(|_| drop(pair.beat()));
+    assert_eq!(pair.timeouts(), 3, "with pauses of 0.4, 1.6 and 6.4 s");
     assert!(!pair.effects.iter().any(|effect| matches!(effect, Effect::Propose(_))));
-    assert_eq!(pair.replies(), 60);
+    assert_eq!(pair.replies(), 80);
     pair.assert_equal_and_attached();
 }
 
@@ -247,4 +252,22 @@ fn a_partition_attaches_although_it_is_written_several_times_in_each_round_trip(
         }
     }
     assert!(in_flight.iter().all(|messages| matches!(messages[..], [PeerMessage::Link(_)])));
+}
+
+#[test]
+fn a_slow_stream_is_kept_while_its_stamps_wait_behind_entries() {
+    let (mut pair, mut queued) = (Pair::attached(), VecDeque::new());
+    for _ in 0..4 {
+        pair.write("slow");
+        queued.extend(pair.end_tick(PRIMARY));
+    }
+    for _ in 0..4 {
+        pair.now.mono_us += Timing::default().beacon_us;
+        queued.extend(pair.end_tick(PRIMARY));
+        pair.handle(BACKUP, Input::Peer(replica(PRIMARY).node, queued.pop_front().unwrap()));
+        for message in pair.end_tick(BACKUP) {
+            pair.handle(PRIMARY, Input::Peer(replica(BACKUP).node, message));
+        }
+    }
+    assert_eq!((pair.timeouts(), pair.replies()), (0, 8));
 }

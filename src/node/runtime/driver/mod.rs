@@ -238,6 +238,7 @@ impl Driver {
                 shared.shares.decided(&decided);
             }
             Effect::Labelled(label) => shared.shares.labelled(&label, shared.clock.mono_us()),
+            Effect::LinkTimeout => shared.metrics.link_timeouts().add(1),
             Effect::Fill(kind) => shared.metrics.fills(kind.name()).add(1),
             Effect::Differ(difference) => {
                 shared.metrics.differences().add(1);

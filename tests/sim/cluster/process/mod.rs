@@ -381,6 +381,7 @@ impl Process {
                 | Effect::Labelled(_)
                 | Effect::Untimely(..)
                 | Effect::Incident(..)
+                | Effect::LinkTimeout
                 | Effect::Fill(_) => {}
                 Effect::Served(served) => self.shadows.add(&served),
                 Effect::Free(replica) => drop(replica),

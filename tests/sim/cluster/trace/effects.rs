@@ -71,6 +71,7 @@ impl Trace {
                 self.add_view(map);
             }
             Effect::Labelled(label) => self.add_text(label),
+            Effect::LinkTimeout => {}
             Effect::Fill(kind) => self.add_kind(kind),
         }
     }

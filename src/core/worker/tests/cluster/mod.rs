@@ -163,6 +163,7 @@ impl Cluster {
                 | Effect::Served(_)
                 | Effect::Untimely(..)
                 | Effect::Incident(..)
+                | Effect::LinkTimeout
                 | Effect::Fill(_) => {}
                 Effect::ReadLog(_) => unreachable!("there are no disks"),
                 Effect::Differ(difference) => self.differences.push(difference),
