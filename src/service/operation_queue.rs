@@ -67,7 +67,7 @@ impl OperationQueue {
     /// Queues the operations of a frame, of which `batch_len` are executed together.
     pub(super) fn new(elements: Elements, batch_len: usize, order: impl FnOnce() -> PartitionOrder) -> Self {
         // Sorting takes time too, and gains nothing within one batch.
-        let is_sorted = batch_len < SORT_WINDOW && elements.has_more_than(batch_len);
+        let is_sorted = batch_len < SORT_WINDOW && elements.count_up_to(batch_len + 1) > batch_len;
         OperationQueue { elements, order: is_sorted.then(order), window: Vec::new(), last: 0 }
     }
 

@@ -22,7 +22,7 @@ use crate::{
     operation_queue::{OperationQueue, PartitionOrder},
     pipeline::{ANSWER_BYTES, EncodedReplies, Operation, Pipeline},
     service::Service,
-    throttle::{BULK_IN_FLIGHT, BULK_OPERATIONS, PendingPermit, Throttle},
+    throttle::{BULK_IN_FLIGHT, MAX_COUNTED_LEN, PendingPermit, Throttle},
     turn::SessionTurns,
 };
 use embergrid_base::types::{Error, Result, SessionId};
@@ -115,7 +115,7 @@ impl Service {
             has_new_frame: false,
             turns: SessionTurns::new(),
             throttle: self.throttle.clone(),
-            is_long_frame: false,
+            frame_len: 0,
             pending_permit: None,
             busy_poll: BusyPoll::new(limits.busy_poll_us.into()),
             has_said_goodbye: false,
@@ -144,8 +144,8 @@ pub struct Session {
     has_new_frame: bool,
     turns: SessionTurns,
     throttle: Arc<Throttle>,
-    /// Whether the last frame has at least [`BULK_OPERATIONS`].
-    is_long_frame: bool,
+    /// The number of operations in the last frame, up to [`MAX_COUNTED_LEN`].
+    frame_len: usize,
     /// Set while the session is throttled.
     pending_permit: Option<PendingPermit>,
     busy_poll: BusyPoll,
@@ -257,7 +257,7 @@ impl Session {
         let batch_len = (self.turns.batch_work(self.grid.slack()) / OPERATION_WORK) as usize;
         let order = || PartitionOrder::new(&self.grid.view(), self.grid.partition_count());
         let elements = frame.ops.elements();
-        self.is_long_frame = elements.has_more_than(BULK_OPERATIONS - 1);
+        self.frame_len = elements.count_up_to(MAX_COUNTED_LEN);
         self.ops = OperationQueue::new(elements, batch_len, order);
         if frame.goodbye {
             self.has_said_goodbye = true;
@@ -271,9 +271,11 @@ impl Session {
 
     /// The congested queue for which this session's writes have to wait, if they are a bulk write.
     fn congested(&self) -> Option<Queue> {
-        let is_bulk =
-            self.pipeline.under_way() >= BULK_IN_FLIGHT || (self.is_long_frame && self.grid.is_shared());
-        is_bulk.then(|| self.grid.congested())?
+        if self.pipeline.under_way() >= BULK_IN_FLIGHT {
+            return self.grid.congested();
+        }
+        let queue = (self.frame_len > 1 && self.grid.is_shared()).then(|| self.grid.congested())?;
+        queue.filter(|_| self.throttle.is_bulk(self.frame_len))
     }
 
     /// Executes operations of the last frame while there is credit, and buffer space for replies.

@@ -3,7 +3,10 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Weak},
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -19,8 +22,10 @@ use embergrid_node::{
     runtime::{Grid, Queue},
 };
 
-/// So many operations in one frame or request are a bulk write, if the node has other clients.
-pub(super) const BULK_OPERATIONS: usize = 16;
+/// Longer frames and requests count as this long. So those of half the length are always bulk writes.
+pub(super) const MAX_COUNTED_LEN: usize = 32;
+/// The inverse weight of one length in their moving average.
+const AVERAGED_LENS: usize = 16;
 /// With so many operations in flight, all further writes of a session count as a bulk write.
 pub(super) const BULK_IN_FLIGHT: usize = 64;
 /// The longest wait at the head of a line. The congestion may come from writes that are not throttled.
@@ -38,6 +43,8 @@ const MAX_FORWARDED: usize = 192;
 pub(super) struct Throttle {
     workers: Line,
     score_pool: Line,
+    /// The moving average of the lengths that met a congestion, times [`AVERAGED_LENS`]. A lost update does no harm.
+    len_sum: AtomicUsize,
     /// The places in the lines for forwarded batches.
     pub(super) forwarded: Semaphore,
 }
@@ -47,6 +54,7 @@ impl Default for Throttle {
         Throttle {
             workers: Line::default(),
             score_pool: Line::default(),
+            len_sum: AtomicUsize::new(AVERAGED_LENS * MAX_COUNTED_LEN),
             forwarded: Semaphore::new(MAX_FORWARDED),
         }
     }
@@ -58,14 +66,26 @@ pub(super) type Permit = oneshot::Sender<()>;
 pub(super) type PendingPermit = oneshot::Receiver<Permit>;
 
 impl Throttle {
-    /// Waits for the turn of a bulk write to a map, if a queue on its way is congested.
+    /// Records a frame or request of `len` operations that meets a congestion. It is a bulk write if it is at least half as long as
+    /// those before it: a fixed threshold would let a flood of slightly shorter ones pass.
+    pub(super) fn is_bulk(&self, len: usize) -> bool {
+        if len < 2 {
+            return false;
+        }
+        let (len, sum) = (len.min(MAX_COUNTED_LEN), self.len_sum.load(Relaxed));
+        self.len_sum.store(sum - sum / AVERAGED_LENS + len, Relaxed);
+        2 * len >= sum / AVERAGED_LENS
+    }
+
+    /// Waits for the turn of so many writes to a map, if they are a bulk write and a queue on their way is congested.
     pub(super) async fn admit(
         self: &Arc<Self>,
         grid: &Grid,
         map: &MapView,
         tenant: Tenant,
+        writes: usize,
     ) -> Option<Permit> {
-        let queue = grid.congested().filter(|queue| passes(map, *queue))?;
+        let queue = grid.congested().filter(|queue| passes(map, *queue) && self.is_bulk(writes))?;
         self.join(grid, queue, tenant).await.ok()
     }
 
@@ -145,6 +165,15 @@ mod tests {
         let head = line.head.lock().await;
         tokio::join!(join_all(batches), async { drop(head) });
         assert_eq!(*order.lock(), ["a1", "b1", "a2", "b2", "a3"]);
+    }
+
+    #[test]
+    fn a_flood_of_any_length_is_bulk_and_much_shorter_frames_beside_it_are_not() {
+        let throttle = Throttle::default();
+        for (flood, beside) in [(15, 6), (2, 1), (64, 14)] {
+            (0..100).for_each(|_| _ = throttle.is_bulk(flood));
+            assert_eq!([flood, beside, 16].map(|len| throttle.is_bulk(len)), [true, false, true], "{flood}");
+        }
     }
 
     #[tokio::test]

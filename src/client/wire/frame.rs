@@ -228,9 +228,12 @@ impl Elements {
         self.at >= self.frame.len()
     }
 
-    /// Whether more than `count` elements are unread.
-    pub fn has_more_than(&self, count: usize) -> bool {
-        (0..=count).try_fold(self.at, |at, _| Element::at(&self.frame, at).map(|(_, end)| end)).is_some()
+    /// The number of unread elements, or `max` if there are more.
+    pub fn count_up_to(&self, max: usize) -> usize {
+        std::iter::successors(Some(self.at), |at| Some(Element::at(&self.frame, *at)?.1))
+            .skip(1)
+            .take(max)
+            .count()
     }
 
     /// The next element.

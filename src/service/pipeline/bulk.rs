@@ -18,7 +18,7 @@ use crate::{
     idempotency::{IdempotencyKey, KeyedWrite},
     offload::offload,
     service::Service,
-    throttle::{BULK_OPERATIONS, Permit},
+    throttle::Permit,
 };
 use embergrid_base::{
     row::{EventOrder, LoadPlan, event_order},
@@ -169,10 +169,8 @@ impl Bulk {
     /// Waits for the turn of a bulk write, if the node is congested.
     async fn admit(&self, window: &[BulkOperation]) -> Option<Permit> {
         let Service { grid, throttle, .. } = &self.service;
-        if window.iter().filter(|op| !op.verb.is_read()).count() < BULK_OPERATIONS {
-            return None;
-        }
-        throttle.admit(grid, &self.map, self.caller.tenant()).await
+        let writes = window.iter().filter(|op| !op.verb.is_read()).count();
+        throttle.admit(grid, &self.map, self.caller.tenant(), writes).await
     }
 
     async fn execute(&mut self, window: &[BulkOperation]) -> Vec<Result<Done>> {

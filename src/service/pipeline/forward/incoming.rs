@@ -52,10 +52,10 @@ pub(super) async fn execute(
 async fn admit(grid: &Grid, throttle: &Arc<Throttle>, batch: &mut ForwardedBatch) -> Option<Permit> {
     let (view, since_us) = (grid.view(), grid.mono_us());
     grid.note_client(batch.session);
-    for id in &batch.bulk_maps {
+    for id in &batch.written {
         let _place = throttle.forwarded.try_acquire().ok()?;
         if let Some(map) = view.maps.get(id)
-            && let Some(permit) = throttle.admit(grid, map, batch.tenant).await
+            && let Some(permit) = throttle.admit(grid, map, batch.tenant, batch.writes).await
         {
             batch.waited_us = batch.waited_us.saturating_add(grid.mono_us() - since_us);
             return Some(permit);

@@ -36,8 +36,10 @@ struct ForwardedBatch {
     acknowledged_below: u64,
     /// The client's user.
     tenant: Tenant,
-    /// The maps that the batch writes to, if it is a bulk write (rule 12).
-    bulk_maps: BTreeSet<MapId>,
+    /// The maps that the batch writes to.
+    written: BTreeSet<MapId>,
+    /// The number of writes that the client has sent together, to any node; or of its operations in flight, if those are many (rule 12).
+    writes: usize,
     /// The catalog version that the sender knows.
     catalog: CatalogVersion,
     /// The age of the batch. Deadlines are relative to its creation.

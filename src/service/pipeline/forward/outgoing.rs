@@ -18,7 +18,7 @@ use crate::{
         answer::{Answer, AnswerSink},
         operation::Operation,
     },
-    throttle::{BULK_IN_FLIGHT, BULK_OPERATIONS},
+    throttle::BULK_IN_FLIGHT,
 };
 use embergrid_base::types::{CallError, Class, Error, MapId, NodeId, Result, SessionId};
 use embergrid_client::wire::{Elements, Packed, TAG, v1};
@@ -178,8 +178,8 @@ impl Forwarder {
 
     /// Sends queued batches, up to the limit of concurrent calls per node.
     pub(in crate::pipeline) fn send(&mut self, acknowledged_below: u64, timeout: Duration) {
-        let is_bulk =
-            std::mem::take(&mut self.new_writes) >= BULK_OPERATIONS || self.under_way.len() >= BULK_IN_FLIGHT;
+        let (new_writes, in_flight) = (std::mem::take(&mut self.new_writes), self.under_way.len());
+        let writes = if in_flight >= BULK_IN_FLIGHT { in_flight } else { new_writes };
         for (&node, outbox) in &mut self.nodes {
             while outbox.calls < CALLS_PER_NODE
                 && let Some(PendingBatch { number, since_us, ops, keyed, written, slots }) =
@@ -190,7 +190,8 @@ impl Forwarder {
                     session: self.session,
                     acknowledged_below,
                     tenant: self.tenant,
-                    bulk_maps: if is_bulk { written } else { BTreeSet::new() },
+                    written,
+                    writes,
                     catalog: self.grid.view().version,
                     waited_us: self.grid.mono_us().saturating_sub(since_us),
                     needs_rows: self.needs_rows,
