@@ -51,7 +51,7 @@ impl Core {
         if let Some(this) = self.primary()
             && let Some(peer) = this.primary.peers.attached(node)
         {
-            peer.detach();
+            peer.detach(this.env.now.mono_us, &this.env.timing);
             // The echo of the last stamp no longer counts.
             this.primary.peers.heartbeat_at_us = 0;
         }

@@ -130,7 +130,7 @@ impl Peer {
         (self.is_in_sync() || self.is_eligible) && !self.is_confirmed && seq <= self.acked
     }
 
-    /// Whether a link can take over from the frames: the replica answers, and waits for no other.
+    /// Whether a link can take over from the frames: the replica answers, and would hold no commit mark back.
     pub(crate) fn may_attach(&self, committed: Seq, now_us: u64) -> bool {
         matches!(self.carrier, Carrier::Frames { detached_at } if detached_at <= committed)
             && self.is_in_sync()
@@ -158,9 +158,14 @@ impl Peer {
         self.carrier == Carrier::Link
     }
 
-    /// Frames take over from the link. The first asks how far it is.
-    pub(crate) fn detach(&mut self) {
+    /// Frames take over from the link. The first asks how far the replica is. Its wait behind the entries of other partitions
+    /// counts for at most half of its failure timeout.
+    pub(crate) fn detach(&mut self, now_us: u64, timing: &Timing) {
         (self.carrier, self.is_probe_due) = (Carrier::Probe, true);
+        let earliest_us = now_us.saturating_sub(self.timeout_us(timing) / 2);
+        for since_us in self.waiting_since_us.iter_mut().chain(&mut self.heartbeat_us) {
+            *since_us = earliest_us.max(*since_us);
+        }
     }
 
     /// Whether it gets new entries in frames.
@@ -294,7 +299,7 @@ impl Peer {
     pub(crate) fn has_failed(&mut self, now_us: u64, timing: &Timing) -> bool {
         let (since_us, timeout_us) = (self.silent_since_us(), self.timeout_us(timing));
         let is_late = since_us.is_some_and(|since_us| since_us.saturating_add(timeout_us) <= now_us);
-        is_late && self.may_report(now_us, timing)
+        is_late && !self.is_attached() && self.may_report(now_us, timing)
     }
 
     /// Whether it may be reported now. If so, it may not be again for a while.

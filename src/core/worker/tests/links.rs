@@ -270,4 +270,11 @@ fn a_slow_stream_is_kept_while_its_stamps_wait_behind_entries() {
         }
     }
     assert_eq!((pair.timeouts(), pair.replies()), (0, 8));
+
+    // The oldest stamp has waited for the whole failure timeout when the stream stalls after all.
+    pair.write("stalled");
+    pair.blocked = Some(Traffic::Writes);
+    (0..3).for_each(|_| drop(pair.beat()));
+    assert!(!pair.effects.iter().any(|effect| matches!(effect, Effect::Propose(_))));
+    assert_eq!((pair.timeouts(), pair.replies()), (1, 2));
 }
