@@ -269,13 +269,14 @@ impl Session {
         !self.ops.is_empty() || self.pipeline.has_backlog()
     }
 
-    /// The congested queue for which this session's writes have to wait, if they are a bulk write.
-    fn congested(&self) -> Option<Queue> {
-        if self.pipeline.under_way() >= BULK_IN_FLIGHT {
-            return self.grid.congested();
-        }
-        let queue = (self.frame_len > 1 && self.grid.is_shared()).then(|| self.grid.congested())?;
-        queue.filter(|_| self.throttle.is_bulk(self.frame_len))
+    /// The congested queue for which this session's writes may have to wait, and the length by which they are judged.
+    fn congested(&self) -> Option<(Queue, usize)> {
+        let len = match self.pipeline.under_way() {
+            many if many >= BULK_IN_FLIGHT => many,
+            _ if self.frame_len > 1 && self.grid.is_shared() => self.frame_len,
+            _ => return None,
+        };
+        Some((self.grid.congested()?, len))
     }
 
     /// Executes operations of the last frame while there is credit, and buffer space for replies.
@@ -287,7 +288,7 @@ impl Session {
         // A permit is held until the batch is submitted.
         let permit = self.pending_permit.as_mut().map(|pending| Pin::new(pending).poll(cx));
         self.pending_permit.take_if(|_| matches!(permit, Some(Poll::Ready(_))));
-        let congested = if permit.is_none() { self.congested() } else { None };
+        let mut congested = if permit.is_none() { self.congested() } else { None };
         // An empty batch still answers the reads that are queued.
         let max_work =
             if self.pending_permit.is_some() { 0 } else { self.turns.batch_work(self.grid.slack()) };
@@ -301,7 +302,10 @@ impl Session {
             work += OPERATION_WORK;
             match Operation::decode(element, cluster)? {
                 (_, Ok(operation)) => {
-                    if let Some(queue) = congested.filter(|queue| batch.adds_to(*queue, &operation)) {
+                    if let Some((queue, len)) =
+                        congested.take_if(|(queue, _)| batch.adds_to(*queue, &operation))
+                        && self.throttle.is_bulk(len)
+                    {
                         self.pending_permit =
                             Some(self.throttle.join(&self.grid, queue, self.reserver.tenant));
                         self.ops.put_back();

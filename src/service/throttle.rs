@@ -24,7 +24,7 @@ use embergrid_node::{
 
 /// Longer frames and requests count as this long. So those of half the length are always bulk writes.
 pub(super) const MAX_COUNTED_LEN: usize = 32;
-/// The inverse weight of one length in their moving average.
+/// The moving average gives a new length one part in so many.
 const AVERAGED_LENS: usize = 16;
 /// With so many operations in flight, all further writes of a session count as a bulk write.
 pub(super) const BULK_IN_FLIGHT: usize = 64;
@@ -43,7 +43,7 @@ const MAX_FORWARDED: usize = 192;
 pub(super) struct Throttle {
     workers: Line,
     score_pool: Line,
-    /// The moving average of the lengths that met a congestion, times [`AVERAGED_LENS`]. A lost update does no harm.
+    /// The moving average of lengths during congestion, times [`AVERAGED_LENS`]. A lost update does no harm.
     len_sum: AtomicUsize,
     /// The places in the lines for forwarded batches.
     pub(super) forwarded: Semaphore,
@@ -66,7 +66,7 @@ pub(super) type Permit = oneshot::Sender<()>;
 pub(super) type PendingPermit = oneshot::Receiver<Permit>;
 
 impl Throttle {
-    /// Records a frame or request of `len` operations that meets a congestion. It is a bulk write if it is at least half as long as
+    /// Records a frame or request of `len` operations during congestion. It is a bulk write if it is at least half as long as
     /// those before it: a fixed threshold would let a flood of slightly shorter ones pass.
     pub(super) fn is_bulk(&self, len: usize) -> bool {
         if len < 2 {

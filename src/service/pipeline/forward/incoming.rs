@@ -50,8 +50,9 @@ pub(super) async fn execute(
 
 /// Waits for the turn of a bulk write, if this node is congested. The wait counts against the deadlines of its operations.
 async fn admit(grid: &Grid, throttle: &Arc<Throttle>, batch: &mut ForwardedBatch) -> Option<Permit> {
-    let (view, since_us) = (grid.view(), grid.mono_us());
     grid.note_client(batch.session);
+    grid.congested()?;
+    let (view, since_us) = (grid.view(), grid.mono_us());
     for id in &batch.written {
         let _place = throttle.forwarded.try_acquire().ok()?;
         if let Some(map) = view.maps.get(id)

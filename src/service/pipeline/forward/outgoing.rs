@@ -49,7 +49,7 @@ pub(in crate::pipeline) struct Forwarder {
     /// Polled by the pipeline's own task, so they progress only while the client reads its replies.
     calls: Vec<Pin<Box<dyn Future<Output = Returned> + Send>>>,
     last_batch: u64,
-    /// The writes that were queued since batches were last sent.
+    /// The writes that were queued since no batch was waiting.
     new_writes: usize,
 }
 
@@ -178,8 +178,8 @@ impl Forwarder {
 
     /// Sends queued batches, up to the limit of concurrent calls per node.
     pub(in crate::pipeline) fn send(&mut self, acknowledged_below: u64, timeout: Duration) {
-        let (new_writes, in_flight) = (std::mem::take(&mut self.new_writes), self.under_way.len());
-        let writes = if in_flight >= BULK_IN_FLIGHT { in_flight } else { new_writes };
+        let in_flight = self.under_way.len();
+        let writes = if in_flight >= BULK_IN_FLIGHT { in_flight } else { self.new_writes };
         for (&node, outbox) in &mut self.nodes {
             while outbox.calls < CALLS_PER_NODE
                 && let Some(PendingBatch { number, since_us, ops, keyed, written, slots }) =
@@ -202,6 +202,9 @@ impl Forwarder {
                 self.calls
                     .push(Box::pin(async move { Returned { node, number, slots, replies: call.await } }));
             }
+        }
+        if self.nodes.values().all(|outbox| outbox.waiting.is_empty()) {
+            self.new_writes = 0;
         }
     }
 
