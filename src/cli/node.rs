@@ -16,7 +16,7 @@ use crate::config::{Flags, Settings, unread_variables};
 use embergrid_node::runtime::{self, ReplicaCounts};
 use embergrid_server::Server;
 
-/// File descriptors reserved for peers, threads, models and closing connections. The rest are for clients.
+/// File descriptors reserved for peers, threads, models and closing connections. The rest, and at least a quarter, are for clients.
 const OWN_FILES: usize = 256;
 
 /// Run a node until Ctrl-C or SIGTERM; a second signal stops it immediately.
@@ -51,7 +51,8 @@ async fn serve(env: &CommandEnv, mut settings: Settings) -> Result {
         server = server.audited_in(file);
     }
     let files = runtime::raise_open_files();
-    settings.server.connections = settings.server.connections.min(files.saturating_sub(OWN_FILES).max(1));
+    settings.server.connections =
+        settings.server.connections.min(files.saturating_sub(OWN_FILES).max(files / 4).max(1));
     let address = server.address()?;
     settings.listening_at(address);
     let (data_dir, durability) = (settings.node.data_dir.clone(), settings.node.durability());
