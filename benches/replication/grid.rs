@@ -10,7 +10,7 @@ use embergrid_base::types::{
 };
 use embergrid_core::{
     catalog::{Catalog, Command, Configuration, Founding, MapFile, Node, Replica},
-    partition::{Limits, Op, Origin, PutMode, Request, Timing, Upcoming, View},
+    partition::{Limits, Op, Origin, PrefetchStep, PutMode, Request, Timing, View},
     store::PREFETCH_BATCH,
     worker::{Effect, Input, Setup, Worker},
 };
@@ -82,7 +82,8 @@ impl Grid {
             let (worker, mut requests) = (&mut self.workers[node], requests.into_iter());
             while requests.len() > 0 {
                 let next = requests.as_slice().iter().take(PREFETCH_BATCH);
-                worker.prefetch(next.map(|(partition, request)| (*partition, Upcoming::Request(request))));
+                worker
+                    .prefetch(next.map(|(partition, request)| (*partition, PrefetchStep::Request(request))));
                 for (partition, request) in requests.by_ref().take(PREFETCH_BATCH) {
                     worker.handle(now, Input::Request(partition, request), &mut self.effects);
                 }

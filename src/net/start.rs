@@ -166,7 +166,7 @@ impl Net {
         })
     }
 
-    /// Frames a message for `send`, and counts the outcome in the metrics that this returns.
+    /// Frames a message for `send`, and counts the outcome in the metrics that `send` returns.
     fn push<'a, M: Serialize>(
         &'a self,
         to: NodeId,

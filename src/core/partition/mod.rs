@@ -61,7 +61,7 @@ pub use producers::{
 };
 pub use replica::{
     account::{Account, Progress},
-    core::{Core, Setup, Upcoming},
+    core::{Core, PrefetchStep, Setup},
     dormant::Dormant,
     entry::{Answer, Answered, Change, Entry, EvictedSession},
     log::{Gone, Log, LogRange},

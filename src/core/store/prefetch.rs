@@ -35,22 +35,22 @@ pub(crate) fn prefetch_range(start: *const u8, bytes: usize) {
 
 /// A row that is about to be looked up.
 #[derive(Clone, Copy)]
-pub(crate) struct Lookup<'a> {
+pub(crate) struct RowPrefetch<'a> {
     table: &'a Table,
     key: &'a [u8],
 }
 
-impl<'a> Lookup<'a> {
+impl<'a> RowPrefetch<'a> {
     #[inline]
     pub(super) fn new(table: &'a Table, key: &'a [u8]) -> Self {
         prefetch_value(table);
-        Lookup { table, key }
+        RowPrefetch { table, key }
     }
 
     /// Prefetches the rows. Those whose shards are locked by a writer are skipped: that costs time and nothing else.
-    pub(crate) fn prefetch_all(lookups: &[Self]) {
-        for batch in lookups.chunks(PREFETCH_BATCH) {
-            let shards = batch.iter().filter_map(|lookup| lookup.table.locate(lookup.key));
+    pub(crate) fn prefetch_all(rows: &[Self]) {
+        for batch in rows.chunks(PREFETCH_BATCH) {
+            let shards = batch.iter().filter_map(|row| row.table.locate(row.key));
             let shards: SmallVec<[_; PREFETCH_BATCH]> =
                 shards.inspect(|(shard, _)| prefetch_value(*shard)).collect();
             let locked: SmallVec<[_; PREFETCH_BATCH]> =
@@ -69,10 +69,10 @@ pub fn prefetch(rows: &[(&Reader, MapId, &[u8])]) {
         // Recursive, because two rows may be of one partition.
         let tables: SmallVec<[_; PREFETCH_BATCH]> =
             rows.iter().map(|(reader, ..)| reader.shared.tables.try_read_recursive()).collect();
-        let lookups = rows
+        let rows = rows
             .iter()
             .zip(&tables)
-            .filter_map(|((_, map, key), tables)| Some(Lookup::new(tables.as_ref()?.get(map)?, key)));
-        Lookup::prefetch_all(&lookups.collect::<SmallVec<[_; PREFETCH_BATCH]>>());
+            .filter_map(|((_, map, key), tables)| Some(RowPrefetch::new(tables.as_ref()?.get(map)?, key)));
+        RowPrefetch::prefetch_all(&rows.collect::<SmallVec<[_; PREFETCH_BATCH]>>());
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{
-    KeyHash, Lookup, Reader, Record, RecordRef, Shared, Tables,
+    KeyHash, Reader, Record, RecordRef, RowPrefetch, Shared, Tables,
     lease::Lease,
     prefetch_value,
     table::{Seed, Table},
@@ -80,10 +80,10 @@ impl Writer {
         self.tables.get(&map)?.read(hash, key)
     }
 
-    /// Names a row for [`Lookup::prefetch_all`].
+    /// Names a row for [`RowPrefetch::prefetch_all`].
     #[inline]
-    pub(crate) fn lookup<'a>(&'a self, map: MapId, key: &'a [u8]) -> Option<Lookup<'a>> {
-        Some(Lookup::new(self.tables.get(&map)?, key))
+    pub(crate) fn row_prefetch<'a>(&'a self, map: MapId, key: &'a [u8]) -> Option<RowPrefetch<'a>> {
+        Some(RowPrefetch::new(self.tables.get(&map)?, key))
     }
 
     /// Prefetches the lease, which every request checks.

@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 
 use super::{Effect, LinkMessage, Worker, WorkerId};
 use crate::{
-    partition::{Body, Frame, Input, Upcoming},
+    partition::{Body, Frame, Input, PrefetchStep},
     store::PREFETCH_BATCH,
 };
 use embergrid_base::types::{JoinId, NodeId, Now};
@@ -92,7 +92,9 @@ impl Worker {
             self.open_link(node, remote);
         }
         while frames.len() > 0 {
-            self.prefetch(frames.as_slice().iter().map(|frame| (frame.partition, Upcoming::Frame(frame))));
+            self.prefetch(
+                frames.as_slice().iter().map(|frame| (frame.partition, PrefetchStep::Frame(frame))),
+            );
             frames.by_ref().take(PREFETCH_BATCH).for_each(|frame| self.handle_frame(now, frame, effects));
         }
     }

@@ -22,7 +22,9 @@ use crate::{
     catalog::{Catalog, Configuration},
     expr::StepBudget,
     feed,
-    partition::{self, Account, Core, DiskWrite, Exchange, Frame, Limits, Origin, Timing, Upcoming, View},
+    partition::{
+        self, Account, Core, DiskWrite, Exchange, Frame, Limits, Origin, PrefetchStep, Timing, View,
+    },
     store::PREFETCH_BATCH,
 };
 use embergrid_base::types::{Error, Incarnation, KeyUser, NodeId, Now, PartitionId};
@@ -227,7 +229,7 @@ impl Worker {
     }
 
     /// Software prefetch for the first [`PREFETCH_BATCH`] of the steps that partitions are about to take.
-    pub fn prefetch<'a>(&self, steps: impl Iterator<Item = (PartitionId, Upcoming<'a>)>) {
+    pub fn prefetch<'a>(&self, steps: impl Iterator<Item = (PartitionId, PrefetchStep<'a>)>) {
         let steps =
             steps.take(PREFETCH_BATCH).filter_map(|(partition, step)| Some((self.core(partition)?, step)));
         let mut steps: SmallVec<[_; PREFETCH_BATCH]> = steps.collect();

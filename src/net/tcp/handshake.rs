@@ -20,7 +20,7 @@ use crate::{
 };
 use embergrid_types::NodeId;
 
-/// A handshake is aborted once so many have begun after it. Silent strangers thus hold few sockets, and keep no node out.
+/// A handshake is aborted once so many have begun after it. Silent strangers thus hold few sockets, and delay no node.
 const MAX_HANDSHAKES: usize = 64;
 const BACKLOG: u32 = 1_024;
 /// The delay before the listener tries again after an error.

@@ -35,7 +35,7 @@ impl Replication {
             ),
             link_timeouts: Family::new(
                 "embergrid_link_timeouts_total",
-                "Times that replication to another node stalled, and went on by QUIC. If this keeps rising \
+                "Times that replication to another node stalled. If this keeps rising \
                  while all nodes are up, TCP between them or a disk is slow.",
                 &[],
                 Counter::default,

@@ -83,7 +83,7 @@ pub(crate) fn push_back<T>(queue: &mut VecDeque<T>, item: T) {
     queue.push_back(item);
 }
 
-/// Prefetches the first item of such a queue or, if it is empty, the slot that [`push_back`] will fill.
+/// Prefetches the first item of a queue or, if it is empty, the slot that [`push_back`] will fill.
 #[inline]
 pub(crate) fn prefetch_front<T>(queue: &VecDeque<T>) {
     if queue.capacity() > 0 {

@@ -8,9 +8,9 @@
 //! - A link holds no entry and no lease, only their numbers. Dropping it loses nothing: its partitions go on with frames.
 //! - A message may be lost, repeated or overtaken. That costs time and nothing else.
 
+mod backoff;
 mod backups;
 mod message;
-mod pause;
 mod primaries;
 mod queue;
 mod receiver;
@@ -26,12 +26,12 @@ use smallvec::SmallVec;
 
 use super::{Effect, Traffic, Worker};
 use crate::{
-    partition::{self, Body, Core, Frame, Upcoming},
+    partition::{self, Body, Core, Frame, PrefetchStep},
     store::PREFETCH_BATCH,
 };
+use backoff::AttachBackoff;
 use message::StreamId;
 pub use message::{LinkMessage, LinkSummary, WorkerId};
-use pause::Pause;
 use receiver::Receiver;
 use sender::Sender;
 
@@ -48,12 +48,12 @@ struct Link {
     remote: WorkerId,
     sender: Sender,
     receiver: Receiver,
-    pause: Pause,
+    backoff: AttachBackoff,
 }
 
 impl Link {
     fn may_attach(&self, now_us: u64) -> bool {
-        self.pause.is_over(now_us) && self.sender.may_attach()
+        self.backoff.is_over(now_us) && self.sender.may_attach()
     }
 }
 
@@ -132,7 +132,7 @@ impl Worker {
             remote,
             sender,
             receiver: Receiver::default(),
-            pause: Pause::default(),
+            backoff: AttachBackoff::default(),
         });
         self.links.all.len() - 1
     }
@@ -184,7 +184,7 @@ impl Worker {
         loop {
             let entries: SmallVec<[_; PREFETCH_BATCH]> =
                 iter::from_fn(|| next(&mut self.links.all[link])).take(PREFETCH_BATCH).collect();
-            self.prefetch(entries.iter().map(|&(partition, seq)| (partition, Upcoming::Commit(seq))));
+            self.prefetch(entries.iter().map(|&(partition, seq)| (partition, PrefetchStep::Commit(seq))));
             for &(partition, seq) in &entries {
                 self.with_core(partition, effects, |core, effects| commit(core, seq, effects));
             }

@@ -80,9 +80,9 @@ impl Worker {
         }) {
             self.detach(link, late);
         }
-        let Link { node, ref mut sender, ref mut pause, .. } = self.links.all[link];
+        let Link { node, ref mut sender, ref mut backoff, .. } = self.links.all[link];
         if sender.timeout_us() <= now.mono_us {
-            pause.begin(now.mono_us, self.setup.timing.failure_us);
+            backoff.begin(now.mono_us, self.setup.timing.failure_us);
             effects.push(Effect::LinkTimeout);
             self.restart_stream(link);
         } else if sender.stamp(now.mono_us) {

@@ -47,7 +47,7 @@ pub(super) struct Sender {
     progress_us: u64,
     /// The first stamp since the last echo.
     unechoed_us: Option<u64>,
-    failure: AdaptiveTimeout,
+    timeout: AdaptiveTimeout,
 }
 
 /// An entry in a batch.
@@ -78,7 +78,7 @@ impl Sender {
             next_stamp_us: 0,
             progress_us: 0,
             unechoed_us: None,
-            failure: AdaptiveTimeout::default(),
+            timeout: AdaptiveTimeout::default(),
         }
     }
 
@@ -200,7 +200,7 @@ impl Sender {
 
     /// Takes an echo, and returns the partitions whose leases it renews.
     pub(super) fn take_echo(&mut self, echo: Echo, now_us: u64) -> Vec<PartitionId> {
-        self.failure.record(now_us - echo.stamp_us, self.timing.failure_us);
+        self.timeout.record(now_us - echo.stamp_us, self.timing.failure_us);
         self.unechoed_us.take_if(|first_us| *first_us <= echo.stamp_us);
         self.attached
             .iter()
@@ -217,7 +217,7 @@ impl Sender {
         let waiting_us = self.sent.oldest_unacknowledged().map_or(u64::MAX, |sent| sent.since_us);
         // A stamp queues behind entries, so a stream that acknowledges those is slow, and has not stalled.
         let silent_us = waiting_us.min(self.unechoed_us.unwrap_or(u64::MAX)).max(self.progress_us);
-        silent_us.saturating_add(self.failure.timeout_us(self.timing.failure_us) / 2)
+        silent_us.saturating_add(self.timeout.timeout_us(self.timing.failure_us) / 2)
     }
 
     pub(super) fn next_deadline(&self) -> u64 {

@@ -21,7 +21,7 @@ use super::{
 use embergrid_base::types::{CatalogVersion, Error, MapId, Now, PartitionId, Timestamp};
 use embergrid_core::{
     feed,
-    partition::{Account, Served, Ticket, Upcoming},
+    partition::{Account, PrefetchStep, Served, Ticket},
     store::PREFETCH_BATCH,
     worker::{Effect, Forward, Input, RecentWrites, Traffic, Worker},
 };
@@ -162,7 +162,7 @@ impl Driver {
     fn prefetch(&self, messages: &[Message]) {
         self.worker.prefetch(messages.iter().filter_map(|message| match message {
             Message::Input(Input::Request(partition, request)) => {
-                Some((*partition, Upcoming::Request(request)))
+                Some((*partition, PrefetchStep::Request(request)))
             }
             _ => None,
         }));

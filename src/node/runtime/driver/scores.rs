@@ -11,7 +11,7 @@ use crate::{
 use embergrid_base::types::{Error, Now, PartitionId, Result};
 use embergrid_core::{
     binding::{Compiled, Scores},
-    partition::{ScoreTask, Upcoming},
+    partition::{PrefetchStep, ScoreTask},
     store::PREFETCH_BATCH,
     worker::{Input, Worker},
 };
@@ -192,7 +192,7 @@ impl Driver {
         let mut scores = scores.into_iter();
         while scores.len() > 0 {
             let rows = scores.as_slice().iter().map(|((row, _), _)| *row);
-            self.worker.prefetch(rows.map(|(partition, ticket)| (partition, Upcoming::Scores(ticket))));
+            self.worker.prefetch(rows.map(|(partition, ticket)| (partition, PrefetchStep::Scores(ticket))));
             for (((partition, ticket), drawn), result) in scores.by_ref().take(PREFETCH_BATCH) {
                 Drawn::complete(drawn, result.as_ref().ok());
                 self.handle_input(shared, now, Input::Scored(partition, ticket, result));

@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use embergrid_base::types::{JoinId, KeyUser, Now, PartitionId, Position};
 
-pub use self::prefetch::Upcoming;
+pub use self::prefetch::PrefetchStep;
 use super::{env::ReplicaEnv, state::ReplicaState};
 use crate::{
     catalog::Configuration,

@@ -9,12 +9,12 @@ use smallvec::SmallVec;
 use super::Core;
 use crate::{
     partition::{Body, Change, Delivery, Exchange, Frame, OutboxEvent, Request, Ticket, replication::Role},
-    store::{Lookup, PREFETCH_BATCH, prefetch_value},
+    store::{PREFETCH_BATCH, RowPrefetch, prefetch_value},
 };
 
 /// A step that a replica is about to take.
 #[derive(Clone, Copy)]
-pub enum Upcoming<'a> {
+pub enum PrefetchStep<'a> {
     /// A client's write.
     Request(&'a Request),
     /// The scores for a ticket.
@@ -27,16 +27,16 @@ pub enum Upcoming<'a> {
 
 impl Core {
     /// Prefetches for a batch of steps. Each loop follows the pointers that an earlier one has loaded.
-    pub(crate) fn prefetch<'a>(steps: &mut [(&'a Core, Upcoming<'a>)]) {
+    pub(crate) fn prefetch<'a>(steps: &mut [(&'a Core, PrefetchStep<'a>)]) {
         steps.iter().for_each(|(core, step)| core.prefetch_parts(*step));
         for (core, step) in &mut *steps {
-            *step = core.prefetch_primary(*step).map_or(*step, Upcoming::Request);
+            *step = core.prefetch_primary(*step).map_or(*step, PrefetchStep::Request);
         }
         let mut rows = SmallVec::<[_; 2 * PREFETCH_BATCH]>::new();
         let mut sessions = SmallVec::<[_; PREFETCH_BATCH]>::new();
         for &mut (core, step) in steps {
             let add = |table, key| {
-                if let Some(row) = core.state.store.lookup(table, key) {
+                if let Some(row) = core.state.store.row_prefetch(table, key) {
                     rows.push(row)
                 }
             };
@@ -45,45 +45,45 @@ impl Core {
             }
         }
         sessions.iter().for_each(|(sessions, id)| sessions.prefetch(*id));
-        Lookup::prefetch_all(&rows);
+        RowPrefetch::prefetch_all(&rows);
     }
 
-    fn prefetch_parts(&self, step: Upcoming<'_>) {
+    fn prefetch_parts(&self, step: PrefetchStep<'_>) {
         prefetch_value(&self.env.configuration.epoch);
         self.state.tail.prefetch();
-        if !matches!(step, Upcoming::Frame(_)) {
+        if !matches!(step, PrefetchStep::Frame(_)) {
             self.state.log.prefetch_end();
         }
-        if matches!(step, Upcoming::Request(_)) {
+        if matches!(step, PrefetchStep::Request(_)) {
             self.state.store.prefetch_lease();
         }
     }
 
     /// Returns the request that waits for a step's scores.
-    fn prefetch_primary(&self, step: Upcoming<'_>) -> Option<&Request> {
+    fn prefetch_primary(&self, step: PrefetchStep<'_>) -> Option<&Request> {
         let Role::Primary(primary) = &self.role else { return None };
         primary.head.pending.prefetch();
-        let Upcoming::Scores(ticket) = step else { return None };
+        let PrefetchStep::Scores(ticket) = step else { return None };
         primary.operations.prefetch(primary.score_requests.operation_of(ticket)?)
     }
 
     /// Visits the tables and keys of the first records that a step touches. Returns its session.
     fn visit_keys<'a>(
         &'a self,
-        step: Upcoming<'a>,
+        step: PrefetchStep<'a>,
         mut visit: impl FnMut(MapId, &'a [u8]),
     ) -> Option<SessionId> {
         match step {
-            Upcoming::Request(request) => {
+            PrefetchStep::Request(request) => {
                 visit(request.map, request.key.packed());
                 Some(request.id?.session)
             }
-            Upcoming::Commit(seq) => self.visit_entry(seq, visit),
-            Upcoming::Frame(Frame { body: Body::Exchange { message, .. }, .. }) => {
+            PrefetchStep::Commit(seq) => self.visit_entry(seq, visit),
+            PrefetchStep::Frame(Frame { body: Body::Exchange { message, .. }, .. }) => {
                 self.visit_exchange(message, visit);
                 None
             }
-            Upcoming::Frame(_) | Upcoming::Scores(_) => None,
+            PrefetchStep::Frame(_) | PrefetchStep::Scores(_) => None,
         }
     }
 

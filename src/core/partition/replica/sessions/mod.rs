@@ -149,7 +149,7 @@ impl Sessions {
         if id.is_keyed() { &mut self.keys.records } else { &mut self.open }
     }
 
-    /// Prefetches the answers of a session that its next request will drop, and the place of that one's.
+    /// Prefetches a session's oldest answer, and the slot for its next.
     pub(crate) fn prefetch(&self, id: SessionId) {
         if let Some(session) = self.get(id) {
             prefetch_value(session);

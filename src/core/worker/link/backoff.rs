@@ -1,19 +1,21 @@
 //! Exponential backoff after a stream has timed out. Its connection may hang or crawl while frames still get through, and every
 //! attempt to attach would then stall the writes again.
 
-/// In failure timeouts: the longest pause, and the time after a pause within which another timeout prolongs the next one.
+/// The longest pause, in failure timeouts.
 const MAX_PAUSE: u64 = 64;
+/// A stream that stalls within so many failure timeouts after a pause gets a longer one.
 const PROBATION: u64 = 4;
+/// The factor by which that pause is longer.
 const GROWTH: u64 = 4;
 
 /// The time for which a link attaches no partition.
 #[derive(Default)]
-pub(super) struct Pause {
+pub(super) struct AttachBackoff {
     length_us: u64,
     until_us: u64,
 }
 
-impl Pause {
+impl AttachBackoff {
     pub(super) fn begin(&mut self, now_us: u64, failure_us: u64) {
         let is_repeated = now_us < self.until_us + PROBATION * failure_us;
         let grown_us = if is_repeated { GROWTH * self.length_us } else { 0 };
