@@ -24,6 +24,7 @@ fn check_one(catalog: &Catalog, held: &Configuration) {
         return;
     }
     assert!(held.in_sync.iter().any(|replica| replica.join == held.primary), "{held:?}");
+    assert!(!held.is_recovering, "a partition with replicas recovers: {held:?}");
     let nodes: BTreeSet<_> = held.replicas().map(|replica| replica.node).collect();
     assert_eq!(nodes.len(), held.replicas().count(), "a node holds two replicas: {held:?}");
     let is_short = held.in_sync.len() < usize::from(catalog.min_in_sync);

@@ -56,7 +56,8 @@ fn resume(held: &mut Configuration, node: NodeId) {
 fn depart(held: &mut Configuration, node: NodeId, integrity: Integrity) {
     held.remove_node(node);
     held.remember(node);
-    held.is_recovering = held.is_lost() && integrity != Integrity::Damaged;
+    // The in-sync set may be empty while an eligible replica waits to be promoted.
+    held.is_recovering = held.replicas().next().is_none() && integrity != Integrity::Damaged;
 }
 
 /// Records what a former holder has.
@@ -106,4 +107,24 @@ pub(super) fn next_start(held: &Configuration, offer: Offer) -> GenerationStart 
     let known = inherited.unwrap_or_default().seq.max(held.start.seq);
     let skipped = if Mutant::ReusesVersions.is_on() { 0 } else { SKIPPED_SEQS };
     GenerationStart { seq: Seq(known.0.saturating_add(skipped)), inherited }
+}
+
+#[cfg(test)]
+mod tests {
+    use embergrid_base::types::{Epoch, Generation, JoinId};
+
+    use super::*;
+    use crate::catalog::Replica;
+
+    #[test]
+    fn no_recovery_begins_while_an_eligible_replica_remains() {
+        let [first, second] = [1, 2].map(|id| Replica { join: JoinId(id), node: NodeId(id) });
+        let mut held =
+            Configuration { eligible: vec![second], ..Configuration::sole(Generation(1), Epoch(1), first) };
+        depart(&mut held, first.node, Integrity::Unsynced);
+        assert!(!held.is_recovering);
+        held.promote(second.node);
+        depart(&mut held, second.node, Integrity::Unsynced);
+        assert!(held.is_recovering);
+    }
 }
