@@ -36,6 +36,8 @@ struct Route {
     heard_us: [u64; PARTITIONS as usize],
     framed_us: [u64; PARTITIONS as usize],
     compared_us: [u64; PARTITIONS as usize],
+    /// By partition: the last request for a checksum that came after a later commit mark, which took the other channel.
+    overtaken_us: [u64; PARTITIONS as usize],
 }
 
 /// One epoch of a primary that serves.
@@ -106,6 +108,12 @@ impl Links {
         }
     }
 
+    /// A request for a checksum arrives too late to be answered.
+    pub(crate) fn note_overtaken(&mut self, channel: ChannelId, partition: PartitionId, now_us: u64) {
+        self.routes.entry((channel.from, channel.to)).or_default().overtaken_us[usize::from(partition.0)] =
+            now_us;
+    }
+
     /// The primary on a node asks for the removal of a replica.
     pub(crate) fn note_report(&mut self, partition: PartitionId, node: NodeId, join: JoinId, now_us: u64) {
         if let Some(tenure) = self.tenures.get_mut(&(partition, node)) {
@@ -159,7 +167,12 @@ impl Links {
         // After a disturbance, frames may have to wait out their backoff.
         let (calm_us, at) = (calm_us + timing.failure_us, usize::from(partition.0));
         within(calm_us.max(unapplied_us), 0, "the backup has not applied a committed entry")?;
-        within(calm_us.max(back.compared_us[at]), timing.compare_us, "the replicas are not compared")?;
+        let rounds = 1 + u64::from(there.overtaken_us[at] > back.compared_us[at]);
+        within(
+            calm_us.max(back.compared_us[at]),
+            rounds * timing.compare_us,
+            "the replicas are not compared",
+        )?;
         let held_us = calm_us.max(uncommitted_us).max(there.framed_us[at]);
         within(held_us, self.disk_delay_us, "an uncommitted entry holds up the link")
     }

@@ -1,7 +1,6 @@
 //! The messages between workers. Replication travels in order, on channels that stall and break. Frames are lost and repeated
 //! all the same, and fills keep no order. In the worst weather nothing does.
 
-use embergrid_base::types::NodeId;
 use embergrid_core::partition::{Body, Core, Frame, Part};
 use embergrid_core::worker::{Input, LinkSummary, PeerMessage, Traffic};
 
@@ -89,23 +88,22 @@ impl World {
         let message = packet.decode();
         self.oracles.links.note_message(id, &message, self.now_us);
         match &message {
-            PeerMessage::Frames(_, frames) => frames.iter().for_each(|frame| self.count_frame(id.to, frame)),
+            PeerMessage::Frames(_, frames) => frames.iter().for_each(|frame| self.count_frame(id, frame)),
             PeerMessage::Link(link) => self.count_link(id, workers, link.summary()),
         }
         self.machine(id.to).process.as_mut().unwrap().post(Input::Peer(id.from, message));
     }
 
-    fn count_frame(&mut self, to: NodeId, frame: &Frame) {
+    fn count_frame(&mut self, id: ChannelId, frame: &Frame) {
+        let core = self.machine(id.to).process.as_ref().and_then(|process| process.core(frame.partition));
+        let (committed, end) = (core.map(Core::position), core.map(Core::end));
         match &frame.body {
             Body::Prepare { entries, .. } => {
-                let end = self
-                    .machine(to)
-                    .process
-                    .as_ref()
-                    .and_then(|process| process.core(frame.partition))
-                    .map(Core::end);
                 let new = entries.iter().filter(|entry| end.is_some_and(|end| end < entry.position));
                 self.seen.entries_by_frame += new.count() as u64;
+            }
+            Body::Compare { at } if committed > Some(*at) => {
+                self.oracles.links.note_overtaken(id, frame.partition, self.now_us)
             }
             Body::Fill { part: Part::Resume { .. }, .. } => self.seen.caught_up += 1,
             _ => {}
