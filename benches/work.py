@@ -96,9 +96,9 @@ class Writer:
         elif load.kind == "scored":
             self.files = itertools.repeat(self.cluster.serve_precomputed(rows=10_000, deadline_ms=DEADLINE_MS))
         self.wrk = Wrk(self.cluster, "payments") if load.kind == "http" else None
-        if load.kind == "sets":
+        if load.kind == "sets" and not load.is_growing:
             keys = max(load.size, 30_000)
-            for _ in range(0, 0 if load.is_growing else WARM_UP_SETS, keys):
+            for _ in range(0, WARM_UP_SETS, keys):
                 self.cluster.bench("set", "--batch", 64, "--requests", keys)
         # Afterwards sets replace rows, and cards have window states.
         for _ in range(WARM_UP_RUNS):
