@@ -1,32 +1,31 @@
 """Instruction counts of scored writes and of table models, by callgrind. Unlike times, they hardly vary between runs.
 
-    python3 benches/instructions.py target/release/embergrid [BASELINE_BINARY ..]
+    python3 benches/instructions.py target/release/embergrid [BASELINE_BINARY ..] [--only REGEX] [--profiles DIRECTORY]
 
-A scored write is counted in one node with one worker, 31 partitions and no busy polling. A model is counted while it computes
-its golden samples on the default backend. It needs valgrind, which has AVX2 but not AVX-512.
+A write is counted in the whole process of one node with one worker, 31 partitions and no busy polling. It creates a row, after
+a warm-up that gives most cards a history. A model is counted while it computes its golden samples on the default backend. Ratios
+are to the last binary. It needs valgrind, which has AVX2 but not AVX-512.
 """
 
 import argparse
-import json
-import os
+import contextlib
 import re
 import subprocess
 import tempfile
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parent.parent
+from nodes import ROOT, Cluster, executable
+from payment_maps import serve_payments, write_payments
+
 MODELS = ["breast-cancer", "digits", "payments"]
-# Rows per call, and rows in all.
-BATCHES = [(1, 4_000), (64, 25_600)]
-NODE_SETTINGS = {
-    "EMBERGRID_NODE__WORKERS": "1",
-    "EMBERGRID_NODE__PARTITIONS": "31",
-    "EMBERGRID_SERVER__BUSY_POLL_US": "0",
-}
-
-
-def run(*command):
-    subprocess.run(list(map(str, command)), check=True, cwd=ROOT, stdout=subprocess.DEVNULL)
+#: The parts of each map: see `serve_payments`.
+WRITES = {"scored": [], "rolling": ["rolling"], "context": ["rolling", "context"], "rules": ["rules"]}
+WARM_UP_ROWS = 12_800
+#: By the rows of a frame, the rows in all.
+FRAMES = {64: 12_800, 1: 1_000}
+NODE_SETTINGS = ["EMBERGRID_NODE__WORKERS=1", "EMBERGRID_NODE__PARTITIONS=31", "EMBERGRID_SERVER__BUSY_POLL_US=0"]
+#: Under valgrind, the first scores miss the default deadline.
+DEADLINE_MS = 60_000
 
 
 def callgrind(profile, *options):
@@ -34,62 +33,55 @@ def callgrind(profile, *options):
 
 
 def total(profile):
-    instructions = int(re.search(r"^totals: (\d+)", profile.read_text(), re.MULTILINE)[1])
+    instructions = int(re.search(r"^totals: (\d+)", Path(profile).read_text(), re.MULTILINE)[1])
     if instructions == 0:
-        raise SystemExit(f"{profile.name} counts no instructions: is the binary stripped?")
+        raise SystemExit(f"{profile} counts no instructions: is the binary stripped?")
     return instructions
 
 
-def control(node, action):
-    subprocess.run(["callgrind_control", action, str(node.pid)], check=True, capture_output=True)
+def control(cluster, action):
+    subprocess.run(["callgrind_control", action, str(cluster.pids[0])], check=True, capture_output=True)
 
 
-def scored_writes(binary, scratch):
-    """The node's instructions per row, for each batch size."""
-    profile, counts = scratch / "node", {}
-    command = [binary, "--json", "node", "--listen", "127.0.0.1:0", "--peer-listen", "127.0.0.1:0"]
-    environment = {**os.environ, **NODE_SETTINGS}
-    with subprocess.Popen(
-        callgrind(profile) + command, env=environment, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL
-    ) as node:
-        try:
-            client = [binary, "--addr", json.loads(node.stdout.readline())["addr"]]
-            binding = scratch / "binding.toml"
-            # Under valgrind, the first scores miss the default deadline.
-            text = (ROOT / "cluster/screening.binding.toml").read_text()
-            binding.write_text("deadline_ms = 60000\n" + re.sub(r"(?m)^deadline_ms.*$", "", text))
-            run(*client, "map", "create", "screening", "--schema", "cluster/screening.schema.toml")
-            run(*client, "model", "deploy", "breast-cancer", "models/breast-cancer/1", "--alias", "champion")
-            run(*client, "binding", "apply", binding)
-            bench = [*client, "bench", "score", "--map", "screening", "--rows", "models/breast-cancer/data.csv"]
-            bench += ["--key", "id", "--callers", 1]
-            for dump, (batch, rows) in enumerate(BATCHES, start=1):
-                run(*bench, "--batch", batch, "--requests", rows // 2)  # Warm-up.
-                control(node, "--zero")
-                run(*bench, "--batch", batch, "--requests", rows)
-                control(node, "--dump")
-                counts[f"scored write, batch {batch}"] = total(scratch / f"node.{dump}") // rows
-        finally:
-            node.kill()
-    return counts
+def writes(binary, name, profile):
+    """The node's instructions per row, for each size of frames."""
+    with contextlib.ExitStack() as stack:
+        cluster = Cluster(binary, 1, "off", stack, prefix=["env", *NODE_SETTINGS, *callgrind(profile, "--instr-atstart=no")])
+        warm_up, *files = serve_payments(cluster, WRITES[name], [WARM_UP_ROWS, *FRAMES.values()], DEADLINE_MS)
+        write_payments(cluster, warm_up, WARM_UP_ROWS, 64)
+        control(cluster, "--instr=on")
+        for dump, (file, (batch, rows)) in enumerate(zip(files, FRAMES.items()), start=1):
+            control(cluster, "--zero")
+            write_payments(cluster, file, rows, batch)
+            control(cluster, "--dump")
+            yield f"{name}, frames of {batch}", total(f"{profile}.{dump}") // rows
 
 
-def model(binary, name, scratch):
-    profile = scratch / name
-    run(*callgrind(profile, "--toggle-collect=*Model*::run_traced"), binary, "model", "verify", f"models/{name}/1")
+def model(binary, name, profile):
+    command = [*callgrind(profile, "--toggle-collect=*Model*::run_traced"), binary, "model", "verify", f"models/{name}/1"]
+    subprocess.run(command, check=True, cwd=ROOT, stdout=subprocess.DEVNULL)
     return total(profile)
 
 
-def measure(binary):
-    with tempfile.TemporaryDirectory() as scratch:
-        models = {f"model {name}": model(binary, name, Path(scratch)) for name in MODELS}
-        return scored_writes(binary, Path(scratch)) | models
+def measure(binary, is_wanted, directory):
+    directory.mkdir(parents=True, exist_ok=True)
+    counts = {load: count for name in filter(is_wanted, WRITES) for load, count in writes(binary, name, directory / name)}
+    if is_wanted("scored") and is_wanted("rules"):
+        counts["added by twenty rules"] = counts["rules, frames of 64"] - counts["scored, frames of 64"]
+    return counts | {f"model {name}": model(binary, name, directory / name) for name in MODELS if is_wanted(f"model {name}")}
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("binaries", nargs="+", type=lambda path: str(Path(path).resolve()))
-    results = [measure(binary) for binary in parser.parse_args().binaries]
+    parser.add_argument("binaries", nargs="+", type=executable)
+    parser.add_argument("--only", default="", type=re.compile, metavar="REGEX", help=f"only some of: {', '.join(WRITES)}, model")
+    parser.add_argument("--profiles", metavar="DIRECTORY", help="keep the profiles here, for `callgrind_annotate`")
+    arguments = parser.parse_args()
+    with tempfile.TemporaryDirectory() as scratch:
+        directory = Path(arguments.profiles or scratch).resolve()
+        results = [measure(binary, arguments.only.search, directory / str(at)) for at, binary in enumerate(arguments.binaries)]
+    if not results[-1]:
+        parser.error("--only matches nothing")
     for load, baseline in results[-1].items():
         cells = (f"{counts[load]:>12,} ({counts[load] / baseline:.3f})" for counts in results)
         print(f"{load:<24}", *cells)

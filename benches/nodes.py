@@ -20,8 +20,8 @@ START_SECONDS = 60
 class Cluster:
     """Nodes on loopback. With more than one, a write is refused unless `copies` have it."""
 
-    def __init__(self, binary, nodes, durability, stack, copies=2, peer_hosts=("127.0.0.1", "127.0.0.1")):
-        """`peer_hosts` are the address at which nodes listen for peers, and the one that they advertise."""
+    def __init__(self, binary, nodes, durability, stack, copies=2, peer_hosts=("127.0.0.1", "127.0.0.1"), prefix=()):
+        """`peer_hosts` are the address at which nodes listen for peers, and the one that they advertise. `prefix` runs each node."""
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         free = free_addresses(2 * nodes)
         addresses = free[:nodes]
@@ -34,7 +34,7 @@ class Cluster:
         }
         self.binary, self.addresses, self.directory, logs = binary, addresses, directory, {}
         for number, (address, peer) in enumerate(zip(addresses, peers)):
-            command = [binary, "node", "--listen", address, "--peer-listen", peer]
+            command = [*prefix, binary, "node", "--listen", address, "--peer-listen", peer]
             command += ["--durability", durability, "--data-dir", directory / str(number)]
             if nodes > 1:
                 command += ["--seeds", ",".join(seeds), "--peer-advertise", seeds[number], "--expect", str(nodes)]

@@ -33,6 +33,7 @@ from pathlib import Path
 
 from http_rows import Wrk
 from nodes import Cluster, comparison_parser
+from payment_maps import serve_payments
 from processes import cpu_seconds
 from redis_shards import RedisShards
 
@@ -61,6 +62,8 @@ class Load:
     rate: int = 0
     #: Whether the sets are measured while the retained logs still grow.
     is_growing: bool = False
+    #: The variant of "payments": see `serve_payments`.
+    parts: tuple = ("rolling",)
 
 
 LOADS = [
@@ -82,6 +85,8 @@ LOADS = [
     Load("scored, two copies, batches of 64", "scored", nodes=3, size=30_000, batch=64),
     Load("HTTP, one scored row a request", "http", nodes=1, size=1),
     Load("two copies, batches of 16, growing logs", "sets", nodes=3, size=100_000, batch=16, is_growing=True),
+    Load("payments with context, two copies, one by one", "payments", nodes=3, size=6_000, parts=("rolling", "context")),
+    Load("payments with context, two copies, batches of 16", "payments", nodes=3, size=20_000, batch=16, parts=("rolling", "context")),
 ]
 
 
@@ -92,7 +97,7 @@ class Writer:
         self.cluster, self.load = Cluster(binary, load.nodes, load.durability, stack, load.copies), load
         self.files = None
         if load.kind == "payments":
-            self.files = self.prepare_payments(WARM_UP_RUNS + runs)
+            self.files = iter(serve_payments(self.cluster, load.parts, [load.size] * (WARM_UP_RUNS + runs), DEADLINE_MS))
         elif load.kind == "scored":
             self.files = itertools.repeat(self.cluster.serve_precomputed(rows=10_000, deadline_ms=DEADLINE_MS))
         self.wrk = Wrk(self.cluster, "payments") if load.kind == "http" else None
@@ -103,17 +108,6 @@ class Writer:
         # Afterwards sets replace rows, and cards have window states.
         for _ in range(WARM_UP_RUNS):
             self.run()
-
-    def prepare_payments(self, runs):
-        """A file for each run, in the order of time: a payment that is written twice would be no event."""
-        self.cluster.serve("payments", "payments", "benches/payments/scored")
-        whole, rows = self.cluster.directory / "payments.csv", self.load.size
-        self.cluster.run("demo", "--write-payments", whole, "--rows", runs * rows)
-        header, *lines = whole.read_text().splitlines(keepends=True)
-        files = [whole.with_stem(f"payments-{run}") for run in range(runs)]
-        for run, file in enumerate(files):
-            file.write_text(header + "".join(lines[run * rows : (run + 1) * rows]))
-        return iter(files)
 
     def run(self, prefix=()):
         """Runs the load, and returns its report. For idle nodes, a second counts as a row."""
