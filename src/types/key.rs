@@ -64,7 +64,7 @@ impl<'a> KeyRef<'a> {
     /// The payload of a packed key.
     #[inline]
     pub fn from_packed(packed: &'a [u8]) -> Result<Self, KeyError> {
-        parse(packed).map(|(_, payload)| payload)
+        parse(packed)
     }
 
     /// The type of this key.
@@ -78,7 +78,7 @@ impl<'a> KeyRef<'a> {
 }
 
 /// A packed key. Always well-formed.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "Vec<u8>", into = "Vec<u8>")]
 pub struct Key(SmallVec<[u8; 24]>);
 
@@ -116,24 +116,29 @@ impl Key {
     }
 
     /// Takes over packed bytes from outside, after checking them.
+    #[inline]
     pub fn from_packed(packed: &[u8]) -> Result<Self, KeyError> {
         parse(packed)?;
         Ok(Key(SmallVec::from_slice(packed)))
     }
 
     /// The canonical bytes.
+    #[inline]
     pub fn packed(&self) -> &[u8] {
         &self.0
     }
 
     /// The payload.
+    #[inline]
     pub fn payload(&self) -> KeyRef<'_> {
-        self.parts().1
+        // A `Key` is only ever built from checked bytes.
+        KeyRef::from_packed(&self.0).unwrap_or(KeyRef::Bytes(&[]))
     }
 
     /// The affinity given with the key; the `{tag}` of a string key is not part of this.
+    #[inline]
     pub fn affinity(&self) -> Option<&[u8]> {
-        self.parts().0
+        affinity_of(&self.0)
     }
 
     /// The hash that selects the partition: XXH3-64 of the affinity, or of the `{tag}` inside a string key, or of the
@@ -141,19 +146,15 @@ impl Key {
     pub fn placement_hash(&self) -> u64 {
         placement_hash(&self.0)
     }
-
-    fn parts(&self) -> (Option<&[u8]>, KeyRef<'_>) {
-        // A `Key` is only ever built from checked bytes.
-        parse(&self.0).unwrap_or((None, KeyRef::Bytes(&[])))
-    }
 }
 
-/// Splits a packed key into affinity and payload.
-fn parse(packed: &[u8]) -> Result<(Option<&[u8]>, KeyRef<'_>), KeyError> {
+/// Checks a packed key, and returns its payload.
+#[inline]
+fn parse(packed: &[u8]) -> Result<KeyRef<'_>, KeyError> {
     if packed.len() > MAX_KEY_BYTES {
         return Err(KeyError::TooLong(packed.len()));
     }
-    let Sections { kind, affinity, payload } = split(packed).ok_or(KeyError::Malformed)?;
+    let Sections { kind, payload, .. } = split(packed).ok_or(KeyError::Malformed)?;
     let payload = match kind {
         0 => {
             let raw: [u8; 8] = payload.try_into().map_err(|_| KeyError::Malformed)?;
@@ -163,7 +164,7 @@ fn parse(packed: &[u8]) -> Result<(Option<&[u8]>, KeyRef<'_>), KeyError> {
         2 => KeyRef::Bytes(payload),
         _ => return Err(KeyError::Malformed),
     };
-    Ok((affinity, payload))
+    Ok(payload)
 }
 
 /// A packed key's sections, payload unchecked.
@@ -173,6 +174,7 @@ struct Sections<'a> {
     payload: &'a [u8],
 }
 
+#[inline]
 fn split(packed: &[u8]) -> Option<Sections<'_>> {
     let (&tag, rest) = packed.split_first()?;
     if tag & WITH_AFFINITY == 0 {
@@ -184,6 +186,7 @@ fn split(packed: &[u8]) -> Option<Sections<'_>> {
 }
 
 /// [`Key::affinity`] of a packed key.
+#[inline]
 pub fn affinity_of(packed: &[u8]) -> Option<&[u8]> {
     split(packed)?.affinity
 }
@@ -204,6 +207,14 @@ fn hash_tag(text: &[u8]) -> Option<&[u8]> {
     let rest = text.get(open + 1..)?;
     let close = rest.iter().position(|byte| *byte == b'}')?;
     rest.get(..close).filter(|tag| !tag.is_empty())
+}
+
+impl Clone for Key {
+    /// `SmallVec::clone` would copy byte by byte.
+    #[inline]
+    fn clone(&self) -> Self {
+        Key(SmallVec::from_slice(&self.0))
+    }
 }
 
 impl Borrow<[u8]> for Key {
