@@ -30,6 +30,15 @@ pub fn with_affinity(key: Key, row: RowRef<'_>) -> Result<Key> {
     }
 }
 
+/// Refuses a key with another affinity than its row, as [`with_affinity`] does.
+pub fn check_affinity(key: &Key, row: RowRef<'_>) -> Result<()> {
+    match row.schema().affinity().map(|at| row.variable_bytes(at)) {
+        None => Ok(()),
+        Some(Some(text)) if key.affinity() == Some(text) => Ok(()),
+        Some(_) => with_affinity(key.clone(), row).map(drop),
+    }
+}
+
 /// Refuses a key that no row can have where the schema has an affinity column: one without an affinity, or with one that is
 /// no value of that column.
 pub fn require_affinity(schema: &Schema, key: &Key) -> Result<()> {

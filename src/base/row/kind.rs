@@ -45,6 +45,12 @@ impl Kind {
         }
     }
 
+    /// Whether a value is a number, a bool or a timestamp.
+    #[inline]
+    pub fn is_primitive(self) -> bool {
+        !matches!(self, Kind::Str | Kind::Bytes | Kind::Vector(_))
+    }
+
     /// Whether it is a number: something a range can bound and a model can take without an expression.
     pub fn is_numeric(self) -> bool {
         matches!(self, Kind::I32 | Kind::I64 | Kind::F32 | Kind::F64)

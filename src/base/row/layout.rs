@@ -18,7 +18,7 @@
 //!
 //! The form is canonical: two rows of one schema are equal exactly when their bytes are (NaN payloads included).
 
-use super::Kind;
+use super::{Column, Kind};
 use crate::types::SchemaId;
 
 pub(super) const HEADER_BYTES: usize = 4;
@@ -51,16 +51,13 @@ impl Layout {
 
 /// The location of one column, valid in every layout. Kept small, because reading a row touches only slots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Slot {
+pub struct Slot {
     pub(super) kind: Kind,
     rank: u16,
-    location: Location,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Location {
-    Fixed { at: u32, len: u32 },
-    Variable { index: u32 },
+    /// Whether the column takes null and every value of its type.
+    pub(super) is_unconstrained: bool,
+    /// The offset in the fixed section, or the index in the variable section.
+    at: u32,
 }
 
 /// The location of a column's bytes.
@@ -73,22 +70,16 @@ pub(super) enum Span {
 }
 
 impl Slot {
-    /// The slots of columns of these kinds, in slot order.
-    pub(super) fn in_order(kinds: impl Iterator<Item = Kind>) -> Vec<(Slot, Layout)> {
+    /// The slots of columns that are in slot order, each with the layout that ends with it.
+    pub(super) fn in_order<'a>(columns: impl Iterator<Item = &'a Column>) -> Vec<(Slot, Layout)> {
         let (mut fixed, mut variables, mut slots) = (0, 0, Vec::new());
-        for (rank, kind) in kinds.enumerate() {
+        for (rank, column) in columns.enumerate() {
+            let (end, len) = column.kind.fixed_bytes().map_or((&mut variables, 1), |len| (&mut fixed, len));
+            let is_unconstrained =
+                column.is_generated() && column.nullable && column.min.or(column.max).is_none();
             // A schema has at most MAX_COLUMNS columns of at most 256 KiB each: all of it fits.
-            let location = match kind.fixed_bytes() {
-                Some(len) => {
-                    fixed += len;
-                    Location::Fixed { at: (fixed - len) as u32, len: len as u32 }
-                }
-                None => {
-                    variables += 1;
-                    Location::Variable { index: variables as u32 - 1 }
-                }
-            };
-            let slot = Slot { kind, rank: rank as u16, location };
+            let slot = Slot { kind: column.kind, rank: rank as u16, is_unconstrained, at: *end as u32 };
+            *end += len;
             slots.push((slot, Layout::new(SchemaId::default(), rank + 1, fixed, variables)));
         }
         slots
@@ -99,11 +90,17 @@ impl Slot {
         usize::from(self.rank)
     }
 
+    /// The offset in the fixed section, or the index in the variable section.
+    #[inline]
+    pub(super) fn at(self) -> usize {
+        self.at as usize
+    }
+
+    #[inline]
     pub(super) fn span(self) -> Span {
-        match self.location {
-            Location::Fixed { at, len } => Span::Fixed { at: at as usize, len: len as usize },
-            Location::Variable { index } => Span::Variable { index: index as usize },
-        }
+        self.kind
+            .fixed_bytes()
+            .map_or(Span::Variable { index: self.at() }, |len| Span::Fixed { at: self.at(), len })
     }
 }
 
@@ -116,6 +113,10 @@ impl SlotSet {
         let mut bits = vec![0u8; slots.div_ceil(8)];
         members.for_each(|rank| bits[rank / 8] |= 1 << (rank % 8));
         SlotSet(bits.into())
+    }
+
+    pub(super) fn bitmap(&self) -> &[u8] {
+        &self.0
     }
 
     pub(super) fn into_bitmap(self) -> Vec<u8> {
@@ -136,14 +137,19 @@ impl SlotSet {
 /// The bit of a slot; none if the bitmap ends before it.
 #[inline]
 pub(super) fn slot_bit(bitmap: &[u8], slot: Slot) -> Option<bool> {
-    bitmap.get(slot.rank() / 8).map(|byte| byte >> (slot.rank() % 8) & 1 == 1)
+    bitmap.get(slot.rank() / 8).map(|byte| byte & 1 << (slot.rank() % 8) != 0)
 }
 
 /// The slots whose bits are set.
+#[inline]
 pub(super) fn set_bits(bitmap: &[u8]) -> impl Iterator<Item = usize> + '_ {
-    bitmap
-        .iter()
-        .enumerate()
-        .filter(|(_, byte)| **byte != 0)
-        .flat_map(|(at, byte)| (0..8).filter(move |bit| byte >> bit & 1 == 1).map(move |bit| at * 8 + bit))
+    let (mut bytes, mut first, mut bits) = (bitmap.iter().enumerate(), 0, 0u8);
+    std::iter::from_fn(move || {
+        while bits == 0 {
+            (first, bits) = bytes.next().map(|(at, byte)| (8 * at, *byte))?;
+        }
+        let rank = first + bits.trailing_zeros() as usize;
+        bits &= bits - 1;
+        Some(rank)
+    })
 }

@@ -8,6 +8,7 @@ mod admission;
 mod affinity;
 mod builder;
 mod bulk;
+mod cells;
 mod column;
 mod convert;
 mod de;
@@ -41,9 +42,10 @@ pub mod text;
 pub mod tuple;
 
 pub use admission::{Writer, added_since, check, check_history, is_outdated_row, outdated_row};
-pub use affinity::{check_entity, require_affinity, with_affinity};
+pub use affinity::{check_affinity, check_entity, require_affinity, with_affinity};
 pub use builder::Builder;
 pub use bulk::{EmptyKeys, require_inputs};
+pub use cells::Cells;
 pub use column::Column;
 pub use de::{from_row, from_values};
 pub use editor::{Editor, keep_missing, with_known, with_scores};
@@ -54,6 +56,7 @@ pub use json::{features_to_json, scalar_to_json, set as set_json, special as spe
 pub use json_reader::{read_json, read_json_except, read_json_into, read_partial_json};
 pub use json_text::{WideIntegers, parse_json, with_bare_words};
 pub use kind::Kind;
+pub use layout::Slot;
 pub use load::{LoadMode, LoadOptions, LoadPlan, LoadTarget};
 pub use lookup::{Found, KeyLookup};
 pub use packed::{RowRef, written_under};

@@ -5,10 +5,10 @@
 use std::fmt;
 
 use super::{
-    CREATED, Kind, MAX_ROW_BYTES, Scalar, Schema, VectorRef,
+    CREATED, Cells, Kind, MAX_ROW_BYTES, Scalar, Schema, VectorRef,
     layout::{HEADER_BYTES, Layout, Slot, Span, set_bits, slot_bit},
 };
-use crate::types::{Error, Result, SchemaId, Timestamp};
+use crate::types::{Error, Result, SchemaId};
 
 /// A packed row and the schema that reads it.
 ///
@@ -62,6 +62,7 @@ impl<'a> RowRef<'a> {
     }
 
     /// Whether column `i` is null; so is a column that the schema lacks.
+    #[inline]
     pub fn is_null(&self, i: usize) -> bool {
         self.schema.slot(i).is_none_or(|slot| self.is_null_at(slot))
     }
@@ -137,6 +138,7 @@ impl<'a> RowRef<'a> {
     }
 
     /// Column `i` as numpy's `astype(int64)` casts it; see [`Scalar::as_i64`]. `None` if it is null or no number.
+    #[inline]
     pub fn i64(&self, i: usize) -> Option<i64> {
         self.read(i)?.as_i64()
     }
@@ -166,22 +168,42 @@ impl<'a> RowRef<'a> {
     #[inline]
     fn read(&self, i: usize) -> Option<Scalar<'a>> {
         let slot = self.schema.slot(i)?;
-        if self.is_null_at(slot) {
-            return None;
-        }
-        let cell = self.bytes_of(slot)?;
+        if slot.kind.is_primitive() { self.cells().read(slot, slot.kind) } else { self.read_slice(slot) }
+    }
+
+    /// Reads a text, bytes or a vector.
+    fn read_slice(&self, slot: Slot) -> Option<Scalar<'a>> {
+        let bytes = self.bytes_of(slot).filter(|_| !self.is_null_at(slot))?;
         Some(match slot.kind {
-            Kind::Bool => Scalar::Bool(*cell.first()? != 0),
-            Kind::I32 => Scalar::I32(i32::from_le_bytes(*cell.first_chunk()?)),
-            Kind::I64 => Scalar::I64(i64::from_le_bytes(*cell.first_chunk()?)),
-            Kind::F32 => Scalar::F32(f32::from_le_bytes(*cell.first_chunk()?)),
-            Kind::F64 => Scalar::F64(f64::from_le_bytes(*cell.first_chunk()?)),
-            Kind::Timestamp => Scalar::Timestamp(Timestamp(i64::from_le_bytes(*cell.first_chunk()?))),
-            // Already validated on input, but checking again is cheap compared with any use of the text.
-            Kind::Str => Scalar::Str(std::str::from_utf8(cell).ok()?),
-            Kind::Bytes => Scalar::Bytes(cell),
-            Kind::Vector(_) => Scalar::Vector(VectorRef::from_le_bytes(cell)),
+            Kind::Str => Scalar::Str(std::str::from_utf8(bytes).ok()?),
+            Kind::Vector(_) => Scalar::Vector(VectorRef::from_le_bytes(bytes)),
+            _ => Scalar::Bytes(bytes),
         })
+    }
+
+    /// The bytes of column `i` if it is a text or bytes, and not null. They are not checked for UTF-8 again.
+    #[inline]
+    pub fn variable_bytes(&self, i: usize) -> Option<&'a [u8]> {
+        self.bytes_of(
+            self.schema
+                .slot(i)
+                .filter(|slot| matches!(slot.kind, Kind::Str | Kind::Bytes) && !self.is_null_at(*slot))?,
+        )
+    }
+
+    /// The parts of the row that hold its primitive columns.
+    #[inline]
+    pub fn cells(&self) -> Cells<'a> {
+        Cells {
+            nulls: self.nulls(),
+            fixed: self.bytes.get(self.layout.fixed_at..self.layout.offsets_at).unwrap_or_default(),
+        }
+    }
+
+    /// Whether any column is marked as missing or stale.
+    #[inline]
+    pub fn has_marks(&self) -> bool {
+        !self.marks().is_empty()
     }
 
     #[inline]
@@ -205,6 +227,7 @@ impl<'a> RowRef<'a> {
     }
 
     /// The null bitmap, if the bytes are that long.
+    #[inline]
     pub(super) fn nulls(&self) -> &'a [u8] {
         self.bytes.get(HEADER_BYTES..self.layout.fixed_at).unwrap_or_default()
     }
@@ -222,6 +245,7 @@ impl<'a> RowRef<'a> {
     }
 
     /// The end offset of an element of the variable section.
+    #[inline]
     fn end_of(&self, index: usize) -> Option<usize> {
         let raw = self.bytes.get(self.layout.offsets_at + 4 * index..)?.first_chunk()?;
         Some(u32::from_le_bytes(*raw) as usize)
@@ -251,41 +275,47 @@ impl<'a> RowRef<'a> {
         {
             return Err(malformed("it has bytes that belong to no column"));
         }
-        set_bits(self.nulls())
-            .filter_map(|rank| self.schema.at_slot(rank))
-            .try_for_each(|i| self.check_null(i))?;
-        self.schema.fallible().try_for_each(|i| self.check_value(i))
+        self.check_nulls()?;
+        self.check_values()
     }
 
-    /// Checks that the bytes of a null are all zero.
-    fn check_null(&self, i: usize) -> Result<()> {
-        let bytes = self.schema.slot(i).and_then(|slot| self.bytes_of(slot)).unwrap_or_default();
-        match bytes.iter().all(|byte| *byte == 0) && (bytes.is_empty() || self.is_fixed(i)) {
-            true => Ok(()),
-            false => Err(self.wrong(i, "is null and has bytes")),
+    /// Checks that the bytes of each null are zero.
+    fn check_nulls(&self) -> Result<()> {
+        let Cells { nulls, fixed } = self.cells();
+        let has_bytes = |slot: &&Slot| match (slot.kind, slot.span()) {
+            (Kind::I64 | Kind::F64 | Kind::Timestamp, _) => {
+                fixed.get(slot.at()..slot.at() + 8) != Some(&[0; 8])
+            }
+            (_, Span::Fixed { at, len }) => {
+                fixed.get(at..at + len).is_some_and(|bytes| bytes.iter().any(|byte| *byte != 0))
+            }
+            (_, Span::Variable { .. }) => self.bytes_of(**slot).is_some_and(|bytes| !bytes.is_empty()),
+        };
+        let wrong = set_bits(nulls).filter_map(|rank| self.schema.ranked().get(rank)).find(has_bytes);
+        wrong.map_or(Ok(()), |slot| Err(self.wrong(*slot, "is null and has bytes")))
+    }
+
+    /// Checks that bools are 0 or 1, and texts UTF-8.
+    fn check_values(&self) -> Result<()> {
+        let fixed = self.cells().fixed;
+        if let Some(slot) = self.schema.bools().iter().find(|slot| fixed.get(slot.at()) > Some(&1)) {
+            return Err(self.wrong(*slot, "is a bool and neither 0 nor 1"));
         }
-    }
-
-    /// A bool is 0 or 1, text is UTF-8.
-    fn check_value(&self, i: usize) -> Result<()> {
-        let Some(slot) = self.schema.slot(i) else { return Ok(()) };
-        if self.is_null_at(slot) {
+        if self.bytes.get(self.layout.variable_at..).is_some_and(<[u8]>::is_ascii) {
             return Ok(());
         }
-        let bytes = self.bytes_of(slot).unwrap_or_default();
-        match slot.kind {
-            Kind::Bool if bytes.first() > Some(&1) => Err(self.wrong(i, "is a bool and neither 0 nor 1")),
-            Kind::Str if std::str::from_utf8(bytes).is_err() => Err(self.wrong(i, "is a str and not UTF-8")),
-            _ => Ok(()),
-        }
+        let wrong = self
+            .schema
+            .texts()
+            .iter()
+            .find(|slot| !self.is_null_at(**slot) && self.read_slice(**slot).is_none());
+        wrong.map_or(Ok(()), |slot| Err(self.wrong(*slot, "is a str and not UTF-8")))
     }
 
-    fn is_fixed(&self, i: usize) -> bool {
-        self.schema.slot(i).is_some_and(|slot| slot.kind.fixed_bytes().is_some())
-    }
-
-    fn wrong(&self, i: usize, how: &str) -> Error {
-        let name = self.schema.columns().get(i).map_or("", |column| column.name.as_str());
+    #[cold]
+    fn wrong(&self, slot: Slot, how: &str) -> Error {
+        let column = self.schema.at_slot(slot.rank()).and_then(|at| self.schema.columns().get(at));
+        let name = column.map_or("", |column| column.name.as_str());
         malformed(&format!("the column `{name}` {how}"))
     }
 }
@@ -295,10 +325,12 @@ pub fn written_under(bytes: &[u8]) -> Option<SchemaId> {
     bytes.first_chunk().map(|raw| SchemaId(u32::from_le_bytes(*raw)))
 }
 
+#[cold]
 fn malformed(why: &str) -> Error {
     Error::invalid(format!("the bytes are not a row: {why}"))
 }
 
+#[cold]
 fn unread(schema: &Schema, id: SchemaId) -> Error {
     Error::internal(format!("the row was written under schema {id}; the map has schema {}", schema.id()))
         .hint("fetch the map's schema again")

@@ -34,6 +34,7 @@ pub enum Scalar<'a> {
 
 impl<'a> Scalar<'a> {
     /// The type of the value; `None` for null.
+    #[inline]
     pub fn kind(&self) -> Option<Kind> {
         Some(match self {
             Scalar::Null => return None,
@@ -73,6 +74,7 @@ impl<'a> Scalar<'a> {
     }
 
     /// The number, bool or timestamp (in milliseconds) as numpy's `astype(float64)` casts it.
+    #[inline]
     pub fn as_f64(&self) -> Option<f64> {
         Some(match *self {
             Scalar::Bool(value) => f64::from(u8::from(value)),
@@ -86,6 +88,7 @@ impl<'a> Scalar<'a> {
     }
 
     /// The number, bool or timestamp (in milliseconds) as numpy's `astype(float32)` casts it: rounded once.
+    #[inline]
     pub fn as_f32(&self) -> Option<f32> {
         Some(match *self {
             Scalar::Bool(value) => f32::from(u8::from(value)),
@@ -100,6 +103,7 @@ impl<'a> Scalar<'a> {
 
     /// The number, bool or timestamp (in milliseconds) as numpy's `astype(int64)` casts it: floats are cut towards
     /// zero, and what is out of range or NaN becomes `i64::MIN`, as on x86-64.
+    #[inline]
     pub fn as_i64(&self) -> Option<i64> {
         Some(match *self {
             Scalar::Bool(value) => i64::from(value),

@@ -32,8 +32,13 @@ pub struct Schema {
     affinity: Option<usize>,
     /// Columns with a range.
     ranged: Vec<u16>,
-    /// Columns whose bytes need validation: bools and text.
-    fallible: Vec<u16>,
+    /// Rolling features, context and computed columns, without hidden ones.
+    derived: SlotSet,
+    /// The slots by rank.
+    ranked: Vec<Slot>,
+    /// The slots of the columns whose bytes need validation.
+    bools: Vec<Slot>,
+    texts: Vec<Slot>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -156,6 +161,7 @@ impl Schema {
         self.layout_of(id).is_some()
     }
 
+    #[inline]
     pub(super) fn layout(&self) -> &Layout {
         // `from_columns` builds one layout at least.
         &self.layouts[self.layouts.len() - 1]
@@ -165,8 +171,9 @@ impl Schema {
         self.layouts.iter().rev().find(|layout| layout.schema == id)
     }
 
+    /// The location of a column in packed rows.
     #[inline]
-    pub(super) fn slot(&self, column: usize) -> Option<Slot> {
+    pub fn slot(&self, column: usize) -> Option<Slot> {
         self.slots.get(column).copied()
     }
 
@@ -190,9 +197,24 @@ impl Schema {
         self.ranged.iter().copied().map(usize::from)
     }
 
-    /// The columns whose bytes need validation.
-    pub(super) fn fallible(&self) -> impl Iterator<Item = usize> + '_ {
-        self.fallible.iter().copied().map(usize::from)
+    /// The rolling features, context and computed columns, without hidden ones.
+    pub(super) fn derived(&self) -> &SlotSet {
+        &self.derived
+    }
+
+    /// The slots by rank.
+    pub(super) fn ranked(&self) -> &[Slot] {
+        &self.ranked
+    }
+
+    /// The slots of bools.
+    pub(super) fn bools(&self) -> &[Slot] {
+        &self.bools
+    }
+
+    /// The slots of texts.
+    pub(super) fn texts(&self) -> &[Slot] {
+        &self.texts
     }
 
     fn listing(&self) -> String {
@@ -236,7 +258,10 @@ impl Schema {
         let (required, generated) = (set(|column| !column.nullable), set(Column::is_generated));
         let affinity = columns.iter().position(|column| column.is_affinity);
         let ranged = listed(&columns, |column| column.min.is_some() || column.max.is_some());
-        let fallible = listed(&columns, |column| matches!(column.kind, Kind::Bool | Kind::Str));
+        let derived = set(|column| column.is_derived && !column.is_hidden());
+        let ranked = by_slot.iter().map(|at| slots[usize::from(*at)]).collect();
+        let [bools, texts] = [Kind::Bool, Kind::Str]
+            .map(|kind| slots.iter().copied().filter(|slot| slot.kind == kind).collect());
         let schema = Schema {
             id,
             columns,
@@ -248,7 +273,10 @@ impl Schema {
             generated,
             affinity,
             ranged,
-            fallible,
+            derived,
+            ranked,
+            bools,
+            texts,
         };
         match schema.layout().variable_at {
             0..=MAX_ROW_BYTES => Ok(schema),
@@ -318,7 +346,7 @@ fn lay_out(columns: &[Column], keys_only: Option<SchemaId>) -> (Vec<Slot>, Vec<u
     let mut order: Vec<u16> = (0..columns.len() as u16).collect();
     order.sort_by_key(|at| columns[usize::from(*at)].since);
     let column = |at: &u16| &columns[usize::from(*at)];
-    let in_order = Slot::in_order(order.iter().map(|at| column(at).kind));
+    let in_order = Slot::in_order(order.iter().map(column));
     let mut by_column: Vec<(u16, Slot)> =
         order.iter().copied().zip(in_order.iter().map(|(slot, _)| *slot)).collect();
     by_column.sort_by_key(|(at, _)| *at);

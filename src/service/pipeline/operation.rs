@@ -225,9 +225,7 @@ fn check_value(map: &MapView, key: &Key, value: &[u8], mode: PutMode) -> Result<
     match map.map.schema() {
         Some(schema) => {
             let row = RowRef::new(schema, value)?;
-            if schema.affinity().is_some() {
-                row::with_affinity(key.clone(), row)?;
-            }
+            row::check_affinity(key, row)?;
             match mode {
                 PutMode::History => row::check_history(schema, row, &map.history_columns()),
                 _ => row::check(schema, row, Writer::Client),

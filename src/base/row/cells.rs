@@ -1,0 +1,78 @@
+//! Reads of primitive columns at their fixed offsets, in one row or down a batch.
+#![deny(clippy::indexing_slicing)]
+
+use super::{
+    Kind, Scalar,
+    layout::{Slot, slot_bit},
+};
+use crate::types::Timestamp;
+
+/// The null bitmap and the fixed section of a packed row. A column that is newer than the row lies beyond them, and reads as null.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Cells<'a> {
+    pub(super) nulls: &'a [u8],
+    pub(super) fixed: &'a [u8],
+}
+
+impl Cells<'_> {
+    /// The value of a [primitive](Kind::is_primitive) column; `None` for null.
+    #[inline(always)]
+    pub(super) fn read(self, slot: Slot, kind: Kind) -> Option<Scalar<'static>> {
+        Some(match kind {
+            Kind::Bool => Scalar::Bool(self.bytes(slot)? != [0]),
+            Kind::I32 => Scalar::I32(i32::from_le_bytes(self.bytes(slot)?)),
+            Kind::I64 => Scalar::I64(i64::from_le_bytes(self.bytes(slot)?)),
+            Kind::F32 => Scalar::F32(f32::from_le_bytes(self.bytes(slot)?)),
+            Kind::F64 => Scalar::F64(f64::from_le_bytes(self.bytes(slot)?)),
+            Kind::Timestamp => Scalar::Timestamp(Timestamp(i64::from_le_bytes(self.bytes(slot)?))),
+            Kind::Str | Kind::Bytes | Kind::Vector(_) => return None,
+        })
+    }
+
+    #[inline(always)]
+    fn bytes<const N: usize>(self, slot: Slot) -> Option<[u8; N]> {
+        let bytes = self.fixed.get(slot.at()..slot.at() + N)?.first_chunk()?;
+        (!slot_bit(self.nulls, slot)?).then_some(*bytes)
+    }
+}
+
+impl Slot {
+    /// The type of the column.
+    pub fn kind(self) -> Kind {
+        self.kind
+    }
+
+    /// Visits the value of this [primitive](Kind::is_primitive) column in each row, with the row's tag. There is a loop for each
+    /// type, so an inlined `visit` does not branch on it.
+    #[inline(always)]
+    pub fn scan<'a, T>(
+        self,
+        rows: impl Iterator<Item = (Cells<'a>, T)>,
+        visit: impl FnMut(T, Scalar<'static>),
+    ) {
+        match self.kind {
+            Kind::Bool => self.scan_as(Kind::Bool, rows, visit),
+            Kind::I32 => self.scan_as(Kind::I32, rows, visit),
+            Kind::I64 => self.scan_as(Kind::I64, rows, visit),
+            Kind::F32 => self.scan_as(Kind::F32, rows, visit),
+            Kind::F64 => self.scan_as(Kind::F64, rows, visit),
+            Kind::Timestamp => self.scan_as(Kind::Timestamp, rows, visit),
+            Kind::Str | Kind::Bytes | Kind::Vector(_) => debug_assert!(false, "the column is not primitive"),
+        }
+    }
+
+    #[inline(always)]
+    fn scan_as<'a, T>(
+        self,
+        kind: Kind,
+        rows: impl Iterator<Item = (Cells<'a>, T)>,
+        mut visit: impl FnMut(T, Scalar<'static>),
+    ) {
+        for (cells, tag) in rows {
+            match cells.read(self, kind) {
+                Some(value) => visit(tag, value),
+                None => visit(tag, Scalar::Null),
+            }
+        }
+    }
+}
