@@ -92,8 +92,11 @@ fn trend(node: &Node, column: usize) -> Trend {
         Node::IsNull { of, .. } if matches!(**of, Node::Column(_)) => Trend::Flat,
         Node::IsMissing(_) => Trend::Flat,
         Node::And(_) | Node::Or(_) | Node::Coalesce(_) | Node::Try(_) | Node::Extreme { .. } => operands(),
-        Node::Cast { to: Target::Int { .. } | Target::Single | Target::Float, .. } => operands(),
-        Node::Not(_) | Node::Negate(_) => operands().reversed_if(true),
+        Node::Call {
+            function: Function::Cast { to: Target::Int { .. } | Target::Single | Target::Float, .. },
+            ..
+        } => operands(),
+        Node::Not(_) | Node::Call { function: Function::Negate, .. } => operands().reversed_if(true),
         Node::Is { value, negated, .. } => operands().reversed_if(value == negated),
         Node::Compare { op: Comparison::Greater | Comparison::GreaterOrEqual, left, right } => {
             difference(left, right)
@@ -109,7 +112,7 @@ fn trend(node: &Node, column: usize) -> Trend {
         Node::Arithmetic { op: Operator::Divide, left, right, .. } => {
             of(left).reversed_if(is_negative(right)).join(of(right).reversed_if(!is_negative(left)))
         }
-        Node::Call { function: Function::Math(function, _), of: arguments }
+        Node::Call { function: Function::Math(function, _), of: arguments, .. }
             if is_rising(*function, arguments) =>
         {
             operands()
@@ -144,8 +147,8 @@ fn is_rising(function: Math, arguments: &[Node]) -> bool {
 /// Whether a factor has a minus sign.
 fn is_negative(node: &Node) -> bool {
     match node {
-        Node::Negate(of) => !is_negative(of),
-        Node::Cast { of, .. } => is_negative(of),
+        Node::Call { function: Function::Negate, of, .. } => !is_negative(&of[0]),
+        Node::Call { function: Function::Cast { .. }, of, .. } => is_negative(&of[0]),
         Node::Arithmetic { op: Operator::Multiply | Operator::Divide, left, right, .. } => {
             is_negative(left) != is_negative(right)
         }

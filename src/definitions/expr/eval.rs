@@ -4,8 +4,6 @@ use std::{borrow::Cow, cmp::Ordering};
 
 use super::{
     arithmetic::arithmetic,
-    calendar,
-    cast::INEXACT,
     missing,
     node::{Comparand, Comparison, Node},
     scope::{Source, Stored, check_length},
@@ -115,23 +113,10 @@ pub(super) fn apply<'v>(node: &'v Node, source: &Source<'v>) -> Result<'v> {
             let within = between(&eval(of, source)?, bounds, source)?;
             Ok(within.map_or(Value::Null, |within| Value::Bool(within != *negated)))
         }
-        Node::Like { of, pattern, negated } => Ok(match eval(of, source)? {
-            Value::Str(text) => Value::Bool(pattern.matches(&text, source)? != *negated),
-            _ => Value::Null,
-        }),
-        Node::Matches { of, regex } => Ok(match eval(of, source)? {
-            Value::Str(text) => Value::Bool(regex.matches(&text, source)?),
-            _ => Value::Null,
-        }),
         Node::Arithmetic { op, left, right, result } => {
             arithmetic(*op, &eval(left, source)?, &eval(right, source)?, *result)
         }
         Node::Concat { of, skips_nulls } => concat(of, *skips_nulls, source),
-        Node::Negate(of) => match eval(of, source)? {
-            Value::Int(number) => number.checked_neg().map(Value::Int).ok_or(Fault::Overflow),
-            Value::Float(number) => Ok(Value::Float(-number)),
-            _ => Ok(Value::Null),
-        },
         Node::Case { branches, otherwise } => {
             for (condition, result) in branches {
                 if missing::is_true(condition, source)? {
@@ -156,32 +141,12 @@ pub(super) fn apply<'v>(node: &'v Node, source: &Source<'v>) -> Result<'v> {
             Ok(if equal { Value::Null } else { value })
         }
         Node::Extreme { of, greatest } => extreme(of, *greatest, source),
-        Node::Call { function, of } => match of.as_slice() {
-            [a] => function.call(&[eval(a, source)?], source),
-            [a, b] => function.call(&[eval(a, source)?, eval(b, source)?], source),
-            [a, b, c] => function.call(&[eval(a, source)?, eval(b, source)?, eval(c, source)?], source),
+        Node::Call { function, of, .. } => match of.as_slice() {
+            [a] => function.call(&mut [eval(a, source)?], source),
+            [a, b] => function.call(&mut [eval(a, source)?, eval(b, source)?], source),
+            [a, b, c] => function.call(&mut [eval(a, source)?, eval(b, source)?, eval(c, source)?], source),
             _ => Ok(Value::Null),
         },
-        Node::Cast { of, from, to, or_null } => match to.cast(eval(of, source)?, *from, source) {
-            Err(Fault::Cast(_) | Fault::Unit(_) | Fault::Overflow | INEXACT) if *or_null => Ok(Value::Null),
-            cast => cast,
-        },
-        Node::Truncate { unit, of } => match eval(of, source)? {
-            Value::Timestamp(at) => unit.truncate(at).map(Value::Timestamp).ok_or(Fault::Overflow),
-            _ => Ok(Value::Null),
-        },
-        Node::AtTimeZone { of, name, known, is_local } => match (eval(of, source)?, eval(name, source)?) {
-            (Value::Timestamp(at), Value::Str(name)) => match known {
-                Some(zone) => calendar::at_time_zone(at, zone, *is_local),
-                None => calendar::at_time_zone(at, &calendar::zone_of_row(&name, source)?, *is_local),
-            }
-            .map(Value::Timestamp),
-            _ => Ok(Value::Null),
-        },
-        Node::Extract { field, of } => Ok(match eval(of, source)? {
-            Value::Timestamp(at) => field.extract(at)?,
-            _ => Value::Null,
-        }),
     }
 }
 

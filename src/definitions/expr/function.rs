@@ -1,10 +1,20 @@
 //! The function table: the names, arguments and implementation of each function.
 
+use std::{mem, sync::Arc};
+
+use jiff::tz::TimeZone;
+
 use super::{
+    calendar::{self, Field},
+    cast::{INEXACT, Target},
     eval::Fault,
+    like::Pattern,
     math::Math,
+    node::Node,
+    regex::Regex,
     scope::Source,
     text::Text,
+    truncate::Unit,
     value::{Type, Value},
 };
 
@@ -223,19 +233,72 @@ impl Entry {
     }
 }
 
-/// A function that is null if an argument is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// A function or operator that evaluates all its arguments, and is null if one of them is.
+#[derive(Clone, Debug, PartialEq)]
 pub(super) enum Function {
     /// With the type of its first argument.
     Math(Math, Type),
     Text(Text),
+    Negate,
+    Like {
+        pattern: Arc<Pattern>,
+        negated: bool,
+    },
+    Matches(Arc<Regex>),
+    Cast {
+        from: Type,
+        to: Target,
+        or_null: bool,
+    },
+    Extract(Field),
+    Truncate(Unit),
+    /// Takes a time and the name of a zone.
+    AtTimeZone {
+        /// The zone, if its name is a constant.
+        known: Option<TimeZone>,
+        /// Whether the time is the reading of a clock, and the result an instant.
+        is_local: bool,
+    },
 }
 
 impl Function {
-    pub(super) fn call<'v>(self, arguments: &[Value<'v>], source: &Source<'_>) -> Result<Value<'v>, Fault> {
-        match self {
-            Function::Math(function, first) => function.call(first, arguments),
-            Function::Text(function) => function.call(arguments, source),
+    /// The node that calls this function, with the type of its result.
+    pub(super) fn of(self, arguments: impl Into<Vec<Node>>, result: Type) -> (Node, Type) {
+        (Node::Call { function: self, of: arguments.into(), result }, result)
+    }
+
+    /// The value for these arguments, which it may consume.
+    pub(super) fn call<'v>(
+        &self,
+        arguments: &mut [Value<'v>],
+        source: &Source<'_>,
+    ) -> Result<Value<'v>, Fault> {
+        use Value::{Bool, Float, Int, Null, Str, Timestamp};
+        match (self, arguments) {
+            (Function::Math(function, first), arguments) => function.call(*first, arguments),
+            (Function::Text(function), arguments) => function.call(arguments, source),
+            (Function::Negate, [Int(number)]) => number.checked_neg().map(Int).ok_or(Fault::Overflow),
+            (Function::Negate, [Float(number)]) => Ok(Float(-*number)),
+            (Function::Like { pattern, negated }, [Str(text)]) => {
+                Ok(Bool(pattern.matches(text, source)? != *negated))
+            }
+            (Function::Matches(regex), [Str(text)]) => regex.matches(text, source).map(Bool),
+            (Function::Cast { from, to, or_null }, [value]) => {
+                match to.cast(mem::replace(value, Null), *from, source) {
+                    Err(Fault::Cast(_) | Fault::Unit(_) | Fault::Overflow | INEXACT) if *or_null => Ok(Null),
+                    cast => cast,
+                }
+            }
+            (Function::Extract(field), [Timestamp(at)]) => field.extract(*at),
+            (Function::Truncate(unit), [Timestamp(at)]) => {
+                unit.truncate(*at).map(Timestamp).ok_or(Fault::Overflow)
+            }
+            (Function::AtTimeZone { known, is_local }, [Timestamp(at), Str(name)]) => match known {
+                Some(zone) => calendar::at_time_zone(*at, zone, *is_local),
+                None => calendar::at_time_zone(*at, &calendar::zone_of_row(name, source)?, *is_local),
+            }
+            .map(Timestamp),
+            _ => Ok(Null),
         }
     }
 }

@@ -1,14 +1,7 @@
 //! A type-checked expression.
 
-use jiff::tz::TimeZone;
-
 use super::{
-    calendar::Field,
-    cast::Target,
     function::Function,
-    like::Pattern,
-    regex::Regex,
-    truncate::Unit,
     value::{Type, Value},
 };
 
@@ -56,15 +49,6 @@ pub(super) enum Node {
         bounds: Box<[Comparand; 2]>,
         negated: bool,
     },
-    Like {
-        of: Box<Node>,
-        pattern: Pattern,
-        negated: bool,
-    },
-    Matches {
-        of: Box<Node>,
-        regex: Box<Regex>,
-    },
     Arithmetic {
         op: Operator,
         left: Box<Node>,
@@ -76,7 +60,6 @@ pub(super) enum Node {
         of: Vec<Node>,
         skips_nulls: bool,
     },
-    Negate(Box<Node>),
     /// Searched: `CASE WHEN condition THEN ..`.
     Case {
         branches: Vec<(Node, Node)>,
@@ -100,28 +83,7 @@ pub(super) enum Node {
     Call {
         function: Function,
         of: Vec<Node>,
-    },
-    Cast {
-        of: Box<Node>,
-        from: Type,
-        to: Target,
-        or_null: bool,
-    },
-    Extract {
-        field: Field,
-        of: Box<Node>,
-    },
-    AtTimeZone {
-        of: Box<Node>,
-        name: Box<Node>,
-        /// The zone, if its name is a constant.
-        known: Option<TimeZone>,
-        /// Whether `of` is the reading of a clock, and the result an instant.
-        is_local: bool,
-    },
-    Truncate {
-        unit: Unit,
-        of: Box<Node>,
+        result: Type,
     },
 }
 
@@ -157,17 +119,13 @@ macro_rules! visit_operands {
     ($node:ident, $iter:ident, $visit:ident) => {
         match $node {
             Node::Constant(_) | Node::Column(_) | Node::Key { .. } | Node::This | Node::Slot(_) => {}
-            Node::Not(of) | Node::Negate(of) | Node::IsMissing(of) | Node::Try(of) => $visit(of),
-            Node::Matches { of, .. } => $visit(of),
-            Node::IsNull { of, .. } | Node::Is { of, .. } | Node::Like { of, .. } => $visit(of),
-            Node::Cast { of, .. } | Node::Extract { of, .. } | Node::Truncate { of, .. } => $visit(of),
+            Node::Not(of) | Node::IsMissing(of) | Node::Try(of) => $visit(of),
+            Node::IsNull { of, .. } | Node::Is { of, .. } => $visit(of),
             Node::And(of) | Node::Or(of) | Node::Coalesce(of) => of.$iter().for_each($visit),
             Node::Extreme { of, .. } | Node::Call { of, .. } | Node::Concat { of, .. } => {
                 of.$iter().for_each($visit)
             }
-            Node::Compare { left, right, .. }
-            | Node::Arithmetic { left, right, .. }
-            | Node::AtTimeZone { of: left, name: right, .. } => {
+            Node::Compare { left, right, .. } | Node::Arithmetic { left, right, .. } => {
                 $visit(left);
                 $visit(right);
             }

@@ -3,6 +3,7 @@
 use super::{
     Expr,
     calendar::Field,
+    function::Function,
     node::{Node, Operator},
 };
 use embergrid_base::row::{Column, Kind, Schema};
@@ -49,8 +50,10 @@ impl Periodicity {
             Node::Column(at) => return self.0.get(*at).copied().unwrap_or(Dependence::Other),
             Node::Key { .. } | Node::This | Node::Slot(_) => return Dependence::Other,
             // A zone from another column only shifts the period.
-            Node::AtTimeZone { of, .. } => return self.dependence(of),
-            Node::Extract { field, .. } => !matches!(field, Field::Year | Field::Epoch),
+            Node::Call { function: Function::AtTimeZone { .. }, of, .. } => return self.dependence(&of[0]),
+            Node::Call { function: Function::Extract(field), .. } => {
+                !matches!(field, Field::Year | Field::Epoch)
+            }
             Node::Arithmetic { op: Operator::Remainder, right, .. } => matches!(**right, Node::Constant(_)),
             _ => false,
         };

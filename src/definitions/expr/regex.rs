@@ -11,7 +11,7 @@ use regex_syntax::ast::{
     parse::ParserBuilder,
 };
 
-use super::{eval::Fault, node::Node, scope::Source};
+use super::{eval::Fault, function::Function, node::Node, scope::Source};
 
 /// The memory of all regular expressions of one expression, update or statement, in bytes.
 pub(super) const MAX_BYTES: usize = 64 << 10;
@@ -91,7 +91,7 @@ fn state_steps(state: &State) -> usize {
 pub(super) fn bytes_in(tree: &Node) -> usize {
     let mut bytes = 0;
     tree.walk(&mut |node| {
-        if let Node::Matches { regex, .. } = node {
+        if let Node::Call { function: Function::Matches(regex), .. } = node {
             bytes += regex.bytes();
         }
     });

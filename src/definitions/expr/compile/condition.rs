@@ -5,6 +5,7 @@ use sqlparser::ast::{BinaryOperator, Expr, Value as Literal, ValueWithSpan};
 use super::{Compiler, Typed, at, start, timestamp};
 use crate::expr::{
     decimal,
+    function::Function,
     like::Pattern,
     node::{Comparand, Comparison, Node},
     value::{Type, Value},
@@ -99,7 +100,7 @@ impl Compiler<'_> {
         let Some(pattern) = Pattern::new(text, escape, ignore_case) else {
             return Err(Error::invalid(format!("the pattern ends with its escape character{}", at(pattern))));
         };
-        Ok((Node::Like { of: node.boxed(), pattern, negated }, Type::Bool))
+        Ok(Function::Like { pattern: pattern.into(), negated }.of([node], Type::Bool))
     }
 }
 

@@ -22,6 +22,7 @@ use super::{
     calendar::Field,
     cast::Target,
     eval::{Fault, eval},
+    function::Function,
     node::Node,
     parse::{MAX_TOKENS, position},
     scope::{Scope, Source},
@@ -190,7 +191,7 @@ impl<'a> Compiler<'a> {
             }
             UnaryOperator::Plus if value_type.is_numeric() => Ok((node, value_type)),
             UnaryOperator::Minus if value_type.is_numeric() || value_type == Type::Null => {
-                Ok((Node::Negate(node.boxed()), value_type))
+                Ok(Function::Negate.of([node], value_type))
             }
             UnaryOperator::Not | UnaryOperator::Plus | UnaryOperator::Minus => {
                 Err(Error::invalid(format!("{op} takes no {value_type}{}", at(of))))
@@ -284,7 +285,7 @@ fn folded(node: Node) -> Node {
 
 /// An implicit cast.
 pub(super) fn converted(node: Node, from: Type, to: Target) -> Node {
-    folded(Node::Cast { of: node.boxed(), from, to, or_null: false })
+    folded(Function::Cast { from, to, or_null: false }.of([node], to.value_type()).0)
 }
 
 /// A number as a float where floats are expected.

@@ -100,7 +100,7 @@ impl Compiler<'_> {
         }
         // An epoch number is an instant.
         let value_type = if from.is_numeric() { to.value_type().base() } else { to.value_type() };
-        Ok((Node::Cast { of: node.boxed(), from, to, or_null }, value_type))
+        Ok(Function::Cast { from, to, or_null }.of([node], value_type))
     }
 
     /// `CEIL` and `FLOOR`, which sqlparser sets apart from functions.
@@ -215,7 +215,7 @@ fn math_call(function: Math, arguments: Vec<(Typed, &Expr)>) -> std::result::Res
         }
         (_, value_type, _) => value_type,
     };
-    Ok((Node::Call { function: Function::Math(function, types[0]), of }, value_type))
+    Ok(Function::Math(function, types[0]).of(of, value_type))
 }
 
 /// `wrong` makes the error for arguments of other types.
@@ -230,7 +230,7 @@ fn text_call(
     if let Err(Fault::Argument((what, hint))) = function.check_constants(&of, &types) {
         return Err(Error::invalid(format!("{what}{position}")).hint(*hint));
     }
-    Ok((Node::Call { function: Function::Text(function), of }, value_type))
+    Ok(Function::Text(function).of(of, value_type))
 }
 
 /// `TRY`; `None` unless it has one argument without aggregates, whose errors occur before it is evaluated.

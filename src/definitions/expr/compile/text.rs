@@ -5,6 +5,7 @@ use sqlparser::ast::{BinaryOperator, CastKind, DataType, Expr, TrimWhereField, V
 use super::{Compiler, Typed, at, converted};
 use crate::expr::{
     cast::Target,
+    function::Function,
     node::Node,
     regex::{self, Regex},
     value::{Type, Value},
@@ -82,12 +83,12 @@ impl Compiler<'_> {
         let Node::Constant(Value::Str(pattern)) = pattern else {
             return Err(refuse("it must be a text in quotes"));
         };
-        let regex = Box::new(Regex::new(&pattern, ignores_case).map_err(|why| refuse(&why))?);
+        let regex = Regex::new(&pattern, ignores_case).map_err(|why| refuse(&why))?;
         self.regex_bytes.update(|bytes| bytes + regex.bytes());
         if self.regex_bytes.get() > regex::MAX_BYTES {
             return Err(refuse(regex::TOO_LARGE));
         }
-        Ok((Node::Matches { of: of.boxed(), regex }, Type::Bool))
+        Ok(Function::Matches(regex.into()).of([of], Type::Bool))
     }
 }
 

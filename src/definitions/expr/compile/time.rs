@@ -6,6 +6,7 @@ use sqlparser::ast::{DateTimeField, Expr, Interval, Value as Literal};
 use super::{Compiler, Typed, arithmetic::operation, at};
 use crate::expr::{
     calendar::{self, Field},
+    function::Function,
     node::{Node, Operator},
     truncate::Unit,
     value::{Type, Value},
@@ -16,7 +17,7 @@ impl Compiler<'_> {
     pub(super) fn extract(&self, field: Field, of: &Expr, depth: usize) -> Result<Typed> {
         match self.expr(of, depth)? {
             (node, from) if from.fits(Type::Timestamp) => {
-                Ok((Node::Extract { field, of: node.boxed() }, field.value_type()))
+                Ok(Function::Extract(field).of([node], field.value_type()))
             }
             (node, from) if from.is_interval() && field == Field::Epoch => {
                 Ok(operation(node, Operator::Divide, Node::Constant(Value::Float(1_000.0)), Type::Float))
@@ -42,8 +43,8 @@ impl Compiler<'_> {
             _ => None,
         };
         let is_local = from == Type::Local;
-        let node = Node::AtTimeZone { of: node.boxed(), name: name.boxed(), known, is_local };
-        Ok((node, if is_local { Type::Timestamp } else { Type::Local }))
+        Ok(Function::AtTimeZone { known, is_local }
+            .of([node, name], if is_local { Type::Timestamp } else { Type::Local }))
     }
 
     pub(super) fn now(&self, position: &str) -> Result<Typed> {
@@ -60,7 +61,7 @@ impl Compiler<'_> {
 pub(super) fn truncation(arguments: Vec<(Typed, &Expr)>) -> Option<Typed> {
     match <[_; 2]>::try_from(arguments).ok()?.map(|(typed, _)| typed) {
         [(Node::Constant(Value::Str(unit)), _), (of, from)] if from.fits(Type::Timestamp) => {
-            Some((Node::Truncate { unit: Unit::named(&unit)?, of: of.boxed() }, from.with_time_of_day()))
+            Some(Function::Truncate(Unit::named(&unit)?).of([of], from.with_time_of_day()))
         }
         _ => None,
     }
