@@ -20,7 +20,7 @@ use embergrid_core::{
     catalog::{BindingFile, Catalog, Command, Founding, Manifest, ModelVersion, Node, OutputSignature},
 };
 use embergrid_engine::Model;
-use embergrid_node::scoring::{Batch, Batcher, Loaded, Models, Signature, kind_of};
+use embergrid_node::scoring::{Loaded, Models, Signature, kind_of, score_rows};
 
 /// The number of rows per batch.
 const BATCH_ROWS: usize = 1024;
@@ -181,27 +181,22 @@ impl Trial {
         models: &Models,
         lines: impl Iterator<Item = Parsed>,
     ) -> Result<Vec<Result<(Line, Scores)>>> {
-        let (mut batcher, mut scored) = (Batcher::default(), Vec::new());
-        for (at, line) in lines.enumerate() {
-            scored.push(match line {
-                Ok(line) => {
-                    match batcher.add(models, &self.binding, &self.shape.schema, &line.key, &line.row, at) {
-                        Ok(_) => Ok((line, Scores::default())),
-                        Err(error) => Err(refused(line.number, error)),
-                    }
-                }
-                Err(Fault::Line(error)) => Err(error),
-                Err(Fault::File(error)) => return Err(error),
-            });
-        }
-        for (at, result) in batcher.take().flat_map(Batch::run) {
-            let Ok((line, scores)) = &mut scored[at] else { continue };
-            match result {
-                Ok(computed) => *scores = computed,
-                Err(error) => scored[at] = Err(refused(line.number, error)),
-            }
-        }
-        Ok(scored)
+        let lines = lines.map(|line| match line {
+            Ok(line) => Ok(Ok(line)),
+            Err(Fault::Line(error)) => Ok(Err(error)),
+            Err(Fault::File(error)) => Err(error),
+        });
+        let lines: Vec<Result<Line>> = lines.collect::<Result<_>>()?;
+        let rows = lines
+            .iter()
+            .flatten()
+            .map(|line| Ok((RowRef::trusted(&self.shape.schema, &line.row)?, line.key.payload())));
+        let mut results = score_rows(models, &self.binding, &rows.collect::<Result<Vec<_>>>()?)?.into_iter();
+        let mut with_scores = |line: Line| match results.next().expect("each row has a result") {
+            Ok(scores) => Ok((line, scores)),
+            Err(error) => Err(refused(line.number, error)),
+        };
+        Ok(lines.into_iter().map(|line| line.and_then(&mut with_scores)).collect())
     }
 }
 

@@ -27,7 +27,10 @@ use super::{
     lineage::{self, Lineage, MAX_LINEAGE, PackedLineage},
     packed::Malformed,
 };
-use embergrid_base::types::{BindingId, JobId, RowVersion, Timestamp};
+use embergrid_base::{
+    row::{RowRef, Schema},
+    types::{BindingId, Error, JobId, KeyRef, RowVersion, Timestamp},
+};
 
 pub(super) const VERSION_BYTES: u8 = 0b0000_0111;
 const UNSCORED: u8 = 0b0000_1000;
@@ -126,6 +129,14 @@ impl Record {
     pub fn value(&self) -> &[u8] {
         let layout = self.layout();
         &self.bytes()[layout.value..layout.end]
+    }
+
+    /// The row and the key of a record in a feature map.
+    ///
+    /// # Errors
+    /// If `schema` does not read the row, or the key is malformed.
+    pub fn unpack<'a>(&'a self, schema: &'a Schema) -> Result<(RowRef<'a>, KeyRef<'a>), Error> {
+        Ok((RowRef::trusted(schema, self.value())?, KeyRef::from_packed(self.key())?))
     }
 
     /// The seq of the entry that wrote the row.

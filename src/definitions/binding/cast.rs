@@ -1,16 +1,13 @@
 //! Casts to a model's element types, as numpy's `astype` does them on x86-64.
 
-use embergrid_base::row::{RowRef, Scalar};
+use embergrid_base::row::Scalar;
 
 /// An element type of a model's inputs.
-pub(super) trait Element: Clone {
+pub(super) trait Element: Clone + Default {
     /// The value for null and NaN; none if the type has no such value.
     const NAN: Option<Self>;
 
-    /// Reads a column; none if it is null.
-    fn read(row: &RowRef<'_>, column: usize) -> Option<Self>;
-
-    /// Casts the value of an expression; none if it is null.
+    /// Casts a value; none if it is null.
     fn cast(value: Scalar<'_>) -> Option<Self>;
 
     /// Casts an element of a vector column.
@@ -20,20 +17,12 @@ pub(super) trait Element: Clone {
     fn from_text(_text: &str) -> Option<Self> {
         None
     }
-
-    /// Whether the value is NaN. For types without NaN the source has to be checked instead.
-    fn is_nan(&self) -> bool {
-        false
-    }
 }
 
 impl Element for f32 {
     const NAN: Option<f32> = Some(f32::NAN);
 
-    fn read(row: &RowRef<'_>, column: usize) -> Option<f32> {
-        row.f32(column)
-    }
-
+    #[inline(always)]
     fn cast(value: Scalar<'_>) -> Option<f32> {
         value.as_f32()
     }
@@ -41,19 +30,12 @@ impl Element for f32 {
     fn from_f32(value: f32) -> f32 {
         value
     }
-
-    fn is_nan(&self) -> bool {
-        f32::is_nan(*self)
-    }
 }
 
 impl Element for f64 {
     const NAN: Option<f64> = Some(f64::NAN);
 
-    fn read(row: &RowRef<'_>, column: usize) -> Option<f64> {
-        row.f64(column)
-    }
-
+    #[inline(always)]
     fn cast(value: Scalar<'_>) -> Option<f64> {
         value.as_f64()
     }
@@ -61,19 +43,12 @@ impl Element for f64 {
     fn from_f32(value: f32) -> f64 {
         f64::from(value)
     }
-
-    fn is_nan(&self) -> bool {
-        f64::is_nan(*self)
-    }
 }
 
 impl Element for i64 {
     const NAN: Option<i64> = None;
 
-    fn read(row: &RowRef<'_>, column: usize) -> Option<i64> {
-        row.i64(column)
-    }
-
+    #[inline(always)]
     fn cast(value: Scalar<'_>) -> Option<i64> {
         value.as_i64()
     }
@@ -87,10 +62,7 @@ impl Element for i64 {
 impl Element for i32 {
     const NAN: Option<i32> = None;
 
-    fn read(row: &RowRef<'_>, column: usize) -> Option<i32> {
-        i32::cast(row.value(column))
-    }
-
+    #[inline(always)]
     fn cast(value: Scalar<'_>) -> Option<i32> {
         match value {
             Scalar::F32(value) => Some(truncate(f64::from(value))),
@@ -108,10 +80,7 @@ impl Element for i32 {
 impl Element for bool {
     const NAN: Option<bool> = None;
 
-    fn read(row: &RowRef<'_>, column: usize) -> Option<bool> {
-        bool::cast(row.value(column))
-    }
-
+    #[inline(always)]
     fn cast(value: Scalar<'_>) -> Option<bool> {
         match value {
             Scalar::Bool(value) => Some(value),
@@ -127,10 +96,6 @@ impl Element for bool {
 
 impl Element for String {
     const NAN: Option<String> = None;
-
-    fn read(row: &RowRef<'_>, column: usize) -> Option<String> {
-        String::cast(row.value(column))
-    }
 
     /// Integers can be cast, because they have one spelling: a post code may be stored as a number. Floats
     /// cannot.

@@ -7,7 +7,10 @@ use super::{
     compiled::{FeaturePlan, InputPlan},
     outputs, reads, sources,
 };
-use crate::catalog::{Binding, BindingSpec, ElementKind, InputSignature, Map, ModelVersion, NullPolicy};
+use crate::{
+    catalog::{Binding, BindingSpec, ElementKind, InputSignature, Map, ModelVersion, NullPolicy},
+    expr::Program,
+};
 use embergrid_base::{
     row::{Column, Schema},
     types::{Error, KeyKind, Result, nearest},
@@ -158,12 +161,17 @@ pub(super) fn plan_input(
         .hint("a number gives one element, a vector column as many as it has"));
     }
     let missing = input.missing.clone();
+    let program = Program::new(
+        rows.1,
+        &Vec::from_iter(features.iter().filter_map(|feature| feature.source.expression())),
+    );
     Ok(InputPlan {
         kind: input.kind,
         width: input.width,
         shape: input.shape.clone(),
         null: input.null,
         missing,
+        program,
         features,
     })
 }

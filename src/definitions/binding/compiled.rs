@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::{codes::Codes, former::Former, reads::ReadSet, reasons::ReasonsPlan};
 use crate::{
     catalog::{ElementKind, LoadKey, Mode, ModelVersion, Nan, NullPolicy, OnDeadline},
-    expr::Expr,
+    expr::{Expr, Program},
 };
 use embergrid_base::{
     row::Kind,
@@ -98,6 +98,8 @@ pub(super) struct InputPlan {
     pub(super) missing: Option<String>,
     /// In the order of the tensor.
     pub(super) features: Vec<FeaturePlan>,
+    /// An entry for each feature with an expression, in the same order.
+    pub(super) program: Program,
 }
 
 /// The source of one feature.

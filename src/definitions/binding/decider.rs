@@ -5,13 +5,12 @@ use std::{collections::BTreeSet, ops::RangeInclusive, sync::Arc};
 use super::{Compiled, compile::check_readable};
 use crate::{
     catalog::{Binding, Catalog, Map, Mode},
-    expr::{Periodicity, Predicate, Source},
+    expr::{BatchRow, Lanes, Machine, Periodicity, Predicate, Program, StepBudget},
 };
 use embergrid_base::{
-    mutant::Mutant,
     resource::decision::{DecisionSpec, FALLBACK_SUFFIX, OTHERWISE, RuleSpec, revision_of_rule},
     row::{CONTEXT, Kind, RowRef, Schema},
-    types::{BindingId, Error, Result},
+    types::{BindingId, Error, KeyRef, Result},
 };
 
 /// The compiled `[decision]` of one revision of a binding. Column indices refer to the map's present schema.
@@ -36,6 +35,7 @@ pub struct Decider {
     /// The columns that only other revisions of its rules read, with the first and the last of these.
     former_inputs: Vec<(usize, RangeInclusive<u32>)>,
     conditions: Vec<Predicate>,
+    program: Program,
 }
 
 /// One possible result of a [`Decider`].
@@ -61,15 +61,12 @@ impl Decider {
     }
 
     /// The index in [`decisions`](Self::decisions) for a row.
-    pub fn decide(&self, row: &Source<'_>) -> usize {
-        for (at, condition) in self.conditions.iter().enumerate() {
-            match condition.test_rule(row) {
-                Some(true) => return 2 * at,
-                None if !Mutant::MissingIsFalse.is_on() => return 2 * at + 1,
-                Some(false) | None => {}
-            }
-        }
-        2 * self.conditions.len()
+    pub fn decide(&self, row: RowRef<'_>, key: KeyRef<'_>) -> usize {
+        let steps = StepBudget::for_row();
+        let rows = [BatchRow::new(row, key, &steps)];
+        let mut machine = Machine::<1>::new(&self.program, &rows);
+        let index = machine.run(0, Lanes::all(1));
+        machine.scalar(index, 0).as_i64().expect("every exit of the rules sets an index") as usize
     }
 
     /// The columns whose being missing can have led to the decision with this index: those of the rule that has fallen back, and
@@ -157,6 +154,7 @@ fn compile(catalog: &Catalog, binding: &Binding, spec: &DecisionSpec) -> Result<
         inputs,
         scores,
         former_inputs,
+        program: Program::of_rules(schema, &conditions),
         conditions,
     })
 }

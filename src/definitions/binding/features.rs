@@ -72,7 +72,7 @@ impl Features {
 
     /// Empties the batch and keeps its capacity.
     pub fn clear(&mut self) {
-        self.truncate(0);
+        self.retain(0, |_| false);
     }
 
     /// The size of its largest row: 8 bytes for each element, and the bytes of its texts.
@@ -81,10 +81,10 @@ impl Features {
         (0..self.rows).map(bytes).max().unwrap_or(0)
     }
 
-    /// Keeps the first `rows` rows.
-    pub(super) fn truncate(&mut self, rows: usize) {
-        self.rows = rows;
-        self.inputs.iter_mut().for_each(|input| input.truncate(rows));
+    /// Removes the rows from `first` on that are not kept. `is_kept` counts from there.
+    pub(super) fn retain(&mut self, first: usize, is_kept: impl Fn(usize) -> bool) {
+        self.rows = first + (0..self.rows - first).filter(|row| is_kept(*row)).count();
+        self.inputs.iter_mut().for_each(|input| input.retain(first, &is_kept));
     }
 }
 
@@ -158,14 +158,19 @@ impl Matrix {
         self.columns() * size_of::<f64>() + texts
     }
 
-    fn truncate(&mut self, rows: usize) {
+    fn retain(&mut self, first: usize, is_kept: &dyn Fn(usize) -> bool) {
         match self {
-            Matrix::F32 { columns, data } => data.truncate(rows * *columns),
-            Matrix::F64 { columns, data } => data.truncate(rows * *columns),
-            Matrix::I64 { columns, data } => data.truncate(rows * *columns),
-            Matrix::I32 { columns, data } => data.truncate(rows * *columns),
-            Matrix::Bool { columns, data } => data.truncate(rows * *columns),
-            Matrix::Str { columns, data } => data.truncate(rows * *columns),
+            Matrix::F32 { columns, data } => retain_rows(data, *columns, first, is_kept),
+            Matrix::F64 { columns, data } => retain_rows(data, *columns, first, is_kept),
+            Matrix::I64 { columns, data } => retain_rows(data, *columns, first, is_kept),
+            Matrix::I32 { columns, data } => retain_rows(data, *columns, first, is_kept),
+            Matrix::Bool { columns, data } => retain_rows(data, *columns, first, is_kept),
+            Matrix::Str { columns, data } => retain_rows(data, *columns, first, is_kept),
         }
     }
+}
+
+fn retain_rows<T>(data: &mut Vec<T>, columns: usize, first: usize, is_kept: &dyn Fn(usize) -> bool) {
+    let rest = data.split_off(first * columns).into_iter().enumerate();
+    data.extend(rest.filter(|(at, _)| is_kept(at / columns)).map(|(_, element)| element));
 }

@@ -1,4 +1,8 @@
-//! Feature extraction, on the path of every scored write.
+//! Feature extraction, on the path of every scored write. It fills the inputs of a batch one feature at a time.
+
+use std::collections::BTreeMap;
+
+use smallvec::SmallVec;
 
 use super::{
     Compiled, Features, Matrix,
@@ -8,39 +12,70 @@ use super::{
 };
 use crate::{
     catalog::{ElementKind, Nan, NullPolicy},
-    expr::{self, Expr, StepBudget},
+    expr::{BatchRow, Expr, Lanes, MAX_LANES, Machine, StepBudget},
 };
 use embergrid_base::{
-    row::{RowRef, Scalar},
-    types::{Error, Key, Result},
+    row::{MAX_ROW_BYTES, RowRef, Scalar, Slot},
+    types::{Error, Key, KeyRef, Result},
 };
 
 impl Compiled {
-    /// Appends the features of one row to a batch. An error leaves the batch unchanged.
+    /// Appends the features of rows to a batch. Returns the errors of those that are left out, by their index in `rows`.
     ///
-    /// `row` must be read through the schema that the binding was compiled for, whatever schema it was
-    /// written under.
-    pub fn gather(&self, row: &RowRef<'_>, key: &Key, out: &mut Features) -> Result<()> {
-        if row.schema().id() != self.schema {
-            return Err(Error::internal(format!(
-                "the binding `{}` reads schema {}, not {}",
-                self.name,
-                self.schema,
-                row.schema().id()
-            )));
+    /// The rows must be read through the schema that the binding was compiled for, whatever schema they were written under.
+    pub fn gather_all(
+        &self,
+        rows: &[(RowRef<'_>, KeyRef<'_>)],
+        out: &mut Features,
+    ) -> BTreeMap<usize, Error> {
+        let (mut errors, mut first) = (BTreeMap::new(), 0);
+        while first < rows.len() {
+            let chunk = self.first_chunk(&rows[first..]);
+            self.gather_chunk(
+                chunk,
+                out,
+                &mut Refusals { alive: Lanes::all(chunk.len()), first, errors: &mut errors },
+            );
+            first += chunk.len();
         }
-        let gathered = self.gather_inputs(row, key, out);
-        match gathered {
-            Ok(()) => out.rows += 1,
-            Err(_) => out.truncate(out.rows),
-        }
-        gathered
+        errors
     }
 
-    fn gather_inputs(&self, row: &RowRef<'_>, key: &Key, out: &mut Features) -> Result<()> {
-        let steps = StepBudget::for_row();
-        for (input, matrix) in self.inputs.iter().zip(&mut out.inputs) {
-            let input = Input { binding: self, plan: input, row, key, steps: &steps };
+    /// Appends the features of one row, as [`gather_all`](Self::gather_all) does.
+    pub fn gather(&self, row: &RowRef<'_>, key: &Key, out: &mut Features) -> Result<()> {
+        self.gather_all(&[(*row, key.payload())], out).remove(&0).map_or(Ok(()), Err)
+    }
+
+    /// The rows that run together. Their size bounds the memory for the texts of expressions.
+    fn first_chunk<'r, 'a>(&self, rows: &'r [(RowRef<'a>, KeyRef<'a>)]) -> &'r [(RowRef<'a>, KeyRef<'a>)] {
+        let (max_rows, mut bytes) =
+            (self.inputs.iter().map(|input| input.program.max_rows()).fold(MAX_LANES, usize::min), 0);
+        let fitting = rows.iter().take(max_rows).take_while(|(row, _)| {
+            bytes += row.bytes().len();
+            bytes <= MAX_ROW_BYTES
+        });
+        &rows[..fitting.count().max(1)]
+    }
+
+    fn gather_chunk(
+        &self,
+        rows: &[(RowRef<'_>, KeyRef<'_>)],
+        out: &mut Features,
+        refusals: &mut Refusals<'_>,
+    ) {
+        if let Some(other) = rows.iter().map(|(row, _)| row.schema().id()).find(|id| *id != self.schema) {
+            let error = Error::internal(format!(
+                "the binding `{}` reads schema {}, not {other}",
+                self.name, self.schema
+            ));
+            return (0..rows.len()).for_each(|lane| refusals.add(lane, error.clone()));
+        }
+        let steps: SmallVec<[_; 2]> = rows.iter().map(|_| StepBudget::for_row()).collect();
+        let rows = Vec::from_iter(
+            rows.iter().zip(&steps).map(|((row, key), steps)| BatchRow::new(*row, *key, steps)),
+        );
+        for (plan, matrix) in self.inputs.iter().zip(&mut out.inputs) {
+            let mut input = Input { binding: self, plan, rows: &rows, refusals };
             match matrix {
                 Matrix::F32 { data, .. } => input.fill(data),
                 Matrix::F64 { data, .. } => input.fill(data),
@@ -48,48 +83,138 @@ impl Compiled {
                 Matrix::I32 { data, .. } => input.fill(data),
                 Matrix::Bool { data, .. } => input.fill(data),
                 Matrix::Str { data, .. } => input.fill(data),
-            }?;
+            }
         }
-        Ok(())
+        out.rows += rows.len();
+        if refusals.alive != Lanes::all(rows.len()) {
+            out.retain(out.rows - rows.len(), |lane| refusals.alive.contains(lane));
+        }
     }
 }
 
-/// Extracts one input from one row.
-struct Input<'a> {
-    binding: &'a Compiled,
-    plan: &'a InputPlan,
-    row: &'a RowRef<'a>,
-    key: &'a Key,
-    /// For all expressions of the row.
-    steps: &'a StepBudget,
+/// The first error of each row of a chunk.
+struct Refusals<'a> {
+    /// The rows without one.
+    alive: Lanes,
+    /// The index of the chunk's first row.
+    first: usize,
+    errors: &'a mut BTreeMap<usize, Error>,
 }
 
-impl Input<'_> {
-    fn fill<E: Element>(&self, data: &mut Vec<E>) -> Result<()> {
-        data.reserve(self.plan.width);
+impl Refusals<'_> {
+    #[cold]
+    fn add(&mut self, lane: usize, error: Error) {
+        self.alive.remove(lane);
+        self.errors.entry(self.first + lane).or_insert(error);
+    }
+}
+
+/// Extracts one input from a chunk of rows. Its methods get the matrix from their feature's first element on.
+struct Input<'a, 'r> {
+    binding: &'a Compiled,
+    plan: &'a InputPlan,
+    rows: &'a [BatchRow<'a>],
+    refusals: &'a mut Refusals<'r>,
+}
+
+impl Input<'_, '_> {
+    fn fill<E: Element>(&mut self, data: &mut Vec<E>) {
+        let (mut at, mut machine, mut entry) = (data.len(), None, 0);
+        data.resize(at + self.rows.len() * self.plan.width, E::default());
+        let schema = self.rows[0].row.schema();
         for feature in &self.plan.features {
-            match &feature.source {
-                Source::Column(column) => data.push(self.column(feature, *column)?),
-                Source::Expression(expression) => data.push(self.expression(feature, expression)?),
-                Source::Vector { column, len } => self.vector(feature, *column, *len, data)?,
-                Source::Category { of, codes } => data.push(self.category(feature, of, codes)?),
+            let out = &mut data[at..];
+            match if let Source::Category { of, .. } = &feature.source { of } else { &feature.source } {
+                Source::Column(column) => match (&feature.source, schema.slot(*column)) {
+                    (Source::Column(_), Some(slot)) if slot.kind().is_primitive() => {
+                        self.column(feature, slot, out)
+                    }
+                    _ => {
+                        let rows = self.rows;
+                        self.values(feature, out, |lane| rows[lane].row.value(*column))
+                    }
+                },
+                Source::Expression(expression) => {
+                    let machine = machine.get_or_insert_with(|| Machine::new(&self.plan.program, self.rows));
+                    self.expression(feature, (machine, entry, expression), out);
+                    entry += 1;
+                }
+                Source::Vector { column, len } => self.vectors(feature, *column, *len, out),
+                Source::Category { .. } => debug_assert!(false, "categories do not nest"),
             }
+            at += feature.width();
         }
-        Ok(())
     }
 
     #[inline]
-    fn column<E: Element>(&self, feature: &FeaturePlan, column: usize) -> Result<E> {
-        let Some(value) = E::read(self.row, column) else { return self.null(feature) };
-        // A float element shows a NaN itself. For the other types the column has to be checked.
-        let nan = value.is_nan() || (E::NAN.is_none() && is_nan(self.row.value(column)));
-        if nan && self.binding.nan == Nan::Reject { Err(self.nan(feature)) } else { Ok(value) }
+    fn column<E: Element>(&mut self, feature: &FeaturePlan, slot: Slot, out: &mut [E]) {
+        let (width, rows) =
+            (self.plan.width, self.rows.iter().enumerate().map(|(lane, row)| (row.cells, lane)));
+        slot.scan(
+            rows,
+            #[inline(always)]
+            |lane, value| out[lane * width] = self.element(feature, lane, value),
+        );
+    }
+
+    #[inline(never)]
+    fn expression<E: Element>(
+        &mut self,
+        feature: &FeaturePlan,
+        (machine, entry, expression): (&mut Machine<'_, MAX_LANES>, usize, &Expr),
+        out: &mut [E],
+    ) {
+        let output = machine.run(entry, self.refusals.alive);
+        for (lane, error) in machine.errors(expression) {
+            self.refusals.add(lane, error.within(format_args!("the feature `{}`", feature.name)));
+        }
+        self.values(feature, out, |lane| machine.scalar(output, lane));
+    }
+
+    #[inline(always)]
+    fn values<'v, E: Element>(
+        &mut self,
+        feature: &FeaturePlan,
+        out: &mut [E],
+        value: impl Fn(usize) -> Scalar<'v>,
+    ) {
+        let (alive, width) = (self.refusals.alive, self.plan.width);
+        match &feature.source {
+            Source::Category { codes, .. } => alive.for_each(|lane| {
+                out[lane * width] = self.or_refuse(lane, self.category(feature, codes, value(lane)))
+            }),
+            _ => alive.for_each(|lane| out[lane * width] = self.element(feature, lane, value(lane))),
+        }
+    }
+
+    #[inline(always)]
+    fn element<E: Element>(&mut self, feature: &FeaturePlan, lane: usize, value: Scalar<'_>) -> E {
+        match E::cast(value) {
+            Some(element) if !is_nan(value) => element,
+            nan => self.null_or_nan(feature, lane, nan),
+        }
+    }
+
+    /// The element for null, or for a NaN that has been cast to `nan`.
+    #[cold]
+    #[inline(never)]
+    fn null_or_nan<E: Element>(&mut self, feature: &FeaturePlan, lane: usize, nan: Option<E>) -> E {
+        match nan {
+            _ if !self.refusals.alive.contains(lane) => E::default(),
+            None => self.or_refuse(lane, self.null(feature)),
+            Some(_) if self.binding.nan == Nan::Reject => self.or_refuse(lane, Err(self.nan(feature))),
+            Some(nan) => nan,
+        }
+    }
+
+    fn or_refuse<E: Element>(&mut self, lane: usize, element: Result<E>) -> E {
+        element.map_err(|error| self.refusals.add(lane, error)).unwrap_or_default()
     }
 
     /// The code of a category: an integer up to 2^24, which floats hold exactly.
-    fn category<E: Element>(&self, feature: &FeaturePlan, of: &Source, codes: &Codes) -> Result<E> {
-        let code = |value: Scalar<'_>| match codes.of(value) {
-            _ if matches!(value, Scalar::Null) || is_nan(value) => self.null(feature),
+    fn category<E: Element>(&self, feature: &FeaturePlan, codes: &Codes, value: Scalar<'_>) -> Result<E> {
+        match codes.of(value) {
+            _ if value.is_null() || is_nan(value) => self.null(feature),
             Some(code) => Ok(E::from_f32(code as f32)),
             None if codes.unseen_is_missing => self.null(feature),
             None => Err(Error::invalid(format!(
@@ -97,46 +222,26 @@ impl Input<'_> {
                 feature.name
             ))
             .hint(format!("the model `{}` {}", self.binding.model.name, codes.why_unknown()))),
-        };
-        match of {
-            Source::Expression(expression) => code(self.eval(feature, expression)?.scalar()),
-            Source::Column(column) => code(self.row.value(*column)),
-            Source::Vector { .. } | Source::Category { .. } => self.null(feature),
         }
     }
 
-    fn eval<'e>(&'e self, feature: &FeaturePlan, expression: &'e Expr) -> Result<expr::Value<'e>> {
-        let source = expr::Source::row(*self.row, self.key.payload(), self.steps);
-        let value = expression.eval(&source);
-        value.map_err(|error| error.within(format_args!("the feature `{}`", feature.name)))
-    }
-
-    fn expression<E: Element>(&self, feature: &FeaturePlan, expression: &Expr) -> Result<E> {
-        let value = self.eval(feature, expression)?;
-        let value = value.scalar();
-        if self.binding.nan == Nan::Reject && is_nan(value) {
-            return Err(self.nan(feature));
+    #[inline(never)]
+    fn vectors<E: Element>(&mut self, feature: &FeaturePlan, column: usize, len: usize, out: &mut [E]) {
+        for lane in self.refusals.alive {
+            let out = &mut out[lane * self.plan.width..][..len];
+            match self.rows[lane].row.value(column) {
+                Scalar::Vector(vector)
+                    if self.binding.nan == Nan::Reject && vector.iter().any(f32::is_nan) =>
+                {
+                    let error = self.nan(feature);
+                    self.refusals.add(lane, error);
+                }
+                Scalar::Vector(vector) => {
+                    out.iter_mut().zip(vector.iter()).for_each(|(out, element)| *out = E::from_f32(element))
+                }
+                _ => out.fill(self.null_or_nan(feature, lane, None)),
+            }
         }
-        E::cast(value).map_or_else(|| self.null(feature), Ok)
-    }
-
-    fn vector<E: Element>(
-        &self,
-        feature: &FeaturePlan,
-        column: usize,
-        len: usize,
-        data: &mut Vec<E>,
-    ) -> Result<()> {
-        let Scalar::Vector(vector) = self.row.value(column) else {
-            let null: E = self.null(feature)?;
-            data.extend(std::iter::repeat_n(null, len));
-            return Ok(());
-        };
-        if self.binding.nan == Nan::Reject && vector.iter().any(f32::is_nan) {
-            return Err(self.nan(feature));
-        }
-        data.extend(vector.iter().map(E::from_f32));
-        Ok(())
     }
 
     #[cold]

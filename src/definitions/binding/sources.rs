@@ -118,6 +118,15 @@ fn check_written(column: usize, schema: &Schema) -> Result<()> {
 }
 
 impl Source {
+    /// The expression that it evaluates.
+    pub(super) fn expression(&self) -> Option<&Expr> {
+        match self {
+            Source::Column(_) | Source::Vector { .. } => None,
+            Source::Expression(expression) => Some(expression),
+            Source::Category { of, .. } => of.expression(),
+        }
+    }
+
     /// The columns that it reads.
     pub(super) fn columns(&self) -> Vec<usize> {
         match self {

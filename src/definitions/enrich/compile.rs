@@ -126,7 +126,7 @@ impl Compiler<'_> {
         let plan = Arc::new(Plan::compile(self.schema, self.map.key, &windows.rolling(rolling))?);
         let kind = SectionKind::Windows(Windows {
             id: self.map.id.section(number),
-            computed: self.computed.needed_for(plan.inputs()),
+            computed: self.computed.needed_for(self.schema, plan.inputs()),
             plan,
             on: windows.on.as_deref().map(|label| self.schema.require(&label_time(label))).transpose()?,
         });
@@ -167,7 +167,7 @@ impl Compiler<'_> {
         for (column, depth) in compiled.into_iter().zip(depths) {
             layers[depth].push(column);
         }
-        Ok(ComputedColumns { layers })
+        Ok(ComputedColumns::new(self.schema, layers))
     }
 
     fn computed_column(&self, computed: &Computed) -> Result<(usize, Expr)> {

@@ -9,16 +9,28 @@ use embergrid_base::{
 };
 use smallvec::SmallVec;
 
-use crate::expr::{Expr, Source, StepBudget, Value};
+use crate::expr::{BatchRow, Expr, Lanes, Machine, Program, Source, StepBudget, Value};
 
 /// The computed columns of a map that are not retired.
 #[derive(Debug, Default)]
 pub struct ComputedColumns {
     /// Columns with their expressions. Those of one layer read only the computed columns of earlier layers.
-    pub(super) layers: Vec<Vec<(usize, Expr)>>,
+    layers: Vec<Vec<(usize, Expr)>>,
+    /// The strict program of each layer.
+    programs: Vec<Program>,
 }
 
 impl ComputedColumns {
+    /// Compiles layers of columns.
+    pub(super) fn new(schema: &Schema, layers: Vec<Vec<(usize, Expr)>>) -> Self {
+        let expressions =
+            layers.iter().map(|layer| Vec::from_iter(layer.iter().map(|(_, expression)| expression)));
+        ComputedColumns {
+            programs: expressions.map(|layer| Program::strict(schema, &layer)).collect(),
+            layers,
+        }
+    }
+
     /// Whether there are none.
     pub fn is_empty(&self) -> bool {
         self.layers.is_empty()
@@ -29,8 +41,12 @@ impl ComputedColumns {
         self.layers.iter().flatten().map(|(column, expression)| (*column, expression))
     }
 
-    /// Those among some columns and those that they read.
-    pub(super) fn needed_for(&self, columns: impl IntoIterator<Item = usize>) -> ComputedColumns {
+    /// The computed columns that are among `columns`, or that those read, directly or not.
+    pub(super) fn needed_for(
+        &self,
+        schema: &Schema,
+        columns: impl IntoIterator<Item = usize>,
+    ) -> ComputedColumns {
         let mut read = BTreeSet::from_iter(columns);
         for (column, expression) in self.layers.iter().rev().flatten() {
             if read.contains(column) {
@@ -40,15 +56,16 @@ impl ComputedColumns {
         let mut layers = self.layers.clone();
         layers.iter_mut().for_each(|layer| layer.retain(|(column, _)| read.contains(column)));
         layers.retain(|layer| !layer.is_empty());
-        ComputedColumns { layers }
+        ComputedColumns::new(schema, layers)
     }
 
     /// Some columns, with the computed ones replaced by the other columns that they are derived from.
     pub(super) fn roots(&self, columns: impl IntoIterator<Item = usize>) -> BTreeSet<usize> {
         let mut roots = BTreeSet::from_iter(columns);
-        for (column, expression) in self.needed_for(roots.clone()).layers.iter().rev().flatten() {
-            roots.remove(column);
-            roots.extend(expression.columns());
+        for (column, expression) in self.layers.iter().rev().flatten() {
+            if roots.remove(column) {
+                roots.extend(expression.columns());
+            }
         }
         roots
     }
@@ -69,13 +86,16 @@ impl ComputedColumns {
         let (mut computed, steps) = (None::<Vec<u8>>, StepBudget::for_row());
         // A missing column is evaluated again for the value that models get. That must not starve the other columns.
         let substitute_steps = StepBudget::for_row();
-        for layer in &self.layers {
+        for (layer, program) in self.layers.iter().zip(&self.programs) {
             let before = computed.as_deref().unwrap_or(row);
             let row = RowRef::trusted(schema, before)?;
-            let [source, substitute] = [&steps, &substitute_steps].map(|steps| Source::row(row, key, steps));
+            let (rows, substitute) =
+                ([BatchRow::new(row, key, &steps)], Source::row(row, key, &substitute_steps));
+            let mut machine = Machine::<1>::new(program, &rows);
             let mut values: SmallVec<[Cell<'_>; 16]> = SmallVec::new();
-            for (column, expression) in layer {
-                let known = expression.eval_known(&source);
+            for (entry, (column, expression)) in layer.iter().enumerate() {
+                let output = machine.run(entry, Lanes::all(1));
+                let known = (!machine.has_failed()).then(|| machine.take(output, 0));
                 let is_missing = (known.is_none() || expression.columns().any(|at| row.is_missing(at)))
                     && !Mutant::ComputedHidesMissing.is_on();
                 let is_out_of_steps = known.is_none() && steps.is_exhausted();

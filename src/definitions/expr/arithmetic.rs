@@ -35,7 +35,8 @@ pub(super) fn arithmetic(
     }
 }
 
-fn integers(op: Operator, left: i64, right: i64) -> Result<i64, Fault> {
+#[inline]
+pub(super) fn integers(op: Operator, left: i64, right: i64) -> Result<i64, Fault> {
     match op {
         Operator::Add => left.checked_add(right),
         Operator::Subtract => left.checked_sub(right),
@@ -47,7 +48,8 @@ fn integers(op: Operator, left: i64, right: i64) -> Result<i64, Fault> {
     .ok_or(Fault::Overflow)
 }
 
-fn floats(op: Operator, left: f64, right: f64) -> f64 {
+#[inline]
+pub(super) fn floats(op: Operator, left: f64, right: f64) -> f64 {
     match op {
         Operator::Add => left + right,
         Operator::Subtract => left - right,

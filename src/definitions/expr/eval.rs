@@ -37,6 +37,11 @@ pub(super) enum Fault {
 }
 
 impl Fault {
+    /// Whether an operation has failed on the values of the row. `TRY` catches these faults.
+    pub(super) fn is_of_values(self) -> bool {
+        !matches!(self, Fault::Missing | Fault::Steps | Fault::Schema)
+    }
+
     /// The refusal, with the expression it happened in.
     pub(super) fn explain(self, text: &str) -> Error {
         let text = shown_name(text);
@@ -84,11 +89,11 @@ pub(super) fn apply<'v>(node: &'v Node, source: &Source<'v>) -> Result<'v> {
             Stored::Plain(_) | Stored::Group(_) => Value::Null,
         }),
         Node::Key { declared } => {
-            if let (false, KeyRef::Bytes(key)) = (declared, source.key) {
+            if let (None, KeyRef::Bytes(key)) = (declared, source.key) {
                 // It is read as text.
                 source.spend(4 * key.len())?;
             }
-            Ok(Value::key(source.key, *declared))
+            Ok(Value::key(source.key, declared.is_some()))
         }
         Node::This => Ok(match source.value {
             Stored::Row(_) | Stored::Group(_) => Value::Null,
@@ -104,11 +109,11 @@ pub(super) fn apply<'v>(node: &'v Node, source: &Source<'v>) -> Result<'v> {
         Node::IsNull { of, negated } => Ok(Value::Bool(is_null(&eval(of, source)?) != *negated)),
         Node::IsMissing(of) => missing::is_missing(of, source).map(Value::Bool),
         Node::Try(of) => match eval(of, source) {
-            Err(fault @ (Fault::Missing | Fault::Steps | Fault::Schema)) => Err(fault),
+            Err(fault) if !fault.is_of_values() => Err(fault),
             result => Ok(result.unwrap_or(Value::Null)),
         },
         Node::Is { of, value, negated } => Ok(Value::Bool((test(of, source)? == Some(*value)) != *negated)),
-        Node::In { of, list, negated } => contained(of, list, *negated, source),
+        Node::In { of, list, negated } => contained(&eval(of, source)?, list, *negated, source),
         Node::Between { of, bounds, negated } => {
             let within = between(&eval(of, source)?, bounds, source)?;
             Ok(within.map_or(Value::Null, |within| Value::Bool(within != *negated)))
@@ -200,11 +205,16 @@ fn junction(of: &[Node], source: &Source<'_>, decisive: bool) -> Truth {
     Ok(if is_decided { Some(decisive) } else { known.then_some(!decisive) })
 }
 
-fn contained<'v>(of: &'v Node, list: &'v [Comparand], negated: bool, source: &Source<'v>) -> Result<'v> {
-    let value = eval(of, source)?;
+/// `value [NOT] IN (list)`.
+pub(super) fn contained(
+    value: &Value<'_>,
+    list: &[Comparand],
+    negated: bool,
+    source: &Source<'_>,
+) -> Result<'static> {
     let mut known = true;
     for (at, comparand) in list.iter().enumerate() {
-        match comparand.compared(Comparison::Equal, &value, source)? {
+        match comparand.compared(Comparison::Equal, value, source)? {
             Some(true) => {
                 missing::check_skipped(list[at + 1..].iter().map(|rest| &rest.node), source)?;
                 return Ok(Value::Bool(!negated));
@@ -254,15 +264,19 @@ fn concat<'v>(of: &'v [Node], skips_nulls: bool, source: &Source<'v>) -> Result<
     let (mut joined, mut has_null) = (String::new(), false);
     for node in of {
         match eval(node, source)? {
-            Value::Str(text) => {
-                check_length(joined.len() + text.len())?;
-                source.scan(text.len())?;
-                joined.push_str(&text);
-            }
+            Value::Str(text) => append(&mut joined, &text, source)?,
             _ => has_null = true,
         }
     }
     Ok(if has_null && !skips_nulls { Value::Null } else { Value::Str(Cow::Owned(joined)) })
+}
+
+/// Appends one part of a concatenation.
+pub(super) fn append(joined: &mut String, text: &str, source: &Source<'_>) -> std::result::Result<(), Fault> {
+    check_length(joined.len() + text.len())?;
+    source.scan(text.len())?;
+    joined.push_str(text);
+    Ok(())
 }
 
 /// `LEAST` or `GREATEST` of what is neither null nor NaN.
@@ -288,12 +302,12 @@ fn extreme<'v>(of: &'v [Node], greatest: bool, source: &Source<'v>) -> Result<'v
 }
 
 /// `None` if either is null or NaN.
-fn compared(op: Comparison, left: &Value<'_>, right: &Value<'_>, source: &Source<'_>) -> Truth {
+pub(super) fn compared(op: Comparison, left: &Value<'_>, right: &Value<'_>, source: &Source<'_>) -> Truth {
     Ok(order(left, right, source)?.map(|order| op.holds(order)))
 }
 
 impl Comparison {
-    fn holds(self, order: Ordering) -> bool {
+    pub(super) fn holds(self, order: Ordering) -> bool {
         match self {
             Comparison::Equal => order.is_eq(),
             Comparison::NotEqual => order.is_ne(),

@@ -24,7 +24,7 @@ pub struct Expr {
     text: Arc<str>,
     node: Node,
     /// The steps of all its operations.
-    steps: usize,
+    pub(super) steps: usize,
     value_type: Type,
     /// The schema whose columns it names.
     schema: Option<SchemaId>,

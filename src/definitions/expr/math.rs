@@ -87,7 +87,8 @@ impl Math {
         })
     }
 
-    fn of_floats(self, x: f64, y: f64) -> f64 {
+    /// Its value for floats. A function of one number takes 0 for `y`.
+    pub(super) fn of_floats(self, x: f64, y: f64) -> f64 {
         match self {
             Math::Abs => x.abs(),
             Math::Acos => x.acos(),
@@ -109,6 +110,8 @@ impl Math {
             Math::Log2 => x.log2(),
             // IEEE 754 gives 1 for `pow(NaN, 0)` and `pow(1, NaN)`.
             Math::Power if x.is_nan() || y.is_nan() => f64::NAN,
+            // The square of a float of 32 bits is exact, so `powf` would give the same.
+            Math::Power if y == 2.0 && x == f64::from(x as f32) => x * x,
             Math::Power => x.powf(y),
             Math::Radians => x.to_radians(),
             Math::Round => round(x, y),

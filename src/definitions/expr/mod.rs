@@ -2,7 +2,8 @@
 //!
 //! An expression is parsed by `sqlparser` (at most 16 KiB, nesting bounded before anything recurses), type-checked once
 //! against a schema and evaluated on packed rows; numbers are never allocated. Each operation is compiled and evaluated once, and a
-//! [`StepBudget`] bounds the work for a row.
+//! [`StepBudget`] bounds the work for a row. Queries interpret the tree. The inputs of models, computed columns and rules are
+//! compiled further, to the typed programs of the module `program`.
 //!
 #![doc = include_str!("language.md")]
 
@@ -23,6 +24,7 @@ mod node;
 mod parse;
 mod periodic;
 mod predicate;
+mod program;
 mod regex;
 mod scope;
 mod select;
@@ -42,6 +44,7 @@ pub(crate) use parse::is_same_sql;
 pub use parse::{ends_with_semicolon, mask_literals};
 pub use periodic::Periodicity;
 pub use predicate::Predicate;
+pub(crate) use program::{BatchRow, Lanes, MAX_LANES, Machine, Program};
 pub use scope::{Scope, Source};
 pub use select::{Aggregate, AggregateFunction, Direction, Grouping, Select};
 pub use statement::Statement;
@@ -51,6 +54,8 @@ pub use value::Value;
 
 /// The memory of a compiled expression, as a multiple of its text. Lists of numbers take the most, 30 to 60.
 const COMPILED_SIZE_FACTOR: usize = 48;
+/// The same for its program.
+const PROGRAM_SIZE_FACTOR: usize = 32;
 
 /// An estimate of the memory of one compiled expression or statement, in bytes.
 pub fn compiled_bytes(sql: &str) -> usize {
@@ -61,7 +66,8 @@ pub fn compiled_bytes(sql: &str) -> usize {
 /// have a regular expression.
 pub fn compiled_definition_bytes(encoded: &[u8], texts: impl FnOnce() -> Vec<String>) -> usize {
     let texts = if regex::may_occur_in(encoded) { texts() } else { Vec::new() };
-    COMPILED_SIZE_FACTOR * encoded.len() + texts.iter().map(|text| regex_bytes(text)).sum::<usize>()
+    (COMPILED_SIZE_FACTOR + PROGRAM_SIZE_FACTOR) * encoded.len()
+        + texts.iter().map(|text| regex_bytes(text)).sum::<usize>()
 }
 
 /// An upper bound on the memory of the regular expressions of one expression or statement.

@@ -1,5 +1,7 @@
 //! A type-checked expression.
 
+use embergrid_base::types::KeyKind;
+
 use super::{
     function::Function,
     value::{Type, Value},
@@ -11,7 +13,8 @@ pub(super) enum Node {
     Constant(Value<'static>),
     Column(usize),
     Key {
-        declared: bool,
+        /// Its type; `None` where the map takes any key.
+        declared: Option<KeyKind>,
     },
     This,
     /// A value of a group: its keys come first, then its aggregates.

@@ -65,8 +65,9 @@ impl Predicate {
     }
 
     /// Whether it is true as a rule. None if it fails, or depends on a [missing](embergrid_base::row::RowRef::is_missing) value.
-    #[inline]
-    pub fn test_rule(&self, source: &Source<'_>) -> Option<bool> {
+    /// This is the oracle for compiled rules.
+    #[cfg(test)]
+    pub(super) fn test_rule(&self, source: &Source<'_>) -> Option<bool> {
         self.0.admit(source).and_then(|node| missing::is_true(node, &source.strict())).ok()
     }
 
@@ -79,27 +80,30 @@ impl Predicate {
 
     /// Constants of which the key equals one in every matching row. `None` if it finds none, or the key has no declared type.
     pub fn key_values(&self) -> Option<Vec<&Value<'static>>> {
-        required_values(self.0.node(), &Node::Key { declared: true })
+        required_values(self.0.node(), &|node| matches!(node, Node::Key { declared: Some(_) }))
     }
 
     /// The same for a column.
     pub fn column_values(&self, column: usize) -> Option<Vec<&Value<'static>>> {
-        required_values(self.0.node(), &Node::Column(column))
+        required_values(self.0.node(), &|node| *node == Node::Column(column))
     }
 }
 
-/// Constants of which `subject` equals one wherever `condition` is true.
-fn required_values<'n>(condition: &'n Node, subject: &Node) -> Option<Vec<&'n Value<'static>>> {
+/// Constants of which the subject equals one wherever `condition` is true.
+fn required_values<'n>(
+    condition: &'n Node,
+    is_subject: &dyn Fn(&Node) -> bool,
+) -> Option<Vec<&'n Value<'static>>> {
     let constant = |node: &'n Node| if let Node::Constant(value) = node { Some(value) } else { None };
-    let required = |term| required_values(term, subject);
+    let required = |term| required_values(term, is_subject);
     match condition {
-        Node::Compare { op: Comparison::Equal, left, right } if **left == *subject => {
+        Node::Compare { op: Comparison::Equal, left, right } if is_subject(left) => {
             Some(vec![constant(right)?])
         }
-        Node::Compare { op: Comparison::Equal, left, right } if **right == *subject => {
+        Node::Compare { op: Comparison::Equal, left, right } if is_subject(right) => {
             Some(vec![constant(left)?])
         }
-        Node::In { of, list, negated: false } if **of == *subject => {
+        Node::In { of, list, negated: false } if is_subject(of) => {
             list.iter().map(|comparand| constant(&comparand.node)).collect()
         }
         Node::And(terms) => terms.iter().filter_map(required).min_by_key(Vec::len),

@@ -11,11 +11,11 @@ use tokio::{runtime::Handle, sync::Semaphore};
 use super::grid::Grid;
 use crate::{
     sandbox::ScoreRequest,
-    scoring::{Batch, Batcher, Loaded},
+    scoring::{Loaded, score_rows},
 };
 use embergrid_base::{
     row::{RowRef, Schema},
-    types::{Error, Key, Result},
+    types::{Error, KeyRef, Result},
 };
 use embergrid_control::task_error;
 use embergrid_core::{
@@ -181,15 +181,11 @@ impl Grid {
             let in_row =
                 |at: u64, error: Error| error.within(format_args!("row {}", first_row.saturating_add(at)));
             // Only expressions read the key, and the plan has none.
-            let (mut batcher, key) = (Batcher::default(), Key::from(0));
-            for (at, row) in (0..).zip(&rows) {
-                RowRef::new(&schema, row)
-                    .and_then(|_| batcher.add(&shared.models, &plan, &schema, &key, row, at))
-                    .map_err(|error| in_row(at, error))?;
-            }
-            batcher
-                .take()
-                .flat_map(Batch::run)
+            let inputs = (0..).zip(&rows).map(|(at, row)| {
+                Ok((RowRef::new(&schema, row).map_err(|error| in_row(at, error))?, KeyRef::I64(0)))
+            });
+            (0..)
+                .zip(score_rows(&shared.models, &plan, &inputs.collect::<Result<Vec<_>>>()?)?)
                 .map(|(at, scores)| scores.map_err(|error| in_row(at, error)))
                 .collect()
         };
@@ -204,9 +200,14 @@ impl Grid {
     ) -> Result<ScoreValue> {
         let (shared, model, bytes) = (self.inner.shared.clone(), version.clone(), request.size());
         let run = move || {
-            let ((plan, schema, row), mut batcher) = (request.prepare(&model)?, Batcher::default());
-            batcher.add(&shared.models, &Arc::new(plan), &schema, &Key::from(0), &row, ())?;
-            let scores = batcher.take().flat_map(Batch::run).next().map(|((), scores)| scores).transpose()?;
+            let (plan, schema, row) = request.prepare(&model)?;
+            let scores = score_rows(
+                &shared.models,
+                &Arc::new(plan),
+                &[(RowRef::trusted(&schema, &row)?, KeyRef::I64(0))],
+            )?
+            .pop()
+            .transpose()?;
             let score = scores.and_then(|mut scores| scores.pop());
             score.map(|score| score.value).ok_or_else(|| Error::internal("the model has returned no score"))
         };

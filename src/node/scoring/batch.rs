@@ -6,53 +6,33 @@ use smallvec::SmallVec;
 
 use super::{Loaded, Models, halves::in_halves, tensor_shape};
 use embergrid_base::{
-    row::{Kind, RowRef, Schema},
-    types::{Error, Key, Result},
+    row::{Kind, RowRef},
+    types::{Error, KeyRef, Result},
 };
-use embergrid_core::binding::{Compiled, Features, Matrix, OutputPlan, Score, ScoreValue, Scores};
+use embergrid_core::binding::{Compiled, Features, Matrix, Score, ScoreValue, Scores};
 use embergrid_engine::{CowTensor, Data, Model, TensorView};
 
-/// Groups the rows into batches by binding. `T` is the caller's tag for a row.
-#[derive(Debug)]
-pub struct Batcher<T> {
-    open: Vec<Batch<T>>,
+/// Scores rows in one batch. Returns a result for each, in order.
+///
+/// # Errors
+/// If the model is not loaded.
+pub fn score_rows(
+    models: &Models,
+    binding: &Arc<Compiled>,
+    rows: &[(RowRef<'_>, KeyRef<'_>)],
+) -> Result<Vec<Result<Scores>>> {
+    let mut results = vec![Ok(Scores::new()); rows.len()];
+    let model = models.require(&binding.model.load_key)?;
+    let batch = Batch::gather(binding.clone(), model, rows, (0..rows.len()).collect(), |at, error| {
+        results[at] = Err(error)
+    });
+    if batch.rows() > 0 {
+        batch.run().into_iter().for_each(|(at, scores)| results[at] = scores);
+    }
+    Ok(results)
 }
 
-impl<T> Default for Batcher<T> {
-    fn default() -> Self {
-        Batcher { open: Vec::new() }
-    }
-}
-
-impl<T> Batcher<T> {
-    /// Adds a row. Fails if its features cannot be computed or the model is not loaded.
-    pub fn add(
-        &mut self,
-        models: &Models,
-        binding: &Arc<Compiled>,
-        schema: &Schema,
-        key: &Key,
-        row: &[u8],
-        tag: T,
-    ) -> Result<()> {
-        let at = match self.open.iter().position(|batch| Arc::ptr_eq(&batch.binding, binding)) {
-            Some(at) => at,
-            None => {
-                let model = models.require(&binding.model.load_key)?;
-                self.open.push(Batch::new(binding.clone(), model));
-                self.open.len() - 1
-            }
-        };
-        self.open[at].add(schema, key, row, tag)
-    }
-
-    /// Takes the batches that were gathered.
-    pub fn take(&mut self) -> impl Iterator<Item = Batch<T>> + use<T> {
-        std::mem::take(&mut self.open).into_iter().filter(|batch| !batch.tags.is_empty())
-    }
-}
-
-/// Rows that wait for the same model under the same binding.
+/// Rows that wait for the same model under the same binding. `T` is the caller's tag for a row.
 #[derive(Debug)]
 pub struct Batch<T> {
     binding: Arc<Compiled>,
@@ -62,17 +42,25 @@ pub struct Batch<T> {
 }
 
 impl<T> Batch<T> {
-    /// An empty batch.
-    pub fn new(binding: Arc<Compiled>, model: Arc<Loaded>) -> Self {
-        let features = Features::new(&binding);
-        Batch { binding, model, tags: Vec::new(), features }
-    }
-
-    /// Adds a packed row. Fails if its features cannot be computed.
-    pub fn add(&mut self, schema: &Schema, key: &Key, row: &[u8], tag: T) -> Result<()> {
-        self.binding.gather(&RowRef::trusted(schema, row)?, key, &mut self.features)?;
-        self.tags.push(tag);
-        Ok(())
+    /// Computes the features of rows, which have one tag each. Those for which that fails are passed to `refuse` instead.
+    pub fn gather(
+        binding: Arc<Compiled>,
+        model: Arc<Loaded>,
+        rows: &[(RowRef<'_>, KeyRef<'_>)],
+        mut tags: Vec<T>,
+        mut refuse: impl FnMut(T, Error),
+    ) -> Self {
+        let mut features = Features::new(&binding);
+        let mut errors = binding.gather_all(rows, &mut features);
+        if !errors.is_empty() {
+            for (at, tag) in std::mem::take(&mut tags).into_iter().enumerate() {
+                match errors.remove(&at) {
+                    Some(error) => refuse(tag, error),
+                    None => tags.push(tag),
+                }
+            }
+        }
+        Batch { binding, model, tags, features }
     }
 
     /// The number of rows.
@@ -119,14 +107,19 @@ pub(super) fn run(
     let views = Views::new(&loaded.model, binding, features, rows.clone());
     let inputs = views.tensors();
     let outputs = loaded.model.run_borrowed(&inputs).map_err(|error| Error::from(error).within(place()))?;
-    let score = |row: usize, plan: &OutputPlan| {
-        let value =
-            outputs.get(plan.output).and_then(|tensor| element(tensor, row, rows.len(), plan.element));
-        let value = value.ok_or_else(|| Error::internal("an output lacks its element").within(place()))?;
-        let value = if plan.is_complement { complement(value) } else { value };
-        Ok(Score { column: plan.column, value: cast(value, plan.kind) })
-    };
-    (0..rows.len()).map(|row| binding.outputs.iter().map(|plan| score(row, plan)).collect()).collect()
+    let mut scores = Vec::from_iter(rows.clone().map(|_| Scores::new()));
+    for plan in &binding.outputs {
+        for (row, scores) in scores.iter_mut().enumerate() {
+            let value =
+                outputs.get(plan.output).and_then(|tensor| element(tensor, row, rows.len(), plan.element));
+            let Some(value) = value else {
+                return Err(Error::internal("an output lacks its element").within(place()));
+            };
+            let value = if plan.is_complement { complement(value) } else { value };
+            scores.push(Score { column: plan.column, value: cast(value, plan.kind) });
+        }
+    }
+    Ok(scores)
 }
 
 /// A range of rows of the features, as input tensors.

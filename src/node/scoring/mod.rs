@@ -18,7 +18,7 @@ mod shape;
 mod signature;
 
 pub use backend::options_for;
-pub use batch::{Batch, Batcher};
+pub use batch::{Batch, score_rows};
 pub use deadline::{deadline_warning, suggested_deadline_ms};
 pub use explainer::Explainer;
 pub use kind::{format_of, kind_of};

@@ -11,7 +11,6 @@ use smallvec::SmallVec;
 use super::kept::is_settled;
 use crate::{
     binding::{Compiled, Decider, Decision},
-    expr::{Source, StepBudget},
     partition::MapView,
     store::{Lineage, Record},
 };
@@ -35,9 +34,8 @@ impl Decided {
         row: RowRef<'_>,
         row_time: Option<Timestamp>,
     ) -> SmallVec<[Decided; 1]> {
-        let index = |decider: &Decider| decider.decide(&Source::row(row, key, &StepBudget::for_row()));
         deciders
-            .map(|decider| Decided { decider: decider.clone(), index: index(decider), row_time })
+            .map(|decider| Decided { decider: decider.clone(), index: decider.decide(row, key), row_time })
             .collect()
     }
 

@@ -155,7 +155,7 @@ impl<'a> Compiler<'a> {
     fn name(&self, name: &Ident) -> Result<Typed> {
         let position = position(name.span.start);
         if name.value == "__key" || self.scope.key_name == Some(&name.value) {
-            let declared = self.scope.key.is_some();
+            let declared = self.scope.key;
             return Ok((Node::Key { declared }, Type::of_key(self.scope.key)));
         }
         let Some(schema) = self.scope.schema else {

@@ -4,6 +4,7 @@ mod agreed;
 mod bounds;
 mod hostile;
 mod missing;
+mod programs;
 mod reference;
 mod refusals;
 mod texts;

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use crate::{
     runtime::clock::thread_cpu_time,
-    scoring::{Batch, Batcher, Models},
+    scoring::{Models, score_rows},
 };
-use embergrid_base::types::{Key, Result};
+use embergrid_base::types::Result;
 use embergrid_core::{
     binding::Scores,
     comparison::{Case, Contender, Evaluated, Pairing, Summary},
@@ -73,21 +73,8 @@ pub(super) fn compare(
 
 /// The scores of each case; empty ones if the side has no model.
 fn score(models: &Models, pairing: &Pairing, side: &Contender, cases: &[Case]) -> Vec<Result<Scores>> {
-    let mut batcher = Batcher::default();
-    let gather = |(at, Case { record, .. }): (usize, &Case)| -> Result<Scores> {
-        if let Some(binding) = &side.binding {
-            batcher.add(
-                models,
-                binding,
-                &pairing.schema,
-                &Key::from_packed(record.key())?,
-                record.value(),
-                at,
-            )?;
-        }
-        Ok(Scores::new())
-    };
-    let mut results: Vec<_> = cases.iter().enumerate().map(gather).collect();
-    batcher.take().flat_map(Batch::run).for_each(|(at, scores)| results[at] = scores);
-    results
+    let Some(binding) = &side.binding else { return vec![Ok(Scores::new()); cases.len()] };
+    let rows: Result<Vec<_>> = cases.iter().map(|case| case.record.unpack(&pairing.schema)).collect();
+    rows.and_then(|rows| score_rows(models, binding, &rows))
+        .unwrap_or_else(|error| vec![Err(error); cases.len()])
 }

@@ -34,14 +34,19 @@ impl<T> RequestQueue<T> {
     }
 
     /// Takes the next requests that are still wanted, at most `max`, in the order of their arrival.
-    pub(super) fn take(&mut self, max: usize, is_wanted: impl Fn(&T) -> bool) -> impl Iterator<Item = T> {
+    pub(super) fn take(&mut self, max: usize, is_wanted: impl Fn(&T) -> bool) -> Vec<T> {
         let mut is_overloaded = false;
         while self.requests.pop_front_if(|request| !is_wanted(request)).is_some() {
             is_overloaded = self.has_deadlines;
         }
         let count = max.min(self.requests.len());
         let start = if is_overloaded { self.requests.len() - count } else { 0 };
-        self.requests.drain(start..start + count).filter(is_wanted)
+        let mut taken: Vec<T> = match count == self.requests.len() {
+            true => std::mem::take(&mut self.requests).into(),
+            false => self.requests.drain(start..start + count).collect(),
+        };
+        taken.retain(is_wanted);
+        taken
     }
 }
 
@@ -54,7 +59,7 @@ mod tests {
         for (has_deadlines, after_cancellation) in [(true, [8, 9]), (false, [4, 5])] {
             let mut queue = RequestQueue::new(has_deadlines);
             (0..10).for_each(|request| queue.push(request, |_| true));
-            assert!(queue.take(3, |request| *request != 1).eq([0, 2]));
+            assert_eq!(queue.take(3, |request| *request != 1), [0, 2]);
             assert!(queue.take(2, |request| *request > 3).eq(after_cancellation));
             assert_eq!(queue.len(), 4);
         }
@@ -65,6 +70,6 @@ mod tests {
         let mut queue = RequestQueue::new(false);
         (0..10_000).for_each(|request| queue.push(request, |request| *request == 0));
         assert!(queue.len() <= MIN_PURGE_LEN);
-        assert!(queue.take(1, |_| true).eq([0]));
+        assert_eq!(queue.take(1, |_| true), [0]);
     }
 }

@@ -8,7 +8,10 @@ use crate::{
     runtime::{drift::Drawn, shared::Shared},
     scoring::{Batch, Loaded},
 };
-use embergrid_base::types::{Error, Now, PartitionId, Result};
+use embergrid_base::{
+    row::RowRef,
+    types::{Error, Now, PartitionId, Result},
+};
 use embergrid_core::{
     binding::{Compiled, Scores},
     partition::{PrefetchStep, ScoreTask},
@@ -137,23 +140,27 @@ impl Driver {
     /// Computes the features of a queue's next batch. Returns it with the arrival of its oldest row.
     fn take_batch(&mut self, shared: &Shared, at: usize) -> (Batch<Tag>, u64) {
         let queue = &mut self.score_queues[at];
-        let (mut batch, mut oldest_us) = (Batch::new(queue.binding.clone(), queue.model.clone()), u64::MAX);
         let requests = queue.requests.take(queue.batch_rows(), |request| request.is_wanted(&self.worker));
-        for Request { partition, task, since_us } in requests {
-            oldest_us = oldest_us.min(since_us);
-            shared.shares.scored(&task);
-            let (row, drawn) = ((partition, task.ticket), shared.drift.draw(&task));
-            let added = match task.map.map.schema() {
-                Some(schema) => batch.add(schema, &task.key, &task.row, (row, drawn.clone())),
-                None => Err(Error::internal("a plain map has a binding")),
-            };
-            if let Err(error) = added {
-                shared.meters.refused(&task.binding, &error);
-                Drawn::complete(drawn, None);
-                self.unscorable.push((row, error));
+        let mut refuse = |(row, drawn): Tag, error| {
+            shared.meters.refused(&queue.binding, &error);
+            Drawn::complete(drawn, None);
+            self.unscorable.push((row, error));
+        };
+        let (mut rows, mut tags) = (Vec::with_capacity(requests.len()), Vec::with_capacity(requests.len()));
+        for Request { partition, task, .. } in &requests {
+            shared.shares.scored(task);
+            let tag = ((*partition, task.ticket), shared.drift.draw(task));
+            let schema = task.map.map.schema().ok_or_else(|| Error::internal("a plain map has a binding"));
+            match schema.and_then(|schema| RowRef::trusted(schema, &task.row)) {
+                Ok(row) => {
+                    rows.push((row, task.key.payload()));
+                    tags.push(tag);
+                }
+                Err(error) => refuse(tag, error),
             }
         }
-        (batch, oldest_us)
+        let oldest_us = requests.iter().map(|request| request.since_us).fold(u64::MAX, u64::min);
+        (Batch::gather(queue.binding.clone(), queue.model.clone(), &rows, tags, refuse), oldest_us)
     }
 
     fn run_on_pool(

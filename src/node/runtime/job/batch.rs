@@ -43,12 +43,12 @@ pub(super) fn score(work: &Work, rows: Vec<Record>) -> Result<Batch> {
     let turn = StepBudget::new(TURN_STEPS);
     let model = work.target.shared.models.require(&work.binding.model.load_key)?;
     let max_rows = model.rows_within(BATCH_US);
-    let mut selected = scoring::Batch::new(work.binding.clone(), model);
+    let mut selected = Vec::new();
     let schema =
         work.target.map.map.schema().ok_or_else(|| Error::internal("cannot score a map without a schema"))?;
     let mut rows = rows.into_iter();
     while !turn.is_exhausted()
-        && selected.rows() < max_rows
+        && selected.len() < max_rows
         && let Some(row) = rows.next()
     {
         if row.is_scored_by(work.job, work.binding.id) {
@@ -65,18 +65,19 @@ pub(super) fn score(work: &Work, rows: Vec<Record>) -> Result<Batch> {
         turn.spend(steps.spent());
         match is_selected {
             Ok(true) if work.keeps(&row) => batch.tally.kept += 1,
-            Ok(true) => {
-                let key = Key::from_packed(row.key())?;
-                let added = selected.add(schema, &key, row.value(), row.clone());
-                batch.note(work, &row, added)?;
-            }
+            Ok(true) => selected.push(row),
             Ok(false) => batch.tally.passed += 1,
             Err(error) => return Ok(Batch { failure: Some(error), ..Batch::default() }),
         }
     }
     batch.rest = rows.collect();
+    let inputs = selected.iter().map(|row| row.unpack(schema)).collect::<Result<Vec<_>>>()?;
+    let (tags, mut refused) = (selected.clone(), Vec::new());
+    let selected = scoring::Batch::gather(work.binding.clone(), model, &inputs, tags, |row, error| {
+        refused.push((row, Err(error)))
+    });
     let since_us = work.target.shared.clock.mono_us();
-    for (row, scores) in work.target.shared.run_batch(selected, since_us) {
+    for (row, scores) in refused.into_iter().chain(work.target.shared.run_batch(selected, since_us)) {
         let made = scores.and_then(|scores| {
             ScoredRow::new(row.clone(), &work.target.map, &work.binding, work.job, &scores)
         });
@@ -85,7 +86,7 @@ pub(super) fn score(work: &Work, rows: Vec<Record>) -> Result<Batch> {
                 batch.results.push(made);
                 batch.scored.push(row);
             }
-            Err(error) => batch.note(work, &row, Err(error))?,
+            Err(error) => batch.refuse(work, &row, error)?,
         }
     }
     if !batch.results.is_empty() {
@@ -95,10 +96,9 @@ pub(super) fn score(work: &Work, rows: Vec<Record>) -> Result<Batch> {
 }
 
 impl Batch {
-    /// If `added` is an error, counts the row as refused and records the reason in it. A transient error is
+    /// Counts a row as refused and records the reason in it. A transient error is
     /// not the row's fault, and fails the batch.
-    fn note(&mut self, work: &Work, row: &Record, added: Result<()>) -> Result<()> {
-        let Err(error) = added else { return Ok(()) };
+    fn refuse(&mut self, work: &Work, row: &Record, error: Error) -> Result<()> {
         if error.is_transient() {
             return Err(error);
         }

@@ -2,10 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::{
-    runtime::shared::Shared,
-    scoring::{Batch, Batcher},
-};
+use crate::{runtime::shared::Shared, scoring::score_rows};
 use embergrid_base::{
     row::{RowRef, Schema},
     types::{Error, Key, Result},
@@ -94,13 +91,13 @@ impl RowSample {
         let (mut observations, mut taken, mut refusal) = (Vec::new(), Vec::new(), None);
         for batch in rows.chunks(BATCH_ROWS) {
             check_time(shared, since_us)?;
-            let (mut batcher, mut results) = (Batcher::default(), Vec::new());
-            for keyed @ (key, row) in batch {
-                let added = batcher.add(&shared.models, binding, schema, key, row, keyed);
-                results.extend(added.err().map(|error| (keyed, Err(error))));
-            }
-            for ((key, row), scores) in results.into_iter().chain(batcher.take().flat_map(Batch::run)) {
-                let row = RowRef::trusted(schema, row)?;
+            let inputs = batch
+                .iter()
+                .map(|(key, row)| Ok((RowRef::trusted(schema, row)?, key.payload())))
+                .collect::<Result<Vec<_>>>()?;
+            for (((key, _), &(row, _)), scores) in
+                batch.iter().zip(&inputs).zip(score_rows(&shared.models, binding, &inputs)?)
+            {
                 observations.push(binding.observe(&row, key, scores.as_deref().unwrap_or_default()));
                 match scores {
                     Ok(_) => taken.push((key, row)),

@@ -1,0 +1,34 @@
+//! Sets of the rows of a batch.
+
+/// The most rows of a batch.
+pub(crate) const MAX_LANES: usize = u64::BITS as usize;
+
+/// A set of lanes, one bit for each. It iterates in ascending order.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Lanes(pub(super) u64);
+
+impl Lanes {
+    /// All lanes of a batch of 1 to [`MAX_LANES`] rows.
+    pub(crate) fn all(rows: usize) -> Self {
+        Lanes(u64::MAX >> (MAX_LANES - rows))
+    }
+
+    pub(crate) fn contains(self, lane: usize) -> bool {
+        self.0 >> lane & 1 == 1
+    }
+
+    pub(crate) fn remove(&mut self, lane: usize) {
+        self.0 &= !(1 << lane);
+    }
+}
+
+impl Iterator for Lanes {
+    type Item = usize;
+
+    #[inline]
+    fn next(&mut self) -> Option<usize> {
+        let lane = (self.0 != 0).then(|| self.0.trailing_zeros() as usize)?;
+        self.0 &= self.0 - 1;
+        Some(lane)
+    }
+}

@@ -1,0 +1,154 @@
+//! The operations that compute values. Those of primitives are loops over a register, and the others take lane by lane. Both call
+//! the interpreter's functions.
+
+use smallvec::SmallVec;
+
+use super::Machine;
+use crate::expr::{
+    Source, Value,
+    arithmetic::{arithmetic, floats, integers},
+    eval::{Fault, append, compared, contained, eval},
+    node::{Comparison, Operator},
+    program::{
+        Lanes,
+        instruction::{Class, HandlerId, Operation, Orders, Register},
+        registers::Registers,
+    },
+};
+
+impl<'a, const LANES: usize> Machine<'a, LANES> {
+    /// Not inlined, which keeps the loop of a list of rules short.
+    #[inline(never)]
+    pub(super) fn assign(&mut self, to: Register, operation: &'a Operation, handler: HandlerId) {
+        let (active, get) = (self.active(), |register| self.registers.get(register));
+        let result = get(to);
+        match *operation {
+            Operation::Null => result.set_present(active, 0),
+            Operation::Constant(bits) => {
+                result.set_present(active, u64::MAX);
+                match active == Lanes::all(result.bits.len()) {
+                    true => result.bits.iter().for_each(|cell| cell.set(bits)),
+                    false => active.for_each(|lane| result.bits[lane].set(bits)),
+                }
+            }
+            Operation::Move(from) if from.class == Class::Text => {
+                self.each(to, handler, |registers, lane, _| Ok(registers.take(from, lane)))
+            }
+            Operation::Move(from) => {
+                let from = get(from);
+                result.set_present(active, from.present.get());
+                active.for_each(|lane| result.bits[lane].set(from.bits[lane].get()));
+            }
+            Operation::ToFloat(of) => {
+                result.combine([get(of); 2], |bits, _| (bits.cast_signed() as f64).to_bits())
+            }
+            Operation::Integers(op, operands) => self.integers(to, op, operands, handler),
+            Operation::Floats(op, operands) => self.floats(to, op, operands),
+            Operation::Math(math, x, y) => {
+                let (x, y) = (get(x), y.map(get));
+                result.present.set(active.0 & x.present.get() & y.unwrap_or(x).present.get());
+                for lane in Lanes(result.present.get()) {
+                    let [x, y] =
+                        [x.bits[lane].get(), y.map_or(0, |y| y.bits[lane].get())].map(f64::from_bits);
+                    result.bits[lane].set(math.of_floats(x, y).to_bits());
+                }
+            }
+            Operation::Compare(op, operands) => self.compare(to, op, operands, handler),
+            Operation::InIntegers(of, ref list) => {
+                result.combine([get(of); 2], |bits, _| list.binary_search(&bits.cast_signed()).is_ok().into())
+            }
+            Operation::Leaf { ref node, is_strict } => self.each(to, handler, |_, _, source| {
+                eval(node, &if is_strict { source.strict() } else { source })
+            }),
+            Operation::Arithmetic(op, [left, right], result) => {
+                self.each(to, handler, |registers, lane, _| {
+                    arithmetic(op, &registers.take(left, lane), &registers.take(right, lane), result)
+                })
+            }
+            Operation::In(of, ref list) => self.each(to, handler, |registers, lane, source| {
+                contained(&registers.take(of, lane), list, false, &source)
+            }),
+            Operation::Append(part) => self.each(to, handler, |registers, lane, source| {
+                match (registers.take(to, lane), registers.take(part, lane)) {
+                    (Value::Str(mut joined), Value::Str(text)) => {
+                        append(joined.to_mut(), &text, &source).map(|()| Value::Str(joined))
+                    }
+                    (joined, _) => Ok(joined),
+                }
+            }),
+            Operation::Call(ref call) => self.each(to, handler, |registers, lane, source| {
+                let (function, arguments) = &**call;
+                let mut values: SmallVec<[_; 3]> =
+                    arguments.iter().map(|of| registers.take(*of, lane)).collect();
+                function.call(&mut values, &source)
+            }),
+        }
+    }
+
+    /// Computes the value of each active lane, or raises its fault.
+    #[inline(never)]
+    fn each(
+        &mut self,
+        to: Register,
+        handler: HandlerId,
+        compute: impl Fn(&mut Registers<'a, LANES>, usize, Source<'a>) -> Result<Value<'a>, Fault>,
+    ) {
+        for lane in self.active() {
+            match compute(&mut self.registers, lane, self.rows[lane].source()) {
+                Ok(value) => self.registers.set(to, lane, value),
+                Err(fault) => self.raise(lane, fault, handler),
+            }
+        }
+    }
+
+    fn integers(&mut self, to: Register, op: Operator, [left, right]: [Register; 2], handler: HandlerId) {
+        let ([result, left, right], mut faults) =
+            ([to, left, right].map(|of| self.registers.get(of)), Vec::new());
+        result.present.set(self.active().0 & left.present.get() & right.present.get());
+        for lane in Lanes(result.present.get()) {
+            match integers(op, left.bits[lane].get().cast_signed(), right.bits[lane].get().cast_signed()) {
+                Ok(number) => result.bits[lane].set(number.cast_unsigned()),
+                Err(fault) => faults.push((lane, fault)),
+            }
+        }
+        faults.into_iter().for_each(|(lane, fault)| self.raise(lane, fault, handler));
+    }
+
+    fn floats(&self, to: Register, op: Operator, operands: [Register; 2]) {
+        let (result, operands) = (self.registers.get(to), operands.map(|of| self.registers.get(of)));
+        let apply = |op, left, right| floats(op, f64::from_bits(left), f64::from_bits(right)).to_bits();
+        // A loop for each operator, which the compiler vectorises.
+        match op {
+            Operator::Add => result.combine(operands, |left, right| apply(Operator::Add, left, right)),
+            Operator::Subtract => {
+                result.combine(operands, |left, right| apply(Operator::Subtract, left, right))
+            }
+            Operator::Multiply => {
+                result.combine(operands, |left, right| apply(Operator::Multiply, left, right))
+            }
+            Operator::Divide => result.combine(operands, |left, right| apply(Operator::Divide, left, right)),
+            Operator::Remainder => {
+                result.combine(operands, |left, right| apply(Operator::Remainder, left, right))
+            }
+        }
+    }
+
+    fn compare(&mut self, to: Register, op: Comparison, operands: [Register; 2], handler: HandlerId) {
+        let (result, vectors) = (self.registers.get(to), operands.map(|of| self.registers.get(of)));
+        let orders = Orders::of(op, true);
+        match operands.map(|of| of.class) {
+            [Class::Float, Class::Float] => {
+                result.combine(vectors, |left, right| {
+                    orders.has(f64::from_bits(left), f64::from_bits(right)).into()
+                });
+                result.set_present(Lanes(vectors[0].nans() | vectors[1].nans()), 0);
+            }
+            [left, right] if left.is_integral() && right.is_integral() => result
+                .combine(vectors, |left, right| orders.has(left.cast_signed(), right.cast_signed()).into()),
+            _ => self.each(to, handler, |registers, lane, source| {
+                let [left, right] = operands.map(|of| registers.scalar(of, lane).into());
+                Ok(compared(op, &left, &right, &source)?.map_or(Value::Null, Value::Bool))
+            }),
+        }
+    }
+}
