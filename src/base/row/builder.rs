@@ -33,14 +33,7 @@ impl<'s> Builder<'s> {
     /// A row written by `writer`.
     pub fn of(schema: &'s Schema, writer: Writer) -> Self {
         let layout = schema.layout();
-        let mut head = Vec::with_capacity(layout.variable_at + 16 * layout.variables());
-        head.resize(layout.variable_at, 0);
-        head[..HEADER_BYTES].copy_from_slice(&schema.id().0.to_le_bytes());
-        let bitmap = &mut head[HEADER_BYTES..layout.fixed_at];
-        bitmap.fill(0xff);
-        if let (Some(last), used @ 1..) = (bitmap.last_mut(), layout.slots % 8) {
-            *last = (1 << used) - 1;
-        }
+        let head = blank(schema);
         Builder {
             schema,
             writer,
@@ -164,6 +157,20 @@ impl<'s> Builder<'s> {
         self.variable.extend_from_slice(bytes);
         Ok((from, self.variable.len()))
     }
+}
+
+/// A packed row of nulls, with some capacity for texts.
+pub(super) fn blank(schema: &Schema) -> Vec<u8> {
+    let layout = schema.layout();
+    let mut head = Vec::with_capacity(layout.variable_at + 16 * layout.variables());
+    head.resize(layout.variable_at, 0);
+    head[..HEADER_BYTES].copy_from_slice(&schema.id().0.to_le_bytes());
+    let bitmap = &mut head[HEADER_BYTES..layout.fixed_at];
+    bitmap.fill(0xff);
+    if let (Some(last), used @ 1..) = (bitmap.last_mut(), layout.slots % 8) {
+        *last = (1 << used) - 1;
+    }
+    head
 }
 
 pub(super) fn too_long(bytes: usize) -> Error {

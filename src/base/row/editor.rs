@@ -1,25 +1,25 @@
 //! Changes the columns of a packed row that the grid fills, and their [marks](super::layout).
 
 use super::{
-    Builder, MAX_COLUMNS, MAX_ROW_BYTES, RowRef, Scalar, Schema, Writer,
-    builder::{mark, store, too_long},
+    Builder, Kind, MAX_ROW_BYTES, RowRef, Scalar, Schema, Writer,
+    builder::{blank, mark, store, too_long},
     convert,
-    layout::{Layout, Span},
+    layout::{HEADER_BYTES, Layout, Slot, Span},
 };
 use crate::types::{Error, Result};
 
 /// Spare capacity for short texts, such as a decision and its rule.
 const SPARE_BYTES: usize = 48;
 
-/// A copy of a packed row that is being changed. It costs one copy of the row, and a store for each value.
+/// A packed row that is being changed in place.
 #[derive(Debug)]
 pub struct Editor<'s> {
     schema: &'s Schema,
-    /// The row without its marks.
+    layout: &'s Layout,
+    /// The row. Its marks may end with zeros.
     bytes: Vec<u8>,
-    marks: [u8; MAX_COLUMNS / 8],
-    /// The length of the prefix of `marks` that may have bits set.
-    marks_len: usize,
+    /// The offset of the marks.
+    marks_at: usize,
 }
 
 impl<'s> Editor<'s> {
@@ -30,69 +30,149 @@ impl<'s> Editor<'s> {
     #[inline]
     pub fn new(schema: &'s Schema, row: &[u8]) -> Result<Self> {
         let row = RowRef::trusted(schema, row)?;
-        let (values, marks) = row.bytes().split_at(row.bytes().len() - row.marks().len());
-        let mut editor =
-            Editor { schema, bytes: Vec::new(), marks: [0; _], marks_len: marks.len().min(MAX_COLUMNS / 8) };
-        editor.marks.iter_mut().zip(marks).for_each(|(own, byte)| *own = *byte);
-        if row.schema_id() == schema.id() && values.len() >= schema.layout().variable_at {
-            editor.bytes = Vec::with_capacity(values.len() + SPARE_BYTES);
-            editor.bytes.extend_from_slice(values);
-        } else {
-            editor.repack(row)?;
+        let Some(marks_at) = marks_at(row) else { return Editor::repack(schema, row) };
+        let mut bytes = Vec::with_capacity(row.bytes().len() + SPARE_BYTES);
+        bytes.extend_from_slice(row.bytes());
+        Ok(Editor { schema, layout: schema.layout(), bytes, marks_at })
+    }
+
+    /// Takes the row out of a buffer, without a copy. `None` if it has to be repacked, which leaves it there.
+    #[inline]
+    pub fn take(schema: &'s Schema, row: &mut Vec<u8>) -> Option<Self> {
+        let marks_at = marks_at(RowRef::trusted(schema, row).ok()?)?;
+        Some(Editor { schema, layout: schema.layout(), bytes: std::mem::take(row), marks_at })
+    }
+
+    /// A row of nulls.
+    pub fn blank(schema: &'s Schema) -> Self {
+        Editor {
+            schema,
+            layout: schema.layout(),
+            bytes: blank(schema),
+            marks_at: schema.layout().variable_at,
         }
-        Ok(editor)
     }
 
     #[cold]
-    fn repack(&mut self, row: RowRef<'_>) -> Result<()> {
-        let mut builder = Builder::of(self.schema, Writer::Grid);
+    fn repack(schema: &'s Schema, row: RowRef<'_>) -> Result<Self> {
+        let mut builder = Builder::of(schema, Writer::Grid);
         for (at, value) in row.values().enumerate().filter(|(_, value)| !value.is_null()) {
             builder.set(at, value)?;
         }
-        self.bytes = builder.finish_partial()?;
-        let columns = self.schema.columns();
-        self.mark((0..columns.len()).filter(|at| !columns[*at].is_score && row.lacks(*at)));
-        Ok(())
+        let (bytes, columns) = (builder.finish_partial()?, schema.columns());
+        let mut editor = Editor { schema, layout: schema.layout(), marks_at: bytes.len(), bytes };
+        editor.mark(
+            (0..columns.len()).filter(|at| row.is_stale(*at) || (!columns[*at].is_score && row.lacks(*at))),
+        );
+        Ok(editor)
     }
 
     /// Sets a column, and clears its mark.
     ///
     /// # Errors
     /// `invalid` if the column cannot hold the value.
-    #[inline]
+    #[inline(always)]
     pub fn set(&mut self, at: usize, value: Scalar<'_>) -> Result<()> {
+        let Some(slot) = self.schema.slot(at).filter(|slot| slot.is_unconstrained) else {
+            return self.set_checked(at, value);
+        };
+        match (slot.kind, value) {
+            (Kind::F32, Scalar::F32(number)) => self.store(slot, number.to_le_bytes()),
+            (Kind::F64, Scalar::F64(number)) => self.store(slot, number.to_le_bytes()),
+            (Kind::I64, Scalar::I64(number)) => self.store(slot, number.to_le_bytes()),
+            (Kind::Bool, Scalar::Bool(flag)) => self.store(slot, [flag.into()]),
+            (Kind::Str, Scalar::Str(_)) | (Kind::Timestamp, Scalar::Timestamp(_)) | (_, Scalar::Null) => {
+                return self.set_fitting(slot, value);
+            }
+            _ => return self.set_checked(at, value),
+        }
+        Ok(())
+    }
+
+    #[inline(always)]
+    fn store<const N: usize>(&mut self, slot: Slot, value: [u8; N]) {
+        let (row, start, byte, others) = (
+            &mut self.bytes[..],
+            self.layout.fixed_at + slot.at(),
+            slot.rank() / 8,
+            !(1 << (slot.rank() % 8)),
+        );
+        row[start..start + N].copy_from_slice(&value);
+        row[HEADER_BYTES + byte] &= others;
+        if let Some(marks) = row.get_mut(self.marks_at + byte) {
+            *marks &= others;
+        }
+    }
+
+    fn set_checked(&mut self, at: usize, value: Scalar<'_>) -> Result<()> {
         let (Some(column), Some(slot)) = (self.schema.columns().get(at), self.schema.slot(at)) else {
             return Err(Error::invalid(format!(
                 "there is no column {at} in {}",
                 self.schema.columns().len()
             )));
         };
-        let (value, layout) = (convert::fit(column, value, None)?, self.schema.layout());
+        self.set_fitting(slot, convert::fit(column, value, None)?)
+    }
+
+    fn set_fitting(&mut self, slot: Slot, value: Scalar<'_>) -> Result<()> {
         match slot.span() {
-            Span::Fixed { at, len } => store(&mut self.bytes[layout.fixed_at + at..][..len], value),
+            Span::Fixed { at, len } => store(&mut self.bytes[self.layout.fixed_at + at..][..len], value),
             // A later value may shorten a row that is too long by now.
-            Span::Variable { .. } if self.bytes.len() > 2 * MAX_ROW_BYTES => {
-                return Err(too_long(self.bytes.len()));
+            Span::Variable { .. } if self.marks_at > 2 * MAX_ROW_BYTES => {
+                return Err(too_long(self.marks_at));
             }
-            Span::Variable { index } => splice(&mut self.bytes, layout, index, value)
-                .ok_or_else(|| Error::internal("the offsets of a row are out of bounds"))?,
+            Span::Variable { index } => {
+                let marks = self.bytes.len() - self.marks_at;
+                splice(&mut self.bytes, self.layout, index, value)
+                    .ok_or_else(|| Error::internal("the offsets of a row are out of bounds"))?;
+                self.marks_at = self.bytes.len().saturating_sub(marks);
+            }
         }
         mark(&mut self.bytes, slot.rank(), value.is_null());
-        self.marks[slot.rank() / 8] &= !(1 << (slot.rank() % 8));
+        if let Some(marks) = self.bytes.get_mut(self.marks_at + slot.rank() / 8) {
+            *marks &= !(1 << (slot.rank() % 8));
+        }
         Ok(())
     }
 
     /// [Sets](Self::set) several columns.
     pub fn set_all(&mut self, values: &[(usize, Scalar<'_>)]) -> Result<()> {
-        values.iter().try_for_each(|(at, value)| self.set(*at, *value))
+        for (at, value) in values {
+            self.set(*at, *value)?;
+        }
+        Ok(())
+    }
+
+    /// [Sets](Self::set) the `known` ones among `columns`, and marks the others as missing.
+    pub fn set_known(
+        &mut self,
+        columns: impl ExactSizeIterator<Item = usize>,
+        known: &[(usize, Scalar<'_>)],
+    ) -> Result<()> {
+        if known.len() < columns.len() {
+            self.mark(columns);
+        }
+        self.set_all(known)
     }
 
     /// Marks columns as missing, or score columns as stale. Their values stay.
     pub fn mark(&mut self, columns: impl IntoIterator<Item = usize>) {
-        columns.into_iter().filter_map(|at| self.schema.slot(at)).for_each(|slot| {
-            self.marks[slot.rank() / 8] |= 1 << (slot.rank() % 8);
-            self.marks_len = self.marks_len.max(slot.rank() / 8 + 1);
-        });
+        for slot in columns.into_iter().filter_map(|at| self.schema.slot(at)) {
+            self.marks()[slot.rank() / 8] |= 1 << (slot.rank() % 8);
+        }
+    }
+
+    /// Marks all rolling features, context and computed columns as missing.
+    pub fn mark_derived(&mut self) {
+        let derived = self.schema.derived().bitmap();
+        self.marks().iter_mut().zip(derived).for_each(|(marks, derived)| *marks |= derived);
+    }
+
+    /// The marks, with a bit for every column.
+    #[inline]
+    fn marks(&mut self) -> &mut [u8] {
+        self.bytes.resize(self.marks_at + self.layout.slots.div_ceil(8), 0);
+        &mut self.bytes[self.marks_at..]
     }
 
     /// Makes columns null and missing. The errors are those of [`set`](Self::set).
@@ -118,9 +198,7 @@ impl<'s> Editor<'s> {
     /// `invalid` if it is too long.
     #[inline]
     pub fn finish(mut self) -> Result<Vec<u8>> {
-        if let Some(last) = self.marks[..self.marks_len].iter().rposition(|byte| *byte != 0) {
-            self.bytes.extend_from_slice(&self.marks[..=last]);
-        }
+        while self.bytes.len() > self.marks_at && self.bytes.pop_if(|marks| *marks == 0).is_some() {}
         if self.bytes.len() > MAX_ROW_BYTES { Err(too_long(self.bytes.len())) } else { Ok(self.bytes) }
     }
 }
@@ -164,9 +242,16 @@ pub fn keep_missing(
     editor.finish()
 }
 
+/// The offset of the marks of a row; `None` unless it has the present layout.
+#[inline]
+fn marks_at(row: RowRef<'_>) -> Option<usize> {
+    Some(row.bytes().len() - row.marks().len())
+        .filter(|at| row.schema_id() == row.schema().id() && *at >= row.schema().layout().variable_at)
+}
+
 /// Whether a row has marks, or would get some if it were repacked.
 fn has_marks(row: RowRef<'_>) -> bool {
-    !row.marks().is_empty() || row.schema_id() != row.schema().id()
+    row.has_marks() || row.schema_id() != row.schema().id()
 }
 
 /// The bytes of a value in the variable section.
@@ -190,7 +275,13 @@ fn splice(row: &mut Vec<u8>, layout: &Layout, index: usize, value: Scalar<'_>) -
         *end = ((offset(end) + new.len()).checked_sub(old)? as u32).to_le_bytes();
     }
     let at = layout.variable_at + start;
-    row.splice(at..at + old, new.iter().copied());
+    let (before, after) = (row.len(), row.len() + new.len() - old);
+    row.extend_from_slice(new);
+    if at < before {
+        row.copy_within(at + old..before, at + new.len());
+        row[at..at + new.len()].copy_from_slice(new);
+        row.truncate(after);
+    }
     Some(())
 }
 

@@ -23,6 +23,7 @@
 //! - State that only a primary needs is created at its promotion and dropped when it steps down.
 
 mod delivery;
+mod draft;
 mod effect;
 mod input;
 mod int_map;
@@ -33,6 +34,7 @@ mod producers;
 mod replica;
 mod replication;
 mod scores;
+mod sorted_queue;
 #[cfg(test)]
 pub(crate) mod tests;
 mod upkeep;

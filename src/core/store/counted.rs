@@ -51,6 +51,7 @@ unsafe impl Sync for CountedBytes {}
 
 impl CountedBytes {
     /// Concatenates parts, of fewer than 4 GiB in total.
+    #[inline(always)]
     pub(super) fn new<const N: usize>(parts: [&[u8]; N]) -> Self {
         let total = parts.iter().fold(0, |total: usize, part| total.saturating_add(part.len()));
         let len = u32::try_from(total).expect("rows are bounded far below 4 GiB");
@@ -64,6 +65,9 @@ impl CountedBytes {
             head.write(Head { holders: AtomicU32::new(1), len });
             let mut end = head.add(1).cast::<u8>();
             for part in parts {
+                if part.is_empty() {
+                    continue;
+                }
                 end.copy_from_nonoverlapping(NonNull::from(part).cast(), part.len());
                 end = end.add(part.len());
             }

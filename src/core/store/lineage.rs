@@ -95,16 +95,15 @@ impl<'a> Lineage<'a> {
         packed.extend_from_slice(&note);
     }
 
-    fn pack_entry(&self, with_job: bool, packed: &mut Vec<u8>) {
-        packed.extend_from_slice(&self.binding.0.to_le_bytes());
-        packed.extend_from_slice(&self.model_version.to_le_bytes());
-        packed
-            .extend_from_slice(&(self.revision | if self.is_decisive { DECISIVE } else { 0 }).to_le_bytes());
-        if with_job {
-            packed.extend_from_slice(&self.job.unwrap_or(JobId::NONE).0.to_le_bytes());
-        }
+    /// The entry, with the field for a job.
+    #[inline]
+    fn entry(&self) -> [[u8; 4]; 4] {
+        let revision = self.revision | if self.is_decisive { DECISIVE } else { 0 };
+        [self.binding.0, self.model_version, revision, self.job.unwrap_or(JobId::NONE).0]
+            .map(u32::to_le_bytes)
     }
 
+    #[inline]
     fn unpack(entry: &[u8], note: &'a [u8]) -> Self {
         let number = |at: usize| {
             entry.get(at..).and_then(|rest| rest.first_chunk()).map_or(0, |bytes| u32::from_le_bytes(*bytes))
@@ -139,16 +138,32 @@ pub(super) fn entries_bytes(count: usize, with_job: bool) -> usize {
     count * if with_job { JOB_BYTES } else { PLAIN_BYTES }
 }
 
-/// Appends the lineage of 1 to [`MAX_LINEAGE`] bindings.
-pub(super) fn pack(lineage: &[Lineage<'_>], packed: &mut Vec<u8>) {
-    let (has_notes, with_job) = (lineage.iter().any(Lineage::has_note), is_by_job(lineage));
-    if has_notes {
-        let start = packed.len();
-        lineage.iter().for_each(|from| from.pack_note(packed));
-        packed.extend_from_slice(&((packed.len() - start) as u16).to_le_bytes());
+/// Packs the lineage of up to [`MAX_LINEAGE`] bindings. That of a new row with one binding needs no allocation.
+#[inline]
+pub(super) fn pack(lineage: &[Lineage<'_>]) -> SmallVec<[u8; JOB_BYTES]> {
+    match lineage {
+        [] => SmallVec::new(),
+        [only] if !only.has_note() && only.job.is_none() => {
+            let ([binding, version, revision, _], count) = (only.entry(), [1; 4]);
+            let mut packed = SmallVec::from_slice([binding, version, revision, count].as_flattened());
+            packed.truncate(PLAIN_BYTES + 1);
+            packed
+        }
+        _ => pack_general(lineage).into(),
     }
-    lineage.iter().for_each(|from| from.pack_entry(with_job, packed));
+}
+
+fn pack_general(lineage: &[Lineage<'_>]) -> Vec<u8> {
+    let (has_notes, entry_bytes) =
+        (lineage.iter().any(Lineage::has_note), entries_bytes(1, is_by_job(lineage)));
+    let mut packed = Vec::with_capacity(2 * JOB_BYTES * lineage.len());
+    if has_notes {
+        lineage.iter().for_each(|from| from.pack_note(&mut packed));
+        packed.extend_from_slice(&(packed.len() as u16).to_le_bytes());
+    }
+    lineage.iter().for_each(|from| packed.extend(from.entry().as_flattened().iter().take(entry_bytes)));
     packed.push(lineage.len() as u8 | if has_notes { NOTES } else { 0 });
+    packed
 }
 
 /// The sections of a packed lineage.
@@ -181,6 +196,7 @@ impl<'a> PackedLineage<'a> {
     }
 
     /// The lineage, binding by binding.
+    #[inline]
     pub(super) fn unpack(self) -> impl ExactSizeIterator<Item = Lineage<'a>> {
         let mut notes = self.notes;
         self.entries.chunks_exact(entries_bytes(1, self.with_job)).map(move |entry| {

@@ -53,11 +53,8 @@ fn without_lineage(bytes: &[u8], by_job: bool) -> Option<&[u8]> {
     let (left, packed) = PackedLineage::split(bytes, by_job)?;
     let unpacked: SmallVec<[Lineage<'_>; 2]> = packed.unpack().collect();
     // Any entries are canonical, so only a lineage with notes is packed again.
-    let is_canonical = bytes.len() - left.len() == lineage::entries_bytes(unpacked.len(), by_job) + 1 || {
-        let mut canonical = Vec::new();
-        lineage::pack(&unpacked, &mut canonical);
-        bytes.get(left.len()..) == Some(canonical.as_slice())
-    };
+    let is_canonical = bytes.len() - left.len() == lineage::entries_bytes(unpacked.len(), by_job) + 1
+        || bytes.get(left.len()..) == Some(&lineage::pack(&unpacked));
     (!unpacked.is_empty() && by_job == lineage::is_by_job(&unpacked) && is_canonical).then_some(left)
 }
 

@@ -81,22 +81,19 @@ impl Record {
         let kept = &parts.lineage[..parts.lineage.len().min(MAX_LINEAGE)];
         let with_job = lineage::is_by_job(kept);
         let version = parts.row_version.0.to_le_bytes();
-        let version_len = version.iter().rposition(|byte| *byte != 0).map_or(1, |last| last + 1);
+        let version_len = (parts.row_version.0 | 1).ilog2() as usize / 8 + 1;
         let mut flags = (version_len - 1) as u8;
         flags |= if parts.unscored { UNSCORED } else { 0 };
         flags |= if parts.expires_at.is_some() { EXPIRES } else { 0 };
         flags |= if kept.is_empty() { 0 } else { LINEAGE };
         flags |= if with_job { BY_JOB } else { 0 };
         let [low, high] = (parts.key.len() as u16).to_le_bytes();
-        let head: &[u8] = if high == 0 { &[flags, low] } else { &[flags | LONG_KEY, low, high] };
+        let (mut head, version_at) = ([0; 11], if high == 0 { 2 } else { 3 });
+        head[..3].copy_from_slice(&[if high == 0 { flags } else { flags | LONG_KEY }, low, high]);
+        head[version_at..][..8].copy_from_slice(&version);
         let expiry = parts.expires_at.map(|at| at.0.to_le_bytes());
-        let mut lineage = Vec::new();
-        if !kept.is_empty() {
-            lineage.reserve(lineage::entries_bytes(kept.len(), with_job) + 1);
-            lineage::pack(kept, &mut lineage);
-        }
-        let expiry = expiry.as_slice().as_flattened();
-        Record(CountedBytes::new([head, &version[..version_len], parts.key, parts.value, expiry, &lineage]))
+        let (head, expiry) = (&head[..version_at + version_len], expiry.as_slice().as_flattened());
+        Record(CountedBytes::new([head, parts.key, parts.value, expiry, &lineage::pack(kept)]))
     }
 
     /// Copies packed bytes from another node, if they are valid.
@@ -126,6 +123,7 @@ impl Record {
     }
 
     /// A packed row, or opaque bytes.
+    #[inline]
     pub fn value(&self) -> &[u8] {
         let layout = self.layout();
         &self.bytes()[layout.value..layout.end]
@@ -167,11 +165,13 @@ impl Record {
     }
 
     /// The origin of each score in the row.
+    #[inline]
     pub fn lineage(&self) -> impl ExactSizeIterator<Item = Lineage<'_>> {
         self.split_lineage().1.unpack()
     }
 
     /// The origin of one binding's scores; none if the binding has not seen the row.
+    #[inline]
     pub fn lineage_of(&self, binding: BindingId) -> Option<Lineage<'_>> {
         self.lineage().find(|from| from.binding == binding)
     }

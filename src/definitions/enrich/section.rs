@@ -99,14 +99,18 @@ impl Section {
     }
 
     /// The columns that it fills.
-    pub fn columns(&self) -> impl Iterator<Item = usize> + '_ {
-        let (windows, lookup) = match &self.kind {
-            SectionKind::Windows(windows) => (Some(windows), None),
-            SectionKind::Lookup(lookup) => (None, Some(lookup)),
+    #[inline]
+    pub fn columns(&self) -> impl ExactSizeIterator<Item = usize> + '_ {
+        let len = match &self.kind {
+            SectionKind::Windows(windows) => windows.plan.columns.len(),
+            SectionKind::Lookup(lookup) => 1 + lookup.columns.len(),
         };
-        let copies = lookup.into_iter().flat_map(|lookup| lookup.columns.iter().map(|(_, copy)| *copy));
-        let features = windows.into_iter().flat_map(|windows| windows.plan.columns());
-        features.chain(lookup.map(|lookup| lookup.found)).chain(copies)
+        (0..len).map(|at| match &self.kind {
+            SectionKind::Windows(windows) => windows.plan.columns[at],
+            SectionKind::Lookup(lookup) => {
+                at.checked_sub(1).map_or(lookup.found, |copy| lookup.columns[copy].1)
+            }
+        })
     }
 
     /// The key of the record that a row reads; none if its expression is null. An integer entity is spelled as an affinity is.
@@ -118,7 +122,9 @@ impl Section {
         let key = match (self.key.eval(row).map_err(within)?, &self.kind) {
             (Value::Int(number), SectionKind::Lookup(_)) => Key::new(KeyRef::I64(number), None),
             (Value::Str(text), SectionKind::Lookup(_)) => Key::new(KeyRef::Str(&text), None),
-            (Value::Int(number), _) => Key::new(KeyRef::Bytes(number.to_string().as_bytes()), None),
+            (Value::Int(number), _) => {
+                Key::new(KeyRef::Bytes(itoa::Buffer::new().format(number).as_bytes()), None)
+            }
             (Value::Str(text), _) => Key::new(KeyRef::Bytes(text.as_bytes()), None),
             (Value::Bytes(bytes), _) => Key::new(KeyRef::Bytes(&bytes), None),
             _ => return Ok(None),

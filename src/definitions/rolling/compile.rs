@@ -156,12 +156,11 @@ impl Plan {
             });
             series.push(SeriesPlan { since, kind, of, condition, features: features.collect() });
         }
-        let columns = schema.columns().iter().enumerate();
+        let retired =
+            (0..schema.columns().len()).filter(|at| rolling.is_retired(&schema.columns()[*at].name));
+        let active = series.iter().flat_map(|series| &series.features).map(|feature| feature.column);
         Ok(Plan {
-            retired: columns
-                .filter(|(_, column)| rolling.is_retired(&column.name))
-                .map(|(at, _)| at)
-                .collect(),
+            columns: active.chain(retired).collect(),
             schema: schema.clone(),
             layout: Arc::new(Layout { series: layout, lateness_ms: rolling.lateness_ms }),
             series,

@@ -41,8 +41,8 @@ pub struct Plan {
     /// The column that holds the seq of the row's first write.
     pub created: usize,
     pub(super) series: Vec<SeriesPlan>,
-    /// The columns of features that are no longer computed.
-    pub(super) retired: Vec<usize>,
+    /// The columns of all features, and then those of retired ones.
+    pub(crate) columns: Vec<usize>,
     pub(super) future: FutureEvents,
 }
 
@@ -223,9 +223,8 @@ impl Plan {
     }
 
     /// The columns of all features, retired ones included.
-    pub fn columns(&self) -> impl Iterator<Item = usize> + '_ {
-        let active = self.series.iter().flat_map(|series| &series.features).map(|feature| feature.column);
-        active.chain(self.retired.iter().copied())
+    pub fn columns(&self) -> impl ExactSizeIterator<Item = usize> + '_ {
+        self.columns.iter().copied()
     }
 
     /// The columns of the features that have a `where`.
@@ -265,7 +264,7 @@ impl Plan {
 
     /// Whether [`Plan::features`] compares the values of a row with those of the window state.
     pub fn needs_row(&self) -> bool {
-        self.unseen().next().is_some()
+        self.series.iter().any(|series| series.kind == SeriesKind::Set) && self.unseen().next().is_some()
     }
 
     /// The columns of the `unseen` features, each with the expression for the row's own value.

@@ -1,7 +1,7 @@
 //! Answers to the context reads of other partitions (protocol rules 59 to 61).
 
 use embergrid_base::{
-    row::{Builder, RowRef, Writer, with_known},
+    row::{Editor, RowRef},
     types::{KeyRef, PartitionId},
 };
 
@@ -39,7 +39,9 @@ fn values(enricher: &Enricher, section: &Section, record: Option<&Record>, read:
         let key = KeyRef::from_packed(row.key()).ok()?;
         Some(Source::row(RowRef::trusted(&enricher.schema, row.value()).ok()?, key, &steps))
     });
-    let blank = Builder::of(&enricher.schema, Writer::Grid).finish_partial().ok()?;
+
     let known = section.read(record.map(Record::value), read.at, read.ready, source.as_ref())?;
-    with_known(&enricher.schema, &blank, section.columns(), &known).ok()
+    let mut row = Editor::blank(&enricher.schema);
+    row.set_known(section.columns(), &known).ok()?;
+    row.finish().ok()
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use embergrid_base::{
-    row::{RowRef, Scalar, with_scores},
+    row::{RowRef, Scalar},
     types::{KeyRef, Result, Timestamp},
 };
 use smallvec::SmallVec;
@@ -11,7 +11,7 @@ use smallvec::SmallVec;
 use super::kept::is_settled;
 use crate::{
     binding::{Compiled, Decider, Decision},
-    partition::MapView,
+    partition::{MapView, draft::Draft},
     store::{Lineage, Record},
 };
 
@@ -39,15 +39,18 @@ impl Decided {
             .collect()
     }
 
-    /// The columns of the decision, with their values.
-    fn values(&self) -> impl Iterator<Item = (usize, Scalar<'_>)> {
+    /// Adds the columns of the decision, with their values.
+    fn add_values<'a>(&'a self, values: &mut Values<'a>) {
         let Decision { outcome, rule, .. } = &self.decider.decisions[self.index];
-        self.decider.columns().zip([Scalar::Str(outcome), Scalar::Str(rule)])
+        values.push((self.decider.column, Scalar::Str(outcome)));
+        if let Some(column) = self.decider.rule_column {
+            values.push((column, Scalar::Str(rule)));
+        }
     }
 }
 
 impl MapView {
-    /// The packed row with the decisions of some of the map's deciders, and those decisions.
+    /// Puts the decisions of some of the map's deciders into a row, and returns them.
     ///
     /// # Errors
     /// `invalid` if the row gets too long.
@@ -55,14 +58,16 @@ impl MapView {
         &self,
         deciders: impl Iterator<Item = &'a Arc<Decider>>,
         key: KeyRef<'_>,
-        row: &[u8],
-    ) -> Result<(Vec<u8>, SmallVec<[Decided; 1]>)> {
-        let Some(schema) = self.map.schema() else { return Ok((row.to_vec(), SmallVec::new())) };
+        row: &mut Draft,
+    ) -> Result<SmallVec<[Decided; 1]>> {
+        let Some(schema) = self.map.schema() else { return Ok(SmallVec::new()) };
         let scored = RowRef::trusted(schema, row)?;
         let decided = Decided::all(deciders, key, scored, self.event_time(&scored));
-        let value =
-            with_scores(schema, row, &decided.iter().flat_map(Decided::values).collect::<Values<'_>>())?;
-        Ok((value, decided))
+        let mut values = Values::new();
+        decided.iter().for_each(|decided| decided.add_values(&mut values));
+        row.set_all(schema, &values)?;
+        drop(values);
+        Ok(decided)
     }
 
     /// Whether a row has a decision that rests on its scores of this binding.

@@ -1,6 +1,6 @@
 //! A score stays for as long as the values that it was computed from (protocol rule 57), or the decision that rests on it (rule 78).
 
-use std::{borrow::Cow, sync::Arc};
+use std::sync::Arc;
 
 use embergrid_base::{
     mutant::Mutant,
@@ -13,7 +13,7 @@ use smallvec::SmallVec;
 use super::overwrite::{Overwrite, score_reads, was_read};
 use crate::{
     binding::{Compiled, Mode},
-    partition::MapView,
+    partition::{MapView, draft::Draft},
     store::{Lineage, Record},
 };
 
@@ -163,15 +163,10 @@ impl KeptScores {
         }
     }
 
-    /// The packed row with the kept values of the old one. Stale reasons lose the inputs that they quote, which may have been erased.
-    pub(crate) fn fill_row<'a>(
-        &self,
-        map: &MapView,
-        row: &'a [u8],
-        old: Option<&Record>,
-    ) -> Result<Cow<'a, [u8]>> {
+    /// Adds the kept values of the old row. Stale reasons lose the inputs that they quote, which may have been erased.
+    pub(crate) fn fill_row(&self, map: &MapView, row: &mut Draft, old: Option<&Record>) -> Result<()> {
         let Some((old, schema)) = old.filter(|_| !self.columns.is_empty()).zip(map.map.schema()) else {
-            return Ok(row.into());
+            return Ok(());
         };
         let (old, mut editor) = (RowRef::trusted(schema, old.value())?, Editor::new(schema, row)?);
         editor.copy(old, self.columns.iter().copied())?;
@@ -181,7 +176,8 @@ impl KeptScores {
                 editor.set(column, Scalar::Str(&stripped))?;
             }
         }
-        editor.finish().map(Cow::Owned)
+        *row = editor.finish()?.into();
+        Ok(())
     }
 
     /// The kept lineage of the old row. A score names the version of the row that it was computed for.

@@ -4,14 +4,16 @@ use std::sync::Arc;
 
 use embergrid_base::{
     mutant::Mutant,
-    row::{Scalar, with_scores},
+    row::Scalar,
     types::{BindingId, Epoch, Error, MapId},
 };
 use smallvec::SmallVec;
 
 use crate::{
     binding::{Compiled, Scores},
-    partition::{MapView, Ticket, int_map::IntMap, upkeep::rescore_queue::RowKey, write::key_locks::OpId},
+    partition::{
+        MapView, Ticket, draft::Draft, int_map::IntMap, upkeep::rescore_queue::RowKey, write::key_locks::OpId,
+    },
     store::Lineage,
 };
 
@@ -175,32 +177,34 @@ impl ScoreSet {
         })
     }
 
-    /// The packed row with the scores that have come, and with other values by column.
+    /// Puts the scores that have come into a row, with other values by column.
     pub(crate) fn fill_row(
         &self,
         map: &MapView,
-        row: &[u8],
+        row: &mut Draft,
         others: &[(usize, Scalar<'_>)],
-    ) -> Result<Vec<u8>, Error> {
-        let Some(schema) = map.map.schema() else { return Ok(row.to_vec()) };
-        let scores = self.computed().flat_map(|(_, scores)| scores);
-        let values: SmallVec<[(usize, Scalar<'_>); 4]> =
-            scores.map(|score| (score.column, score.value.scalar())).chain(others.iter().copied()).collect();
-        with_scores(schema, row, &values)
+    ) -> Result<(), Error> {
+        let Some(schema) = map.map.schema() else { return Ok(()) };
+        let mut values = SmallVec::<[_; 4]>::new();
+        for (_, scores) in self.computed() {
+            scores.iter().for_each(|score| values.push((score.column, score.value.scalar())));
+        }
+        others.iter().for_each(|other| values.push(*other));
+        row.set_all(schema, &values)
     }
 
     /// Like [`fill_row`](Self::fill_row), for a row that is stored in any case. Scores that it cannot hold become refusals.
     pub(crate) fn fill_row_or_refuse(
         &mut self,
         map: &MapView,
-        row: &[u8],
+        row: &mut Draft,
         others: &[(usize, Scalar<'_>)],
-    ) -> Vec<u8> {
-        self.fill_row(map, row, others).unwrap_or_else(|error| {
+    ) {
+        if let Err(error) = self.fill_row(map, row, others) {
             let computed = self.slots.iter_mut().filter(|(_, slot)| matches!(slot, ScoreSlot::Computed(_)));
             computed.for_each(|(_, slot)| *slot = ScoreSlot::Refused(error.message.to_string()));
-            self.fill_row(map, row, others).unwrap_or_else(|_| row.to_vec())
-        })
+            let _ = self.fill_row(map, row, others);
+        }
     }
 
     /// The [lineage](Self::lineage) to store with a complete packed row: marked where the row is owed reasons.

@@ -13,6 +13,7 @@ use crate::{
     binding::{Compiled, Mode, Scores},
     partition::{
         Change, Effect, MapView, ScoreTask, Ticket, View,
+        draft::Draft,
         primary::log_writer::{LogWriter, NewEntry},
         scores::{
             kept::is_settled,
@@ -152,11 +153,10 @@ impl Rescoring<'_> {
     /// Appends a score-only entry: the row version stays, and no binding runs (rule 10).
     fn add_scores(&mut self, row: &RowKey, record: &Record, mut scores: ScoreSet, effects: &mut Vec<Effect>) {
         let Some(map) = self.view.maps.get(&row.0) else { return };
-        let mut value = scores.fill_row_or_refuse(map, record.value(), &[]);
+        let mut value = Draft::from(record.value().to_vec());
+        scores.fill_row_or_refuse(map, &mut value, &[]);
         if Mutant::LateScoreDecides.is_on() {
-            value = map
-                .decide(map.deciders.iter(), row.1.payload(), &value)
-                .map_or(value, |(decided, _)| decided);
+            let _ = map.decide(map.deciders.iter(), row.1.payload(), &mut value);
         }
         let owner = |from: Lineage<'_>| map.owner(from.binding).map_or(from.binding, |owner| owner.id);
         let kept = record.lineage().filter(|kept| scores.lineage().all(|added| owner(added) != owner(*kept)));

@@ -34,12 +34,12 @@ impl Lifetime {
 
     /// Gives a row the version and the expiry with which the next entry writes it.
     #[inline]
-    pub(super) fn stamp<'r>(self, row: Parts<'r>, log: &LogWriter<'_>) -> Parts<'r> {
-        let expires_at = match self {
+    pub(super) fn stamp(self, row: &mut Parts<'_>, log: &LogWriter<'_>) {
+        row.expires_at = match self {
             Lifetime::New(ttl) => log.expires_at(ttl),
             Lifetime::Kept(expires_at) => expires_at,
         };
-        Parts { row_version: RowVersion(log.next_seq().0), expires_at, ..row }
+        row.row_version = RowVersion(log.next_seq().0);
     }
 }
 

@@ -49,7 +49,7 @@ impl Completion {
 impl Stage {
     /// The stage of an operation that is refused.
     pub(super) fn refusal(error: Error) -> Self {
-        Stage::Append(Completion::refusal(error))
+        Stage::Append(Box::new(Completion::refusal(error)))
     }
 }
 

@@ -1,5 +1,7 @@
 //! The stage `Assemble`: builds the stored row from the write, the scores that have come and those that it keeps.
 
+use std::mem;
+
 use embergrid_base::{
     mutant::Mutant,
     row::{RowRef, Scalar},
@@ -8,13 +10,13 @@ use embergrid_base::{
 use smallvec::{SmallVec, smallvec};
 
 use super::{
-    Next, Stage, WritePath,
+    Next, WritePath,
     append::{Completion, applied_outcome},
     operation::{Operation, Write},
 };
 use crate::{
     partition::{
-        Change, Effect, Op, Outcome, Served, WindowChange, delivery::outbox::outbox_puts,
+        Change, Effect, Op, Outcome, Served, WindowChange, delivery::outbox::outbox_puts, draft::Draft,
         primary::log_writer::LogWriter, scores::requests::ScoreSet,
     },
     store::{Lineage, Parts, Record},
@@ -22,16 +24,25 @@ use crate::{
 
 impl WritePath<'_> {
     #[inline]
-    pub(super) fn assemble(&self, op: &Operation, mut write: Box<Write>, effects: &mut Vec<Effect>) -> Next {
-        let mut scores = std::mem::take(&mut write.scores);
+    pub(super) fn assemble(
+        &mut self,
+        op: &mut Operation,
+        mut write: Box<Write>,
+        effects: &mut Vec<Effect>,
+    ) -> Next {
+        let (mut row, mut scores) =
+            (mem::replace(&mut write.value, Vec::new().into()), mem::take(&mut write.scores));
         // A missing score of the old row may have arrived while the write waited.
-        scores.remove(|binding| write.kept.contains(binding));
-        let assembly = Assembly { log: &self.log, op, write: &write };
-        Next::Go(Stage::Append(assembly.complete(&mut scores, effects)))
+        if write.old.is_some() {
+            scores.remove(|binding| write.kept.contains(binding));
+        }
+        let completion =
+            Assembly { log: &self.log, op, write: &write }.complete(&mut row, &mut scores, effects);
+        self.append(op, completion, effects)
     }
 }
 
-/// The inputs of a stored row, besides its new scores. Assembling changes no state.
+/// The inputs of a stored row, besides its values and its new scores. Assembling changes no state.
 struct Assembly<'a> {
     log: &'a LogWriter<'a>,
     op: &'a Operation,
@@ -40,7 +51,7 @@ struct Assembly<'a> {
 
 impl Assembly<'_> {
     /// The answer and the changes of the write, or its refusal if a required score is missing.
-    fn complete(&self, scores: &mut ScoreSet, effects: &mut Vec<Effect>) -> Completion {
+    fn complete(&self, row: &mut Draft, scores: &mut ScoreSet, effects: &mut Vec<Effect>) -> Completion {
         let Assembly { op, write, .. } = *self;
         let assignment = write.assignment.as_ref().filter(|_| op.policy.is_sampled && !write.is_pending);
         let served = assignment.and_then(|assignment| {
@@ -51,13 +62,13 @@ impl Assembly<'_> {
             Some(Effect::Served(Served { map: stable.clone(), record: record.clone(), by }))
         };
         if let Err(error) = self.check_required(scores) {
-            effects.extend(sample(&Record::new(&Parts::of(op.request.key.packed(), &write.value))));
+            effects.extend(sample(&Record::new(&Parts::of(op.request.key.packed(), row))));
             return Completion::refusal(error);
         }
-        match self.record(scores, effects) {
+        match self.record(row, scores, effects) {
             Ok(new) if op.policy.stores => {
                 effects.extend(sample(&new));
-                if op.policy.is_sampled && !write.is_pending {
+                if op.policy.is_sampled && !write.is_pending && !write.map.map.enrichment.labels.is_empty() {
                     effects.extend(write.map.new_labels(write.old.as_ref(), &new).map(Effect::Labelled));
                 }
                 self.put(new)
@@ -79,27 +90,27 @@ impl Assembly<'_> {
     }
 
     /// The row with its scores, decisions and lineage. That of a dry run has no version.
-    fn record(&self, scores: &mut ScoreSet, effects: &mut Vec<Effect>) -> Result<Record> {
+    fn record(&self, row: &mut Draft, scores: &mut ScoreSet, effects: &mut Vec<Effect>) -> Result<Record> {
         let Assembly { log, op, write } = *self;
         let (map, key) = (&*write.map, op.request.key.packed());
-        let scored = match map.rolling.as_ref().filter(|_| write.event.is_some()) {
-            Some(plan) => {
-                let created = (plan.created, Scalar::I64(log.next_seq().0 as i64));
-                scores.fill_row_or_refuse(map, &write.value, &[created])
-            }
-            None => {
-                scores.fill_row(map, &write.kept.fill_row(map, &write.value, write.old.as_ref())?, &[])?
-            }
-        };
-        let value = self.with_decisions(scored, effects)?;
-        let mut parts = Parts { lineage: write.kept.lineage(write.old.as_ref()), ..Parts::of(key, &value) };
-        parts.lineage.extend(scores.marked_lineage(map, key, &value));
+        if let Some(plan) = map.rolling.as_ref().filter(|_| write.event.is_some()) {
+            scores.fill_row_or_refuse(map, row, &[(plan.created, Scalar::I64(log.next_seq().0 as i64))]);
+        } else {
+            write.kept.fill_row(map, row, write.old.as_ref())?;
+            scores.fill_row(map, row, &[])?;
+        }
+        self.add_decisions(row, effects)?;
+        let mut parts = Parts::of(key, row);
+        if write.old.is_some() {
+            parts.lineage = write.kept.lineage(write.old.as_ref());
+        }
+        scores.marked_lineage(map, key, row).for_each(|from| parts.lineage.push(from));
         self.flag_decisive(&mut parts.lineage);
         if op.policy.stores {
             let settled = write.kept.bindings.len() + scores.lineage().count();
             parts.unscored =
                 settled < map.bindings.len() && !write.is_pending && !Mutant::StoresUnmarked.is_on();
-            parts = write.lifetime.stamp(parts, log);
+            write.lifetime.stamp(&mut parts, log);
         }
         Ok(Record::new(&parts))
     }
@@ -120,22 +131,22 @@ impl Assembly<'_> {
         }
     }
 
-    /// The scored row with the decisions that it does not keep.
-    fn with_decisions(&self, scored: Vec<u8>, effects: &mut Vec<Effect>) -> Result<Vec<u8>> {
+    /// Adds the decisions that the scored row does not keep.
+    fn add_decisions(&self, row: &mut Draft, effects: &mut Vec<Effect>) -> Result<()> {
         let Assembly { op, write, .. } = *self;
         if !op.policy.gets_decisions || write.map.deciders.len() == write.kept.decided.len() {
-            return Ok(scored);
+            return Ok(());
         }
         let mixed = write.assignment.as_ref().filter(|_| Mutant::MixesRevisions.is_on());
         let map = mixed.map_or(&write.map, |assignment| &assignment.stable);
         let deciders = map.deciders.iter().filter(|decider| !write.kept.decided.contains(&decider.binding));
-        match map.decide(deciders, op.request.key.payload(), &scored) {
-            Ok((value, decided)) => {
+        match map.decide(deciders, op.request.key.payload(), row) {
+            Ok(decided) => {
                 effects.extend(decided.into_iter().filter(|_| op.policy.is_counted).map(Effect::Decided));
-                Ok(value)
+                Ok(())
             }
             // An admitted event is stored in any case (rule 29).
-            Err(_) if write.event.is_some() => Ok(scored),
+            Err(_) if write.event.is_some() => Ok(()),
             Err(error) => Err(error),
         }
     }

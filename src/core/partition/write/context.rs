@@ -187,17 +187,15 @@ fn take_values(write: &mut Write, reads: &mut Reads, id: ReadId, values: Option<
     let Ok(values) = values.map(|values| RowRef::trusted(&enricher.schema, values)).transpose() else {
         return false;
     };
-    let row = values.zip(enricher.section(id.section)).and_then(|(values, section)| {
-        let mut editor = Editor::new(&enricher.schema, &write.value).ok()?;
-        match &reads.refresh {
-            Some(refresh) => refresh.take(&write.map, &mut editor, values, section.columns()).ok()?,
-            None => editor.copy(values, section.columns()).ok()?,
-        }
-        editor.finish().ok()
+    let is_taken = values.zip(enricher.section(id.section)).is_some_and(|(values, section)| {
+        let take = |editor: &mut Editor<'_>| match &reads.refresh {
+            Some(refresh) => refresh.take(&write.map, editor, values, section.columns()),
+            None => editor.copy(values, section.columns()),
+        };
+        write.value.edit(&enricher.schema, values.bytes().len(), take).is_ok()
     });
-    match row {
-        Some(row) => write.value = row.into(),
-        None => reads.missed.push(id.section),
+    if !is_taken {
+        reads.missed.push(id.section);
     }
     reads.open.remove(index);
     reads.open.is_empty()

@@ -154,7 +154,7 @@ impl<'a, 'b> Enrichment<'a, 'b> {
     /// as history may.
     fn begin_context(&self, editor: &mut Editor<'_>, rewrite: &Rewrite<'_>) -> Result<Sections<'a>> {
         let (enricher, row) = (self.enricher, rewrite.new);
-        editor.mark(derived_columns(row).filter(|at| !row.schema().columns()[*at].is_hidden()));
+        editor.mark_derived();
         let is_brought =
             |section: &&Section| rewrite.is_history && section.columns().any(|at| !row.is_null(at));
         for section in enricher.active().filter(is_brought) {

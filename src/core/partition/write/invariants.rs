@@ -21,7 +21,11 @@ impl WritePath<'_> {
             }
         }
         let timers = table.parked.iter().filter_map(|(id, parked)| Some((parked.until_us?, *id)));
-        assert_eq!(timers.collect::<BTreeSet<_>>(), table.deadlines, "a timer has a parked owner");
+        assert_eq!(
+            timers.collect::<BTreeSet<_>>(),
+            table.deadlines.keys().collect(),
+            "a timer has a parked owner"
+        );
         for (ticket, id) in self.log.score_requests.of_operations() {
             let binding = table.write(id).and_then(|write| write.scores.binding(ticket));
             assert!(binding.is_some(), "a ticket has no waiter");

@@ -37,7 +37,8 @@ enum Stage {
     /// Builds the stored row: scores, decisions and lineage.
     Assemble(Box<Write>),
     /// Appends the entry. The key is free then; the reply waits for the commit, and for a limited time for deliveries to other entities.
-    Append(Completion),
+    /// Stages that complete a write call it directly, which spares the box.
+    Append(Box<Completion>),
 }
 
 impl WritePath<'_> {
@@ -53,8 +54,8 @@ impl WritePath<'_> {
                 Stage::Compute(write) => self.compute(&op, write, effects),
                 Stage::Score(write) => self.score(&op, write, effects),
                 Stage::Order(write) => self.order(&op, write),
-                Stage::Assemble(write) => self.assemble(&op, write, effects),
-                Stage::Append(completion) => self.append(&mut op, completion, effects),
+                Stage::Assemble(write) => self.assemble(&mut op, write, effects),
+                Stage::Append(completion) => self.append(&mut op, *completion, effects),
             };
             match next {
                 Next::Go(next) => stage = next,

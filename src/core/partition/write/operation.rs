@@ -18,6 +18,7 @@ use crate::{
     partition::{
         MapView, Op, Origin, ProcessorOutput, Request, View,
         delivery::outbox::Outgoing,
+        draft::Draft,
         primary::{entities::AdmittedEvent, log_writer::LogWriter},
         scores::{canary::Assignment, kept::KeptScores, overwrite::Overwrite, requests::ScoreSet},
     },
@@ -128,7 +129,7 @@ impl Operation {
 #[derive(Debug)]
 pub(crate) struct Write {
     /// The packed row, without scores and decisions.
-    pub(crate) value: Bytes,
+    pub(crate) value: Draft,
     pub(super) lifetime: Lifetime,
     /// The view that serves the row: its map's, or that of the candidate.
     pub(crate) map: Arc<MapView>,
@@ -155,7 +156,7 @@ pub(crate) struct Write {
 impl Write {
     pub(super) fn new(value: Bytes, lifetime: Lifetime, map: Arc<MapView>, old: Option<Record>) -> Box<Self> {
         Box::new(Write {
-            value,
+            value: Draft::Shared(value),
             lifetime,
             map,
             old,
@@ -177,7 +178,7 @@ impl Write {
             return;
         }
         let latest = op.latest_row(log);
-        if !self.old.as_ref().zip(latest.as_ref()).is_some_and(|(old, latest)| old.same(latest)) {
+        if self.old != latest {
             self.old = latest;
             self.kept = op.kept_scores(self);
         }

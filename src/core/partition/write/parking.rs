@@ -1,7 +1,7 @@
 //! Parked operations, and the resources that they hold: a key lock, a timer, a share of the admission limits, and their places in
 //! the queues of their entity and their batch.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 use embergrid_base::{
     mutant::Mutant,
@@ -21,6 +21,7 @@ use crate::partition::{
     int_map::IntMap,
     primary::admission::Cost,
     producers::{source::Ingestion, update::Updates},
+    sorted_queue::SortedQueue,
 };
 use crate::store::prefetch_value;
 
@@ -29,7 +30,7 @@ use crate::store::prefetch_value;
 pub(crate) struct OperationTable {
     pub(super) parked: IntMap<OpId, Parked>,
     pub(crate) locks: KeyLocks,
-    pub(super) deadlines: BTreeSet<(u64, OpId)>,
+    pub(super) deadlines: SortedQueue<(u64, OpId)>,
     /// The run queue: operations that another one has unblocked. It is drained before the next input.
     pub(super) ready: VecDeque<(OpId, Wake)>,
     pub(super) predecessors: Predecessors,
@@ -66,7 +67,7 @@ impl OperationTable {
     }
 
     pub(crate) fn next_deadline_us(&self) -> Option<u64> {
-        self.deadlines.first().map(|(deadline_us, _)| *deadline_us)
+        self.deadlines.first().map(|(deadline_us, _)| deadline_us)
     }
 
     /// A parked operation.
@@ -122,7 +123,7 @@ impl WritePath<'_> {
             self.log.state.sessions.start(request, id);
         }
         if let Some(until_us) = until_us {
-            self.table.deadlines.insert((until_us, id));
+            self.table.deadlines.insert((until_us, id), ());
         }
         self.log.admission.enter(Cost::of(&op.request));
         self.table.parked.insert(id, Parked { op, stage, until_us });
@@ -148,7 +149,7 @@ impl WritePath<'_> {
     pub(super) fn unpark(&mut self, id: OpId) -> Option<(Operation, Stage)> {
         let Parked { op, stage, until_us } = self.table.parked.remove(&id)?;
         if let Some(until_us) = until_us {
-            self.table.deadlines.remove(&(until_us, id));
+            self.table.deadlines.remove((until_us, id));
         }
         self.log.admission.leave(Cost::of(&op.request));
         if let Some(write) = stage.write() {

@@ -1,6 +1,9 @@
 //! The stage `Resolve`: turns a request into an answer, a change or a row to complete, given the latest version of its row.
 
-use std::sync::Arc;
+use std::{
+    ops::ControlFlow::{self, Break, Continue},
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use embergrid_base::{
@@ -28,14 +31,18 @@ impl WritePath<'_> {
             self.detach_idempotency_key(op, effects);
             return Next::Go(Stage::refusal(error));
         }
-        let next = self.take_action(op).unwrap_or_else(Stage::refusal);
-        if matches!(&next, Stage::Append(completion) if !completion.is_transient()) {
+        let completion = match self.take_action(op) {
+            Ok(Continue(stage)) => return Next::Go(stage),
+            Ok(Break(completion)) => completion,
+            Err(error) => Completion::refusal(error),
+        };
+        if !completion.is_transient() {
             self.table.predecessors.resolved(&mut op.precedence);
         }
-        Next::Go(next)
+        self.append(op, completion, effects)
     }
 
-    fn take_action(&self, op: &Operation) -> Result<Stage> {
+    fn take_action(&self, op: &Operation) -> Result<ControlFlow<Completion, Stage>> {
         let (log, request, map) = (&self.log, &*op.request, op.request.map);
         let view = self.view.maps.get(&map).ok_or_else(|| {
             let (partition, version) = (log.env.partition, self.view.version);
@@ -43,7 +50,7 @@ impl WritePath<'_> {
         })?;
         let current = op.latest_row(log);
         if self.is_skipped_by_job(op, current.as_ref())? {
-            return Ok(Stage::Append(Completion::answer(Ok(Outcome::default()))));
+            return Ok(Break(Completion::answer(Ok(Outcome::default()))));
         }
         if view.map.expiry.max_idle_ms.is_some() && op.policy.stores {
             // Also a write that is not applied has read the row.
@@ -71,7 +78,7 @@ impl WritePath<'_> {
                     map: view.clone(),
                     row: current,
                 };
-                return Ok(Stage::Process(Box::new(call)));
+                return Ok(Continue(Stage::Process(Box::new(call))));
             }
             RowAction::Answer(answer) => Completion::answer(answer),
             RowAction::Features(at, entity) => {
@@ -83,7 +90,7 @@ impl WritePath<'_> {
                 Completion::change(&request.op, Change::Ttl { map, old, new })
             }
         };
-        Ok(Stage::Append(completion))
+        Ok(Break(completion))
     }
 
     /// Writes a row, if memory allows: as it is, unless the map adds values to it.
@@ -94,15 +101,17 @@ impl WritePath<'_> {
         old: Option<Record>,
         value: &Bytes,
         lifetime: Lifetime,
-    ) -> Result<Stage> {
+    ) -> Result<ControlFlow<Completion, Stage>> {
         if let Some(node) = self.log.full_node(old.as_ref(), value).filter(|_| op.policy.stores) {
             return Err(memory_limit_error(node, self.log.env.partition));
         }
         if adds_values(view) || !op.policy.stores {
-            return Ok(Stage::Prepare(Write::new(value.clone(), lifetime, view.clone(), old)));
+            return Ok(Continue(Stage::Prepare(Write::new(value.clone(), lifetime, view.clone(), old))));
         }
-        let new = Record::new(&lifetime.stamp(Parts::of(op.request.key.packed(), value), &self.log));
-        Ok(Stage::Append(Completion::change(&op.request.op, Change::Put { map: op.request.map, old, new })))
+        let mut parts = Parts::of(op.request.key.packed(), value);
+        lifetime.stamp(&mut parts, &self.log);
+        let new = Record::new(&parts);
+        Ok(Break(Completion::change(&op.request.op, Change::Put { map: op.request.map, old, new })))
     }
 }
 

@@ -25,7 +25,9 @@ use crate::{
 impl WritePath<'_> {
     /// Requests the scores that a write does not keep of the row that it replaces.
     pub(super) fn score(&mut self, op: &Operation, mut write: Box<Write>, effects: &mut Vec<Effect>) -> Next {
-        write.kept = op.kept_scores(&write);
+        if write.old.is_some() {
+            write.kept = op.kept_scores(&write);
+        }
         let is_awaited = |binding: &&Arc<Compiled>| {
             (binding.mode == Mode::Sync || op.policy.needs_all_scores)
                 && !write.kept.contains(binding.id)
@@ -48,7 +50,7 @@ impl WritePath<'_> {
                 binding: binding.clone(),
                 map: write.map.clone(),
                 key: op.request.key.clone(),
-                row: write.value.clone(),
+                row: write.value.share(),
                 is_awaited: true,
                 is_live: op.policy.is_sampled && !is_fallback,
             }));

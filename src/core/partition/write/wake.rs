@@ -129,7 +129,7 @@ impl WritePath<'_> {
 
     /// Resumes the operations whose timers have expired.
     pub(crate) fn wake_expired(&mut self, effects: &mut Vec<Effect>) {
-        while let Some(&(until_us, id)) = self.table.deadlines.first()
+        while let Some((until_us, id)) = self.table.deadlines.first()
             && until_us <= self.log.env.now.mono_us
         {
             self.wake(id, Wake::Deadline, effects);

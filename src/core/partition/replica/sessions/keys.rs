@@ -88,8 +88,8 @@ impl Keys {
             session.used_at = time.max(session.used_at);
             self.queue.insert((session.used_at, id));
             if session.in_progress.is_empty() {
-                // An emptied tree keeps its root, which is larger than all the rest.
-                session.in_progress = BTreeMap::new();
+                // An emptied queue keeps its buffer.
+                session.in_progress = Default::default();
             }
         }
     }

@@ -16,7 +16,7 @@ mod copy;
 mod eviction;
 mod keys;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 
 use embergrid_base::{
     mutant::Mutant,
@@ -25,7 +25,9 @@ use embergrid_base::{
 use serde::{Deserialize, Serialize};
 
 use self::keys::Keys;
-use crate::partition::{Answer, Answered, Limits, int_map::IntMap, write::key_locks::OpId};
+use crate::partition::{
+    Answer, Answered, Limits, int_map::IntMap, sorted_queue::SortedQueue, write::key_locks::OpId,
+};
 use crate::store::{prefetch_range, prefetch_value};
 
 pub(crate) use copy::Cursor;
@@ -90,7 +92,7 @@ struct Session {
     last: Seq,
     /// The time of that entry, if this is the session of a key.
     used_at: Timestamp,
-    in_progress: BTreeMap<u64, InProgress>,
+    in_progress: SortedQueue<u64, InProgress>,
 }
 
 /// A request without a committed answer.
@@ -174,7 +176,7 @@ impl Sessions {
         if id.number < session.floor {
             return if self.is_evicted(id) { RequestStatus::Evicted } else { RequestStatus::Forgotten };
         }
-        match session.in_progress.get(&id.number).filter(|_| !Mutant::ForgetsUnderWay.is_on()) {
+        match session.in_progress.get(id.number).filter(|_| !Mutant::ForgetsUnderWay.is_on()) {
             Some(InProgress::Operation(op)) => return RequestStatus::InProgress(*op),
             Some(InProgress::Appended(seq)) => return RequestStatus::Appended(*seq),
             None => {}
@@ -222,7 +224,7 @@ impl Sessions {
 
     fn note(&mut self, id: RequestId, in_progress: InProgress) {
         if !self.ended.contains(&id.session) {
-            self.change(id.session, |session| _ = session.in_progress.insert(id.number, in_progress));
+            self.change(id.session, |session| session.in_progress.insert(id.number, in_progress));
         }
     }
 
@@ -247,7 +249,7 @@ impl Sessions {
     pub(crate) fn release(&mut self, id: RequestId) {
         let records = &mut self.records_of(id.session).by_id;
         let Some(session) = records.get_mut(&id.session) else { return };
-        session.in_progress.remove(&id.number);
+        session.in_progress.remove(id.number);
         if session.in_progress.is_empty() && !session.is_remembered() {
             records.remove(&id.session);
         }
@@ -258,7 +260,7 @@ impl Sessions {
         (self.is_evicting, self.keys.is_expiring) = (false, false);
         for records in [&mut self.open, &mut self.keys.records] {
             records.by_id.retain(|_, session| {
-                session.in_progress.clear();
+                session.in_progress = SortedQueue::default();
                 session.is_remembered()
             });
         }
@@ -272,9 +274,7 @@ impl Sessions {
         }
         self.change(id.session, |session| {
             session.last = seq;
-            if !session.in_progress.is_empty() {
-                session.in_progress.remove(&id.number);
-            }
+            session.in_progress.remove(id.number);
             session.acknowledge_below(acknowledged_below);
             let answer = if id.session.is_keyed() { keys::abridged(answer) } else { answer.clone() };
             session.keep(KeptAnswer { number: id.number, map, fingerprint, answer });

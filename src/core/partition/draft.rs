@@ -1,0 +1,139 @@
+//! The buffer in which the stages of a write build its row.
+
+use std::{mem, ops::Deref};
+
+use bytes::Bytes;
+use embergrid_base::{
+    row::{Editor, MAX_COLUMNS, MAX_ROW_BYTES, Scalar, Schema},
+    types::Result,
+};
+
+/// A packed row, copied on write: the first edit copies the bytes of the request, and later ones change that copy in place.
+#[derive(Debug)]
+pub(crate) enum Draft {
+    /// A request or a score task may hold these bytes too.
+    Shared(Bytes),
+    Owned(Vec<u8>),
+}
+
+impl Draft {
+    /// A handle of the row. The next edit needs no copy if the handle has been dropped by then.
+    pub(crate) fn share(&mut self) -> Bytes {
+        match self {
+            Draft::Shared(row) => row.clone(),
+            Draft::Owned(row) => {
+                let row = Bytes::from(mem::take(row));
+                *self = Draft::Shared(row.clone());
+                row
+            }
+        }
+    }
+
+    /// Changes the row. `growth` bounds the bytes that `change` adds to its texts.
+    ///
+    /// # Errors
+    /// `invalid` if the row would get too long, which leaves it unchanged. Those of `change` may leave a part of its work.
+    #[inline]
+    pub(crate) fn edit(
+        &mut self,
+        schema: &Schema,
+        growth: usize,
+        change: impl FnOnce(&mut Editor<'_>) -> Result<()>,
+    ) -> Result<()> {
+        let taken = self.buffer(growth).and_then(|row| Editor::take(schema, row));
+        let is_in_place = taken.is_some();
+        let mut editor = match taken {
+            Some(editor) => editor,
+            None => Editor::new(schema, self)?,
+        };
+        let changed = change(&mut editor);
+        if is_in_place || changed.is_ok() {
+            *self = Draft::Owned(editor.finish()?);
+        }
+        changed
+    }
+
+    /// Sets columns. The errors are those of [`edit`](Self::edit).
+    pub(crate) fn set_all(&mut self, schema: &Schema, values: &[(usize, Scalar<'_>)]) -> Result<()> {
+        self.edit(schema, text_bytes(values), |editor| editor.set_all(values))
+    }
+
+    /// The buffer, if nobody else holds it, and the row stays within its limit.
+    fn buffer(&mut self, growth: usize) -> Option<&mut Vec<u8>> {
+        if let Draft::Shared(row) = self
+            && row.is_unique()
+        {
+            *self = Draft::Owned(mem::take(row).into());
+        }
+        match self {
+            Draft::Owned(row) if row.len() + growth + MAX_COLUMNS / 8 <= MAX_ROW_BYTES => Some(row),
+            _ => None,
+        }
+    }
+}
+
+/// The bytes that values add to a row at most.
+pub(crate) fn text_bytes(values: &[(usize, Scalar<'_>)]) -> usize {
+    let bytes = values.iter().map(|(_, value)| match value {
+        Scalar::Str(text) => text.len(),
+        Scalar::Bytes(bytes) => bytes.len(),
+        _ => 0,
+    });
+    bytes.sum()
+}
+
+impl From<Vec<u8>> for Draft {
+    fn from(row: Vec<u8>) -> Self {
+        Draft::Owned(row)
+    }
+}
+
+impl Deref for Draft {
+    type Target = [u8];
+
+    #[inline]
+    fn deref(&self) -> &[u8] {
+        match self {
+            Draft::Shared(row) => row,
+            Draft::Owned(row) => row,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use embergrid_base::{
+        row::{Column, Kind, RowRef},
+        types::SchemaId,
+    };
+
+    use super::*;
+
+    fn draft() -> (Schema, Draft) {
+        let schema =
+            Schema::new(SchemaId(1), vec![Column::score("a", Kind::Str), Column::score("b", Kind::Str)])
+                .unwrap();
+        let row = Editor::blank(&schema).finish().unwrap();
+        (schema, row.into())
+    }
+
+    #[test]
+    fn a_row_is_copied_only_while_it_is_shared() {
+        let (schema, mut draft) = draft();
+        let held = draft.share();
+        draft.set_all(&schema, &[(1, Scalar::Str("y"))]).unwrap();
+        assert!(RowRef::new(&schema, &held).unwrap().is_null(1));
+        let address = draft.share().as_ptr();
+        draft.set_all(&schema, &[(0, Scalar::Str("x"))]).unwrap();
+        assert_eq!(draft.as_ptr(), address);
+        assert!(RowRef::new(&schema, &draft).unwrap().values().eq(["x", "y"].map(Scalar::Str)));
+    }
+
+    #[test]
+    fn a_row_that_would_get_too_long_stays_as_it_is() {
+        let ((schema, mut draft), half) = (draft(), "x".repeat(MAX_ROW_BYTES / 2));
+        let before = draft.to_vec();
+        draft.set_all(&schema, &[0, 1].map(|at| (at, Scalar::Str(&half)))).unwrap_err();
+        assert_eq!(*draft, before);
+    }
+}

@@ -1,0 +1,88 @@
+//! An ordered map for keys that mostly come and go in ascending order, such as deadlines and request numbers.
+
+use std::collections::VecDeque;
+
+/// A sorted ring buffer. At its ends it takes a fraction of the instructions of a B-tree. Elsewhere it moves items, so the admission
+/// limits must bound its length.
+#[derive(Debug)]
+pub(crate) struct SortedQueue<K, V = ()>(VecDeque<(K, V)>);
+
+impl<K, V> Default for SortedQueue<K, V> {
+    fn default() -> Self {
+        SortedQueue(VecDeque::new())
+    }
+}
+
+impl<K: Copy + Ord, V> SortedQueue<K, V> {
+    pub(crate) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The least key.
+    pub(crate) fn first(&self) -> Option<K> {
+        self.0.front().map(|(key, _)| *key)
+    }
+
+    pub(crate) fn keys(&self) -> impl Iterator<Item = K> {
+        self.0.iter().map(|(key, _)| *key)
+    }
+
+    #[inline]
+    pub(crate) fn get(&self, key: K) -> Option<&V> {
+        self.search(key).ok().map(|at| &self.0[at].1)
+    }
+
+    #[inline]
+    pub(crate) fn insert(&mut self, key: K, value: V) {
+        match self.search(key) {
+            Err(at) if at == self.len() => self.0.push_back((key, value)),
+            Err(at) => self.0.insert(at, (key, value)),
+            Ok(at) => self.0[at].1 = value,
+        }
+    }
+
+    #[inline]
+    pub(crate) fn remove(&mut self, key: K) {
+        if self.first() == Some(key) {
+            self.0.pop_front();
+        } else if let Ok(at) = self.search(key) {
+            self.0.remove(at);
+        }
+    }
+
+    #[inline]
+    fn search(&self, key: K) -> Result<usize, usize> {
+        match self.0.back() {
+            Some((last, _)) if *last >= key => self.0.binary_search_by_key(&key, |(key, _)| *key),
+            _ => Err(self.len()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use proptest::{collection::vec, prelude::*};
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn it_agrees_with_a_b_tree(changes in vec((0..12_u8, any::<Option<u8>>()), 0..80)) {
+            let (mut queue, mut tree) = (SortedQueue::default(), BTreeMap::new());
+            for (key, value) in changes {
+                match value {
+                    Some(value) => (queue.insert(key, value), tree.insert(key, value)),
+                    None => (queue.remove(key), tree.remove(&key)),
+                };
+                assert!(queue.keys().eq(tree.keys().copied()));
+                assert_eq!(queue.get(key), tree.get(&key));
+            }
+        }
+    }
+}
