@@ -68,6 +68,7 @@ impl<'a> RowRef<'a> {
     }
 
     /// Whether the value of column `i` is missing: the row [lacks](Self::lacks) it, or it is NaN.
+    #[inline]
     pub fn is_missing(&self, i: usize) -> bool {
         self.lacks(i) || self.float(i).is_some_and(f64::is_nan)
     }

@@ -105,6 +105,21 @@ impl Expr {
         Ok(take(value))
     }
 
+    /// Passes the value of [`eval_known`](Self::eval_known) to `take`, as [`with_scalar`](Self::with_scalar) does.
+    #[inline(always)]
+    pub(crate) fn with_known_scalar<T>(
+        &self,
+        source: &Source<'_>,
+        take: impl FnOnce(Scalar<'_>) -> T,
+    ) -> Option<T> {
+        match (&self.node, source.value) {
+            (Node::Column(at), Stored::Row(row)) if !row.is_missing(*at) => {
+                self.with_scalar(source, take).ok()
+            }
+            _ => self.eval_known(source).map(|value| take(value.scalar())),
+        }
+    }
+
     pub(super) fn node(&self) -> &Node {
         &self.node
     }

@@ -39,6 +39,7 @@ impl<'a> Event<'a> {
 }
 
 /// Appends the sample of the next series, which has at most [`MAX_SAMPLE_BYTES`].
+#[inline(always)]
 pub(super) fn push_sample(event: &mut Vec<u8>, sample: Option<&[u8]>) {
     event.push(sample.map_or(0, |sample| sample.len() as u8 + 1));
     event.extend_from_slice(sample.unwrap_or_default());

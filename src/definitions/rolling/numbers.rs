@@ -14,7 +14,7 @@ use std::cmp::Reverse;
 
 use super::{
     layout::SeriesKind,
-    timeline::{Sample, Timeline, push_section, take_section},
+    timeline::{Sample, Timeline, push_section, push_value, take_section},
 };
 
 /// Events are moved into tiles so many at a time.
@@ -103,7 +103,7 @@ struct Tile {
 
 /// The two parts of a series, and the lengths of their items.
 struct Numbers<'a> {
-    timeline: Timeline<'a>,
+    timeline: &'a Timeline<'a>,
     events: &'a [u8],
     event_bytes: usize,
     tiles: &'a [u8],
@@ -111,7 +111,7 @@ struct Numbers<'a> {
 }
 
 impl<'a> Numbers<'a> {
-    fn new(timeline: Timeline<'a>) -> Self {
+    fn new(timeline: &'a Timeline<'a>) -> Self {
         let mut tiles = timeline.bytes;
         let events = take_section(&mut tiles);
         let number_bytes = if timeline.series.kind == SeriesKind::Numbers { size_of::<f64>() } else { 0 };
@@ -130,6 +130,7 @@ impl<'a> Numbers<'a> {
     }
 
     /// Appends the tiles with these events in them.
+    #[cold]
     fn push_tiles(&self, events: &[u8], next: &Timeline<'_>, out: &mut Vec<u8>) {
         let line = self.timeline;
         let of_event =
@@ -168,7 +169,7 @@ impl Tile {
 
 /// Appends the series as `next` packs it, with the sample in it.
 pub(super) fn fold(
-    timeline: Timeline<'_>,
+    timeline: &Timeline<'_>,
     next: &Timeline<'_>,
     sample: Option<Sample<'_>>,
     out: &mut Vec<u8>,
@@ -183,7 +184,7 @@ pub(super) fn fold(
         let (later, earlier) = timeline.split(numbers.events, numbers.event_bytes, sample.time);
         copy_events(later, out);
         next.push_time(sample.time, out);
-        out.extend_from_slice(sample.value);
+        push_value(sample.value, out);
         copy_events(earlier, out);
     });
     match due {
@@ -199,7 +200,8 @@ pub(super) struct Scan<'a> {
 }
 
 impl<'a> Scan<'a> {
-    pub(super) fn new(timeline: Timeline<'a>, until: i64) -> Self {
+    #[inline(always)]
+    pub(super) fn new(timeline: &'a Timeline<'a>, until: i64) -> Self {
         let mut rest = Numbers::new(timeline);
         rest.events = timeline.split(rest.events, rest.event_bytes, until).1;
         rest.tiles = timeline.split(rest.tiles, rest.tile_bytes, until).1;
@@ -207,6 +209,7 @@ impl<'a> Scan<'a> {
     }
 
     /// The summary of the events after this time, which is not later than that of the call before.
+    #[inline(always)]
     pub(super) fn back_to(&mut self, after: i64) -> Summary {
         let Numbers { timeline, events, event_bytes, tiles, tile_bytes } = &mut self.rest;
         let mut summary = self.summary;

@@ -16,12 +16,12 @@ use super::{
     Event, Layout, WindowState,
     event::{MAX_SAMPLE_BYTES, push_sample},
     layout::SeriesKind,
-    numbers::Scan,
+    numbers::{Scan, Summary},
     set,
     timeline::{Timeline, Window},
     values,
 };
-use crate::expr::{Expr, Predicate, Source, Value};
+use crate::expr::{Expr, Predicate, Source};
 
 /// The earliest event time, the year 1: sums and differences of times and windows cannot overflow.
 const EARLIEST: Timestamp = Timestamp(-62_135_596_800_000);
@@ -206,12 +206,37 @@ impl Plan {
         row: Option<&Source<'_>>,
     ) -> Features<'a> {
         let (state, mut features) = (state.at(until), Features::new());
-        if state.newest().is_none_or(|newest| newest - until <= state.lateness_ms(&self.layout)) {
+        if self.is_in_time(state, until) {
             for (series, timeline) in self.series.iter().zip(state.timelines(&self.layout)).take(ready) {
-                series.read(timeline, until, row, &mut features);
+                series.read(&timeline, until, row, &mut features);
             }
         }
         features
+    }
+
+    /// Adds the [`features`](Plan::features) of an event to `out`, and returns the window state with the event [folded](WindowState::fold)
+    /// in. Each series is parsed once for both. `layout` is the plan's, as the replicas have it.
+    pub fn read_and_fold<'a>(
+        &self,
+        (state, layout): (WindowState<'a>, &'a Layout),
+        ready: usize,
+        event: Event<'_>,
+        row: &Source<'_>,
+        out: &mut Features<'a>,
+    ) -> Vec<u8> {
+        debug_assert_eq!(*layout, *self.layout);
+        let until = event.time();
+        let mut unread =
+            self.series.iter().take(if self.is_in_time(state.at(until), until) { ready } else { 0 });
+        state.visit_and_fold(layout, event, &mut |timeline| {
+            if let Some(series) = unread.next() {
+                series.read(timeline, until, Some(row), out);
+            }
+        })
+    }
+
+    fn is_in_time(&self, state: WindowState<'_>, time: i64) -> bool {
+        state.newest().is_none_or(|newest| newest - time <= state.lateness_ms(&self.layout))
     }
 
     /// Whether a stored row is an event that lacks all features of the first `ready` series.
@@ -306,69 +331,108 @@ impl SeriesPlan {
             );
             return Ok(());
         };
-        let value = of.eval(row)?;
-        values::pack(&value, |packed| {
-            match (self.kind, packed) {
-                (SeriesKind::Numbers, _) => push_sample(event, Some(&number(&value).to_le_bytes())),
-                (SeriesKind::Set, Some(packed)) => push_sample(event, Some(&set::sample(packed))),
-                (_, Some(packed)) if packed.len() > MAX_SAMPLE_BYTES => {
-                    return Err(Error::invalid(format!(
-                        "in `{}` a value has {} bytes",
-                        of.text(),
-                        packed.len()
-                    ))
-                    .hint(format!("`first` and `last` keep values of up to {MAX_SAMPLE_BYTES} bytes")));
-                }
-                _ => push_sample(event, packed),
-            }
-            Ok(())
-        })
+        let mut too_long = None;
+        of.with_scalar(row, |value| match self.kind {
+            SeriesKind::Numbers => push_sample(event, Some(&number(value).to_le_bytes())),
+            SeriesKind::Set => push_sample(
+                event,
+                values::pack(value, |packed| packed.map(set::sample)).as_ref().map(|hash| &hash[..]),
+            ),
+            _ => values::pack(
+                value,
+                #[inline(always)]
+                |packed| match packed {
+                    Some(packed) if packed.len() > MAX_SAMPLE_BYTES => too_long = Some(packed.len()),
+                    _ => push_sample(event, packed),
+                },
+            ),
+        })?;
+        let Some(bytes) = too_long else { return Ok(()) };
+        Err(Error::invalid(format!("in `{}` a value has {bytes} bytes", of.text()))
+            .hint(format!("`first` and `last` keep values of up to {MAX_SAMPLE_BYTES} bytes")))
     }
 
-    fn read<'a>(&self, timeline: Timeline<'a>, until: i64, row: Option<&Source<'_>>, out: &mut Features<'a>) {
-        let mut scan = None;
-        for feature in &self.features {
-            let window = Window { after: until - feature.window_ms, until };
-            let mut summary = || scan.get_or_insert_with(|| Scan::new(timeline, until)).back_to(window.after);
-            let extreme = |count: f64, number: f64| match feature.kind {
-                _ if count == 0.0 => None,
-                Kind::Timestamp => Some(Scalar::Timestamp(Timestamp(number as i64))),
-                _ => Some(Scalar::F64(number)),
-            };
-            let mut samples = values::within(timeline, window).map(|sample| sample.value);
-            let value = match feature.aggregate {
-                None => Some(Scalar::I64(summary().events as i64)),
-                Some(Aggregate::Count) => Some(Scalar::I64(summary().count as i64)),
-                Some(Aggregate::Sum) => Some(Scalar::F64(summary().sum)),
-                Some(Aggregate::Mean) => summary().mean().map(Scalar::F64),
-                Some(Aggregate::Stddev) => summary().stddev().map(Scalar::F64),
-                Some(Aggregate::Min) => extreme(summary().count, summary().min),
-                Some(Aggregate::Max) => extreme(summary().count, summary().max),
-                Some(Aggregate::Distinct) => set::distinct(timeline, window).map(Scalar::I64),
-                Some(Aggregate::Unseen) => row.and_then(|row| self.is_unseen(timeline, window, row)),
-                Some(Aggregate::First) => {
-                    samples.last().and_then(|value| values::unpack(value, feature.kind))
+    #[inline]
+    fn read<'a>(
+        &self,
+        timeline: &Timeline<'a>,
+        until: i64,
+        row: Option<&Source<'_>>,
+        out: &mut Features<'a>,
+    ) {
+        let windows =
+            self.features.iter().map(|feature| (feature, Window { after: until - feature.window_ms, until }));
+        match self.kind {
+            SeriesKind::Times | SeriesKind::Numbers => {
+                let mut scan = Scan::new(timeline, until);
+                for (feature, window) in windows {
+                    out.push((
+                        feature.column,
+                        feature.of_summary(&scan.back_to(window.after)).unwrap_or(Scalar::Null),
+                    ));
                 }
-                Some(Aggregate::Last) => samples.next().and_then(|value| values::unpack(value, feature.kind)),
-            };
-            // Other aggregates are null over no values.
-            if value.is_some() || !matches!(feature.aggregate, Some(Aggregate::Distinct | Aggregate::Unseen))
-            {
-                out.push((feature.column, value.unwrap_or(Scalar::Null)));
+            }
+            SeriesKind::First | SeriesKind::Last => {
+                for (feature, window) in windows {
+                    let value =
+                        values::find(timeline, window).and_then(|value| values::unpack(value, feature.kind));
+                    out.push((feature.column, value.unwrap_or(Scalar::Null)));
+                }
+            }
+            SeriesKind::Set => {
+                for (feature, window) in windows {
+                    let known = match feature.aggregate {
+                        Some(Aggregate::Unseen) => row.and_then(|row| self.is_unseen(timeline, window, row)),
+                        _ => set::distinct(timeline, window).map(Scalar::I64),
+                    };
+                    if let Some(value) = known {
+                        out.push((feature.column, value));
+                    }
+                }
             }
         }
     }
 
-    fn is_unseen(&self, timeline: Timeline<'_>, window: Window, row: &Source<'_>) -> Option<Scalar<'static>> {
-        let value = self.of.as_ref()?.eval_known(row)?;
-        values::pack(&value, |packed| match packed {
-            Some(packed) => set::is_unseen(timeline, window, &set::sample(packed)).map(Scalar::Bool),
+    fn is_unseen(
+        &self,
+        timeline: &Timeline<'_>,
+        window: Window,
+        row: &Source<'_>,
+    ) -> Option<Scalar<'static>> {
+        match self
+            .of
+            .as_ref()?
+            .with_known_scalar(row, |value| values::pack(value, |packed| packed.map(set::sample)))?
+        {
+            Some(sample) => set::is_unseen(timeline, window, &sample).map(Scalar::Bool),
             None => Some(Scalar::Null),
-        })
+        }
+    }
+}
+
+impl FeaturePlan {
+    /// Its value for the numbers of its window; `None` for null.
+    #[inline(always)]
+    fn of_summary(&self, summary: &Summary) -> Option<Scalar<'static>> {
+        let extreme = |number: f64| match self.kind {
+            _ if summary.count == 0.0 => None,
+            Kind::Timestamp => Some(Scalar::Timestamp(Timestamp(number as i64))),
+            _ => Some(Scalar::F64(number)),
+        };
+        match self.aggregate {
+            None => Some(Scalar::I64(summary.events as i64)),
+            Some(Aggregate::Count) => Some(Scalar::I64(summary.count as i64)),
+            Some(Aggregate::Sum) => Some(Scalar::F64(summary.sum)),
+            Some(Aggregate::Mean) => summary.mean().map(Scalar::F64),
+            Some(Aggregate::Stddev) => summary.stddev().map(Scalar::F64),
+            Some(Aggregate::Min) => extreme(summary.min),
+            Some(Aggregate::Max) => extreme(summary.max),
+            Some(Aggregate::Distinct | Aggregate::Unseen | Aggregate::First | Aggregate::Last) => None,
+        }
     }
 }
 
 /// A value in a series of numbers. Texts are only counted.
-fn number(value: &Value<'_>) -> f64 {
-    if *value == Value::Null { f64::NAN } else { value.scalar().as_f64().unwrap_or(0.0) }
+fn number(value: Scalar<'_>) -> f64 {
+    if value.is_null() { f64::NAN } else { value.as_f64().unwrap_or(0.0) }
 }

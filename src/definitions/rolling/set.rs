@@ -12,10 +12,12 @@ use std::collections::BinaryHeap;
 use smallvec::{SmallVec, smallvec};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::timeline::{Sample, Timeline, Window};
+use super::timeline::{Sample, Timeline, Window, unpack_time};
 
 /// Windows with fewer values are exact. For larger ones the standard error is 1 / sqrt of this, 4.4 %.
 pub(super) const EXACT_VALUES: usize = 512;
+/// Up to so many occurrences are compared with each other, without a hash table.
+const MAX_PAIRWISE: usize = 8;
 /// A large set is sampled whenever its length reaches a multiple of this.
 const SAMPLE_EVERY: usize = 128;
 /// The most occurrences. Sampling stays below it, unless the values were chosen for their hashes, or many of them recur
@@ -39,44 +41,50 @@ fn hash_of(bytes: &[u8]) -> u64 {
     bytes.last_chunk().map_or(CUT_OFF, |&[a, b, c, d, e]| u64::from_le_bytes([a, b, c, d, e, 0, 0, 0]))
 }
 
-/// Packed occurrences, newest first.
-#[derive(Clone, Copy)]
-struct Occurrences<'a>(Timeline<'a>);
+/// The lengths of an occurrence, with a time of 4 or of 5 bytes.
+const NARROW: usize = 4 + HASH_BYTES;
+const WIDE: usize = 5 + HASH_BYTES;
 
-impl<'a> Occurrences<'a> {
-    fn stride(self) -> usize {
-        self.0.time_bytes() + HASH_BYTES
+/// Packed occurrences of `N` bytes each, newest first.
+#[derive(Clone, Copy)]
+struct Occurrences<'a, const N: usize> {
+    items: &'a [[u8; N]],
+    /// The newest time of their window state.
+    newest: i64,
+}
+
+impl<'a, const N: usize> Occurrences<'a, N> {
+    fn new(bytes: &'a [u8], newest: i64) -> Self {
+        Occurrences { items: bytes.as_chunks().0, newest }
     }
 
     fn len(self) -> usize {
-        self.0.bytes.len() / self.stride()
+        self.items.len()
     }
 
-    fn time(self, index: usize) -> i64 {
-        self.0.time(&self.0.bytes[index * self.stride()..])
+    fn time(self, item: &[u8; N]) -> i64 {
+        unpack_time(item, N == WIDE, self.newest)
     }
 
     fn hashes(self) -> impl DoubleEndedIterator<Item = u64> {
-        self.0.bytes.chunks_exact(self.stride()).map(hash_of)
+        self.items.iter().map(|item| hash_of(item))
     }
 
     /// Splits them into those after `time` and the others.
+    #[inline(always)]
     fn split(self, time: i64) -> (Self, Self) {
-        let (mut low, mut high) = (0, self.len());
         // Most times are beyond one of the ends.
-        if high == 0 || self.time(0) <= time {
-            high = 0;
-        } else if self.time(high - 1) > time {
-            low = high;
-        }
-        while low < high {
-            let middle = low.midpoint(high);
-            (low, high) = if self.time(middle) > time { (middle + 1, high) } else { (low, middle) };
-        }
-        let (later, earlier) = self.0.bytes.split_at(low * self.stride());
-        (self.with(later), self.with(earlier))
+        let (later, earlier) = match self.items {
+            [first, ..] if self.time(first) <= time => (&[][..], self.items),
+            [.., last] if self.time(last) <= time => {
+                self.items.split_at(self.items.partition_point(|item| self.time(item) > time))
+            }
+            all => (all, &[][..]),
+        };
+        (Occurrences { items: later, ..self }, Occurrences { items: earlier, ..self })
     }
 
+    #[inline(always)]
     fn after(self, time: i64) -> Self {
         self.split(time).0
     }
@@ -86,95 +94,130 @@ impl<'a> Occurrences<'a> {
         self.len() < EXACT_VALUES && self.hashes().all(|hash| hash != CUT_OFF)
     }
 
-    /// The indices of the occurrences of a value that no window needs: those before a settled one, and those between two others
-    /// that are no further apart than the shortest window.
-    fn redundant(self, hash: u64) -> SmallVec<[usize; 8]> {
-        let (settled, shortest_ms) =
-            (self.0.settled(), self.0.series.windows_ms.first().copied().unwrap_or(0));
-        let mut found =
-            self.hashes().enumerate().filter(|(_, other)| *other == hash).map(|(at, _)| at).peekable();
-        let mut redundant = SmallVec::new();
-        let Some(mut newer) = found.next().map(|at| self.time(at)) else { return redundant };
-        while let Some(middle) = found.next() {
-            if newer <= settled || found.peek().is_some_and(|older| newer - self.time(*older) <= shortest_ms)
-            {
-                redundant.push(middle);
-            } else {
-                newer = self.time(middle);
-            }
-        }
-        redundant
+    /// The index of the first occurrence of a value from an index on.
+    #[inline(always)]
+    fn find(self, hash: u64, from: usize) -> Option<usize> {
+        (from..self.len()).find(|at| hash_of(&self.items[*at]) == hash)
     }
 
-    /// Other occurrences that are packed like these.
-    fn with(self, bytes: &'a [u8]) -> Self {
-        let mut timeline = self.0;
-        timeline.bytes = bytes;
-        Occurrences(timeline)
+    fn distinct(self, window: Window) -> Option<i64> {
+        let set = self.after(window.after);
+        if !set.is_exact() {
+            let Sketch { threshold, sampled } = Sketch::of(set, window.until);
+            return (sampled as u64 * ALL).checked_div(threshold).map(|estimate| estimate as i64);
+        }
+        let set = set.split(window.until).1;
+        if set.len() <= MAX_PAIRWISE {
+            return Some(
+                (1..).zip(set.hashes()).filter(|(next, hash)| set.find(*hash, *next).is_none()).count()
+                    as i64,
+            );
+        }
+        let mut seen = Seen::with_capacity(set.len());
+        Some(set.hashes().filter(|hash| seen.insert(*hash)).count() as i64)
+    }
+
+    fn is_unseen(self, window: Window, hash: u64) -> Option<bool> {
+        let set = self.after(window.after);
+        if set.split(window.until).1.find(hash, 0).is_some() {
+            return Some(false);
+        }
+        (set.is_exact() || hash < Sketch::of(set, window.until).threshold).then_some(true)
     }
 }
 
 /// The occurrences at the end of a window state that is being packed.
-struct Editor<'a> {
+struct Editor<'a, const N: usize> {
     /// An empty series with their packing.
-    packing: Occurrences<'a>,
+    packing: &'a Timeline<'a>,
     out: &'a mut Vec<u8>,
     start: usize,
 }
 
 /// Appends the series as `next` packs it, with the sample in it.
 pub(super) fn fold(
-    timeline: Timeline<'_>,
+    timeline: &Timeline<'_>,
     next: &Timeline<'_>,
     sample: Option<Sample<'_>>,
     out: &mut Vec<u8>,
 ) {
-    let old = Occurrences(timeline).after(next.floor());
-    // Occurrences that no late event can precede any more make older ones redundant. Few are looked at, to bound the work.
-    let settling = old.split(next.settled()).1.after(timeline.settled());
-    let mut set = Editor { packing: Occurrences(*next), start: out.len(), out };
-    timeline.copy(old.0.bytes, old.stride(), 1, next, set.out);
-    if let Some(sample) = sample {
-        set.insert(sample);
+    let (stride, start, mut converted) = (timeline.time_bytes() + HASH_BYTES, out.len(), Vec::new());
+    let mut old = timeline.after(timeline.bytes, stride, next.floor());
+    if timeline.is_wide != next.is_wide {
+        timeline.copy(old, stride, 1, next, &mut converted);
+        old = &converted;
     }
-    for hash in settling.hashes().take(7).chain(sample.map(|sample| hash_of(sample.value))) {
-        set.drop_redundant(hash);
+    match next.is_wide {
+        true => Editor::<WIDE> { packing: next, out, start }.fold(old, timeline.settled(), sample),
+        false => Editor::<NARROW> { packing: next, out, start }.fold(old, timeline.settled(), sample),
     }
-    let length = set.occurrences().len();
-    if length > old.len().max(EXACT_VALUES) && length.is_multiple_of(SAMPLE_EVERY) {
-        set.keep_smallest();
-    }
-    set.cut_off();
 }
 
-impl Editor<'_> {
-    fn occurrences(&self) -> Occurrences<'_> {
-        self.packing.with(&self.out[self.start..])
+impl<const N: usize> Editor<'_, N> {
+    /// `old` has the occurrences that are still in reach, which were settled up to a time.
+    #[inline(always)]
+    fn fold(mut self, old: &[u8], settled: i64, sample: Option<Sample<'_>>) {
+        let old = Occurrences::<N>::new(old, self.packing.newest);
+        let (later, earlier) = old.split(sample.map_or(i64::MAX, |sample| sample.time));
+        self.out.extend_from_slice(later.items.as_flattened());
+        if let Some(Sample { time, value }) = sample {
+            self.packing.push_time(time, self.out);
+            self.out.extend_from_slice(&hash_of(value).to_le_bytes()[..HASH_BYTES]);
+        }
+        self.out.extend_from_slice(earlier.items.as_flattened());
+        // Occurrences that no late event can precede any more make older ones redundant. Few are looked at, to bound the work.
+        let settling = old
+            .split(self.packing.settled())
+            .1
+            .items
+            .iter()
+            .take(7)
+            .take_while(|item| old.time(item) > settled);
+        settling.for_each(|item| self.drop_redundant(hash_of(item)));
+        sample.into_iter().for_each(|sample| self.drop_redundant(hash_of(sample.value)));
+        let length = self.occurrences().len();
+        if length > old.len().max(EXACT_VALUES) && length.is_multiple_of(SAMPLE_EVERY) {
+            self.keep_smallest();
+        }
+        self.cut_off();
+    }
+
+    fn occurrences(&self) -> Occurrences<'_, N> {
+        Occurrences::new(&self.out[self.start..], self.packing.newest)
     }
 
     /// The offset of an occurrence in the window state.
     fn offset(&self, index: usize) -> usize {
-        self.start + index * self.packing.stride()
+        self.start + index * N
     }
 
-    fn insert(&mut self, Sample { time, value }: Sample<'_>) {
-        let at = self.offset(self.occurrences().after(time).len());
-        self.packing.0.push_time(time, self.out);
-        self.out.extend_from_slice(&hash_of(value).to_le_bytes()[..HASH_BYTES]);
-        self.out[at..].rotate_right(self.packing.stride());
-    }
-
+    /// Drops the occurrences of a value that no window needs: those before a settled one, and those between two others that are no
+    /// further apart than the shortest window.
     fn drop_redundant(&mut self, hash: u64) {
-        for index in self.occurrences().redundant(hash).into_iter().rev() {
-            self.out.drain(self.offset(index)..self.offset(index + 1));
+        let mut set = self.occurrences();
+        let Some(first) = set.find(hash, 0) else { return };
+        let (mut older, mut newer) = (set.find(hash, first + 1), set.time(&set.items[first]));
+        let (settled, shortest_ms) =
+            (self.packing.settled(), self.packing.series.windows_ms.first().copied().unwrap_or(0));
+        while let Some(middle) = older {
+            older = set.find(hash, middle + 1);
+            if newer <= settled
+                || older.is_some_and(|older| newer - set.time(&set.items[older]) <= shortest_ms)
+            {
+                self.out.drain(self.offset(middle)..self.offset(middle + 1));
+                (older, set) = (older.map(|at| at - 1), self.occurrences());
+            } else {
+                newer = set.time(&set.items[middle]);
+            }
         }
     }
 
     /// Keeps the occurrences whose hash is among the smallest from their time on.
+    #[cold]
     fn keep_smallest(&mut self) {
         let mut seen = Seen::with_capacity(self.occurrences().len());
         let mut smallest = BinaryHeap::with_capacity(EXACT_VALUES);
-        for item in self.out.split_off(self.start).chunks_exact(self.packing.stride()) {
+        for item in self.out.split_off(self.start).chunks_exact(N) {
             let hash = hash_of(item);
             if smallest.len() < EXACT_VALUES {
                 smallest.extend(seen.insert(hash).then_some(hash));
@@ -210,7 +253,7 @@ struct Sketch {
 
 impl Sketch {
     /// `set` has the occurrences from the window's old edge on, and the window ends at `until`.
-    fn of(set: Occurrences<'_>, until: i64) -> Self {
+    fn of<const N: usize>(set: Occurrences<'_, N>, until: i64) -> Self {
         // Sampling has left only hashes below about the threshold at the old edge, so those rule out most others. A bound that
         // turns out too low costs a second pass, and does not change the result.
         let bound = set.hashes().rev().take(32).max().map_or(ALL, |hash| hash + hash / 4);
@@ -231,7 +274,7 @@ impl Sketch {
 }
 
 /// The distinct hashes below `bound`, each with whether it occurs at or before the time `until`.
-fn distinct_below(set: Occurrences<'_>, until: i64, bound: u64) -> Vec<(u64, bool)> {
+fn distinct_below<const N: usize>(set: Occurrences<'_, N>, until: i64, bound: u64) -> Vec<(u64, bool)> {
     let (later, earlier) = set.split(until);
     let (mut hashes, mut seen) = (Vec::with_capacity(set.len()), Seen::with_capacity(set.len()));
     for (part, is_in_window) in [(earlier, true), (later, false)] {
@@ -265,21 +308,19 @@ impl Seen {
 }
 
 /// The number of different values in a window; none if it is unknown.
-pub(super) fn distinct(timeline: Timeline<'_>, window: Window) -> Option<i64> {
-    let set = Occurrences(timeline).after(window.after);
-    if set.is_exact() {
-        let mut seen = Seen::with_capacity(set.len());
-        return Some(set.split(window.until).1.hashes().filter(|hash| seen.insert(*hash)).count() as i64);
+pub(super) fn distinct(timeline: &Timeline<'_>, window: Window) -> Option<i64> {
+    match timeline.is_wide {
+        true => Occurrences::<WIDE>::new(timeline.bytes, timeline.newest).distinct(window),
+        false => Occurrences::<NARROW>::new(timeline.bytes, timeline.newest).distinct(window),
     }
-    let Sketch { threshold, sampled } = Sketch::of(set, window.until);
-    (sampled as u64 * ALL).checked_div(threshold).map(|estimate| estimate as i64)
 }
 
 /// Whether a window lacks the value of this sample; none if the value may have been dropped from a large set.
-pub(super) fn is_unseen(timeline: Timeline<'_>, window: Window, sample: &[u8]) -> Option<bool> {
-    let (set, hash) = (Occurrences(timeline).after(window.after), hash_of(sample));
-    if set.split(window.until).1.hashes().any(|other| other == hash) {
-        return Some(false);
+pub(super) fn is_unseen(timeline: &Timeline<'_>, window: Window, sample: &[u8]) -> Option<bool> {
+    match timeline.is_wide {
+        true => Occurrences::<WIDE>::new(timeline.bytes, timeline.newest).is_unseen(window, hash_of(sample)),
+        false => {
+            Occurrences::<NARROW>::new(timeline.bytes, timeline.newest).is_unseen(window, hash_of(sample))
+        }
     }
-    (set.is_exact() || hash < Sketch::of(set, window.until).threshold).then_some(true)
 }

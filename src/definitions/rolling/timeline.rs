@@ -17,7 +17,10 @@ pub(super) struct Timeline<'a> {
     pub(super) newest: i64,
     /// The lateness that they were packed for.
     pub(super) lateness_ms: i64,
-    is_wide: bool,
+    /// The age from which no window holds an event.
+    reach_ms: i64,
+    /// Whether a time takes 5 bytes.
+    pub(super) is_wide: bool,
 }
 
 /// An event as one series takes it.
@@ -36,14 +39,14 @@ pub(super) struct Window {
 
 impl<'a> Timeline<'a> {
     pub(super) fn new(series: &'a Series, bytes: &'a [u8], newest: i64, lateness_ms: i64) -> Self {
+        let reach_ms = series.reach_ms(lateness_ms);
         // With a bit to spare for a tile that begins before the reach.
-        let is_wide = series.reach_ms(lateness_ms) > i64::from(i32::MAX);
-        Timeline { series, bytes, newest, lateness_ms, is_wide }
+        Timeline { series, bytes, newest, lateness_ms, reach_ms, is_wide: reach_ms > i64::from(i32::MAX) }
     }
 
     /// The latest time that no window holds any more.
     pub(super) fn floor(&self) -> i64 {
-        self.newest - self.series.reach_ms(self.lateness_ms)
+        self.newest - self.reach_ms
     }
 
     /// The earliest time at which an event still gets features.
@@ -74,14 +77,7 @@ impl<'a> Timeline<'a> {
     /// The time that an item begins with.
     #[inline]
     pub(super) fn time(&self, item: &[u8]) -> i64 {
-        let (low, mask) = match *item {
-            [a, b, c, d, e, ..] if self.is_wide => {
-                (i64::from_le_bytes([a, b, c, d, e, 0, 0, 0]), (1 << 40) - 1)
-            }
-            [a, b, c, d, ..] => (u32::from_le_bytes([a, b, c, d]).into(), (1 << 32) - 1),
-            _ => (0, 0),
-        };
-        self.newest.wrapping_sub(self.newest.wrapping_sub(low) & mask)
+        unpack_time(item, self.is_wide, self.newest)
     }
 
     #[inline]
@@ -93,15 +89,23 @@ impl<'a> Timeline<'a> {
     }
 
     /// Splits items of `stride` bytes into those after `time` and the others.
+    #[inline(always)]
     pub(super) fn split(&self, items: &'a [u8], stride: usize, time: i64) -> (&'a [u8], &'a [u8]) {
-        let later = items.chunks_exact(stride).take_while(|item| self.time(item) > time).count();
-        items.split_at(later * stride)
+        let mut end = 0;
+        while items.get(end..end + stride).is_some_and(|item| self.time(item) > time) {
+            end += stride;
+        }
+        items.split_at(end)
     }
 
     /// The items of `stride` bytes that are later than `floor`.
+    #[inline(always)]
     pub(super) fn after(&self, items: &'a [u8], stride: usize, floor: i64) -> &'a [u8] {
-        let last = items.chunks_exact(stride).rposition(|item| self.time(item) > floor);
-        &items[..last.map_or(0, |last| (last + 1) * stride)]
+        let mut end = items.len();
+        while end >= stride && self.time(&items[end - stride..]) <= floor {
+            end -= stride;
+        }
+        &items[..end]
     }
 
     /// Appends items of `stride` bytes, each starting with `times` timestamps, re-encoded for `next`.
@@ -114,9 +118,15 @@ impl<'a> Timeline<'a> {
         next: &Timeline<'_>,
         out: &mut Vec<u8>,
     ) {
-        if self.is_wide == next.is_wide {
-            return out.extend_from_slice(items);
+        if self.is_wide != next.is_wide {
+            self.convert(items, stride, times, next, out)
+        } else if !items.is_empty() {
+            out.extend_from_slice(items)
         }
+    }
+
+    #[cold]
+    fn convert(&self, items: &[u8], stride: usize, times: usize, next: &Timeline<'_>, out: &mut Vec<u8>) {
         for item in items.chunks_exact(stride) {
             let (head, rest) = item.split_at(times * self.time_bytes());
             head.chunks_exact(self.time_bytes()).for_each(|time| next.push_time(self.time(time), out));
@@ -125,7 +135,30 @@ impl<'a> Timeline<'a> {
     }
 }
 
+/// The time that an item begins with, in a window state with this newest time.
+#[inline(always)]
+pub(super) fn unpack_time(item: &[u8], is_wide: bool, newest: i64) -> i64 {
+    let age = match *item {
+        [a, b, c, d, e, ..] if is_wide => {
+            newest.wrapping_sub(i64::from_le_bytes([a, b, c, d, e, 0, 0, 0])) & ((1 << 40) - 1)
+        }
+        [a, b, c, d, ..] => (newest as u32).wrapping_sub(u32::from_le_bytes([a, b, c, d])).into(),
+        _ => 0,
+    };
+    newest.wrapping_sub(age)
+}
+
+/// Appends a value. Most are numbers, which need no call to copy them.
+#[inline(always)]
+pub(super) fn push_value(value: &[u8], out: &mut Vec<u8>) {
+    match <[u8; 8]>::try_from(value) {
+        Ok(number) => out.extend_from_slice(&number),
+        Err(_) => out.extend_from_slice(value),
+    }
+}
+
 /// Appends what `write` appends, behind its length as a LEB128 number.
+#[inline(always)]
 pub(super) fn push_section(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
     let mut at = out.len();
     out.push(0);
@@ -139,6 +172,7 @@ pub(super) fn push_section(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) 
 }
 
 /// Takes the first section off `bytes`; an empty one if there is none.
+#[inline(always)]
 pub(super) fn take_section<'a>(bytes: &mut &'a [u8]) -> &'a [u8] {
     let mut length = 0;
     for shift in [0, 7, 14, 21] {

@@ -9,21 +9,21 @@ use embergrid_base::{
 
 use super::{
     layout::SeriesKind,
-    timeline::{Sample, Timeline, Window},
+    timeline::{Sample, Timeline, Window, push_value},
 };
-use crate::expr::Value;
 
 /// Calls `with` on the packed value; on none for null and NaN.
-pub(super) fn pack<T>(value: &Value<'_>, with: impl FnOnce(Option<&[u8]>) -> T) -> T {
+#[inline(always)]
+pub(super) fn pack<T>(value: Scalar<'_>, with: impl FnOnce(Option<&[u8]>) -> T) -> T {
     match value {
-        Value::Null | Value::Vector(_) => with(None),
-        Value::Float(number) if number.is_nan() => with(None),
-        Value::Bool(flag) => with(Some(&[u8::from(*flag)])),
-        Value::Int(number) | Value::Timestamp(Timestamp(number)) => with(Some(&number.to_le_bytes())),
+        Scalar::Bool(flag) => with(Some(&[u8::from(flag)])),
+        Scalar::I64(number) | Scalar::Timestamp(Timestamp(number)) => with(Some(&number.to_le_bytes())),
         // -0.0 and 0.0 are one value.
-        Value::Float(number) => with(Some(&(number + 0.0).to_le_bytes())),
-        Value::Str(text) => with(Some(text.as_bytes())),
-        Value::Bytes(bytes) => with(Some(bytes)),
+        Scalar::F64(number) if !number.is_nan() => with(Some(&(number + 0.0).to_le_bytes())),
+        Scalar::Str(text) => with(Some(text.as_bytes())),
+        Scalar::Bytes(bytes) => with(Some(bytes)),
+        // Expressions widen their numbers to 64 bits.
+        Scalar::Null | Scalar::Vector(_) | Scalar::F64(_) | Scalar::I32(_) | Scalar::F32(_) => with(None),
     }
 }
 
@@ -39,48 +39,76 @@ pub(super) fn unpack(bytes: &[u8], kind: Kind) -> Option<Scalar<'_>> {
     })
 }
 
-/// The samples in a window, newest first.
-pub(super) fn within(timeline: Timeline<'_>, window: Window) -> impl Iterator<Item = Sample<'_>> {
-    let mut rest = timeline.bytes;
-    let all = std::iter::from_fn(move || {
-        let time = timeline.time(rest.split_off(..timeline.time_bytes())?);
-        let length = *rest.split_off_first()?;
-        Some(Sample { time, value: rest.split_off(..usize::from(length))? })
-    });
-    all.skip_while(move |sample| sample.time > window.until)
-        .take_while(move |sample| sample.time > window.after)
+/// Takes the first sample off packed ones.
+#[inline(always)]
+fn take<'a>(timeline: &Timeline<'_>, rest: &mut &'a [u8]) -> Option<Sample<'a>> {
+    let start = timeline.time_bytes() + 1;
+    let item = rest.split_off(..start + usize::from(*rest.get(start - 1)?))?;
+    Some(Sample { time: timeline.time(item), value: &item[start..] })
+}
+
+/// The first or the last value of a window, by the kind of the series.
+#[inline]
+pub(super) fn find<'a>(timeline: &Timeline<'a>, window: Window) -> Option<&'a [u8]> {
+    let (mut rest, mut found) = (timeline.bytes, None);
+    while let Some(sample) = take(timeline, &mut rest)
+        && sample.time > window.after
+    {
+        if sample.time <= window.until {
+            found = Some(sample.value);
+            if timeline.series.kind == SeriesKind::Last {
+                break;
+            }
+        }
+    }
+    found
 }
 
 /// Appends the series as `next` packs it, with the sample in it.
 pub(super) fn fold<'a>(
-    timeline: Timeline<'a>,
+    timeline: &Timeline<'a>,
     next: &Timeline<'_>,
-    sample: Option<Sample<'a>>,
+    mut sample: Option<Sample<'a>>,
     out: &mut Vec<u8>,
 ) {
-    let Timeline { series, newest, .. } = *next;
-    let time = sample.map_or(newest, |sample| sample.time);
-    let later = within(timeline, Window { after: time, until: newest });
-    let earlier = within(timeline, Window { after: next.floor(), until: time });
-    let mut samples = later.chain(sample).chain(earlier).peekable();
-    let (mut rank, mut newer) = (0, newest);
-    while let Some(Sample { time, value }) = samples.next() {
-        // Of equal times, only the one that was admitted first can begin a window.
-        if series.kind == SeriesKind::First && samples.peek().is_some_and(|older| older.time == time) {
-            continue;
-        }
-        let is_close = |older: &Sample<'_>| newer - older.time <= next.tile_ms(newer);
-        let is_final = series.kind == SeriesKind::Last && time <= next.settled();
-        if !is_final && !next.is_exact(rank, time) && samples.peek().is_some_and(is_close) {
-            continue;
-        }
-        next.push_time(time, out);
-        out.push(value.len() as u8);
-        out.extend_from_slice(value);
-        if is_final {
+    let (kind, mut rest) = (next.series.kind, timeline.bytes);
+    let mut older = take_merged(timeline, &mut rest, &mut sample, next.floor());
+    let (mut rank, mut newer) = (0, next.newest);
+    while let Some(present @ Sample { time, .. }) = older {
+        if kind == SeriesKind::Last && time <= next.settled() {
             // No window can end before this value.
-            return;
+            return push(present, next, out);
         }
-        (rank, newer) = (rank + 1, time);
+        older = take_merged(timeline, &mut rest, &mut sample, next.floor());
+        // Of equal times, only the one that was admitted first can begin a window.
+        let is_redundant = older.is_some_and(|older| {
+            (kind == SeriesKind::First && older.time == time)
+                || (!next.is_exact(rank, time) && newer - older.time <= next.tile_ms(newer))
+        });
+        if !is_redundant {
+            push(present, next, out);
+            (rank, newer) = (rank + 1, time);
+        }
     }
+}
+
+/// Takes the newest of a new sample and the packed ones that are later than `floor`.
+#[inline(always)]
+fn take_merged<'a>(
+    timeline: &Timeline<'_>,
+    rest: &mut &'a [u8],
+    new: &mut Option<Sample<'a>>,
+    floor: i64,
+) -> Option<Sample<'a>> {
+    match new.take_if(|new| rest.is_empty() || timeline.time(rest) <= new.time) {
+        None => take(timeline, rest).filter(|stored| stored.time > floor),
+        new => new,
+    }
+}
+
+#[inline(always)]
+fn push(sample: Sample<'_>, next: &Timeline<'_>, out: &mut Vec<u8>) {
+    next.push_time(sample.time, out);
+    out.push(sample.value.len() as u8);
+    push_value(sample.value, out);
 }

@@ -144,17 +144,28 @@ impl<'a> WindowState<'a> {
 
     /// The window state with one more event. The same events in the same order give the same bytes on every machine.
     pub fn fold(self, layout: &Layout, event: Event<'_>) -> Vec<u8> {
+        self.visit_and_fold(layout, event, &mut |_| ())
+    }
+
+    /// [Folds](Self::fold) an event, and in the same pass shows each series of the window state that the event [reads](Self::at).
+    pub(super) fn visit_and_fold(
+        self,
+        layout: &'a Layout,
+        event: Event<'_>,
+        visit: &mut dyn FnMut(&Timeline<'a>),
+    ) -> Vec<u8> {
         let (time, is_replaced) = (event.time(), event.is_replaced());
         let packed;
         let fallback = match (self.newest(), self.fallback()) {
             (None, _) => Some(Fallback { state: WindowState::default(), since: time, is_replaced }),
             (_, Some(fallback)) if fallback.serves(time) => {
-                packed = fallback.state.with_event(layout, event, None);
-                Some(Fallback {
-                    state: WindowState(&packed),
-                    since: fallback.since,
-                    is_replaced: fallback.is_replaced,
-                })
+                packed = fallback.state.with_event(layout, event, None, visit);
+                return self.with_event(
+                    layout,
+                    event,
+                    Some(Fallback { state: WindowState(&packed), ..fallback }),
+                    &mut |_| (),
+                );
             }
             (_, Some(fallback)) if fallback.is_replaced && is_replaced => Some(fallback),
             (Some(newest), _) if time - newest > outlier_ms(is_replaced) => {
@@ -163,7 +174,7 @@ impl<'a> WindowState<'a> {
             }
             _ => None,
         };
-        self.with_event(layout, event, fallback)
+        self.with_event(layout, event, fallback, visit)
     }
 
     /// The window state with more events, in their order.
@@ -178,18 +189,22 @@ impl<'a> WindowState<'a> {
         [self.0.get(..HEADER_BYTES).unwrap_or_default(), &[0], self.sections().1].concat()
     }
 
-    fn with_event(self, layout: &Layout, event: Event<'_>, fallback: Option<Fallback<'_>>) -> Vec<u8> {
-        let time = event.time();
-        let samples = event.samples().map(|value| Some(Sample { time, value: value? }));
+    fn with_event(
+        self,
+        layout: &'a Layout,
+        event: Event<'_>,
+        fallback: Option<Fallback<'_>>,
+        visit: &mut dyn FnMut(&Timeline<'a>),
+    ) -> Vec<u8> {
+        let (time, mut samples) = (event.time(), event.samples());
         let newest = self.newest().map_or(time, |newest| newest.max(time));
         let capacity = self.0.len() + event.0.len() + 8 * layout.series() + LATENESS_BYTES;
-        pack(
-            newest,
-            self.lateness_ms_at(layout, newest),
-            fallback,
-            self.timelines(layout).zip(samples),
-            capacity,
-        )
+        let mut packer = Packer::new(newest, self.lateness_ms_at(layout, newest), fallback, capacity);
+        for timeline in self.timelines(layout) {
+            visit(&timeline);
+            packer.push(&timeline, samples.next().flatten().map(|value| Sample { time, value }));
+        }
+        packer.out
     }
 
     /// The first `kept` series of this window state, and the others of `rebuilt`. So is its fallback, where both can give one.
@@ -220,40 +235,37 @@ impl<'a> WindowState<'a> {
         let Some(newest) = self.newest().max(rebuilt.newest()) else { return Vec::new() };
         let lateness_ms = self.lateness_ms_at(layout, newest).min(rebuilt.lateness_ms_at(layout, newest));
         let timelines = self.timelines(layout).take(kept).chain(rebuilt.timelines(layout).skip(kept));
-        pack(
-            newest,
-            lateness_ms,
-            fallback,
-            timelines.map(|timeline| (timeline, None)),
-            self.0.len() + rebuilt.0.len(),
-        )
+        let mut packer = Packer::new(newest, lateness_ms, fallback, self.0.len() + rebuilt.0.len());
+        timelines.for_each(|timeline| packer.push(&timeline, None));
+        packer.out
     }
 }
 
-/// Packs each series as of the time `newest` and for this lateness, with its sample added.
-fn pack<'a>(
+/// Packs a window state as of the time `newest`, and for this lateness.
+struct Packer {
     newest: i64,
     lateness_ms: i64,
-    fallback: Option<Fallback<'_>>,
-    series: impl Iterator<Item = (Timeline<'a>, Option<Sample<'a>>)>,
-    capacity: usize,
-) -> Vec<u8> {
-    let mut out = Vec::with_capacity(capacity);
-    out.extend_from_slice(&newest.to_le_bytes());
-    out.extend_from_slice(&lateness_ms.to_le_bytes()[..LATENESS_BYTES]);
-    push_section(&mut out, |out| {
-        if let Some(fallback) = fallback {
-            fallback.pack(out);
-        }
-    });
-    for (timeline, sample) in series {
-        let next = Timeline::new(timeline.series, &[], newest, lateness_ms);
+    out: Vec<u8>,
+}
+
+impl Packer {
+    fn new(newest: i64, lateness_ms: i64, fallback: Option<Fallback<'_>>, capacity: usize) -> Self {
+        let mut out = Vec::with_capacity(capacity);
+        out.extend_from_slice(&newest.to_le_bytes());
+        out.extend_from_slice(&lateness_ms.to_le_bytes()[..LATENESS_BYTES]);
+        push_section(&mut out, |out| fallback.into_iter().for_each(|fallback| fallback.pack(out)));
+        Packer { newest, lateness_ms, out }
+    }
+
+    /// Appends the next series, with its sample added.
+    #[inline(always)]
+    fn push(&mut self, timeline: &Timeline<'_>, sample: Option<Sample<'_>>) {
+        let next = Timeline::new(timeline.series, &[], self.newest, self.lateness_ms);
         let sample = sample.filter(|sample| sample.time > next.floor());
-        push_section(&mut out, |out| match timeline.series.kind {
+        push_section(&mut self.out, |out| match timeline.series.kind {
             SeriesKind::Times | SeriesKind::Numbers => numbers::fold(timeline, &next, sample, out),
             SeriesKind::Set => set::fold(timeline, &next, sample, out),
             SeriesKind::First | SeriesKind::Last => values::fold(timeline, &next, sample, out),
         });
     }
-    out
 }

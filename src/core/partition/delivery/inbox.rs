@@ -19,6 +19,7 @@ use crate::{
     partition::{
         Change, Delivery, Effect, Exchange, OutboxEvent, WindowChange,
         primary::{entities::committed, log_writer::NewEntry},
+        replica::window_states::Fold,
     },
     rolling::Events,
     store::{Parts, Record},
@@ -140,7 +141,7 @@ impl Exchanges<'_> {
         let change = WindowChange::Events(Record::new(&Parts::of(entity, events)));
         // No write reads this window state before it commits. It is pending only so that the entity does not count as idle.
         let window_state = committed(&self.log.state.store, id, entity);
-        self.log.head.entities.admit(id, window_state, change.clone(), definition);
+        self.log.head.entities.admit(id, Fold::new(window_state, change.clone(), definition));
         Some(Change::Window { map: id, change })
     }
 }

@@ -16,6 +16,7 @@ use super::{
 use crate::{
     partition::{
         BackfillStep, Change, Definition, MapView, Outcome, ReplayMode, WindowChange,
+        replica::window_states::Fold,
         scores::backfilled::with_features,
         write::{WritePath, key_locks::MapKeyHash},
     },
@@ -116,7 +117,7 @@ impl Backfill<'_, '_> {
             let queued = queue.filter_map(|id| Some(&table.write(*id)?.event.as_ref()?.event));
             let ahead = WindowChange::Backfill(with_events(definition, &logged, queued));
             let latest = entities.latest(&log.state.store, map, entity);
-            entities.admit(map, latest, ahead, definition.clone());
+            entities.admit(map, Fold::new(latest, ahead, definition.clone()));
             Change::Window { map, change: WindowChange::Backfill(logged) }
         });
         Ok(Stored::new(changes.collect(), true))

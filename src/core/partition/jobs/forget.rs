@@ -8,8 +8,10 @@ use smallvec::SmallVec;
 use super::{backfill_steps::with_events, results::Stored};
 use crate::{
     partition::{
-        Change, Definition, WindowChange, primary::log_writer::LogWriter,
-        replica::window_states::window_state_in, write::WritePath,
+        Change, Definition, WindowChange,
+        primary::log_writer::LogWriter,
+        replica::window_states::{Fold, window_state_in},
+        write::WritePath,
     },
     store::{Parts, Record},
 };
@@ -60,7 +62,7 @@ fn admit_drop(
     let queue = pending.queue(map, entity).into_iter().flatten();
     let queued = queue.filter_map(|id| Some(&table.write(*id)?.event.as_ref()?.event));
     let next = WindowChange::Restore(with_events(definition, &empty, queued));
-    pending.admit(map, latest, next, definition.clone());
+    pending.admit(map, Fold::new(latest, next, definition.clone()));
     // A running backfill starts over: it may hold events of rows that were removed since.
     log.maintenance.journals.end(map);
     Some(Change::Window { map, change: WindowChange::Drop(empty) })

@@ -10,7 +10,7 @@ use embergrid_base::{
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
-    partition::{Definition, WindowChange, replica::window_states::window_state_in, write::key_locks::OpId},
+    partition::{Definition, replica::window_states::Fold, write::key_locks::OpId},
     store::{Parts, Record, Writer},
 };
 
@@ -33,11 +33,8 @@ pub(crate) struct PendingEntities {
 
 struct PendingEntity {
     map: MapId,
-    /// The window state before `last`. Most entities have one change at a time, and that is folded only when it commits.
-    window_state: Option<Record>,
-    last: WindowChange,
-    /// The definition that `last` is applied under; none once `window_state` includes it.
-    unapplied: Option<Arc<Definition>>,
+    /// The change that was admitted last.
+    last: Fold,
     uncommitted: usize,
     /// The writes whose events are not in the log yet, in the order of admission.
     queue: VecDeque<OpId>,
@@ -45,15 +42,12 @@ struct PendingEntity {
 
 impl PendingEntity {
     fn is(&self, map: MapId, entity: &[u8]) -> bool {
-        self.map == map && self.last.record().key() == entity
+        self.map == map && self.last.change.record().key() == entity
     }
 
-    fn latest(&mut self) -> Option<Record> {
-        if let Some(definition) = self.unapplied.take() {
-            let window_state = self.last.apply(&definition, window_state_in(self.window_state.as_ref()));
-            self.window_state = Some(Record::new(&Parts::of(self.last.record().key(), &window_state)));
-        }
-        self.window_state.clone()
+    fn latest(&mut self) -> Record {
+        let entity = self.last.change.record().clone();
+        Record::new(&Parts::of(entity.key(), self.last.result()))
     }
 }
 
@@ -70,28 +64,20 @@ impl PendingEntities {
     /// The window state of an entity with all that was admitted.
     pub(crate) fn latest(&mut self, store: &Writer, map: MapId, entity: &[u8]) -> Option<Record> {
         match self.find(map, entity) {
-            Some(pending) if !Mutant::CountsCommittedEvents.is_on() => pending.latest(),
+            Some(pending) if !Mutant::CountsCommittedEvents.is_on() => Some(pending.latest()),
             _ => committed(store, map, entity),
         }
     }
 
     /// Admits a change of the [latest](Self::latest) window state.
-    pub(crate) fn admit(
-        &mut self,
-        map: MapId,
-        window_state: Option<Record>,
-        last: WindowChange,
-        definition: Arc<Definition>,
-    ) {
-        let unapplied = Some(definition);
-        if let Some(pending) = self.find(map, last.record().key()) {
-            (pending.window_state, pending.last, pending.unapplied) = (window_state, last, unapplied);
+    pub(crate) fn admit(&mut self, map: MapId, last: Fold) {
+        if let Some(pending) = self.find(map, last.change.record().key()) {
+            pending.last = last;
             pending.uncommitted += 1;
             return;
         }
-        let hash = |pending: &PendingEntity| xxh3_64(pending.last.record().key());
-        let pending =
-            PendingEntity { map, window_state, last, unapplied, uncommitted: 1, queue: VecDeque::new() };
+        let hash = |pending: &PendingEntity| xxh3_64(pending.last.change.record().key());
+        let pending = PendingEntity { map, last, uncommitted: 1, queue: VecDeque::new() };
         self.entities.insert_unique(hash(&pending), pending, hash);
     }
 
@@ -127,15 +113,13 @@ impl PendingEntities {
         self.entities.iter().flat_map(|pending| pending.queue.iter().copied())
     }
 
-    /// Notes the commit of a change. One that an earlier primary has admitted is not known here.
-    pub(crate) fn commit(&mut self, map: MapId, entity: &[u8]) {
-        if let Ok(mut pending) = self.entities.find_entry(xxh3_64(entity), |pending| pending.is(map, entity))
-        {
-            pending.get_mut().uncommitted -= 1;
-            if pending.get().uncommitted == 0 {
-                pending.remove();
-            }
-        }
+    /// Notes the commit of a change, and returns its fold if it was the entity's last. One that an earlier primary has admitted is not
+    /// known here.
+    pub(crate) fn commit(&mut self, map: MapId, entity: &[u8]) -> Option<Fold> {
+        let mut pending =
+            self.entities.find_entry(xxh3_64(entity), |pending| pending.is(map, entity)).ok()?;
+        pending.get_mut().uncommitted -= 1;
+        (pending.get().uncommitted == 0).then(|| pending.remove().0.last)
     }
 
     /// Forgets the entities of dropped maps.

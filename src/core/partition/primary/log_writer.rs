@@ -293,13 +293,20 @@ impl LogWriter<'_> {
             let (added, trimmed) = (entry.added_bytes(), entry.trimmed_bytes());
             effects.push(Effect::Grown { seq: entry.position.seq, added, trimmed });
         }
-        entry.changes.iter().for_each(|change| self.maintenance.note_replaced(change));
-        self.state.apply(entry);
+        let mut admitted = None;
+        for change in &entry.changes {
+            match change {
+                Change::Window { map, change } => {
+                    admitted = self.head.entities.commit(*map, change.record().key())
+                }
+                change => self.maintenance.note_replaced(change),
+            }
+        }
+        self.state.apply(entry, admitted.as_mut());
         let mut concerns_outbox = false;
         for change in &entry.changes {
             self.maintenance.note_expiry(change, &self.state.store);
             match change {
-                Change::Window { map, change } => self.head.entities.commit(*map, change.record().key()),
                 Change::Put { map, .. } => concerns_outbox |= map.is_outbox(),
                 Change::Catalog(_) => concerns_outbox = true,
                 _ => {}

@@ -10,7 +10,7 @@ use super::{
     persistence::{Mode, Persistence},
     sessions::Sessions,
     tail::Tail,
-    window_states::WindowStates,
+    window_states::{Fold, WindowStates},
 };
 use crate::{
     partition::{Answered, Change, Cutover, Definitions, Effect, Entry, Limits, Log, Snapshot},
@@ -138,7 +138,7 @@ impl ReplicaState {
     /// Applies the entries up to the commit point without publishing them.
     pub(crate) fn apply_tail(&mut self, commit_point: Seq) {
         while let Some(mut entry) = self.tail.pop(commit_point) {
-            self.apply(&mut entry);
+            self.apply(&mut entry, None);
             self.log.trim();
         }
     }
@@ -146,13 +146,14 @@ impl ReplicaState {
     /// Applies a committed entry, which follows the last one. [`ReplicaState::publish_and_trim`] completes that.
     ///
     /// The entry loses the row that its first put replaces, so that the store can overwrite that in place.
-    pub(crate) fn apply(&mut self, entry: &mut Entry) {
+    /// `admitted` is the fold that the primary has computed for its event.
+    pub(crate) fn apply(&mut self, entry: &mut Entry, admitted: Option<&mut Fold>) {
         debug_assert_eq!(entry.position.seq.0, self.log.last().seq.0 + 1, "entries are applied in order");
         self.log.push(entry);
         if let Some(Change::Put { old, .. }) = entry.changes.first_mut() {
             *old = None;
         }
-        self.apply_rows(entry);
+        self.apply_rows(entry, admitted);
         self.apply_answer(entry.answered.as_ref(), entry.time);
     }
 
@@ -162,7 +163,7 @@ impl ReplicaState {
         let ReplicaState { store, log, .. } = self;
         let Some(put) = packed.view().as_put() else {
             let mut entry = packed.view().unpack_over(|map, key| store.find(map, store.hash(key), key))?;
-            self.apply(&mut entry);
+            self.apply(&mut entry, None);
             return Some(());
         };
         log.push_put(&put);
@@ -214,7 +215,7 @@ impl ReplicaState {
         self.time = time;
     }
 
-    fn apply_rows(&mut self, entry: &Entry) {
+    fn apply_rows(&mut self, entry: &Entry, mut admitted: Option<&mut Fold>) {
         for change in &entry.changes {
             match change {
                 Change::Put { map, new, .. }
@@ -250,7 +251,7 @@ impl ReplicaState {
                     self.window_states.define(*map, definition, &mut self.store)
                 }
                 Change::Window { map, change } => {
-                    self.window_states.apply(entry, *map, change, &mut self.store)
+                    self.window_states.apply(entry, *map, change, admitted.take(), &mut self.store)
                 }
                 Change::EvictSessions(evicted) => self.sessions.evict(evicted),
                 Change::ExpireKeys(before) => self.sessions.expire_keys(*before),

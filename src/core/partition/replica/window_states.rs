@@ -70,6 +70,43 @@ impl WindowChange {
     }
 }
 
+/// A change with the window state that it applies to. Its result is computed at most once.
+#[derive(Debug)]
+pub(crate) struct Fold {
+    pub(crate) before: Option<Record>,
+    pub(crate) change: WindowChange,
+    pub(crate) definition: Arc<Definition>,
+    pub(crate) after: Option<Vec<u8>>,
+}
+
+impl Fold {
+    pub(crate) fn new(before: Option<Record>, change: WindowChange, definition: Arc<Definition>) -> Self {
+        Fold { before, change, definition, after: None }
+    }
+
+    /// The window state after the change.
+    pub(crate) fn result(&mut self) -> &[u8] {
+        self.after
+            .get_or_insert_with(|| self.change.apply(&self.definition, window_state_in(self.before.as_ref())))
+    }
+
+    /// Takes the result, if it has been computed from the same inputs.
+    fn take_for(
+        &mut self,
+        before: Option<&Record>,
+        change: &WindowChange,
+        definition: &Arc<Definition>,
+    ) -> Option<Vec<u8>> {
+        let is_same_state = || {
+            self.before.as_ref() == before
+                || window_state_in(self.before.as_ref()).0 == window_state_in(before).0
+        };
+        self.after.take_if(|_| {
+            Arc::ptr_eq(&self.definition, definition) && self.change == *change && is_same_state()
+        })
+    }
+}
+
 /// The key of the window state that a row's key belongs to.
 pub(crate) fn entity_of(key: &Key) -> Result<Key> {
     Ok(Key::new(KeyRef::Bytes(key.affinity().unwrap_or_default()), None)?)
@@ -109,7 +146,7 @@ impl WindowStates {
 
     /// All window states have been copied: applies the changes that they do not have yet.
     pub(crate) fn end_copy(&mut self, store: &mut Writer) {
-        self.waiting.take().into_iter().flatten().for_each(|change| change.apply(store));
+        self.waiting.take().into_iter().flatten().for_each(|change| change.apply(None, store));
     }
 
     pub(crate) fn define(&mut self, map: MapId, definition: &Arc<Definition>, store: &mut Writer) {
@@ -129,19 +166,27 @@ impl WindowStates {
         }
     }
 
-    pub(crate) fn apply(&mut self, entry: &Entry, map: MapId, change: &WindowChange, store: &mut Writer) {
+    /// `admitted` may have the result already.
+    pub(crate) fn apply(
+        &mut self,
+        entry: &Entry,
+        map: MapId,
+        change: &WindowChange,
+        admitted: Option<&mut Fold>,
+        store: &mut Writer,
+    ) {
         let Some(definition) = self.definitions.get(&map).cloned() else { return };
         let version = RowVersion(entry.position.seq.0);
         let change = CommittedChange { map, change: change.clone(), definition, version, time: entry.time };
         match &mut self.waiting {
             Some(waiting) => waiting.push(change),
-            None => change.apply(store),
+            None => change.apply(admitted, store),
         }
     }
 }
 
 impl CommittedChange {
-    fn apply(self, store: &mut Writer) {
+    fn apply(self, admitted: Option<&mut Fold>, store: &mut Writer) {
         let (table, entity) = (self.map.window_states(), self.change.record().key());
         let hash = store.hash(entity);
         let before = store.find(table, hash, entity);
@@ -151,7 +196,9 @@ impl CommittedChange {
         {
             return;
         }
-        let after = self.change.apply(&self.definition, window_state_in(before.as_ref()));
+        let known = admitted.and_then(|fold| fold.take_for(before.as_ref(), &self.change, &self.definition));
+        let after =
+            known.unwrap_or_else(|| self.change.apply(&self.definition, window_state_in(before.as_ref())));
         if after.is_empty() {
             return store.remove(table, hash, entity);
         }

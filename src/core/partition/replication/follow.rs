@@ -190,7 +190,7 @@ impl Follower {
         effects: &mut Vec<Effect>,
     ) {
         while let Some(mut entry) = state.tail.pop(self.commit_point()) {
-            state.apply(&mut entry);
+            state.apply(&mut entry, None);
             if let Some(receiver) = &mut receiver {
                 receiver.note(&entry);
             }

@@ -16,6 +16,7 @@ use crate::{
             log_writer::{LogWriter, NewEntry},
         },
         replica::env::ReplicaEnv,
+        replica::window_states::Fold,
     },
     rolling::WindowState,
     store::{Parts, Record},
@@ -103,6 +104,6 @@ fn admit_drop(log: &mut LogWriter<'_>, map: MapId, window_state: Record) -> Opti
     }
     let change = WindowChange::Drop(Record::new(&Parts::of(window_state.key(), &[])));
     let definition = log.head.definition(map).ok()?;
-    log.head.entities.admit(map, Some(window_state), change.clone(), definition);
+    log.head.entities.admit(map, Fold::new(Some(window_state), change.clone(), definition));
     Some(Change::Window { map, change })
 }

@@ -16,14 +16,15 @@ use crate::{
     expr::{Source, StepBudget},
     partition::{
         Effect, MapView, Request, WindowChange,
+        draft::text_bytes,
         jobs::backfill::created,
         primary::{
             entities::{AdmittedEvent, committed},
             log_writer::LogWriter,
         },
-        replica::window_states::{entity_of, window_state_in},
+        replica::window_states::{Fold, entity_of, window_state_in},
     },
-    rolling::{Plan, Untimely},
+    rolling::{Event, Features, Plan, Untimely},
     store::{Parts, Record},
 };
 
@@ -139,16 +140,25 @@ impl<'a, 'b> Events<'a, 'b> {
         let event =
             Record::new(&Parts::of(entity.packed(), &plan.event(&source, time, is_replaced, failed)?));
         let ready = if Mutant::ReadsBeforeBackfill.is_on() { usize::MAX } else { definition.ready };
-        let value = with_known(
-            &plan.schema,
-            &write.value,
-            plan.columns(),
-            &plan.features(window_state, ready, time, Some(&source)),
-        )?
-        .into();
-        (write.value, write.is_too_late) = (value, untimely == Some(Untimely::TooLate));
+        let mut features = Features::new();
+        let folded = plan.read_and_fold(
+            (window_state, &definition.layout),
+            ready,
+            Event(event.value()),
+            &source,
+            &mut features,
+        );
+        write.value.edit(&plan.schema, text_bytes(&features), |editor| {
+            editor.set_known(plan.columns(), &features)
+        })?;
+        drop(features);
+        write.is_too_late = untimely == Some(Untimely::TooLate);
         if op.policy.stores {
-            self.log.head.entities.admit(map, record, WindowChange::Event(event.clone()), definition.clone());
+            let change = WindowChange::Event(event.clone());
+            self.log.head.entities.admit(
+                map,
+                Fold { before: record, change, definition: definition.clone(), after: Some(folded) },
+            );
             write.event = Some(AdmittedEvent { entity, event, definition, is_queued: false });
         }
         Ok(())
