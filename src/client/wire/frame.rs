@@ -109,7 +109,7 @@ impl Message for ServerFrame {
     }
 }
 
-/// The encoded elements of the repeated field `FIELD`: each is the field's key, a length and the message.
+/// The encoded elements of the repeated field `FIELD`, which is below 16: each is the field's key, a length and the message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Packed<const FIELD: u32>(BytesMut);
 
@@ -130,7 +130,13 @@ impl<const FIELD: u32> Packed<FIELD> {
     }
 
     /// Appends a message that is packed already, in two parts.
+    #[inline]
     pub fn push_packed(&mut self, head: &[u8], rest: &[u8]) {
+        if let len @ ..0x80 = head.len() + rest.len() {
+            self.0.extend_from_slice(&[(FIELD as u8) << 3 | WireType::LengthDelimited as u8, len as u8]);
+            self.0.extend_from_slice(head);
+            return self.0.extend_from_slice(rest);
+        }
         let mut element = self.push_zeros(head.len() + rest.len());
         element.put_slice(head);
         element.put_slice(rest);

@@ -1,6 +1,6 @@
 //! The pipeline's answers, and the sink that converts them to a protocol's format.
 
-use super::encoding;
+use super::{encoding, written::ReplyEncoder};
 use embergrid_base::types::{CallError, Error, Result};
 use embergrid_client::wire::{
     Element, Packed, TAG,
@@ -43,8 +43,7 @@ pub(crate) trait AnswerSink {
 pub(crate) struct EncodedReplies {
     ready: Packed<2>,
     needs_rows: bool,
-    /// Whether a reply has had a decision.
-    pub(super) has_decisions: bool,
+    pub(super) encoder: ReplyEncoder,
 }
 
 impl EncodedReplies {
@@ -63,14 +62,17 @@ impl AnswerSink for EncodedReplies {
         let answer = match answer {
             Answer::Forwarded(reply, _) => return self.ready.push_with(reply, &[(TAG, tag)]),
             Answer::Read { found, map, only_version } => encoding::read(map, found, only_version),
-            Answer::Written { outcome, map, has_row } => {
-                encoding::written(map, outcome, has_row || self.needs_rows)
+            Answer::Written { outcome: Ok(ref outcome), map, has_row } => {
+                return self.encoder.written(tag, map, outcome, has_row || self.needs_rows, |reply| {
+                    self.ready.push_packed(reply, &[])
+                });
             }
-            Answer::Refused(error) => reply::Answer::Error(error.into()),
+            Answer::Written { outcome: Err(error), .. } | Answer::Refused(error) => {
+                reply::Answer::Error(error.into())
+            }
             Answer::Unanswered(error) => reply::Answer::Error(Error::from(error).into()),
         };
-        self.has_decisions |=
-            matches!(&answer, reply::Answer::Written(written) if !written.decisions.is_empty());
+
         self.ready.push(&v1::Reply { tag, answer: Some(answer) });
     }
 

@@ -6,40 +6,11 @@ use embergrid_base::{
     row::{RowRef, Scalar, Schema},
     types::{BindingId, Key, Result, RowVersion},
 };
-use embergrid_client::wire::v1::{self, reply, score_value::Value};
+use embergrid_client::wire::v1::{self, reply};
 use embergrid_core::{
     partition::{Cause, MapView, Outcome},
     store::{self, Parts, Record},
 };
-
-/// Encodes the result of a write. `with_row` adds the row: the SDK knows it after a put, but not after an update.
-pub(super) fn written(map: &MapView, outcome: Result<Outcome>, with_row: bool) -> reply::Answer {
-    let outcome = match outcome {
-        Ok(outcome) => outcome,
-        Err(error) => return reply::Answer::Error(error.into()),
-    };
-    let (mut scores, mut unscored, mut row) = (Vec::new(), Vec::new(), None);
-    if let Some(record) = &outcome.record {
-        scores = self::scores(map, record);
-        unscored = self::unscored(map, record);
-        row = with_row.then(|| Box::new(stored(map, record)));
-    }
-    reply::Answer::Written(v1::Written {
-        skipped: !outcome.applied,
-        version: outcome.version.map_or(0, |version| version.0),
-        old: outcome.old.as_ref().map(|old| Box::new(stored(map, old))),
-        scores,
-        row,
-        unscored,
-        decisions: decisions(map, &outcome),
-        too_late: outcome.too_late,
-        overwrote: outcome.overwrote,
-        uncounted: outcome.uncounted().to_vec(),
-        old_omitted: outcome.old_omitted,
-        missed: map.missed_read(&outcome),
-        value: outcome.value.as_deref().cloned().unwrap_or_default(),
-    })
-}
 
 /// Encodes the decisions of the row that a write has stored.
 pub fn decisions(map: &MapView, outcome: &Outcome) -> Vec<v1::DecisionValue> {
@@ -141,40 +112,6 @@ pub(super) fn outcome(map: &MapView, key: &Key, written: v1::Written) -> Result<
         old_omitted: written.old_omitted,
         value: (!written.value.is_empty()).then(|| written.value.into()),
     })
-}
-
-/// The scores in the record, by binding.
-fn scores(map: &MapView, record: &Record) -> Vec<v1::Score> {
-    let Some(schema) = map.map.schema() else { return Vec::new() };
-    let Ok(row) = RowRef::trusted(schema, record.value()) else { return Vec::new() };
-    record
-        .lineage()
-        .map(|from| {
-            let columns =
-                map.owner(from.binding).into_iter().flat_map(|owner| owner.columns_under(from.binding));
-            let values = columns.map(|column| score_value(row, column)).collect();
-            v1::Score {
-                binding: from.binding.0,
-                model_version: from.model_version,
-                values,
-                schema: schema.id().0,
-            }
-        })
-        .collect()
-}
-
-fn score_value(row: RowRef<'_>, column: usize) -> v1::ScoreValue {
-    let value = match row.value(column) {
-        Scalar::F32(value) => Some(Value::F32(value)),
-        Scalar::F64(value) => Some(Value::F64(value)),
-        Scalar::I32(value) => Some(Value::Int(value.into())),
-        Scalar::I64(value) => Some(Value::Int(value)),
-        Scalar::Bool(value) => Some(Value::Bool(value)),
-        Scalar::Str(value) => Some(Value::Str(value.to_string())),
-        // No score column holds these.
-        Scalar::Null | Scalar::Bytes(_) | Scalar::Timestamp(_) | Scalar::Vector(_) => None,
-    };
-    v1::ScoreValue { column: column as u32, value }
 }
 
 /// The score columns of a binding: their names, and their values in the row. A deleted binding has none.

@@ -18,6 +18,7 @@ mod permissions;
 mod repack;
 mod single;
 mod turns;
+mod written;
 
 use std::{
     sync::Arc,

@@ -43,7 +43,7 @@ pub(super) async fn execute(
     }
     let view = grid.newest_view();
     let catalog = (replies.needs_rows() && view.version > known)
-        .then(|| NewerCatalog::of(&view, maps, replies.has_decisions));
+        .then(|| NewerCatalog::of(&view, maps, replies.encoder.has_decisions));
     let memory = executor.answer_memory.take().filter(|_| replies.bytes() > FREE_BYTES);
     Ok(ForwardedReplies { catalog, memory, replies: Raw(replies.take(usize::MAX).into_bytes()) })
 }
