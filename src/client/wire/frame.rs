@@ -10,7 +10,10 @@ use prost::{
     encoding::{self, DecodeContext, WireType},
 };
 
-use super::v1;
+use super::{
+    v1,
+    varint::{key, varint},
+};
 
 /// From the SDK: the message `ClientFrame`. The first of a stream has `hello`.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -284,7 +287,7 @@ impl<'a> Element<'a> {
     pub fn tag(self) -> Result<u32, DecodeError> {
         let (mut tag, mut rest) = (0, self.message);
         while !rest.is_empty() {
-            match encoding::decode_key(&mut rest)? {
+            match key(&mut rest)? {
                 (TAG, wire_type) => encoding::uint32::merge(wire_type, &mut tag, &mut rest, context())?,
                 (field, wire_type) => encoding::skip_field(wire_type, field, &mut rest, context())?,
             }
@@ -304,10 +307,11 @@ impl<'a> Element<'a> {
 }
 
 /// The byte range of the first element's message. `Packed` is only ever made of whole elements.
+#[inline]
 fn element(packed: &[u8]) -> Option<(usize, usize)> {
     let mut rest = packed;
-    encoding::decode_key(&mut rest).ok()?;
-    let len = usize::try_from(encoding::decode_varint(&mut rest).ok()?).ok()?;
+    varint(&mut rest).ok()?;
+    let len = usize::try_from(varint(&mut rest).ok()?).ok()?;
     let start = packed.len() - rest.len();
     Some((start, start.checked_add(len)?))
 }
@@ -326,7 +330,7 @@ fn whole_elements(packed: &[u8], field: u32) -> usize {
 
 /// Whether the bytes start with an element of the field.
 fn is_of(mut packed: &[u8], field: u32) -> bool {
-    matches!(encoding::decode_key(&mut packed), Ok((tag, WireType::LengthDelimited)) if tag == field)
+    matches!(key(&mut packed), Ok((tag, WireType::LengthDelimited)) if tag == field)
 }
 
 fn context() -> DecodeContext {

@@ -12,6 +12,7 @@ mod op;
 mod raw;
 mod rollout;
 mod schema;
+mod varint;
 
 /// The messages and services of `proto/embergrid/v1`, generated.
 #[allow(missing_docs, unreachable_pub, clippy::all)]

@@ -11,6 +11,7 @@ use prost::{
 use super::{
     Element,
     v1::{self, op::Verb},
+    varint::{key, varint},
 };
 
 /// The message `Op`. Its key stays in the frame.
@@ -38,13 +39,13 @@ impl<'a> OpRef<'a> {
         let mut op = Self::default();
         let mut rest = element.bytes();
         while !rest.is_empty() {
-            let (tag, wire_type) = encoding::decode_key(&mut rest)?;
+            let (tag, wire_type) = key(&mut rest)?;
             match tag {
-                1 => encoding::uint32::merge(wire_type, &mut op.tag, &mut rest, context())?,
-                2 => encoding::uint64::merge(wire_type, &mut op.number, &mut rest, context())?,
-                3 => encoding::uint32::merge(wire_type, &mut op.map, &mut rest, context())?,
+                1 => op.tag = number(wire_type, &mut rest)? as u32,
+                2 => op.number = number(wire_type, &mut rest)?,
+                3 => op.map = number(wire_type, &mut rest)? as u32,
                 4 => op.key = delimited(wire_type, tag, &mut rest)?,
-                5 => encoding::uint32::merge(wire_type, &mut op.deadline_ms, &mut rest, context())?,
+                5 => op.deadline_ms = number(wire_type, &mut rest)? as u32,
                 6 => op.verb = Some(Verb::Get(v1::GetOp::decode(delimited(wire_type, tag, &mut rest)?)?)),
                 7 => op.verb = Some(Verb::Put(put(element, delimited(wire_type, tag, &mut rest)?)?)),
                 8 => {
@@ -74,15 +75,15 @@ impl<'a> OpRef<'a> {
 
     /// Reads only the map and the key of an operation.
     pub fn read_target(element: Element<'a>) -> Result<(u32, &'a [u8]), DecodeError> {
-        let (mut map, mut key, mut rest) = (0, &[][..], element.bytes());
+        let (mut map, mut packed_key, mut rest) = (0, &[][..], element.bytes());
         while !rest.is_empty() {
-            match encoding::decode_key(&mut rest)? {
-                (3, wire_type) => encoding::uint32::merge(wire_type, &mut map, &mut rest, context())?,
-                (4, wire_type) => key = delimited(wire_type, 4, &mut rest)?,
+            match key(&mut rest)? {
+                (3, wire_type) => map = number(wire_type, &mut rest)? as u32,
+                (4, wire_type) => packed_key = delimited(wire_type, 4, &mut rest)?,
                 (tag, wire_type) => encoding::skip_field(wire_type, tag, &mut rest, context())?,
             }
         }
-        Ok((map, key))
+        Ok((map, packed_key))
     }
 }
 
@@ -125,20 +126,29 @@ impl From<v1::PatchOp> for Patch {
 fn put(element: Element<'_>, mut rest: &[u8]) -> Result<v1::PutOp, DecodeError> {
     let mut put = v1::PutOp::default();
     while !rest.is_empty() {
-        let (tag, wire_type) = encoding::decode_key(&mut rest)?;
+        let (tag, wire_type) = key(&mut rest)?;
         match tag {
             1 => put.value = element.handle(delimited(wire_type, tag, &mut rest)?),
+            2 => put.mode = number(wire_type, &mut rest)? as i32,
             _ => put.merge_field(tag, wire_type, &mut rest, context())?,
         }
     }
     Ok(put)
 }
 
+/// The value of an integer field.
+#[inline(always)]
+fn number(wire_type: WireType, rest: &mut &[u8]) -> Result<u64, DecodeError> {
+    encoding::check_wire_type(WireType::Varint, wire_type)?;
+    varint(rest)
+}
+
 /// The bytes of a length-delimited field.
+#[inline(always)]
 fn delimited<'a>(wire_type: WireType, tag: u32, rest: &mut &'a [u8]) -> Result<&'a [u8], DecodeError> {
     encoding::check_wire_type(WireType::LengthDelimited, wire_type)?;
     let mut contents = *rest;
-    let len = usize::try_from(encoding::decode_varint(&mut contents)?).unwrap_or(usize::MAX);
+    let len = usize::try_from(varint(&mut contents)?).unwrap_or(usize::MAX);
     let Some((contents, after)) = contents.split_at_checked(len) else {
         // Fails with the library's own error.
         return encoding::skip_field(wire_type, tag, rest, context()).map(|()| &[][..]);
