@@ -22,7 +22,7 @@ pub(super) fn varint(bytes: &mut &[u8]) -> Result<u64, DecodeError> {
 /// Takes the number and the type of a field off the bytes.
 #[inline(always)]
 pub(super) fn key(bytes: &mut &[u8]) -> Result<(u32, WireType), DecodeError> {
-    let Some((&(key @ 8..0x80), rest)) = bytes.split_first() else { return encoding::decode_key(bytes) };
+    let Some((&key @ 8..0x80, rest)) = bytes.split_first() else { return encoding::decode_key(bytes) };
     let wire_type = match key & 7 {
         0 => WireType::Varint,
         2 => WireType::LengthDelimited,

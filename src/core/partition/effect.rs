@@ -71,6 +71,8 @@ pub enum Effect {
         to: PartitionId,
         /// The message.
         message: Exchange,
+        /// Whether an earlier attempt has had no answer in time.
+        is_repeat: bool,
     },
     /// Propose a change of the configuration to the control group, as a compare-and-set on the epoch. A lost
     /// proposal is made again.
@@ -105,6 +107,13 @@ pub enum Effect {
     Served(Served),
     /// Count a fill of this replica that begins.
     Fill(FillKind),
+}
+
+impl Effect {
+    /// The first attempt to send a message, or an answer.
+    pub(crate) fn exchange(to: PartitionId, message: Exchange) -> Self {
+        Effect::Exchange { to, message, is_repeat: false }
+    }
 }
 
 /// The checksums of replicas that hold different rows.

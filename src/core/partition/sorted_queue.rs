@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 
-/// A sorted ring buffer. At its ends it takes a fraction of the instructions of a B-tree. Elsewhere it moves items, so the admission
-/// limits must bound its length.
+/// A sorted ring buffer. At its ends it takes a fraction of the instructions of a B-tree. Elsewhere it moves items, so it
+/// suits the operations in flight, and no backlog.
 #[derive(Debug)]
 pub(crate) struct SortedQueue<K, V = ()>(VecDeque<(K, V)>);
 
@@ -52,6 +52,10 @@ impl<K: Copy + Ord, V> SortedQueue<K, V> {
         } else if let Ok(at) = self.search(key) {
             self.0.remove(at);
         }
+    }
+
+    pub(crate) fn retain(&mut self, is_kept: impl Fn(&K) -> bool) {
+        self.0.retain(|(key, _)| is_kept(key));
     }
 
     #[inline]

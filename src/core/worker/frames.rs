@@ -5,12 +5,9 @@ use std::vec::Drain;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
-use super::{Effect, LinkMessage, Worker, WorkerId};
-use crate::{
-    partition::{Body, Frame, Input, PrefetchStep},
-    store::PREFETCH_BATCH,
-};
-use embergrid_base::types::{JoinId, NodeId, Now};
+use super::{Effect, Envelope, LinkMessage, Worker, WorkerId};
+use crate::partition::{Body, Frame, Input};
+use embergrid_base::types::{JoinId, NodeId, Now, PartitionId};
 
 /// Bytes of frames after which a message is full, about.
 const MESSAGE_BYTES: usize = 4 << 20;
@@ -18,9 +15,10 @@ const MESSAGE_BYTES: usize = 4 << 20;
 /// A kind of traffic. Each has a connection of its own, so that a copy never delays a commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Traffic {
-    /// The steady flow of writes, which should take the cheapest way: the entries and acknowledgements of links.
+    /// The steady flow of writes, which should take the cheapest way: the entries and acknowledgements of links, and
+    /// the messages between partitions.
     Writes,
-    /// Frames, and the heartbeats of idle links. They must arrive even while [`Traffic::Writes`] stalls.
+    /// Frames, the heartbeats of idle links, and repeats between partitions. They must arrive even while [`Traffic::Writes`] stalls.
     Replication,
     /// Parts of the copies that fill learners: large, and in no hurry.
     Fill,
@@ -37,6 +35,8 @@ pub enum PeerMessage {
     Frames(WorkerId, Vec<Frame>),
     /// For the one worker that it names.
     Link(Box<LinkMessage>),
+    /// Messages between partitions, each for the worker of its receiver.
+    Exchanges(Vec<Envelope>),
 }
 
 impl PeerMessage {
@@ -45,20 +45,24 @@ impl PeerMessage {
         match self {
             PeerMessage::Link(link) if usize::from(link.to) >= workers => {}
             PeerMessage::Link(ref link) => deliver(link.to.into(), self),
-            PeerMessage::Frames(..) if workers == 1 => deliver(0, self),
-            PeerMessage::Frames(from, frames) => {
-                let mut by_worker = vec![Vec::new(); workers];
-                frames
-                    .into_iter()
-                    .for_each(|frame| by_worker[usize::from(frame.partition.0) % workers].push(frame));
-                for (worker, frames) in
-                    by_worker.into_iter().enumerate().filter(|(_, frames)| !frames.is_empty())
-                {
-                    deliver(worker, PeerMessage::Frames(from, frames));
-                }
-            }
+            _ if workers == 1 => deliver(0, self),
+            PeerMessage::Frames(from, frames) => by_worker(frames, workers, |frame| frame.partition)
+                .for_each(|(worker, frames)| deliver(worker, PeerMessage::Frames(from, frames))),
+            PeerMessage::Exchanges(envelopes) => by_worker(envelopes, workers, |envelope| envelope.to)
+                .for_each(|(worker, envelopes)| deliver(worker, PeerMessage::Exchanges(envelopes))),
         }
     }
+}
+
+/// The items of each worker that has any.
+fn by_worker<T: Clone>(
+    items: Vec<T>,
+    workers: usize,
+    partition: fn(&T) -> PartitionId,
+) -> impl Iterator<Item = (usize, Vec<T>)> {
+    let mut parts = vec![Vec::new(); workers];
+    items.into_iter().for_each(|item| parts[usize::from(partition(&item).0) % workers].push(item));
+    parts.into_iter().enumerate().filter(|(_, part)| !part.is_empty())
 }
 
 impl Worker {
@@ -67,6 +71,7 @@ impl Worker {
     pub fn send(&mut self, mut send: impl FnMut(NodeId, Traffic, PeerMessage)) {
         // Batches first: a frame that overtakes the entries of its partition has them sent again.
         self.send_links(|to, traffic, message| send(to, traffic, PeerMessage::Link(Box::new(message))));
+        self.router.send(&mut send);
         let from = self.id();
         self.frames
             .send(|to, traffic, frames| send(to, traffic, PeerMessage::Frames(from, frames.collect())));
@@ -79,32 +84,22 @@ impl Worker {
         message: PeerMessage,
         effects: &mut Vec<Effect>,
     ) {
-        let (remote, mut frames) = match message {
+        let (remote, frames) = match message {
             PeerMessage::Link(message) => return self.handle_link(now, node, *message, effects),
-            PeerMessage::Frames(remote, frames) => (remote, frames.into_iter()),
+            PeerMessage::Frames(remote, frames) => (remote, frames),
+            PeerMessage::Exchanges(envelopes) => {
+                return self.receive_exchanges(now, node, envelopes, effects);
+            }
         };
-        // Only replicas need a link: the messages between partitions come from all workers.
-        if frames
-            .as_slice()
-            .iter()
-            .any(|frame| matches!(frame.body, Body::Prepared { .. } | Body::Lease { .. }))
-        {
+        if frames.iter().any(|frame| matches!(frame.body, Body::Prepared { .. } | Body::Lease { .. })) {
             self.open_link(node, remote);
         }
-        while frames.len() > 0 {
-            self.prefetch(
-                frames.as_slice().iter().map(|frame| (frame.partition, PrefetchStep::Frame(frame))),
-            );
-            frames.by_ref().take(PREFETCH_BATCH).for_each(|frame| self.handle_frame(now, frame, effects));
-        }
+        frames.into_iter().for_each(|frame| self.handle_frame(now, frame, effects));
     }
 
     pub(super) fn handle_frame(&mut self, now: Now, frame: Frame, effects: &mut Vec<Effect>) {
-        match frame.body {
-            Body::Exchange { from, message } => {
-                self.tell(now, frame.partition, Input::Exchange(from, message), effects)
-            }
-            _ if frame.to == JoinId::NOBODY => self.answer_survey(&frame),
+        match frame.to {
+            JoinId::NOBODY => self.answer_survey(&frame),
             _ => self.tell(now, frame.partition, Input::Frame(frame), effects),
         }
     }
@@ -140,7 +135,7 @@ impl Frames {
         for ToNode { node, by_traffic } in &mut self.nodes {
             for (traffic, frames) in Traffic::ALL.into_iter().zip(by_traffic) {
                 while !frames.is_empty() {
-                    let count = fitting(frames);
+                    let count = fitting(frames.iter().map(Frame::payload));
                     send(*node, traffic, frames.drain(..count));
                 }
             }
@@ -148,12 +143,12 @@ impl Frames {
     }
 }
 
-/// The number of leading frames that fit into one message: at least one.
-fn fitting(frames: &[Frame]) -> usize {
+/// The number of leading items of these sizes that fit into one message: at least one.
+pub(super) fn fitting(sizes: impl Iterator<Item = usize>) -> usize {
     let mut bytes = 0;
-    let fits = frames.iter().take_while(|frame| {
+    let fits = sizes.take_while(|size| {
         let fits = bytes < MESSAGE_BYTES;
-        bytes += frame.payload();
+        bytes += size;
         fits
     });
     fits.count()

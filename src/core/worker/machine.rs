@@ -12,6 +12,7 @@ use super::{
     deadlines::Deadlines,
     durable::{LogRead, LogReader},
     eviction::Balances,
+    exchanges::{Envelope, Router},
     frames::Frames,
     full_nodes::FullNodes,
     link::Links,
@@ -22,9 +23,7 @@ use crate::{
     catalog::{Catalog, Configuration},
     expr::StepBudget,
     feed,
-    partition::{
-        self, Account, Core, DiskWrite, Exchange, Frame, Limits, Origin, PrefetchStep, Timing, View,
-    },
+    partition::{self, Account, Core, DiskWrite, Exchange, Limits, Origin, PrefetchStep, Timing, View},
     store::PREFETCH_BATCH,
 };
 use embergrid_base::types::{Error, Incarnation, KeyUser, NodeId, Now, PartitionId};
@@ -78,6 +77,7 @@ pub struct Worker {
     pub(super) writes: Vec<(PartitionId, DiskWrite)>,
     pub(super) frames: Frames,
     pub(super) links: Links,
+    pub(super) router: Router,
     /// Units whose cores took an input in this tick.
     pub(super) touched: Vec<usize>,
     /// Units whose feeds have something to tell, in turn.
@@ -112,6 +112,7 @@ impl Worker {
             writes: Vec::new(),
             frames: Frames::default(),
             links: Links::default(),
+            router: Router::default(),
             touched: Vec::new(),
             published: VecDeque::new(),
             feed_steps: StepBudget::new(setup.feed_steps),
@@ -189,7 +190,16 @@ impl Worker {
         {
             self.feed_core(now, unit, partition::Input::EvictAnswers, effects);
         }
+        self.exchange(now, effects);
         self.flush_links(now, effects);
+        self.flush_units(now, effects);
+        // Deliveries that have committed in the flush are acknowledged. More rounds could drain a whole backlog in one tick.
+        self.exchange(now, effects);
+        self.flush_units(now, effects);
+        self.router.end_tick(now, self.setup.me);
+    }
+
+    fn flush_units(&mut self, now: Now, effects: &mut Vec<Effect>) {
         // A unit that is detached in its flush is touched again.
         let mut flushed = 0;
         while let Some(&unit) = self.touched.get(flushed) {
@@ -233,7 +243,8 @@ impl Worker {
         let steps =
             steps.take(PREFETCH_BATCH).filter_map(|(partition, step)| Some((self.core(partition)?, step)));
         let mut steps: SmallVec<[_; PREFETCH_BATCH]> = steps.collect();
-        if !steps.is_empty() {
+        // A lone step has no other one whose misses it could overlap with.
+        if steps.len() > 1 {
             Core::prefetch(&mut steps);
         }
     }
@@ -415,18 +426,12 @@ impl Worker {
                     self.frames.push_as(self.links.traffic_of(to.node, &frame), to.node, frame);
                     continue;
                 }
-                partition::Effect::Exchange { to, message } => {
-                    match (primary_of(&self.placement, to), message) {
-                        (Some(node), message) => {
-                            self.frames.push(node, Frame::exchange(partition, to, message))
-                        }
-                        // A read of a lost partition fails at once. A delivery waits for the reset.
-                        (None, Exchange::Read(read)) => {
-                            let missed = Exchange::Values { id: read.id, row: None };
-                            self.frames.push(self.setup.me, Frame::exchange(to, partition, missed));
-                        }
-                        (None, _) => {}
-                    }
+                partition::Effect::Exchange { to, message, is_repeat } => {
+                    self.router.push(
+                        Envelope { from: partition, to, is_repeat, message },
+                        &self.placement,
+                        &self.setup,
+                    );
                     continue;
                 }
                 partition::Effect::Propose { partition, generation, epoch, change } => {

@@ -26,6 +26,7 @@ mod deadlines;
 mod durable;
 mod effect;
 mod eviction;
+mod exchanges;
 mod feeds;
 mod frames;
 mod full_nodes;
@@ -46,6 +47,7 @@ mod unit;
 
 pub use durable::LogRead;
 pub use effect::{Effect, Forward};
+pub use exchanges::Envelope;
 pub use frames::{PeerMessage, Traffic};
 pub use input::Input;
 pub use link::{LinkMessage, LinkSummary, WorkerId};

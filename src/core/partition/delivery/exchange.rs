@@ -1,6 +1,7 @@
 //! The messages between the primaries of different partitions: reads of context, and deliveries of events (protocol rules 59
 //! to 65).
 
+use bytes::Bytes;
 use embergrid_base::types::{
     CatalogVersion, Epoch, Generation, Key, KeyRef, MapId, Position, RowVersion, SchemaId, Seq, Timestamp,
 };
@@ -22,7 +23,7 @@ pub enum Exchange {
         /// The read.
         id: ReadId,
         /// A packed row that has only the values; none if there will be none.
-        row: Option<Vec<u8>>,
+        row: Option<Bytes>,
     },
     /// Hands over the oldest events of an outbox that the receiver has not acknowledged.
     Deliver(Delivery),
@@ -145,7 +146,7 @@ impl Exchange {
     pub(crate) fn payload(&self) -> usize {
         match self {
             Exchange::Read(read) => read.key.packed().len() + read.row.as_ref().map_or(0, Record::size),
-            Exchange::Values { row, .. } => row.as_ref().map_or(0, Vec::len),
+            Exchange::Values { row, .. } => row.as_ref().map_or(0, Bytes::len),
             Exchange::Deliver(delivery) => delivery.events.iter().map(|event| event.0.size()).sum(),
             Exchange::Delivered { .. } => 0,
         }

@@ -50,7 +50,7 @@ impl Inbox {
     pub(crate) fn acknowledge(&mut self, committed: Seq, effects: &mut Vec<Effect>) {
         let is_due = |seq: Seq| seq <= committed || Mutant::AcknowledgesBeforeCommit.is_on();
         while let Some((_, to, message)) = self.acknowledgements.pop_front_if(|(seq, ..)| is_due(*seq)) {
-            effects.push(Effect::Exchange { to, message });
+            effects.push(Effect::exchange(to, message));
         }
     }
 }

@@ -4,7 +4,7 @@
 //! The events are records of a hidden table, so they are replicated, copied and saved as rows are. This module is the primary's
 //! index of that table, which a new primary rebuilds.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque, btree_map};
+use std::collections::{BTreeMap, VecDeque, btree_map};
 
 use embergrid_base::{
     mutant::Mutant,
@@ -25,6 +25,7 @@ use crate::{
         },
         replica::env::ReplicaEnv,
         replication::Phase,
+        sorted_queue::SortedQueue,
     },
     store::Writer,
 };
@@ -65,11 +66,11 @@ pub(crate) struct Outbox {
     /// The undelivered events by map and target. No queue is empty.
     queues: BTreeMap<(MapId, PartitionId), Queue>,
     /// When each queue is sent again.
-    retries: BTreeSet<(u64, MapId, PartitionId)>,
+    retries: SortedQueue<(u64, MapId, PartitionId)>,
     /// The entries that have undelivered events.
     entries: BTreeMap<Seq, Undelivered>,
     /// When their replies stop waiting.
-    deadlines: BTreeSet<(u64, Seq)>,
+    deadlines: SortedQueue<(u64, Seq)>,
     /// The events that are delivered and still in their table.
     delivered: Vec<(MapId, OutboxEvent)>,
     trim_us: Option<u64>,
@@ -107,7 +108,7 @@ impl Outbox {
         }
         for (&(map, to), queue) in &mut outbox.queues {
             queue.retry_us = Some(now_us);
-            outbox.retries.insert((now_us, map, to));
+            outbox.retries.insert((now_us, map, to), ());
         }
         outbox
     }
@@ -144,13 +145,17 @@ impl Outbox {
             fits
         });
         let delivery = Delivery { map, catalog, events: fitting.cloned().collect() };
-        effects.push(Effect::Exchange { to, message: Exchange::Deliver(delivery) });
+        effects.push(Effect::Exchange {
+            to,
+            message: Exchange::Deliver(delivery),
+            is_repeat: queue.pause_us > 0,
+        });
         queue.pause_us = (2 * queue.pause_us).clamp(FIRST_RETRY_US, LAST_RETRY_US);
         let retry_us = now_us + queue.pause_us;
         if let Some(before_us) = queue.retry_us.replace(retry_us) {
-            self.retries.remove(&(before_us, map, to));
+            self.retries.remove((before_us, map, to));
         }
-        self.retries.insert((retry_us, map, to));
+        self.retries.insert((retry_us, map, to), ());
     }
 
     /// Sends a reply once the events of the entry `seq` are delivered, and at `until_us` at the latest.
@@ -165,7 +170,7 @@ impl Outbox {
             Some(entry) => {
                 if entry.replies.is_empty() {
                     entry.until_us = until_us;
-                    self.deadlines.insert((until_us, seq));
+                    self.deadlines.insert((until_us, seq), ());
                 }
                 entry.replies.push(reply);
             }
@@ -179,7 +184,7 @@ impl Outbox {
         entry.get_mut().events -= 1;
         if entry.get().events == 0 {
             let Undelivered { replies, until_us, .. } = entry.remove();
-            self.deadlines.remove(&(until_us, seq));
+            self.deadlines.remove((until_us, seq));
             replies.into_iter().for_each(|reply| reply.send(effects));
         }
     }
@@ -211,8 +216,8 @@ impl Outbox {
         if self.entries.is_empty() {
             return trim_us;
         }
-        let retry_us = self.retries.first().map(|(retry_us, ..)| *retry_us);
-        let deadline_us = self.deadlines.first().map(|(deadline_us, _)| *deadline_us);
+        let retry_us = self.retries.first().map(|(retry_us, ..)| retry_us);
+        let deadline_us = self.deadlines.first().map(|(deadline_us, _)| deadline_us);
         [retry_us, deadline_us, trim_us].into_iter().flatten().min()
     }
 
@@ -248,7 +253,7 @@ impl Outbox {
             } else if Mutant::DeliveriesOvertake.is_on() {
                 let events = self.queues[&target].events.back().cloned().into_iter().collect();
                 let delivery = Delivery { map: target.0, catalog, events };
-                effects.push(Effect::Exchange { to: target.1, message: Exchange::Deliver(delivery) });
+                effects.push(Effect::exchange(target.1, Exchange::Deliver(delivery)));
             }
         }
     }
@@ -267,7 +272,7 @@ impl Outbox {
         for ((map, to), events) in deliveries {
             if !self.queues.contains_key(&(map, to)) {
                 let delivery = Delivery { map, catalog: entry.view, events };
-                effects.push(Effect::Exchange { to, message: Exchange::Deliver(delivery) });
+                effects.push(Effect::exchange(to, Exchange::Deliver(delivery)));
             }
         }
     }
@@ -293,7 +298,7 @@ impl Exchanges<'_> {
         if !queue.get().events.is_empty() {
             outbox.send((map, from), self.log.head.catalog, now_us, effects);
         } else if let Some(retry_us) = queue.remove().retry_us {
-            outbox.retries.remove(&(retry_us, map, from));
+            outbox.retries.remove((retry_us, map, from));
         }
         for event in delivered {
             outbox.settle(event.number().seq, effects);
@@ -305,16 +310,16 @@ impl Exchanges<'_> {
     /// Repeats the deliveries and sends the replies that are due. A primary that serves also removes delivered events.
     pub(crate) fn tend_outbox(&mut self, effects: &mut Vec<Effect>) {
         let (outbox, now_us) = (&mut self.log.maintenance.outbox, self.log.env.now.mono_us);
-        while let Some(&(retry_us, map, to)) = outbox.retries.first()
+        while let Some((retry_us, map, to)) = outbox.retries.first()
             && retry_us <= now_us
         {
-            outbox.retries.pop_first();
+            outbox.retries.remove((retry_us, map, to));
             outbox.send((map, to), self.log.head.catalog, now_us, effects);
         }
-        while let Some(&(deadline_us, seq)) = outbox.deadlines.first()
+        while let Some((deadline_us, seq)) = outbox.deadlines.first()
             && deadline_us <= now_us
         {
-            outbox.deadlines.pop_first();
+            outbox.deadlines.remove((deadline_us, seq));
             let Some(entry) = outbox.entries.get_mut(&seq) else { continue };
             let map = self.view.maps.get(&entry.map);
             effects.extend(map.map(|map| Effect::Incident(map.map.clone(), Incident::LateDelivery)));

@@ -28,7 +28,7 @@ impl Exchanges<'_> {
         let hash = store.hash(read.key.packed());
         let record = store.read(section.table(), hash, read.key.packed());
         let row = values(enricher, section, record.as_ref(), read);
-        effects.push(Effect::Exchange { to: from, message: Exchange::Values { id: read.id, row } });
+        effects.push(Effect::exchange(from, Exchange::Values { id: read.id, row: row.map(Into::into) }));
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{Part, Standing};
-use crate::partition::{Entry, Exchange};
+use crate::partition::Entry;
 use embergrid_base::types::{Epoch, Generation, JoinId, NodeId, PartitionId, Position, Seq};
 
 /// One message. It may be lost, duplicated or reordered: that costs time and nothing else.
@@ -108,13 +108,6 @@ pub enum Body {
         /// The entry.
         seq: Seq,
     },
-    /// From the primary of any partition to that of the frame's. Such a frame names no replica and no epoch.
-    Exchange {
-        /// The sender's partition.
-        from: PartitionId,
-        /// The message.
-        message: Exchange,
-    },
 }
 
 /// The result of a part of a fill.
@@ -135,24 +128,12 @@ pub enum Verdict {
 }
 
 impl Frame {
-    /// The frame that carries a message to the primary of the partition `to`, whichever replica that is.
-    pub fn exchange(from: PartitionId, to: PartitionId, message: Exchange) -> Frame {
-        Frame {
-            partition: to,
-            generation: Generation::default(),
-            epoch: Epoch::default(),
-            from: JoinId::NOBODY,
-            to: JoinId::NOBODY,
-            body: Body::Exchange { from, message },
-        }
-    }
-
     /// About how many bytes it takes on the wire.
     pub fn payload(&self) -> usize {
         let body = match &self.body {
             Body::Prepare { entries, .. } => entries.iter().map(|entry| entry.payload()).sum(),
             Body::Fill { part, .. } => part.payload(),
-            Body::Exchange { message, .. } => message.payload(),
+
             _ => 0,
         };
         size_of::<Frame>() + body

@@ -336,7 +336,7 @@ pub(crate) fn line(effect: &Effect) -> String {
         Effect::Forward { to, request } => format!("forward {} to {to}", request.origin.tag),
         Effect::Publish(entry) => format!("publish {}", entry_line(entry)),
         Effect::Send { to, frame } => format!("send {} {}", to.join, body_line(&frame.body)),
-        Effect::Exchange { to, message } => format!("tell {to} {}", exchange_line(message)),
+        Effect::Exchange { to, message, .. } => format!("tell {to} {}", exchange_line(message)),
         Effect::Incident(_, incident) => format!("{incident:?}"),
         Effect::Propose { epoch, change, .. } => format!("propose {change:?} at {epoch}"),
         Effect::Grown { added, .. } => format!("grown by {added}"),
@@ -367,7 +367,7 @@ pub(crate) fn body_line(body: &Body) -> String {
         Body::Filled { fill, number, verdict } => format!("filled {fill}#{number} {verdict:?}"),
         Body::Compare { at: of } => format!("compare {}", at(*of)),
         Body::Checksum { at: of, .. } => format!("checksum {}", at(*of)),
-        Body::Exchange { from, message } => format!("from {from} {}", exchange_line(message)),
+
         Body::Survey { .. } | Body::Surveyed { .. } | Body::Lacks { .. } => {
             unreachable!("there are no disks")
         }

@@ -43,6 +43,7 @@ pub(super) struct Reads {
     at: Timestamp,
     ready: SchemaId,
     until_us: u64,
+    is_sent: bool,
     /// The columns that an overwrite takes; none for a new row, which takes all.
     pub(super) refresh: Option<Box<Refresh>>,
 }
@@ -63,6 +64,7 @@ impl Reads {
                 open,
                 missed: SmallVec::new(),
                 refresh: None,
+                is_sent: false,
                 began: (env.configuration.generation, env.configuration.epoch),
                 catalog: log.head.catalog,
                 at: at.unwrap_or(Timestamp(0)),
@@ -86,7 +88,11 @@ impl Reads {
                 ready: self.ready,
                 row: needs_row.then(|| Record::new(&Parts::of(row_key.packed(), row))),
             };
-            Effect::Exchange { to: enricher.partition_of(key), message: Exchange::Read(Box::new(read)) }
+            Effect::Exchange {
+                to: enricher.partition_of(key),
+                message: Exchange::Read(Box::new(read)),
+                is_repeat: self.is_sent,
+            }
         }));
     }
 
@@ -112,6 +118,7 @@ impl WritePath<'_> {
             reads.open.retain(|(number, _)| enricher.section(*number).is_some());
             if !reads.open.is_empty() && now_us < reads.until_us {
                 reads.send(self.table.id_for(op), enricher, &op.request.key, &write.value, effects);
+                reads.is_sent = true;
                 let pause_us = (enricher.deadline_us / ATTEMPTS).clamp(MIN_PAUSE_US, MAX_PAUSE_US);
                 let until_us = Some(reads.until_us.min(now_us + pause_us));
                 return Next::Wait { stage: Stage::Context(write, reads), until_us };

@@ -116,7 +116,10 @@ impl Driver {
             for message in messages.by_ref().take(PREFETCH_BATCH) {
                 self.dispatch(shared, now, message);
             }
+            self.perform_all(shared, now);
         }
+        self.worker.exchange(now, &mut self.effects);
+        self.perform_all(shared, now);
         self.run_batches(shared, now);
         while self
             .journal
@@ -170,6 +173,8 @@ impl Driver {
 
     fn dispatch(&mut self, shared: &Arc<Shared>, now: Now, message: Message) {
         match message {
+            // The effects of requests are performed together, after their group.
+            Message::Input(input @ Input::Request(..)) => self.worker.handle(now, input, &mut self.effects),
             Message::Input(input) => self.handle_input(shared, now, input),
             Message::Scored(finished) => self.finish_batch(shared, now, *finished),
 

@@ -202,8 +202,9 @@ impl Driver {
             self.worker.prefetch(rows.map(|(partition, ticket)| (partition, PrefetchStep::Scores(ticket))));
             for (((partition, ticket), drawn), result) in scores.by_ref().take(PREFETCH_BATCH) {
                 Drawn::complete(drawn, result.as_ref().ok());
-                self.handle_input(shared, now, Input::Scored(partition, ticket, result));
+                self.worker.handle(now, Input::Scored(partition, ticket, result), &mut self.effects);
             }
+            self.perform_all(shared, now);
         }
     }
 }

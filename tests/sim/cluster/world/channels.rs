@@ -20,7 +20,7 @@ impl World {
         if weather != Weather::default() || self.network.blocks(id) {
             self.oracles.links.disturb(id, self.now_us + weather.slow_us);
         }
-        let is_lossy = weather.is_unordered || matches!(message, PeerMessage::Frames(..));
+        let is_lossy = weather.is_unordered || !matches!(message, PeerMessage::Link(_));
         if is_lossy && self.network.arrives_twice(&mut self.dice) {
             self.send_unordered(id, packet.clone());
         }
@@ -90,6 +90,7 @@ impl World {
         match &message {
             PeerMessage::Frames(_, frames) => frames.iter().for_each(|frame| self.count_frame(id, frame)),
             PeerMessage::Link(link) => self.count_link(id, workers, link.summary()),
+            PeerMessage::Exchanges(_) => {}
         }
         self.machine(id.to).process.as_mut().unwrap().post(Input::Peer(id.from, message));
     }

@@ -1,18 +1,17 @@
 //! Runs with context: what its oracle is shown of the nodes, and the end of a storm at the memory limit.
 
 use embergrid_base::types::{Error, NodeId};
-use embergrid_core::partition::{Body, Exchange, Frame, Outcome};
+use embergrid_core::partition::{Exchange, Outcome};
+use embergrid_core::worker::Envelope;
 
 use super::super::oracle::{Verdict, ensure};
 use super::World;
 
 impl World {
-    /// A node sends these frames.
-    pub(super) fn check_exchanges(&mut self, frames: &[Frame]) -> Verdict {
-        frames.iter().try_for_each(|frame| match &frame.body {
-            Body::Exchange { message: Exchange::Values { row: Some(row), .. }, .. } => {
-                self.oracles.check_values(row)
-            }
+    /// A node sends these messages.
+    pub(super) fn check_exchanges(&mut self, envelopes: &[Envelope]) -> Verdict {
+        envelopes.iter().try_for_each(|envelope| match &envelope.message {
+            Exchange::Values { row: Some(row), .. } => self.oracles.check_values(row),
             _ => Ok(()),
         })
     }

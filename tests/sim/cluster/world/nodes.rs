@@ -144,8 +144,8 @@ impl World {
     fn perform_one(&mut self, node: NodeId, out: Out) -> Verdict {
         match out {
             Out::Peer(channel, traffic, message) => {
-                if let worker::PeerMessage::Frames(_, frames) = &message {
-                    self.check_exchanges(frames)?;
+                if let worker::PeerMessage::Exchanges(envelopes) = &message {
+                    self.check_exchanges(envelopes)?;
                 }
                 self.send_to_peer(channel, traffic, message);
             }

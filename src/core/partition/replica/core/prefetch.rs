@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 
 use super::Core;
 use crate::{
-    partition::{Body, Change, Delivery, Exchange, Frame, OutboxEvent, Request, Ticket, replication::Role},
+    partition::{Change, Delivery, Exchange, OutboxEvent, Request, Ticket, replication::Role},
     store::{PREFETCH_BATCH, RowPrefetch, prefetch_value},
 };
 
@@ -21,8 +21,8 @@ pub enum PrefetchStep<'a> {
     Scores(Ticket),
     /// The entry at a seq is applied.
     Commit(Seq),
-    /// A frame from another replica or partition.
-    Frame(&'a Frame),
+    /// A message from another partition.
+    Exchange(&'a Exchange),
 }
 
 impl Core {
@@ -49,11 +49,12 @@ impl Core {
     }
 
     fn prefetch_parts(&self, step: PrefetchStep<'_>) {
+        if matches!(step, PrefetchStep::Exchange(_)) {
+            return;
+        }
         prefetch_value(&self.env.configuration.epoch);
         self.state.tail.prefetch();
-        if !matches!(step, PrefetchStep::Frame(_)) {
-            self.state.log.prefetch_end();
-        }
+        self.state.log.prefetch_end();
         if matches!(step, PrefetchStep::Request(_)) {
             self.state.store.prefetch_lease();
         }
@@ -79,11 +80,11 @@ impl Core {
                 Some(request.id?.session)
             }
             PrefetchStep::Commit(seq) => self.visit_entry(seq, visit),
-            PrefetchStep::Frame(Frame { body: Body::Exchange { message, .. }, .. }) => {
+            PrefetchStep::Exchange(message) => {
                 self.visit_exchange(message, visit);
                 None
             }
-            PrefetchStep::Frame(_) | PrefetchStep::Scores(_) => None,
+            PrefetchStep::Scores(_) => None,
         }
     }
 

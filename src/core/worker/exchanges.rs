@@ -1,0 +1,143 @@
+//! Routes the messages between the primaries of different partitions (protocol rules 59 to 65).
+//!
+//! Those for the worker's own partitions are handled within the tick. The others follow the messages of its links, on the same
+//! connection and mostly in the same packet. That connection may stall for longer than a read can wait, so after a repeat both
+//! nodes use the connection of frames for a while.
+
+use std::mem;
+
+use embergrid_base::types::{NodeId, Now, PartitionId};
+use serde::{Deserialize, Serialize};
+
+use super::{Effect, PeerMessage, Setup, Traffic, Worker, frames::fitting, machine::primary_of};
+use crate::{
+    catalog::Catalog,
+    partition::{Exchange, Input, PrefetchStep},
+    store::PREFETCH_BATCH,
+};
+
+/// The time for which a repeat keeps the messages for a node off [`Traffic::Writes`], in microseconds.
+const DETOUR_US: u64 = 1_000_000;
+
+/// A message for the primary of a partition, whichever replica that is.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Envelope {
+    /// The sender's partition.
+    pub from: PartitionId,
+    /// The receiver's partition.
+    pub to: PartitionId,
+    /// Whether an earlier attempt has had no answer in time.
+    pub is_repeat: bool,
+    /// The message.
+    pub message: Exchange,
+}
+
+/// The messages of a tick.
+#[derive(Default)]
+pub(super) struct Router {
+    own: Vec<Envelope>,
+    /// Few enough to be searched one by one.
+    routes: Vec<Route>,
+}
+
+struct Route {
+    node: NodeId,
+    envelopes: Vec<Envelope>,
+    detour_until_us: Option<u64>,
+}
+
+impl Router {
+    /// Queues a message. A read of a lost partition fails at once, and a delivery waits for its reset.
+    pub(super) fn push(&mut self, envelope: Envelope, placement: &Catalog, setup: &Setup) {
+        let Envelope { from, to, .. } = envelope;
+        match (primary_of(placement, to), &envelope.message) {
+            (Some(node), _) if node == setup.me && usize::from(to.0) % setup.workers == setup.number => {
+                self.own.push(envelope)
+            }
+            (Some(node), _) => self.route(node).envelopes.push(envelope),
+            (None, Exchange::Read(read)) => {
+                let message = Exchange::Values { id: read.id, row: None };
+                self.own.push(Envelope { from: to, to: from, is_repeat: false, message });
+            }
+            (None, _) => {}
+        }
+    }
+
+    fn route(&mut self, node: NodeId) -> &mut Route {
+        let at = self.routes.iter().position(|route| route.node == node).unwrap_or_else(|| {
+            self.routes.push(Route { node, envelopes: Vec::new(), detour_until_us: None });
+            self.routes.len() - 1
+        });
+        &mut self.routes[at]
+    }
+
+    /// Begins and ends detours. The worker's own messages that are left go through its mailbox.
+    pub(super) fn end_tick(&mut self, now: Now, me: NodeId) {
+        if !self.own.is_empty() {
+            let own = mem::take(&mut self.own);
+            self.route(me).envelopes.extend(own);
+        }
+        self.routes.retain_mut(|route| {
+            route.detour_until_us = detour(now, &route.envelopes)
+                .or(route.detour_until_us.filter(|until_us| *until_us > now.mono_us));
+            !route.envelopes.is_empty() || route.detour_until_us.is_some()
+        });
+    }
+
+    pub(super) fn send(&mut self, mut send: impl FnMut(NodeId, Traffic, PeerMessage)) {
+        for Route { node, envelopes, detour_until_us } in &mut self.routes {
+            let traffic = if detour_until_us.is_some() { Traffic::Replication } else { Traffic::Writes };
+            while !envelopes.is_empty() {
+                let count = fitting(
+                    envelopes.iter().map(|envelope| size_of::<Envelope>() + envelope.message.payload()),
+                );
+                send(*node, traffic, PeerMessage::Exchanges(envelopes.drain(..count).collect()));
+            }
+        }
+    }
+}
+
+/// The end of the detour that these messages begin, if any is a repeat.
+fn detour(now: Now, envelopes: &[Envelope]) -> Option<u64> {
+    envelopes.iter().any(|envelope| envelope.is_repeat).then_some(now.mono_us + DETOUR_US)
+}
+
+impl Worker {
+    /// Handles the messages between this worker's own partitions, and the answers to them. [`Worker::flush`] does that too; a call
+    /// before it lets the writes that get their context be scored in the same tick.
+    pub fn exchange(&mut self, now: Now, effects: &mut Vec<Effect>) {
+        while !self.router.own.is_empty() {
+            let answers = Vec::with_capacity(self.router.own.len());
+            let envelopes = mem::replace(&mut self.router.own, answers);
+            self.open_envelopes(now, envelopes, effects);
+        }
+    }
+
+    pub(super) fn receive_exchanges(
+        &mut self,
+        now: Now,
+        node: NodeId,
+        envelopes: Vec<Envelope>,
+        effects: &mut Vec<Effect>,
+    ) {
+        if let Some(until_us) = detour(now, &envelopes) {
+            self.router.route(node).detour_until_us = Some(until_us);
+        }
+        self.open_envelopes(now, envelopes, effects);
+    }
+
+    fn open_envelopes(&mut self, now: Now, envelopes: Vec<Envelope>, effects: &mut Vec<Effect>) {
+        let mut envelopes = envelopes.into_iter();
+        while envelopes.len() > 0 {
+            let requests = envelopes
+                .as_slice()
+                .iter()
+                .take(PREFETCH_BATCH)
+                .filter(|next| matches!(next.message, Exchange::Read(_) | Exchange::Deliver(_)));
+            self.prefetch(requests.map(|next| (next.to, PrefetchStep::Exchange(&next.message))));
+            for Envelope { from, to, message, .. } in envelopes.by_ref().take(PREFETCH_BATCH) {
+                self.tell(now, to, Input::Exchange(from, message), effects);
+            }
+        }
+    }
+}
