@@ -60,7 +60,7 @@ mod tests {
             let mut queue = RequestQueue::new(has_deadlines);
             (0..10).for_each(|request| queue.push(request, |_| true));
             assert_eq!(queue.take(3, |request| *request != 1), [0, 2]);
-            assert!(queue.take(2, |request| *request > 3).eq(after_cancellation));
+            assert_eq!(queue.take(2, |request| *request > 3), after_cancellation);
             assert_eq!(queue.len(), 4);
         }
     }
