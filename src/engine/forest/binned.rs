@@ -24,37 +24,42 @@ const BYTE: usize = 256;
 const SPLITS_PER_LEVEL: usize = 22;
 /// With fewer rows a descent is faster even for stumps, because leaves are looked up for a full tile.
 const MIN_ROWS: usize = 17;
-/// The registers of larger trees would not fit into the cache.
-const MAX_SPLITS: usize = 1024;
+/// The registers of larger trees would not fit into the cache, nor their offsets into 16 bits.
+const MAX_SPLITS: usize = 768;
+/// The space for the registers of a tree's nodes. Every offset of 16 bits is within it, so none needs a bounds check.
+const NODE_BYTES: usize = (1 << u16::BITS) + TILE;
+/// Bins are stored with this bit flipped, because AVX2 compares only signed bytes.
+const SIGN: u8 = 0x80;
 
 #[derive(Clone, Debug)]
 pub(super) struct Binned<X> {
     /// A slot and its ascending thresholds. A slot with more bins than fit into a byte has several columns.
     columns: Vec<(usize, Vec<X>)>,
     /// One entry per tree of the forest; `None` if the tree uses another method.
-    trees: Vec<Option<Tree<X>>>,
-    /// The maximum numbers of leaves and splits per tree. The registers hold the columns, then the leaf
-    /// indices, then the splits' results.
+    trees: Vec<Option<Tree>>,
+    /// The payloads of the leaves of all trees, padded so that every byte is a valid index from a tree's first one.
+    payloads: Vec<X>,
+    /// The maximum number of leaves per tree. The registers hold the columns, then the leaf indices, then the splits' results.
     leaves: usize,
-    splits: usize,
     /// The minimum number of rows for which binning beats a descent. `None` if no tree is binned.
     min_rows: Option<usize>,
 }
 
 #[derive(Clone, Debug)]
-struct Tree<X> {
+struct Tree {
     /// Children come first, and the root last.
     splits: Box<[Split]>,
-    leaves: Box<[X]>,
+    first_payload: usize,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Split {
     column: u16,
     /// Rows in higher bins go right.
-    bin: u8,
-    /// Register indices, relative to the first leaf register.
+    bin: i8,
+    /// The offsets of registers, in bytes from the first leaf register.
     children: [u16; 2],
+    result: u16,
 }
 
 /// A tree without repeated nodes, before the bins are known.
@@ -125,30 +130,37 @@ impl<X: Scalar> Binned<X> {
             columns: columns(drafts.iter().flatten()),
             trees: Vec::new(),
             leaves: drafts.iter().flatten().map(|draft| draft.leaves.len()).max().unwrap_or(0),
-            splits: splits.clone().max().unwrap_or(0),
+            payloads: Vec::new(),
             min_rows: (TILE * splits.sum::<usize>()).checked_div(descents.sum()),
         };
         binned.trees = drafts.into_iter().map(|draft| binned.tree(draft?)).collect();
+        binned.payloads.extend([X::LEAST; BYTE]);
+        binned.payloads.shrink_to_fit();
         binned
     }
 
-    fn tree(&self, draft: Draft<X>) -> Option<Tree<X>> {
+    fn tree(&mut self, draft: Draft<X>) -> Option<Tree> {
         let register = |child| match child {
-            Child::Leaf(number) => number as u16,
-            Child::Split(number) => (self.leaves + number) as u16,
+            Child::Leaf(number) => (number * TILE) as u16,
+            Child::Split(number) => ((self.leaves + number) * TILE) as u16,
         };
-        let split = |(slot, threshold, children): (usize, X, [Child; 2])| {
+        let split = |(number, (slot, threshold, children)): (usize, (usize, X, [Child; 2]))| {
             let column = self
                 .columns
                 .partition_point(|(other, thresholds)| (*other, thresholds[0]) <= (slot, threshold))
                 - 1;
             let bin = self.columns[column].1.partition_point(|other| *other < threshold) as u8;
-            Some(Split { column: column.try_into().ok()?, bin, children: children.map(register) })
+            Some(Split {
+                column: column.try_into().ok()?,
+                bin: (bin ^ SIGN).cast_signed(),
+                children: children.map(register),
+                result: register(Child::Split(number)),
+            })
         };
-        Some(Tree {
-            splits: draft.splits.into_iter().map(split).collect::<Option<_>>()?,
-            leaves: draft.leaves.into(),
-        })
+        let splits = draft.splits.into_iter().enumerate().map(split).collect::<Option<_>>()?;
+        let first_payload = self.payloads.len();
+        self.payloads.extend(draft.leaves);
+        Some(Tree { splits, first_payload })
     }
 
     pub(super) fn pays_for(&self, rows: usize) -> bool {
@@ -156,7 +168,7 @@ impl<X: Scalar> Binned<X> {
     }
 
     pub(super) fn registers(&self) -> usize {
-        self.columns.len() + self.leaves + self.splits
+        self.columns.len() + NODE_BYTES / TILE
     }
 
     /// Fills the registers that all trees read. NaN is above every threshold.
@@ -176,7 +188,7 @@ impl<X: Scalar> Binned<X> {
                     }
                 }
                 for row in 0..HALF {
-                    bins[row] = counts[row].try_into().unwrap_or(u8::MAX);
+                    bins[row] = counts[row].try_into().unwrap_or(u8::MAX) ^ SIGN;
                 }
             }
         }
@@ -191,40 +203,36 @@ impl<X: Scalar> Binned<X> {
     pub(super) fn reach(&self, tree: usize, registers: &mut [Register], reached: &mut [X; TILE]) -> bool {
         let Some(tree) = &self.trees[tree] else { return false };
         let (bins, nodes) = registers.split_at_mut(self.columns.len());
-        for (number, split) in tree.splits.iter().enumerate() {
-            let (before, result) = nodes.split_at_mut(self.leaves + number);
-            let [left, right] = split.children;
-            blend(
-                &bins[usize::from(split.column)],
-                split.bin,
-                &before[usize::from(left)],
-                &before[usize::from(right)],
-                &mut result[0],
-            );
+        let nodes = &mut nodes.as_flattened_mut()[..NODE_BYTES];
+        let register = |offset: u16| usize::from(offset)..usize::from(offset) + TILE;
+        for &Split { column, bin, children: [left, right], result } in &tree.splits[..] {
+            let blended =
+                blend(&bins[usize::from(column)], bin, &nodes[register(left)], &nodes[register(right)]);
+            nodes[register(result)].copy_from_slice(&blended);
         }
-        let root = tree.splits.len().checked_sub(1).map_or(0, |last| self.leaves + last);
-        for (reached, leaf) in reached.iter_mut().zip(&nodes[root]) {
-            *reached = tree.leaves[usize::from(*leaf)];
+        let (root, payloads) =
+            (tree.splits.last().map_or(0, |root| root.result), &self.payloads[tree.first_payload..][..BYTE]);
+        for (reached, leaf) in reached.iter_mut().zip(&nodes[register(root)]) {
+            *reached = payloads[usize::from(*leaf)];
         }
         true
     }
 
     pub(super) fn bytes(&self) -> usize {
-        let trees =
-            self.trees.iter().flatten().map(|tree| size_of_val(&*tree.splits) + size_of_val(&*tree.leaves));
+        let trees = self.trees.iter().flatten().map(|tree| size_of_val(&*tree.splits));
         let columns = self.columns.iter().map(|column| size_of_val(column) + size_of_val(&column.1[..]));
-        size_of_val(&self.trees[..]) + trees.chain(columns).sum::<usize>()
+        size_of_val(&self.trees[..]) + size_of_val(&self.payloads[..]) + trees.chain(columns).sum::<usize>()
     }
 }
 
 #[inline(always)]
-fn blend(bins: &Register, bin: u8, left: &Register, right: &Register, out: &mut Register) {
+fn blend(bins: &Register, bin: i8, left: &[u8], right: &[u8]) -> Register {
     let mut result = [0; TILE];
     for row in 0..TILE {
-        let mask = u8::from(bins[row] <= bin).wrapping_neg();
+        let mask = u8::from(bins[row].cast_signed() <= bin).wrapping_neg();
         result[row] = left[row] & mask | right[row] & !mask;
     }
-    *out = result;
+    result
 }
 
 /// The distinct thresholds of each slot, in order.
