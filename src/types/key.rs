@@ -19,6 +19,8 @@ use xxhash_rust::xxh3::xxh3_64;
 pub const MAX_KEY_BYTES: usize = 1024;
 
 const WITH_AFFINITY: u8 = 0x80;
+/// Longer keys are on the heap.
+const INLINE_BYTES: usize = 24;
 
 /// The type of a map's keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, schemars::JsonSchema)]
@@ -80,10 +82,11 @@ impl<'a> KeyRef<'a> {
 /// A packed key. Always well-formed.
 #[derive(PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "Vec<u8>", into = "Vec<u8>")]
-pub struct Key(SmallVec<[u8; 24]>);
+pub struct Key(SmallVec<[u8; INLINE_BYTES]>);
 
 impl Key {
     /// Packs a payload, with an affinity or without. An empty affinity is an affinity.
+    #[inline]
     pub fn new(payload: KeyRef<'_>, affinity: Option<&[u8]>) -> Result<Self, KeyError> {
         let affinity_len = affinity.map_or(0, |bytes| bytes.len() + 2);
         let payload_len = match payload {
@@ -95,17 +98,22 @@ impl Key {
         if total > MAX_KEY_BYTES {
             return Err(KeyError::TooLong(total));
         }
-        let mut packed = SmallVec::with_capacity(total);
-        let tag = payload.kind() as u8;
-        packed.push(if affinity.is_some() { tag | WITH_AFFINITY } else { tag });
+        let mut packed = if total <= INLINE_BYTES {
+            SmallVec::from_buf_and_len([0; INLINE_BYTES], total)
+        } else {
+            vec![0; total].into()
+        };
+        let (head, rest) = packed.split_at_mut(1 + affinity_len);
+        head[0] = payload.kind() as u8;
         if let Some(bytes) = affinity {
-            packed.extend_from_slice(&(bytes.len() as u16).to_le_bytes());
-            packed.extend_from_slice(bytes);
+            head[0] |= WITH_AFFINITY;
+            head[1..3].copy_from_slice(&(bytes.len() as u16).to_le_bytes());
+            head[3..].copy_from_slice(bytes);
         }
         match payload {
-            KeyRef::I64(number) => packed.extend_from_slice(&((number as u64) ^ (1 << 63)).to_be_bytes()),
-            KeyRef::Str(text) => packed.extend_from_slice(text.as_bytes()),
-            KeyRef::Bytes(bytes) => packed.extend_from_slice(bytes),
+            KeyRef::I64(number) => rest.copy_from_slice(&((number as u64) ^ (1 << 63)).to_be_bytes()),
+            KeyRef::Str(text) => rest.copy_from_slice(text.as_bytes()),
+            KeyRef::Bytes(bytes) => rest.copy_from_slice(bytes),
         }
         Ok(Key(packed))
     }

@@ -68,20 +68,49 @@ impl<'s> Builder<'s> {
     /// Sets column `i`. Refuses null where the column is not nullable, a value that the column cannot hold, one out of
     /// range, and a score from a client; the message names column, value and bounds.
     pub fn set(&mut self, i: usize, value: Scalar<'_>) -> Result<()> {
+        if self.try_set(i, value) { Ok(()) } else { self.set_general(i, value) }
+    }
+
+    /// The fast path of [`set`](Self::set), for the usual numbers and bools of clients. Returns false for anything else.
+    #[inline(always)]
+    pub(super) fn try_set(&mut self, i: usize, value: Scalar<'_>) -> bool {
+        let (Some(column), Some(slot)) = (self.schema.columns().get(i), self.schema.slots().get(i)) else {
+            return false;
+        };
+        let admits = |number: f64| !column.is_generated() && column.admits(number);
+        let cell = self.head.get_mut(self.fixed_at + slot.at()..).unwrap_or_default();
+        match (value, slot.kind) {
+            (Scalar::Bool(flag), Kind::Bool) if !column.is_generated() => cell[0] = flag.into(),
+            (Scalar::F64(number), Kind::F64) if admits(number) => {
+                cell[..8].copy_from_slice(&number.to_le_bytes())
+            }
+            (Scalar::I64(number), Kind::I64) if admits(number as f64) => {
+                cell[..8].copy_from_slice(&number.to_le_bytes())
+            }
+            (Scalar::F64(number), Kind::F32)
+                if let Some(narrow) = convert::narrow(number)
+                    && admits(narrow.into()) =>
+            {
+                cell[..4].copy_from_slice(&narrow.to_le_bytes())
+            }
+            (Scalar::I64(number), Kind::I32)
+                if let Ok(narrow) = i32::try_from(number)
+                    && admits(narrow.into()) =>
+            {
+                cell[..4].copy_from_slice(&narrow.to_le_bytes())
+            }
+            _ => return false,
+        }
+        mark(&mut self.head, slot.rank(), false);
+        true
+    }
+
+    fn set_general(&mut self, i: usize, value: Scalar<'_>) -> Result<()> {
         let schema = self.schema;
         let (Some(column), Some(slot)) = (schema.columns().get(i), schema.slot(i)) else {
             return Err(Error::invalid(format!("there is no column {i} in {}", schema.columns().len())));
         };
-        if let (Scalar::F64(number), Kind::F64, Span::Fixed { at, .. }) = (value, column.kind, slot.span())
-            && !column.is_generated()
-            && column.admits(number)
-        {
-            // Fast path for the most common type of feature.
-            let start = self.fixed_at + at;
-            self.head[start..start + 8].copy_from_slice(&number.to_le_bytes());
-            mark(&mut self.head, slot.rank(), false);
-            return Ok(());
-        }
+
         let value = convert::fit(column, value, self.time_unit)?;
         if column.is_generated()
             && self.writer == Writer::Client

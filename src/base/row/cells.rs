@@ -30,7 +30,7 @@ impl Cells<'_> {
     }
 
     #[inline(always)]
-    fn bytes<const N: usize>(self, slot: Slot) -> Option<[u8; N]> {
+    pub(super) fn bytes<const N: usize>(self, slot: Slot) -> Option<[u8; N]> {
         let bytes = self.fixed.get(slot.at()..slot.at() + N)?.first_chunk()?;
         (!slot_bit(self.nulls, slot)?).then_some(*bytes)
     }

@@ -61,6 +61,7 @@ impl Column {
     }
 
     /// Whether it is the grid's bookkeeping, which exports, tables and JSON rows leave out.
+    #[inline]
     pub fn is_internal(&self) -> bool {
         self.is_derived && (self.name == BACKFILL || self.name == COUNTED)
     }

@@ -71,26 +71,28 @@ impl<'s> Editor<'s> {
     ///
     /// # Errors
     /// `invalid` if the column cannot hold the value.
-    #[inline(always)]
     pub fn set(&mut self, at: usize, value: Scalar<'_>) -> Result<()> {
-        let Some(slot) = self.schema.slot(at).filter(|slot| slot.is_unconstrained) else {
-            return self.set_checked(at, value);
+        self.set_inlined(at, &value)
+    }
+
+    #[inline(always)]
+    fn set_inlined(&mut self, at: usize, value: &Scalar<'_>) -> Result<()> {
+        let Some(slot) = self.schema.slots().get(at).filter(|slot| slot.is_unconstrained) else {
+            return self.set_checked(at, *value);
         };
-        match (slot.kind, value) {
-            (Kind::F32, Scalar::F32(number)) => self.store(slot, number.to_le_bytes()),
-            (Kind::F64, Scalar::F64(number)) => self.store(slot, number.to_le_bytes()),
-            (Kind::I64, Scalar::I64(number)) => self.store(slot, number.to_le_bytes()),
-            (Kind::Bool, Scalar::Bool(flag)) => self.store(slot, [flag.into()]),
-            (Kind::Str, Scalar::Str(_)) | (Kind::Timestamp, Scalar::Timestamp(_)) | (_, Scalar::Null) => {
-                return self.set_fitting(slot, value);
-            }
-            _ => return self.set_checked(at, value),
+        match *value {
+            Scalar::F64(number) if matches!(slot.kind, Kind::F64) => self.store(slot, number.to_le_bytes()),
+            Scalar::I64(number) if matches!(slot.kind, Kind::I64) => self.store(slot, number.to_le_bytes()),
+            Scalar::F32(number) if matches!(slot.kind, Kind::F32) => self.store(slot, number.to_le_bytes()),
+            Scalar::Bool(flag) if matches!(slot.kind, Kind::Bool) => self.store(slot, [flag.into()]),
+            _ if value.kind().is_none_or(|kind| kind == slot.kind) => return self.set_fitting(*slot, *value),
+            _ => return self.set_checked(at, *value),
         }
         Ok(())
     }
 
     #[inline(always)]
-    fn store<const N: usize>(&mut self, slot: Slot, value: [u8; N]) {
+    fn store<const N: usize>(&mut self, slot: &Slot, value: [u8; N]) {
         let (row, start, byte, others) = (
             &mut self.bytes[..],
             self.layout.fixed_at + slot.at(),
@@ -138,7 +140,7 @@ impl<'s> Editor<'s> {
     /// [Sets](Self::set) several columns.
     pub fn set_all(&mut self, values: &[(usize, Scalar<'_>)]) -> Result<()> {
         for (at, value) in values {
-            self.set(*at, *value)?;
+            self.set_inlined(*at, value)?;
         }
         Ok(())
     }
@@ -182,9 +184,16 @@ impl<'s> Editor<'s> {
 
     /// Copies columns with their marks from a row that the same schema reads. The errors are those of [`set`](Self::set).
     pub fn copy(&mut self, from: RowRef<'_>, columns: impl IntoIterator<Item = usize>) -> Result<()> {
-        let has_marks = has_marks(from);
+        let (has_marks, cells) = (has_marks(from), from.cells());
         columns.into_iter().try_for_each(|at| {
-            self.set(at, from.value(at))?;
+            match self.schema.slots().get(at) {
+                Some(slot @ Slot { kind: Kind::I64 | Kind::F64, is_unconstrained: true, .. })
+                    if let Some(bytes) = cells.bytes::<8>(*slot) =>
+                {
+                    self.store(slot, bytes)
+                }
+                _ => self.set(at, from.value(at))?,
+            }
             if has_marks && (from.is_stale(at) || (!self.schema.columns()[at].is_score && from.lacks(at))) {
                 self.mark([at]);
             }

@@ -8,7 +8,12 @@ use serde::{
 };
 use serde_json::{Deserializer, Value};
 
-use super::{Builder, Kind, Schema, json, json_text::WideIntegers, shallow::Depth, with_bare_words};
+use super::{
+    Builder, Kind, Scalar, Schema, json,
+    json_text::{MIN_WIDE, WideIntegers},
+    shallow::Depth,
+    with_bare_words,
+};
 use crate::types::{Error, Result, TimeUnit};
 
 /// Packs the text of a JSON object. A column that is left out is null. Bare `NaN` and `Infinity` are read as by
@@ -110,6 +115,7 @@ impl RowReader<'_> {
         is_next.then_some(self.next).or_else(|| schema.column(name))
     }
 
+    #[inline(always)]
     fn set(&mut self, name: &str, column: Option<usize>, value: Value) -> Result<()> {
         let Some(column) = column else {
             let schema = self.builder.schema();
@@ -118,6 +124,19 @@ impl RowReader<'_> {
         self.next = column + 1;
         if let Some(named) = &mut self.named {
             named.push(column);
+        }
+        let is_set = match &value {
+            Value::Bool(flag) => self.builder.try_set(column, Scalar::Bool(*flag)),
+            Value::Number(number) if let Some(integer) = number.as_i64() => {
+                self.builder.try_set(column, Scalar::I64(integer))
+            }
+            Value::Number(number) if let Some(float) = number.as_f64() => {
+                float.abs() < MIN_WIDE && self.builder.try_set(column, Scalar::F64(float))
+            }
+            _ => false,
+        };
+        if is_set {
+            return Ok(());
         }
         self.wide.check(name, &value)?;
         json::set(&mut self.builder, column, &value)

@@ -12,7 +12,7 @@ use crate::types::{Result, shown_name};
 const BARE_WORDS: [(&[u8], &[u8]); 3] =
     [(b"NaN", b"null"), (b"Infinity", b"\"Infinity\""), (b"-Infinity", b"\"-Infinity\"")];
 /// 2^63. An integer of a lesser magnitude is parsed as an integer.
-const MIN_WIDE: f64 = 9_223_372_036_854_775_808.0;
+pub(super) const MIN_WIDE: f64 = 9_223_372_036_854_775_808.0;
 
 /// Parses JSON as Python writes it, too: a bare `NaN` is null, and a bare `Infinity` is that string.
 pub fn parse_json<T: DeserializeOwned>(text: &[u8]) -> serde_json::Result<T> {

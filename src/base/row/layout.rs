@@ -140,16 +140,21 @@ pub(super) fn slot_bit(bitmap: &[u8], slot: Slot) -> Option<bool> {
     bitmap.get(slot.rank() / 8).map(|byte| byte & 1 << (slot.rank() % 8) != 0)
 }
 
+/// The first bit of this value from `from` on; the end of the bitmap if there is none.
+#[inline]
+pub(super) fn next_bit(bitmap: &[u8], mut from: usize, value: bool) -> usize {
+    while let Some(&byte) = bitmap.get(from / 8) {
+        match (if value { byte } else { !byte }) >> (from % 8) {
+            0 => from = (from | 7) + 1,
+            bits => return from + bits.trailing_zeros() as usize,
+        }
+    }
+    from
+}
+
 /// The slots whose bits are set.
 #[inline]
 pub(super) fn set_bits(bitmap: &[u8]) -> impl Iterator<Item = usize> + '_ {
-    let (mut bytes, mut first, mut bits) = (bitmap.iter().enumerate(), 0, 0u8);
-    std::iter::from_fn(move || {
-        while bits == 0 {
-            (first, bits) = bytes.next().map(|(at, byte)| (8 * at, *byte))?;
-        }
-        let rank = first + bits.trailing_zeros() as usize;
-        bits &= bits - 1;
-        Some(rank)
-    })
+    let next = |from| Some(next_bit(bitmap, from, true)).filter(|rank| *rank < 8 * bitmap.len());
+    std::iter::successors(next(0), move |rank| next(rank + 1))
 }

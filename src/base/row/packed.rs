@@ -2,11 +2,11 @@
 
 #![deny(clippy::indexing_slicing)]
 
-use std::fmt;
+use std::{fmt, ops::Range};
 
 use super::{
     CREATED, Cells, Kind, MAX_ROW_BYTES, Scalar, Schema, VectorRef,
-    layout::{HEADER_BYTES, Layout, Slot, Span, set_bits, slot_bit},
+    layout::{HEADER_BYTES, Layout, Slot, Span, next_bit, set_bits, slot_bit},
 };
 use crate::types::{Error, Result, SchemaId};
 
@@ -110,19 +110,13 @@ impl<'a> RowRef<'a> {
     /// Column `i` as numpy's `astype(float64)` casts it; see [`Scalar::as_f64`]. `None` if it is null or no number.
     #[inline]
     pub fn f64(&self, i: usize) -> Option<f64> {
-        match self.float(i) {
-            Some(number) => Some(number),
-            None => self.read(i)?.as_f64(),
-        }
+        self.value(i).as_f64()
     }
 
     /// Column `i` as numpy's `astype(float32)` casts it; see [`Scalar::as_f32`]. `None` if it is null or no number.
     #[inline]
     pub fn f32(&self, i: usize) -> Option<f32> {
-        match self.float(i) {
-            Some(number) => Some(number as f32),
-            None => self.read(i)?.as_f32(),
-        }
+        self.value(i).as_f32()
     }
 
     /// Column `i` if it is an `f32` or an `f64`, and not null. This is the fast path for the most common types of features.
@@ -141,7 +135,7 @@ impl<'a> RowRef<'a> {
     /// Column `i` as numpy's `astype(int64)` casts it; see [`Scalar::as_i64`]. `None` if it is null or no number.
     #[inline]
     pub fn i64(&self, i: usize) -> Option<i64> {
-        self.read(i)?.as_i64()
+        self.value(i).as_i64()
     }
 
     /// The values of all columns in order.
@@ -152,10 +146,10 @@ impl<'a> RowRef<'a> {
 
     /// The values of all columns but [internal](super::Column::is_internal) ones, in order, with their names.
     pub fn named_values(&self) -> impl Iterator<Item = (&'a str, Scalar<'a>)> + use<'a> {
-        let columns = self.schema.columns().iter().zip(self.values());
+        let (row, columns) = (*self, self.schema.columns().iter().enumerate());
         columns
-            .filter(|(column, _)| !column.is_internal())
-            .map(|(column, value)| (column.name.as_str(), value))
+            .filter(|(_, column)| !column.is_internal())
+            .map(move |(at, column)| (column.name.as_str(), row.value(at)))
     }
 
     /// The rolling features, the context with its status, and the computed columns, with their names.
@@ -166,14 +160,18 @@ impl<'a> RowRef<'a> {
             .map(|(column, value)| (column.name.as_str(), value))
     }
 
-    #[inline]
+    #[inline(always)]
     fn read(&self, i: usize) -> Option<Scalar<'a>> {
-        let slot = self.schema.slot(i)?;
-        if slot.kind.is_primitive() { self.cells().read(slot, slot.kind) } else { self.read_slice(slot) }
+        let slot = *self.schema.slots().get(i)?;
+        if slot.kind.is_primitive() {
+            self.cells().read(slot, slot.kind)
+        } else {
+            self.read_slice(self.schema.slots().get(i)?)
+        }
     }
 
     /// Reads a text, bytes or a vector.
-    fn read_slice(&self, slot: Slot) -> Option<Scalar<'a>> {
+    fn read_slice(&self, &slot: &Slot) -> Option<Scalar<'a>> {
         let bytes = self.bytes_of(slot).filter(|_| !self.is_null_at(slot))?;
         Some(match slot.kind {
             Kind::Str => Scalar::Str(std::str::from_utf8(bytes).ok()?),
@@ -280,27 +278,38 @@ impl<'a> RowRef<'a> {
         self.check_values()
     }
 
-    /// Checks that the bytes of each null are zero.
+    /// Checks that the bytes of each null are zero. A client's row ends with many nulls, so adjacent ones are checked together.
     fn check_nulls(&self) -> Result<()> {
-        let Cells { nulls, fixed } = self.cells();
-        let has_bytes = |slot: &&Slot| match (slot.kind, slot.span()) {
-            (Kind::I64 | Kind::F64 | Kind::Timestamp, _) => {
-                fixed.get(slot.at()..slot.at() + 8) != Some(&[0; 8])
+        let nulls = self.nulls();
+        let mut start = next_bit(nulls, 0, true);
+        while start < self.layout.slots {
+            let end = next_bit(nulls, start, false);
+            if self.are_empty(start..end) != Some(true) {
+                let rank = (start..end).find(|rank| self.are_empty(*rank..rank + 1) != Some(true));
+                return Err(self.wrong(rank.unwrap_or(start), "is null and has bytes"));
             }
-            (_, Span::Fixed { at, len }) => {
-                fixed.get(at..at + len).is_some_and(|bytes| bytes.iter().any(|byte| *byte != 0))
-            }
-            (_, Span::Variable { .. }) => self.bytes_of(**slot).is_some_and(|bytes| !bytes.is_empty()),
-        };
-        let wrong = set_bits(nulls).filter_map(|rank| self.schema.ranked().get(rank)).find(has_bytes);
-        wrong.map_or(Ok(()), |slot| Err(self.wrong(*slot, "is null and has bytes")))
+            start = next_bit(nulls, end, true);
+        }
+        Ok(())
+    }
+
+    /// Whether the slots of these ranks have only zeros in the fixed section, and nothing in the variable one.
+    #[inline]
+    fn are_empty(&self, ranks: Range<usize>) -> Option<bool> {
+        let ([start, first], [end, last]) =
+            (self.schema.start_of(ranks.start)?, self.schema.start_of(ranks.end)?);
+        let offset = |index: usize| index.checked_sub(1).map_or(Some(0), |before| self.end_of(before));
+        Some(
+            self.cells().fixed.get(start..end)?.iter().fold(0, |bits, byte| bits | byte) == 0
+                && (first == last || offset(first) == offset(last)),
+        )
     }
 
     /// Checks that bools are 0 or 1, and texts UTF-8.
     fn check_values(&self) -> Result<()> {
         let fixed = self.cells().fixed;
         if let Some(slot) = self.schema.bools().iter().find(|slot| fixed.get(slot.at()) > Some(&1)) {
-            return Err(self.wrong(*slot, "is a bool and neither 0 nor 1"));
+            return Err(self.wrong(slot.rank(), "is a bool and neither 0 nor 1"));
         }
         if self.bytes.get(self.layout.variable_at..).is_some_and(<[u8]>::is_ascii) {
             return Ok(());
@@ -309,13 +318,13 @@ impl<'a> RowRef<'a> {
             .schema
             .texts()
             .iter()
-            .find(|slot| !self.is_null_at(**slot) && self.read_slice(**slot).is_none());
-        wrong.map_or(Ok(()), |slot| Err(self.wrong(*slot, "is a str and not UTF-8")))
+            .find(|slot| !self.is_null_at(**slot) && self.read_slice(slot).is_none());
+        wrong.map_or(Ok(()), |slot| Err(self.wrong(slot.rank(), "is a str and not UTF-8")))
     }
 
     #[cold]
-    fn wrong(&self, slot: Slot, how: &str) -> Error {
-        let column = self.schema.at_slot(slot.rank()).and_then(|at| self.schema.columns().get(at));
+    fn wrong(&self, rank: usize, how: &str) -> Error {
+        let column = self.schema.at_slot(rank).and_then(|at| self.schema.columns().get(at));
         let name = column.map_or("", |column| column.name.as_str());
         malformed(&format!("the column `{name}` {how}"))
     }

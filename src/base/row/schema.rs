@@ -34,8 +34,8 @@ pub struct Schema {
     ranged: Vec<u16>,
     /// Rolling features, context and computed columns, without hidden ones.
     derived: SlotSet,
-    /// The slots by rank.
-    ranked: Vec<Slot>,
+    /// For each rank and for the end, the length of the fixed section before it, and the number of variable elements.
+    starts: Vec<[u32; 2]>,
     /// The slots of the columns whose bytes need validation.
     bools: Vec<Slot>,
     texts: Vec<Slot>,
@@ -202,9 +202,16 @@ impl Schema {
         &self.derived
     }
 
-    /// The slots by rank.
-    pub(super) fn ranked(&self) -> &[Slot] {
-        &self.ranked
+    /// The slot of each column.
+    #[inline]
+    pub(super) fn slots(&self) -> &[Slot] {
+        &self.slots
+    }
+
+    /// The length of the fixed section before a rank, and the number of variable elements.
+    #[inline]
+    pub(super) fn start_of(&self, rank: usize) -> Option<[usize; 2]> {
+        Some(self.starts.get(rank)?.map(|start| start as usize))
     }
 
     /// The slots of bools.
@@ -259,7 +266,7 @@ impl Schema {
         let affinity = columns.iter().position(|column| column.is_affinity);
         let ranged = listed(&columns, |column| column.min.is_some() || column.max.is_some());
         let derived = set(|column| column.is_derived && !column.is_hidden());
-        let ranked = by_slot.iter().map(|at| slots[usize::from(*at)]).collect();
+        let starts = starts(by_slot.iter().map(|at| columns[usize::from(*at)].kind));
         let [bools, texts] = [Kind::Bool, Kind::Str]
             .map(|kind| slots.iter().copied().filter(|slot| slot.kind == kind).collect());
         let schema = Schema {
@@ -274,7 +281,7 @@ impl Schema {
             affinity,
             ranged,
             derived,
-            ranked,
+            starts,
             bools,
             texts,
         };
@@ -359,6 +366,19 @@ fn lay_out(columns: &[Column], keys_only: Option<SchemaId>) -> (Vec<Slot>, Vec<u
         }
     }
     (by_column.into_iter().map(|(_, slot)| slot).collect(), order, layouts)
+}
+
+/// See [`Schema::start_of`]. The kinds are in slot order.
+fn starts(kinds: impl Iterator<Item = Kind>) -> Vec<[u32; 2]> {
+    let (mut starts, [mut fixed, mut variables]) = (vec![[0, 0]], [0, 0]);
+    for kind in kinds {
+        match kind.fixed_bytes() {
+            Some(len) => fixed += len as u32,
+            None => variables += 1,
+        }
+        starts.push([fixed, variables]);
+    }
+    starts
 }
 
 fn listed(columns: &[Column], member: fn(&Column) -> bool) -> Vec<u16> {
