@@ -19,6 +19,9 @@ use embergrid_base::{
     types::{Error, Key, KeyRef, Result},
 };
 
+/// Fewer rows run one by one: the scalar machine takes less time for each instruction.
+const MIN_VECTOR_ROWS: usize = 3;
+
 impl Compiled {
     /// Appends the features of rows to a batch. Returns the errors of those that are left out, by their index in `rows`.
     ///
@@ -54,7 +57,7 @@ impl Compiled {
             bytes += row.bytes().len();
             bytes <= MAX_ROW_BYTES
         });
-        &rows[..fitting.count().max(1)]
+        &rows[..Some(fitting.count()).filter(|count| *count >= MIN_VECTOR_ROWS).unwrap_or(1)]
     }
 
     fn gather_chunk(
@@ -75,14 +78,9 @@ impl Compiled {
             rows.iter().zip(&steps).map(|((row, key), steps)| BatchRow::new(*row, *key, steps)),
         );
         for (plan, matrix) in self.inputs.iter().zip(&mut out.inputs) {
-            let mut input = Input { binding: self, plan, rows: &rows, refusals };
-            match matrix {
-                Matrix::F32 { data, .. } => input.fill(data),
-                Matrix::F64 { data, .. } => input.fill(data),
-                Matrix::I64 { data, .. } => input.fill(data),
-                Matrix::I32 { data, .. } => input.fill(data),
-                Matrix::Bool { data, .. } => input.fill(data),
-                Matrix::Str { data, .. } => input.fill(data),
+            match rows.len() {
+                1 => Input::<1> { binding: self, plan, rows: &rows, refusals }.append_to(matrix),
+                _ => Input::<MAX_LANES> { binding: self, plan, rows: &rows, refusals }.append_to(matrix),
             }
         }
         out.rows += rows.len();
@@ -110,29 +108,38 @@ impl Refusals<'_> {
 }
 
 /// Extracts one input from a chunk of rows. Its methods get the matrix from their feature's first element on.
-struct Input<'a, 'r> {
+struct Input<'a, 'r, const LANES: usize> {
     binding: &'a Compiled,
     plan: &'a InputPlan,
     rows: &'a [BatchRow<'a>],
     refusals: &'a mut Refusals<'r>,
 }
 
-impl Input<'_, '_> {
+impl<const LANES: usize> Input<'_, '_, LANES> {
+    fn append_to(mut self, matrix: &mut Matrix) {
+        match matrix {
+            Matrix::F32 { data, .. } => self.fill(data),
+            Matrix::F64 { data, .. } => self.fill(data),
+            Matrix::I64 { data, .. } => self.fill(data),
+            Matrix::I32 { data, .. } => self.fill(data),
+            Matrix::Bool { data, .. } => self.fill(data),
+            Matrix::Str { data, .. } => self.fill(data),
+        }
+    }
+
+    #[inline(never)]
     fn fill<E: Element>(&mut self, data: &mut Vec<E>) {
         let (mut at, mut machine, mut entry) = (data.len(), None, 0);
-        data.resize(at + self.rows.len() * self.plan.width, E::default());
+        data.resize(at + self.rows.len() * self.plan.width, E::NAN.unwrap_or_default());
         let schema = self.rows[0].row.schema();
         for feature in &self.plan.features {
             let out = &mut data[at..];
             match if let Source::Category { of, .. } = &feature.source { of } else { &feature.source } {
                 Source::Column(column) => match (&feature.source, schema.slot(*column)) {
                     (Source::Column(_), Some(slot)) if slot.kind().is_primitive() => {
-                        self.column(feature, slot, out)
+                        self.column(feature, *column, slot, out)
                     }
-                    _ => {
-                        let rows = self.rows;
-                        self.values(feature, out, |lane| rows[lane].row.value(*column))
-                    }
+                    _ => self.cells(feature, *column, out),
                 },
                 Source::Expression(expression) => {
                     let machine = machine.get_or_insert_with(|| Machine::new(&self.plan.program, self.rows));
@@ -147,28 +154,42 @@ impl Input<'_, '_> {
     }
 
     #[inline]
-    fn column<E: Element>(&mut self, feature: &FeaturePlan, slot: Slot, out: &mut [E]) {
-        let (width, rows) =
-            (self.plan.width, self.rows.iter().enumerate().map(|(lane, row)| (row.cells, lane)));
-        slot.scan(
-            rows,
-            #[inline(always)]
-            |lane, value| out[lane * width] = self.element(feature, lane, value),
-        );
+    fn column<E: Element>(&mut self, feature: &FeaturePlan, column: usize, slot: Slot, out: &mut [E]) {
+        let rows = self.rows;
+        let unusual = match LANES {
+            1 => copy_column(slot, &rows[..1], out, 1),
+            _ => copy_long_column(slot, rows, out, self.plan.width),
+        };
+        for lane in unusual {
+            out[lane * self.plan.width] =
+                self.null_or_nan(feature, lane, E::cast(rows[lane].row.value(column)));
+        }
+    }
+
+    /// Reads a column with any values.
+    #[inline(never)]
+    fn cells<E: Element>(&mut self, feature: &FeaturePlan, column: usize, out: &mut [E]) {
+        let rows = self.rows;
+        self.values(feature, out, |lane| rows[lane].row.value(column));
     }
 
     #[inline(never)]
     fn expression<E: Element>(
         &mut self,
         feature: &FeaturePlan,
-        (machine, entry, expression): (&mut Machine<'_, MAX_LANES>, usize, &Expr),
+        (machine, entry, expression): (&mut Machine<'_, LANES>, usize, &Expr),
         out: &mut [E],
     ) {
         let output = machine.run(entry, self.refusals.alive);
         for (lane, error) in machine.errors(expression) {
             self.refusals.add(lane, error.within(format_args!("the feature `{}`", feature.name)));
         }
-        self.values(feature, out, |lane| machine.scalar(output, lane));
+        self.values(
+            feature,
+            out,
+            #[inline(always)]
+            |lane| machine.scalar(output, lane),
+        );
     }
 
     #[inline(always)]
@@ -183,7 +204,11 @@ impl Input<'_, '_> {
             Source::Category { codes, .. } => alive.for_each(|lane| {
                 out[lane * width] = self.or_refuse(lane, self.category(feature, codes, value(lane)))
             }),
-            _ => alive.for_each(|lane| out[lane * width] = self.element(feature, lane, value(lane))),
+            _ => {
+                for lane in alive {
+                    out[lane * width] = self.element(feature, lane, value(lane))
+                }
+            }
         }
     }
 
@@ -274,4 +299,25 @@ impl Input<'_, '_> {
             self.binding.name
         ))
     }
+}
+
+/// Casts a primitive column into every `width`-th element. Returns the lanes that it leaves out, whose values are null or NaN.
+#[inline(always)]
+fn copy_column<E: Element>(slot: Slot, rows: &[BatchRow<'_>], out: &mut [E], width: usize) -> Lanes {
+    let mut unusual = Lanes::default();
+    slot.scan(
+        rows.iter().enumerate().map(|(lane, row)| (row.cells, lane)),
+        #[inline(always)]
+        |lane, value| match E::cast(value) {
+            Some(element) if !is_nan(value) => out[lane * width] = element,
+            _ => unusual.insert(lane),
+        },
+    );
+    unusual
+}
+
+/// Not inlined, so that the loop keeps its variables in registers.
+#[inline(never)]
+fn copy_long_column<E: Element>(slot: Slot, rows: &[BatchRow<'_>], out: &mut [E], width: usize) -> Lanes {
+    copy_column(slot, rows, out, width)
 }

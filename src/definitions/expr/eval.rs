@@ -335,11 +335,18 @@ fn order(
         (Value::Timestamp(left), Value::Int(right)) => Some(left.0.cmp(right)),
         (Value::Int(left), Value::Timestamp(right)) => Some(left.cmp(&right.0)),
         _ => match (left.as_bytes(), right.as_bytes()) {
-            (Some(left), Some(right)) => {
-                source.scan(left.len().min(right.len()))?;
-                Some(left.cmp(right))
-            }
+            (Some(left), Some(right)) => Some(order_of_bytes(left, right, source)?),
             _ => None,
         },
     })
+}
+
+/// The order of two texts or byte strings.
+#[inline]
+pub(super) fn order_of_bytes(
+    left: &[u8],
+    right: &[u8],
+    source: &Source<'_>,
+) -> std::result::Result<Ordering, Fault> {
+    source.scan(left.len().min(right.len())).map(|()| left.cmp(right))
 }

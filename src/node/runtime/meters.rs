@@ -1,6 +1,9 @@
 //! Metrics of scores and decisions, by binding and model.
 
-use std::{collections::HashMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::Arc,
+};
 
 use parking_lot::RwLock;
 
@@ -18,7 +21,7 @@ pub(super) struct Meters {
     metrics: Arc<Metrics>,
     known: RwLock<HashMap<(BindingId, LoadKey), Arc<Meter>>>,
     /// Decision counters by binding, for its most recently used revision.
-    decisions: RwLock<HashMap<BindingId, DecisionCounters>>,
+    decisions: RwLock<BTreeMap<BindingId, DecisionCounters>>,
 }
 
 #[derive(Debug)]

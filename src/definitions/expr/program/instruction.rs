@@ -98,6 +98,12 @@ pub(super) enum Operation {
     /// Arithmetic that rounds to this type, or checks the range of times.
     Arithmetic(Operator, [Register; 2], Type),
     Compare(Comparison, [Register; 2]),
+    /// A comparison of columns and constants that are texts or bytes. It reads them where they are.
+    CompareLeaves {
+        op: Comparison,
+        leaves: Box<[Node; 2]>,
+        is_strict: bool,
+    },
     /// `IN` of sorted integers.
     InIntegers(Register, Box<[i64]>),
     /// `IN` of any constants.
@@ -127,6 +133,15 @@ impl Test {
     /// Passes for a bool of this value.
     pub(super) fn is(of: Register, truth: bool) -> Self {
         Test { of, limit: truth.into(), orders: Orders::of(Comparison::Equal, true) }
+    }
+
+    /// Whether a value passes that is not null.
+    #[inline(always)]
+    pub(super) fn passes(&self, bits: u64) -> bool {
+        match self.of.class {
+            Class::Float => self.orders.has(f64::from_bits(bits), f64::from_bits(self.limit)),
+            _ => self.orders.has(bits.cast_signed(), self.limit.cast_signed()),
+        }
     }
 
     /// The test that passes where this one has the result `passes`.
@@ -162,6 +177,11 @@ impl Orders {
     #[inline(always)]
     pub(super) fn has<T: PartialOrd>(self, left: T, right: T) -> bool {
         self.0 >> Orders::bit(left, right) & 1 == 1
+    }
+
+    /// Whether all three orders have the same result.
+    pub(super) fn ignores_order(self) -> bool {
+        matches!(self.0 & 0b1110, 0 | 0b1110)
     }
 
     pub(super) fn has_unordered(self) -> bool {

@@ -17,6 +17,10 @@ impl Lanes {
         self.0 >> lane & 1 == 1
     }
 
+    pub(crate) fn insert(&mut self, lane: usize) {
+        self.0 |= 1 << lane;
+    }
+
     pub(crate) fn remove(&mut self, lane: usize) {
         self.0 &= !(1 << lane);
     }

@@ -49,12 +49,12 @@ impl Vector<'_> {
 
     /// The lanes that pass a test of this register.
     #[inline(always)]
-    pub(super) fn passing(self, Test { of, limit, orders }: Test) -> u64 {
-        let values = match of.class {
-            Class::Float => self.select(|bits| orders.has(f64::from_bits(bits), f64::from_bits(limit))),
-            _ => self.select(|bits| orders.has(bits.cast_signed(), limit.cast_signed())),
+    pub(super) fn passing(self, test: Test) -> u64 {
+        let values = match test.of.class != Class::Float && test.orders.ignores_order() {
+            true => u64::from(test.passes(0)).wrapping_neg(),
+            false => self.select(|bits| test.passes(bits)),
         };
-        if orders.has_unordered() { values | !self.present.get() } else { values & self.present.get() }
+        if test.orders.has_unordered() { values | !self.present.get() } else { values & self.present.get() }
     }
 
     /// Overwrites all lanes with a function that cannot fail, and is null if an operand is.
@@ -120,6 +120,11 @@ impl<'a, const LANES: usize> Registers<'a, LANES> {
         let start = usize::from(register.index) * (MASKS + self.rows());
         let (masks, bits) = self.words[start..start + MASKS + self.rows()].split_at(MASKS);
         Vector { present: &masks[0], missing: &masks[1], bits }
+    }
+
+    /// The words of each register, if `LANES` is 1.
+    pub(super) fn of_one_lane(&self) -> &[[Cell<u64>; MASKS + 1]] {
+        self.words.as_chunks().0
     }
 
     fn text_index(&self, register: Register, lane: usize) -> usize {

@@ -51,6 +51,14 @@ impl Assembler {
             Node::Is { of, value, negated } => self.tested(to, of, |of| Test::is(of, *value).gives(!negated)),
             Node::IsMissing(of) => self.missing(to, of),
             Node::Try(of) => self.attempt(to, of),
+            Node::Compare { op, left, right } if self.is_text_leaf(left) && self.is_text_leaf(right) => {
+                let leaves = Box::new([(**left).clone(), (**right).clone()]);
+                self.assign(
+                    to,
+                    Class::Bool,
+                    Operation::CompareLeaves { op: *op, leaves, is_strict: self.is_strict },
+                )
+            }
             Node::Compare { op, left, right } => {
                 let operands = [self.value(left), self.value(right)];
                 self.compare(to, *op, operands)
@@ -81,6 +89,11 @@ impl Assembler {
             }
             Node::Call { function, of, result } => self.call(to, function, of, Class::of(result.kind())),
         }
+    }
+
+    fn is_text_leaf(&self, node: &Node) -> bool {
+        matches!(node, Node::Column(_) | Node::Constant(Value::Str(_) | Value::Bytes(_)))
+            && self.column(node).is_none()
     }
 
     fn leaf(&mut self, to: Register, class: Class, node: &Node) -> Register {

@@ -54,13 +54,17 @@ impl<'a, const LANES: usize> Machine<'a, LANES> {
         }
     }
 
-    /// Runs an entry of the program for some lanes, at least one. An entry runs only once for each lane.
+    /// Runs an entry of the program for some lanes. With `LANES` of 1, the lane runs in any case.
     pub(crate) fn run(&mut self, entry: usize, lanes: Lanes) -> Output {
         let (addresses, result) = &self.program.entries[entry];
         let code = &self.program.code[..addresses.end];
         (self.next, self.active) = (addresses.start, lanes);
         self.faults.clear();
-        while let Some((instruction, handler)) = code.get(self.next) {
+        loop {
+            if LANES == 1 && self.program.is_strict && !self.is_foreign && self.deferred.is_empty() {
+                self.next = self.follow_jumps(code);
+            }
+            let Some((instruction, handler)) = code.get(self.next) else { break };
             self.next += 1;
             if self.active().0 != 0 {
                 self.execute(instruction, *handler);
@@ -99,6 +103,28 @@ impl<'a, const LANES: usize> Machine<'a, LANES> {
     #[inline(always)]
     fn active(&self) -> Lanes {
         if LANES == 1 { Lanes(1) } else { self.active }
+    }
+
+    /// The fast path of a single lane through the terms of rules. Returns the address of the first instruction that assigns or fails.
+    #[inline(never)]
+    fn follow_jumps(&self, code: &[(Instruction, HandlerId)]) -> usize {
+        let (mut next, steps, labels, registers) =
+            (self.next, self.rows[0].steps, &self.program.labels[..], self.registers.of_one_lane());
+        loop {
+            next = match code.get(next) {
+                Some((Instruction::RequireAndJumpIf(test, target), _)) => {
+                    let [present, missing, bits] = &registers[usize::from(test.of.index)];
+                    if present.get() & !missing.get() & 1 == 0 {
+                        return next;
+                    }
+                    if test.passes(bits.get()) { labels[target.0 as usize] as usize } else { next + 1 }
+                }
+                // A budget that does not suffice is empty afterwards, so the instruction fails again.
+                Some((Instruction::Begin(needed), _)) if steps.spend(*needed) => next + 1,
+                Some((Instruction::Rethrow(_), _)) => next + 1,
+                _ => return next,
+            };
+        }
     }
 
     #[inline(always)]

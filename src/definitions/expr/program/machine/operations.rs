@@ -7,8 +7,8 @@ use super::Machine;
 use crate::expr::{
     Source, Value,
     arithmetic::{arithmetic, floats, integers},
-    eval::{Fault, append, compared, contained, eval},
-    node::{Comparison, Operator},
+    eval::{Fault, append, compared, contained, eval, order_of_bytes},
+    node::{Comparison, Node, Operator},
     program::{
         Lanes,
         instruction::{Class, HandlerId, Operation, Orders, Register},
@@ -17,8 +17,7 @@ use crate::expr::{
 };
 
 impl<'a, const LANES: usize> Machine<'a, LANES> {
-    /// Not inlined, which keeps the loop of a list of rules short.
-    #[inline(never)]
+    #[inline(always)]
     pub(super) fn assign(&mut self, to: Register, operation: &'a Operation, handler: HandlerId) {
         let (active, get) = (self.active(), |register| self.registers.get(register));
         let result = get(to);
@@ -54,6 +53,9 @@ impl<'a, const LANES: usize> Machine<'a, LANES> {
                 }
             }
             Operation::Compare(op, operands) => self.compare(to, op, operands, handler),
+            Operation::CompareLeaves { op, ref leaves, is_strict } => {
+                self.compare_leaves(to, op, leaves, is_strict, handler)
+            }
             Operation::InIntegers(of, ref list) => {
                 result.combine([get(of); 2], |bits, _| list.binary_search(&bits.cast_signed()).is_ok().into())
             }
@@ -101,6 +103,7 @@ impl<'a, const LANES: usize> Machine<'a, LANES> {
         }
     }
 
+    #[inline(never)]
     fn integers(&mut self, to: Register, op: Operator, [left, right]: [Register; 2], handler: HandlerId) {
         let ([result, left, right], mut faults) =
             ([to, left, right].map(|of| self.registers.get(of)), Vec::new());
@@ -114,6 +117,7 @@ impl<'a, const LANES: usize> Machine<'a, LANES> {
         faults.into_iter().for_each(|(lane, fault)| self.raise(lane, fault, handler));
     }
 
+    #[inline(never)]
     fn floats(&self, to: Register, op: Operator, operands: [Register; 2]) {
         let (result, operands) = (self.registers.get(to), operands.map(|of| self.registers.get(of)));
         let apply = |op, left, right| floats(op, f64::from_bits(left), f64::from_bits(right)).to_bits();
@@ -133,6 +137,41 @@ impl<'a, const LANES: usize> Machine<'a, LANES> {
         }
     }
 
+    #[inline(never)]
+    fn compare_leaves(
+        &mut self,
+        to: Register,
+        op: Comparison,
+        [left, right]: &'a [Node; 2],
+        is_strict: bool,
+        handler: HandlerId,
+    ) {
+        let (mut present, mut truths) = (0, 0);
+        for lane in self.active() {
+            let row = &self.rows[lane];
+            let lacks = |leaf: &Node| matches!(leaf, Node::Column(at) if row.row.lacks(*at));
+            let bytes = |leaf: &'a Node| match leaf {
+                Node::Column(at) => row.row.variable_bytes(*at),
+                Node::Constant(value) => value.as_bytes(),
+                _ => None,
+            };
+            if is_strict && (lacks(left) || lacks(right)) {
+                self.raise(lane, Fault::Missing, handler);
+            } else if let Some((left, right)) = bytes(left).zip(bytes(right)) {
+                match order_of_bytes(left, right, &row.source()) {
+                    Ok(order) => {
+                        (present, truths) = (present | 1 << lane, truths | u64::from(op.holds(order)) << lane)
+                    }
+                    Err(fault) => self.raise(lane, fault, handler),
+                }
+            }
+        }
+        let result = self.registers.get(to);
+        result.present.set(present);
+        result.bits.iter().enumerate().for_each(|(lane, cell)| cell.set(truths >> lane & 1));
+    }
+
+    #[inline(never)]
     fn compare(&mut self, to: Register, op: Comparison, operands: [Register; 2], handler: HandlerId) {
         let (result, vectors) = (self.registers.get(to), operands.map(|of| self.registers.get(of)));
         let orders = Orders::of(op, true);
