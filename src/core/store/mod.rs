@@ -14,6 +14,7 @@ mod lease;
 mod lineage;
 mod packed;
 mod prefetch;
+mod queue;
 mod reader;
 mod record;
 mod record_ref;

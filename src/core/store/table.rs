@@ -14,8 +14,8 @@ use hashbrown::raw::RawTable;
 use smallvec::SmallVec;
 use xxhash_rust::xxh3::{Xxh3DefaultBuilder, xxh3_64_with_seed};
 
-use super::{AffinityIndex, PREFETCH_BATCH, Record, RecordRef, ages::Ages, uses::Uses};
-use embergrid_base::types::{MapId, affinity_of};
+use super::{AffinityIndex, PREFETCH_BATCH, Record, RecordRef, ages::Ages, queue::Queue, uses::Uses};
+use embergrid_base::types::{MapId, RowVersion, affinity_of};
 
 /// The shards of a table. Few, because there is a table for every map and partition.
 pub(crate) const SHARDS: usize = 4;
@@ -76,6 +76,8 @@ pub(super) struct Table {
     ages: OnceLock<Box<Ages>>,
     /// Made for the first row: even empty shards take memory, and most maps have rows in few partitions or none.
     records: OnceLock<Records>,
+    /// An outbox has its records here instead.
+    queue: Option<Box<RwLock<Queue>>>,
 }
 
 /// It is given hashes and computes none, so that its own hasher takes no memory.
@@ -93,6 +95,7 @@ impl Table {
             uses: OnceLock::new(),
             ages: OnceLock::new(),
             records: OnceLock::new(),
+            queue: map.is_outbox().then(Box::default),
         }
     }
 
@@ -139,7 +142,10 @@ impl Table {
     }
 
     pub(super) fn find(&self, hash: KeyHash, key: &[u8]) -> Option<Record> {
-        find(&shard(self.records.get()?, hash).read(), hash, key)
+        match self.records.get() {
+            Some(records) => find(&shard(records, hash).read(), hash, key),
+            None => self.queue.as_ref()?.read().find(key),
+        }
     }
 
     /// Finds a row for a client, which counts as a use of it.
@@ -196,6 +202,10 @@ impl Table {
     /// Stores a row. `visit_old` sees the one that it replaces, under the shard's lock.
     #[inline]
     pub(super) fn insert(&self, hash: KeyHash, row: RecordRef<'_>, visit_old: impl FnOnce(&Record)) {
+        if let Some(queue) = &self.queue {
+            let old = queue.write().insert(row.to_record()).inspect(visit_old);
+            return self.note(self.share(row), old.map(|old| self.share((&old).into())).unwrap_or_default());
+        }
         let handle = (self.index.is_some() || self.ages().is_some()).then(|| row.to_record());
         if let Some(record) = &handle {
             self.update_age_and_index(hash, record);
@@ -269,9 +279,12 @@ impl Table {
     }
 
     pub(super) fn remove(&self, hash: KeyHash, key: &[u8]) -> Option<Record> {
-        let mut shard = shard(self.records.get()?, hash).write();
-        let (record, _) = shard.remove_entry(hash.0, |(stored, _)| stored.key() == key)?;
-        drop(shard);
+        let record = match self.records.get() {
+            Some(records) => {
+                shard(records, hash).write().remove_entry(hash.0, |(stored, _)| stored.key() == key)?.0
+            }
+            None => self.queue.as_ref()?.write().remove(key)?,
+        };
         if let Some(index) = &self.index {
             index.remove(&record);
         }
@@ -279,6 +292,13 @@ impl Table {
         self.touch(hash);
         self.note(Share::default(), self.share((&record).into()));
         Some(record)
+    }
+
+    /// Removes the records of an outbox up to a version.
+    pub(super) fn trim(&self, upto: RowVersion) {
+        if let Some(queue) = &self.queue {
+            queue.write().trim(upto, |record| self.note(Share::default(), self.share((&record).into())));
+        }
     }
 
     /// The shard and the hash of a key; none while the table has never had a row.
@@ -290,6 +310,9 @@ impl Table {
 
     /// The handles of one shard, copied under its lock; none past the last shard.
     pub(super) fn shard(&self, index: usize) -> Option<Vec<Record>> {
+        if let (Some(queue), 0) = (&self.queue, index) {
+            return Some(queue.read().records().clone().into());
+        }
         let Some(records) = self.records.get() else { return self.has_shard(index).then(Vec::new) };
         let copy = records.shards().get(index)?.read().clone();
         Some(copy.into_iter().map(|(record, _)| record).collect())
@@ -323,7 +346,10 @@ impl Table {
 
     pub(super) fn len(&self) -> usize {
         let shards = self.records.get().map_or(&[][..], |records| records.shards());
-        shards.iter().map(|shard| shard.read().len()).sum()
+        self.queue.as_ref().map_or_else(
+            || shards.iter().map(|shard| shard.read().len()).sum(),
+            |queue| queue.read().records().len(),
+        )
     }
 
     pub(super) fn shard_of(&self, hash: KeyHash) -> usize {

@@ -8,7 +8,7 @@ use super::{
     prefetch_value,
     table::{Seed, Table},
 };
-use embergrid_base::types::{Epoch, JoinId, MapId};
+use embergrid_base::types::{Epoch, JoinId, MapId, RowVersion};
 
 /// The only handle that can change a replica's rows. The partition's core owns it.
 pub struct Writer {
@@ -194,6 +194,11 @@ impl Writer {
     /// Removes the row under `key`.
     pub fn remove(&mut self, map: MapId, hash: KeyHash, key: &[u8]) {
         self.change(map, |table| drop(table.remove(hash, key)));
+    }
+
+    /// Removes the events of an outbox up to a version.
+    pub fn trim(&mut self, outbox: MapId, upto: RowVersion) {
+        self.change(outbox, |table| table.trim(upto));
     }
 
     fn change(&mut self, map: MapId, change: impl FnOnce(&Table)) {

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use embergrid_base::types::{
-    CatalogVersion, Epoch, Generation, Key, KeyRef, MapId, Position, RowVersion, SchemaId, Seq, Timestamp,
+    CatalogVersion, Epoch, Generation, Key, KeyKind, MapId, Position, RowVersion, SchemaId, Seq, Timestamp,
 };
 use serde::{Deserialize, Serialize};
 
@@ -82,7 +82,7 @@ pub struct Delivery {
 /// An event as a record of the [outbox](MapId::outbox).
 ///
 /// ```text
-/// key     the position of the entry that wrote it: generation (4), epoch (8), seq (8); its index in that entry (4)
+/// key     bytes: the position of the entry that wrote it: generation (4), epoch (8), seq (8); its index in that entry (4)
 /// value   section (1); the length of the entity's packed key (2), and that key; the packed event
 /// ```
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -95,23 +95,20 @@ const POSITION_BYTES: usize = 20;
 impl OutboxEvent {
     /// The `index`-th event of the entry at `position`.
     pub(crate) fn new(position: Position, index: u32, event: &SectionEvent) -> Self {
-        let mut key = [0; POSITION_BYTES + size_of::<u32>()];
-        key[..POSITION_BYTES].copy_from_slice(&pack_position(position));
-        key[POSITION_BYTES..].copy_from_slice(&index.to_be_bytes());
-        let key = Key::new(KeyRef::Bytes(&key), None).expect("24 bytes are a valid key");
+        let mut key = [KeyKind::Bytes as u8; 1 + POSITION_BYTES + size_of::<u32>()];
+        key[1..=POSITION_BYTES].copy_from_slice(&pack_position(position));
+        key[1 + POSITION_BYTES..].copy_from_slice(&index.to_be_bytes());
         let entity = event.entity.packed();
         let value =
             [&[event.section], &(entity.len() as u16).to_le_bytes()[..], entity, &event.event].concat();
         let row_version = RowVersion(position.seq.0);
-        OutboxEvent(Record::new(&Parts { row_version, ..Parts::of(key.packed(), &value) }))
+        OutboxEvent(Record::new(&Parts { row_version, ..Parts::of(&key, &value) }))
     }
 
     /// Its number: the position of the entry that wrote it.
+    #[inline]
     pub fn number(&self) -> Position {
-        match KeyRef::from_packed(self.0.key()) {
-            Ok(KeyRef::Bytes(key)) => unpack_position(key).unwrap_or_default(),
-            _ => Position::default(),
-        }
+        self.0.key().get(1..).and_then(unpack_position).unwrap_or_default()
     }
 
     /// The number of the section, the packed key of the entity, and the packed event. None if the record is malformed.

@@ -3,7 +3,7 @@
 //! For each map and source partition, a record of a hidden table holds the *mark*: the number of the last event that was folded.
 //! The deliveries of one tick go into one entry, together with their marks.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use embergrid_base::{
     mutant::Mutant,
@@ -32,8 +32,8 @@ const BYTES_PER_TICK: usize = 512 << 10;
 /// The deliveries that a primary has not yet acknowledged.
 #[derive(Debug, Default)]
 pub(crate) struct Inbox {
-    /// The deliveries of this tick, by map and source.
-    arrived: BTreeMap<(MapId, PartitionId), Vec<OutboxEvent>>,
+    /// The deliveries of this tick, sorted by map and source.
+    arrived: Vec<((MapId, PartitionId), Vec<OutboxEvent>)>,
     /// The bytes of their events.
     bytes: usize,
     /// The acknowledgements that wait for the commit of an entry, oldest first.
@@ -55,8 +55,8 @@ impl Inbox {
     }
 }
 
-/// The packed events of one entry, by the id of their section and the key of their entity.
-type Folds<'a> = BTreeMap<(MapId, &'a [u8]), Vec<u8>>;
+/// The packed events of one entry, each with the id of its section and the key of its entity.
+type Folds<'a> = SmallVec<[((MapId, &'a [u8]), &'a [u8]); 4]>;
 
 impl Exchanges<'_> {
     /// Takes a delivery, unless this partition may not know its series yet, cannot log it, or cannot date it: a window state
@@ -75,35 +75,54 @@ impl Exchanges<'_> {
         }
         inbox.bytes += delivery.events.iter().map(|event| event.0.size()).sum::<usize>();
         // Every delivery begins with the oldest unacknowledged event, so the one that ends last has all that are new.
-        let events = inbox.arrived.entry((delivery.map, from)).or_default();
-        if delivery.events.last().map(OutboxEvent::number) > events.last().map(OutboxEvent::number) {
-            *events = delivery.events;
+        let (source, last) =
+            ((delivery.map, from), |events: &[OutboxEvent]| events.last().map(OutboxEvent::number));
+        match inbox.arrived.binary_search_by_key(&source, |(source, _)| *source) {
+            Err(at) => inbox.arrived.insert(at, (source, delivery.events)),
+            Ok(at) if last(&delivery.events) > last(&inbox.arrived[at].1) => {
+                inbox.arrived[at].1 = delivery.events
+            }
+            Ok(_) => {}
         }
     }
 
     /// Appends the entry that folds the deliveries of this tick; a primary that does not serve drops them. Events of a dropped
     /// map are acknowledged and discarded.
     pub(crate) fn fold_deliveries(&mut self, effects: &mut Vec<Effect>) {
-        let arrived = std::mem::take(&mut self.log.maintenance.inbox.arrived);
-        self.log.maintenance.inbox.bytes = 0;
+        let mut arrived = std::mem::take(&mut self.log.maintenance.inbox.arrived);
+        let bytes = std::mem::take(&mut self.log.maintenance.inbox.bytes);
         if self.log.check_serving().is_err() {
             return;
         }
         let maps = &self.view.maps;
-        let (mut folds, mut changes) = (Folds::new(), SmallVec::new());
-        for (&(map, from), events) in arrived.iter().filter(|((map, _), _)| maps.contains_key(map)) {
-            changes.extend(self.take_new(map, from, events, &mut folds));
+        let (mut folds, mut changes) = (Folds::new(), SmallVec::with_capacity(2 * arrived.len()));
+        for &((map, from), ref events) in arrived.iter().filter(|((map, _), _)| maps.contains_key(map)) {
+            if let Some(mark) = self.take_new(map, from, events, &mut folds) {
+                changes.push(mark);
+            }
         }
-        changes.extend(folds.into_iter().filter_map(|((id, entity), events)| self.fold(id, entity, &events)));
+        folds.sort_by_key(|(entity, _)| *entity);
+        let mut packed = Vec::with_capacity(bytes);
+        for events in folds.chunk_by(|(one, _), (other, _)| one == other) {
+            let ((id, entity), count) =
+                (events[0].0, if Mutant::FoldsOneEventPerEntry.is_on() { 1 } else { events.len() });
+            packed.clear();
+            events[..count].iter().for_each(|(_, event)| Events::push(&mut packed, event));
+            if let Some(fold) = self.fold(id, entity, &packed) {
+                changes.push(fold);
+            }
+        }
+        drop(folds);
         if !changes.is_empty() {
             self.log.append(NewEntry { changes, ..NewEntry::default() }, effects);
         }
         // A repeat waits too: the entry that has its events may not be committed yet.
         let inbox = &mut self.log.maintenance.inbox;
-        for ((map, from), events) in arrived {
+        for ((map, from), events) in arrived.drain(..) {
             let delivered = events.last().map(|last| Exchange::Delivered { map, upto: last.number() });
             inbox.acknowledgements.extend(delivered.map(|message| (self.log.head.seq, from, message)));
         }
+        inbox.arrived = arrived;
         inbox.acknowledge(self.log.state.committed().seq, effects);
     }
 
@@ -125,10 +144,7 @@ impl Exchanges<'_> {
         let upto = events.last().map(OutboxEvent::number).filter(|last| is_new(*last))?;
         let new = events.iter().filter(|event| is_new(event.number()));
         for (section, entity, event) in new.filter_map(OutboxEvent::parts) {
-            let packed = folds.entry((map.section(section), entity)).or_default();
-            if packed.is_empty() || !Mutant::FoldsOneEventPerEntry.is_on() {
-                Events::push(packed, event);
-            }
+            folds.push(((map.section(section), entity), event));
         }
         let (value, row_version) = (pack_position(upto), RowVersion(self.log.next_seq().0));
         let new = Record::new(&Parts { row_version, ..Parts::of(key.packed(), &value) });
@@ -140,8 +156,11 @@ impl Exchanges<'_> {
         let definition = self.log.head.definitions.get(&id)?.clone();
         let change = WindowChange::Events(Record::new(&Parts::of(entity, events)));
         // No write reads this window state before it commits. It is pending only so that the entity does not count as idle.
-        let window_state = committed(&self.log.state.store, id, entity);
-        self.log.head.entities.admit(id, Fold::new(window_state, change.clone(), definition));
+
+        self.log
+            .head
+            .entities
+            .admit(id, Fold::new(committed(&self.log.state.store, id, entity), change.clone(), definition));
         Some(Change::Window { map: id, change })
     }
 }

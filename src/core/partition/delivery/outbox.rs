@@ -1,15 +1,15 @@
 //! The transactional outbox: events for other entities commit with their row, and are delivered from there (protocol rules 62,
 //! 63 and 65).
 //!
-//! The events are records of a hidden table, so they are replicated, copied and saved as rows are. This module is the primary's
-//! index of that table, which a new primary rebuilds.
+//! The events are records in a hidden queue of the store, so they are replicated, copied and saved as rows are. One replicated mark
+//! drops those that are delivered. This module is the primary's index of that queue, which a new primary rebuilds.
 
-use std::collections::{BTreeMap, VecDeque, btree_map};
+use std::collections::{BTreeMap, VecDeque, btree_map, hash_map};
 
 use embergrid_base::{
     mutant::Mutant,
     topology::{partition_of, partition_of_packed},
-    types::{CatalogVersion, MapId, PartitionId, Position, Result, RowVersion, Seq, cold_sort_by_key},
+    types::{CatalogVersion, MapId, PartitionId, Position, Result, RowVersion, Seq},
 };
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
@@ -19,6 +19,7 @@ use crate::{
     enrich::{Incident, SectionEvent},
     partition::{
         Change, Delivery, Effect, Entry, Exchange, OutboxEvent,
+        int_map::IntMap,
         primary::{
             log_writer::{NewEntry, memory_limit_error},
             pending::PendingReply,
@@ -64,7 +65,7 @@ pub struct Backlog {
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
     /// The undelivered events by map and target. No queue is empty.
-    queues: BTreeMap<(MapId, PartitionId), Queue>,
+    queues: IntMap<(MapId, PartitionId), Queue>,
     /// When each queue is sent again.
     retries: SortedQueue<(u64, MapId, PartitionId)>,
     /// The entries that have undelivered events.
@@ -100,9 +101,7 @@ impl Outbox {
     pub(crate) fn rebuild(store: &Writer, env: &ReplicaEnv) -> Self {
         let (mut outbox, now_us) = (Outbox::default(), env.now.mono_us);
         for table in store.tables().filter(|table| table.is_outbox()) {
-            let mut records: Vec<_> = (0..).map_while(|shard| store.shard(table, shard)).flatten().collect();
-            cold_sort_by_key(&mut records, |record| record.key().to_vec());
-            for record in records {
+            for record in (0..).map_while(|shard| store.shard(table, shard)).flatten() {
                 outbox.push(table.owner(), OutboxEvent(record), env);
             }
         }
@@ -193,7 +192,7 @@ impl Outbox {
     fn keep_maps(&mut self, is_kept: impl Fn(MapId) -> bool, effects: &mut Vec<Effect>) {
         self.retries.retain(|(_, map, _)| is_kept(*map));
         self.delivered.retain(|(map, _)| is_kept(*map));
-        let dropped: Vec<_> = self.queues.extract_if(.., |(map, _), _| !is_kept(*map)).collect();
+        let dropped: Vec<_> = self.queues.extract_if(|(map, _), _| !is_kept(*map)).collect();
         for event in dropped.iter().flat_map(|(_, queue)| &queue.events) {
             self.settle(event.number().seq, effects);
         }
@@ -201,7 +200,7 @@ impl Outbox {
 
     /// Whether the committed events of a map are delivered, up to those of the entry `upto`.
     pub(crate) fn has_delivered(&self, map: MapId, upto: RowVersion) -> bool {
-        let queues = self.queues.range((map, PartitionId(0))..=(map, PartitionId(u16::MAX)));
+        let queues = self.queues.iter().filter(|((of, _), _)| *of == map);
         queues.filter_map(|(_, queue)| queue.events.front()).all(|oldest| oldest.0.row_version() > upto)
     }
 
@@ -288,7 +287,7 @@ impl Exchanges<'_> {
         effects: &mut Vec<Effect>,
     ) {
         let (outbox, now_us) = (&mut self.log.maintenance.outbox, self.log.env.now.mono_us);
-        let btree_map::Entry::Occupied(mut queue) = outbox.queues.entry((map, from)) else { return };
+        let hash_map::Entry::Occupied(mut queue) = outbox.queues.entry((map, from)) else { return };
         let count = queue.get().events.iter().take_while(|event| event.number() <= upto).count();
         if count == 0 {
             return;
@@ -331,8 +330,30 @@ impl Exchanges<'_> {
         }
     }
 
+    /// Raises the marks up to the oldest undelivered event. If that one is overdue, the delivered events behind it are removed one by
+    /// one, so that a target which is down holds back no others.
     fn trim(&mut self, effects: &mut Vec<Effect>) {
-        let mut delivered = std::mem::take(&mut self.log.maintenance.outbox.delivered);
+        let (outbox, now_us) = (&mut self.log.maintenance.outbox, self.log.env.now.mono_us);
+        let oldest = outbox.entries.first_key_value().filter(|_| !Mutant::TrimsEarly.is_on());
+        let is_overdue = oldest.is_some_and(|(_, entry)| entry.since_us + TRIM_AFTER_US <= now_us);
+        let below = RowVersion(oldest.map_or(u64::MAX, |(seq, _)| seq.0));
+        let mut marks = BTreeMap::new();
+        for (map, OutboxEvent(event)) in
+            outbox.delivered.extract_if(.., |(_, event)| event.0.row_version() < below)
+        {
+            let (upto, bytes) = marks.entry(map.outbox()).or_insert((RowVersion(0), 0));
+            (*upto, *bytes) = (event.row_version().max(*upto), *bytes + event.size() as u64);
+        }
+        let behind = if is_overdue { std::mem::take(&mut outbox.delivered) } else { Vec::new() };
+        outbox.delivered.shrink_to(TRIMMED_PER_ENTRY);
+        outbox.trim_us = (!outbox.delivered.is_empty()).then_some(now_us + TRIM_AFTER_US);
+        for (outbox, (upto, bytes)) in marks {
+            self.log.append(NewEntry::of(Change::Trim { outbox, upto, bytes }), effects);
+        }
+        self.remove(behind, effects);
+    }
+
+    fn remove(&mut self, mut delivered: Vec<(MapId, OutboxEvent)>, effects: &mut Vec<Effect>) {
         // A new primary also indexes the events that an uncommitted entry of its predecessor removes.
         delivered
             .retain(|(map, OutboxEvent(event))| self.log.latest_by_key(map.outbox(), event.key()).is_some());

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use embergrid_base::types::{
-    CatalogVersion, Error, Fingerprint, MapId, Position, RequestId, SessionId, Timestamp,
+    CatalogVersion, Error, Fingerprint, MapId, Position, RequestId, RowVersion, SessionId, Timestamp,
 };
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
@@ -123,6 +123,15 @@ pub enum Change {
     },
     /// The answers of the idempotency keys that were last used before this time are dropped (rule 85).
     ExpireKeys(Timestamp),
+    /// The events of an outbox are delivered up to a mark, and are dropped (rule 63).
+    Trim {
+        /// The outbox.
+        outbox: MapId,
+        /// The version of the last of them.
+        upto: RowVersion,
+        /// Their size, for the accounting of memory.
+        bytes: u64,
+    },
 }
 
 impl Change {
@@ -138,6 +147,7 @@ impl Change {
             | Change::EvictSessions(_)
             | Change::EndSession(_)
             | Change::ExpireKeys(_)
+            | Change::Trim { .. }
             | Change::Define { .. }
             | Change::Window { .. } => None,
         }
@@ -176,6 +186,7 @@ impl Entry {
     pub fn trimmed_bytes(&self) -> usize {
         let trimmed = |change: &Change| match change {
             Change::Remove { map, old } if map.is_outbox() => old.size(),
+            Change::Trim { bytes, .. } => *bytes as usize,
             _ => 0,
         };
         self.changes.iter().map(trimmed).sum()

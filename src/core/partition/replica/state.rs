@@ -228,6 +228,7 @@ impl ReplicaState {
                     let hash = self.store.hash(old.key());
                     self.store.remove(*map, hash, old.key());
                 }
+                Change::Trim { outbox, upto, .. } => self.store.trim(*outbox, *upto),
                 Change::Catalog(_)
                 | Change::EvictSessions(_)
                 | Change::EndSession(_)

@@ -435,6 +435,7 @@ fn change_line(change: &Change) -> String {
         }
         Change::Define { map, definition } => return format!("define {map}, {} ready", definition.ready),
         Change::Window { .. } => return "window".to_owned(),
+        Change::Trim { upto, .. } => return format!("trim up to {upto}"),
         Change::ExpireKeys(before) => return format!("expire keys before +{}", before.0 - WALL),
         Change::EndSession(session) => return format!("end session {session}"),
     };

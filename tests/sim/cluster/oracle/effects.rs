@@ -64,7 +64,7 @@ pub(super) fn explained(of: &Timeline, request: &Request, answer: &Answer, entry
 
 /// Whether it changes an outbox or a mark.
 fn is_hidden(change: &Change) -> bool {
-    change.row().is_some_and(|(table, ..)| table >= MapId::HIDDEN)
+    matches!(change, Change::Trim { .. }) || change.row().is_some_and(|(table, ..)| table >= MapId::HIDDEN)
 }
 
 fn amount(of: &Timeline, request: &Request, record: &Record) -> i64 {

@@ -286,6 +286,9 @@ impl Timeline {
 
 /// Applies a change; the row that was there.
 fn fold(rows: &mut Rows, change: &Change) -> Option<Record> {
+    if let Change::Trim { outbox, upto, .. } = change {
+        rows.retain(|(table, _), event| table != outbox || event.row_version() > *upto);
+    }
     let (map, old, new) = change.row()?;
     let key = old.or(new)?.key().to_vec();
     match new {

@@ -1,10 +1,10 @@
 //! State transfer, the learner's side.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use embergrid_base::{
     mutant::Mutant,
-    types::{Epoch, Key, MapId, Seq},
+    types::{Epoch, Key, MapId, RowVersion, Seq},
 };
 
 use super::Part;
@@ -23,6 +23,8 @@ pub(crate) struct Receiver {
     pinned: Seq,
     /// Tombstones: rows that entries after the pinned one have removed. The copy must not bring them back.
     removed: BTreeSet<(MapId, Key)>,
+    /// The same for outboxes: the marks up to which those entries have trimmed them.
+    trimmed: BTreeMap<MapId, RowVersion>,
     is_complete: bool,
 }
 
@@ -43,7 +45,14 @@ impl Receiver {
             _ => return None,
         }
         let (next, pinned) = (number.saturating_add(1), state.committed().seq);
-        Some(Receiver { fill, next, pinned, removed: BTreeSet::new(), is_complete: false })
+        Some(Receiver {
+            fill,
+            next,
+            pinned,
+            removed: BTreeSet::new(),
+            trimmed: BTreeMap::new(),
+            is_complete: false,
+        })
     }
 
     /// The epoch in which the fill began, which names it.
@@ -96,6 +105,11 @@ impl Receiver {
             return;
         }
         for change in &entry.changes {
+            if let Change::Trim { outbox, upto, .. } = *change {
+                // A new primary may repeat an older mark.
+                let mark = self.trimmed.entry(outbox).or_insert(upto);
+                *mark = upto.max(*mark);
+            }
             if let Change::Remove { map, old } | Change::Expire { map, old } = change
                 && !self.is_left_to_log(*map, old)
                 && let Ok(key) = Key::from_packed(old.key())
@@ -126,8 +140,10 @@ impl Receiver {
                 && !Mutant::CopyRevives.is_on()
                 && Key::from_packed(row.key()).is_ok_and(|key| removed.contains(&(map, key)))
         };
-        let store = &mut state.store;
-        for row in rows.into_iter().filter(|row| !self.is_left_to_log(map, row)) {
+        let (store, trimmed) = (&mut state.store, self.trimmed.get(&map).copied());
+        for row in
+            rows.into_iter().filter(|row| !self.is_left_to_log(map, row) && Some(row.row_version()) > trimmed)
+        {
             let hash = store.hash(row.key());
             let is_missing = || store.find(map, hash, row.key()).is_none() || Mutant::CopyOverwrites.is_on();
             if !is_removed(&row) && is_missing() {
