@@ -7,11 +7,13 @@
 use embergrid_base::types::MapId;
 use smallvec::SmallVec;
 
-use super::{Reader, Record, table::Table};
+use super::{KeyHash, Reader, Record, table::Table};
 
 /// The best size of a batch: about as many cache misses as a CPU can have outstanding.
 pub const PREFETCH_BATCH: usize = 16;
 const CACHE_LINE_BYTES: usize = 64;
+/// Beyond this, the CPU's own prefetcher follows a record.
+const MAX_RECORD_BYTES: usize = 1_024;
 
 /// Asks the CPU to load a value into its cache, and does not wait for that.
 #[inline(always)]
@@ -22,7 +24,7 @@ pub(crate) fn prefetch_value<T>(value: &T) {
 /// Asks the CPU to load a range of memory, which need not be valid. Stable Rust has that instruction only for x86.
 #[inline(always)]
 pub(crate) fn prefetch_range(start: *const u8, bytes: usize) {
-    for line in 0..=bytes.div_ceil(CACHE_LINE_BYTES) {
+    for line in 0..bytes.div_ceil(CACHE_LINE_BYTES) + 1 {
         let _address = start.wrapping_add(bytes.saturating_sub(1).min(line * CACHE_LINE_BYTES));
         #[cfg(target_arch = "x86_64")]
         // SAFETY: every x86-64 has SSE, and a prefetch has no effect that a program can observe, whatever its address.
@@ -37,28 +39,36 @@ pub(crate) fn prefetch_range(start: *const u8, bytes: usize) {
 #[derive(Clone, Copy)]
 pub(crate) struct RowPrefetch<'a> {
     table: &'a Table,
-    key: &'a [u8],
+    hash: KeyHash,
 }
 
 impl<'a> RowPrefetch<'a> {
     #[inline]
-    pub(super) fn new(table: &'a Table, key: &'a [u8]) -> Self {
+    pub(super) fn new(table: &'a Table, hash: KeyHash) -> Self {
         prefetch_value(table);
-        RowPrefetch { table, key }
+        RowPrefetch { table, hash }
     }
 
     /// Prefetches the rows. Those whose shards are locked by a writer are skipped: that costs time and nothing else.
     pub(crate) fn prefetch_all(rows: &[Self]) {
         for batch in rows.chunks(PREFETCH_BATCH) {
-            let shards = batch.iter().filter_map(|row| row.table.locate(row.key));
-            let shards: SmallVec<[_; PREFETCH_BATCH]> =
-                shards.inspect(|(shard, _)| prefetch_value(*shard)).collect();
-            let locked: SmallVec<[_; PREFETCH_BATCH]> =
-                shards.iter().filter_map(|(shard, hash)| Some((shard.try_read()?, hash.0))).collect();
-            // The first row with the hash is very likely the right one, so keys are not compared.
-            let records: SmallVec<[_; PREFETCH_BATCH]> =
-                locked.iter().filter_map(|(shard, hash)| Some(&shard.get(*hash, |_| true)?.0)).collect();
+            batch.iter().filter_map(|row| row.table.locate(row.hash)).for_each(prefetch_value);
+            let mut locked = [const { None }; PREFETCH_BATCH];
+            for (locked, row) in locked.iter_mut().zip(batch) {
+                *locked = row.table.locate(row.hash).and_then(|shard| shard.try_read());
+            }
+            let mut records = SmallVec::<[_; PREFETCH_BATCH]>::new();
+            for (shard, row) in locked.iter().zip(batch) {
+                // The first row with the hash is very likely the right one, so keys are not compared.
+                if let Some((record, _)) = shard.as_ref().and_then(|shard| shard.get(row.hash.0, |_| true)) {
+                    records.push(record);
+                }
+            }
             Record::prefetch(&records);
+            // A window state is read as a whole.
+            for record in records.iter().filter(|record| record.size() > 3 * CACHE_LINE_BYTES) {
+                prefetch_range(record.bytes().as_ptr(), record.size().min(MAX_RECORD_BYTES));
+            }
         }
     }
 }
@@ -69,10 +79,9 @@ pub fn prefetch(rows: &[(&Reader, MapId, &[u8])]) {
         // Recursive, because two rows may be of one partition.
         let tables: SmallVec<[_; PREFETCH_BATCH]> =
             rows.iter().map(|(reader, ..)| reader.shared.tables.try_read_recursive()).collect();
-        let rows = rows
-            .iter()
-            .zip(&tables)
-            .filter_map(|((_, map, key), tables)| Some(RowPrefetch::new(tables.as_ref()?.get(map)?, key)));
+        let rows = rows.iter().zip(&tables).filter_map(|((reader, map, key), tables)| {
+            Some(RowPrefetch::new(tables.as_ref()?.get(map)?, reader.shared.seed.hash(key)))
+        });
         RowPrefetch::prefetch_all(&rows.collect::<SmallVec<[_; PREFETCH_BATCH]>>());
     }
 }

@@ -301,11 +301,10 @@ impl Table {
         }
     }
 
-    /// The shard and the hash of a key; none while the table has never had a row.
+    /// The shard of a key; none while the table has never had a row.
     #[inline]
-    pub(super) fn locate(&self, key: &[u8]) -> Option<(&RwLock<Shard>, KeyHash)> {
-        let hash = self.seed.hash(key);
-        Some((shard(self.records.get()?, hash), hash))
+    pub(super) fn locate(&self, hash: KeyHash) -> Option<&RwLock<Shard>> {
+        Some(shard(self.records.get()?, hash))
     }
 
     /// The handles of one shard, copied under its lock; none past the last shard.

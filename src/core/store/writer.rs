@@ -82,8 +82,8 @@ impl Writer {
 
     /// Names a row for [`RowPrefetch::prefetch_all`].
     #[inline]
-    pub(crate) fn row_prefetch<'a>(&'a self, map: MapId, key: &'a [u8]) -> Option<RowPrefetch<'a>> {
-        Some(RowPrefetch::new(self.tables.get(&map)?, key))
+    pub(crate) fn row_prefetch(&self, map: MapId, key: &[u8]) -> Option<RowPrefetch<'_>> {
+        Some(RowPrefetch::new(self.tables.get(&map)?, self.hash(key)))
     }
 
     /// Prefetches the lease, which every request checks.

@@ -27,6 +27,9 @@ const GPU_BATCH_US: u64 = 100_000;
 /// A queue with this much work on the pool adds more only for an idle thread.
 const IN_FLIGHT_US: u64 = 2 * BATCH_US;
 
+/// The writes of a lone batch of at most so many rows are still in the cache when their scores come.
+const CACHED_ROWS: usize = 128;
+
 /// The requests of one binding: either those that writes wait for, or those for stored rows.
 pub(super) struct ScoreQueue {
     binding: Arc<Compiled>,
@@ -196,10 +199,15 @@ impl Driver {
     }
 
     fn hand_back(&mut self, shared: &Arc<Shared>, now: Now, scores: Vec<(Tag, Result<Scores>)>) {
+        let is_cached = scores.len() <= CACHED_ROWS
+            && self.score_queues.iter().all(|queue| queue.requests.len() == 0 && queue.in_flight_us == 0);
         let mut scores = scores.into_iter();
         while scores.len() > 0 {
-            let rows = scores.as_slice().iter().map(|((row, _), _)| *row);
-            self.worker.prefetch(rows.map(|(partition, ticket)| (partition, PrefetchStep::Scores(ticket))));
+            if !is_cached {
+                let rows = scores.as_slice().iter().map(|((row, _), _)| *row);
+                self.worker
+                    .prefetch(rows.map(|(partition, ticket)| (partition, PrefetchStep::Scores(ticket))));
+            }
             for (((partition, ticket), drawn), result) in scores.by_ref().take(PREFETCH_BATCH) {
                 Drawn::complete(drawn, result.as_ref().ok());
                 self.worker.handle(now, Input::Scored(partition, ticket, result), &mut self.effects);

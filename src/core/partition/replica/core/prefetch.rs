@@ -8,7 +8,10 @@ use smallvec::SmallVec;
 
 use super::Core;
 use crate::{
-    partition::{Change, Delivery, Exchange, OutboxEvent, Request, Ticket, replication::Role},
+    partition::{
+        Change, Delivery, Exchange, OutboxEvent, Request, Ticket, replica::window_states::entity_of,
+        replication::Role,
+    },
     store::{PREFETCH_BATCH, RowPrefetch, prefetch_value},
 };
 
@@ -35,7 +38,7 @@ impl Core {
         let mut rows = SmallVec::<[_; 2 * PREFETCH_BATCH]>::new();
         let mut sessions = SmallVec::<[_; PREFETCH_BATCH]>::new();
         for &mut (core, step) in steps {
-            let add = |table, key| {
+            let add = |table, key: &[u8]| {
                 if let Some(row) = core.state.store.row_prefetch(table, key) {
                     rows.push(row)
                 }
@@ -69,14 +72,15 @@ impl Core {
     }
 
     /// Visits the tables and keys of the first records that a step touches. Returns its session.
-    fn visit_keys<'a>(
-        &'a self,
-        step: PrefetchStep<'a>,
-        mut visit: impl FnMut(MapId, &'a [u8]),
-    ) -> Option<SessionId> {
+    fn visit_keys(&self, step: PrefetchStep<'_>, mut visit: impl FnMut(MapId, &[u8])) -> Option<SessionId> {
         match step {
             PrefetchStep::Request(request) => {
                 visit(request.map, request.key.packed());
+                if request.key.affinity().is_some()
+                    && let Ok(entity) = entity_of(&request.key)
+                {
+                    visit(request.map.window_states(), entity.packed());
+                }
                 Some(request.id?.session)
             }
             PrefetchStep::Commit(seq) => self.visit_entry(seq, visit),
@@ -88,11 +92,15 @@ impl Core {
         }
     }
 
-    fn visit_entry<'a>(&'a self, seq: Seq, mut visit: impl FnMut(MapId, &'a [u8])) -> Option<SessionId> {
+    fn visit_entry(&self, seq: Seq, mut visit: impl FnMut(MapId, &[u8])) -> Option<SessionId> {
         let tail = &self.state.tail;
         let Some(entry) = tail.at(seq) else {
             let index = seq.0.checked_sub(tail.packed.front()?.position().seq.0)?;
-            return tail.packed.get(index as usize)?.view().visit_keys(PREFETCH_BATCH, visit);
+            return tail.packed.get(index as usize)?.view().visit_keys(PREFETCH_BATCH, |table, key| {
+                if !table.is_outbox() {
+                    visit(table, key)
+                }
+            });
         };
         if let Some(Change::Put { map, new, .. }) = entry.changes.first() {
             visit(*map, new.key());
@@ -100,7 +108,7 @@ impl Core {
         Some(entry.answered.as_ref()?.id.session)
     }
 
-    fn visit_exchange<'a>(&self, message: &'a Exchange, mut visit: impl FnMut(MapId, &'a [u8])) {
+    fn visit_exchange(&self, message: &Exchange, mut visit: impl FnMut(MapId, &[u8])) {
         match message {
             Exchange::Read(read) => {
                 let enricher = self.view().maps.get(&read.map).and_then(|map| map.enricher.as_ref());
