@@ -328,6 +328,7 @@ impl<'a> ContextStatus<'a> {
     }
 
     /// The value of the column.
+    #[inline]
     pub fn text(self) -> std::borrow::Cow<'static, str> {
         match self {
             ContextStatus::Served => "served".into(),

@@ -1,6 +1,6 @@
 //! A borrowed record, which the store can take without an allocation.
 
-use xxhash_rust::xxh3::xxh3_64_with_seed;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::{
     Malformed, Record, packed,
@@ -44,7 +44,9 @@ impl<'a> RecordRef<'a> {
         match self.bytes.split_first_chunk::<128>() {
             // At these lengths, two of XXH3's short hashes take fewer instructions than one of all bytes.
             Some((head, rest)) if rest.len() <= 128 => xxh3_64_with_seed(rest, xxh3_64_with_seed(head, seed)),
-            _ => xxh3_64_with_seed(self.bytes, seed),
+            // A long hash with a seed would first derive a secret of 192 bytes from it.
+            Some(_) => xxh3_64_with_seed(&xxh3_64(self.bytes).to_le_bytes(), seed),
+            None => xxh3_64_with_seed(self.bytes, seed),
         }
     }
 

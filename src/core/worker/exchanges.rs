@@ -9,9 +9,8 @@ use std::mem;
 use embergrid_base::types::{NodeId, Now, PartitionId};
 use serde::{Deserialize, Serialize};
 
-use super::{Effect, PeerMessage, Setup, Traffic, Worker, frames::fitting, machine::primary_of};
+use super::{Effect, PeerMessage, Primaries, Setup, Traffic, Worker, frames::fitting};
 use crate::{
-    catalog::Catalog,
     partition::{Exchange, Input, PrefetchStep},
     store::PREFETCH_BATCH,
 };
@@ -35,7 +34,10 @@ pub struct Envelope {
 /// The messages of a tick.
 #[derive(Default)]
 pub(super) struct Router {
+    pub(super) primaries: Primaries,
     own: Vec<Envelope>,
+    /// The buffer that `own` is swapped with; empty between calls.
+    spare: Vec<Envelope>,
     /// Few enough to be searched one by one.
     routes: Vec<Route>,
 }
@@ -48,9 +50,10 @@ struct Route {
 
 impl Router {
     /// Queues a message. A read of a lost partition fails at once, and a delivery waits for its reset.
-    pub(super) fn push(&mut self, envelope: Envelope, placement: &Catalog, setup: &Setup) {
+    #[inline]
+    pub(super) fn push(&mut self, envelope: Envelope, setup: &Setup) {
         let Envelope { from, to, .. } = envelope;
-        match (primary_of(placement, to), &envelope.message) {
+        match (self.primaries.node(to), &envelope.message) {
             (Some(node), _) if node == setup.me && usize::from(to.0) % setup.workers == setup.number => {
                 self.own.push(envelope)
             }
@@ -77,11 +80,10 @@ impl Router {
             let own = mem::take(&mut self.own);
             self.route(me).envelopes.extend(own);
         }
-        self.routes.retain_mut(|route| {
+        for route in &mut self.routes {
             route.detour_until_us = detour(now, &route.envelopes)
                 .or(route.detour_until_us.filter(|until_us| *until_us > now.mono_us));
-            !route.envelopes.is_empty() || route.detour_until_us.is_some()
-        });
+        }
     }
 
     pub(super) fn send(&mut self, mut send: impl FnMut(NodeId, Traffic, PeerMessage)) {
@@ -107,9 +109,9 @@ impl Worker {
     /// before it lets the writes that get their context be scored in the same tick.
     pub fn exchange(&mut self, now: Now, effects: &mut Vec<Effect>) {
         while !self.router.own.is_empty() {
-            let answers = Vec::with_capacity(self.router.own.len());
-            let envelopes = mem::replace(&mut self.router.own, answers);
-            self.open_envelopes(now, envelopes, effects);
+            let mut envelopes = mem::replace(&mut self.router.own, mem::take(&mut self.router.spare));
+            self.open_envelopes(now, &mut envelopes, effects);
+            self.router.spare = envelopes;
         }
     }
 
@@ -117,17 +119,17 @@ impl Worker {
         &mut self,
         now: Now,
         node: NodeId,
-        envelopes: Vec<Envelope>,
+        mut envelopes: Vec<Envelope>,
         effects: &mut Vec<Effect>,
     ) {
         if let Some(until_us) = detour(now, &envelopes) {
             self.router.route(node).detour_until_us = Some(until_us);
         }
-        self.open_envelopes(now, envelopes, effects);
+        self.open_envelopes(now, &mut envelopes, effects);
     }
 
-    fn open_envelopes(&mut self, now: Now, envelopes: Vec<Envelope>, effects: &mut Vec<Effect>) {
-        let mut envelopes = envelopes.into_iter();
+    fn open_envelopes(&mut self, now: Now, envelopes: &mut Vec<Envelope>, effects: &mut Vec<Effect>) {
+        let mut envelopes = envelopes.drain(..);
         while envelopes.len() > 0 {
             let requests = envelopes
                 .as_slice()

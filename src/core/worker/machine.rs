@@ -427,11 +427,7 @@ impl Worker {
                     continue;
                 }
                 partition::Effect::Exchange { to, message, is_repeat } => {
-                    self.router.push(
-                        Envelope { from: partition, to, is_repeat, message },
-                        &self.placement,
-                        &self.setup,
-                    );
+                    self.router.push(Envelope { from: partition, to, is_repeat, message }, &self.setup);
                     continue;
                 }
                 partition::Effect::Propose { partition, generation, epoch, change } => {

@@ -13,6 +13,7 @@ impl Worker {
     /// Brings every partition of this worker to the configuration that the catalog has of it.
     pub(super) fn follow_placement(&mut self, now: Now, catalog: Arc<Catalog>, effects: &mut Vec<Effect>) {
         self.placement = catalog.clone();
+        self.router.primaries = super::Primaries::of(&catalog);
         for unit in 0..self.units.len() {
             if let Some(configuration) = catalog.configuration(self.units[unit].partition) {
                 self.configure(now, unit, configuration, effects);

@@ -120,7 +120,10 @@ impl Enricher {
 
     /// The status of a row's context; none if the row is older than the context.
     pub fn status<'a>(&self, row: RowRef<'a>) -> Option<ContextStatus<'a>> {
-        ContextStatus::parse(row.value(self.context?.status).as_str()?)
+        match row.variable_bytes(self.context?.status)? {
+            text if text == ContextStatus::Served.text().as_bytes() => Some(ContextStatus::Served),
+            text => ContextStatus::parse(str::from_utf8(text).ok()?),
+        }
     }
 
     /// The parts of the context that a row has.

@@ -9,7 +9,7 @@ use embergrid_base::{
 
 use super::ComputedColumns;
 use crate::{
-    expr::{Expr, Source, Value},
+    expr::{Expr, Source},
     rolling::{Features, Plan, Untimely, WindowState},
 };
 
@@ -119,17 +119,19 @@ impl Section {
     /// `invalid` if the expression fails on the row, or the key is too long.
     pub fn key(&self, row: &Source<'_>) -> Result<Option<Key>> {
         let within = |error: Error| error.within(format_args!("context `{}`", self.name));
-        let key = match (self.key.eval(row).map_err(within)?, &self.kind) {
-            (Value::Int(number), SectionKind::Lookup(_)) => Key::new(KeyRef::I64(number), None),
-            (Value::Str(text), SectionKind::Lookup(_)) => Key::new(KeyRef::Str(&text), None),
-            (Value::Int(number), _) => {
-                Key::new(KeyRef::Bytes(itoa::Buffer::new().format(number).as_bytes()), None)
-            }
-            (Value::Str(text), _) => Key::new(KeyRef::Bytes(text.as_bytes()), None),
-            (Value::Bytes(bytes), _) => Key::new(KeyRef::Bytes(&bytes), None),
-            _ => return Ok(None),
-        };
-        key.map(Some).map_err(|error| within(error.into()))
+        let key = self.key.with_scalar(row, |value| {
+            let mut digits = itoa::Buffer::new();
+            let payload = match (value, &self.kind) {
+                (Scalar::I64(number), SectionKind::Lookup(_)) => KeyRef::I64(number),
+                (Scalar::Str(text), SectionKind::Lookup(_)) => KeyRef::Str(text),
+                (Scalar::I64(number), _) => KeyRef::Bytes(digits.format(number).as_bytes()),
+                (Scalar::Str(text), _) => KeyRef::Bytes(text.as_bytes()),
+                (Scalar::Bytes(bytes), _) => KeyRef::Bytes(bytes),
+                _ => return Ok(None),
+            };
+            Key::new(payload, None).map(Some)
+        });
+        key.map_err(within)?.map_err(|error| within(error.into()))
     }
 
     /// The columns that its key is computed from.
@@ -184,7 +186,7 @@ impl Lookup {
         if let Some(schema) = &self.schema {
             let row = RowRef::trusted(schema, record).ok()?;
             let known = self.columns.iter().filter(|(column, _)| !row.lacks(*column));
-            values.extend(known.map(|&(column, copy)| (copy, row.value(column))));
+            known.for_each(|&(column, copy)| values.push((copy, row.value(column))));
         }
         Some(values)
     }

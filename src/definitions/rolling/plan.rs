@@ -27,7 +27,7 @@ use crate::expr::{Expr, Predicate, Source};
 const EARLIEST: Timestamp = Timestamp(-62_135_596_800_000);
 
 /// Columns of a row, by index, and their values.
-pub type Features<'a> = SmallVec<[(usize, Scalar<'a>); 32]>;
+pub type Features<'a> = SmallVec<[(usize, Scalar<'a>); 4]>;
 
 /// The rolling features of a map, compiled for one schema.
 #[derive(Debug)]
@@ -205,7 +205,7 @@ impl Plan {
         Timestamp(until): Timestamp,
         row: Option<&Source<'_>>,
     ) -> Features<'a> {
-        let (state, mut features) = (state.at(until), Features::new());
+        let (state, mut features) = (state.at(until), Features::with_capacity(self.columns.len()));
         if self.is_in_time(state, until) {
             for (series, timeline) in self.series.iter().zip(state.timelines(&self.layout)).take(ready) {
                 series.read(&timeline, until, row, &mut features);

@@ -250,7 +250,8 @@ struct Packer {
 
 impl Packer {
     fn new(newest: i64, lateness_ms: i64, fallback: Option<Fallback<'_>>, capacity: usize) -> Self {
-        let mut out = Vec::with_capacity(capacity);
+        // The buffer is short-lived. Few sizes keep it off the cold free lists of stored window states.
+        let mut out = Vec::with_capacity(capacity.next_multiple_of(2_048));
         out.extend_from_slice(&newest.to_le_bytes());
         out.extend_from_slice(&lateness_ms.to_le_bytes()[..LATENESS_BYTES]);
         push_section(&mut out, |out| fallback.into_iter().for_each(|fallback| fallback.pack(out)));

@@ -7,7 +7,7 @@ use embergrid_base::{
     row::{RowRef, Scalar},
     types::{Error, Result},
 };
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::{
     Next, WritePath,
@@ -162,15 +162,13 @@ impl Assembly<'_> {
         let uncounted = write.uncounted.clone();
         let outcome =
             Outcome { record, too_late, overwrote, uncounted, ..applied_outcome(&op.request.op, &put) };
-        let mut changes = match &write.event {
-            Some(admitted) => {
-                smallvec![put, Change::Window { map, change: WindowChange::Event(admitted.event.clone()) }]
-            }
-            None => SmallVec::from_buf([put]),
-        };
-        if !write.outgoing.events.is_empty() {
-            changes.extend(outbox_puts(log.next_position(), map, &write.outgoing.events));
+        let mut changes =
+            SmallVec::with_capacity(1 + usize::from(write.event.is_some()) + write.outgoing.events.len());
+        changes.push(put);
+        if let Some(admitted) = &write.event {
+            changes.push(Change::Window { map, change: WindowChange::Event(admitted.event.clone()) });
         }
+        outbox_puts(log.next_position(), map, &write.outgoing.events).for_each(|put| changes.push(put));
         Completion { answer: Ok(outcome), changes, delivery_wait_us: write.outgoing.wait_us }
     }
 

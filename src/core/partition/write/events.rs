@@ -140,7 +140,7 @@ impl<'a, 'b> Events<'a, 'b> {
         let event =
             Record::new(&Parts::of(entity.packed(), &plan.event(&source, time, is_replaced, failed)?));
         let ready = if Mutant::ReadsBeforeBackfill.is_on() { usize::MAX } else { definition.ready };
-        let mut features = Features::new();
+        let mut features = Features::with_capacity(plan.columns().len());
         let folded = plan.read_and_fold(
             (window_state, &definition.layout),
             ready,

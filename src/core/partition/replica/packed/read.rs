@@ -55,7 +55,8 @@ impl<'a> EntryRef<'a> {
     ) -> Option<Entry> {
         let (position, count) = (self.take_position()?, self.number()?);
         let replaces = self.bytes.first() == Some(&kind::REPLACING_PUT);
-        let mut changes = SmallVec::new();
+        // Each change takes at least three bytes.
+        let mut changes = SmallVec::with_capacity((count as usize).min(self.bytes.len() / 3));
         for _ in 0..count {
             changes.push(self.change()?);
         }

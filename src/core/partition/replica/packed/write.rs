@@ -136,23 +136,31 @@ impl<'a> Packer<'a> {
 
     #[inline(always)]
     fn numbers<const N: usize>(&mut self, numbers: [u64; N]) {
+        if N == 1 && numbers.iter().all(|number| *number < 0x80) {
+            return self.out.extend_from_slice(&numbers.map(|number| number as u8));
+        }
         // Written into a slice, because each `push` would load and store the buffer's length.
         let (start, mut length) = (self.out.len(), 0);
         self.out.extend_from_slice([[0; MAX_NUMBER_BYTES]; N].as_flattened());
-        let space = self.out.split_at_mut(start).1;
-        for mut number in numbers {
-            for byte in space.split_at_mut(length).1.split_at_mut(MAX_NUMBER_BYTES).0 {
-                length += 1;
-                if number < 0x80 {
-                    *byte = number as u8;
-                    break;
-                }
-                *byte = number as u8 | 0x80;
-                number >>= 7;
-            }
+        let space = self.out.split_at_mut(start).1.split_at_mut(N * MAX_NUMBER_BYTES).0;
+        for number in numbers {
+            length += space.split_at_mut(length).1.first_chunk_mut().map_or(0, |bytes| encode(number, bytes));
         }
         self.out.truncate(start + length);
     }
+}
+
+/// Writes a number as LEB128, and returns its length.
+#[inline(always)]
+fn encode(mut number: u64, bytes: &mut [u8; MAX_NUMBER_BYTES]) -> usize {
+    for (at, byte) in bytes.iter_mut().enumerate() {
+        if number < 0x80 {
+            *byte = number as u8;
+            return at + 1;
+        }
+        (*byte, number) = (number as u8 | 0x80, number >> 7);
+    }
+    MAX_NUMBER_BYTES
 }
 
 fn flags_of(outcome: &Outcome, entry: &Entry) -> u8 {
