@@ -307,7 +307,7 @@ impl<'a> Element<'a> {
 }
 
 /// The byte range of the first element's message. `Packed` is only ever made of whole elements.
-#[inline]
+#[inline(always)]
 fn element(packed: &[u8]) -> Option<(usize, usize)> {
     let mut rest = packed;
     varint(&mut rest).ok()?;

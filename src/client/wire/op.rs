@@ -11,7 +11,7 @@ use prost::{
 use super::{
     Element,
     v1::{self, op::Verb},
-    varint::{key, varint},
+    varint::{Ordered, key, varint},
 };
 
 /// The message `Op`. Its key stays in the frame.
@@ -35,7 +35,27 @@ pub struct OpRef<'a> {
 
 impl<'a> OpRef<'a> {
     /// Reads an operation. If a field occurs twice the last one wins, even where protobuf would merge them.
+    #[inline]
     pub fn read(element: Element<'a>) -> Result<Self, DecodeError> {
+        Self::read_put(element).map_or_else(|| Self::read_any(element), Ok)
+    }
+
+    /// Reads a put without options whose fields are in ascending order, as encoders write them.
+    #[inline(always)]
+    fn read_put(element: Element<'a>) -> Option<Self> {
+        let mut op = Ordered(element.bytes());
+        let (tag, number, map, key, deadline_ms) =
+            (op.number(1)? as u32, op.number(2)?, op.number(3)? as u32, op.bytes(4)?, op.number(5)? as u32);
+        let mut put = Ordered(op.bytes(7)?);
+        let (value, mode) = (put.bytes(1)?, put.number(2)? as i32);
+        (op.0.is_empty() && put.0.is_empty()).then(|| {
+            let verb =
+                Some(Verb::Put(v1::PutOp { value: element.handle(value), mode, ..Default::default() }));
+            OpRef { tag, number, map, cluster: None, key, deadline_ms, verb }
+        })
+    }
+
+    fn read_any(element: Element<'a>) -> Result<Self, DecodeError> {
         let mut op = Self::default();
         let mut rest = element.bytes();
         while !rest.is_empty() {
@@ -129,7 +149,6 @@ fn put(element: Element<'_>, mut rest: &[u8]) -> Result<v1::PutOp, DecodeError> 
         let (tag, wire_type) = key(&mut rest)?;
         match tag {
             1 => put.value = element.handle(delimited(wire_type, tag, &mut rest)?),
-            2 => put.mode = number(wire_type, &mut rest)? as i32,
             _ => put.merge_field(tag, wire_type, &mut rest, context())?,
         }
     }

@@ -13,7 +13,11 @@ pub(super) fn varint(bytes: &mut &[u8]) -> Result<u64, DecodeError> {
         [a @ ..0x80, ref rest @ ..] => (low(a), rest),
         [a, b @ ..0x80, ref rest @ ..] => (low(a) | low(b) << 7, rest),
         [a, b, c @ ..0x80, ref rest @ ..] => (low(a) | low(b) << 7 | low(c) << 14, rest),
-        _ => return encoding::decode_varint(bytes),
+        _ => {
+            // Through a copy, so that the caller can keep `bytes` in registers.
+            let mut rest = *bytes;
+            (encoding::decode_varint(&mut rest)?, rest)
+        }
     };
     *bytes = rest;
     Ok(number)
@@ -30,4 +34,25 @@ pub(super) fn key(bytes: &mut &[u8]) -> Result<(u32, WireType), DecodeError> {
     };
     *bytes = rest;
     Ok(((key >> 3).into(), wire_type))
+}
+
+/// Reads the fields of a message in an expected order. Their numbers are below 16.
+pub(super) struct Ordered<'a>(pub(super) &'a [u8]);
+
+impl<'a> Ordered<'a> {
+    /// Takes an integer field; 0 if another field is next. `None` if it is malformed.
+    #[inline(always)]
+    pub(super) fn number(&mut self, field: u8) -> Option<u64> {
+        let Some(rest) = self.0.strip_prefix(&[field << 3 | WireType::Varint as u8]) else { return Some(0) };
+        self.0 = rest;
+        varint(&mut self.0).ok()
+    }
+
+    /// Takes a length-delimited field. `None` if another field is next, or it is malformed.
+    #[inline(always)]
+    pub(super) fn bytes(&mut self, field: u8) -> Option<&'a [u8]> {
+        self.0 = self.0.strip_prefix(&[field << 3 | WireType::LengthDelimited as u8])?;
+        let len = usize::try_from(varint(&mut self.0).ok()?).ok()?;
+        self.0.split_off(..len)
+    }
 }
