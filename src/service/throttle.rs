@@ -24,6 +24,8 @@ use embergrid_node::{
 
 /// Longer frames and requests count as this long. So those of half the length are always bulk writes.
 pub(super) const MAX_COUNTED_LEN: usize = 32;
+/// A single write never waits.
+pub(super) const MIN_BULK_LEN: usize = 2;
 /// The moving average gives a new length one part in so many.
 const AVERAGED_LENS: usize = 16;
 /// With so many operations in flight, all further writes of a session count as a bulk write.
@@ -69,7 +71,7 @@ impl Throttle {
     /// Records a frame or request of `len` operations during congestion. It is a bulk write if it is at least half as long as
     /// those before it: a fixed threshold would let a flood of slightly shorter ones pass.
     pub(super) fn is_bulk(&self, len: usize) -> bool {
-        if len < 2 {
+        if len < MIN_BULK_LEN {
             return false;
         }
         let (len, sum) = (len.min(MAX_COUNTED_LEN), self.len_sum.load(Relaxed));
@@ -85,6 +87,9 @@ impl Throttle {
         tenant: Tenant,
         writes: usize,
     ) -> Option<Permit> {
+        if writes < MIN_BULK_LEN {
+            return None;
+        }
         let queue = grid.congested().filter(|queue| passes(map, *queue) && self.is_bulk(writes))?;
         self.join(grid, queue, tenant).await.ok()
     }

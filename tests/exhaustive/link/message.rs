@@ -7,7 +7,7 @@ use crate::log::Log;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Batch {
     pub(super) stream: u8,
-    /// Its place in the stream, from 1. A batch without records repeats the last number.
+    /// The place of the batch in its stream, from 1. A batch without records repeats the last number.
     pub(super) number: u8,
     /// Partitions and their records.
     pub(super) records: Vec<(usize, Record)>,

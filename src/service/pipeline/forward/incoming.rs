@@ -8,7 +8,7 @@ use crate::pipeline::{
     local::LocalExecutor,
     operation::{BatchEnv, Operation},
 };
-use crate::throttle::{Permit, Throttle};
+use crate::throttle::{MIN_BULK_LEN, Permit, Throttle};
 use embergrid_base::types::{Error, MapId, Result};
 use embergrid_client::wire::Elements;
 use embergrid_net::Raw;
@@ -51,7 +51,9 @@ pub(super) async fn execute(
 /// Waits for the turn of a bulk write, if this node is congested. The wait counts against the deadlines of its operations.
 async fn admit(grid: &Grid, throttle: &Arc<Throttle>, batch: &mut ForwardedBatch) -> Option<Permit> {
     grid.note_client(batch.session);
-    grid.congested()?;
+    if batch.writes < MIN_BULK_LEN {
+        return None;
+    }
     let (view, since_us) = (grid.view(), grid.mono_us());
     for id in &batch.written {
         let _place = throttle.forwarded.try_acquire().ok()?;
