@@ -1,7 +1,7 @@
 //! Routes the messages between the primaries of different partitions (protocol rules 59 to 65).
 //!
-//! Those for the worker's own partitions are handled within the tick. The others follow the messages of its links, on the same
-//! connection and mostly in the same packet. That connection may stall for longer than a read can wait, so after a repeat both
+//! Those for the worker's own partitions are handled within the tick. The others go into the message of a link to their
+//! node, or by themselves on the connection of the links. That may stall for longer than a read can wait, so after a repeat both
 //! nodes use the connection of frames for a while.
 
 use std::mem;
@@ -86,16 +86,35 @@ impl Router {
         }
     }
 
+    /// Takes the envelopes that can go into a message for a node.
+    pub(super) fn take_for(&mut self, node: NodeId, traffic: Traffic) -> Vec<Envelope> {
+        self.routes
+            .iter_mut()
+            .find(|route| route.node == node && route.traffic() == traffic)
+            .map(Route::take)
+            .unwrap_or_default()
+    }
+
+    /// Hands out the remaining envelopes.
     pub(super) fn send(&mut self, mut send: impl FnMut(NodeId, Traffic, PeerMessage)) {
-        for Route { node, envelopes, detour_until_us } in &mut self.routes {
-            let traffic = if detour_until_us.is_some() { Traffic::Replication } else { Traffic::Writes };
-            while !envelopes.is_empty() {
-                let count = fitting(
-                    envelopes.iter().map(|envelope| size_of::<Envelope>() + envelope.message.payload()),
-                );
-                send(*node, traffic, PeerMessage::Exchanges(envelopes.drain(..count).collect()));
+        for route in &mut self.routes {
+            while !route.envelopes.is_empty() {
+                send(route.node, route.traffic(), PeerMessage::Exchanges(route.take()));
             }
         }
+    }
+}
+
+impl Route {
+    fn traffic(&self) -> Traffic {
+        if self.detour_until_us.is_some() { Traffic::Replication } else { Traffic::Writes }
+    }
+
+    /// Takes the first envelopes, as many as fit into a message.
+    fn take(&mut self) -> Vec<Envelope> {
+        let count =
+            fitting(self.envelopes.iter().map(|envelope| size_of::<Envelope>() + envelope.message.payload()));
+        self.envelopes.drain(..count).collect()
     }
 }
 

@@ -1,6 +1,6 @@
 //! The messages between nodes. The frames of one tick for another node are sent in one message, where they fit.
 
-use std::vec::Drain;
+use std::{mem, vec::Drain};
 
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
@@ -35,13 +35,31 @@ pub enum PeerMessage {
     Frames(WorkerId, Vec<Frame>),
     /// For the one worker that it names.
     Link(Box<LinkMessage>),
-    /// Messages between partitions, each for the worker of its receiver.
+    /// Messages between partitions that no link has taken along, each for the worker of its receiver.
     Exchanges(Vec<Envelope>),
 }
 
 impl PeerMessage {
     /// Splits a message among the `workers` of the receiving node. `deliver` gets the number of a worker, and its part.
-    pub fn route(self, workers: usize, mut deliver: impl FnMut(usize, PeerMessage)) {
+    pub fn route(mut self, workers: usize, mut deliver: impl FnMut(usize, PeerMessage)) {
+        if let PeerMessage::Link(link) = &mut self
+            && !link.envelopes.is_empty()
+        {
+            PeerMessage::Exchanges(mem::take(&mut link.envelopes)).split(workers, &mut deliver);
+        }
+        self.split(workers, &mut deliver);
+    }
+
+    /// The messages between partitions that it carries.
+    pub fn envelopes(&self) -> &[Envelope] {
+        match self {
+            PeerMessage::Frames(..) => &[],
+            PeerMessage::Link(link) => &link.envelopes,
+            PeerMessage::Exchanges(envelopes) => envelopes,
+        }
+    }
+
+    fn split(self, workers: usize, deliver: &mut impl FnMut(usize, PeerMessage)) {
         match self {
             PeerMessage::Link(link) if usize::from(link.to) >= workers => {}
             PeerMessage::Link(ref link) => deliver(link.to.into(), self),

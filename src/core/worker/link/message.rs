@@ -13,7 +13,10 @@ use bytes::{Buf, Bytes};
 use embergrid_base::types::{Incarnation, PartitionId, codec};
 use serde::{Deserialize, Serialize};
 
-use crate::partition::{Attachment, Entry, PackedEntry, Packer};
+use crate::{
+    partition::{Attachment, Entry, PackedEntry, Packer},
+    worker::Envelope,
+};
 
 const ENTRY: u8 = 0;
 const ATTACH: u8 = 1;
@@ -36,13 +39,15 @@ impl WorkerId {
 }
 
 /// A message from one worker to another, for both directions of their link.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct LinkMessage {
     pub(super) from: WorkerId,
     /// The number of the receiving worker. A node that has no such worker drops the message.
     pub(in crate::worker) to: u16,
     pub(super) batch: Option<Batch>,
     pub(super) acknowledgement: Option<Acknowledgement>,
+    /// Messages for any partitions of the receiving node, which share the packet. Routing takes them out.
+    pub(in crate::worker) envelopes: Vec<Envelope>,
 }
 
 /// The contents of a [`LinkMessage`], for an observer such as the simulator.

@@ -105,10 +105,18 @@ impl Worker {
                 }
                 let is_busy = (batch.is_some() && !sender.is_idle())
                     || (acknowledgement.is_some() && !receiver.is_idle());
+                let traffic = if is_busy { Traffic::Writes } else { Traffic::Replication };
+                let envelopes = self.router.take_for(*node, traffic);
                 send(
                     *node,
-                    if is_busy { Traffic::Writes } else { Traffic::Replication },
-                    LinkMessage { from, to: remote.number, batch, acknowledgement: acknowledgement.take() },
+                    traffic,
+                    LinkMessage {
+                        from,
+                        to: remote.number,
+                        batch,
+                        acknowledgement: acknowledgement.take(),
+                        envelopes,
+                    },
                 );
             }
         }

@@ -144,9 +144,7 @@ impl World {
     fn perform_one(&mut self, node: NodeId, out: Out) -> Verdict {
         match out {
             Out::Peer(channel, traffic, message) => {
-                if let worker::PeerMessage::Exchanges(envelopes) = &message {
-                    self.check_exchanges(envelopes)?;
-                }
+                self.check_exchanges(message.envelopes())?;
                 self.send_to_peer(channel, traffic, message);
             }
             Out::Reported(partition, join) => {
