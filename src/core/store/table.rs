@@ -14,7 +14,7 @@ use hashbrown::raw::RawTable;
 use smallvec::SmallVec;
 use xxhash_rust::xxh3::{Xxh3DefaultBuilder, xxh3_64_with_seed};
 
-use super::{AffinityIndex, PREFETCH_BATCH, Record, RecordRef, ages::Ages, queue::Queue, uses::Uses};
+use super::{AffinityIndex, PREFETCH_BATCH, Record, RecordRef, ages::Ages, queue::RecordQueue, uses::Uses};
 use embergrid_base::types::{MapId, RowVersion, affinity_of};
 
 /// The shards of a table. Few, because there is a table for every map and partition.
@@ -77,7 +77,7 @@ pub(super) struct Table {
     /// Made for the first row: even empty shards take memory, and most maps have rows in few partitions or none.
     records: OnceLock<Records>,
     /// An outbox has its records here instead.
-    queue: Option<Box<RwLock<Queue>>>,
+    queue: Option<Box<RwLock<RecordQueue>>>,
 }
 
 /// It is given hashes and computes none, so that its own hasher takes no memory.
@@ -142,9 +142,9 @@ impl Table {
     }
 
     pub(super) fn find(&self, hash: KeyHash, key: &[u8]) -> Option<Record> {
-        match self.records.get() {
-            Some(records) => find(&shard(records, hash).read(), hash, key),
-            None => self.queue.as_ref()?.read().find(key),
+        match &self.queue {
+            None => find(&self.locate(hash)?.read(), hash, key),
+            Some(queue) => queue.read().find(key),
         }
     }
 
@@ -279,11 +279,9 @@ impl Table {
     }
 
     pub(super) fn remove(&self, hash: KeyHash, key: &[u8]) -> Option<Record> {
-        let record = match self.records.get() {
-            Some(records) => {
-                shard(records, hash).write().remove_entry(hash.0, |(stored, _)| stored.key() == key)?.0
-            }
-            None => self.queue.as_ref()?.write().remove(key)?,
+        let record = match &self.queue {
+            None => self.locate(hash)?.write().remove_entry(hash.0, |(stored, _)| stored.key() == key)?.0,
+            Some(queue) => queue.write().remove(key)?,
         };
         if let Some(index) = &self.index {
             index.remove(&record);
@@ -310,7 +308,7 @@ impl Table {
     /// The handles of one shard, copied under its lock; none past the last shard.
     pub(super) fn shard(&self, index: usize) -> Option<Vec<Record>> {
         if let (Some(queue), 0) = (&self.queue, index) {
-            return Some(queue.read().records().clone().into());
+            return Some(queue.read().to_vec());
         }
         let Some(records) = self.records.get() else { return self.has_shard(index).then(Vec::new) };
         let copy = records.shards().get(index)?.read().clone();
@@ -320,6 +318,9 @@ impl Table {
     /// The handles of all shards, each copied under its lock. The rows are prefetched in batches: raising their reference counts
     /// would wait for one at a time.
     pub(super) fn rows(&self) -> Vec<Record> {
+        if let Some(queue) = &self.queue {
+            return queue.read().to_vec();
+        }
         let mut rows = Vec::with_capacity(self.len());
         let mut entries = self.records.get().into_iter().flatten().peekable();
         while entries.peek().is_some() {
@@ -345,10 +346,9 @@ impl Table {
 
     pub(super) fn len(&self) -> usize {
         let shards = self.records.get().map_or(&[][..], |records| records.shards());
-        self.queue.as_ref().map_or_else(
-            || shards.iter().map(|shard| shard.read().len()).sum(),
-            |queue| queue.read().records().len(),
-        )
+        self.queue
+            .as_ref()
+            .map_or_else(|| shards.iter().map(|shard| shard.read().len()).sum(), |queue| queue.read().len())
     }
 
     pub(super) fn shard_of(&self, hash: KeyHash) -> usize {

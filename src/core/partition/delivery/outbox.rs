@@ -1,8 +1,8 @@
 //! The transactional outbox: events for other entities commit with their row, and are delivered from there (protocol rules 62,
 //! 63 and 65).
 //!
-//! The events are records in a hidden queue of the store, so they are replicated, copied and saved as rows are. One replicated mark
-//! drops those that are delivered. This module is the primary's index of that queue, which a new primary rebuilds.
+//! The events are records in a hidden queue of the store, so they are replicated, copied and saved as rows are. One log entry
+//! trims those that are delivered. This module is the primary's index of that queue, which a new primary rebuilds.
 
 use std::collections::{BTreeMap, VecDeque, btree_map, hash_map};
 
@@ -41,7 +41,7 @@ const FIRST_RETRY_US: u64 = 25_000;
 const LAST_RETRY_US: u64 = 800_000;
 /// Delivered events are removed after this many microseconds, so that one entry takes many.
 const TRIM_AFTER_US: u64 = 250_000;
-/// The most events that one entry removes.
+/// The most events that one entry removes one by one.
 const TRIMMED_PER_ENTRY: usize = 1_024;
 
 /// The events that an entry is to put into the outbox of a map.
@@ -330,24 +330,24 @@ impl Exchanges<'_> {
         }
     }
 
-    /// Raises the marks up to the oldest undelivered event. If that one is overdue, the delivered events behind it are removed one by
+    /// Trims the outboxes up to the oldest undelivered event. If that one is overdue, the delivered events behind it are removed one by
     /// one, so that a target which is down holds back no others.
     fn trim(&mut self, effects: &mut Vec<Effect>) {
         let (outbox, now_us) = (&mut self.log.maintenance.outbox, self.log.env.now.mono_us);
         let oldest = outbox.entries.first_key_value().filter(|_| !Mutant::TrimsEarly.is_on());
         let is_overdue = oldest.is_some_and(|(_, entry)| entry.since_us + TRIM_AFTER_US <= now_us);
         let below = RowVersion(oldest.map_or(u64::MAX, |(seq, _)| seq.0));
-        let mut marks = BTreeMap::new();
+        let mut trims = BTreeMap::new();
         for (map, OutboxEvent(event)) in
             outbox.delivered.extract_if(.., |(_, event)| event.0.row_version() < below)
         {
-            let (upto, bytes) = marks.entry(map.outbox()).or_insert((RowVersion(0), 0));
+            let (upto, bytes) = trims.entry(map.outbox()).or_insert((RowVersion(0), 0));
             (*upto, *bytes) = (event.row_version().max(*upto), *bytes + event.size() as u64);
         }
         let behind = if is_overdue { std::mem::take(&mut outbox.delivered) } else { Vec::new() };
         outbox.delivered.shrink_to(TRIMMED_PER_ENTRY);
         outbox.trim_us = (!outbox.delivered.is_empty()).then_some(now_us + TRIM_AFTER_US);
-        for (outbox, (upto, bytes)) in marks {
+        for (outbox, (upto, bytes)) in trims {
             self.log.append(NewEntry::of(Change::Trim { outbox, upto, bytes }), effects);
         }
         self.remove(behind, effects);

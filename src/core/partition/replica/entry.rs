@@ -123,13 +123,13 @@ pub enum Change {
     },
     /// The answers of the idempotency keys that were last used before this time are dropped (rule 85).
     ExpireKeys(Timestamp),
-    /// The events of an outbox are delivered up to a mark, and are dropped (rule 63).
+    /// The events of an outbox are delivered up to a version, and are dropped (rule 63).
     Trim {
         /// The outbox.
         outbox: MapId,
-        /// The version of the last of them.
+        /// The trim point: the version of the last dropped event.
         upto: RowVersion,
-        /// Their size, for the accounting of memory.
+        /// The size of the dropped events, for memory accounting.
         bytes: u64,
     },
 }

@@ -23,7 +23,7 @@ pub(crate) struct Receiver {
     pinned: Seq,
     /// Tombstones: rows that entries after the pinned one have removed. The copy must not bring them back.
     removed: BTreeSet<(MapId, Key)>,
-    /// The same for outboxes: the marks up to which those entries have trimmed them.
+    /// The trim point of each outbox that those entries have trimmed.
     trimmed: BTreeMap<MapId, RowVersion>,
     is_complete: bool,
 }
@@ -106,9 +106,9 @@ impl Receiver {
         }
         for change in &entry.changes {
             if let Change::Trim { outbox, upto, .. } = *change {
-                // A new primary may repeat an older mark.
-                let mark = self.trimmed.entry(outbox).or_insert(upto);
-                *mark = upto.max(*mark);
+                // A new primary may repeat an older trim point.
+                let point = self.trimmed.entry(outbox).or_insert(upto);
+                *point = upto.max(*point);
             }
             if let Change::Remove { map, old } | Change::Expire { map, old } = change
                 && !self.is_left_to_log(*map, old)
