@@ -2,7 +2,7 @@
 //!
 //! Those for the worker's own partitions are handled within the tick. The others go into the message of a link to their
 //! node, or by themselves on the connection of the links. That may stall for longer than a read can wait, so after a repeat both
-//! nodes use the connection of frames for a while.
+//! nodes use the connection of frames for a while. So does a node whose link has timed out.
 
 use std::mem;
 
@@ -38,7 +38,7 @@ pub(super) struct Router {
     own: Vec<Envelope>,
     /// The buffer that `own` is swapped with; empty between calls.
     spare: Vec<Envelope>,
-    /// Few enough to be searched one by one.
+    /// The routes by node; few enough for a linear search.
     routes: Vec<Route>,
 }
 
@@ -74,15 +74,22 @@ impl Router {
         &mut self.routes[at]
     }
 
+    /// Keeps the messages for a node off [`Traffic::Writes`] from now until [`DETOUR_US`] after `from_us`.
+    pub(super) fn detour(&mut self, node: NodeId, from_us: u64) {
+        self.route(node).detour(from_us);
+    }
+
     /// Begins and ends detours. The worker's own messages that are left go through its mailbox.
-    pub(super) fn end_tick(&mut self, now: Now, me: NodeId) {
+    pub(super) fn end_tick(&mut self, now_us: u64, me: NodeId) {
         if !self.own.is_empty() {
             let own = mem::take(&mut self.own);
             self.route(me).envelopes.extend(own);
         }
         for route in &mut self.routes {
-            route.detour_until_us = detour(now, &route.envelopes)
-                .or(route.detour_until_us.filter(|until_us| *until_us > now.mono_us));
+            route.detour_until_us.take_if(|until_us| *until_us <= now_us);
+            if has_repeat(&route.envelopes) {
+                route.detour(now_us);
+            }
         }
     }
 
@@ -106,6 +113,10 @@ impl Router {
 }
 
 impl Route {
+    fn detour(&mut self, from_us: u64) {
+        self.detour_until_us = self.detour_until_us.max(Some(from_us + DETOUR_US));
+    }
+
     fn traffic(&self) -> Traffic {
         if self.detour_until_us.is_some() { Traffic::Replication } else { Traffic::Writes }
     }
@@ -118,9 +129,8 @@ impl Route {
     }
 }
 
-/// The end of the detour that these messages begin, if any is a repeat.
-fn detour(now: Now, envelopes: &[Envelope]) -> Option<u64> {
-    envelopes.iter().any(|envelope| envelope.is_repeat).then_some(now.mono_us + DETOUR_US)
+fn has_repeat(envelopes: &[Envelope]) -> bool {
+    envelopes.iter().any(|envelope| envelope.is_repeat)
 }
 
 impl Worker {
@@ -141,8 +151,8 @@ impl Worker {
         mut envelopes: Vec<Envelope>,
         effects: &mut Vec<Effect>,
     ) {
-        if let Some(until_us) = detour(now, &envelopes) {
-            self.router.route(node).detour_until_us = Some(until_us);
+        if has_repeat(&envelopes) {
+            self.router.detour(node, now.mono_us);
         }
         self.open_envelopes(now, &mut envelopes, effects);
     }
@@ -160,5 +170,47 @@ impl Worker {
                 self.tell(now, to, Input::Exchange(from, message), effects);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use embergrid_base::types::{MapId, Position};
+
+    use super::*;
+
+    const OTHER: NodeId = NodeId(2);
+
+    /// The traffic on which a message for the other node leaves at this time.
+    fn traffic(router: &mut Router, mono_us: u64, is_repeat: bool) -> Traffic {
+        let message = Exchange::Delivered { map: MapId(1), upto: Position::default() };
+        router.route(OTHER).envelopes.push(Envelope {
+            from: PartitionId(0),
+            to: PartitionId(1),
+            is_repeat,
+            message,
+        });
+        router.end_tick(mono_us, NodeId(1));
+        [Traffic::Writes, Traffic::Replication]
+            .into_iter()
+            .find(|traffic| router.take_for(OTHER, *traffic).len() == 1)
+            .unwrap()
+    }
+
+    #[test]
+    fn a_repeat_begins_a_detour_that_ends_by_itself() {
+        let mut router = Router::default();
+        assert_eq!(traffic(&mut router, 0, false), Traffic::Writes);
+        assert_eq!(traffic(&mut router, 1, true), Traffic::Replication);
+        assert_eq!(traffic(&mut router, DETOUR_US, false), Traffic::Replication);
+        assert_eq!(traffic(&mut router, DETOUR_US + 1, false), Traffic::Writes);
+    }
+
+    #[test]
+    fn a_repeat_does_not_shorten_the_detour_after_a_timeout() {
+        let mut router = Router::default();
+        router.detour(OTHER, 5 * DETOUR_US);
+        traffic(&mut router, 0, true);
+        assert_eq!(traffic(&mut router, 5 * DETOUR_US, false), Traffic::Replication);
     }
 }

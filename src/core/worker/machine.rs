@@ -196,7 +196,7 @@ impl Worker {
         // Deliveries that have committed in the flush are acknowledged. More rounds could drain a whole backlog in one tick.
         self.exchange(now, effects);
         self.flush_units(now, effects);
-        self.router.end_tick(now, self.setup.me);
+        self.router.end_tick(now.mono_us, self.setup.me);
     }
 
     fn flush_units(&mut self, now: Now, effects: &mut Vec<Effect>) {

@@ -10,10 +10,10 @@
 //!
 //! One tick of a worker:
 //!
-//! 1. [`Worker::handle`], once for each message; scores that are there at once are handed back before the tick ends;
-//!    so are the receipts for [`Worker::take_writes`];
+//! 1. [`Worker::handle`], once for each message, then [`Worker::exchange`]; scores that are there at once are handed back before
+//!    the tick ends; so are the receipts for [`Worker::take_writes`];
 //! 2. [`Worker::flush`]: caches are evicted on full nodes, and the cores that took part append what they have to send;
-//! 3. [`Worker::send`]: one message for each link, and one with the frames for each node;
+//! 3. [`Worker::send`]: one message for each link, and for each node one with its frames and one with its remaining exchanges;
 //! 4. [`Worker::serve_feeds`]: subscribers hear of what was committed, as far as the tick's step budget goes.
 //!
 //! Architecture invariants:

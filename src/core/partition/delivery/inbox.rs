@@ -25,9 +25,9 @@ use crate::{
     store::{Parts, Record},
 };
 
-/// The bytes of events after which a tick takes no more deliveries. When a target returns after an outage, all partitions send
-/// full deliveries at once, and folding them in one tick would outlast its lease.
-const BYTES_PER_TICK: usize = 512 << 10;
+/// The bytes of events after which no more deliveries are taken until the next flush, of which a tick has two. When a target returns
+/// after an outage, all partitions send full deliveries at once, and folding them in one tick would outlast its lease.
+const BYTES_PER_FLUSH: usize = 256 << 10;
 
 /// The deliveries that a primary has not yet acknowledged.
 #[derive(Debug, Default)]
@@ -70,7 +70,7 @@ impl Exchanges<'_> {
             return;
         }
         let inbox = &mut self.log.maintenance.inbox;
-        if inbox.bytes >= BYTES_PER_TICK {
+        if inbox.bytes >= BYTES_PER_FLUSH {
             return;
         }
         inbox.bytes += delivery.events.iter().map(|event| event.0.size()).sum::<usize>();

@@ -16,11 +16,13 @@ pub(super) struct AttachBackoff {
 }
 
 impl AttachBackoff {
-    pub(super) fn begin(&mut self, now_us: u64, failure_us: u64) {
+    /// Begins a pause, and returns its end.
+    pub(super) fn begin(&mut self, now_us: u64, failure_us: u64) -> u64 {
         let is_repeated = now_us < self.until_us + PROBATION * failure_us;
         let grown_us = if is_repeated { GROWTH * self.length_us } else { 0 };
         self.length_us = grown_us.clamp(failure_us, MAX_PAUSE * failure_us);
         self.until_us = now_us + self.length_us;
+        self.until_us
     }
 
     pub(super) fn is_over(&self, now_us: u64) -> bool {

@@ -82,7 +82,7 @@ impl Worker {
         }
         let Link { node, ref mut sender, ref mut backoff, .. } = self.links.all[link];
         if sender.timeout_us() <= now.mono_us {
-            backoff.begin(now.mono_us, self.setup.timing.failure_us);
+            self.router.detour(node, backoff.begin(now.mono_us, self.setup.timing.failure_us));
             effects.push(Effect::LinkTimeout);
             self.restart_stream(link);
         } else if sender.stamp(now.mono_us) {

@@ -261,6 +261,8 @@ impl Process {
         for message in std::mem::take(&mut self.mailboxes[worker]) {
             self.dispatch(message, tick);
         }
+        self.workers[worker].exchange(now, &mut self.effects);
+        self.perform(tick);
         while let Some(disk) = &mut self.disk
             && disk.journals[worker].commit(now, &mut self.workers[worker], &mut self.effects)
         {
