@@ -41,7 +41,7 @@ pub struct Plan {
     /// The column that holds the seq of the row's first write.
     pub created: usize,
     pub(super) series: Vec<SeriesPlan>,
-    /// The columns of all features, and then those of retired ones.
+    /// The columns of the active features, and then those of retired ones.
     pub(crate) columns: Vec<usize>,
     pub(super) future: FutureEvents,
 }
@@ -214,7 +214,7 @@ impl Plan {
         features
     }
 
-    /// Adds the [`features`](Plan::features) of an event to `out`, and returns the window state with the event [folded](WindowState::fold)
+    /// The [`features`](Plan::features) of an event, and the window state with the event [folded](WindowState::fold)
     /// in. Each series is parsed once for both. `layout` is the plan's, as the replicas have it.
     pub fn read_and_fold<'a>(
         &self,
@@ -222,17 +222,17 @@ impl Plan {
         ready: usize,
         event: Event<'_>,
         row: &Source<'_>,
-        out: &mut Features<'a>,
-    ) -> Vec<u8> {
+    ) -> (Features<'a>, Vec<u8>) {
         debug_assert_eq!(*layout, *self.layout);
-        let until = event.time();
+        let (until, mut features) = (event.time(), Features::with_capacity(self.columns.len()));
         let mut unread =
             self.series.iter().take(if self.is_in_time(state.at(until), until) { ready } else { 0 });
-        state.visit_and_fold(layout, event, &mut |timeline| {
+        let folded = state.visit_and_fold(layout, event, &mut |timeline| {
             if let Some(series) = unread.next() {
-                series.read(timeline, until, Some(row), out);
+                series.read(timeline, until, Some(row), &mut features);
             }
-        })
+        });
+        (features, folded)
     }
 
     fn is_in_time(&self, state: WindowState<'_>, time: i64) -> bool {

@@ -72,7 +72,14 @@ impl Entity {
 
     fn add(&mut self, time: i64, x: Option<f64>) {
         let event = self.with_row(x, |row| self.plan.event(row, Timestamp(time), false, &mut drop).unwrap());
-        self.state = WindowState(&self.state).fold(&self.plan.layout, Event(&event));
+        self.state = self.with_row(x, |row| {
+            let (plan, state) = (&self.plan, WindowState(&self.state));
+            let (features, folded) =
+                plan.read_and_fold((state, &plan.layout), usize::MAX, Event(&event), row);
+            assert_eq!(features, plan.features(state, usize::MAX, Timestamp(time), Some(row)));
+            assert_eq!(folded, state.fold(&plan.layout, Event(&event)));
+            folded
+        });
         if let Some(x) = x {
             self.events.insert(self.events.partition_point(|event| event.0 <= time), (time, x));
         }

@@ -250,8 +250,9 @@ struct Packer {
 
 impl Packer {
     fn new(newest: i64, lateness_ms: i64, fallback: Option<Fallback<'_>>, capacity: usize) -> Self {
-        // The buffer is short-lived. Few sizes keep it off the cold free lists of stored window states.
-        let mut out = Vec::with_capacity(capacity.next_multiple_of(2_048));
+        /// Few sizes keep the buffers off the cold free lists of stored window states.
+        const SIZE_CLASS_BYTES: usize = 2 << 10;
+        let mut out = Vec::with_capacity(capacity.next_multiple_of(SIZE_CLASS_BYTES));
         out.extend_from_slice(&newest.to_le_bytes());
         out.extend_from_slice(&lateness_ms.to_le_bytes()[..LATENESS_BYTES]);
         push_section(&mut out, |out| fallback.into_iter().for_each(|fallback| fallback.pack(out)));

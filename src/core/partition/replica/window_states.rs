@@ -197,8 +197,12 @@ impl CommittedChange {
             return;
         }
         let known = admitted.and_then(|fold| fold.take_for(before.as_ref(), &self.change, &self.definition));
-        let after =
-            known.unwrap_or_else(|| self.change.apply(&self.definition, window_state_in(before.as_ref())));
+        let fold = || self.change.apply(&self.definition, window_state_in(before.as_ref()));
+        debug_assert!(
+            known.as_ref().is_none_or(|known| *known == fold()),
+            "backups would fold another window state"
+        );
+        let after = known.unwrap_or_else(fold);
         if after.is_empty() {
             return store.remove(table, hash, entity);
         }

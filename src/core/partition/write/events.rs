@@ -24,9 +24,12 @@ use crate::{
         },
         replica::window_states::{Fold, entity_of, window_state_in},
     },
-    rolling::{Event, Features, Plan, Untimely},
+    rolling::{Event, Plan, Untimely},
     store::{Parts, Record},
 };
+
+/// The largest window state that is folded while it is read. The result stays in memory until the commit, so larger ones wait for that.
+const MAX_EARLY_FOLD_BYTES: usize = 4 << 10;
 
 /// Computes the rolling features of one map.
 pub(super) struct Events<'a, 'b> {
@@ -140,14 +143,13 @@ impl<'a, 'b> Events<'a, 'b> {
         let event =
             Record::new(&Parts::of(entity.packed(), &plan.event(&source, time, is_replaced, failed)?));
         let ready = if Mutant::ReadsBeforeBackfill.is_on() { usize::MAX } else { definition.ready };
-        let mut features = Features::with_capacity(plan.columns().len());
-        let folded = plan.read_and_fold(
-            (window_state, &definition.layout),
-            ready,
-            Event(event.value()),
-            &source,
-            &mut features,
-        );
+        let (features, after) = if op.policy.stores && window_state.0.len() <= MAX_EARLY_FOLD_BYTES {
+            let (features, folded) =
+                plan.read_and_fold((window_state, &definition.layout), ready, Event(event.value()), &source);
+            (features, Some(folded))
+        } else {
+            (plan.features(window_state, ready, time, Some(&source)), None)
+        };
         write.value.edit(&plan.schema, text_bytes(&features), |editor| {
             editor.set_known(plan.columns(), &features)
         })?;
@@ -155,10 +157,10 @@ impl<'a, 'b> Events<'a, 'b> {
         write.is_too_late = untimely == Some(Untimely::TooLate);
         if op.policy.stores {
             let change = WindowChange::Event(event.clone());
-            self.log.head.entities.admit(
-                map,
-                Fold { before: record, change, definition: definition.clone(), after: Some(folded) },
-            );
+            self.log
+                .head
+                .entities
+                .admit(map, Fold { before: record, change, definition: definition.clone(), after });
             write.event = Some(AdmittedEvent { entity, event, definition, is_queued: false });
         }
         Ok(())
