@@ -6,6 +6,7 @@ use embergrid_base::row::Schema;
 
 use super::{
     Program,
+    branches::Branches,
     instruction::{Catch, Class, Handler, HandlerId, Instruction, Label, Operation, Register, Test},
     registers::to_bits,
 };
@@ -20,6 +21,8 @@ pub(super) struct Assembler {
     /// The first free register.
     top: usize,
     handler: HandlerId,
+    /// The number of [branches](Branches) so far.
+    branches: u32,
     /// Whether a missing value is a fault in the code that follows.
     pub(super) is_strict: bool,
 }
@@ -35,12 +38,13 @@ impl Assembler {
         let columns = Vec::from_iter(slots.filter(|(_, slot)| slot.kind().is_primitive()));
         let top = columns.len();
         let program = Program { schema: schema.id(), columns, registers: top, ..Program::default() };
-        Assembler { program, top, handler: HandlerId::default(), is_strict }
+        Assembler { program, top, handler: HandlerId::default(), branches: 0, is_strict }
     }
 
     pub(super) fn finish(mut self) -> Program {
         self.program.code.shrink_to_fit();
-        self.program
+        self.program.handlers.shrink_to_fit();
+        Program { branches: Branches::of(&self.program), ..self.program }
     }
 
     /// Adds an entry. `body` gets the label of its end, and returns its result.
@@ -110,6 +114,11 @@ impl Assembler {
 
     pub(super) fn jump_if(&mut self, test: Test, target: Label) {
         self.emit(Instruction::JumpIf(test, target));
+    }
+
+    pub(super) fn require_and_jump_if(&mut self, test: Test, target: Label) {
+        self.emit(Instruction::RequireAndJumpIf { test, target, branch: self.branches });
+        self.branches += 1;
     }
 
     /// Emits an operation whose result has this class. Returns the register with that class.

@@ -24,8 +24,8 @@ impl Assembler {
                 }
             }),
             _ if let Some(test) = self.threshold(node, truth) => {
-                let jump = if self.is_strict { Instruction::RequireAndJumpIf } else { Instruction::JumpIf };
-                self.emit(jump(test.gives(expected), target));
+                let jump = if self.is_strict { Self::require_and_jump_if } else { Self::jump_if };
+                jump(self, test.gives(expected), target);
             }
             _ => self.scope(|code| {
                 let value = code.value(node);

@@ -66,11 +66,15 @@ pub(super) enum Instruction {
     Begin(u64),
     Jump(Label),
     JumpIf(Test, Label),
-    /// Fails with `Missing` where a column is. Elsewhere it is a `JumpIf`.
-    RequireAndJumpIf(Test, Label),
-    /// Fails with `Missing` where a column is.
+    /// A `Require` of the tested column, and a `JumpIf`. `branch` is its index among the [`Branches`](super::Branches).
+    RequireAndJumpIf {
+        test: Test,
+        target: Label,
+        branch: u32,
+    },
+    /// Raises `Missing` in the lanes whose column is missing.
     Require(Register),
-    /// Fails with `Missing` where a float is NaN.
+    /// Raises `Missing` in the lanes whose float is NaN.
     RejectNan(Register),
     /// Raises the faults that were [deferred](Catch::Defer) under this name.
     Rethrow(Label),
@@ -197,7 +201,7 @@ pub(super) struct HandlerId(pub(super) u32);
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Handler {
     pub(super) catch: Catch,
-    /// The place where a lane goes on whose fault is caught.
+    /// The label at which a lane resumes after a caught fault.
     pub(super) resume: Label,
     /// The handler of the other faults.
     pub(super) outer: HandlerId,
@@ -210,9 +214,9 @@ pub(super) enum Catch {
     All,
     /// `Missing`, for the function of that name.
     Missing,
-    /// Those of values, for `TRY`.
+    /// Faults of values, for `TRY`.
     Values,
-    /// Those of values, in the lanes that pass the test: these evaluate an operand only to see whether it is missing.
+    /// Faults of values, in the lanes that pass the test: these evaluate an operand only to see whether it is missing.
     Skipped(Test),
     /// All but `Steps`. The fault is kept under this name, because a later operand of `AND` or `OR` may make it irrelevant.
     Defer(Label),

@@ -7,9 +7,10 @@
 //!
 //! - `instruction`: the instruction set;
 //! - `assembler`: registers, labels and handlers; `values` and `conditions` compile trees with it;
-//! - `machine` runs a program on its `registers`.
+//! - `machine` runs a program on its `registers`; `branches` is its fast path through rules.
 
 mod assembler;
+mod branches;
 mod conditions;
 mod instruction;
 mod lanes;
@@ -27,7 +28,8 @@ use embergrid_base::{
 
 use self::{
     assembler::Assembler,
-    instruction::{Catch, Class, Handler, HandlerId, Instruction, Register},
+    branches::Branches,
+    instruction::{Catch, Class, Handler, HandlerId, Instruction, Label, Register},
 };
 pub(crate) use self::{
     lanes::{Lanes, MAX_LANES},
@@ -46,6 +48,7 @@ pub(crate) struct Program {
     /// The address of each label.
     labels: Vec<u32>,
     handlers: Vec<Handler>,
+    branches: Branches,
     /// The code of each expression, and the register of its result.
     entries: Vec<(Range<usize>, Register)>,
     registers: usize,
@@ -128,6 +131,20 @@ impl Program {
             result
         });
         assembler.finish()
+    }
+
+    #[inline]
+    fn address(&self, label: Label) -> u32 {
+        self.labels[label.0 as usize]
+    }
+
+    /// The memory of its tables, in bytes.
+    #[cfg(test)]
+    pub(super) fn bytes(&self) -> usize {
+        size_of_val(&*self.code)
+            + size_of_val(&*self.labels)
+            + size_of_val(&*self.handlers)
+            + self.branches.bytes()
     }
 
     /// The most rows of a batch. The texts of all its rows are in memory together.

@@ -16,7 +16,7 @@ const MASKS: usize = 2;
 /// The registers for a batch of at most `LANES` rows.
 pub(super) struct Registers<'a, const LANES: usize> {
     rows: usize,
-    /// The fields of a [`Vector`] for each register.
+    /// The fields of a [`RegisterRef`] for each register.
     words: Vec<Cell<u64>>,
     /// The values that are not primitive, by register and lane.
     texts: Vec<Value<'a>>,
@@ -25,7 +25,7 @@ pub(super) struct Registers<'a, const LANES: usize> {
 
 /// One register.
 #[derive(Clone, Copy)]
-pub(super) struct Vector<'r> {
+pub(super) struct RegisterRef<'r> {
     /// The lanes that are not null.
     pub(super) present: &'r Cell<u64>,
     /// The lanes in which a column is missing.
@@ -34,7 +34,7 @@ pub(super) struct Vector<'r> {
     pub(super) bits: &'r [Cell<u64>],
 }
 
-impl Vector<'_> {
+impl RegisterRef<'_> {
     /// The lanes whose bits satisfy a predicate.
     #[inline(always)]
     pub(super) fn select(self, predicate: impl Fn(u64) -> bool) -> u64 {
@@ -59,7 +59,7 @@ impl Vector<'_> {
 
     /// Overwrites all lanes with a function that cannot fail, and is null if an operand is.
     #[inline(always)]
-    pub(super) fn combine(self, [left, right]: [Vector<'_>; 2], function: impl Fn(u64, u64) -> u64) {
+    pub(super) fn combine(self, [left, right]: [RegisterRef<'_>; 2], function: impl Fn(u64, u64) -> u64) {
         self.present.set(left.present.get() & right.present.get());
         for ((result, left), right) in self.bits.iter().zip(left.bits).zip(right.bits) {
             result.set(function(left.get(), right.get()));
@@ -116,10 +116,10 @@ impl<'a, const LANES: usize> Registers<'a, LANES> {
     }
 
     #[inline(always)]
-    pub(super) fn get(&self, register: Register) -> Vector<'_> {
+    pub(super) fn get(&self, register: Register) -> RegisterRef<'_> {
         let start = usize::from(register.index) * (MASKS + self.rows());
         let (masks, bits) = self.words[start..start + MASKS + self.rows()].split_at(MASKS);
-        Vector { present: &masks[0], missing: &masks[1], bits }
+        RegisterRef { present: &masks[0], missing: &masks[1], bits }
     }
 
     /// The words of each register, if `LANES` is 1.
@@ -131,7 +131,7 @@ impl<'a, const LANES: usize> Registers<'a, LANES> {
         (usize::from(register.index) - self.first_text) * self.rows() + lane
     }
 
-    /// The value in one lane; `None` if it is not primitive or null.
+    /// The value in one lane; `None` for a text, bytes or a vector.
     #[inline(always)]
     pub(super) fn primitive(&self, register: Register, lane: usize) -> Option<Scalar<'static>> {
         let vector = self.get(register);

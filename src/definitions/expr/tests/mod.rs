@@ -75,6 +75,7 @@ fn value(text: &str) -> String {
         Ok(expr) => expr,
         Err(error) => return error.to_string(),
     };
+    programs::check_row(&schema, &bytes, &expr);
     match expr.eval(&source) {
         Ok(value) => value.scalar().to_string(),
         Err(error) => error.to_string(),

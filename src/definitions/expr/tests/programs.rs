@@ -160,6 +160,13 @@ fn check_values<const LANES: usize>(batch: &Batch, expressions: &[&Expr], is_str
     );
 }
 
+/// Checks the programs of an expression on one row.
+pub(super) fn check_row(schema: &Schema, row: &[u8], expression: &Expr) {
+    let batch = Batch { schema: schema.clone(), rows: vec![(row.to_vec(), 1 << 20)] };
+    check_values::<1>(&batch, &[expression], true);
+    check_values::<MAX_LANES>(&batch, &[expression], false);
+}
+
 fn random() -> impl Strategy<Value = TestRng> {
     Just(()).prop_perturb(|(), rng| rng)
 }
@@ -185,5 +192,6 @@ proptest! {
             let output = machine.run(0, Lanes::all(1));
             prop_assert_eq!(machine.scalar(output, 0), Scalar::I64(expected as i64), "{:?} on {:?}", rules, source);
         }
+        prop_assert!(budgets.iter().map(StepBudget::spent).eq(oracle_budgets.iter().map(StepBudget::spent)));
     }
 }

@@ -61,8 +61,14 @@ impl<'a, const LANES: usize> Machine<'a, LANES> {
         (self.next, self.active) = (addresses.start, lanes);
         self.faults.clear();
         loop {
-            if LANES == 1 && self.program.is_strict && !self.is_foreign && self.deferred.is_empty() {
-                self.next = self.follow_jumps(code);
+            if LANES == 1
+                && let Some((Instruction::RequireAndJumpIf { branch, .. }, _)) = code.get(self.next)
+                && !self.is_foreign
+                && self.deferred.is_empty()
+            {
+                self.next =
+                    self.program.branches.follow(*branch, self.registers.of_one_lane(), self.rows[0].steps)
+                        as usize;
             }
             let Some((instruction, handler)) = code.get(self.next) else { break };
             self.next += 1;
@@ -105,28 +111,6 @@ impl<'a, const LANES: usize> Machine<'a, LANES> {
         if LANES == 1 { Lanes(1) } else { self.active }
     }
 
-    /// The fast path of a single lane through the terms of rules. Returns the address of the first instruction that assigns or fails.
-    #[inline(never)]
-    fn follow_jumps(&self, code: &[(Instruction, HandlerId)]) -> usize {
-        let (mut next, steps, labels, registers) =
-            (self.next, self.rows[0].steps, &self.program.labels[..], self.registers.of_one_lane());
-        loop {
-            next = match code.get(next) {
-                Some((Instruction::RequireAndJumpIf(test, target), _)) => {
-                    let [present, missing, bits] = &registers[usize::from(test.of.index)];
-                    if present.get() & !missing.get() & 1 == 0 {
-                        return next;
-                    }
-                    if test.passes(bits.get()) { labels[target.0 as usize] as usize } else { next + 1 }
-                }
-                // A budget that does not suffice is empty afterwards, so the instruction fails again.
-                Some((Instruction::Begin(needed), _)) if steps.spend(*needed) => next + 1,
-                Some((Instruction::Rethrow(_), _)) => next + 1,
-                _ => return next,
-            };
-        }
-    }
-
     #[inline(always)]
     fn execute(&mut self, instruction: &'a Instruction, handler: HandlerId) {
         match *instruction {
@@ -137,7 +121,7 @@ impl<'a, const LANES: usize> Machine<'a, LANES> {
             }
             Instruction::Jump(target) => self.jump(u64::MAX, target),
             Instruction::JumpIf(test, target) => self.jump(self.registers.get(test.of).passing(test), target),
-            Instruction::RequireAndJumpIf(test, target) => {
+            Instruction::RequireAndJumpIf { test, target, .. } => {
                 let column = self.registers.get(test.of);
                 let missing = column.missing.get();
                 self.jump(column.passing(test) & !missing, target);
@@ -160,7 +144,7 @@ impl<'a, const LANES: usize> Machine<'a, LANES> {
         if lanes == 0 {
             return;
         }
-        let address = self.program.labels[target.0 as usize] as usize;
+        let address = self.program.address(target) as usize;
         if LANES == 1 {
             self.next = address;
         } else {
