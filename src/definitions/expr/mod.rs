@@ -54,8 +54,8 @@ pub use value::Value;
 
 /// The memory of a compiled expression, as a multiple of its text. Lists of numbers take the most, 30 to 60.
 const COMPILED_SIZE_FACTOR: usize = 48;
-/// The same for its program.
-const PROGRAM_SIZE_FACTOR: usize = 32;
+/// The memory of a program for each name or constant in its text, in bytes. An argument of `least` takes the most: five instructions.
+const PROGRAM_BYTES_PER_WORD: usize = 256;
 
 /// An estimate of the memory of one compiled expression or statement, in bytes.
 pub fn compiled_bytes(sql: &str) -> usize {
@@ -66,8 +66,16 @@ pub fn compiled_bytes(sql: &str) -> usize {
 /// have a regular expression.
 pub fn compiled_definition_bytes(encoded: &[u8], texts: impl FnOnce() -> Vec<String>) -> usize {
     let texts = if regex::may_occur_in(encoded) { texts() } else { Vec::new() };
-    (COMPILED_SIZE_FACTOR + PROGRAM_SIZE_FACTOR) * encoded.len()
+    COMPILED_SIZE_FACTOR * encoded.len()
+        + program_bytes(encoded)
         + texts.iter().map(|text| regex_bytes(text)).sum::<usize>()
+}
+
+/// An estimate of the memory of the programs for the expressions among these bytes.
+fn program_bytes(text: &[u8]) -> usize {
+    let is_separator =
+        |byte: &u8| byte.is_ascii() && !byte.is_ascii_alphanumeric() && !b"_'\"".contains(byte);
+    PROGRAM_BYTES_PER_WORD * text.split(is_separator).filter(|word| !word.is_empty()).count()
 }
 
 /// An upper bound on the memory of the regular expressions of one expression or statement.

@@ -167,6 +167,23 @@ pub(super) fn check_row(schema: &Schema, row: &[u8], expression: &Expr) {
     check_values::<MAX_LANES>(&batch, &[expression], false);
 }
 
+#[test]
+fn the_estimate_covers_the_densest_programs() {
+    let schema = Schema::new(SchemaId(1), vec![Column::new("a", Kind::F64)]).unwrap();
+    for (head, item, tail) in [
+        ("least(", "a,", "a)>0"),
+        ("coalesce(", "a*a,", "a)>0"),
+        ("a IN(", "a,", "a)"),
+        ("", "a>1 OR ", "a>1"),
+    ] {
+        let text = [head, &item.repeat(50), tail].concat();
+        let rule = Predicate(Expr::parse(&text, &Scope::feature(&schema, None)).unwrap());
+        let bytes =
+            Program::strict(&schema, &[&rule.0]).bytes().max(Program::of_rules(&schema, &[rule]).bytes());
+        assert!(bytes <= crate::expr::program_bytes(text.as_bytes()), "{text} takes {bytes} bytes");
+    }
+}
+
 fn random() -> impl Strategy<Value = TestRng> {
     Just(()).prop_perturb(|(), rng| rng)
 }
