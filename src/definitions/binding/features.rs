@@ -171,6 +171,10 @@ impl Matrix {
 }
 
 fn retain_rows<T>(data: &mut Vec<T>, columns: usize, first: usize, is_kept: &dyn Fn(usize) -> bool) {
-    let rest = data.split_off(first * columns).into_iter().enumerate();
-    data.extend(rest.filter(|(at, _)| is_kept(at / columns)).map(|(_, element)| element));
+    let mut end = first * columns;
+    for row in (first..data.len() / columns.max(1)).filter(|row| is_kept(row - first)) {
+        (0..columns).for_each(|column| data.swap(end + column, row * columns + column));
+        end += columns;
+    }
+    data.truncate(end);
 }

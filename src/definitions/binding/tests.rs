@@ -117,6 +117,42 @@ fn gathered(binding: &Compiled, bytes: &[u8]) -> embergrid_base::types::Result<V
 }
 
 #[test]
+fn a_batch_gets_the_features_and_errors_of_its_single_rows() {
+    let mut spec = file();
+    spec.inputs.insert("share".into(), "1000 / small".into());
+    let inputs = vec![
+        input("x", ElementKind::F32, 2, &["amount", "share"]),
+        input("y", ElementKind::Str, 1, &["country"]),
+    ];
+    let (binding, map) = (compiled(spec, inputs).unwrap(), map());
+    let packed = Vec::from_iter((0..200).map(|at| {
+        // A long row ends a chunk early.
+        let country = if at == 70 { "x".repeat(1_048_000) } else { at.to_string() };
+        let unless = |every: i32, value| if at % every == 0 { Scalar::Null } else { value };
+        row(&[
+            ("amount", unless(7, Scalar::F64(at.into()))),
+            ("small", Scalar::I32(at % 5)),
+            ("country", unless(11, Scalar::Str(&country))),
+        ])
+    }));
+    let rows = Vec::from_iter(packed.iter().map(|row| {
+        (RowRef::new(map.schema().unwrap(), row).unwrap(), embergrid_base::types::KeyRef::I64(1))
+    }));
+    for count in [2, 3, 64, 65, 200] {
+        let (mut batch, mut singles) = (Features::new(&binding), Features::new(&binding));
+        let errors = BTreeMap::from_iter(
+            (0..count).filter_map(|at| Some((at, gather_into(&binding, &packed[at], &mut singles).err()?))),
+        );
+        assert_eq!(binding.gather_all(&rows[..count], &mut batch), errors);
+        assert_eq!(batch, singles);
+        assert_eq!(
+            batch.rows,
+            (0..count).filter(|at| [5, 7, 11].iter().all(|every| at % every != 0)).count()
+        );
+    }
+}
+
+#[test]
 fn texts_and_integers_fill_inputs_of_text() {
     let text = |features: &[&str]| vec![input("X", ElementKind::Str, features.len(), features)];
     let binding = compiled(file(), text(&["country", "count", "online"])).unwrap();

@@ -65,6 +65,7 @@ pub(super) fn score(work: &Work, rows: Vec<Record>) -> Result<Batch> {
         turn.spend(steps.spent());
         match is_selected {
             Ok(true) if work.keeps(&row) => batch.tally.kept += 1,
+            Ok(true) if let Err(error) = row.unpack(schema) => batch.refuse(work, &row, error)?,
             Ok(true) => selected.push(row),
             Ok(false) => batch.tally.passed += 1,
             Err(error) => return Ok(Batch { failure: Some(error), ..Batch::default() }),
