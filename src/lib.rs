@@ -16,7 +16,7 @@
 //! | | `topology` | PURE: key to partition to replicas | types, mutant |
 //! | | `session` | PURE: a client's session: what leaves for which node, and what is tried again | types, topology, mutant |
 //! | | `mutant` | faults that can be switched on, for the simulator to catch | |
-//! | `definitions` | `expr` | SQL scalar expressions over rows | types, row |
+//! | `definitions` | `expr` | SQL scalar expressions over rows, and their programs | types, row, mutant |
 //! | | `rolling` | PURE: aggregates over the earlier events of an entity | types, row, expr |
 //! | | `enrich` | PURE: labels, context from other partitions, computed columns | types, row, topology, mutant, expr, rolling |
 //! | | `catalog` | PURE: the cluster's metadata as a state machine | types, row, resource, report, topology, mutant, expr, rolling, enrich |

@@ -145,7 +145,7 @@ impl<'s> Editor<'s> {
         Ok(())
     }
 
-    /// [Sets](Self::set) the `known` ones among `columns`, and marks the others as missing.
+    /// [Sets](Self::set) the `known` ones among `columns`, and marks the others as missing. `known` has no other column, and none twice.
     pub fn set_known(
         &mut self,
         columns: impl ExactSizeIterator<Item = usize>,

@@ -119,15 +119,12 @@ impl<'a> RowRef<'a> {
         self.value(i).as_f32()
     }
 
-    /// Column `i` if it is an `f32` or an `f64`, and not null. This is the fast path for the most common types of features.
+    /// Column `i` if it is an `f32` or an `f64`, and not null.
     #[inline]
     pub fn float(&self, i: usize) -> Option<f64> {
-        let slot = self.schema.slot(i).filter(|slot| !self.is_null_at(*slot))?;
-        let Span::Fixed { at, .. } = slot.span() else { return None };
-        let cell = self.bytes.get(self.layout.fixed_at + at..)?;
+        let slot = self.schema.slot(i)?;
         match slot.kind {
-            Kind::F32 => Some(f32::from_le_bytes(*cell.first_chunk()?).into()),
-            Kind::F64 => Some(f64::from_le_bytes(*cell.first_chunk()?)),
+            Kind::F32 | Kind::F64 => self.cells().read(slot, slot.kind)?.as_f64(),
             _ => None,
         }
     }
@@ -191,7 +188,7 @@ impl<'a> RowRef<'a> {
     }
 
     /// The parts of the row that hold its primitive columns.
-    #[inline]
+    #[inline(always)]
     pub fn cells(&self) -> Cells<'a> {
         Cells {
             nulls: self.nulls(),

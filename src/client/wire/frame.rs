@@ -135,6 +135,7 @@ impl<const FIELD: u32> Packed<FIELD> {
     /// Appends a message that is packed already, in two parts.
     #[inline]
     pub fn push_packed(&mut self, head: &[u8], rest: &[u8]) {
+        const { assert!(FIELD < 16, "the key of the field takes one byte") };
         if let len @ ..0x80 = head.len() + rest.len() {
             self.0.extend_from_slice(&[(FIELD as u8) << 3 | WireType::LengthDelimited as u8, len as u8]);
             self.0.extend_from_slice(head);

@@ -254,7 +254,7 @@ mod tests {
 
         #[test]
         fn refuses_what_the_generated_code_refuses(
-            op in (verb(), any::<u64>()).prop_map(|(verb, number)| v1::Op { verb, number, ..Default::default() }),
+            op in (verb(), any::<u64>()).prop_map(|(verb, number)| v1::Op { tag: 1, number, map: 1, key: "key".into(), verb, ..Default::default() }),
             at: prop::sample::Index,
             byte: u8,
         ) {
@@ -263,7 +263,7 @@ mod tests {
                 message[at.index(op.encoded_len())] = byte;
             }
             let (read, generated) = both(&message);
-            prop_assert_eq!(read.is_some(), generated.is_some());
+            prop_assert_eq!(read, generated);
         }
 
         #[test]

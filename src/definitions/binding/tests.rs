@@ -119,7 +119,7 @@ fn gathered(binding: &Compiled, bytes: &[u8]) -> embergrid_base::types::Result<V
 #[test]
 fn a_batch_gets_the_features_and_errors_of_its_single_rows() {
     let mut spec = file();
-    spec.inputs.insert("share".into(), "1000 / small".into());
+    spec.features.insert("share".into(), "1000 / small".into());
     let inputs = vec![
         input("x", ElementKind::F32, 2, &["amount", "share"]),
         input("y", ElementKind::Str, 1, &["country"]),

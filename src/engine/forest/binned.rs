@@ -26,6 +26,7 @@ const SPLITS_PER_LEVEL: usize = 22;
 const MIN_ROWS: usize = 17;
 /// The registers of larger trees would not fit into the cache, nor their offsets into 16 bits.
 const MAX_SPLITS: usize = 768;
+const _: () = assert!((BYTE + MAX_SPLITS) * TILE <= 1 << u16::BITS);
 /// The space for the registers of a tree's nodes. Every offset of 16 bits is within it, so none needs a bounds check.
 const NODE_BYTES: usize = (1 << u16::BITS) + TILE;
 /// Bins are stored with this bit flipped, because AVX2 compares only signed bytes.

@@ -145,7 +145,9 @@ impl ReplyEncoder {
                 old_omitted,
                 missed,
                 value: value.as_deref().cloned().unwrap_or_default(),
-                ..v1::Written::default()
+                version: 0,
+                scores: Vec::new(),
+                decisions: Vec::new(),
             };
             rare.encode_raw(&mut self.out);
         }
