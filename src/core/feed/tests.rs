@@ -6,7 +6,7 @@ use super::*;
 use crate::{
     catalog::{Command, MapFile},
     partition::{Limits, Op, PutMode, Ttl, tests::bench::*},
-    store::{Parts, Record},
+    store::Record,
 };
 use embergrid_base::{
     row::{Builder, Column, Kind, Scalar, Schema},
@@ -561,7 +561,7 @@ fn other_kinds_are_left_out_and_the_ranges_have_no_gap() {
 #[test]
 fn a_filter_fails_on_a_row_of_a_later_schema() {
     let later = Schema::new(SchemaId(999), vec![Column::new("n", Kind::I64).nullable()]).unwrap();
-    let row = Record::new(&Parts::of(Key::from(1).packed(), &Builder::new(&later).finish().unwrap()));
+    let row = Record::of(Key::from(1).packed(), &Builder::new(&later).finish().unwrap());
     let filter = RowFilter::compile(Stream::new().bench.catalog.map("cards").unwrap(), Some("TRUE")).unwrap();
     assert_eq!(filter.matches(&row, &StepBudget::for_row()).unwrap_err().class, Class::Unavailable);
 }

@@ -8,7 +8,7 @@ use super::*;
 use crate::{
     catalog::{Map, MapFile, MapKind},
     expr::{Statement, StepBudget},
-    store::{Parts, Record, Writer},
+    store::{Record, Writer},
 };
 use embergrid_base::{
     row::{Builder, Column, Kind, Scalar, tuple},
@@ -53,7 +53,7 @@ fn rows(map: &Map) -> Vec<Record> {
         let mut row = Builder::new(map.schema().unwrap());
         let values = [Scalar::Str(card), x.map_or(Scalar::Null, Scalar::F32), Scalar::I64(n)];
         values.into_iter().enumerate().for_each(|(at, value)| row.set(at, value).unwrap());
-        Record::new(&Parts::of(Key::from(id).packed(), &row.finish().unwrap()))
+        Record::of(Key::from(id).packed(), &row.finish().unwrap())
     };
     rows.into_iter().zip(1..).map(record).collect()
 }
@@ -216,7 +216,7 @@ fn store(seed: u64) -> Writer {
 }
 
 fn put(store: &mut Writer, key: &Key, value: u8) {
-    store.put(MAP, store.hash(key.packed()), Record::new(&Parts::of(key.packed(), &[value])));
+    store.put(MAP, store.hash(key.packed()), Record::of(key.packed(), &[value]));
 }
 
 fn cursor(store: &Writer, access: &Access, after: Option<&Key>) -> ScanCursor {

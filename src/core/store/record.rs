@@ -78,6 +78,16 @@ impl Record {
     /// Packs a record. The key must come from a valid [`Key`](embergrid_base::types::Key), which has at most
     /// 1,024 bytes.
     pub fn new(parts: &Parts<'_>) -> Record {
+        Record::pack(parts)
+    }
+
+    /// A record of a key and a value alone, such as an event.
+    pub fn of(key: &[u8], value: &[u8]) -> Record {
+        Record::pack(&Parts::of(key, value))
+    }
+
+    #[inline(always)]
+    fn pack(parts: &Parts<'_>) -> Record {
         let kept = &parts.lineage[..parts.lineage.len().min(MAX_LINEAGE)];
         let with_job = lineage::is_by_job(kept);
         let version = parts.row_version.0.to_le_bytes();
@@ -93,6 +103,7 @@ impl Record {
         head[version_at..][..8].copy_from_slice(&version);
         let expiry = parts.expires_at.map(|at| at.0.to_le_bytes());
         let (head, expiry) = (&head[..version_at + version_len], expiry.as_slice().as_flattened());
+
         Record(CountedBytes::new([head, parts.key, parts.value, expiry, &lineage::pack(kept)]))
     }
 

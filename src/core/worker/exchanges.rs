@@ -82,8 +82,9 @@ impl Router {
     /// Begins and ends detours. The worker's own messages that are left go through its mailbox.
     pub(super) fn end_tick(&mut self, now_us: u64, me: NodeId) {
         if !self.own.is_empty() {
-            let own = mem::take(&mut self.own);
-            self.route(me).envelopes.extend(own);
+            let mut own = mem::take(&mut self.own);
+            self.route(me).envelopes.append(&mut own);
+            self.own = own;
         }
         for route in &mut self.routes {
             route.detour_until_us.take_if(|until_us| *until_us <= now_us);

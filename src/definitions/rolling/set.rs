@@ -97,7 +97,7 @@ impl<'a, const N: usize> Occurrences<'a, N> {
     /// The index of the first occurrence of a value from an index on.
     #[inline(always)]
     fn find(self, hash: u64, from: usize) -> Option<usize> {
-        (from..self.len()).find(|at| hash_of(&self.items[*at]) == hash)
+        Some(from + self.items.get(from..)?.iter().position(|item| hash_of(item) == hash)?)
     }
 
     fn distinct(self, window: Window) -> Option<i64> {

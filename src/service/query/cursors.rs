@@ -57,11 +57,11 @@ impl Cursors {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use embergrid_core::store::{Parts, Record};
+    use embergrid_core::store::Record;
 
     #[tokio::test]
     async fn the_newest_cursors_stay_while_they_fit_and_a_few_always() {
-        let cursor = |rows| ScanCursor::new(vec![Record::new(&Parts::of(b"key", b"")); rows], None);
+        let cursor = |rows| ScanCursor::new(vec![Record::of(b"key", b""); rows], None);
         for (rows, expected) in [(1, 50), (10, 20), (1_000, MIN_CURSORS)] {
             let cursors = Cursors::default();
             let ids = [rows; 50].map(|rows| cursors.keep(cursor(rows), cursor(200).bytes()));

@@ -56,7 +56,7 @@ impl Inbox {
 }
 
 /// The packed events of one entry, each with the id of its section and the key of its entity.
-type Folds<'a> = SmallVec<[((MapId, &'a [u8]), &'a [u8]); 4]>;
+type FoldedEvents<'a> = SmallVec<[((MapId, &'a [u8]), &'a [u8]); 4]>;
 
 impl Exchanges<'_> {
     /// Takes a delivery, unless this partition may not know its series yet, cannot log it, or cannot date it: a window state
@@ -95,7 +95,7 @@ impl Exchanges<'_> {
             return;
         }
         let maps = &self.view.maps;
-        let (mut folds, mut changes) = (Folds::new(), SmallVec::with_capacity(2 * arrived.len()));
+        let (mut folds, mut changes) = (FoldedEvents::new(), SmallVec::with_capacity(2 * arrived.len()));
         for &((map, from), ref events) in arrived.iter().filter(|((map, _), _)| maps.contains_key(map)) {
             if let Some(mark) = self.take_new(map, from, events, &mut folds) {
                 changes.push(mark);
@@ -132,7 +132,7 @@ impl Exchanges<'_> {
         map: MapId,
         from: PartitionId,
         events: &'e [OutboxEvent],
-        folds: &mut Folds<'e>,
+        folds: &mut FoldedEvents<'e>,
     ) -> Option<Change> {
         let key = Key::new(KeyRef::I64(from.0.into()), None).ok()?;
         let old = self.log.latest_by_key(map.marks(), key.packed());
@@ -154,9 +154,8 @@ impl Exchanges<'_> {
     /// The change that folds events into the window state of an entity.
     fn fold(&mut self, id: MapId, entity: &[u8], events: &[u8]) -> Option<Change> {
         let definition = self.log.head.definitions.get(&id)?.clone();
-        let change = WindowChange::Events(Record::new(&Parts::of(entity, events)));
+        let change = WindowChange::Events(Record::of(entity, events));
         // No write reads this window state before it commits. It is pending only so that the entity does not count as idle.
-
         self.log
             .head
             .entities

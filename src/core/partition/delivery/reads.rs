@@ -39,7 +39,6 @@ fn values(enricher: &Enricher, section: &Section, record: Option<&Record>, read:
         let key = KeyRef::from_packed(row.key()).ok()?;
         Some(Source::row(RowRef::trusted(&enricher.schema, row.value()).ok()?, key, &steps))
     });
-
     let known = section.read(record.map(Record::value), read.at, read.ready, source.as_ref())?;
     let mut row = Editor::blank(&enricher.schema);
     row.set_known(section.columns(), &known).ok()?;

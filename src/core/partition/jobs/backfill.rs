@@ -179,8 +179,7 @@ impl Rebuild {
             (bytes, spent) = (bytes + row.size(), spent + steps.spent());
             if self.rows.peek().is_none_or(|next| next.entity != entity) {
                 bytes += self.window_state.len();
-                window_states
-                    .push(Record::new(&Parts::of(entity.packed(), &std::mem::take(&mut self.window_state))));
+                window_states.push(Record::of(entity.packed(), &std::mem::take(&mut self.window_state)));
             }
         }
         Some((window_states, filled))

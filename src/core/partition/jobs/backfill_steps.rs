@@ -21,7 +21,7 @@ use crate::{
         write::{WritePath, key_locks::MapKeyHash},
     },
     rolling::{Event, Plan, WindowState},
-    store::{Parts, Record},
+    store::Record,
 };
 
 /// The size in bytes at which a journal is dropped: its job was cancelled, or has to start over.
@@ -156,6 +156,6 @@ pub(crate) fn with_events<'a>(
 ) -> Record {
     events.fold(window_state.clone(), |window_state, event| {
         let after = WindowState(window_state.value()).fold(&definition.layout, Event(event.value()));
-        Record::new(&Parts::of(window_state.key(), &after))
+        Record::of(window_state.key(), &after)
     })
 }

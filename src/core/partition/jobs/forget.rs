@@ -13,7 +13,7 @@ use crate::{
         replica::window_states::{Fold, window_state_in},
         write::WritePath,
     },
-    store::{Parts, Record},
+    store::Record,
 };
 
 /// The changes that drop the window states of these entities under all `ids`, unless an entity has an event after `idle_since`.
@@ -58,7 +58,7 @@ fn admit_drop(
     let latest = pending.latest(&log.state.store, map, entity);
     window_state_in(latest.as_ref()).newest()?;
     // Events that wait for their scores follow the drop in the log, so they begin the next window state.
-    let empty = Record::new(&Parts::of(entity, &[]));
+    let empty = Record::of(entity, &[]);
     let queue = pending.queue(map, entity).into_iter().flatten();
     let queued = queue.filter_map(|id| Some(&table.write(*id)?.event.as_ref()?.event));
     let next = WindowChange::Restore(with_events(definition, &empty, queued));

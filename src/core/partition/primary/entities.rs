@@ -11,7 +11,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
     partition::{Definition, replica::window_states::Fold, write::key_locks::OpId},
-    store::{Parts, Record, Writer},
+    store::{Record, Writer},
 };
 
 /// An event whose features are fixed, and which later events count.
@@ -47,7 +47,7 @@ impl PendingEntity {
 
     fn latest(&mut self) -> Record {
         let entity = self.last.change.record().clone();
-        Record::new(&Parts::of(entity.key(), self.last.result()))
+        Record::of(entity.key(), self.last.result())
     }
 }
 
@@ -57,6 +57,7 @@ pub(crate) fn committed(store: &Writer, map: MapId, entity: &[u8]) -> Option<Rec
 }
 
 impl PendingEntities {
+    #[inline]
     fn find(&mut self, map: MapId, entity: &[u8]) -> Option<&mut PendingEntity> {
         self.entities.find_mut(xxh3_64(entity), |pending| pending.is(map, entity))
     }

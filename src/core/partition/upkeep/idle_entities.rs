@@ -19,7 +19,7 @@ use crate::{
         replica::window_states::Fold,
     },
     rolling::WindowState,
-    store::{Parts, Record},
+    store::Record,
 };
 
 /// Window states that are dropped in one tick at most, so that a tick stays short.
@@ -102,7 +102,7 @@ fn admit_drop(log: &mut LogWriter<'_>, map: MapId, window_state: Record) -> Opti
     if is_pending || !committed(&log.state.store, map, window_state.key())?.same(&window_state) {
         return None;
     }
-    let change = WindowChange::Drop(Record::new(&Parts::of(window_state.key(), &[])));
+    let change = WindowChange::Drop(Record::of(window_state.key(), &[]));
     let definition = log.head.definition(map).ok()?;
     log.head.entities.admit(map, Fold::new(Some(window_state), change.clone(), definition));
     Some(Change::Window { map, change })

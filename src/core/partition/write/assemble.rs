@@ -62,7 +62,7 @@ impl Assembly<'_> {
             Some(Effect::Served(Served { map: stable.clone(), record: record.clone(), by }))
         };
         if let Err(error) = self.check_required(scores) {
-            effects.extend(sample(&Record::new(&Parts::of(op.request.key.packed(), row))));
+            effects.extend(sample(&Record::of(op.request.key.packed(), row)));
             return Completion::refusal(error);
         }
         match self.record(row, scores, effects) {

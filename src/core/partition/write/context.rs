@@ -19,7 +19,7 @@ use crate::{
     enrich::{Enricher, Incident, Section},
     partition::{Effect, Exchange, Read, ReadId, primary::log_writer::LogWriter},
     rolling::Features,
-    store::{Parts, Record},
+    store::Record,
 };
 
 /// A read is sent about this many times within the deadline.
@@ -86,7 +86,7 @@ impl Reads {
                 key: key.clone(),
                 at: self.at,
                 ready: self.ready,
-                row: needs_row.then(|| Record::new(&Parts::of(row_key.packed(), row))),
+                row: needs_row.then(|| Record::of(row_key.packed(), row)),
             };
             Effect::Exchange {
                 to: enricher.partition_of(key),

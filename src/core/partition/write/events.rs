@@ -25,7 +25,7 @@ use crate::{
         replica::window_states::{Fold, entity_of, window_state_in},
     },
     rolling::{Event, Plan, Untimely},
-    store::{Parts, Record},
+    store::Record,
 };
 
 /// The largest window state that is folded while it is read. The result stays in memory until the commit, so larger ones wait for that.
@@ -140,8 +140,7 @@ impl<'a, 'b> Events<'a, 'b> {
         let steps = StepBudget::for_row();
         let source = Source::row(row, request.key.payload(), &steps);
         let failed = &mut report_window_error(self.view, op, effects);
-        let event =
-            Record::new(&Parts::of(entity.packed(), &plan.event(&source, time, is_replaced, failed)?));
+        let event = Record::of(entity.packed(), &plan.event(&source, time, is_replaced, failed)?);
         let ready = if Mutant::ReadsBeforeBackfill.is_on() { usize::MAX } else { definition.ready };
         let (features, after) = if op.policy.stores && window_state.0.len() <= MAX_EARLY_FOLD_BYTES {
             let (features, folded) =

@@ -13,7 +13,7 @@ use crate::{
         view::entities::no_features,
     },
     rolling::Plan,
-    store::{Parts, Record},
+    store::Record,
 };
 
 /// The features at the time `at`: those of the context windows over `entity`, or else the rolling ones.
@@ -47,7 +47,7 @@ fn read_rolling(
     for (column, value) in plan.features(window_state, log.head.definition(request.map)?.ready, time, None) {
         row.set(column, value)?;
     }
-    let record = Record::new(&Parts::of(request.key.packed(), &row.finish_partial()?));
+    let record = Record::of(request.key.packed(), &row.finish_partial()?);
     Ok(Outcome { record: Some(record), ..Outcome::default() })
 }
 
@@ -81,6 +81,6 @@ fn read_windows(
             row.set(column, value)?;
         }
     }
-    let record = Record::new(&Parts::of(request.key.packed(), &row.finish_partial()?));
+    let record = Record::of(request.key.packed(), &row.finish_partial()?);
     Ok(Outcome { record: Some(record), ..Outcome::default() })
 }

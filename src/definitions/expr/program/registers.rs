@@ -168,7 +168,6 @@ impl<'a, const LANES: usize> Registers<'a, LANES> {
     #[inline]
     pub(super) fn set(&mut self, register: Register, lane: usize, value: Value<'a>) {
         let (vector, scalar) = (self.get(register), value.scalar());
-
         vector.set_present(Lanes(1 << lane), u64::from(!scalar.is_null()) << lane);
         if register.class == Class::Text {
             let index = self.text_index(register, lane);

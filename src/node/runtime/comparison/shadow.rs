@@ -223,13 +223,12 @@ impl Grid {
 mod tests {
     use super::*;
     use embergrid_base::types::Key;
-    use embergrid_core::store::Parts;
 
     #[test]
     fn a_full_backlog_samples_all_of_a_burst() {
         fastrand::seed(1);
         let (mut backlog, key) = (Backlog::default(), Key::from(0_i64));
-        let [head, tail] = [b"head", b"tail"].map(|value| Record::new(&Parts::of(key.packed(), value)));
+        let [head, tail] = [b"head", b"tail"].map(|value| Record::of(key.packed(), value));
         (0..BACKLOG_ROWS).for_each(|_| backlog.sample(&head));
         backlog.take(200);
         (0..2_000).for_each(|row| backlog.sample(if row < 1_000 { &head } else { &tail }));

@@ -1,8 +1,5 @@
 use super::*;
-use crate::{
-    partition::{Answered, Outcome},
-    store::Parts,
-};
+use crate::partition::{Answered, Outcome};
 use embergrid_base::types::{Epoch, Generation, JoinId, Key, RequestId, SessionId};
 
 /// An entry without changes whose seq takes two bytes, with its offset.
@@ -59,7 +56,7 @@ fn gives_what_follows_a_position_it_knows() {
 fn recent_writes_are_bounded_by_time_by_the_changes_of_all_maps_and_by_retention() {
     let mut log = log(8, usize::MAX);
     for seq in 1..=10 {
-        let new = Record::new(&Parts::of(Key::from(1).packed(), b""));
+        let new = Record::of(Key::from(1).packed(), b"");
         let changes = [Change::Put { map: MapId(seq as u32 % 2), old: None, new }].into();
         let (time, view) = (Timestamp(seq as i64), CatalogVersion(0));
         log.push(&Entry { position: at(1, seq), time, view, answered: None, changes });
@@ -134,7 +131,7 @@ fn a_long_log_drops_a_segment_but_nothing_that_a_learner_needs() {
 #[test]
 fn the_rows_of_dropped_maps_count_against_its_bytes() {
     let mut log = log(10, 350_000);
-    let row = Record::new(&Parts::of(Key::from(0_i64).packed(), &vec![0; 100_000]));
+    let row = Record::of(Key::from(0_i64).packed(), &vec![0; 100_000]);
     for (seq, map) in (1..=10).zip([1, 2].map(MapId).into_iter().cycle()) {
         push_change(&mut log, at(1, seq), Some(Change::Put { map, old: None, new: row.clone() }));
     }
@@ -157,7 +154,7 @@ fn the_rows_of_dropped_maps_count_against_its_bytes() {
 fn is_bounded_by_bytes_and_uses_most_of_them() {
     for bytes in [10, 150, 200, 5_000] {
         let mut log = log(usize::MAX, 100_000);
-        let row = Record::new(&Parts::of(Key::from(1).packed(), &vec![0; bytes]));
+        let row = Record::of(Key::from(1).packed(), &vec![0; bytes]);
         let change = Change::Put { map: MapId(1), old: Some(row.clone()), new: row };
         for seq in 1..=3_000 {
             push_change(&mut log, at(1, seq), Some(change.clone()));
@@ -171,7 +168,7 @@ fn is_bounded_by_bytes_and_uses_most_of_them() {
 #[test]
 fn the_stored_rows_of_refusals_and_jobs_are_not_copied() {
     let mut log = log(4_096, 1 << 20);
-    let row = |bytes| Record::new(&Parts::of(Key::from(1).packed(), &vec![0; bytes]));
+    let row = |bytes| Record::of(Key::from(1).packed(), &vec![0; bytes]);
     let answered = Some(Answered {
         id: RequestId { session: SessionId(1), number: 1 },
         acknowledged_below: 0,

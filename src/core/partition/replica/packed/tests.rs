@@ -6,15 +6,12 @@ use embergrid_base::types::{
 use proptest::{collection::vec, option, prelude::*, sample::Index};
 
 use super::*;
-use crate::{
-    partition::{Answered, Change, Outcome, WindowChange},
-    store::Parts,
-};
+use crate::partition::{Answered, Change, Outcome, WindowChange};
 
 /// Few enough to be equal often, on both sides of the inline limit.
 fn row() -> impl Strategy<Value = Record> {
     prop_oneof![Just(0), Just(100), Just(MAX_INLINE_BYTES)]
-        .prop_map(|bytes| Record::new(&Parts::of(Key::from(1).packed(), &vec![7; bytes])))
+        .prop_map(|bytes| Record::of(Key::from(1).packed(), &vec![7; bytes]))
 }
 
 fn change() -> impl Strategy<Value = Change> {
