@@ -42,7 +42,7 @@ class Cluster:
             node = stack.enter_context(subprocess.Popen(command, env=environment, stdout=log, stderr=log))
             stack.callback(node.kill)
             logs[node] = Path(log.name)
-        self.pids = [node.pid for node in logs]
+        self.nodes, self.pids = list(logs), [node.pid for node in logs]
         self.wait_until_healthy(logs)
 
     def wait_until_healthy(self, logs):
@@ -54,6 +54,14 @@ class Cluster:
             if time.monotonic() > deadline:
                 sys.exit(f"the cluster is not healthy after {START_SECONDS} s:\n" + "\n".join(map(Path.read_text, logs.values())))
             time.sleep(0.1)
+
+    def stop(self):
+        """Ends the nodes gracefully. Otherwise they are killed with the stack."""
+        for node in self.nodes:
+            node.terminate()
+        for node in self.nodes:
+            if node.wait() != 0:
+                sys.exit(f"`{self.binary} node` has ended with the status {node.returncode}")
 
     def sees_all_copies(self, address):
         status = subprocess.run([self.binary, "--json", "--addr", address, "cluster", "status"], capture_output=True)

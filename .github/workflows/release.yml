@@ -27,7 +27,7 @@ jobs:
             runner: macos-15
     runs-on: ${{ matrix.runner }}
     container: ${{ matrix.container }}
-    timeout-minutes: 240
+    timeout-minutes: 360
     defaults:
       run:
         shell: bash
@@ -52,6 +52,7 @@ jobs:
         run: git config --global --add safe.directory "$PWD"
       - if: runner.os == 'macOS'
         run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - run: rustup component add llvm-tools
       - name: Build
         env:
           TAG: ${{ github.ref_type == 'tag' && github.ref_name || '' }}
