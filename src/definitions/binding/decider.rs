@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, ops::RangeInclusive, sync::Arc};
 use super::{Compiled, compile::check_readable};
 use crate::{
     catalog::{Binding, Catalog, Map, Mode},
-    expr::{BatchRow, Lanes, Machine, Periodicity, Predicate, Program, StepBudget},
+    expr::{BatchRow, LaneMask, Machine, Periodicity, Predicate, Program, StepBudget},
 };
 use embergrid_base::{
     resource::decision::{DecisionSpec, FALLBACK_SUFFIX, OTHERWISE, RuleSpec, revision_of_rule},
@@ -65,7 +65,7 @@ impl Decider {
         let steps = StepBudget::for_row();
         let rows = [BatchRow::new(row, key, &steps)];
         let mut machine = Machine::<1>::new(&self.program, &rows);
-        let index = machine.run(0, Lanes::all(1));
+        let index = machine.run(0, LaneMask::all(1));
         machine.scalar(index, 0).as_i64().expect("every exit of the rules sets an index") as usize
     }
 

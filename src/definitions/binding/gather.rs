@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     catalog::{ElementKind, Nan, NullPolicy},
-    expr::{BatchRow, Expr, Lanes, MAX_LANES, Machine, StepBudget},
+    expr::{BatchRow, Expr, LaneMask, MAX_LANES, Machine, StepBudget},
 };
 use embergrid_base::{
     row::{MAX_ROW_BYTES, RowRef, Scalar, Slot},
@@ -37,7 +37,7 @@ impl Compiled {
             self.gather_chunk(
                 chunk,
                 out,
-                &mut Refusals { alive: Lanes::all(chunk.len()), first, errors: &mut errors },
+                &mut Refusals { alive: LaneMask::all(chunk.len()), first, errors: &mut errors },
             );
             first += chunk.len();
         }
@@ -84,7 +84,7 @@ impl Compiled {
             }
         }
         out.rows += rows.len();
-        if refusals.alive != Lanes::all(rows.len()) {
+        if refusals.alive != LaneMask::all(rows.len()) {
             out.retain(out.rows - rows.len(), |lane| refusals.alive.contains(lane));
         }
     }
@@ -93,7 +93,7 @@ impl Compiled {
 /// The first error of each row of a chunk.
 struct Refusals<'a> {
     /// The rows without one.
-    alive: Lanes,
+    alive: LaneMask,
     /// The index of the chunk's first row.
     first: usize,
     errors: &'a mut BTreeMap<usize, Error>,
@@ -303,8 +303,8 @@ impl<const LANES: usize> Input<'_, '_, LANES> {
 
 /// Casts a primitive column into every `width`-th element. Returns the lanes that it leaves out, whose values are null or NaN.
 #[inline(always)]
-fn copy_column<E: Element>(slot: Slot, rows: &[BatchRow<'_>], out: &mut [E], width: usize) -> Lanes {
-    let mut unusual = Lanes::default();
+fn copy_column<E: Element>(slot: Slot, rows: &[BatchRow<'_>], out: &mut [E], width: usize) -> LaneMask {
+    let mut unusual = LaneMask::default();
     slot.scan(
         rows.iter().enumerate().map(|(lane, row)| (row.cells, lane)),
         #[inline(always)]
@@ -318,6 +318,6 @@ fn copy_column<E: Element>(slot: Slot, rows: &[BatchRow<'_>], out: &mut [E], wid
 
 /// Not inlined, so that the loop keeps its variables in registers.
 #[inline(never)]
-fn copy_long_column<E: Element>(slot: Slot, rows: &[BatchRow<'_>], out: &mut [E], width: usize) -> Lanes {
+fn copy_long_column<E: Element>(slot: Slot, rows: &[BatchRow<'_>], out: &mut [E], width: usize) -> LaneMask {
     copy_column(slot, rows, out, width)
 }

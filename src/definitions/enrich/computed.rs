@@ -9,7 +9,7 @@ use embergrid_base::{
 };
 use smallvec::SmallVec;
 
-use crate::expr::{BatchRow, Expr, Lanes, Machine, Program, Source, StepBudget, Value};
+use crate::expr::{BatchRow, Expr, LaneMask, Machine, Program, Source, StepBudget, Value};
 
 /// The computed columns of a map that are not retired.
 #[derive(Debug, Default)]
@@ -94,7 +94,7 @@ impl ComputedColumns {
             let mut machine = Machine::<1>::new(program, &rows);
             let mut values: SmallVec<[Cell<'_>; 16]> = SmallVec::new();
             for (entry, (column, expression)) in layer.iter().enumerate() {
-                let output = machine.run(entry, Lanes::all(1));
+                let output = machine.run(entry, LaneMask::all(1));
                 let known = (!machine.has_failed()).then(|| machine.take(output, 0));
                 let is_missing = (known.is_none() || expression.columns().any(|at| row.is_missing(at)))
                     && !Mutant::ComputedHidesMissing.is_on();

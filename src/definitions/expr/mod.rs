@@ -44,7 +44,7 @@ pub(crate) use parse::is_same_sql;
 pub use parse::{ends_with_semicolon, mask_literals};
 pub use periodic::Periodicity;
 pub use predicate::Predicate;
-pub(crate) use program::{BatchRow, Lanes, MAX_LANES, Machine, Program};
+pub(crate) use program::{BatchRow, LaneMask, MAX_LANES, Machine, Program};
 pub use scope::{Scope, Source};
 pub use select::{Aggregate, AggregateFunction, Direction, Grouping, Select};
 pub use statement::Statement;

@@ -5,12 +5,12 @@ pub(crate) const MAX_LANES: usize = u64::BITS as usize;
 
 /// A set of lanes, one bit for each. It iterates in ascending order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Lanes(pub(super) u64);
+pub(crate) struct LaneMask(pub(super) u64);
 
-impl Lanes {
+impl LaneMask {
     /// All lanes of a batch of 1 to [`MAX_LANES`] rows.
     pub(crate) fn all(rows: usize) -> Self {
-        Lanes(u64::MAX >> (MAX_LANES - rows))
+        LaneMask(u64::MAX >> (MAX_LANES - rows))
     }
 
     pub(crate) fn contains(self, lane: usize) -> bool {
@@ -26,7 +26,7 @@ impl Lanes {
     }
 }
 
-impl Iterator for Lanes {
+impl Iterator for LaneMask {
     type Item = usize;
 
     #[inline]

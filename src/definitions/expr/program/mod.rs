@@ -32,7 +32,7 @@ use self::{
     instruction::{Catch, Class, Handler, HandlerId, Instruction, Label, Register},
 };
 pub(crate) use self::{
-    lanes::{Lanes, MAX_LANES},
+    lanes::{LaneMask, MAX_LANES},
     machine::Machine,
 };
 use super::{Expr, Predicate, Source, StepBudget, Value};

@@ -5,7 +5,7 @@ use std::{cell::Cell, mem};
 use embergrid_base::{row::Scalar, types::Timestamp};
 
 use super::{
-    BatchRow, Lanes, Program,
+    BatchRow, LaneMask, Program,
     instruction::{Class, Register, Test},
 };
 use crate::expr::Value;
@@ -68,7 +68,7 @@ impl RegisterRef<'_> {
 
     /// Sets which of some lanes are not null.
     #[inline(always)]
-    pub(super) fn set_present(self, lanes: Lanes, present: u64) {
+    pub(super) fn set_present(self, lanes: LaneMask, present: u64) {
         self.present.update(|before| before & !lanes.0 | present & lanes.0);
     }
 }
@@ -98,7 +98,7 @@ impl<'a, const LANES: usize> Registers<'a, LANES> {
             );
             vector.present.set(!nulls);
             if let Some(marked) = marked {
-                let lacking = Lanes(nulls | marked).filter(|lane| rows[*lane].row.lacks(column));
+                let lacking = LaneMask(nulls | marked).filter(|lane| rows[*lane].row.lacks(column));
                 vector.missing.set(
                     lacking.fold(if class == Class::Float { vector.nans() } else { 0 }, |lanes, lane| {
                         lanes | 1 << lane
@@ -137,7 +137,7 @@ impl<'a, const LANES: usize> Registers<'a, LANES> {
         let vector = self.get(register);
         let bits = vector.bits[lane].get();
         Some(match register.class {
-            _ if !Lanes(vector.present.get()).contains(lane) => Scalar::Null,
+            _ if !LaneMask(vector.present.get()).contains(lane) => Scalar::Null,
             Class::Null => Scalar::Null,
             Class::Bool => Scalar::Bool(bits != 0),
             Class::Int => Scalar::I64(bits.cast_signed()),
@@ -168,7 +168,7 @@ impl<'a, const LANES: usize> Registers<'a, LANES> {
     #[inline]
     pub(super) fn set(&mut self, register: Register, lane: usize, value: Value<'a>) {
         let (vector, scalar) = (self.get(register), value.scalar());
-        vector.set_present(Lanes(1 << lane), u64::from(!scalar.is_null()) << lane);
+        vector.set_present(LaneMask(1 << lane), u64::from(!scalar.is_null()) << lane);
         if register.class == Class::Text {
             let index = self.text_index(register, lane);
             self.texts[index] = value;

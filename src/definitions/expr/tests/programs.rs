@@ -4,7 +4,7 @@ use embergrid_base::row::Editor;
 use proptest::{prelude::*, test_runner::TestRng};
 
 use super::*;
-use crate::expr::{BatchRow, Lanes, MAX_LANES, Machine, Program, eval::eval};
+use crate::expr::{BatchRow, LaneMask, MAX_LANES, Machine, Program, eval::eval};
 
 /// For each type its letter, its leaves and its forms. In a form, `$` and a letter stand for an operand.
 const GRAMMAR: [(char, &str, &str); 5] = [
@@ -136,7 +136,7 @@ fn check_values<const LANES: usize>(batch: &Batch, expressions: &[&Expr], is_str
     for (rows, sources) in rows.chunks(LANES).zip(sources.chunks(LANES)) {
         let mut machine = Machine::<LANES>::new(&program, rows);
         for (entry, expression) in expressions.iter().enumerate() {
-            let output = machine.run(entry, Lanes::all(rows.len()));
+            let output = machine.run(entry, LaneMask::all(rows.len()));
             let mut errors = std::collections::BTreeMap::from_iter(machine.errors(expression));
             for (lane, source) in sources.iter().enumerate() {
                 let source = if is_strict { source.strict() } else { *source };
@@ -206,7 +206,7 @@ proptest! {
             let first = rules.iter().map(|rule| rule.test_rule(&source)).enumerate().find(|(_, truth)| *truth != Some(false));
             let expected = first.map_or(2 * rules.len(), |(at, truth)| 2 * at + usize::from(truth.is_none()));
             let mut machine = Machine::<1>::new(&program, row);
-            let output = machine.run(0, Lanes::all(1));
+            let output = machine.run(0, LaneMask::all(1));
             prop_assert_eq!(machine.scalar(output, 0), Scalar::I64(expected as i64), "{:?} on {:?}", rules, source);
         }
         prop_assert!(budgets.iter().map(StepBudget::spent).eq(oracle_budgets.iter().map(StepBudget::spent)));

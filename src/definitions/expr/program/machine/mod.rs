@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, mem};
 use embergrid_base::{row::Scalar, types::Error};
 
 use super::{
-    BatchRow, Lanes, Program,
+    BatchRow, LaneMask, Program,
     instruction::{Catch, Handler, HandlerId, Instruction, Label, Register},
     registers::Registers,
 };
@@ -23,9 +23,9 @@ pub(crate) struct Machine<'a, const LANES: usize> {
     /// The address of the next instruction.
     next: usize,
     /// The lanes that have reached the present instruction.
-    active: Lanes,
+    active: LaneMask,
     /// By address, the lanes that have jumped there. It is empty for one lane.
-    waiting: Vec<Lanes>,
+    waiting: Vec<LaneMask>,
     /// The [deferred](Catch::Defer) faults, by name and lane.
     deferred: BTreeMap<(Label, usize), Fault>,
     /// The lanes that have failed in the last run.
@@ -47,15 +47,15 @@ impl<'a, const LANES: usize> Machine<'a, LANES> {
             is_foreign: rows.iter().any(|row| row.row.schema().id() != program.schema),
             registers: Registers::load(program, rows),
             next: 0,
-            active: Lanes::default(),
-            waiting: if LANES == 1 { Vec::new() } else { vec![Lanes::default(); program.code.len() + 1] },
+            active: LaneMask::default(),
+            waiting: if LANES == 1 { Vec::new() } else { vec![LaneMask::default(); program.code.len() + 1] },
             deferred: BTreeMap::new(),
             faults: Vec::new(),
         }
     }
 
     /// Runs an entry of the program for some lanes. With `LANES` of 1, the lane runs in any case.
-    pub(crate) fn run(&mut self, entry: usize, lanes: Lanes) -> Output {
+    pub(crate) fn run(&mut self, entry: usize, lanes: LaneMask) -> Output {
         let (addresses, result) = &self.program.entries[entry];
         let code = &self.program.code[..addresses.end];
         (self.next, self.active) = (addresses.start, lanes);
@@ -107,8 +107,8 @@ impl<'a, const LANES: usize> Machine<'a, LANES> {
     }
 
     #[inline(always)]
-    fn active(&self) -> Lanes {
-        if LANES == 1 { Lanes(1) } else { self.active }
+    fn active(&self) -> LaneMask {
+        if LANES == 1 { LaneMask(1) } else { self.active }
     }
 
     #[inline(always)]
@@ -156,7 +156,7 @@ impl<'a, const LANES: usize> Machine<'a, LANES> {
     /// Raises a fault in the active ones among some lanes.
     #[inline(always)]
     fn fail(&mut self, lanes: u64, fault: Fault, handler: HandlerId) {
-        Lanes(lanes & self.active().0).for_each(|lane| self.raise(lane, fault, handler));
+        LaneMask(lanes & self.active().0).for_each(|lane| self.raise(lane, fault, handler));
     }
 
     #[cold]
@@ -178,7 +178,7 @@ impl<'a, const LANES: usize> Machine<'a, LANES> {
             Catch::Values if fault.is_of_values() => {}
             Catch::Skipped(test)
                 if fault.is_of_values()
-                    && Lanes(self.registers.get(test.of).passing(test)).contains(lane) => {}
+                    && LaneMask(self.registers.get(test.of).passing(test)).contains(lane) => {}
             // A missing operand might have decided, so `TRY` must not see another fault in its place.
             Catch::Defer(name) if fault == Fault::Missing => _ = self.deferred.insert((name, lane), fault),
             Catch::Defer(name) if fault != Fault::Steps => {

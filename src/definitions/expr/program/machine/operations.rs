@@ -10,7 +10,7 @@ use crate::expr::{
     eval::{Fault, append, compared, contained, eval, order_of_bytes},
     node::{Comparison, Node, Operator},
     program::{
-        Lanes,
+        LaneMask,
         instruction::{Class, HandlerId, Operation, Orders, Register},
         registers::Registers,
     },
@@ -25,7 +25,7 @@ impl<'a, const LANES: usize> Machine<'a, LANES> {
             Operation::Null => result.set_present(active, 0),
             Operation::Constant(bits) => {
                 result.set_present(active, u64::MAX);
-                match active == Lanes::all(result.bits.len()) {
+                match active == LaneMask::all(result.bits.len()) {
                     true => result.bits.iter().for_each(|cell| cell.set(bits)),
                     false => active.for_each(|lane| result.bits[lane].set(bits)),
                 }
@@ -46,7 +46,7 @@ impl<'a, const LANES: usize> Machine<'a, LANES> {
             Operation::Math(math, x, y) => {
                 let (x, y) = (get(x), y.map(get));
                 result.present.set(active.0 & x.present.get() & y.unwrap_or(x).present.get());
-                for lane in Lanes(result.present.get()) {
+                for lane in LaneMask(result.present.get()) {
                     let [x, y] =
                         [x.bits[lane].get(), y.map_or(0, |y| y.bits[lane].get())].map(f64::from_bits);
                     result.bits[lane].set(math.of_floats(x, y).to_bits());
@@ -108,7 +108,7 @@ impl<'a, const LANES: usize> Machine<'a, LANES> {
         let ([result, left, right], mut faults) =
             ([to, left, right].map(|of| self.registers.get(of)), Vec::new());
         result.present.set(self.active().0 & left.present.get() & right.present.get());
-        for lane in Lanes(result.present.get()) {
+        for lane in LaneMask(result.present.get()) {
             match integers(op, left.bits[lane].get().cast_signed(), right.bits[lane].get().cast_signed()) {
                 Ok(number) => result.bits[lane].set(number.cast_unsigned()),
                 Err(fault) => faults.push((lane, fault)),
@@ -180,7 +180,7 @@ impl<'a, const LANES: usize> Machine<'a, LANES> {
                 result.combine(vectors, |left, right| {
                     orders.has(f64::from_bits(left), f64::from_bits(right)).into()
                 });
-                result.set_present(Lanes(vectors[0].nans() | vectors[1].nans()), 0);
+                result.set_present(LaneMask(vectors[0].nans() | vectors[1].nans()), 0);
             }
             [left, right] if left.is_integral() && right.is_integral() => result
                 .combine(vectors, |left, right| orders.has(left.cast_signed(), right.cast_signed()).into()),
