@@ -68,12 +68,11 @@ impl Slot {
         rows: impl Iterator<Item = (Cells<'a>, T)>,
         mut visit: impl FnMut(T, Scalar<'static>),
     ) {
-        rows.for_each(
-            #[inline(always)]
-            |(cells, tag)| match cells.read(self, kind) {
+        for (cells, tag) in rows {
+            match cells.read(self, kind) {
                 Some(value) => visit(tag, value),
                 None => visit(tag, Scalar::Null),
-            },
-        );
+            }
+        }
     }
 }
