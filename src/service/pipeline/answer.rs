@@ -1,6 +1,6 @@
 //! The pipeline's answers, and the sink that converts them to a protocol's format.
 
-use super::{encoding, written::ReplyEncoder};
+use super::{abridged::abridged, encoding, written::ReplyEncoder};
 use embergrid_base::types::{CallError, Error, Result};
 use embergrid_client::wire::{
     Element, Packed, TAG,
@@ -58,11 +58,18 @@ impl EncodedReplies {
 }
 
 impl AnswerSink for EncodedReplies {
-    fn push(&mut self, tag: u32, answer: Answer<'_>) {
+    fn push(&mut self, tag: u32, mut answer: Answer<'_>) {
         let answer = match answer {
             Answer::Forwarded(reply, _) => return self.ready.push_with(reply, &[(TAG, tag)]),
             Answer::Read { found, map, only_version } => encoding::read(map, found, only_version),
-            Answer::Written { outcome: Ok(ref outcome), map, has_row } => {
+            Answer::Written { outcome: Ok(ref mut outcome), map, has_row } => {
+                if self.needs_rows
+                    && !has_row
+                    && let (Some(schema), Some(record)) = (map.map.schema(), &mut outcome.record)
+                    && let Some(short) = abridged(schema, record)
+                {
+                    *record = short;
+                }
                 return self.encoder.written(tag, map, outcome, has_row || self.needs_rows, |reply| {
                     self.ready.push_packed(reply, &[])
                 });
@@ -72,7 +79,6 @@ impl AnswerSink for EncodedReplies {
             }
             Answer::Unanswered(error) => reply::Answer::Error(Error::from(error).into()),
         };
-
         self.ready.push(&v1::Reply { tag, answer: Some(answer) });
     }
 

@@ -134,7 +134,7 @@ impl LocalExecutor {
                     Ok(copies) => copies,
                     Err(error) => return self.refuse(tag, (id, kind), error, answers),
                 };
-                let bytes = bytes + if wants_old(&request.op) { stored } else { 0 };
+                let bytes = bytes + if returns_row(&request.op) { stored } else { 0 };
                 let has_row = matches!(request.op, Op::Update(_)) || request.op.is_read();
                 self.under_way.insert(Write {
                     tag,
@@ -184,7 +184,7 @@ impl LocalExecutor {
         }
         let reserve = || self.grid.budget().reserve(Owner::Requests, self.tenant, 2 * stored).map(Box::new);
         let copies = copies_row(op).then(reserve).transpose()?;
-        if wants_old(op) || matches!(op, Op::Update(_)) {
+        if returns_row(op) {
             self.reserve_answer(stored)?;
         }
         Ok(copies)
@@ -280,6 +280,11 @@ impl LocalExecutor {
 
 fn wants_old(op: &Op) -> bool {
     matches!(op, Op::Put { want_old: true, .. } | Op::Remove { want_old: true, .. })
+}
+
+/// Whether the answer has the stored row, or an update of it.
+fn returns_row(op: &Op) -> bool {
+    wants_old(op) || matches!(op, Op::Update(_))
 }
 
 fn copies_row(op: &Op) -> bool {

@@ -8,6 +8,7 @@
 //! Everything runs in the protocol's own task. A session that is not polled, because its client does not
 //! read, uses no more than its credit (protocol rule 12).
 
+mod abridged;
 mod answer;
 mod bulk;
 mod encoding;

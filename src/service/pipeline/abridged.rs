@@ -1,0 +1,57 @@
+//! The row in the reply to a forwarded write whose client does not get it. The forwarding node reads only its scores, decisions and
+//! context status. A short request can make a long row, by a lookup or a patch, and the replies of a batch must fit into one message.
+
+use embergrid_base::row::{CONTEXT, Kind, Scalar, Schema, with_scores};
+use embergrid_core::store::{Parts, Record};
+
+/// Shorter rows are not worth a copy.
+const MIN_BYTES: usize = 4 << 10;
+
+/// A long row with all other texts and bytes emptied; none if the row stays as it is.
+pub(super) fn abridged(schema: &Schema, record: &Record) -> Option<Record> {
+    if record.size() < MIN_BYTES {
+        return None;
+    }
+    let unread =
+        schema.columns().iter().enumerate().filter(|(_, column)| !column.is_score && column.name != CONTEXT);
+    let emptied = Vec::from_iter(unread.filter_map(|(at, column)| match column.kind {
+        Kind::Str => Some((at, Scalar::Str(""))),
+        Kind::Bytes => Some((at, Scalar::Bytes(&[]))),
+        _ => None,
+    }));
+    Some(Record::new(&Parts {
+        value: &with_scores(schema, record.value(), &emptied).ok()?,
+        ..record.parts()
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use embergrid_base::{
+        row::{Column, Editor, RowRef},
+        types::SchemaId,
+    };
+
+    use super::*;
+
+    #[test]
+    fn a_long_row_keeps_its_scores_and_stays_valid() {
+        let columns = vec![
+            Column::new("text", Kind::Str),
+            Column::new("blob", Kind::Bytes),
+            Column::score("decision", Kind::Str),
+        ];
+        let (schema, long) = (Schema::new(SchemaId(1), columns).unwrap(), "x".repeat(MIN_BYTES));
+        let mut row = Editor::blank(&schema);
+        row.set_all(&[
+            (0, Scalar::Str(&long)),
+            (1, Scalar::Bytes(long.as_bytes())),
+            (2, Scalar::Str("decline")),
+        ])
+        .unwrap();
+        let short = abridged(&schema, &Record::of(b"key", &row.finish().unwrap())).unwrap();
+        let values = RowRef::new(&schema, short.value()).unwrap().values();
+        assert!(values.eq([Scalar::Str(""), Scalar::Bytes(&[]), Scalar::Str("decline")]));
+        assert_eq!(abridged(&schema, &short), None);
+    }
+}
