@@ -60,7 +60,7 @@ class Cluster:
         for node in self.nodes:
             node.terminate()
         for node in self.nodes:
-            if node.wait() != 0:
+            if node.wait(START_SECONDS) != 0:
                 sys.exit(f"`{self.binary} node` has ended with the status {node.returncode}")
 
     def sees_all_copies(self, address):

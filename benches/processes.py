@@ -1,4 +1,4 @@
-"""Addresses for the server processes of a bench, and their CPU time. It needs Linux."""
+"""Addresses for the server processes of a bench, and their CPU time. `cpu_seconds` needs Linux."""
 
 import contextlib
 import socket
