@@ -152,3 +152,44 @@ impl Receiver {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use embergrid_base::types::{CatalogVersion, JoinId, Position, Timestamp};
+
+    use super::*;
+    use crate::store::{Parts, Writer};
+
+    #[test]
+    fn a_copy_does_not_bring_back_trimmed_events() {
+        let (map, limits, at) =
+            (MapId(1), Limits::default(), Position { seq: Seq(9), ..Position::default() });
+        let (outbox, mut state) =
+            (map.outbox(), ReplicaState::new(at, Writer::new(JoinId::NOBODY, Epoch(1), 7), &limits));
+        state.store.change_maps(&[map, outbox], &[]);
+        let mut receiver = Receiver {
+            fill: Epoch(1),
+            next: 0,
+            pinned: at.seq,
+            removed: BTreeSet::new(),
+            trimmed: BTreeMap::new(),
+            is_complete: false,
+        };
+        let changes = [2, 1]
+            .map(|upto| Change::Trim { outbox, upto: RowVersion(upto), bytes: 0 })
+            .into_iter()
+            .collect();
+        receiver.note(&Entry {
+            position: at,
+            time: Timestamp(0),
+            view: CatalogVersion(0),
+            answered: None,
+            changes,
+        });
+        let events = [1, 2, 3].map(|seq: u8| {
+            Record::new(&Parts { row_version: RowVersion(seq.into()), ..Parts::of(&[seq], &[]) })
+        });
+        receiver.take(0, Part::Rows { map: outbox, rows: events.to_vec() }, &mut state);
+        assert_eq!(state.store.shard(outbox, 0).unwrap(), events[2..]);
+    }
+}
