@@ -1,6 +1,6 @@
 //! Routes the messages between the primaries of different partitions (protocol rules 59 to 65).
 //!
-//! Those for the worker's own partitions are handled within the tick. The others go into the message of a link to their
+//! Messages for the worker's own partitions are handled within the tick. The others go into the message of a link to their
 //! node, or by themselves on the connection of the links. That may stall for longer than a read can wait, so after a repeat both
 //! nodes use the connection of frames for a while. So does a node whose link has timed out.
 

@@ -87,7 +87,7 @@ impl Math {
         })
     }
 
-    /// Its value for floats. A function of one number takes 0 for `y`.
+    /// The function's value for floats. A function of one number takes 0 for `y`.
     pub(super) fn of_floats(self, x: f64, y: f64) -> f64 {
         match self {
             Math::Abs => x.abs(),

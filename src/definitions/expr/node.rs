@@ -13,7 +13,7 @@ pub(super) enum Node {
     Constant(Value<'static>),
     Column(usize),
     Key {
-        /// Its type; `None` where the map takes any key.
+        /// The key's type; `None` where the map takes any key.
         declared: Option<KeyKind>,
     },
     This,

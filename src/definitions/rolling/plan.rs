@@ -411,7 +411,7 @@ impl SeriesPlan {
 }
 
 impl FeaturePlan {
-    /// Its value for the numbers of its window; `None` for null.
+    /// The feature's value for the numbers of its window; `None` for null.
     #[inline(always)]
     fn of_summary(&self, summary: &Summary) -> Option<Scalar<'static>> {
         let extreme = |number: f64| match self.kind {
