@@ -16,7 +16,7 @@ from ._results import Defined, EventKind, Invoked, Job, Put, Rows, StoredRow, Up
 from ._session import Session
 from ._subscription import AsyncSubscription
 from ._values import Key, Row, Seconds, TimeUnit, Zone, duration, normalize, to_tzinfo
-from .errors import InvalidError
+from .errors import InvalidError, OutdatedError
 
 T = TypeVar("T")
 
@@ -54,7 +54,7 @@ class AsyncMap:
         schema = native.schema_id()
         try:
             return await send()
-        except InvalidError:
+        except (InvalidError, OutdatedError):
             await self._session.run(native.refresh())
             if native.schema_id() == schema:
                 raise

@@ -24,6 +24,10 @@ class ConflictError(Error):
     """The request conflicts with the grid's current state."""
 
 
+class OutdatedError(Error):
+    """The map has gained a column since the row was packed. The write had no effect, and may be repeated."""
+
+
 class OverloadedError(Error):
     """The grid is at capacity. The request had no effect, and may be retried."""
 
@@ -175,6 +179,7 @@ _CLASSES: dict[str, type[Error]] = {
     "deadline": DeadlineError,
     "unauthenticated": UnauthenticatedError,
     "denied": DeniedError,
+    "outdated": OutdatedError,
 }
 
 

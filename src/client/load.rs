@@ -9,9 +9,9 @@ use super::{Description, IntoKey, Map, Put, RetryingWriter, wire::v1, writer::pu
 use embergrid_base::{
     row::{
         Builder, EmptyKeys, EventOrder, LoadMode, LoadOptions, LoadPlan, LoadTarget, PastEvents,
-        PastEventsCheck, RowRef, is_outdated_row, require_inputs, to_row_into,
+        PastEventsCheck, RowRef, require_inputs, to_row_into,
     },
-    types::{Key, Result, Timestamp},
+    types::{Class, Key, Result, Timestamp},
 };
 
 impl Map {
@@ -58,8 +58,9 @@ impl Map {
         });
         let entries: Vec<_> = entries.collect::<Result<_>>()?;
         let mut results = self.load_once(&Vec::from_iter(&entries), options).await?;
-        let outdated: Vec<_> =
-            (0..results.len()).filter(|at| results[*at].as_ref().is_err_and(is_outdated_row)).collect();
+        let outdated: Vec<_> = (0..results.len())
+            .filter(|at| results[*at].as_ref().is_err_and(|error| error.class == Class::Outdated))
+            .collect();
         if !outdated.is_empty() {
             let rest: Vec<_> = outdated.iter().map(|at| &entries[*at]).collect();
             let repeated = async {

@@ -318,7 +318,7 @@ impl Map {
     ) -> Result<R> {
         let before = self.description().schema_id();
         let refusal = match async { send(self.pack(value)?).await }.await {
-            Err(refusal) if refusal.class == Class::Invalid => refusal,
+            Err(refusal) if matches!(refusal.class, Class::Invalid | Class::Outdated) => refusal,
             done => return done,
         };
         if !self.refresh().await.is_ok_and(|present| present.schema_id() != before) {

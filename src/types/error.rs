@@ -38,6 +38,8 @@ pub enum Class {
     Denied,
     /// An internal error.
     Internal,
+    /// The row or the request was made for an older schema of its map, and had no effect.
+    Outdated,
 }
 
 impl Class {
@@ -54,6 +56,7 @@ impl Class {
             Class::Unauthenticated => "unauthenticated",
             Class::Denied => "denied",
             Class::Internal => "internal",
+            Class::Outdated => "outdated",
         }
     }
 }
@@ -261,6 +264,7 @@ mod tests {
             (Class::Unauthenticated, false, true),
             (Class::Denied, false, true),
             (Class::Internal, false, true),
+            (Class::Outdated, false, true),
         ];
         for (class, is_transient, is_final) in classes {
             let error = Error::new(class, "x");

@@ -1,9 +1,7 @@
 //! Validation of a row before it is written to a map.
 
 use super::{Column, RowRef, Schema, convert, layout::set_bits};
-use crate::types::{Error, Result, SchemaId};
-
-const OUTDATED_HINT: &str = "write the row again; a client that packs rows must fetch the map's schema first";
+use crate::types::{Class, Error, Result, SchemaId};
 
 /// The origin of a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,16 +65,11 @@ pub fn added_since(schema: &Schema, older: SchemaId) -> impl Iterator<Item = usi
 
 /// The refusal of a row that was packed before this column was added.
 pub fn outdated_row(added: &Column) -> Error {
-    Error::invalid(format!(
-        "the column `{}` was added to the map, and the row is packed without it",
-        added.name
-    ))
-    .hint(OUTDATED_HINT)
-}
-
-/// Whether an error, of this node or another, is an [`outdated_row`].
-pub fn is_outdated_row(error: &Error) -> bool {
-    error.hint.as_deref() == Some(OUTDATED_HINT)
+    Error::new(
+        Class::Outdated,
+        format!("the column `{}` was added to the map, and the row is packed without it", added.name),
+    )
+    .hint("write the row again; a client that packs rows must fetch the map's schema first")
 }
 
 /// The refusal of the first column at fault.

@@ -41,7 +41,7 @@ mod shallow;
 pub mod text;
 pub mod tuple;
 
-pub use admission::{Writer, added_since, check, check_history, is_outdated_row, outdated_row};
+pub use admission::{Writer, added_since, check, check_history, outdated_row};
 pub use affinity::{check_affinity, check_entity, require_affinity, with_affinity};
 pub use builder::Builder;
 pub use bulk::{EmptyKeys, require_inputs};

@@ -23,10 +23,7 @@ use crate::{
     row_text,
     rows::{self, Fault, Line, OrderCheck, Parsed, Shape},
 };
-use embergrid_base::{
-    row::is_outdated_row,
-    types::{self, Error, Key},
-};
+use embergrid_base::types::{self, Class, Error, Key};
 use embergrid_client::{
     Description, LoadMode, LoadPlan, PastEvents, RetryingWriter, wire::v1::JobDescription,
 };
@@ -407,9 +404,9 @@ impl Sending {
         }
         self.progress.set_position(self.loaded.acknowledged);
         // The map would refuse all further rows too.
-        if let Some(outdated) = refusals.iter().find(|refusal| is_outdated_row(refusal)) {
+        if let Some(outdated) = refusals.iter().find(|refusal| refusal.class == Class::Outdated) {
             let hint = "acknowledged rows are stored; run the command again to write the rest";
-            return Err(Error::conflict(outdated.message.clone()).hint(hint).into());
+            return Err(outdated.clone().hint(hint).into());
         }
         // Count every reply before the first refusal stops the load.
         refusals.into_iter().try_for_each(|refusal| self.skip(refusal))

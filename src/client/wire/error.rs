@@ -27,6 +27,7 @@ impl From<Class> for v1::ErrorClass {
             Class::Unauthenticated => v1::ErrorClass::Unauthenticated,
             Class::Denied => v1::ErrorClass::Denied,
             Class::Internal => v1::ErrorClass::Internal,
+            Class::Outdated => v1::ErrorClass::Outdated,
         }
     }
 }
@@ -44,6 +45,7 @@ impl From<v1::ErrorClass> for Class {
             v1::ErrorClass::Unauthenticated => Class::Unauthenticated,
             v1::ErrorClass::Denied => Class::Denied,
             v1::ErrorClass::Internal => Class::Internal,
+            v1::ErrorClass::Outdated => Class::Outdated,
         }
     }
 }
@@ -77,6 +79,7 @@ pub fn to_status(error: Error) -> Status {
         Class::Unauthenticated => Code::Unauthenticated,
         Class::Denied => Code::PermissionDenied,
         Class::Internal => Code::Internal,
+        Class::Outdated => Code::FailedPrecondition,
     };
     let mut wire = v1::Error::from(error.clone());
     cut(&mut wire.message);
@@ -145,6 +148,7 @@ mod tests {
             Class::Unauthenticated,
             Class::Denied,
             Class::Internal,
+            Class::Outdated,
         ] {
             assert_eq!(from_status(to_status(Error::new(class, "x"))).class, class);
         }

@@ -32,7 +32,7 @@ pub enum Outcome {
 
 impl Outcome {
     /// Every outcome, in the order of [`index`](Self::index).
-    pub const ALL: [Outcome; 11] = [
+    pub const ALL: [Outcome; 12] = [
         Outcome::Ok,
         Outcome::Refused(Class::Invalid),
         Outcome::Refused(Class::NotFound),
@@ -44,6 +44,7 @@ impl Outcome {
         Outcome::Refused(Class::Unauthenticated),
         Outcome::Refused(Class::Denied),
         Outcome::Refused(Class::Internal),
+        Outcome::Refused(Class::Outdated),
     ];
 
     /// The outcome of a result.

@@ -34,6 +34,7 @@ impl IntoResponse for Refusal {
             Class::Unauthenticated => StatusCode::UNAUTHORIZED,
             Class::Denied => StatusCode::FORBIDDEN,
             Class::Internal => StatusCode::INTERNAL_SERVER_ERROR,
+            Class::Outdated => StatusCode::PRECONDITION_FAILED,
         };
         let body = Json(to_json(&error));
         match error.class {

@@ -36,7 +36,7 @@ use std::sync::Arc;
 use axum::{
     Router,
     extract::Request,
-    http::{HeaderMap, Method, StatusCode, Uri, header::CONTENT_TYPE},
+    http::{HeaderMap, Method, Uri, header::CONTENT_TYPE},
     response::{IntoResponse, Response},
     routing::on,
 };
@@ -54,7 +54,7 @@ pub(super) use self::{
     predict::{Packed, pack_batch},
 };
 use super::authentication::Authenticator;
-use embergrid_base::types::{Error, Result};
+use embergrid_base::types::{Class, Error, Result};
 use embergrid_client::wire::to_status;
 use embergrid_core::catalog::{ResourceKind, kind_named};
 use embergrid_service::Service;
@@ -86,7 +86,7 @@ async fn dispatch(
             let response = match call.has_expected_layout() {
                 Ok(true) => answer(call).await,
                 // With its body unread, the connection would be reset, and the client might miss the response.
-                Ok(false) => call.batch_body().await.map(|_| layout_changed()),
+                Ok(false) => call.batch_body().await.and(Err(layout_changed())),
                 Err(error) => Err(error),
             };
             response.map_err(|error| service.disclose(&caller, error))
@@ -94,11 +94,9 @@ async fn dispatch(
     }
 }
 
-/// It has a status of its own, which tells it from the conflict of a row.
-fn layout_changed() -> Response {
-    let error = Error::conflict("nothing was done, because the map does not have the expected layout")
-        .hint("read its spec and its `status.layout` again");
-    (StatusCode::PRECONDITION_FAILED, Refusal(error)).into_response()
+fn layout_changed() -> Error {
+    Error::new(Class::Outdated, "nothing was done, because the map does not have the expected layout")
+        .hint("read its spec and its `status.layout` again")
 }
 
 /// A refusal in the protocol of the request.

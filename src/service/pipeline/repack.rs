@@ -25,7 +25,7 @@ impl<S: AnswerSink> Batch<'_, S> {
 }
 
 /// # Errors
-/// `invalid` if the row was outdated from the start, or a model or a rule would read a null in a new column.
+/// `outdated` if the row was so from the start, or a model or a rule would read a null in a new column.
 fn repack(put: &mut PutOp, opened: &MapView, view: &View) -> Result<()> {
     if let Some(map) = view.maps.get(&opened.map.id)
         && let Some((schema, first)) = map.map.schema().zip(opened.map.schema())

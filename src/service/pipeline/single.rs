@@ -4,10 +4,7 @@ use std::{future::poll_fn, task::Poll, time::Duration};
 
 use super::{Answer, AnswerSink, Operation, Pipeline, encoding};
 use crate::{Limits, access::Caller, idempotency::IdempotencyKey, peers::CALL_TIMEOUT};
-use embergrid_base::{
-    row::is_outdated_row,
-    types::{CallError, Class, Error, Key, Result, SessionId},
-};
+use embergrid_base::types::{CallError, Class, Error, Key, Result, SessionId};
 use embergrid_client::wire::v1::{self, op::Verb, reply};
 use embergrid_core::{
     partition::{MapView, Outcome, View},
@@ -242,7 +239,7 @@ impl<'a> SingleAnswer<'a> {
         match error.class {
             Class::NotPrimary => Failure::Transient(error),
             // The primary's node has a newer schema, for which a later attempt packs the row.
-            Class::Invalid if is_outdated_row(&error) => {
+            Class::Outdated => {
                 Failure::Transient(Error::unavailable(error.message).hint("retry in a moment"))
             }
             Class::Unavailable if self.safety != Safety::Unsafe => Failure::Transient(error),

@@ -22,6 +22,8 @@ public enum ErrorClass {
     DENIED,
     /** A fault of the node or of this client. */
     INTERNAL,
+    /** The request was made for an older schema of its map, and had no effect. */
+    OUTDATED,
     /** The thread was interrupted, or the client was closed. */
     CANCELLED;
 
