@@ -1,11 +1,8 @@
 //! Human-readable numbers, with thousands separators and units. `--json` prints plain numbers.
 
-use indicatif::{BinaryBytes, HumanCount, HumanFloatCount};
+use indicatif::{BinaryBytes, HumanFloatCount};
 
-/// A count: `1,234,567`.
-pub(super) fn count(count: impl Into<u64>) -> String {
-    HumanCount(count.into()).to_string()
-}
+pub(super) use embergrid_base::types::{count, counted};
 
 /// Bytes in binary units: `1.50 GiB`.
 pub(super) fn bytes(bytes: u64) -> String {

@@ -8,6 +8,7 @@ mod backoff;
 mod categories;
 #[cfg(feature = "codec")]
 pub mod codec;
+mod count;
 mod document;
 mod error;
 mod id;
@@ -29,6 +30,7 @@ mod transcode;
 pub use access_token::AccessToken;
 pub use backoff::Backoff;
 pub use categories::{Categories, CategoryValues, TruncatedText};
+pub use count::{count, counted};
 pub use document::{Document, MAX_DOCUMENT_BYTES, check_expression_length, read_toml};
 pub use error::{CallError, Class, Error, Result, nearest};
 pub use id::{

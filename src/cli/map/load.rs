@@ -16,7 +16,7 @@ use crate::{
     clock::now,
     command_env::CommandEnv,
     failure::Result,
-    figures::{count, duration},
+    figures::{count, counted, duration},
     interrupt::Interrupt,
     job,
     output::Output,
@@ -122,10 +122,9 @@ impl Loaded {
 
 impl fmt::Display for Loaded {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let [read, acknowledged, scored, skipped] =
-            [self.read, self.acknowledged, self.scored, self.skipped].map(count);
-        let rows = if self.read == 1 { "row" } else { "rows" };
-        write!(f, "{read} {rows} read, {acknowledged} acknowledged, {scored} scored, {skipped} skipped, ")?;
+        let [acknowledged, scored, skipped] = [self.acknowledged, self.scored, self.skipped].map(count);
+        let read = counted(self.read, "row");
+        write!(f, "{read} read, {acknowledged} acknowledged, {scored} scored, {skipped} skipped, ")?;
         if self.late > 0 {
             write!(f, "{} too late for features, ", count(self.late))?;
         }

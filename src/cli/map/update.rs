@@ -11,7 +11,7 @@ use super::{input::Input, load::Batches};
 use crate::{
     command_env::CommandEnv,
     failure::Result,
-    figures::count,
+    figures::{count, counted},
     interrupt::Interrupt,
     output::Output,
     row_text,
@@ -73,12 +73,12 @@ struct Report {
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let [read, updated, absent, ambiguous, skipped] =
-            [self.read, self.updated, self.absent, self.ambiguous, self.skipped].map(count);
-        let rows = if self.read == 1 { "row" } else { "rows" };
+        let [updated, absent, ambiguous, skipped] =
+            [self.updated, self.absent, self.ambiguous, self.skipped].map(count);
+        let read = counted(self.read, "row");
         write!(
             f,
-            "{read} {rows} read, {updated} updated, {absent} absent, {ambiguous} ambiguous, {skipped} skipped"
+            "{read} read, {updated} updated, {absent} absent, {ambiguous} ambiguous, {skipped} skipped"
         )?;
         if self.failed + self.unsent > 0 {
             write!(f, ", {} failed, {} not sent", count(self.failed), count(self.unsent))?;

@@ -7,7 +7,7 @@ use clap::Args;
 use serde_json::json;
 
 use super::package;
-use crate::{command_env::CommandEnv, failure::Result, mlflow::MlflowModel};
+use crate::{command_env::CommandEnv, failure::Result, figures::counted, mlflow::MlflowModel};
 use embergrid_client::{Deployment, Timestamp};
 
 /// Upload a model to the cluster. Every node loads it and checks it against its golden samples (test inputs
@@ -65,11 +65,8 @@ impl Deploy {
             "drift": deployed.drift,
         });
         let alias = deployed.alias.map(|alias| format!(" as {alias}")).unwrap_or_default();
-        let plural = if deployed.nodes == 1 { "" } else { "s" };
-        let text = format!(
-            "deployed {}@{}{alias} on {} node{plural}",
-            deployed.name, deployed.version, deployed.nodes
-        );
+        let nodes = counted(deployed.nodes, "node");
+        let text = format!("deployed {}@{}{alias} on {nodes}", deployed.name, deployed.version);
         env.output.answer(&object, text)?;
         if let Some(before) = deployed.inherited_from {
             env.output.note(format_args!(
