@@ -15,6 +15,7 @@
 //! | | `report` | reports about models in production: revisions, comparisons, reasons, drift | types, row, resource |
 //! | | `topology` | PURE: key to partition to replicas | types, mutant |
 //! | | `session` | PURE: a client's session: what leaves for which node, and what is tried again | types, topology, mutant |
+//! | | `load` | PURE: a bulk load: checks, order, batches, retries and its report | types, row |
 //! | | `mutant` | faults that can be switched on, for the simulator to catch | |
 //! | `definitions` | `expr` | SQL scalar expressions over rows, and their programs | types, row, mutant |
 //! | | `rolling` | PURE: aggregates over the earlier events of an entity | types, row, expr |
@@ -42,7 +43,7 @@
 //! | | `sandbox` | WebAssembly for entry processors: imports, fuel and memory | base, store, catalog, binding, partition, budget |
 //! | | `runtime` | the only owner of a node's threads and tasks | base, core, engine, telemetry, net, control, node |
 //! | `service` | `service` | what a client can ask of a node, with access checks and audit; no protocol | base, core, engine, wire, telemetry, net, control, node |
-//! | | `row_files` | readers and writers of CSV, JSONL and Parquet | types, row, client, runtime |
+//! | | `row_files` | readers and writers of CSV, JSONL and Parquet | types, row, load, client, runtime |
 //! | | `row_json` | the JSON form of rows, scores and lineage | types, row, store, partition, client, service |
 //! | `connectors` | `connectors` | sources and sinks: the I/O with files, Kafka, PostgreSQL, Parquet and MQTT | base, core, wire, client, telemetry, net, node, service, row_files, row_json |
 //! | `server` | `server` | adapters: gRPC and HTTP; the files of the web console | base, core, engine, wire, telemetry, net, node, service, row_files, row_json |

@@ -54,9 +54,13 @@ pub(crate) async fn put(map: &Map, rows: &[(Key, Bytes)]) -> Vec<Put> {
     if let [(key, row)] = rows {
         return vec![map.set_raw(key, row.clone()).await.expect("stored")];
     }
-    let live = LoadOptions { mode: LoadMode::Live, label_delay: None };
+    let live = LoadOptions { mode: LoadMode::Live, ..Default::default() };
     let puts = map.load_raw(rows.iter().map(|(key, row)| (key, row.clone())), live).await;
-    puts.expect("the node answers").into_iter().map(|put| put.expect("stored")).collect()
+    puts.expect("the node answers")
+        .results
+        .into_iter()
+        .map(|put| put.and_then(|put| put.applied()).expect("stored"))
+        .collect()
 }
 
 /// A schema file with these definitions of rolling features, which ends within `[rolling]`. Without any, the client writes the 12

@@ -7,10 +7,11 @@ from datetime import datetime, timedelta
 from numbers import Integral
 from typing import Any, TypeVar
 
-from . import _loads, _native, _processors, _updates
+from . import _loads, _native, _processors
 from ._columns import to_table
 from ._explanation import RowExplanation, of_row
 from ._frames import Frame, listed, wrap
+from ._loads import OnReport
 from ._processors import FullKey
 from ._results import Defined, EventKind, Invoked, Job, Put, Rows, StoredRow, Updated
 from ._session import Session
@@ -72,20 +73,30 @@ class AsyncMap:
         history: bool | None = None,
         label_delay: str | timedelta | None = None,
         replay: bool = True,
+        skip_errors: bool | None = None,
+        on_report: OnReport = None,
     ) -> Any:
         """See `Map.put_all`."""
-        options = _loads.options(history, label_delay, replay)
+        options = _loads.options(skip_errors, history, label_delay, replay, lineage)
         native, rows = await self._open(), wrap(frame)
         info = await self._session.run(native.refresh())
         encoded = await self._session.compute(lambda: self._encode(rows, info, timezone or self._timezone, affinity))
-        report = await self._session.run(native.put_all(*encoded, time_unit, lineage, options))
-        return _loads.conclude(rows, report, replay=replay, allow_late=allow_late, lineage=lineage)
+        loaded = await self._session.run(native.load(*encoded, time_unit, options))
+        _loads.tell(loaded, on_report)
+        return _loads.scores(rows, loaded, options, allow_late)
 
     async def update_all(
-        self, frame: Any, *, timezone: Zone = None, time_unit: TimeUnit = None, affinity: str | None = None
+        self,
+        frame: Any,
+        *,
+        timezone: Zone = None,
+        time_unit: TimeUnit = None,
+        affinity: str | None = None,
+        skip_errors: bool = True,
+        on_report: OnReport = None,
     ) -> Updated:
         """See `Map.update_all`."""
-        native, rows = await self._open(), _updates.frame_of(frame)
+        native, rows = await self._open(), _loads.frame_of_updates(frame)
         info = await self._session.run(native.refresh())
         # The stored rows already have the models' inputs.
         info["model_inputs"] = []
@@ -94,8 +105,9 @@ class AsyncMap:
         if rows.rows and all(name == info["affinity"] for name, _ in columns):
             part = f", of which the affinity `{info['affinity']}` is a part" if columns else ""
             raise InvalidError("the frame has no column to set", f"give at least one column beside the key{part}")
-        report = await self._session.run(native.update_all(keys, columns, time_unit))
-        return _updates.conclude(rows, info["key"], report)
+        options = _loads.options(skip_errors, update=True)
+        loaded = await self._session.run(native.load(keys, columns, time_unit, options))
+        return _loads.updated(rows, loaded, info["key"], _loads.tell(loaded, on_report)["acknowledged"])
 
     def _encode(
         self, frame: Frame, info: _native.MapInfo, zone: Zone, affinity: str | None

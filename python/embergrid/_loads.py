@@ -1,19 +1,31 @@
-"""The options of a bulk load, and the report of its results."""
+"""The options of a load or an update from a frame, and its results."""
 
 from __future__ import annotations
 
+import json
 import warnings
+from collections.abc import Callable
 from datetime import timedelta
 from typing import Any
 
 from . import _native
 from ._columns import to_table
-from ._frames import Frame
-from ._values import MILLISECOND, duration
-from .errors import InvalidError, LateRowsError, PutAllError, _of_class
+from ._frames import Frame, listed, wrap
+from ._results import Updated
+from ._values import MILLISECOND, Key, duration
+from .errors import Error, InvalidError, LateRowsError, PutAllError, UpdateAllError, _of_class
+
+OnReport = Callable[[dict[str, Any]], object] | None
 
 
-def options(history: bool | None, label_delay: str | timedelta | None, replay: bool) -> _native.HistoryOptions:
+def options(
+    skip_errors: bool | None,
+    history: bool | None = None,
+    label_delay: str | timedelta | None = None,
+    replay: bool = True,
+    lineage: bool = False,
+    update: bool = False,
+) -> _native.LoadArguments:
     if not replay and not history:
         raise InvalidError("replay=False applies only to history", "add history=True, or leave `replay` out")
     # A number of days that is taken for seconds would let the windows know the future.
@@ -21,7 +33,9 @@ def options(history: bool | None, label_delay: str | timedelta | None, replay: b
         raise InvalidError(f"label_delay={label_delay!r} is no text or timedelta", 'give its unit too, such as "7d"')
     if isinstance(label_delay, timedelta):
         label_delay = f"{duration('label_delay', label_delay) // MILLISECOND}ms"
-    return {"history": history, "label_delay": label_delay, "replay": replay}
+    return dict(
+        update=update, history=history, label_delay=label_delay, skip_errors=skip_errors, replay=replay, lineage=lineage
+    )
 
 
 def warn_refused(refused: tuple[int, str] | None) -> None:
@@ -31,35 +45,64 @@ def warn_refused(refused: tuple[int, str] | None) -> None:
         warnings.warn(f"the backfill refused {count:,} rows, the first because: {reason}", stacklevel=2)
 
 
-def warn_recompute(note: str | None) -> None:
-    """Warns that replayed or served rows may lack the events that were written."""
-    if note:
-        warnings.warn(f"{note} (in Python: `backfill(recompute=True)`)", stacklevel=2)
+def frame_of_updates(data: Any) -> Frame:
+    """Refuses dicts with different keys: a column that one of them lacks would be set to null."""
+    frame = wrap(data)
+    if isinstance(data, list):
+        for at, row in enumerate(data):
+            if lacking := set(frame.names) - set(map(str, row)):
+                hint = "give None for a null, or update other columns in another call"
+                raise InvalidError(f"the dict at position {at:,} lacks {listed(sorted(lacking))}", hint)
+    return frame
 
 
-def conclude(frame: Frame, report: _native.LoadReport, *, replay: bool, allow_late: bool, lineage: bool) -> Any:
-    """Returns the scores. Raises for rows that were refused or too late, and warns of those that lack something."""
-    scores, late = frame.like(to_table(report["scores"]["columns"])), report["late"]
-    if existed := report["existed"]:
-        what = f"{existed:,} rows existed: they keep the features of their first write"
-        rest = "or its nulls if it was too late, and the times of their labels; use a new map to replace them"
-        warnings.warn(f"{what}, {rest}", stacklevel=2)
-    for warning in report["warnings"]:
-        warnings.warn(warning, stacklevel=2)
-    warn_refused(report["unreplayed"])
-    warn_recompute(report["recompute_note"])
-    if missed := report["missed"]:
-        what = f"{len(missed):,} rows missed a read of their context, the first at position {missed[0]:,}"
-        warnings.warn(f"{what}: those columns are null, and `__context` names the sections", stacklevel=2)
-    if (nulls := report["scores"]["nulls"]) and not lineage and not report["is_pending"]:
+def tell(loaded: _native.LoadedFrame, on_report: OnReport) -> dict[str, Any]:
+    """Passes the report to the caller, or else gives its notes and warnings as Python's warnings."""
+    report: dict[str, Any] = json.loads(loaded["report"])
+    if on_report:
+        on_report(report)
+    else:
+        for warning in report["notes"] + report["warnings"]:
+            warnings.warn(warning, stacklevel=2)
+    return report
+
+
+def scores(frame: Frame, loaded: _native.LoadedFrame, options: _native.LoadArguments, allow_late: bool) -> Any:
+    """Returns the scores. Raises for rows that were refused or too late, and warns of those that lack a score."""
+    scores, late = frame.like(to_table(loaded["scores"]["columns"])), loaded["late"]
+    warn_refused(loaded["unreplayed"])
+    if (nulls := loaded["scores"]["nulls"]) and not options["lineage"] and not loaded["is_pending"]:
         count, first, reason = nulls
         what = f"{count:,} rows were stored without a score, the first at position {first:,}: {reason}"
         warnings.warn(f"{what} (`lineage=True` gives the reason for each)", stacklevel=2)
-    if errors := {position: _of_class(kind, text) for position, kind, text in report["refusals"]}:
-        if report["is_pending"] and replay and len(errors) < frame.rows:
+    if errors := _errors(loaded):
+        if loaded["is_pending"] and options["replay"] and len(errors) < frame.rows:
             what = "the history is incomplete, and was not replayed"
             warnings.warn(f"{what}: load the refused rows with history=True, or call `backfill`", stacklevel=2)
         raise PutAllError(frame.take(list(errors)), errors, scores, late)
     if late and not allow_late:
         raise LateRowsError(late, scores)
     return scores
+
+
+def updated(frame: Frame, loaded: _native.LoadedFrame, key: str, applied: int) -> Updated:
+    """Raises for updates that were refused, and warns of keys that changed nothing."""
+    result = Updated(applied, _keys(frame, key, loaded["absent"]), _keys(frame, key, loaded["ambiguous"]))
+    if errors := _errors(loaded):
+        raise UpdateAllError(frame.take(list(errors)), errors, result)
+    for keys, what, field in [(result.absent, "no row", "absent"), (result.ambiguous, "several rows", "ambiguous")]:
+        if keys:
+            counted = f"{len(keys):,} of {frame.rows:,} keys have {what}"
+            warnings.warn(f"{counted} and changed nothing: {listed(keys, 5)} (see `.{field}`)", stacklevel=2)
+    return result
+
+
+def _keys(frame: Frame, key: str, positions: list[int]) -> list[Key]:
+    if not positions:
+        return []
+    rows = wrap(frame.take(positions)).to_pandas().rename(columns=str)
+    return list((rows[key] if key in rows else rows.index.get_level_values(key)).tolist())
+
+
+def _errors(loaded: _native.LoadedFrame) -> dict[int, Error]:
+    return {position: _of_class(kind, text) for position, kind, text in loaded["refusals"]}

@@ -6,6 +6,7 @@ from typing import Any
 
 from ._async_map import AsyncMap
 from ._explanation import RowExplanation
+from ._loads import OnReport
 from ._processors import FullKey
 from ._results import EventKind, Invoked, Job, Put, Rows, StoredRow, Updated
 from ._session import complete
@@ -69,6 +70,8 @@ class Map:
         history: bool | None = None,
         label_delay: str | timedelta | None = None,
         replay: bool = True,
+        skip_errors: bool | None = None,
+        on_report: OnReport = None,
     ) -> Any:
         """Stores and scores the rows of a frame. For duplicate keys the last row wins.
 
@@ -92,15 +95,19 @@ class Map:
             label_delay: For true labels without a time: how long after the event they became known, such as `"7d"`.
                 A time that would be in the future becomes the start of the load, since the label is known by then.
             replay: With `history`, False leaves the rows `pending`: load all parts, oldest first, before the replay.
+            skip_errors: Whether a malformed row is refused alone, or refuses the frame. None: alone, except in history.
+            on_report: Is called with the load's report, the dict that `embergrid --json map load` prints, also before
+                `PutAllError` and `LateRowsError`. Without it, the report's notes and warnings become warnings.
 
         Returns:
             The same kind of frame, in the same order and with the same index: one column for each score.
 
         Raises:
-            InvalidError: The frame's columns do not fit the map, one that a model reads is missing, several keys are
-                empty, old rows need `history`, history has a malformed row, or a label's time is missing in history,
-                in the future, or not after its row's. Nothing is stored.
-            PutAllError: Some rows were refused. The others are stored; as history, they stay `pending`.
+            InvalidError: The frame's columns do not fit the map, one that a model reads is missing, old rows need
+                `history`, a row is malformed and errors are not skipped, or a label's time is missing in history, in
+                the future, or not after its row's. Nothing is stored.
+            PutAllError: Some rows were refused. The others are stored; history stays `pending` unless all refused
+                rows were skipped by `skip_errors=True`.
             LateRowsError: All rows are stored, but some with nulls for their rolling features.
 
         Example::
@@ -118,11 +125,20 @@ class Map:
                 history=history,
                 label_delay=label_delay,
                 replay=replay,
+                skip_errors=skip_errors,
+                on_report=on_report,
             )
         )
 
     def update_all(
-        self, frame: Any, *, timezone: Zone = None, time_unit: TimeUnit = None, affinity: str | None = None
+        self,
+        frame: Any,
+        *,
+        timezone: Zone = None,
+        time_unit: TimeUnit = None,
+        affinity: str | None = None,
+        skip_errors: bool = True,
+        on_report: OnReport = None,
     ) -> Updated:
         """Sets the frame's columns in the stored rows with its keys, nulls included. No row is created.
 
@@ -145,7 +161,16 @@ class Map:
 
             payments.update_all(chargebacks[["id", "is_fraud"]]).absent
         """
-        return complete(self._rows.update_all(frame, timezone=timezone, time_unit=time_unit, affinity=affinity))
+        return complete(
+            self._rows.update_all(
+                frame,
+                timezone=timezone,
+                time_unit=time_unit,
+                affinity=affinity,
+                skip_errors=skip_errors,
+                on_report=on_report,
+            )
+        )
 
     def get(self, key: Key, *, affinity: Key | None = None) -> StoredRow | None:
         """The row's columns and scores, with times in UTC; None if there is no such row."""

@@ -45,33 +45,27 @@ class OutputInfo(TypedDict):
     selectors: list[str]
     width: int
 
-class HistoryOptions(TypedDict):
+class LoadArguments(TypedDict):
+    update: bool
     history: bool | None
     label_delay: str | None
+    skip_errors: bool | None
     replay: bool
+    lineage: bool
 
 class Scores(TypedDict):
     columns: list[OutputColumn]
     nulls: tuple[int, int, str] | None
 
-class LoadReport(TypedDict):
+class LoadedFrame(TypedDict):
+    report: str
     scores: Scores
     refusals: list[tuple[int, str, str]]
     late: list[int]
-    missed: list[int]
-    existed: int
-    warnings: list[str]
-    is_pending: bool
-    unreplayed: tuple[int, str] | None
-    recompute_note: str | None
-
-class UpdateReport(TypedDict):
-    updated: int
     absent: list[int]
     ambiguous: list[int]
-    warnings: list[str]
-    recompute_note: str | None
-    refusals: list[tuple[int, str, str]]
+    is_pending: bool
+    unreplayed: tuple[int, str] | None
 
 class VersionInfo(TypedDict):
     inputs: list[tuple[str, list[str]]]
@@ -163,18 +157,10 @@ class Map:
     def put(
         self, key: _Key, row: Row, ttl: timedelta | None, timezone: Zone, time_unit: TimeUnit
     ) -> Call[tuple[int, Row, dict[str, int], dict[str, str], bool, bool]]: ...
-    def put_all(
-        self,
-        keys: Keys,
-        columns: list[tuple[str, InputColumn]],
-        time_unit: TimeUnit,
-        with_lineage: bool,
-        options: HistoryOptions,
-    ) -> Call[LoadReport]: ...
+    def load(
+        self, keys: Keys, columns: list[tuple[str, InputColumn]], time_unit: TimeUnit, options: LoadArguments
+    ) -> Call[LoadedFrame]: ...
     def backfill(self, recompute: bool) -> Call[tuple[int, str] | None]: ...
-    def update_all(
-        self, keys: Keys, columns: list[tuple[str, InputColumn]], time_unit: TimeUnit
-    ) -> Call[UpdateReport]: ...
     def get(self, key: _Key) -> Call[StoredRow | None]: ...
     def explain(self, key: _Key, column: str | None) -> Call[str]: ...
     def remove(self, key: _Key) -> Call[StoredRow | None]: ...

@@ -18,7 +18,6 @@ mod runtime;
 mod scores;
 mod sql;
 mod subscription;
-mod update;
 mod value;
 
 use embergrid_client::Error;

@@ -16,7 +16,7 @@ use pyo3::{
 
 use crate::{
     backfill,
-    bulk::{self, HistoryOptions, Keys},
+    bulk::{self, Keys, LoadArguments},
     columns::{InputColumn, OutputColumn, in_column},
     describe::{MapInfo, key_kind},
     exception,
@@ -24,7 +24,6 @@ use crate::{
     processor::{JobInfo, by_key, invoked},
     runtime::{Call, ForkSafe},
     subscription::Subscription,
-    update,
     value::{self, PyKey, PyRow, PyTimeUnit, Value},
 };
 
@@ -101,25 +100,20 @@ impl Map {
         Call::new(async move { map.forget_idle(idle).await })
     }
 
-    fn put_all(
+    fn load(
         &self,
         keys: Keys,
         columns: Vec<(String, InputColumn)>,
         time_unit: PyTimeUnit,
-        with_lineage: bool,
-        options: HistoryOptions,
+        options: LoadArguments,
     ) -> Call {
         let target = (self.client.clone(), self.map.clone());
-        Call::new(bulk::put_all(target, keys, columns, time_unit.0, with_lineage, options))
+        Call::new(bulk::load(target, keys, columns, time_unit.0, options))
     }
 
     fn backfill(&self, recompute: bool) -> Call {
         let (client, map) = (self.client.clone(), self.map.clone());
         Call::new(async move { backfill::run(&client, &map, recompute).await })
-    }
-
-    fn update_all(&self, keys: Keys, columns: Vec<(String, InputColumn)>, time_unit: PyTimeUnit) -> Call {
-        Call::new(update::update_all(self.map.clone(), keys, columns, time_unit.0))
     }
 
     fn get(&self, key: PyKey) -> Call {

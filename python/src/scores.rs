@@ -9,7 +9,7 @@ use crate::{
 };
 
 /// The scores of a frame, with nulls for the rows that were refused.
-#[derive(IntoPyObject)]
+#[derive(Default, IntoPyObject)]
 pub(crate) struct Scores {
     /// The score columns, followed by their lineage if it was requested.
     columns: Vec<OutputColumn>,

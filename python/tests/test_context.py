@@ -136,7 +136,7 @@ def test_bad_labels_change_nothing(grid, name):
     for time, reason in [(NOW - DAY, "not after the row's own time"), (NOW + DAY, "in the future")]:
         with pytest.raises(embergrid.UpdateAllError, match=reason):
             payments.update_all([{"id": 1, "is_chargeback": True, "is_chargeback_at": time}])
-    with pytest.warns(UserWarning, match="have no row"):
+    with pytest.warns(UserWarning, match="have no row"), pytest.warns(UserWarning, match="a label without a row"):
         assert payments.update_all([{"id": 2, "is_chargeback": True}]).absent == [2]
     assert export(payments)["is_chargeback"].isna().all()
 
@@ -182,7 +182,8 @@ def test_incomplete_history_is_not_replayed(grid, name):
     with pytest.raises(embergrid.InvalidError, match="position 1"):
         payments.put_all(daily(2).assign(amount=[1.0, "much"]), history=True)
     assert payments.size() == 0
-    with pytest.warns(UserWarning, match="was not replayed"), pytest.raises(embergrid.PutAllError):
+    left_out = pytest.warns(UserWarning, match="left out")
+    with left_out, pytest.warns(UserWarning, match="was not replayed"), pytest.raises(embergrid.PutAllError):
         payments.put_all(daily(2).assign(time=[START, NOW + 1000 * DAY]), history=True)
     assert list(export(payments)["__context"]) == ["pending"]
     payments.backfill()

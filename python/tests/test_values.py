@@ -83,7 +83,7 @@ def test_elements_of_vectors_are_not_rounded(grid, name):
 
 def test_empty_keys_do_not_overwrite_each_other(events):
     with pytest.raises(embergrid.InvalidError, match="position 2: the key is empty"):
-        events.put_all(pd.DataFrame({"id": ["", "a", ""], "x": [1.0, 2.0, 3.0]}))
+        events.put_all(pd.DataFrame({"id": ["", "a", ""], "x": [1.0, 2.0, 3.0]}), skip_errors=False)
     assert events.size() == 0
 
 

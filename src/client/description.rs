@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use super::score::Binding;
 use crate::wire::{key_kind, present_schema, v1};
 use embergrid_base::{
-    row::{EventOrder, Schema, enrichment::label_time},
+    row::{Schema, enrichment::label_time},
     types::{Error, KeyKind, MapId, Result, SchemaId},
 };
 
@@ -28,8 +28,8 @@ pub struct Description {
     pub bindings: Vec<Arc<Binding>>,
     /// The columns that clients write and models or rules read, by their index in the schema. A bulk write must name them all.
     pub model_inputs: Vec<usize>,
-    /// The order in which bulk writes admit its rows, if it has rolling features.
-    pub event_order: Option<EventOrder>,
+    /// The column of event times, by its index in the schema, if it has rolling features.
+    pub event_time: Option<usize>,
     /// The allowed lateness of its events, if it has rolling features.
     pub lateness: Option<Duration>,
     /// The label columns.
@@ -65,10 +65,7 @@ impl Description {
             name: wire.name,
             key_name: (!wire.key_name.is_empty()).then_some(wire.key_name),
             key_kind: key_kind(wire.key_kind)?,
-            event_order: schema
-                .as_ref()
-                .zip(wire.event_time)
-                .and_then(|(schema, time)| EventOrder::new(schema, &time)),
+            event_time: wire.event_time.and_then(|time| schema.as_ref()?.column(&time)),
             schema,
             bindings: wire.bindings.into_iter().map(|binding| Arc::new(Binding::new(binding))).collect(),
             model_inputs: indices(&wire.model_inputs),

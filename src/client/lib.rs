@@ -8,8 +8,8 @@
 //! | to | call |
 //! |---|---|
 //! | connect, and open a map | [`Client::connect`], [`Client::with_options`], [`Client::map`] |
-//! | write rows and get their scores | [`Map::put`], [`Put::score`], [`Map::put_all`], [`RetryingWriter::new`] |
-//! | load history | [`Map::load`], [`Map::start_backfill`] |
+//! | write rows and get their scores | [`Map::put`], [`Put::score`], [`Map::put_all`] |
+//! | load many rows or history, with a report | [`Map::load`], [`Loader`], [`Map::start_backfill`] |
 //! | read | [`Map::get`], [`Map::query`], [`Map::get_features`] |
 //! | aggregate, sort and project | [`Client::sql`] |
 //! | change some columns | [`Map::update_all`], [`Map::execute_on_key`] |
@@ -73,11 +73,9 @@ mod subscription;
 mod tls;
 mod unary;
 mod unique;
-mod update;
 mod users;
 pub mod wire;
 mod write;
-mod writer;
 
 pub use admin::Deployment;
 pub use backup::{BackupSummary, Restored};
@@ -86,15 +84,14 @@ pub use connectors::Connector;
 pub use description::Description;
 // Types in the SDK's signatures, re-exported so that users depend on one crate.
 pub use embergrid_base::{
+    load::{Fault, LoadInput, LoadMode, LoadOptions, LoadPlan, LoadReport, RowOutcome},
     report, resource,
-    row::{
-        Column, Expiry, Kind, LoadMode, LoadOptions, LoadPlan, PastEvents, Patch, Patcher, RowRef, Scalar,
-        Schema, uncounted_warning,
-    },
+    row::{Column, Expiry, Kind, Patch, Patcher, RowRef, Scalar, Schema, uncounted_warning},
     types::{AccessToken, Backoff, Class, Error, Key, KeyKind, Result, RowVersion, TimeUnit, Timestamp},
 };
 pub use jobs::ScoreJobOptions;
 pub use key::IntoKey;
+pub use load::{LoadAnswer, LoadValue, Loaded, Loader, Updated};
 pub use map::Map;
 pub use options::Options;
 pub use predict::{Output, Prediction, Values};
@@ -106,9 +103,7 @@ pub use score::{Binding, Cause, Score, Unscored};
 pub use sql::{SqlBatch, SqlRows};
 pub use subscription::{Event, EventKind, Subscribe, Subscription};
 pub use tls::Tls;
-pub use update::{UpdateAnswer, Updated, Updater};
 pub use write::{Put, Removed};
-pub use writer::RetryingWriter;
 
 /// Compiles the example in the README.
 #[cfg(doctest)]

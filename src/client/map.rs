@@ -100,6 +100,21 @@ impl Map {
         Ok(encoded)
     }
 
+    /// Sends operations together; the answers come in their order. One that cannot be encoded fails alone.
+    pub(super) async fn call_each(&self, ops: &[(&Key, &Verb)]) -> Vec<Answer> {
+        let (mut encoder, mut encoded, mut refused) =
+            (self.encoder(), EncodedOps::with_capacity(ops.len()), Vec::new());
+        for (at, (key, verb)) in ops.iter().enumerate() {
+            match encode(&mut encoder, *key, verb) {
+                Ok(op) => encoded.push(op),
+                Err(error) => refused.push((at, error)),
+            }
+        }
+        let mut answers = self.call_all(encoded).await;
+        refused.into_iter().for_each(|(at, error)| answers.insert(at, Err(error)));
+        answers
+    }
+
     /// Sends one operation.
     pub(super) async fn call(&self, key: impl IntoKey, verb: Verb) -> Answer {
         let ops: EncodedOps = smallvec![encode(&mut self.encoder(), key, &verb)?];

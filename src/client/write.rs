@@ -8,7 +8,6 @@ use serde::Serialize;
 use super::{
     Description, IntoKey, Map,
     calls::Answer,
-    connection::EncodedOps,
     map,
     requirements::Requirements,
     row::Row,
@@ -17,7 +16,7 @@ use super::{
 use crate::wire::v1::{self, PutMode, op::Verb, reply};
 use embergrid_base::{
     resource::decision::FALLBACK_SUFFIX,
-    row::{LoadOptions, Scalar},
+    row::Scalar,
     types::{Class, Error, Result, RowVersion},
 };
 
@@ -172,45 +171,6 @@ impl Map {
         self.put_op(key, v1::PutOp { value, ttl_ms: millis(ttl), ..Default::default() }).await
     }
 
-    /// Stores rows in one batch; each has its own result. Rows of one partition are admitted in their order, unless one
-    /// has to be sent again. If rows leave out a column, one more request asks which columns the models read now.
-    ///
-    /// In a map with rolling features they are admitted by event time, then key, and each entity keeps that order through
-    /// retries and failovers. If a row times out or is refused as `overloaded`, the later ones of its entity fail too. See [`Put::too_late`]
-    /// and [`Put::overwrote`].
-    ///
-    /// # Errors
-    /// Nothing is stored if a row does not fit the schema, if it lacks a field that a model reads (`None` is a value), or if
-    /// several keys are empty. Nor is it in a map with context if a row is more than the map's lateness old: call
-    /// [`load`](Self::load), which says whether the rows are history.
-    ///
-    /// # Examples
-    /// ```no_run
-    /// # async fn example(customers: embergrid_client::Map) -> embergrid_client::Result<()> {
-    /// use serde_json::json;
-    ///
-    /// let rows = [(17, json!({ "tenure_months": 3 })), (18, json!({ "tenure_months": 41 }))];
-    /// for put in customers.put_all(rows).await? {
-    ///     println!("{:?}", put?.score("churn"));
-    /// }
-    /// # Ok(()) }
-    /// ```
-    pub async fn put_all<K, T>(&self, entries: impl IntoIterator<Item = (K, T)>) -> Result<Vec<Result<Put>>>
-    where
-        K: IntoKey,
-        T: Serialize,
-    {
-        self.load(entries, LoadOptions::default()).await
-    }
-
-    /// Stores packed rows, or a plain map's bytes, as [`put_all`](Self::put_all) does.
-    pub async fn put_all_raw<K: IntoKey>(
-        &self,
-        entries: impl IntoIterator<Item = (K, Bytes)>,
-    ) -> Result<Vec<Result<Put>>> {
-        self.load_raw(entries, LoadOptions::default()).await
-    }
-
     /// As [`set_raw`](Self::set_raw), but the row is scored even if the write changes nothing that its bindings read.
     pub async fn rescore_raw(&self, key: impl IntoKey, value: Bytes) -> Result<Put> {
         self.put_op(key, v1::PutOp { value, mode: PutMode::Rescore.into(), ..Default::default() }).await
@@ -231,12 +191,7 @@ impl Map {
     ) -> Result<Vec<Result<Put>>> {
         let put = |value| Verb::Put(v1::PutOp { value, mode: mode.into(), ..Default::default() });
         let ops = self.encode(entries.into_iter().map(|(key, value)| (key, put(value))))?;
-        Ok(self.put_batch(ops).await)
-    }
-
-    /// Sends puts or patches together; their results come in their order.
-    pub(super) async fn put_batch(&self, ops: EncodedOps) -> Vec<Result<Put>> {
-        self.put_answers(self.call_all(ops).await).await
+        Ok(self.put_answers(self.call_all(ops).await).await)
     }
 
     pub(super) async fn put_answers(&self, answers: Vec<Answer>) -> Vec<Result<Put>> {

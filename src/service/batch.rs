@@ -1,10 +1,6 @@
 //! Batch requests. A batch is not a transaction: each element succeeds or fails independently, and its result is at its index.
 
-use std::{
-    collections::{BTreeSet, VecDeque},
-    mem,
-    sync::Arc,
-};
+use std::{collections::VecDeque, mem, sync::Arc};
 
 use super::{
     access::Caller,
@@ -15,7 +11,9 @@ use super::{
     service::Service,
 };
 use embergrid_base::{
-    row::{KeyLookup, LoadMode, LoadPlan, PastEvents, PastEventsCheck, RowRef, uncounted_warning},
+    load::{Fault, Load, LoadInput, LoadPlan, LoadReport, PastEventsCheck, Receipt, RowOutcome},
+    resource::decision::FALLBACK_SUFFIX,
+    row::{Found, KeyLookup, RowRef},
     types::{Error, Key, Result},
 };
 use embergrid_client::wire::v1::op::Verb;
@@ -30,8 +28,8 @@ const MAX_MALFORMED: usize = 1_000;
 /// The most keys that are copied at a time to see whether they have rows.
 const PROBED_KEYS: usize = 1_024;
 
-/// A decoded element of a request. The inner error refuses this element, the outer one the whole batch.
-pub type Element = Result<Result<(Key, Verb)>>;
+/// A decoded element of a request.
+pub type Element = std::result::Result<(Key, Verb), Fault>;
 
 /// A batch whose elements are yet to be added. It can be sent to the thread that decodes them.
 pub struct BatchBuilder {
@@ -55,9 +53,10 @@ pub struct Batch {
     answered: usize,
     /// Results that are computed but not yet returned.
     results: VecDeque<Result<Done>>,
-    past: PastEvents,
-    /// The columns that its writes have changed after a window read them.
-    uncounted: BTreeSet<String>,
+    /// The number of results that were returned, including those of refused elements.
+    returned: u64,
+    /// It checks and counts puts and patches. Of other writes it collects the warnings.
+    load: Load<Done>,
 }
 
 /// An element that is not executed.
@@ -78,7 +77,7 @@ pub enum ElementResult<'a> {
 }
 
 impl Service {
-    /// Begins a batch on the rows of one map. The caller's grants are checked for each element. A batch of puts has a plan.
+    /// Begins a batch on the rows of one map. The caller's grants are checked for each element. A batch of puts or patches has a plan.
     pub fn batch(
         &self,
         caller: &Caller,
@@ -86,8 +85,7 @@ impl Service {
         idempotency_key: Option<IdempotencyKey>,
         plan: Option<LoadPlan>,
     ) -> BatchBuilder {
-        let mode = plan.as_ref().map_or(LoadMode::Live, LoadPlan::mode);
-        let operations = BulkBuilder::new(map.clone(), idempotency_key, plan);
+        let operations = BulkBuilder::new(map.clone(), idempotency_key);
         let batch = Batch {
             bulk: Bulk::new(self.clone(), caller.clone(), map.clone()),
             operations: Vec::new(),
@@ -96,8 +94,8 @@ impl Service {
             result_memory: ResultMemory::new(self, caller),
             answered: 0,
             results: VecDeque::new(),
-            past: PastEvents::new(map.load_target(), mode, self.grid().time_of_day()),
-            uncounted: BTreeSet::new(),
+            returned: 0,
+            load: Load::new(plan.unwrap_or_default(), LoadInput::Rows, fastrand::u64(..)),
             map,
         };
         BatchBuilder { batch, operations }
@@ -121,29 +119,43 @@ impl BatchBuilder {
     pub fn collect(self, elements: impl Iterator<Item = Element>) -> Result<Batch> {
         let BatchBuilder { mut batch, mut operations } = self;
         for (index, element) in elements.enumerate() {
+            // An operation is identified before its labels are dated, which depends on the clock.
+            let fault =
+                match element.and_then(|(key, verb)| batch.admit(operations.operation(index, key, verb))) {
+                    Ok(operation) => {
+                        batch.memory.take(operation.size())?;
+                        batch.operations.push(operation);
+                        continue;
+                    }
+                    Err(fault) => fault,
+                };
             let refuse_all = |error: Error| error.within(format_args!("nothing was done; at index {index}"));
-            match element.map_err(refuse_all)? {
-                Ok((key, verb)) => {
-                    let operation = operations.operation(index, key, verb).map_err(refuse_all)?;
-                    batch.memory.take(operation.size())?;
-                    batch.operations.push(operation);
-                }
-                Err(error) if batch.refused.len() < MAX_MALFORMED => {
-                    batch.refused.push_back(Refused { after: batch.operations.len(), key: None, error })
-                }
-                Err(error) => {
-                    let place = format!(
-                        "nothing was done, as more than {MAX_MALFORMED} rows are malformed; at index {index}"
-                    );
-                    return Err(error.within(place));
-                }
+            let error = batch.load.reject(fault).map_err(refuse_all)?;
+            if batch.refused.len() == MAX_MALFORMED {
+                return Err(error.within(format_args!(
+                    "nothing was done, as more than {MAX_MALFORMED} rows are malformed; at index {index}"
+                )));
             }
+            batch.refused.push_back(Refused { after: batch.operations.len(), key: None, error });
+        }
+        if batch.load.plan().order().is_some() {
+            batch.load.queue(batch.operations.iter().map(|put| (&put.key, put.verb.row())));
         }
         Ok(batch)
     }
 }
 
 impl Batch {
+    fn admit(&mut self, mut operation: BulkOperation) -> std::result::Result<BulkOperation, Fault> {
+        if matches!(operation.verb, Verb::Put(_) | Verb::Patch(_))
+            && let Some(dated) = self.load.admit(&operation.key, operation.verb.row())?
+            && let Verb::Put(put) = &mut operation.verb
+        {
+            put.value = dated.into();
+        }
+        Ok(operation)
+    }
+
     /// Completes the keys that lack their affinity, with one scan for all. Elements without a row fail.
     pub async fn complete_keys(&mut self) -> Result<()> {
         let keys = self.operations.iter().map(|operation| &operation.key);
@@ -152,8 +164,7 @@ impl Batch {
             return Ok(());
         }
         self.bulk.service.find_keys(&self.bulk.caller, &self.map, &mut found).await?;
-        let map = self.map.clone();
-        self.map_keys(|key| complete_key(&found, &map, key).map_err(|error| map.explain_missing_row(error)));
+        self.replace_keys(&found);
         Ok(())
     }
 
@@ -178,43 +189,37 @@ impl Batch {
     }
 
     /// Replaces the key of each operation, or refuses the operation.
-    fn map_keys(&mut self, replace: impl Fn(&Key) -> Result<Key>) {
+    fn replace_keys(&mut self, found: &KeyLookup) {
         let mut earlier = mem::take(&mut self.refused);
         for (index, mut operation) in mem::take(&mut self.operations).into_iter().enumerate() {
             let after = self.operations.len();
             while let Some(refused) = earlier.pop_front_if(|refused| refused.after == index) {
                 self.refused.push_back(Refused { after, ..refused });
             }
-            match replace(&operation.key) {
+            match complete_key(found, &self.map, &operation.key) {
                 Ok(key) => {
                     operation.key = key;
                     self.operations.push(operation);
                 }
-                Err(error) => self.refused.push_back(Refused { after, key: Some(operation.key), error }),
+                Err(error) => {
+                    let is_absent = found.find(&operation.key) == Found::Absent;
+                    self.load.record(Ok(if is_absent { RowOutcome::Absent } else { RowOutcome::Ambiguous }));
+                    let error = self.map.explain_missing_row(error);
+                    self.refused.push_back(Refused { after, key: Some(operation.key), error });
+                }
             }
         }
         let after = self.operations.len();
         self.refused.extend(earlier.into_iter().map(|refused| Refused { after, ..refused }));
     }
 
-    /// If the map has rolling features, executes all puts now, in the order of their events, and returns their outcomes.
-    /// [`next`](Self::next) still gives the result of each element.
-    pub async fn execute_events(&mut self) -> Result<Option<impl Iterator<Item = &Outcome>>> {
-        let Some(order) = self.bulk.event_order() else { return Ok(None) };
-        let (operations, results) = self.bulk.execute_events(order, mem::take(&mut self.operations)).await?;
-        (self.operations, self.results) = (operations, results.into());
-        self.map = self.bulk.service.latest(&self.map);
-        Ok(Some(self.results.iter().filter_map(|result| match result {
-            Ok(Done::Written(outcome)) => Some(outcome),
-            _ => None,
-        })))
-    }
-
-    /// The result of the next element; none after the last. Elements are executed a window at a time.
+    /// The result of the next element; none after the last. Elements are executed a window at a time; events all at once.
     ///
     /// Once the response is full, `reached_limit` names its limit. Then only writes that have already been executed get their
     /// results, and the other elements fail as `overloaded`. So they do if the node lacks the memory for their results.
     pub async fn next(&mut self, reached_limit: Option<&str>) -> Option<ElementResult<'_>> {
+        let position = self.returned;
+        self.returned += 1;
         if let Some(refused) = self.refused.pop_front_if(|refused| refused.after == self.answered) {
             return Some(ElementResult::Failed(refused.key, refused.error));
         }
@@ -225,7 +230,10 @@ impl Batch {
                 Ok(most) => &rest[..most],
                 Err(error) => return Some(ElementResult::Failed(Some(operation.key.clone()), error)),
             };
-            self.results = self.bulk.execute_window(window).await.into();
+            self.results = VecDeque::from(match self.load.plan().order() {
+                Some(_) => self.bulk.execute_events(&mut self.load, rest).await,
+                None => self.bulk.execute_window(window).await,
+            });
             self.map = self.bulk.service.latest(&self.map);
         }
         let result =
@@ -236,62 +244,78 @@ impl Batch {
         {
             result = Err(error);
         }
+        match &result {
+            Ok(Done::Read(_)) => {}
+            Ok(Done::Written(outcome)) => {
+                self.load.record(Ok(row_outcome(&self.map, position, operation, outcome)))
+            }
+            Err(error) => self.load.record(Err(error)),
+        }
         Some(match result {
             Ok(done) => {
                 self.result_memory.count(&operation.verb, &done);
-                if let Done::Written(outcome) = &done
-                    && outcome.applied
-                {
-                    let is_created = matches!(operation.verb, Verb::Put(_)) && !outcome.overwrote;
-                    self.past.record(&operation.key, operation.value(), is_created);
-                    self.uncounted.extend(outcome.uncounted().iter().cloned());
-                }
                 ElementResult::Done(&self.map, &operation.key, done)
             }
             Err(error) => ElementResult::Failed(Some(operation.key.clone()), error),
         })
     }
 
-    /// After the last result: the warnings about values and events that windows have not counted.
-    pub async fn warnings(&mut self) -> Vec<String> {
-        let past_events = self.past_events_warning().await;
-        self.uncounted.iter().map(|column| uncounted_warning(column)).chain(past_events).collect()
-    }
-
-    /// A warning if rows that were served may lack the events or labels of this batch.
-    async fn past_events_warning(&mut self) -> Option<String> {
-        let past = mem::take(&mut self.past);
-        let check = past.check().filter(|_| self.bulk.caller.may(Action::Read(&self.map.map.name)))?;
-        let found = self.may_have_windows(check).await;
-        past.warning(&self.map.map.name, found)
+    /// The report, after the last result. Of a batch without a plan, only the warnings apply.
+    pub async fn report(&mut self) -> LoadReport {
+        let found = self.may_have_windows().await;
+        self.load.report(&self.map.map.name, found)
     }
 
     /// Whether a replay is under way, or the check finds a row. In this order, a replay that ends meanwhile is not missed.
-    async fn may_have_windows(&mut self, check: PastEventsCheck<'_>) -> Result<bool> {
-        if self.bulk.service.is_replaying(&self.map) {
-            return Ok(true);
-        }
-        match check {
-            PastEventsCheck::Rows([first, last]) => {
-                Ok(self.has_windows(first).await? || self.has_windows(last).await?)
+    async fn may_have_windows(&mut self) -> Result<bool> {
+        let Batch { bulk, map, load, .. } = self;
+        Ok(match load.past_events_check().filter(|_| bulk.caller.may(Action::Read(&map.map.name))) {
+            None => false,
+            Some(_) if bulk.service.is_replaying(map) => true,
+            Some(PastEventsCheck::Rows([first, last])) => {
+                has_windows(bulk, map, first).await? || has_windows(bulk, map, last).await?
             }
-            PastEventsCheck::Scan(condition) => {
-                self.bulk.service.has_match(&self.bulk.caller, self.map.clone(), condition).await
+            Some(PastEventsCheck::Scan(condition)) => {
+                bulk.service.has_match(&bulk.caller, map.clone(), condition).await?
             }
-        }
-    }
-
-    async fn has_windows(&mut self, key: &Key) -> Result<bool> {
-        let read = self.bulk.execute_window(&[BulkOperation::get(key.clone())]).await.into_iter().next();
-        let Some(record) = read.map_or(Ok(None), |done| done?.read())? else { return Ok(false) };
-        let map = self.bulk.service.latest(&self.map);
-        Ok(PastEvents::has_windows(RowRef::trusted(map.map.schema_to_update()?, record.value())?))
+        })
     }
 
     /// Releases the memory of the results so far, which a streamed response has passed on.
     pub fn release_results(&mut self) {
         self.result_memory.clear();
     }
+}
+
+async fn has_windows(bulk: &mut Bulk, map: &Arc<MapView>, key: &Key) -> Result<bool> {
+    let read = bulk.execute_window(&[BulkOperation::get(key.clone())]).await.into_iter().next();
+    let Some(record) = read.map_or(Ok(None), |done| done?.read())? else { return Ok(false) };
+    let map = bulk.service.latest(map);
+    Ok(PastEventsCheck::has_windows(RowRef::trusted(map.map.schema_to_update()?, record.value())?))
+}
+
+fn row_outcome<'a>(
+    map: &'a MapView,
+    position: u64,
+    operation: &'a BulkOperation,
+    outcome: &'a Outcome,
+) -> RowOutcome<Receipt<'a>> {
+    if !outcome.applied {
+        return RowOutcome::Absent;
+    }
+    let record = outcome.record.as_ref();
+    let mut decisions = record.into_iter().flat_map(|record| map.decisions(record));
+    RowOutcome::Applied(Receipt {
+        position,
+        row: (&operation.key, operation.verb.row()),
+        has_scores: record.is_some_and(|record| record.lineage().len() > 0),
+        unscored: record.and_then(|record| Some(map.unscored(record).next()?.cause.reason())),
+        too_late: outcome.too_late,
+        overwrote: outcome.overwrote,
+        missed: map.missed_read(outcome),
+        has_fallback: decisions.any(|(_, value)| value.ends_with(FALLBACK_SUFFIX)),
+        uncounted: outcome.uncounted(),
+    })
 }
 
 fn not_run(limit: &str) -> Error {

@@ -180,7 +180,7 @@ fn delayed_rows_are_live_and_updates_report_labels() {
     let labels = grid.send("update", "id,card,is_fraud\n1,a,true\n9,a,true\n", &[]);
     assert_eq!(labels.json()["absent_keys"], json!([9]));
     assert!(
-        labels.stderr.contains("a label without a row") && !labels.stderr.contains("warning"),
+        labels.stdout.contains("a label without a row") && !labels.stderr.contains("warning"),
         "{labels:?}"
     );
     let tips = grid.send("update", "id,card,tip\n1,a,2\n2,a,3\n", &[]);
@@ -291,22 +291,30 @@ fn history_and_labels_before_replayed_rows_give_a_warning() {
     let load = |line: &str| grid.send("load", &format!("id,card,time,merchant\n{line}\n"), &["--history"]);
     let (second, third) = ("2,b,2024-01-02T00:00:00Z,4", "3,c,2024-01-03T00:00:00Z,4");
     for line in [second, third, second] {
-        assert_eq!(load(line).json()["recompute_note"], Value::Null, "{line}");
+        assert_eq!(load(line).json()["warnings"], json!([]), "{line}");
     }
     let older = load("1,a,2024-01-01T00:00:00Z,4");
-    assert!(older.json()["recompute_note"].is_string() && older.stderr.contains("--recompute"), "{older:?}");
+    assert!(
+        older.json()["warnings"].to_string().contains("served or replayed")
+            && older.stderr.contains("--recompute"),
+        "{older:?}"
+    );
 
     let label = |line: &str| grid.send("update", &format!("id,card,is_fraud,is_fraud_at\n{line}\n"), &[]);
     grid.send("load", "id,card,time,merchant\n4,d,2024-01-04T00:00:00Z,4\n", &["--history", "--no-replay"])
         .json();
-    assert_eq!(label("4,d,true,2024-01-05T00:00:00Z").json()["recompute_note"], Value::Null);
+    assert_eq!(label("4,d,true,2024-01-05T00:00:00Z").json()["warnings"], json!([]));
     let past = label("1,a,true,2024-01-02T12:00:00Z");
-    assert!(past.json()["recompute_note"].is_string() && past.stderr.contains("--recompute"), "{past:?}");
+    assert!(
+        past.json()["warnings"].to_string().contains("served or replayed")
+            && past.stderr.contains("--recompute"),
+        "{past:?}"
+    );
 
     let labelled = "id,card,time,merchant,is_fraud\n1,a,2024-01-01T00:00:00Z,4,true\n";
     for mode in ["--history", "--live"] {
         let again = grid.send("load", labelled, &[mode, "--label-delay", "36h"]);
-        assert!(again.json()["recompute_note"].is_string(), "{again:?}");
+        assert!(again.json()["warnings"].to_string().contains("served or replayed"), "{again:?}");
     }
 }
 
@@ -332,7 +340,7 @@ fn a_window_on_a_label_reads_what_was_known_at_its_event() {
         "is_repaid,is_repaid_at\n1,a,true,2024-01-20T00:00:00Z",
     ] {
         let sent = grid.send("update", &format!("id,card,{labels}\n"), &[]);
-        assert!(sent.json()["updated"] != 0 && !sent.stderr.contains("windows read"), "{sent:?}");
+        assert!(sent.json()["acknowledged"] != 0 && !sent.stderr.contains("windows read"), "{sent:?}");
     }
     grid.node.run(&["map", "put", "payments", "3", ROW]).json();
     let windows = || [grid.column("lost")[2].clone(), grid.column("last_fraud")[2].clone()];
@@ -453,7 +461,7 @@ fn the_label_of_a_pending_row_does_not_hide_served_rows() {
     let labels =
         "id,card,is_fraud,is_fraud_at\n1,b,true,2024-01-02T00:00:00Z\n2,a,true,2024-01-12T00:00:00Z\n";
     let sent = grid.send("update", labels, &[]);
-    assert!(sent.json()["recompute_note"].is_string(), "{sent:?}");
+    assert!(sent.json()["warnings"].to_string().contains("served or replayed"), "{sent:?}");
 }
 
 #[test]

@@ -166,7 +166,7 @@ fn a_load_counts_fallbacks_and_says_that_it_skips_the_decisions_of_an_export() {
         node.run(&["map", "load", "orders", file.path().to_str().unwrap()]).json()
     };
     let loaded = load(".csv", "id,card,amount\n1,a,0\n2,a,1\n3,a,0\n");
-    assert_eq!((&loaded["fallbacks"], loaded.get("export_note")), (&json!(2), None));
+    assert_eq!((&loaded["fallbacks"], loaded["notes"].get(1)), (&json!(2), None));
     let loaded = load(".jsonl", &node.run(&["map", "export", "orders"]).stdout);
-    assert!(loaded["export_note"].as_str().unwrap().contains("decisions were not loaded"));
+    assert!(loaded["notes"].to_string().contains("decisions were not loaded"));
 }

@@ -145,13 +145,13 @@ fn rows_that_existed_are_counted_and_keep_their_features() {
     assert_eq!(load(&[line(1, "a", 1), line(2, "a", 2)])["existed"], 0);
     let again = load(&[line(2, "a", 0), line(3, "a", 3)]);
     assert_eq!(again["existed"], 1);
-    assert!(again["existed_note"].as_str().unwrap().contains("first write"), "{again}");
+    assert!(again["notes"][0].as_str().unwrap().contains("first write"), "{again}");
     assert_eq!(export(&node, "m")[1]["n"], 1);
 
-    assert_eq!(again["left_out_note"], Value::Null);
+    assert_eq!(again["notes"][1], Value::Null);
     let broken = files.csv(&["4,a,noon,4\n".to_owned(), line(5, "a", 5)]);
     let skipping = node.run(&["map", "load", "m", &broken, "--skip-errors"]).json();
-    assert!(skipping["left_out_note"].as_str().unwrap().contains("lack it"), "{skipping}");
+    assert!(skipping["notes"][0].as_str().unwrap().contains("lack it"), "{skipping}");
 }
 
 #[test]

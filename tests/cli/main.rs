@@ -20,6 +20,7 @@ mod export;
 mod history;
 mod inputs;
 mod job;
+mod loads;
 mod memory;
 mod misconfiguration;
 mod node;

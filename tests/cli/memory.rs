@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use embergrid_base::types::{Class, Key};
-use embergrid_client::{Client, Options, RetryingWriter};
+use embergrid_client::{Client, LoadOptions, Options};
 
 use crate::process::Node;
 
@@ -68,7 +68,7 @@ async fn a_full_node_refuses_what_adds_bytes_and_goes_on_with_the_rest() {
     let loaded = Client::with_options(options).await.unwrap().map("loaded").await.unwrap();
     let more: Vec<_> =
         (0..TOO_MANY).map(|key| (Key::from(key), Bytes::from_static(&[0; VALUE_BYTES]))).collect();
-    let answers = RetryingWriter::new(loaded, 4).put(&more).await.unwrap();
+    let answers = loaded.load_raw(more, LoadOptions::default()).await.unwrap().results;
     assert_eq!(answers.last().unwrap().as_ref().unwrap_err().class, Class::Overloaded);
 
     for key in 0..rows {

@@ -220,8 +220,16 @@ impl Node {
 
     /// The body of the response to an HTTP GET.
     pub(crate) fn get(&self, path: &str) -> String {
+        self.request("GET", path, "")
+    }
+
+    /// The body of the response to an HTTP request.
+    pub(crate) fn request(&self, method: &str, path: &str, body: &str) -> String {
         let (mut stream, mut answer) = (TcpStream::connect(&self.address).unwrap(), String::new());
-        let request = format!("GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n");
+        let request = format!(
+            "{method} {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}",
+            body.len()
+        );
         stream.write_all(request.as_bytes()).unwrap();
         stream.read_to_string(&mut answer).unwrap();
         answer.split_once("\r\n\r\n").map_or("", |(_, body)| body).to_owned()

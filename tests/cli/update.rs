@@ -64,10 +64,12 @@ fn labels_without_the_card_change_one_row_each_or_are_reported() {
     let labels: String = (0..2_502).rev().map(|id| format!("{id},l{id}\n")).collect();
     let ended = payments.update("labels.csv", &format!("id,label\n1,old\n{labels}"), &[]);
     let expected = json!({
-        "read": 2_503, "updated": 2_500, "absent": 2, "ambiguous": 1, "skipped": 0, "failed": 0, "unsent": 0,
+        "read": 2_503, "acknowledged": 2_500, "absent": 2, "ambiguous": 1, "skipped": 0, "failed": 0, "unsent": 0,
         "absent_keys": [2_501, 2_500], "ambiguous_keys": [7],
     });
-    assert_eq!(ended.json(), expected);
+    for (name, value) in expected.as_object().unwrap() {
+        assert_eq!(&ended.json()[name], value, "{name}");
+    }
     assert!(ended.stderr.contains("line 4: absent: no row has the key 2500"), "{ended:?}");
     let rows = payments.rows("card <> 'other'");
     assert_eq!(rows.len(), 2_500);
@@ -93,7 +95,7 @@ fn a_line_sets_what_it_names_and_a_broken_file_sets_nothing() {
     assert!(payments.rows("amount <> 1").is_empty());
 
     let report = payments.update("a.jsonl", lines, &["--skip-errors"]).json();
-    assert_eq!([&report["updated"], &report["absent"], &report["skipped"]], [2, 1, 1]);
+    assert_eq!([&report["acknowledged"], &report["absent"], &report["skipped"]], [2, 1, 1]);
     let changed =
         |rows: Vec<Value>| Vec::from_iter(rows.iter().map(|row| json!([row["amount"], row["label"]])));
     assert_eq!(changed(payments.rows("amount <> 1")), [json!([3.0, "x"])]);
@@ -141,7 +143,7 @@ fn a_refusal_after_the_scan_stops_the_updates_and_the_totals_add_up() {
     let ended = notes.update("b.csv", &format!("id,y\n3,{long}\n4,{long}\n{rest}"), &[]);
     assert!(ended.stderr.contains("failed line 3"), "{}", ended.stderr);
     let report: Value = serde_json::from_str(&ended.stdout).unwrap();
-    let totals = ["read", "updated", "failed", "unsent"].map(|name| report[name].as_u64().unwrap());
+    let totals = ["read", "acknowledged", "failed", "unsent"].map(|name| report[name].as_u64().unwrap());
     assert_eq!(totals, [2_997, 2_046, 2, 949]);
     assert_eq!(notes.rows("y = 'new'").len(), 2_046);
 }
@@ -158,7 +160,7 @@ fn a_pipe_with_a_path_is_read_once() {
     };
     let row = r#"{"id": 9, "card": "c", "time": "2024-01-01T00:00:00Z", "amount": 1}"#;
     assert_eq!(piped("load", row, &["--format", "jsonl"])["acknowledged"], 1);
-    assert_eq!(piped("update", "id,label\n9,x\n", &[])["updated"], 1);
+    assert_eq!(piped("update", "id,label\n9,x\n", &[])["acknowledged"], 1);
 }
 
 #[test]
@@ -169,7 +171,7 @@ fn the_totals_add_up_when_a_stream_breaks_off() {
     let stdin = fs::File::open(payments.file("a.csv", "id,label\n0,x\n1,\"open\n")).unwrap();
     let ended = Ended::from(command.stdin(stdin).output().unwrap());
     let report: Value = serde_json::from_str(&ended.stdout).unwrap();
-    assert_eq!([&report["read"], &report["updated"], &report["failed"]], [2, 1, 1]);
+    assert_eq!([&report["read"], &report["acknowledged"], &report["failed"]], [2, 1, 1]);
 }
 
 #[test]

@@ -147,7 +147,7 @@ async fn a_repeated_batch_of_events_counts_each_once_and_in_order() {
     for upto in [30, 150, 150] {
         let events = Value::from_iter((0..upto).rev().map(event));
         let (status, answer) = send(&cluster, 0, "POST payments/rows", &key("k"), &events).await;
-        assert_eq!((status, &answer["existed"]), (200, &json!(0)), "{answer}");
+        assert_eq!((status, &answer["report"]["existed"]), (200, &json!(0)), "{answer}");
     }
     let twins = json!([{"id": 500, "card": 7, "time": now, "amount": 1.0}, {"id": 500, "card": 8, "time": now, "amount": 1.0}]);
     let (_, both) = send(&cluster, 0, "POST payments/rows", &key("k"), &twins).await;

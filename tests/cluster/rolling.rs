@@ -230,14 +230,17 @@ async fn a_batch_is_written_by_time_and_answered_in_its_own_order() {
     rows[70]["__affinity"] = json!("3");
     let (address, body) = (&cluster.nodes[0].address, Value::from(rows).to_string());
     let (status, answer) = json_of(address, "POST", "/v1/maps/payments/rows", &body).await;
-    assert_eq!((status, &answer["failed"], &answer["late"]), (207, &json!(1), &json!(1)));
+    assert_eq!((status, &answer["failed"], &answer["report"]["late"]), (207, &json!(1), &json!(1)));
     assert_eq!((&answer["rows"][100]["too_late"], &answer["rows"][7]["key"]), (&json!(true), &json!(7)));
     for (card, before) in [(1, 99), (2, 98)] {
         assert_eq!(number(&map.get_raw((card, 0)).await.unwrap().unwrap(), "n"), Some(before));
     }
 
     let (_, again) = json_of(address, "POST", "/v1/maps/payments/rows", &body).await;
-    assert_eq!((&answer["existed"], &again["existed"], &again["late"]), (&json!(0), &json!(100), &json!(1)));
+    assert_eq!(
+        (&answer["report"]["existed"], &again["report"]["existed"], &again["report"]["late"]),
+        (&json!(0), &json!(100), &json!(1))
+    );
     let puts = map.put_all([(0, hours_ago(1, 0)), (200, hours_ago(1, 0))]).await.unwrap();
     assert_eq!(Vec::from_iter(puts.into_iter().map(|put| put.unwrap().overwrote)), [true, false]);
 }
@@ -265,6 +268,6 @@ async fn updates_find_their_rows_at_every_node_and_are_no_events() {
         let amount = if id == 0 { 2 } else { id };
         assert_eq!((number(&row, "amount"), number(&row, "n")), (Some(amount), Some(id / CARDS)));
     }
-    let refusal = map.update_all([(1, json!({ "amount": null }))]).await.unwrap_err();
+    let refusal = map.update_all([(1, json!({ "amount": null }))]).await.unwrap().remove(0).unwrap_err();
     assert_eq!(refusal.class, Class::Invalid, "{refusal}");
 }

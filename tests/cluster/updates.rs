@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use embergrid_base::row::to_row;
-use embergrid_client::{IntoKey, Map, Patcher, Updater};
+use embergrid_client::{IntoKey, LoadInput, LoadMode, LoadOptions, LoadValue, Loader, Map, Patcher};
 use serde_json::json;
 
 use crate::{
@@ -34,8 +34,9 @@ async fn stored(map: &Map, key: &str) -> Option<i64> {
 async fn keys_that_may_name_the_wrong_row_are_refused() {
     let (cluster, map) = notes().await;
     map.set("", &json!({ "x": 0 })).await.unwrap();
-    let refusal = map.update_all([("", json!({ "x": 1 })), ("", json!({ "x": 2 }))]).await.unwrap_err();
-    assert!(refusal.message.contains("entry 1: the key is empty"), "{refusal}");
+    let strict = LoadOptions { mode: LoadMode::Update, label_delay: None, skip_errors: Some(false) };
+    let refusal = map.load([("", json!({ "x": 1 })), ("", json!({ "x": 2 }))], strict).await.unwrap_err();
+    assert!(refusal.message.contains("position 1: the key is empty"), "{refusal}");
     assert_eq!(stored(&map, "").await, Some(0));
 
     let body = r#"[{"id": "", "x": 1}, {"id": "", "x": 2}, {"id": "a", "__key": "b", "x": 3}]"#;
@@ -49,17 +50,18 @@ async fn keys_that_may_name_the_wrong_row_are_refused() {
 async fn the_last_update_wins_if_its_row_is_created_after_the_first() {
     let (_cluster, map) = notes().await;
     let patcher = Patcher::new(map.description().require_schema().unwrap().clone()).unwrap();
-    let (mut updater, mut answered) = (Updater::new(map.clone()).unwrap(), Vec::new());
-    for x in [1_i64, 2] {
+    let plan = map.description().plan_load(LoadOptions { mode: LoadMode::Update, ..Default::default() });
+    let (mut loader, mut answered) = (Loader::new(map.clone(), plan.unwrap(), LoadInput::Stream), Vec::new());
+    for x in [1_u64, 2] {
         let values = to_row(patcher.schema(), &json!({ "x": x })).unwrap();
         let (key, patch) = patcher.patch("a".into_key().unwrap(), &[0], values).unwrap();
-        updater.push(x, key, patch);
+        loader.push(x, key, LoadValue::Patch(patch)).unwrap();
         if x == 2 {
             map.set("a", &json!({ "x": 0 })).await.unwrap();
-            updater.close();
+            loader.close();
         }
-        while let Some(answers) = soon(updater.next_batch()).await.unwrap() {
-            answered.extend(answers.into_iter().map(|answer| answer.tag));
+        while let Some(answers) = soon(loader.send()).await.unwrap() {
+            answered.extend(answers.into_iter().map(|answer| answer.position));
         }
     }
     assert_eq!((stored(&map, "a").await, answered), (Some(2), vec![1, 2]));

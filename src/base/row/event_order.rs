@@ -22,19 +22,9 @@ pub struct SortKey {
 }
 
 impl EventOrder {
-    /// The order by this column of event times; none if the schema lacks it.
-    pub fn new(schema: &Arc<Schema>, time: &str) -> Option<Self> {
-        Some(EventOrder { time: schema.column(time)?, schema: schema.clone() })
-    }
-
-    /// The column of event times.
-    pub fn time_column(&self) -> usize {
-        self.time
-    }
-
-    /// Whether the sort key depends on this column.
-    pub fn reads(&self, column: usize) -> bool {
-        column == self.time || self.schema.affinity() == Some(column)
+    /// The order by the column of event times with this index.
+    pub fn new(schema: &Arc<Schema>, time: usize) -> Self {
+        EventOrder { schema: schema.clone(), time }
     }
 
     /// The sort key of a packed row. A malformed row, which will be refused, comes first.

@@ -23,10 +23,8 @@ mod json_reader;
 mod json_text;
 mod kind;
 mod layout;
-mod load;
 mod lookup;
 mod packed;
-mod past_events;
 mod patch;
 #[cfg(test)]
 mod properties;
@@ -57,10 +55,8 @@ pub use json_reader::{read_json, read_json_except, read_json_into, read_partial_
 pub use json_text::{WideIntegers, parse_json, with_bare_words};
 pub use kind::Kind;
 pub use layout::Slot;
-pub use load::{LoadMode, LoadOptions, LoadPlan, LoadTarget};
 pub use lookup::{Found, KeyLookup};
 pub use packed::{RowRef, written_under};
-pub use past_events::{PastEvents, PastEventsCheck};
 pub use patch::{Patch, Patcher, uncounted_warning};
 pub use scalar::{Scalar, VectorRef};
 pub use schema::Schema;

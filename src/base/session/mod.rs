@@ -11,7 +11,6 @@
 //!
 //! The session does not know how operations and answers are encoded: the client packs frames, the simulator does not.
 
-mod bulk;
 mod limits;
 mod link;
 mod machine;
@@ -26,7 +25,6 @@ mod timers;
 mod topology;
 mod window;
 
-pub use bulk::{Attempt, BulkWrite, Sequencer};
 pub use limits::Limits;
 pub use link::LinkId;
 pub use machine::Session;

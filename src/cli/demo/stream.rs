@@ -26,7 +26,7 @@ use embergrid_base::{
     row::Schema,
     types::{Error, Key, Result},
 };
-use embergrid_client::{Map, RetryingWriter};
+use embergrid_client::{LoadMode, LoadOptions, Map};
 
 /// The maximum number of payments in flight.
 const IN_FLIGHT: usize = 128;
@@ -112,14 +112,13 @@ impl Stream {
 
     async fn put(&self, payment: Payment) -> Answer {
         self.sent.mark(payment.id);
-        let entry = [(payment.key, payment.row)];
-        let put = RetryingWriter::new(self.map.clone(), 1).put(&entry).await;
-        let put = put.and_then(|mut answers| answers.remove(0));
+        let live = LoadOptions { mode: LoadMode::Live, ..Default::default() };
+        let loaded = self.map.load_raw([(&payment.key, payment.row)], live).await;
+        let put = loaded.and_then(|mut loaded| loaded.results.remove(0)?.applied());
         if put.is_ok() {
             self.acknowledged.mark(payment.id);
         }
-        let [(key, _)] = entry;
-        Answer { key, due: payment.due, answered: now(), put }
+        Answer { key: payment.key, due: payment.due, answered: now(), put }
     }
 }
 

@@ -183,8 +183,8 @@ impl Trial {
     ) -> Result<Vec<Result<(Line, Scores)>>> {
         let lines = lines.map(|line| match line {
             Ok(line) => Ok(Ok(line)),
-            Err(Fault::Line(error)) => Ok(Err(error)),
-            Err(Fault::File(error)) => Err(error),
+            Err(Fault::Row(error)) => Ok(Err(error)),
+            Err(Fault::Input(error)) => Err(error),
         });
         let lines: Vec<Result<Line>> = lines.collect::<Result<_>>()?;
         let rows = lines.iter().map(|line| {

@@ -4,21 +4,8 @@ use std::time::Duration;
 
 use clap::Args;
 
-use crate::{
-    command_env::CommandEnv,
-    failure::Result,
-    figures::count,
-    interrupt::Interrupt,
-    job,
-    rows::{Fault, Line, Parsed},
-};
-use embergrid_client::{Error, LoadMode, LoadOptions, LoadPlan, Map, wire::v1::JobDescription};
-
-/// The lines of an input.
-pub(super) type Lines = Box<dyn Iterator<Item = Parsed> + Send>;
-
-/// A check of a packed row.
-type Check = fn(&LoadPlan, &[u8]) -> embergrid_client::Result<()>;
+use crate::{command_env::CommandEnv, failure::Result, figures::count, interrupt::Interrupt, job};
+use embergrid_client::{LoadMode, LoadOptions, Map, wire::v1::JobDescription};
 
 /// Whether a load is history, and when its labels became known.
 #[derive(Debug, Args)]
@@ -39,31 +26,14 @@ pub(super) struct HistoryArgs {
 }
 
 impl HistoryArgs {
-    pub(super) fn options(&self) -> LoadOptions {
+    pub(super) fn options(&self, skip_errors: bool) -> LoadOptions {
         let mode = match (self.history, self.live) {
             (true, _) => LoadMode::History,
             (false, true) => LoadMode::Live,
             (false, false) => LoadMode::Auto,
         };
-        LoadOptions { mode, label_delay: self.label_delay }
+        LoadOptions { mode, label_delay: self.label_delay, skip_errors: Some(skip_errors) }
     }
-}
-
-/// Gives the labels of the lines their times, and calls `check` on the first `checked` valid lines.
-///
-/// Either failure is a [`Fault::File`]: skipping such lines would drop just the true labels, or just the old rows.
-pub(super) fn apply_plan(lines: Lines, plan: &LoadPlan, check: Check, mut checked: usize) -> Lines {
-    let plan = plan.clone();
-    Box::new(lines.map(move |line| -> Parsed {
-        let Line { number, key, row, is_export } = line?;
-        let stop = |error: Error| Fault::File(error.within(format_args!("line {number}")));
-        if checked > 0 {
-            checked -= 1;
-            check(&plan, &row).map_err(stop)?;
-        }
-        let row = plan.date_labels(&row).map_err(stop)?.unwrap_or(row);
-        Ok(Line { number, key, row, is_export })
-    }))
 }
 
 /// Starts the backfill that replays and scores the loaded rows, and follows it until it ends or the user interrupts.

@@ -1,15 +1,15 @@
 //! The arguments that `map load` and `map update` share.
 
-use std::path::PathBuf;
+use std::{io, path::PathBuf};
 
 use clap::Args;
 
-use crate::rows::{DialectArgs, Format, FormatArg, Shape, choose_format};
+use crate::rows::{self, DialectArgs, Format, FormatArg, Lines, Shape, choose_format};
 use embergrid_base::{
-    row::Writer,
+    row::{Patcher, Writer},
     types::{Error, Result},
 };
-use embergrid_client::Description;
+use embergrid_client::{Description, LoadMode, LoadPlan};
 
 /// An input file and its parsing options.
 #[derive(Debug, Args)]
@@ -31,14 +31,31 @@ pub(super) struct Input {
 }
 
 impl Input {
-    pub(super) fn format(&self) -> Result<Format> {
+    /// Reads the file from its start: as whole rows, or as the updates that the plan is for.
+    pub(super) fn open(&self, map: &Description, plan: &LoadPlan) -> Result<Lines> {
+        let (file, shape, format) = (&self.file, self.shape(map, plan)?, self.format()?);
+        if plan.mode() != LoadMode::Update {
+            return match rows::is_stdin(file) {
+                true => rows::read(Box::new(io::stdin()), format, &shape),
+                false => rows::read_path(file, format, &shape),
+            };
+        }
+        let (patcher, affinity) = (Patcher::new(shape.schema.clone())?, shape.schema.affinity());
+        let shape = Shape { schema: patcher.schema().clone(), model_inputs: Vec::new(), ..shape };
+        match rows::is_stdin(file) {
+            true => rows::read_patches(Box::new(io::stdin()), format, &shape, patcher, affinity),
+            false => rows::read_patches_path(file, format, &shape, patcher, affinity),
+        }
+    }
+
+    fn format(&self) -> Result<Format> {
         // A list of keys is CSV with one column.
         let is_text = self.file.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("txt"));
         choose_format(self.format.or(is_text.then_some(FormatArg::Csv)), &self.file)
     }
 
     /// The settings for reading the file as complete rows of `map`.
-    pub(super) fn shape(&self, map: &Description) -> Result<Shape> {
+    fn shape(&self, map: &Description, plan: &LoadPlan) -> Result<Shape> {
         let schema = map.require_schema()?.clone();
         let key = self.key.as_ref().or(map.key_name.as_ref()).cloned().ok_or_else(|| {
             Error::invalid(format!("the map `{}` does not name its key", map.name))
@@ -51,7 +68,7 @@ impl Input {
             ignored: self.ignore_columns.clone(),
             model_inputs: map.model_inputs.clone(),
             writer: Writer::Client,
-            writable: Vec::new(),
+            writable: plan.writable().to_vec(),
             dialect: self.dialect.dialect(),
         })
     }

@@ -22,6 +22,7 @@ mod load;
 mod put;
 mod query;
 mod remove;
+mod send;
 mod size;
 mod update;
 

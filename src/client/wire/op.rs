@@ -108,6 +108,15 @@ impl<'a> OpRef<'a> {
 }
 
 impl Verb {
+    /// The packed row of a put or a patch; other operations have none.
+    pub fn row(&self) -> &[u8] {
+        match self {
+            Verb::Put(put) => &put.value,
+            Verb::Patch(patch) => &patch.values,
+            _ => &[],
+        }
+    }
+
     /// Whether the operation changes nothing, so that it needs no request number and can always be repeated.
     pub fn is_read(&self) -> bool {
         match self {

@@ -4,8 +4,9 @@ use prost::Message;
 
 use super::grid::{open_map, put_reply};
 use embergrid_base::{
+    load::{Fault, LoadMode, LoadOptions, LoadPlan},
     resource::processor::check_argument,
-    row::{EmptyKeys, LoadMode, LoadOptions, LoadPlan, RowRef, require_inputs},
+    row::{RowRef, require_inputs},
     types::{Error, Result},
 };
 use embergrid_client::wire::v1::{self, PutMode, op::Verb, row::Form};
@@ -33,14 +34,10 @@ pub(super) async fn put(
     let map = open_map(service, caller, "Grid/PutAll", action, &request.map)?;
     check_length(request.rows.len())?;
     let mode = if request.live { LoadMode::Live } else { LoadMode::Auto };
-    let plan = LoadPlan::new(
-        map.load_target(),
-        LoadOptions { mode, label_delay: None },
-        service.grid().time_of_day(),
-    )?;
+    let options = LoadOptions { mode, ..Default::default() };
+    let plan = LoadPlan::new(map.load_target(), options, service.grid().time_of_day())?;
     let builder = service.batch(caller, map.clone(), idempotency_key, Some(plan));
-    let mut batch = offload(bytes, move || builder.collect(decode_puts(&map, &put, request.rows))).await?;
-    batch.execute_events().await?;
+    let batch = offload(bytes, move || builder.collect(decode_puts(&map, &put, request.rows))).await?;
     // The puts are all executed, however long their results are: those hold scores, not rows.
     Ok(write(batch, usize::MAX, written).await)
 }
@@ -57,23 +54,20 @@ fn put_options(request: &v1::PutAllRequest) -> Result<v1::PutOp> {
 }
 
 fn decode_puts(map: &MapView, put: &v1::PutOp, rows: Vec<v1::PutAllRow>) -> impl Iterator<Item = Element> {
-    let mut empty_keys = EmptyKeys::default();
     rows.into_iter().map(move |v1::PutAllRow { key, row }| {
         let form = row.as_ref().and_then(|row| row.form.as_ref());
         if let (Some(schema), Some(Form::Columns(columns))) = (map.map.schema(), form) {
             let named: Vec<_> = columns.values.keys().filter_map(|name| schema.column(name)).collect();
-            require_inputs(schema, &map.model_inputs, |at, _| named.contains(&at))?;
+            require_inputs(schema, &map.model_inputs, |at, _| named.contains(&at)).map_err(Fault::Input)?;
         }
-        Ok(rows::key(key).and_then(|key| {
-            empty_keys.check(&key)?;
-            let is_packed = matches!(&row, Some(v1::Row { form: Some(Form::Packed(_)) }));
-            let value = rows::value(map, row, put.mode())?;
-            // Its times are read before the pipeline checks it.
-            if let Some(schema) = map.map.schema().filter(|_| is_packed) {
-                RowRef::new(schema, &value)?;
-            }
-            Ok((key, Verb::Put(v1::PutOp { value, ..put.clone() })))
-        }))
+        let key = rows::key(key)?;
+        let is_packed = matches!(&row, Some(v1::Row { form: Some(Form::Packed(_)) }));
+        let value = rows::value(map, row, put.mode())?;
+        // Its times are read before the pipeline checks it.
+        if let Some(schema) = map.map.schema().filter(|_| is_packed) {
+            RowRef::new(schema, &value)?;
+        }
+        Ok((key, Verb::Put(v1::PutOp { value, ..put.clone() })))
     })
 }
 
@@ -159,7 +153,7 @@ fn check_length(elements: usize) -> Result<()> {
 async fn on_keys(builder: BatchBuilder, keys: Vec<v1::Key>, verb: Verb) -> Result<Batch> {
     check_length(keys.len())?;
     let bytes = keys.len().saturating_mul(size_of::<v1::Key>() + verb.encoded_len());
-    let decode = move |key| Ok(rows::key(Some(key)).map(|key| (key, verb.clone())));
+    let decode = move |key| Ok((rows::key(Some(key))?, verb.clone()));
     offload(bytes, move || builder.collect(keys.into_iter().map(decode))).await
 }
 
@@ -176,7 +170,7 @@ async fn write(
     let refuse = |error| v1::WriteResult { error: Some(error), ..Default::default() };
     let (results, failed) =
         run(&mut batch, max_bytes, |map, done| encode(map, &done.written()?), refuse).await;
-    v1::WriteAllReply { results, failed, warnings: batch.warnings().await }
+    v1::WriteAllReply { results, failed, warnings: batch.report().await.warnings }
 }
 
 /// Returns the result of each element, and the number of those that have failed. Once the results have `max_bytes`, the

@@ -20,7 +20,9 @@ use super::{
     rows::{put_options, written},
 };
 use embergrid_base::{
-    row::{EmptyKeys, LoadMode, LoadOptions, LoadPlan, Patcher},
+    load::{Fault, LoadMode, LoadOptions, LoadPlan},
+    resource::Json,
+    row::Patcher,
     types::{Error, Key, Result},
 };
 use embergrid_client::wire::v1::{self, PutMode, op::Verb};
@@ -33,35 +35,21 @@ use embergrid_service::{
 
 pub(super) async fn put(call: Call) -> Result<Response> {
     let map = call.map()?;
-    let ((options, plan), unit) = (plan_load(&call, &map)?, call.parse("time_unit")?);
-    let (mode, mut empty_keys) = (plan.mode(), EmptyKeys::default());
+    let ((options, mode), unit) = (put_mode(&call)?, call.parse("time_unit")?);
+    let plan = plan_load(&call, &map, mode)?;
     let writable = plan.writable().to_vec();
     let decode = move |view: &MapView, text: &[u8]| {
-        let (key, value) = match decode::keyed_value(&view.map, unit, &writable, text) {
-            Ok(row) => row,
-            // Loaded afterwards, the row would be too late for the windows of its entity.
-            Err(malformed) if mode == LoadMode::History => return Err(malformed),
-            Err(malformed) => return Ok(Err(malformed)),
-        };
-        decode::require_members(&view.map, &view.model_inputs, text, &value)?;
-        Ok(empty_keys.check(&key).map(|()| (key, Verb::Put(v1::PutOp { value, ..options.clone() }))))
+        let (key, value) = decode::keyed_value(&view.map, unit, &writable, text)?;
+        decode::require_members(&view.map, &view.model_inputs, text, &value).map_err(Fault::Input)?;
+        Ok((key, Verb::Put(v1::PutOp { value, ..options.clone() })))
     };
     let encode: Encode = |page, map, key, done| page.push(&keyed(key, written(map, key, &done.written()?)?));
     let body = call.batch_body().await?;
-    let missed = map.has_context().then_some(0);
-    let mut batch =
-        JsonBatch { missed, ..JsonBatch::decode(&call, map, body, Some(plan), decode, encode).await? };
-    let events = batch.batch.execute_events().await?.map(|outcomes| {
-        let (late, existed) = outcomes.fold((0, 0), |(late, existed), outcome| {
-            (late + usize::from(outcome.too_late), existed + usize::from(outcome.overwrote))
-        });
-        format!(r#""late":{late},"existed":{existed},"#)
-    });
-    batch.write(&events.unwrap_or_default()).await
+    JsonBatch::decode(&call, map, body, Some(plan), decode, encode).await?.write().await
 }
 
-/// The put of each row without its value, and the plan of the load.
-fn plan_load(call: &Call, map: &MapView) -> Result<(v1::PutOp, LoadPlan)> {
+/// The put of each row without its value, and the mode of the load.
+fn put_mode(call: &Call) -> Result<(v1::PutOp, LoadMode)> {
     let mut put = put_options(call)?;
     let mode = match call.parse("history")? {
         None => LoadMode::Auto,
@@ -76,35 +64,41 @@ fn plan_load(call: &Call, map: &MapView) -> Result<(v1::PutOp, LoadPlan)> {
                 .hint("omit one of them"));
         }
     };
+    Ok((put, mode))
+}
+
+fn plan_load(call: &Call, map: &MapView, mode: LoadMode) -> Result<LoadPlan> {
     let label_delay = call.text("label_delay").map(LoadOptions::parse_label_delay).transpose();
     let label_delay = label_delay.map_err(|error| error.within("the parameter `label_delay`"))?;
-    let now = call.service.grid().time_of_day();
-    Ok((put, LoadPlan::new(map.load_target(), LoadOptions { mode, label_delay }, now)?))
+    let options = LoadOptions { mode, label_delay, skip_errors: call.parse("skip_errors")? };
+    LoadPlan::new(map.load_target(), options, call.service.grid().time_of_day())
 }
 
 pub(super) async fn update(call: Call) -> Result<Response> {
-    let patcher = Patcher::new(call.map()?.map.schema_to_update()?.clone())?;
-    let (unit, mut empty_keys) = (call.parse("time_unit")?, EmptyKeys::default());
+    let map = call.map()?;
+    let patcher = Patcher::new(map.map.schema_to_update()?.clone())?;
+    let (plan, unit) = (plan_load(&call, &map, LoadMode::Update)?, call.parse("time_unit")?);
     let decode = move |view: &MapView, text: &[u8]| {
-        let update = decode::keyed_patch(&view.map, &patcher, unit, text);
-        Ok(update.and_then(|(key, patch)| empty_keys.check(&key).map(|()| (key, Verb::from(patch)))))
+        let (key, patch) = decode::keyed_patch(&view.map, &patcher, unit, text)?;
+        Ok((key, Verb::from(patch)))
     };
     let encode: Encode = |page, map, key, done| match done.written()? {
         outcome if outcome.applied => page.push(&keyed(key, written(map, key, &outcome)?)),
         _ => Err(map.explain_missing_row(no_row(map, key))),
     };
-    let mut batch = JsonBatch::read(&call, decode, encode).await?;
+    let body = call.batch_body().await?;
+    let mut batch = JsonBatch::decode(&call, map, body, Some(plan), decode, encode).await?;
     batch.batch.complete_keys().await.map_err(|error| error.within("nothing was done"))?;
-    batch.write("").await
+    batch.write().await
 }
 
 pub(super) async fn remove(call: Call) -> Result<Response> {
     let decode = |view: &MapView, text: &[u8]| {
-        Ok(decode::key(&view.map, text).map(|key| (key, Verb::Remove(v1::RemoveOp::default()))))
+        Ok((decode::key(&view.map, text)?, Verb::Remove(v1::RemoveOp::default())))
     };
     let encode: Encode =
         |page, _, key, done| page.push(&keyed(key, json!({ "removed": done.written()?.applied })));
-    JsonBatch::read(&call, decode, encode).await?.write("").await
+    JsonBatch::read(&call, decode, encode).await?.write().await
 }
 
 pub(super) async fn execute(call: Call) -> Result<Response> {
@@ -124,20 +118,18 @@ pub(super) async fn execute(call: Call) -> Result<Response> {
 
 /// Executes the same write on each key of a JSON array.
 pub(super) async fn on_keys(call: Call, keys: &RawValue, verb: Verb, encode: Encode) -> Result<Response> {
-    let decode =
-        move |view: &MapView, text: &[u8]| Ok(decode::key(&view.map, text).map(|key| (key, verb.clone())));
+    let decode = move |view: &MapView, text: &[u8]| Ok((decode::key(&view.map, text)?, verb.clone()));
     let map = call.map()?;
     let mut batch =
         JsonBatch::decode(&call, map, Bytes::from(keys.get().to_owned()), None, decode, encode).await?;
     batch.max_answer_bytes = call.service.limits().batch_bytes;
-    batch.write("").await
+    batch.write().await
 }
 
 /// Streams its answer, which may be far longer than the request.
 pub(super) async fn get(call: Call) -> Result<Response> {
-    let decode = |view: &MapView, text: &[u8]| {
-        Ok(decode::key(&view.map, text).map(|key| (key, Verb::Get(v1::GetOp::default()))))
-    };
+    let decode =
+        |view: &MapView, text: &[u8]| Ok((decode::key(&view.map, text)?, Verb::Get(v1::GetOp::default())));
     let encode: Encode = |page, map, key, done| {
         let record = done.read()?;
         let stored = record.as_ref().map(|record| Stored::of_record(map, record)).transpose()?;
@@ -161,8 +153,8 @@ struct JsonBatch {
     /// Once the answers are this long, the remaining operations are refused.
     max_answer_bytes: usize,
     failed: usize,
-    /// The number of rows that have missed a read; none unless it is a load into a map with context.
-    missed: Option<usize>,
+    /// Whether the response has a report.
+    is_load: bool,
 }
 
 impl JsonBatch {
@@ -185,6 +177,7 @@ impl JsonBatch {
     ) -> Result<Self> {
         let (service, caller, idempotency_key) =
             (call.service.clone(), call.caller.clone(), call.idempotency_key);
+        let is_load = plan.is_some();
         let decoding = offload(body.len(), move || {
             decode::batch(&body, |texts| {
                 let builder = service.batch(&caller, map.clone(), idempotency_key, plan.clone());
@@ -192,22 +185,22 @@ impl JsonBatch {
             })
         });
         let batch = decoding.await?;
-        Ok(JsonBatch { batch, encode, max_answer_bytes: usize::MAX, failed: 0, missed: None })
+        Ok(JsonBatch { batch, encode, max_answer_bytes: usize::MAX, failed: 0, is_load })
     }
 
-    /// Executes all writes before responding, whether or not the client reads. `members` are further members of the response,
-    /// each with a comma.
-    async fn write(mut self, members: &str) -> Result<Response> {
+    /// Executes all writes before responding, whether or not the client reads.
+    async fn write(mut self) -> Result<Response> {
         let page = self.next_page(usize::MAX).await?;
-        let missed = self.missed.map(|missed| format!(r#""missed":{missed},"#)).unwrap_or_default();
-        let warnings = self.batch.warnings().await;
-        let warnings = match warnings.is_empty() {
-            true => String::new(),
-            false => format!(r#""warnings":{},"#, json!(warnings)),
-        };
-        let head = format!(r#"{{"failed":{},{members}{warnings}{missed}"rows":["#, self.failed);
+        let report = self.batch.report().await;
+        let mut head = format!(r#"{{"failed":{},"#, self.failed);
+        if !report.warnings.is_empty() {
+            head += &format!(r#""warnings":{},"#, json!(report.warnings));
+        }
+        if self.is_load {
+            head += &format!(r#""report":{},"#, Json::of(&report));
+        }
         let status = if self.failed == 0 { StatusCode::OK } else { StatusCode::MULTI_STATUS };
-        let body = [head.as_bytes(), page.as_first(), b"]}"].concat();
+        let body = [head.as_bytes(), br#""rows":["#, page.as_first(), b"]}"].concat();
         Ok((status, encode::response(body.into())).into_response())
     }
 
@@ -220,9 +213,6 @@ impl JsonBatch {
                 None => break,
                 Some(ElementResult::Failed(key, error)) => (key, error),
                 Some(ElementResult::Done(map, key, done)) => {
-                    if let (Some(missed), Done::Written(outcome)) = (&mut self.missed, &done) {
-                        *missed += usize::from(map.missed_read(outcome));
-                    }
                     let Err(error) = (self.encode)(&mut page, map, key, done) else { continue };
                     (Some(key.clone()), error)
                 }

@@ -98,14 +98,14 @@ fn many_rows() -> Vec<Route> {
         Route::new("POST rows", "/v1/maps/{map}/rows", Write, batch::put)
             .keyed()
             .says("Writes a batch of rows. Returns the version and the scores of each.")
-            .query(&["if", "ttl_ms", "rescore", "time_unit", "history", "label_delay"])
+            .query(&["if", "ttl_ms", "rescore", "time_unit", "history", "label_delay", "skip_errors"])
             .takes("Records")
             .gives(200, "BatchPut")
             .gives(207, "BatchPut"),
         Route::new("POST batch update", "/v1/maps/{map}/update", Update, batch::update)
             .keyed()
             .says("Sets some columns of a batch of rows, and creates none. A key without a row is an error at its index.")
-            .query(&["time_unit"])
+            .query(&["time_unit", "skip_errors"])
             .takes("Records")
             .gives(200, "BatchPut")
             .gives(207, "BatchPut"),

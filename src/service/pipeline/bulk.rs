@@ -16,13 +16,11 @@ use super::{
 use crate::{
     access::Caller,
     idempotency::{IdempotencyKey, KeyedWrite},
-    offload::offload,
     service::Service,
     throttle::Permit,
 };
 use embergrid_base::{
-    row::{EventOrder, LoadPlan, event_order},
-    session::{Attempt, BulkWrite, Sequencer},
+    load::{Attempt, Load},
     types::{Class, Error, Key, Result, SessionId},
 };
 use embergrid_client::wire::v1::op::Verb;
@@ -49,53 +47,28 @@ impl BulkOperation {
     pub(crate) fn size(&self) -> usize {
         size_of::<Self>() + self.key.packed().len() + self.verb.encoded_len()
     }
-
-    /// The packed row of a put or a patch; other operations have none.
-    pub(crate) fn value(&self) -> &[u8] {
-        match &self.verb {
-            Verb::Put(put) => &put.value,
-            Verb::Patch(patch) => &patch.values,
-            _ => &[],
-        }
-    }
 }
 
 /// Makes the operations of one request, in the order of its elements.
 pub(crate) struct BulkBuilder {
     map: Arc<MapView>,
     idempotency_key: Option<IdempotencyKey>,
-    plan: Option<LoadPlan>,
     /// The number of writes to each row so far, if the idempotency key is not numbered.
     occurrences: HashMap<Key, u64>,
 }
 
 impl BulkBuilder {
-    /// With a plan, the times of puts are checked and their labels are dated.
-    pub(crate) fn new(
-        map: Arc<MapView>,
-        idempotency_key: Option<IdempotencyKey>,
-        plan: Option<LoadPlan>,
-    ) -> Self {
-        BulkBuilder { map, idempotency_key, plan, occurrences: HashMap::new() }
+    pub(crate) fn new(map: Arc<MapView>, idempotency_key: Option<IdempotencyKey>) -> Self {
+        BulkBuilder { map, idempotency_key, occurrences: HashMap::new() }
     }
 
     /// The operation of the element at `index`, where malformed elements count too.
-    ///
-    /// # Errors
-    /// `invalid` if the plan refuses the row, and with it the whole request.
-    pub(crate) fn operation(&mut self, index: usize, key: Key, mut verb: Verb) -> Result<BulkOperation> {
+    pub(crate) fn operation(&mut self, index: usize, key: Key, verb: Verb) -> BulkOperation {
         let occurrence =
             |row: &Key| *self.occurrences.entry(row.clone()).and_modify(|count| *count += 1).or_default();
-        // Before labels are dated, which depends on the clock.
         let keyed =
             self.idempotency_key.and_then(|of| of.identify(&self.map, &key, &verb, index as u64, occurrence));
-        if let (Some(plan), Verb::Put(put)) = (&self.plan, &mut verb) {
-            plan.check_times(&put.value)?;
-            if let Some(dated) = plan.date_labels(&put.value)? {
-                put.value = dated.into();
-            }
-        }
-        Ok(BulkOperation { key, verb, keyed })
+        BulkOperation { key, verb, keyed }
     }
 }
 
@@ -118,41 +91,25 @@ impl Bulk {
         Bulk { service, caller, map, retries: None }
     }
 
-    /// The order in which the map takes puts, if it has rolling features.
-    pub(crate) fn event_order(&self) -> Option<EventOrder> {
-        EventOrder::new(self.map.map.schema()?, &self.map.map.rolling.as_ref()?.time)
-    }
-
-    /// Executes puts in the order of their events, which retries preserve within each entity. Returns the puts, and the result of
-    /// each at its index.
+    /// Executes the puts that are queued in a load, in its order. Returns the result of each at its index.
     pub(crate) async fn execute_events(
         &mut self,
-        order: EventOrder,
-        operations: Vec<BulkOperation>,
-    ) -> Result<(Vec<BulkOperation>, Vec<Result<Done>>)> {
-        let sorting = offload(size_of_val(operations.as_slice()), move || {
-            let sort_keys: Vec<_> =
-                operations.iter().map(|put| order.sort_key(&put.key, put.value())).collect();
-            let order = event_order(&sort_keys);
-            Ok((sort_keys.into_iter().map(|row| row.key).collect::<Vec<_>>(), order, operations))
-        });
-        let (keys, order, operations) = sorting.await?;
-        let mut sequencer = Sequencer::new(fastrand::u64(..));
-        let mut write = BulkWrite::new(keys.clone(), order, Some(&mut sequencer));
-        while let Some(batch) = write.next_batch(self.max_writes()) {
-            let chained = |Attempt { row, precedence }: &Attempt| {
-                let verb = match operations[*row].verb.clone() {
-                    Verb::Put(put) => Verb::Put(put.with_precedence(*precedence)),
+        load: &mut Load<Done>,
+        puts: &[BulkOperation],
+    ) -> Vec<Result<Done>> {
+        while let Some(batch) = load.next_batch(self.max_writes()) {
+            let chained = |attempt: &Attempt| {
+                let verb = match puts[attempt.row].verb.clone() {
+                    Verb::Put(put) => Verb::Put(put.with_precedence(attempt.precedence)),
                     other => other,
                 };
-                BulkOperation { key: keys[*row].clone(), verb, keyed: operations[*row].keyed }
+                BulkOperation { key: load.key(attempt).clone(), verb, keyed: puts[attempt.row].keyed }
             };
             let window: Vec<_> = batch.iter().map(chained).collect();
-            for (attempt, result) in batch.into_iter().zip(self.execute(&window).await) {
-                write.answer(attempt, result);
-            }
+            // `execute` retries, so the load does not, and asks for no backoff.
+            load.answer(batch, self.execute(&window).await, 0);
         }
-        Ok((operations, write.finish()))
+        load.take_answers()
     }
 
     /// Executes a prefix of the operations, at least one unless there are none, and returns their results.

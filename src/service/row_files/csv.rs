@@ -106,7 +106,13 @@ impl Lines {
                 .collect::<Result<Vec<_>>>()?;
             set_elements(&mut builder, *to, elements.iter().map(|element| &**element))?;
         }
-        Ok(Line { number: record.line, key, row: builder.finish()?, is_export: self.plan.is_export })
+        Ok(Line {
+            number: record.line,
+            key,
+            row: builder.finish()?,
+            assigned: None,
+            is_export: self.plan.is_export,
+        })
     }
 
     fn set(&self, builder: &mut Builder<'_>, at: usize, cell: Cell<'_>) -> Result<()> {
@@ -148,7 +154,7 @@ impl Iterator for Lines {
         let record = records.find(|record| !record.as_ref().is_ok_and(Record::is_blank))?;
         Some(
             record.and_then(|record| {
-                self.line(&record).map_err(|error| Fault::Line(error).at_line(record.line))
+                self.line(&record).map_err(|error| Fault::Row(error).at_line(record.line))
             }),
         )
     }

@@ -48,7 +48,7 @@ impl Lines {
             parse_json(text).map_err(|error| Error::invalid(format!("not a JSON object: {error}")))?;
         let key = self.key()?;
         let is_given = |_, name: &str| self.members.contains_key(name) && !self.skips(name);
-        require_inputs(&self.shape.schema, &self.shape.model_inputs, is_given).map_err(Fault::File)?;
+        require_inputs(&self.shape.schema, &self.shape.model_inputs, is_given).map_err(Fault::Input)?;
         if !self.is_export() {
             self.empty_keys.check(&key)?;
         }
@@ -65,7 +65,7 @@ impl Lines {
         let is_skipped =
             |name: &str| is_key(name) || name == export::AFFINITY || self.shape.skips(name, is_export);
         let row = read_json_except(|| self.shape.builder(), text, &is_skipped)?;
-        Ok(Line { number: self.number, key, row, is_export })
+        Ok(Line { number: self.number, key, row, assigned: None, is_export })
     }
 
     /// The indices of the columns that the last line names.
@@ -126,7 +126,7 @@ impl Iterator for Lines {
                 Ok(_) => return Some(self.line().map_err(|fault| fault.at_line(self.number))),
                 Err(error) => {
                     self.ended = true;
-                    return Some(Err(Fault::File(Error::invalid(error.to_string())).at_line(self.number)));
+                    return Some(Err(Fault::Input(Error::invalid(error.to_string())).at_line(self.number)));
                 }
             }
         }

@@ -20,13 +20,14 @@ use std::{
 };
 
 pub use dialect::{Cells, Dialect, WORDS, civil};
+pub use embergrid_base::load::Fault;
 use embergrid_base::{
     row::{Builder, Schema, Writer},
     types::{Error, Key, KeyKind, Result},
 };
 pub use export::{Exporter, VERSION};
 pub use features::take_reference;
-pub use patches::{ParsedPatch, PatchLine, Patches, read_patches, read_patches_path};
+pub use patches::{read_patches, read_patches_path};
 pub use records::{Cell, Record, RecordParser, Records, csv_line};
 pub use sort::OrderCheck;
 
@@ -118,50 +119,20 @@ pub struct Line {
     pub key: Key,
     /// Packed by the schema.
     pub row: Vec<u8>,
+    /// The [columns that an update sets](embergrid_base::row::Patch::assigned); none for a whole row.
+    pub assigned: Option<Vec<u8>>,
     /// Whether it comes from `map export`, whose generated columns a client skips.
     pub is_export: bool,
 }
 
-/// A failure to read a line. The error names the line and the column.
-#[derive(Clone, Debug, PartialEq)]
-pub enum Fault {
-    /// Only this line is invalid; it may be skipped.
-    Line(Error),
-    /// More than one row is affected. Skipping the line would silently lose rows, or score them wrongly.
-    File(Error),
-}
-
-impl Fault {
-    fn at_line(self, number: u64) -> Self {
-        let within = |error: Error| error.within(format_args!("line {number}"));
-        match self {
-            Fault::Line(error) => Fault::Line(within(error)),
-            Fault::File(error) => Fault::File(within(error)),
-        }
-    }
-}
-
-impl From<Error> for Fault {
-    fn from(error: Error) -> Self {
-        Fault::Line(error)
-    }
-}
-
-impl From<Fault> for Error {
-    fn from((Fault::Line(error) | Fault::File(error)): Fault) -> Self {
-        error
-    }
-}
-
-/// The result of parsing one line.
+/// The result of parsing one line. The error names the line and the column.
 pub type Parsed = std::result::Result<Line, Fault>;
 
+/// The lines of a file, in order.
+pub type Lines = Box<dyn Iterator<Item = Parsed> + Send>;
+
 /// Reads the rows of `source`. Fails if the header does not fit the map, and for Parquet.
-pub fn read(
-    source: Source<'static>,
-    format: Format,
-    shape: &Shape,
-) -> Result<Box<dyn Iterator<Item = Parsed> + Send>> {
+pub fn read(source: Source<'static>, format: Format, shape: &Shape) -> Result<Lines> {
     Ok(match format {
         Format::Csv => Box::new(csv::Lines::new(source, shape)?),
         Format::Jsonl => Box::new(jsonl::Lines::new(source, shape)),
@@ -170,11 +141,7 @@ pub fn read(
 }
 
 /// Opens a file and reads its rows, as [`read`] does.
-pub fn read_path(
-    path: &Path,
-    format: Format,
-    shape: &Shape,
-) -> Result<Box<dyn Iterator<Item = Parsed> + Send>> {
+pub fn read_path(path: &Path, format: Format, shape: &Shape) -> Result<Lines> {
     let file = File::open(path).map_err(|error| unreadable(path, &error))?;
     let within = |error: Error| error.within(path.display());
     match format {

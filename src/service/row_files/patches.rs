@@ -2,28 +2,11 @@
 
 use std::{fs::File, iter, path::Path};
 
-use super::{Fault, Format, Line, Parsed, Shape, Source, csv, jsonl, needs_seek, parquet, unreadable};
+use super::{Format, Line, Lines, Parsed, Shape, Source, csv, jsonl, needs_seek, parquet, unreadable};
 use embergrid_base::{
-    row::{Patch, Patcher},
-    types::{Error, Key, Result},
+    row::Patcher,
+    types::{Error, Result},
 };
-
-/// One update of a file.
-#[derive(Debug)]
-pub struct PatchLine {
-    /// Counted from 1, the header included.
-    pub number: u64,
-    /// The key of the row to update.
-    pub key: Key,
-    /// The columns to set, and their values.
-    pub patch: Patch,
-}
-
-/// The result of parsing one line.
-pub type ParsedPatch = std::result::Result<PatchLine, Fault>;
-
-/// The updates of a file, in order.
-pub type Patches = Box<dyn Iterator<Item = ParsedPatch> + Send>;
 
 /// The updates in `source`: they set the columns of the CSV header, or the members of each JSON object. The shape has the
 /// [schema of the patcher](Patcher::schema), which does not mark the map's `affinity` column.
@@ -33,7 +16,7 @@ pub fn read_patches(
     shape: &Shape,
     patcher: Patcher,
     affinity: Option<usize>,
-) -> Result<Patches> {
+) -> Result<Lines> {
     Ok(match format {
         Format::Csv => {
             let lines = csv::Lines::new(source, shape)?;
@@ -55,7 +38,7 @@ pub fn read_patches_path(
     shape: &Shape,
     patcher: Patcher,
     affinity: Option<usize>,
-) -> Result<Patches> {
+) -> Result<Lines> {
     let file = File::open(path).map_err(|error| unreadable(path, &error))?;
     let within = |error: Error| error.within(path.display());
     if format != Format::Parquet {
@@ -66,7 +49,7 @@ pub fn read_patches_path(
     Ok(Box::new(lines.map(move |line| patch(&patcher, affinity, line, &columns))))
 }
 
-fn patch(patcher: &Patcher, affinity: Option<usize>, line: Parsed, columns: &[usize]) -> ParsedPatch {
+fn patch(patcher: &Patcher, affinity: Option<usize>, line: Parsed, columns: &[usize]) -> Parsed {
     let Line { number, key, row, .. } = line?;
     if let Some(at) = affinity
         && columns == [at]
@@ -79,5 +62,5 @@ fn patch(patcher: &Patcher, affinity: Option<usize>, line: Parsed, columns: &[us
     }
     let (key, patch) =
         patcher.patch(key, columns, row).map_err(|error| error.within(format_args!("line {number}")))?;
-    Ok(PatchLine { number, key, patch })
+    Ok(Line { number, key, row: patch.values, assigned: Some(patch.assigned), is_export: false })
 }

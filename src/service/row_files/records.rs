@@ -118,7 +118,7 @@ impl<'a> Records<'a> {
         self.source.get_mut().renew();
         let bytes = self.parser.split(&mut self.source, &mut record, usize::MAX).map_err(|error| {
             self.has_failed = true;
-            Fault::File(Error::invalid(error.to_string())).at_line(record.line)
+            Fault::Input(Error::invalid(error.to_string())).at_line(record.line)
         })?;
         let text = String::from_utf8(bytes).map_err(|error| {
             let cell =
@@ -248,7 +248,7 @@ impl Iterator for Records<'_> {
             ))
             .hint("is a comma not quoted, or a quote left open?");
             // A record that spans lines may contain other rows.
-            Err(if record.text.contains(['\r', '\n']) { Fault::File(error) } else { Fault::Line(error) })
+            Err(if record.text.contains(['\r', '\n']) { Fault::Input(error) } else { Fault::Row(error) })
         }))
     }
 }

@@ -128,11 +128,11 @@ fn jsonl_is_read_line_by_line() {
 fn a_line_without_end_is_refused_before_it_fills_the_memory() {
     let endless = || std::io::Cursor::new(b"id,amount\n1,\"").chain(std::io::repeat(b'x'));
     let mut lines = read(Box::new(endless()), Format::Csv, &shape()).expect("a header");
-    let Some(Err(Fault::File(error))) = lines.next() else { panic!("the line is too long") };
+    let Some(Err(Fault::Input(error))) = lines.next() else { panic!("the line is too long") };
     assert!(error.message.contains("more than 8388608 bytes"), "{}", error.message);
     assert!(lines.next().is_none());
     let mut lines = read(Box::new(std::io::repeat(b'x')), Format::Jsonl, &shape()).expect("no header");
-    let Some(Err(Fault::File(error))) = lines.next() else { panic!("the line is too long") };
+    let Some(Err(Fault::Input(error))) = lines.next() else { panic!("the line is too long") };
     assert!(error.message.contains("more than 8388608 bytes"), "{}", error.message);
     assert!(lines.next().is_none());
 }
@@ -148,8 +148,8 @@ fn the_name_of_a_file_says_its_format() {
 fn outcomes(text: &'static str, format: Format, shape: &Shape) -> String {
     let letter = |line: Parsed| match line {
         Ok(_) => 'r',
-        Err(Fault::Line(_)) => 'l',
-        Err(Fault::File(_)) => 'F',
+        Err(Fault::Row(_)) => 'l',
+        Err(Fault::Input(_)) => 'F',
     };
     read(Box::new(text.as_bytes()), format, shape)
         .map_or_else(|_| "header".to_owned(), |lines| lines.map(letter).collect())

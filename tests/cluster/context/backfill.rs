@@ -35,8 +35,12 @@ async fn a_replay_fills_only_static_lookups() {
         row["payer"] = json!(Some(id % CARDS).filter(|card| *card != ANONYMOUS_CARD));
         (id, row)
     });
-    let puts =
-        loaded.map.load(rows, LoadOptions { mode: LoadMode::History, label_delay: None }).await.unwrap();
+    let puts = loaded
+        .map
+        .load(rows, LoadOptions { mode: LoadMode::History, ..Default::default() })
+        .await
+        .unwrap()
+        .results;
     puts.into_iter().for_each(|put| drop(put.unwrap()));
     finish(&client, client.map("loaded").await.unwrap().start_backfill().await.unwrap().job).await;
 

@@ -53,7 +53,11 @@ async fn an_old_batch_is_loaded_as_history_and_replayed() {
     assert_eq!((code, payments.map.size().await.unwrap()), (400, 0), "a malformed row: {answer}");
 
     let (code, answer) = post(&node, "rows?history=true&label_delay=10s", &rows).await;
-    assert_eq!((code, &answer["missed"], answer.get("warnings")), (200, &json!(0), None), "{answer}");
+    assert_eq!(
+        (code, &answer["report"]["missed"], answer.get("warnings")),
+        (200, &json!(0), None),
+        "{answer}"
+    );
     assert_eq!(Vec::from_iter(payments.rows().await.iter().map(status)), ["pending"; 20]);
     backfill(&node, &client, json!({})).await;
     payments.check_rows(20).await;
@@ -73,7 +77,7 @@ async fn an_old_batch_that_is_written_live_reports_missed_reads() {
     payments.pay([7_200]).await;
 
     let (code, answer) = post(&node, "rows?history=false", &batch(&payments, 5..7)).await;
-    assert_eq!((code, &answer["missed"]), (200, &json!(1)), "{answer}");
+    assert_eq!((code, &answer["report"]["missed"]), (200, &json!(1)), "{answer}");
     assert_eq!([0_usize, 1].map(|at| answer["rows"][at]["missed"] == true), [true, false]);
     for (id, expected) in [(5, ("missed:merchant", None)), (6, ("served", Some(0)))] {
         let row = payments.get(id).await;

@@ -83,7 +83,7 @@ async fn a_lost_partition_gives_nulls_and_gets_its_events_after_a_reset() {
     let (code, answer) =
         json_of(&cluster.nodes[0].address, "POST", "/v1/maps/payments/rows", &batch.to_string()).await;
     assert_eq!(
-        (code, &answer["missed"], &answer["rows"][0]["missed"]),
+        (code, &answer["report"]["missed"], &answer["rows"][0]["missed"]),
         (200, &json!(1), &json!(true)),
         "{answer}"
     );

@@ -321,10 +321,18 @@ async fn a_replay_that_loses_a_node_equals_one_live_writer() {
         })
     };
     let label_delay = Some(Duration::from_secs(DELAY_S as u64));
-    let refusal =
-        loaded.map.load(rows(), LoadOptions { mode: LoadMode::Auto, label_delay }).await.unwrap_err();
+    let refusal = loaded
+        .map
+        .load(rows(), LoadOptions { mode: LoadMode::Auto, label_delay, skip_errors: None })
+        .await
+        .unwrap_err();
     assert_eq!((refusal.class, loaded.map.size().await.unwrap()), (Class::Invalid, 0), "{refusal}");
-    let puts = loaded.map.load(rows(), LoadOptions { mode: LoadMode::History, label_delay }).await.unwrap();
+    let puts = loaded
+        .map
+        .load(rows(), LoadOptions { mode: LoadMode::History, label_delay, skip_errors: None })
+        .await
+        .unwrap()
+        .results;
     puts.into_iter().for_each(|put| drop(put.unwrap()));
     assert!(loaded.rows().await.iter().all(|row| status(row) == "pending"));
 

@@ -3,8 +3,9 @@
 use std::{sync::Arc, time::Duration};
 
 use embergrid_base::{
+    load::LoadTarget,
     row::{
-        LoadTarget, RowRef,
+        RowRef,
         enrichment::{ContextStatus, LABEL_WITHOUT_ROW, Windows, label_time},
     },
     types::{Class, Error},

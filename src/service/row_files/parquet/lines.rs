@@ -73,13 +73,13 @@ impl Iterator for Lines {
             if let Some((batch, rows)) = &mut self.batch
                 && let Some(row) = rows.next()
             {
-                let within = |error: Error| Fault::Line(error.within(format_args!("row {}", row + 1)));
+                let within = |error: Error| Fault::Row(error.within(format_args!("row {}", row + 1)));
                 return Some(self.packer.line(batch, row).map_err(within));
             }
             let mut reader = self.reader.take()?;
             let batch = match reader.next_batch() {
                 Ok(batch) => batch?,
-                Err(error) => return Some(Err(Fault::File(error))),
+                Err(error) => return Some(Err(Fault::Input(error))),
             };
             let rows = batch.rows();
             (self.reader, self.batch) = (Some(reader), Some((batch, rows)));
@@ -106,7 +106,13 @@ impl Packer {
             let elements = elements.collect::<Result<Vec<_>>>()?;
             set_elements(&mut builder, *column, elements.iter().map(String::as_str))?;
         }
-        Ok(Line { number: row + 1, key, row: builder.finish()?, is_export: self.plan.is_export })
+        Ok(Line {
+            number: row + 1,
+            key,
+            row: builder.finish()?,
+            assigned: None,
+            is_export: self.plan.is_export,
+        })
     }
 
     fn key(&mut self, value: Value<'_>) -> Result<Key> {

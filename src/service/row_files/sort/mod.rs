@@ -7,7 +7,7 @@ use std::{
     io::{self, Read, Write},
 };
 
-use super::{Fault, Line, Parsed};
+use super::{Fault, Line, Lines, Parsed};
 use embergrid_base::{
     row::{EventOrder, SortKey},
     types::{Error, Key, Timestamp},
@@ -51,18 +51,15 @@ impl OrderCheck {
 
     /// Sorts a second pass over the same lines, if necessary. Invalid lines then come first.
     ///
-    /// A failure of the temporary file is a [`Fault::File`].
-    pub fn sort(
-        self,
-        lines: Box<dyn Iterator<Item = Parsed> + Send>,
-    ) -> Box<dyn Iterator<Item = Parsed> + Send> {
+    /// A failure of the temporary file is a [`Fault::Input`].
+    pub fn sort(self, lines: Lines) -> Lines {
         if self.is_sorted { lines } else { Box::new(Sorting::new(lines, self.order, RUN_BYTES)) }
     }
 }
 
 /// Sorts when it is first read, and so on the thread of its reader.
 struct Sorting {
-    lines: Box<dyn Iterator<Item = Parsed> + Send>,
+    lines: Lines,
     order: EventOrder,
     run_bytes: usize,
     /// None once all lines are read.
@@ -72,7 +69,7 @@ struct Sorting {
 }
 
 impl Sorting {
-    fn new(lines: Box<dyn Iterator<Item = Parsed> + Send>, order: EventOrder, run_bytes: usize) -> Self {
+    fn new(lines: Lines, order: EventOrder, run_bytes: usize) -> Self {
         Sorting {
             lines,
             order,
@@ -86,7 +83,7 @@ impl Sorting {
     fn try_next(&mut self) -> io::Result<Option<Parsed>> {
         if let Some(mut by_key) = self.by_key.take() {
             for line in &mut self.lines {
-                let Ok(Line { number, key, row, is_export }) = line else {
+                let Ok(Line { number, key, row, is_export, .. }) = line else {
                     self.by_key = Some(by_key);
                     return Ok(Some(line));
                 };
@@ -97,7 +94,7 @@ impl Sorting {
             self.sorted = by_time(by_key.finish()?, self.run_bytes)?;
         }
         let line = |ByTime(_, ByKey { key, number, row, .. })| {
-            Ok(Line { number, key, row, is_export: self.is_export })
+            Ok(Line { number, key, row, assigned: None, is_export: self.is_export })
         };
         Ok(self.sorted.next().transpose()?.map(line))
     }
@@ -113,7 +110,7 @@ impl Iterator for Sorting {
                 Error::internal(format!("failed to sort the rows in {}: {error}", dir.display()));
             let hint =
                 "set TMPDIR to a directory with free space for twice the rows, or sort the file by time and key";
-            Some(Err(Fault::File(error.hint(hint))))
+            Some(Err(Fault::Input(error.hint(hint))))
         })
     }
 }
@@ -202,9 +199,9 @@ mod tests {
         let line = |(number, (time, key))| {
             let mut row = Builder::new(&schema);
             row.set(0, Scalar::Timestamp(Timestamp(time))).unwrap();
-            Line { number, key: Key::from(key), row: row.finish().unwrap(), is_export: false }
+            Line { number, key: Key::from(key), row: row.finish().unwrap(), assigned: None, is_export: false }
         };
-        (EventOrder::new(&schema, "at").unwrap(), (0..).zip(rows).map(line).collect())
+        (EventOrder::new(&schema, 0), (0..).zip(rows).map(line).collect())
     }
 
     #[test]
@@ -212,7 +209,7 @@ mod tests {
         let mut random = fastrand::Rng::with_seed(7);
         let (order, lines) = lines((0..1_000).map(|_| (random.i64(-50..50), random.i64(0..700))));
         let sort_keys: Vec<_> = lines.iter().map(|line| order.sort_key(&line.key, &line.row)).collect();
-        let broken = || Err(Fault::Line(Error::invalid("broken")));
+        let broken = || Err(Fault::Row(Error::invalid("broken")));
         let sorted = event_order(&sort_keys).into_iter().map(|at| Ok(lines[at].clone()));
         let expected: Vec<Parsed> = [broken()].into_iter().chain(sorted).collect();
         let mut given: Vec<Parsed> = lines.iter().cloned().map(Ok).collect();

@@ -2,8 +2,9 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::{
-    Kind, RowRef, Scalar, Schema, duration,
+use super::past_events::PastEvents;
+use crate::row::{
+    EventOrder, Kind, RowRef, Scalar, Schema, duration,
     enrichment::{
         check_label_after_row, check_label_not_ahead, label_time, label_without_time, time_without_label,
     },
@@ -12,7 +13,7 @@ use super::{
 };
 use crate::types::{Error, Result, Timestamp};
 
-/// The treatment of a load's rows in a map with context.
+/// The treatment of a load's rows. Live rows and history differ mainly in a map with context.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LoadMode {
     /// Live, but refused if the map has context and the load begins more than the map's lateness ago.
@@ -23,16 +24,21 @@ pub enum LoadMode {
     Live,
     /// New rows are stored without context and scores, and get both from a backfill. It requires the grant `admin`.
     History,
+    /// Each row sets some columns of an existing row. No row is created.
+    Update,
 }
 
 /// The options of a load.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LoadOptions {
-    /// History or live.
+    /// History, live, or updates.
     pub mode: LoadMode,
     /// Gives each true label without a time its row's event time plus this delay, but no later than the start of the load.
     /// It must be at least a millisecond.
     pub label_delay: Option<Duration>,
+    /// Whether to skip rows that are malformed or refused. Otherwise a malformed row refuses the whole input. The default is to
+    /// skip, except in history: a row that is loaded afterwards would be too late for the windows of its entity.
+    pub skip_errors: Option<bool>,
 }
 
 impl LoadOptions {
@@ -62,10 +68,16 @@ pub struct LoadTarget<'a> {
     pub window_times: Vec<usize>,
 }
 
-/// The options of one load, checked against its map.
-#[derive(Clone, Debug)]
+/// The options of one load, checked against its map. The default checks and sorts nothing.
+#[derive(Clone, Debug, Default)]
 pub struct LoadPlan {
     mode: LoadMode,
+    is_strict: bool,
+    order: Option<EventOrder>,
+    /// Whether new rows get their context and scores from a replay.
+    pub(super) needs_replay: bool,
+    pub(super) has_labels: bool,
+    pub(super) past: PastEvents,
     started: Timestamp,
     schema: Option<Arc<Schema>>,
     time: Option<usize>,
@@ -83,9 +95,16 @@ impl LoadPlan {
     /// # Errors
     /// `invalid` if the label delay is zero, or the map lacks the event times or the labels that it applies to.
     pub fn new(target: LoadTarget<'_>, options: LoadOptions, now: Timestamp) -> Result<Self> {
-        let LoadOptions { mode, label_delay } = options;
+        let LoadOptions { mode, label_delay, skip_errors } = options;
         let is_history = mode == LoadMode::History;
-        let labels = target.bool_labels();
+        let is_put = mode != LoadMode::Update;
+        if !is_put && label_delay.is_some() {
+            return Err(
+                Error::invalid("updates take no label delay").hint("give each true label its time instead")
+            );
+        }
+        let labels = if is_put { target.bool_labels() } else { Vec::new() };
+        let time = target.events.filter(|_| is_put).map(|(time, _)| time);
         let delay_ms = label_delay.map(millis);
         if let Some(delay_ms) = delay_ms {
             check_delay(delay_ms, target.events.is_some(), !labels.is_empty())?;
@@ -93,9 +112,14 @@ impl LoadPlan {
         let is_ambiguous = target.has_context && mode == LoadMode::Auto;
         Ok(LoadPlan {
             mode,
+            is_strict: skip_errors.map_or(is_history, |skips| !skips),
+            order: target.schema.zip(time).map(|(schema, time)| EventOrder::new(schema, time)),
+            needs_replay: is_history && target.has_context,
+            has_labels: !target.labels.is_empty(),
+            past: PastEvents::new(&target, mode, now),
             started: now,
             schema: target.schema.cloned(),
-            time: target.events.map(|(time, _)| time),
+            time,
             max_age_ms: target.events.filter(|_| is_ambiguous).map(|(_, lateness)| millis(lateness)),
             labels,
             delay_ms,
@@ -103,22 +127,37 @@ impl LoadPlan {
         })
     }
 
-    /// History or live.
+    /// History, live, or updates.
     pub fn mode(&self) -> LoadMode {
         self.mode
     }
 
-    /// The derived columns that the rows may bring: see [`Builder::with_writable`](super::Builder::with_writable).
+    /// The derived columns that the rows may bring: see [`Builder::with_writable`](crate::row::Builder::with_writable).
     pub fn writable(&self) -> &[usize] {
         &self.writable
     }
 
-    /// Checks the times of a packed row. Call it for all rows, before anything is written.
+    /// The order of the rows, if they are the events of a map with rolling features.
+    pub fn order(&self) -> Option<&EventOrder> {
+        self.order.as_ref()
+    }
+
+    /// Whether all rows must be read before the first is sent: they are sorted, or one of them may refuse the whole input.
+    pub fn needs_whole_input(&self) -> bool {
+        self.is_strict || self.order.is_some() || !self.labels.is_empty()
+    }
+
+    /// Whether a row with this error counts as skipped, and not as failed.
+    pub fn skips(&self, error: &Error) -> bool {
+        !self.is_strict && error.concerns_row()
+    }
+
+    /// Checks the times of a packed row.
     ///
     /// # Errors
     /// `invalid` if the row is so old that the load must say whether it is history, or if the time of a label is not after the
     /// row's own, is in the future, or belongs to a label of history that is not true.
-    pub fn check_times(&self, row: &[u8]) -> Result<()> {
+    pub(super) fn check_times(&self, row: &[u8]) -> Result<()> {
         self.check_age(row)?;
         let Some(schema) = self.schema.as_ref().filter(|_| !self.labels.is_empty()) else { return Ok(()) };
         let row = RowRef::trusted(schema, row)?;
@@ -138,7 +177,7 @@ impl LoadPlan {
     ///
     /// # Errors
     /// `invalid` if the row is so old that the load must say whether it is history.
-    pub fn check_age(&self, row: &[u8]) -> Result<()> {
+    pub(super) fn check_age(&self, row: &[u8]) -> Result<()> {
         let (Some(schema), Some(max_age_ms)) = (&self.schema, self.max_age_ms) else { return Ok(()) };
         match self.time_of(RowRef::trusted(schema, row)?) {
             Some(time) if self.started.0.saturating_sub(time) > max_age_ms => Err(Error::invalid(format!(
@@ -158,7 +197,7 @@ impl LoadPlan {
     ///
     /// # Errors
     /// `invalid` if a row of history has such a label, and the load has no label delay.
-    pub fn date_labels(&self, row: &[u8]) -> Result<Option<Vec<u8>>> {
+    pub(super) fn date_labels(&self, row: &[u8]) -> Result<Option<Vec<u8>>> {
         let needs_times = self.mode == LoadMode::History || self.delay_ms.is_some();
         let Some(schema) = self.schema.as_ref().filter(|_| needs_times && !self.labels.is_empty()) else {
             return Ok(None);
@@ -256,7 +295,8 @@ mod tests {
             window_times: Vec::new(),
         };
         change(&mut target);
-        let options = LoadOptions { mode, label_delay: delay_ms.map(Duration::from_millis) };
+        let options =
+            LoadOptions { mode, label_delay: delay_ms.map(Duration::from_millis), skip_errors: None };
         LoadPlan::new(target, options, Timestamp(NOW))
     }
 

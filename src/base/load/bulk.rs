@@ -11,10 +11,10 @@ use std::{
 
 use crate::types::{Class, Error, Key, Precedence, Result};
 
-/// Keeps the events of each entity in order, over any number of [`BulkWrite`]s. Entities are known by the hash of their
+/// Keeps the events of each entity in order. Entities are known by the hash of their
 /// affinity: two that collide share a partition and a chain.
 #[derive(Debug)]
-pub struct Sequencer {
+pub(super) struct Sequencer {
     last_token: u64,
     /// The entities with an event that was given up after a transient error. Their later events must not overtake it.
     stopped: HashMap<u64, Class>,
@@ -29,21 +29,23 @@ pub struct Attempt {
     pub precedence: Precedence,
 }
 
-/// A bulk write in progress. `T` is the result of a row.
+/// A bulk write in progress, one part of its rows at a time. `T` is the result of a row.
 #[derive(Debug)]
-pub struct BulkWrite<'a, T> {
-    keys: Vec<Key>,
+pub(super) struct BulkWrite<T> {
+    pub(super) keys: Vec<Key>,
     /// The rows that batches are taken from, in order.
     window: Vec<usize>,
     /// The rows after those.
     rest: vec::IntoIter<usize>,
     answers: Vec<Option<Result<T>>>,
-    sequencer: Option<&'a mut Sequencer>,
+    sequencer: Option<Sequencer>,
+    /// The answer to all further rows, once the write has given up.
+    outage: Option<Error>,
 }
 
 impl Sequencer {
     /// `seed` must be random: it keeps the tokens of different writers apart.
-    pub fn new(seed: u64) -> Self {
+    pub(super) fn new(seed: u64) -> Self {
         Sequencer { last_token: seed >> 1, stopped: HashMap::new() }
     }
 
@@ -67,20 +69,25 @@ impl Sequencer {
     }
 }
 
-impl<'a, T> BulkWrite<'a, T> {
-    /// Writes the rows with these keys; `order` has each index once. With a sequencer, the keys must have their affinities.
-    pub fn new(keys: Vec<Key>, order: Vec<usize>, sequencer: Option<&'a mut Sequencer>) -> Self {
-        let answers = keys.iter().map(|_| None).collect();
-        BulkWrite { keys, window: Vec::new(), rest: order.into_iter(), answers, sequencer }
+impl<T> BulkWrite<T> {
+    pub(super) fn new(sequencer: Option<Sequencer>) -> Self {
+        let (keys, window, rest, answers) = Default::default();
+        BulkWrite { keys, window, rest, answers, sequencer, outage: None }
+    }
+
+    /// Begins a part with the rows of these keys; `order` has each index once. With a sequencer, the keys must have their affinities.
+    pub(super) fn begin(&mut self, keys: Vec<Key>, order: Vec<usize>) {
+        self.answers = keys.iter().map(|_| None).collect();
+        (self.keys, self.window, self.rest) = (keys, Vec::new(), order.into_iter());
     }
 
     /// The first rows without an answer, at most `most`; none at the end. The batch before must have ended.
-    pub fn next_batch(&mut self, most: usize) -> Option<Vec<Attempt>> {
-        let BulkWrite { keys, window, rest, answers, sequencer } = self;
+    pub(super) fn next_batch(&mut self, most: usize) -> Option<Vec<Attempt>> {
+        let BulkWrite { keys, window, rest, answers, sequencer, outage } = self;
         let mut is_open = |row: &usize| {
             let answer = &mut answers[*row];
             if answer.is_none() {
-                *answer = sequencer.as_ref().and_then(|sequencer| sequencer.refusal(&keys[*row])).map(Err);
+                *answer = outage.clone().or_else(|| sequencer.as_ref()?.refusal(&keys[*row])).map(Err);
             }
             answer.is_none()
         };
@@ -98,7 +105,7 @@ impl<'a, T> BulkWrite<'a, T> {
 
     /// Takes the answer to an attempt, and returns whether it is that of its row. If it is not, or the attempt gets no answer,
     /// the row is in a later batch again.
-    pub fn answer(&mut self, Attempt { row, precedence }: Attempt, answer: Result<T>) -> bool {
+    pub(super) fn answer(&mut self, Attempt { row, precedence }: Attempt, answer: Result<T>) -> bool {
         match (&answer, &mut self.sequencer) {
             (Err(error), _) if error.class == Class::Conflict && precedence.after.is_some() => return false,
             (Err(error), Some(sequencer)) if error.is_transient() => {
@@ -110,19 +117,18 @@ impl<'a, T> BulkWrite<'a, T> {
         true
     }
 
-    /// Answers every row that is still open with this error.
-    pub fn give_up(&mut self, error: &Error) {
-        for row in 0..self.keys.len() {
-            if self.answers[row].is_none() {
-                self.answer(Attempt { row, precedence: Precedence::default() }, Err(error.clone()));
-            }
-        }
+    /// Answers the open rows, and those of all later parts, with this error.
+    pub(super) fn give_up(&mut self, error: Error) {
+        self.outage = Some(error);
     }
 
-    /// The answers, by the indices of their rows.
-    pub fn finish(self) -> Vec<Result<T>> {
+    /// The answers of the part, by the indices of their rows.
+    pub(super) fn finish(&mut self) -> Vec<Result<T>> {
         let unanswered = || Err(Error::internal("a row was put and not answered"));
-        self.answers.into_iter().map(|answer| answer.unwrap_or_else(unanswered)).collect()
+        std::mem::take(&mut self.answers)
+            .into_iter()
+            .map(|answer| answer.unwrap_or_else(unanswered))
+            .collect()
     }
 }
 
@@ -132,11 +138,16 @@ mod tests {
     use crate::types::KeyRef;
 
     /// Rows such as `a1`: the entity `a` and the id 1.
-    fn write<'a>(rows: &str, sequencer: Option<&'a mut Sequencer>) -> BulkWrite<'a, ()> {
+    fn begin(mut write: BulkWrite<()>, rows: &str) -> BulkWrite<()> {
         let key = |row: &str| Key::new(KeyRef::Str(&row[1..]), Some(&row.as_bytes()[..1])).unwrap();
         let keys: Vec<Key> = rows.split(' ').map(key).collect();
         let order = (0..keys.len()).collect();
-        BulkWrite::new(keys, order, sequencer)
+        write.begin(keys, order);
+        write
+    }
+
+    fn events(rows: &str) -> BulkWrite<()> {
+        begin(BulkWrite::new(Some(Sequencer::new(u64::MAX))), rows)
     }
 
     /// Each row, and the one that it names.
@@ -147,7 +158,7 @@ mod tests {
 
     #[test]
     fn rows_of_one_key_do_not_go_together() {
-        let mut write = write("a1 a2 a1 a3", None);
+        let mut write = begin(BulkWrite::new(None), "a1 a2 a1 a3");
         let batch = write.next_batch(9).unwrap();
         assert_eq!(shown(&batch), [(0, None), (1, None), (3, None)]);
         write.answer(batch[2], Ok(()));
@@ -161,8 +172,7 @@ mod tests {
 
     #[test]
     fn an_event_that_has_overtaken_is_sent_again_behind_the_open_ones() {
-        let mut sequencer = Sequencer::new(u64::MAX);
-        let mut write = write("a1 b1 a2 a3 b2", Some(&mut sequencer));
+        let mut write = events("a1 b1 a2 a3 b2");
         let batch = write.next_batch(9).unwrap();
         assert_eq!(shown(&batch), [(0, None), (1, None), (2, Some(0)), (3, Some(2)), (4, Some(1))]);
         assert!(write.answer(batch[0], Ok(())) && write.answer(batch[1], Err(Error::invalid("refused"))));
@@ -171,25 +181,23 @@ mod tests {
     }
 
     #[test]
-    fn giving_up_answers_the_open_rows_and_stops_their_entities() {
-        let mut sequencer = Sequencer::new(0);
-        let mut first = write("a1 b1 c1", Some(&mut sequencer));
+    fn giving_up_answers_the_open_rows_and_all_later_ones() {
+        let mut first = events("a1 b1 c1");
         let batch = first.next_batch(2).unwrap();
         first.answer(batch[0], Ok(()));
-        first.give_up(&Error::overloaded("the node is full"));
+        first.give_up(Error::overloaded("the node is full"));
         assert_eq!(first.next_batch(9), None);
         assert_eq!(first.finish().iter().map(Result::is_ok).collect::<Vec<_>>(), [true, false, false]);
-        assert_eq!(shown(&write("a2 b2 c2", Some(&mut sequencer)).next_batch(9).unwrap()), [(0, None)]);
+        assert_eq!(begin(first, "a2 d1").next_batch(9), None);
     }
 
     #[test]
-    fn an_event_that_is_given_up_stops_its_entity_also_in_later_writes() {
-        let mut sequencer = Sequencer::new(0);
-        let mut first = write("a1 a2", Some(&mut sequencer));
+    fn an_event_that_is_given_up_stops_its_entity_also_in_later_parts() {
+        let mut first = events("a1 a2");
         let batch = first.next_batch(1).unwrap();
         first.answer(batch[0], Err(Error::unavailable("no primary")));
         assert_eq!(first.next_batch(1), None);
-        let mut second = write("a3 b1", Some(&mut sequencer));
+        let mut second = begin(first, "a3 b1");
         assert_eq!(shown(&second.next_batch(1).unwrap()), [(1, None)]);
         assert_eq!(second.finish()[0].as_ref().unwrap_err().class, Class::Unavailable);
     }

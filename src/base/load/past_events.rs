@@ -2,12 +2,15 @@
 
 use std::sync::Arc;
 
-use super::{CONTEXT, LoadMode, LoadTarget, RowRef, Schema, enrichment::ContextStatus, load::millis};
-use crate::types::{Class, Key, Result, Timestamp};
+use super::{LoadMode, LoadTarget, plan::millis};
+use crate::{
+    row::{CONTEXT, RowRef, Schema, enrichment::ContextStatus, with_affinity},
+    types::{Class, Key, Result, Timestamp},
+};
 
 /// The earliest event that a bulk write has added to context windows. The default tracks nothing.
 #[derive(Clone, Debug, Default)]
-pub struct PastEvents {
+pub(super) struct PastEvents {
     /// The schema, and its column of event times.
     rows: Option<(Arc<Schema>, usize)>,
     /// The columns with the times of the events.
@@ -23,23 +26,31 @@ pub struct PastEvents {
     has_new_history: bool,
 }
 
-/// The reads that tell whether rows may lack the [`PastEvents`].
+/// The reads that tell whether rows may lack the past events that a load has written.
 #[derive(Debug)]
 pub enum PastEventsCheck<'a> {
-    /// After labels alone: whether the row of the earliest or of the latest one [has its windows](PastEvents::has_windows).
+    /// After labels alone: whether the row of the earliest or of the latest one [has its windows](Self::has_windows).
     Rows([&'a Key; 2]),
     /// After new rows of history: whether any row matches this SQL condition.
     Scan(String),
 }
 
+impl PastEventsCheck<'_> {
+    /// Whether a stored row is past its replay, or never awaited one.
+    pub fn has_windows(row: RowRef<'_>) -> bool {
+        let status =
+            row.schema().column(CONTEXT).and_then(|at| ContextStatus::parse(row.value(at).as_str()?));
+        status != Some(ContextStatus::Pending)
+    }
+}
+
 impl PastEvents {
     /// Tracks the rows that a load of history creates, and all label times that are more than the map's lateness before `now`.
-    /// Updates are [`LoadMode::Live`].
-    pub fn new(target: LoadTarget<'_>, mode: LoadMode, now: Timestamp) -> Self {
+    pub(super) fn new(target: &LoadTarget<'_>, mode: LoadMode, now: Timestamp) -> Self {
         let Some((time, lateness)) = target.events else { return Self::default() };
         PastEvents {
             rows: target.schema.map(|schema| (schema.clone(), time)),
-            columns: target.window_times,
+            columns: target.window_times.clone(),
             is_history: mode == LoadMode::History,
             until: Timestamp(now.0.saturating_sub(millis(lateness))),
             earliest: None,
@@ -49,7 +60,7 @@ impl PastEvents {
     }
 
     /// Records a packed row that was stored, or the values of a patch that was applied.
-    pub fn record(&mut self, key: &Key, row: &[u8], is_created: bool) {
+    pub(super) fn record(&mut self, key: &Key, row: &[u8], is_created: bool) {
         let Some((schema, event_time)) = self.rows.as_ref().filter(|_| !self.columns.is_empty()) else {
             return;
         };
@@ -61,16 +72,21 @@ impl PastEvents {
         });
         let Some(time) = times.min() else { return };
         self.has_new_history |= self.is_history && is_created;
+        // The key of a put may lack its affinity, which a read needs.
+        let stored_key = || match key.affinity() {
+            Some(_) => key.clone(),
+            None => with_affinity(key.clone(), row).unwrap_or_else(|_| key.clone()),
+        };
         if self.earliest.as_ref().is_none_or(|(earliest, _)| time < *earliest) {
-            self.earliest = Some((time, key.clone()));
+            self.earliest = Some((time, stored_key()));
         }
-        if self.latest.as_ref().is_none_or(|(latest, _)| time > *latest) {
-            self.latest = Some((time, key.clone()));
+        if !self.has_new_history && self.latest.as_ref().is_none_or(|(latest, _)| time > *latest) {
+            self.latest = Some((time, stored_key()));
         }
     }
 
     /// The check for rows whose windows may lack an event; none without events.
-    pub fn check(&self) -> Option<PastEventsCheck<'_>> {
+    pub(super) fn check(&self) -> Option<PastEventsCheck<'_>> {
         let ((schema, time), (earliest, key)) = (self.rows.as_ref()?, self.earliest.as_ref()?);
         if !self.has_new_history {
             return Some(PastEventsCheck::Rows([key, &self.latest.as_ref()?.1]));
@@ -82,16 +98,9 @@ impl PastEvents {
         )))
     }
 
-    /// Whether a stored row is past its replay, or never awaited one.
-    pub fn has_windows(row: RowRef<'_>) -> bool {
-        let status =
-            row.schema().column(CONTEXT).and_then(|at| ContextStatus::parse(row.value(at).as_str()?));
-        status != Some(ContextStatus::Pending)
-    }
-
     /// The warning, given whether a replay is under way or the [check](Self::check) has `found` a row. A writer that may not read
     /// gets none.
-    pub fn warning(&self, map: &str, found: Result<bool>) -> Option<String> {
+    pub(super) fn warning(&self, map: &str, found: Result<bool>) -> Option<String> {
         let (earliest, _) = self.earliest.as_ref()?;
         let repair =
             format!("`embergrid job backfill {map} --recompute` repairs them, a plain backfill does not");

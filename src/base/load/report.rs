@@ -1,0 +1,73 @@
+//! The report of a load.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::LoadPlan;
+use crate::{row::enrichment::LABEL_WITHOUT_ROW, types::counted};
+
+const MISSED: &str = "missed a read of their context: `__context` names the sections that are null";
+const FALLBACKS: &str = "got the fallback decision: a rule failed, or read a missing value";
+const EXISTED: &str = "existed: they keep the features of their first write, or its nulls if it was too late, and the \
+                       times of their labels; load into a new map to replace them";
+const LEFT_OUT: &str = "rows that were stored after one that was left out lack it in their rolling features, also once \
+                        it is loaded; for exact features, load the corrected file into a new map";
+
+/// The report of a load. `read` is the sum of `acknowledged`, `absent`, `ambiguous`, `skipped`, `failed` and `unsent`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct LoadReport {
+    /// The rows of the input, including malformed ones.
+    pub read: u64,
+    /// The rows that were stored, or the updates that were applied.
+    pub acknowledged: u64,
+    /// The updates whose key no row has.
+    pub absent: u64,
+    /// The updates whose key lacks its affinity, and matches several rows.
+    pub ambiguous: u64,
+    /// The malformed or refused rows of a load that skips errors, and the puts whose condition was not met.
+    pub skipped: u64,
+    /// The rows with any other error, such as a timeout.
+    pub failed: u64,
+    /// The rows that had no reply when the load was stopped.
+    pub unsent: u64,
+    /// The acknowledged rows that have all their scores.
+    pub scored: u64,
+    /// The acknowledged rows with a null score, unless a replay computes it.
+    pub unscored: u64,
+    /// The line or position of the first unscored row, and its reason.
+    pub unscored_reason: Option<String>,
+    /// The acknowledged rows that were too late to get rolling features.
+    pub late: u64,
+    /// The acknowledged rows that a map with rolling features had already.
+    pub existed: u64,
+    /// The acknowledged rows for which a section of the context could not be read.
+    pub missed: u64,
+    /// The acknowledged rows with a fallback decision. Only the rule shows that, so it needs a `rule_column` and the grant `read`.
+    pub fallbacks: u64,
+    /// Whether the rows were stored as history of a map with context: a backfill gives new ones their context and scores.
+    pub needs_replay: bool,
+    /// What the counts mean for the stored rows.
+    pub notes: Vec<String>,
+    /// Warnings about values and past events that windows have not counted.
+    pub warnings: Vec<String>,
+}
+
+impl LoadReport {
+    /// Whether to start the replay. Replayed windows are final, so an incomplete load is not replayed: they would lack the rest.
+    pub fn is_ready_for_replay(&self) -> bool {
+        self.needs_replay && self.failed + self.unsent == 0
+    }
+
+    /// Derives `unsent` and `notes` from the counts. `has_gaps` says whether a row was refused for good.
+    pub(super) fn conclude(mut self, plan: &LoadPlan, has_gaps: bool) -> Self {
+        let answered = self.acknowledged + self.absent + self.ambiguous + self.skipped + self.failed;
+        self.unsent = self.read.saturating_sub(answered);
+        for (rows, what) in [(self.missed, MISSED), (self.fallbacks, FALLBACKS), (self.existed, EXISTED)] {
+            self.notes.extend((rows > 0).then(|| format!("{} {what}", counted(rows, "row"))));
+        }
+        self.notes
+            .extend((has_gaps && self.acknowledged > 0 && plan.order().is_some()).then(|| LEFT_OUT.into()));
+        self.notes.extend((self.absent > 0 && plan.has_labels).then(|| LABEL_WITHOUT_ROW.into()));
+        self
+    }
+}

@@ -1,0 +1,70 @@
+//! Loads into a map without a schema, against scripted answers.
+
+use super::*;
+use crate::types::Timestamp;
+
+fn load(mode: LoadMode, skip_errors: Option<bool>) -> Load<()> {
+    let (history_columns, window_times) = Default::default();
+    let target = LoadTarget {
+        schema: None,
+        events: None,
+        labels: &[],
+        has_context: true,
+        history_columns,
+        window_times,
+    };
+    let plan = LoadPlan::new(target, LoadOptions { mode, label_delay: None, skip_errors }, Timestamp(0));
+    Load::new(plan.unwrap(), LoadInput::Rows, 0)
+}
+
+/// Writes rows of 1/8 of a batch each, with retries. Returns the sizes of the batches, and the number of stored rows.
+fn write(rows: i64, answer: fn(batch: usize) -> Result<()>) -> (Vec<usize>, usize) {
+    let (mut load, mut sizes) = (load(LoadMode::Live, None), Vec::new());
+    let (keys, row) = (Vec::from_iter((0..rows).map(Key::from)), vec![0; BATCH_BYTES / 8]);
+    load.set_retries(true);
+    load.queue(keys.iter().map(|key| (key, &row[..])));
+    while let Some(batch) = load.next_batch(BATCH_ROWS) {
+        let size = batch.len();
+        sizes.push(size);
+        load.answer(batch, vec![answer(size); size], 0);
+    }
+    (sizes, load.take_answers().iter().flatten().count())
+}
+
+#[test]
+fn batches_shrink_until_they_meet_the_deadline() {
+    let answer = |batch| if batch > 4 { Err(Error::deadline("slow")) } else { Ok(()) };
+    assert_eq!(write(12, answer), (vec![8, 4, 8, 4, 4], 12));
+}
+
+#[test]
+fn a_load_gives_up_on_a_full_or_unreachable_cluster() {
+    assert_eq!(write(100, |_| Err(Error::overloaded("full"))), (vec![8, 4, 2], 0));
+    assert_eq!(write(100, |_| Err(Error::unavailable("down"))), (vec![8], 0));
+}
+
+#[test]
+fn history_skips_a_malformed_row_only_on_request() {
+    for (mode, skip_errors, skips) in [
+        (LoadMode::Live, None, true),
+        (LoadMode::Update, None, true),
+        (LoadMode::History, None, false),
+        (LoadMode::Live, Some(false), false),
+        (LoadMode::History, Some(true), true),
+    ] {
+        let mut load = load(mode, skip_errors);
+        assert_eq!(load.reject(Fault::Row(Error::invalid("malformed"))).is_ok(), skips);
+        assert!(load.reject(Fault::Input(Error::invalid("a stray quote"))).is_err());
+    }
+}
+
+#[test]
+fn incomplete_history_is_not_replayed() {
+    for (error, is_ready) in [(Error::invalid("refused"), true), (Error::deadline("slow"), false)] {
+        let mut load = load(LoadMode::History, Some(true));
+        load.admit(&Key::from(1), &[]).unwrap();
+        assert!(!load.report("m", Ok(false)).is_ready_for_replay());
+        load.record(Err(&error));
+        assert_eq!(load.report("m", Ok(false)).is_ready_for_replay(), is_ready);
+    }
+}

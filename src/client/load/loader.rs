@@ -1,0 +1,287 @@
+//! The client's driver of a [`Load`].
+
+use std::mem;
+
+use bytes::Bytes;
+
+use super::{
+    Packed,
+    queue::{Entry, Queue, Step},
+};
+use crate::{
+    Map, Put,
+    wire::v1::{self, PutMode, op::Verb},
+};
+use embergrid_base::{
+    load::{
+        BATCH_BYTES, BATCH_ROWS, Fault, Load, LoadInput, LoadMode, LoadPlan, LoadReport, PastEventsCheck,
+        Receipt, RowOutcome,
+    },
+    row::{Found, Patch},
+    types::{Error, Key, Result},
+};
+
+/// The number of rows that are read before yielding to the connections.
+const YIELD_ROWS: usize = 128;
+
+/// The values of one row of a load.
+#[derive(Clone, Debug)]
+pub enum LoadValue {
+    /// A packed row, or a plain map's bytes.
+    Row(Bytes),
+    /// Some columns, for [`LoadMode::Update`].
+    Patch(Patch),
+}
+
+impl LoadValue {
+    fn packed(&self) -> &[u8] {
+        match self {
+            LoadValue::Row(row) => row,
+            LoadValue::Patch(patch) => &patch.values,
+        }
+    }
+}
+
+/// The answer to a row that was [pushed](Loader::push).
+#[derive(Debug)]
+pub struct LoadAnswer {
+    /// The row's line or position.
+    pub position: u64,
+    /// Its key.
+    pub key: Key,
+    /// Its outcome.
+    pub result: Result<RowOutcome<Put>>,
+}
+
+/// The result of a load from memory.
+#[derive(Debug)]
+pub struct Loaded {
+    /// The outcome of each row, at its position.
+    pub results: Vec<Result<RowOutcome<Put>>>,
+    /// The counts and warnings.
+    pub report: LoadReport,
+}
+
+/// Loads packed rows or patches into one map, with retries. Writes of one row, and events of one entity, keep their order.
+///
+/// [`run`](Self::run) loads rows from memory. For a longer input, [push](Self::push) some rows and [send](Self::send) until that
+/// returns `None`; at the end, [close](Self::close) the loader, send again, and get the [report](Self::report).
+///
+/// Updates whose keys lack their affinity are held for one scan of the map's keys, at the end or once they take 1 GiB.
+#[derive(Debug)]
+pub struct Loader {
+    map: Map,
+    load: Load<Put>,
+    queue: Queue,
+}
+
+impl Loader {
+    /// Begins a load with a [plan](crate::Description::plan_load) for this map.
+    pub fn new(map: Map, plan: LoadPlan, input: LoadInput) -> Self {
+        let mut load = Load::new(plan, input, crate::unique::unique_id());
+        load.set_retries(true);
+        Loader { map, load, queue: Queue::default() }
+    }
+
+    /// Loads all rows; an error stands for a malformed one. If the plan allows, it reads the next rows while others are in flight.
+    ///
+    /// # Errors
+    /// `invalid` if a row refuses the input, before anything is sent; or the error of a scan.
+    pub async fn run(mut self, rows: &mut (dyn Iterator<Item = Packed> + Send)) -> Result<Loaded> {
+        let (mut results, mut part) = (Vec::with_capacity(rows.size_hint().0), read_part(rows).await);
+        while !part.is_empty() {
+            self.push_all(part, &mut results)?;
+            part = if self.load.plan().needs_whole_input() {
+                read_part(rows).await
+            } else {
+                let (sent, next) = tokio::join!(self.send_all(&mut results), read_part(rows));
+                sent.map(|()| next)?
+            };
+        }
+        self.close();
+        self.send_all(&mut results).await?;
+        Ok(Loaded { results, report: self.report().await })
+    }
+
+    /// Puts rows without a report, and without retries beyond those of the session.
+    pub(super) async fn put_once(mut self, rows: Vec<Packed>) -> Result<Vec<Result<Put>>> {
+        let mut results = Vec::with_capacity(rows.len());
+        self.load.set_retries(false);
+        self.push_all(rows, &mut results)?;
+        self.send_all(&mut results).await?;
+        Ok(results.into_iter().map(|result| result?.applied()).collect())
+    }
+
+    /// Adds a result for each row: its error, or a placeholder until it is answered.
+    fn push_all(&mut self, rows: Vec<Packed>, results: &mut Vec<Result<RowOutcome<Put>>>) -> Result<()> {
+        for (position, row) in (results.len() as u64..).zip(rows) {
+            let error = match row.map_err(Fault::Row).and_then(|(key, value)| self.push(position, key, value))
+            {
+                Ok(()) => Error::internal("the row has no answer"),
+                Err(fault) => {
+                    self.reject(fault).map_err(|error| error.within(format_args!("position {position}")))?
+                }
+            };
+            results.push(Err(error));
+        }
+        Ok(())
+    }
+
+    async fn send_all(&mut self, results: &mut [Result<RowOutcome<Put>>]) -> Result<()> {
+        while let Some(answers) = self.send().await? {
+            answers.into_iter().for_each(|answer| results[answer.position as usize] = answer.result);
+        }
+        Ok(())
+    }
+
+    /// Checks and queues a row. Pass a fault on to [`reject`](Self::reject).
+    pub fn push(&mut self, position: u64, key: Key, value: LoadValue) -> std::result::Result<(), Fault> {
+        let mode = self.load.plan().mode();
+        if (mode == LoadMode::Update) != matches!(value, LoadValue::Patch(_)) {
+            return Err(Fault::Input(Error::invalid(
+                "`LoadMode::Update` takes patches, the other modes whole rows",
+            )));
+        }
+        let mode = if mode == LoadMode::History { PutMode::History } else { PutMode::Always }.into();
+        let verb = match (self.load.admit(&key, value.packed())?, value) {
+            (dated, LoadValue::Row(row)) => {
+                Verb::Put(v1::PutOp { value: dated.map_or(row, Bytes::from), mode, ..Default::default() })
+            }
+            (_, LoadValue::Patch(patch)) => patch.into(),
+        };
+        self.queue.pushed.push_back(Entry { position, key, verb });
+        Ok(())
+    }
+
+    /// Counts a row that could not be read or pushed. Returns its error: as `Ok` if the load skips it, as `Err` if the load must end.
+    pub fn reject(&mut self, fault: Fault) -> Result<Error> {
+        self.load.reject(fault)
+    }
+
+    /// Marks the end of the input, which releases the held updates.
+    pub fn close(&mut self) {
+        self.queue.is_closed = true;
+    }
+
+    /// Sends a part of the queued rows, and returns the final answers in any order; `None` if it needs more rows or is done.
+    ///
+    /// # Errors
+    /// If the scan fails, the updates that are held have no answer yet.
+    pub async fn send(&mut self) -> Result<Option<Vec<LoadAnswer>>> {
+        let affinity = self.map.description().schema.as_ref().and_then(|schema| schema.affinity());
+        let Some(step) = self.queue.next(affinity.is_some()) else { return Ok(None) };
+        let (mut part, mut answers, may_hold) = (Vec::new(), Vec::new(), matches!(step, Step::Send(_)));
+        match step {
+            Step::Send(entries) => part = entries,
+            Step::Scan(mut lookup) => {
+                self.map.scan_keys(|key| lookup.offer(key)).await?;
+                self.queue.lookup = Some(lookup);
+            }
+            Step::Release(updates) => updates.into_iter().for_each(|(update, found)| match found {
+                Found::One(key) => part.push(Entry { key, ..update }),
+                Found::Absent => answers.push(self.record(update, Ok(RowOutcome::Absent))),
+                Found::Ambiguous => answers.push(self.record(update, Ok(RowOutcome::Ambiguous))),
+            }),
+        }
+        answers.reserve(part.len());
+        for (put, entry) in self.write(&mut part).await.into_iter().zip(part) {
+            let settled = match &put {
+                Ok(put) if may_hold => self.queue.settle(entry, put.applied),
+                _ => Some(entry),
+            };
+            let result =
+                put.map(|put| if put.applied { RowOutcome::Applied(put) } else { RowOutcome::Absent });
+            answers.extend(settled.map(|entry| self.record(entry, result)));
+        }
+        Ok(Some(answers))
+    }
+
+    /// Sends batches until each row has its answer.
+    async fn write(&mut self, part: &mut [Entry]) -> Vec<Result<Put>> {
+        self.load.queue(part.iter().map(|entry| (&entry.key, entry.verb.row())));
+        while let Some(batch) = self.load.next_batch(BATCH_ROWS) {
+            for attempt in &batch {
+                if let Verb::Put(put) = &mut part[attempt.row].verb {
+                    *put = mem::take(put).with_precedence(attempt.precedence);
+                }
+            }
+            let ops =
+                Vec::from_iter(batch.iter().map(|attempt| (self.load.key(attempt), &part[attempt.row].verb)));
+            let puts = self.map.put_answers(self.map.call_each(&ops).await).await;
+            if let Some(backoff) = self.load.answer(batch, puts, fastrand::u64(..)) {
+                tokio::time::sleep(backoff).await;
+            }
+        }
+        self.load.take_answers()
+    }
+
+    fn record(
+        &mut self,
+        Entry { position, key, verb }: Entry,
+        result: Result<RowOutcome<Put>>,
+    ) -> LoadAnswer {
+        self.load.record(result.as_ref().map(|outcome| {
+            outcome.map(|put| Receipt {
+                position,
+                row: (&key, verb.row()),
+                has_scores: !put.scores.is_empty(),
+                unscored: put.unscored.first().map(|unscored| &*unscored.reason),
+                too_late: put.too_late,
+                overwrote: put.overwrote,
+                missed: put.missed,
+                has_fallback: put.has_fallback(),
+                uncounted: &put.uncounted,
+            })
+        }));
+        LoadAnswer { position, key, result }
+    }
+
+    /// The report. Get it before a replay starts: for its warnings, it scans the map after new rows of history, and reads two
+    /// rows after old labels. That needs the grant `read`; with `admin`, it also warns while a replay is under way.
+    pub async fn report(&self) -> LoadReport {
+        let found = self.may_have_windows().await;
+        self.load.report(&self.map.description().name, found)
+    }
+
+    /// Whether a replay is under way, or the check finds a row. In this order, a replay that ends meanwhile is not missed.
+    async fn may_have_windows(&self) -> Result<bool> {
+        Ok(match self.load.past_events_check() {
+            None => false,
+            Some(_) if is_replaying(&self.map).await? => true,
+            Some(PastEventsCheck::Rows([first, last])) => {
+                self.has_windows(first).await? || self.has_windows(last).await?
+            }
+            Some(PastEventsCheck::Scan(condition)) => {
+                self.map.query(&condition, Some(1)).await?.next().await?.is_some()
+            }
+        })
+    }
+
+    async fn has_windows(&self, key: &Key) -> Result<bool> {
+        self.map.get_raw(key).await?.map_or(Ok(false), |row| row.columns().map(PastEventsCheck::has_windows))
+    }
+}
+
+async fn is_replaying(map: &Map) -> Result<bool> {
+    Ok(map.client().jobs().await?.iter().any(|job| {
+        job.map == map.name()
+            && job.stage.as_deref() == Some("replay")
+            && ["running", "paused"].contains(&&*job.state)
+    }))
+}
+
+/// Reads the rows of about one batch. The iterator may pack them, which takes time.
+async fn read_part(rows: &mut (dyn Iterator<Item = Packed> + Send)) -> Vec<Packed> {
+    let (mut part, mut bytes) = (Vec::new(), 0);
+    while part.len() < BATCH_ROWS
+        && bytes < BATCH_BYTES
+        && let Some(row) = rows.next()
+    {
+        bytes += row.as_ref().map_or(0, |(_, value)| value.packed().len());
+        part.push(row);
+        if part.len().is_multiple_of(YIELD_ROWS) {
+            tokio::task::yield_now().await;
+        }
+    }
+    part
+}
