@@ -173,12 +173,8 @@ class ModelVersion:
                 return kinds
             except InvalidError as error:
                 # Nulls alone do not show that a column has texts, and the input of a booster's categories is numeric.
-                named = (
-                    each.name
-                    for each in columns
-                    if f"column `{each.name}` is f64" in error.message and each.is_all_null()
-                )
-                if (text := next(named, None)) is None or kinds[text] == "str":
+                text = error._detail.get("column_type", "")
+                if kinds.get(text) != "f64" or not any(each.name == text and each.is_all_null() for each in columns):
                     raise
                 kinds[text] = "str"
 

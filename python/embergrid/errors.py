@@ -1,5 +1,6 @@
 """Exceptions: one for each of the grid's error classes, and three of this package."""
 
+import json
 from typing import Any
 
 
@@ -10,6 +11,8 @@ class Error(Exception):
         super().__init__(f"{message} ({hint})" if hint else message)
         self.message = message
         self.hint = hint
+        #: The `ErrorDetail` of the Rust SDK: its fields by the name of its variant.
+        self._detail: dict[str, Any] = {}
 
 
 class InvalidError(Error, ValueError):
@@ -183,5 +186,7 @@ _CLASSES: dict[str, type[Error]] = {
 }
 
 
-def _of_class(name: str, message: str, hint: str | None = None) -> Error:
-    return _CLASSES.get(name, Error)(message, hint)
+def _of_class(name: str, message: str, hint: str | None = None, detail: str | None = None) -> Error:
+    error = _CLASSES.get(name, Error)(message, hint)
+    error._detail = json.loads(detail) if detail else {}
+    return error

@@ -20,6 +20,7 @@ mod sql;
 mod subscription;
 mod value;
 
+use embergrid_base::resource::Json;
 use embergrid_client::Error;
 use pyo3::prelude::*;
 
@@ -40,7 +41,8 @@ mod _native {
 /// The Python exception of an error's class. Only for threads that Python has called.
 fn exception(error: Error) -> PyErr {
     Python::attach(|py| {
-        let parts = (error.class.name(), error.message, error.hint);
+        let detail = error.detail.map(|detail| Json::of(&detail).to_string());
+        let parts = (error.class.name(), error.message, error.hint.as_deref(), detail);
         let made = py.import("embergrid.errors").and_then(|errors| errors.call_method1("_of_class", parts));
         made.map_or_else(|failure| failure, PyErr::from_value)
     })

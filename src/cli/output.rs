@@ -52,7 +52,7 @@ impl Output {
     /// Prints an error and its hint.
     pub(super) fn error(self, error: &Error) {
         if self.json {
-            let Error { class, message, hint } = error;
+            let Error { class, message, hint, .. } = error;
             self.note(json!({ "error": { "class": class.name(), "message": message, "hint": hint } }));
         } else {
             self.note(format_args!("error: {}", error.message));

@@ -40,7 +40,7 @@ pub fn read_toml<T: DeserializeOwned>(origin: &str, text: &str) -> Result<T> {
 pub struct Document<'a> {
     origin: &'a str,
     toml: Cow<'a, str>,
-    /// False for transcoded JSON, whose lines are not the author's.
+    /// False for transcoded JSON and generated TOML, whose lines are not the author's.
     has_lines: bool,
 }
 
@@ -53,6 +53,11 @@ impl<'a> Document<'a> {
         }
         let toml =
             json_to_toml(text).map_err(|error| Error::invalid(format!("{origin}: invalid JSON: {error}")))?;
+        Document::toml(origin, toml.into(), false)
+    }
+
+    /// Takes TOML that a program has put together. Errors name no lines, which are not the author's.
+    pub fn generated(origin: &'a str, toml: &'a str) -> Result<Self> {
         Document::toml(origin, toml.into(), false)
     }
 

@@ -4,7 +4,7 @@ use std::{borrow::Cow, fmt};
 
 use serde::{Deserialize, Serialize};
 
-use super::text::cut;
+use super::{ErrorDetail, text::cut};
 
 /// The longest message and the longest hint, in bytes: an error does not repeat a whole request.
 const MAX_TEXT_BYTES: usize = 2048;
@@ -71,7 +71,9 @@ pub struct Error {
     /// The description of the failure, with its location.
     pub message: Cow<'static, str>,
     /// Advice on how to resolve it.
-    pub hint: Option<Cow<'static, str>>,
+    pub hint: Option<Box<str>>,
+    /// The facts that other code acts on. It and the hint are boxed, because every result has the size of an error.
+    pub detail: Option<Box<ErrorDetail>>,
 }
 
 /// A result whose error a user can read.
@@ -80,7 +82,7 @@ pub type Result<T> = std::result::Result<T, Error>;
 impl Error {
     /// A refusal of the given class.
     pub fn new(class: Class, message: impl Into<Cow<'static, str>>) -> Self {
-        Error { class, message: bounded(message.into()), hint: None }
+        Error { class, message: bounded(message.into()), hint: None, detail: None }
     }
 
     /// The request can never succeed as it stands.
@@ -153,7 +155,14 @@ impl Error {
     /// Adds what to do about it.
     #[must_use]
     pub fn hint(mut self, hint: impl Into<Cow<'static, str>>) -> Self {
-        self.hint = Some(bounded(hint.into()));
+        self.hint = Some(bounded(hint.into()).into());
+        self
+    }
+
+    /// Adds the facts that other code acts on.
+    #[must_use]
+    pub fn detail(mut self, detail: ErrorDetail) -> Self {
+        self.detail = Some(Box::new(detail));
         self
     }
 

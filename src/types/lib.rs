@@ -11,6 +11,7 @@ pub mod codec;
 mod count;
 mod document;
 mod error;
+mod error_detail;
 mod id;
 mod key;
 mod key_text;
@@ -33,6 +34,7 @@ pub use categories::{Categories, CategoryValues, TruncatedText};
 pub use count::{count, counted};
 pub use document::{Document, MAX_DOCUMENT_BYTES, check_expression_length, read_toml};
 pub use error::{CallError, Class, Error, Result, nearest};
+pub use error_detail::ErrorDetail;
 pub use id::{
     BindingId, CatalogVersion, ConnectorId, ConnectorsVersion, Digest, Epoch, Fingerprint, Generation,
     Incarnation, JobId, JobsVersion, JoinId, KeyUser, MapId, NodeId, PartitionId, PlacementVersion, Position,

@@ -5,7 +5,6 @@ types, nulls and categories, and so do the probes. Only after that does the alia
 """
 
 import math
-import re
 from typing import Any
 
 import numpy as np
@@ -20,8 +19,6 @@ from .reference import FILE, Reference
 
 #: Probes lie up to ten times the sample's range outside it, and rounding errors grow with the values.
 PROBE_TOLERANCE = 10
-#: A node's refusal for a differing element. Errors have no structured details; src/node/runtime/tests.rs pins the form.
-GOLDEN_MISMATCH = re.compile(r"the golden samples disagree: .*?: element (?P<index>\d+): expected .*, got (?P<got>.*)")
 
 
 async def upload(
@@ -42,10 +39,10 @@ async def upload(
             client.deploy(name, manifest, FILES[package.kind], files, (FILE, reference.is_optional))
         )
     except InvalidError as error:
-        if error.message.startswith("reference: "):
+        if "reference" in error._detail:
             raise
-        if found := GOLDEN_MISMATCH.search(error.message):
-            raise _golden_difference(package, int(found["index"]), found["got"]) from None
+        if found := error._detail.get("mismatch"):
+            raise _golden_difference(package, found["element"], found["given"]) from None
         raise ExportError(error.message, error.hint) from None
     try:
         version = await ModelVersion.resolve(session, f"{name}@{number}")

@@ -169,7 +169,7 @@ mod tests {
 
     #[test]
     fn refuses_what_is_not_a_kind_with_a_suggestion() {
-        let hint = |text: &str| text.parse::<Kind>().unwrap_err().hint.unwrap().into_owned();
+        let hint = |text: &str| text.parse::<Kind>().unwrap_err().hint.unwrap().into_string();
         assert_eq!(hint("double"), "did you mean `f64`?");
         assert_eq!(hint("timestmp"), "did you mean `timestamp`?");
         for text in ["vector<f32,0>", "vector<f64,3>", "vector<f32,99999999>", "vector<f32>"] {

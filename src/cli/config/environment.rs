@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use toml::{Table, Value};
 
 use super::{Config, flags::set};
-use embergrid_base::types::{Error, Result, nearest, read_toml};
+use embergrid_base::types::{Document, Error, Result, nearest};
 
 const PREFIX: &str = "EMBERGRID_";
 
@@ -52,12 +52,7 @@ fn read(name: &str, section: &str, key: &str, value: &str) -> Result<Value> {
 /// Validates one setting. The error omits the line number, because the document is synthetic.
 fn check(name: &str, document: &str) -> Result<()> {
     let place = format!("the environment variable {name}");
-    read_toml::<Config>(&place, document).map(|_| ()).map_err(|mut error| {
-        let said = error.message.strip_prefix(&place).unwrap_or(&error.message);
-        let said = said.trim_start_matches(|character: char| character == ':' || character.is_ascii_digit());
-        error.message = format!("{place}:{said}").into();
-        error
-    })
+    Document::generated(&place, document)?.read::<Config>().map(drop)
 }
 
 /// The variables that are not settings, without the prefix. The last four belong to the Python package and the compose files.

@@ -194,17 +194,23 @@ impl Trial {
         let results = score_rows(models, &self.binding, rows)?;
         let with_scores = |line: Line, scores| match scores {
             Ok(scores) => Ok((line, scores)),
-            Err(error) => Err(refused(line.number, error)),
+            Err(error) => Err(self.refused(&line, error)),
         };
         Ok(lines.into_iter().zip(results).map(|(line, scores)| with_scores(line?, scores)).collect())
     }
-}
 
-/// Adds the line number to an error, and a hint if it quotes a null marker such as `NA`.
-fn refused(line: u64, error: Error) -> Error {
-    let error = error.within(format_args!("line {line}"));
-    match WORDS.iter().find(|word| error.message.contains(&format!("{word:?}"))) {
-        Some(word) => error.hint(format!("if `{word}` stands for a missing value: `--null '{word}'`")),
-        None => error,
+    /// Adds the line number to an error, and a hint if an input of the model is a null marker such as `NA`.
+    fn refused(&self, line: &Line, error: Error) -> Error {
+        let error = error.within(format_args!("line {}", line.number));
+        let Ok(row) = RowRef::trusted(&self.shape.schema, &line.row) else { return error };
+        match self
+            .binding
+            .input_columns()
+            .filter_map(|at| row.value(at).as_str())
+            .find(|text| WORDS.contains(text))
+        {
+            Some(word) => error.hint(format!("if `{word}` stands for a missing value: `--null '{word}'`")),
+            None => error,
+        }
     }
 }

@@ -56,6 +56,7 @@ impl From<Error> for v1::Error {
             class: v1::ErrorClass::from(error.class).into(),
             message: error.message.into_owned(),
             hint: error.hint.map(Into::into),
+            detail: error.detail.and_then(|detail| serde_json::to_string(&detail).ok()).unwrap_or_default(),
         }
     }
 }
@@ -63,7 +64,9 @@ impl From<Error> for v1::Error {
 impl From<v1::Error> for Error {
     fn from(error: v1::Error) -> Self {
         let class = error.class().into();
-        Error { class, message: error.message.into(), hint: error.hint.map(Into::into) }
+        // The detail of a later release may be unknown.
+        let detail = serde_json::from_str(&error.detail).ok();
+        Error { class, message: error.message.into(), hint: error.hint.map(Into::into), detail }
     }
 }
 
@@ -124,10 +127,12 @@ pub fn from_status(status: Status) -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use embergrid_base::types::ErrorDetail;
 
     #[test]
     fn an_error_survives_the_wire_whole() {
         let error = Error::not_found("there is no map `a`").hint("did you mean `b`?");
+        let error = error.detail(ErrorDetail::Unknown { kind: "map".into(), name: "a".into() });
         assert_eq!(Error::from(v1::Error::from(error.clone())), error);
         let status = to_status(error.clone());
         assert_eq!(status.code(), Code::NotFound);

@@ -56,7 +56,6 @@ pub use jobs::{
     batch::{JobBatch, JobWork, ScoredRow},
 };
 pub use limits::{KeyAdmission, KeyLimit, Limits};
-pub use primary::log_writer::is_memory_limit_of;
 pub use producers::{
     source_batch::{BatchReply, RecordOp, SourceBatch, SourceRecord, SplitRange, SplitView, Watermark},
     update_job::{JobPosition, UpdateBatch, UpdateJob, UpdatePlan},

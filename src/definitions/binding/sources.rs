@@ -12,7 +12,7 @@ use crate::{
 };
 use embergrid_base::{
     row::{CREATED, Kind, Schema},
-    types::{Categories, Error, KeyKind, Result},
+    types::{Categories, Error, ErrorDetail, KeyKind, Result},
 };
 
 /// Finds the source of a feature: its expression, or the column of the same name.
@@ -47,10 +47,12 @@ fn column(name: &str, element: Element<'_>, schema: &Schema) -> Result<Source> {
         Kind::Vector(len) if element.kind != ElementKind::Str && element.codes.is_none() => {
             Ok(Source::Vector { column: at, len: len as usize })
         }
-        kind => Err(misfit(format_args!("the column `{name}`"), kind, element).hint(format!(
-            "give the feature an expression that makes it {}, under [features]",
-            element.wanted()
-        ))),
+        kind => Err(misfit(format_args!("the column `{name}`"), kind, element)
+            .detail(ErrorDetail::ColumnType(name.to_owned()))
+            .hint(format!(
+                "give the feature an expression that makes it {}, under [features]",
+                element.wanted()
+            ))),
     }
 }
 

@@ -3,15 +3,17 @@
 //! A command is applied without knowing who has sent it, so the catalog's errors suggest no map, model or binding. The server
 //! passes each error through [`Catalog::disclose`], which knows the user.
 
-use super::{Action, Binding, Catalog, ResourceKind, User, change::listing, kind_named};
+use super::{Action, Binding, Catalog, User, change::listing, kind_named};
 use embergrid_base::{
     resource::{Spec, model::ModelSpec},
-    types::{Class, Error, nearest, shown_name},
+    types::{Class, Error, ErrorDetail, nearest, shown_name},
 };
 
 /// The error for an unknown `what` of this name.
 pub(super) fn unknown(what: &str, name: &str) -> Error {
-    Error::not_found(format!("there is no {what} `{}`", shown_name(name)))
+    let name = shown_name(name).to_string();
+    Error::not_found(format!("there is no {what} `{name}`"))
+        .detail(ErrorDetail::Unknown { kind: what.into(), name })
 }
 
 /// As `unknown`, and suggests the nearest name. Only for names that every recipient of the error may see.
@@ -26,44 +28,29 @@ fn suggest<'a>(error: Error, name: &str, known: impl Iterator<Item = &'a str>) -
     }
 }
 
-/// The arguments of the [`unknown`] that has made an error.
-fn parse_unknown(error: &Error) -> Option<(&str, &str)> {
-    let (_, rest) = error.message.rsplit_once("there is no ").filter(|_| error.class == Class::NotFound)?;
-    rest.strip_suffix('`')?.split_once(" `")
-}
-
-/// The error for removing `subject` (``the KIND `NAME` ``, or ``version N of the model `NAME` ``) while a resource of the kind
-/// `referrer` refers to it. It does not name that resource, which the user may have no grant for.
-pub(super) fn referenced(subject: &str, referrer: &str) -> Error {
-    Error::conflict(format!("{subject} is named by a {referrer}")).hint(format!(
-        "delete the {referrer} first: `embergrid get {referrer}`, then `embergrid delete {referrer} NAME`"
-    ))
-}
-
-/// The arguments of the [`referenced`] that has made an error.
-struct Referenced<'a> {
-    kind: &'a str,
-    name: &'a str,
-    /// The version of a model, if only that was to be removed.
-    version: Option<u32>,
-    referrer: &'static dyn ResourceKind,
-}
-
-fn parse_referenced(error: &Error) -> Option<Referenced<'_>> {
-    let (subject, referrer) = error.message.rsplit_once("` is named by a ")?;
-    let (before, resource) = subject.split_once("the ")?;
-    let (kind, name) = resource.split_once(" `")?;
-    let version = before.strip_prefix("version ").and_then(|rest| rest.strip_suffix(" of ")?.parse().ok());
-    Some(Referenced { kind, name, version, referrer: kind_named(referrer).ok()? })
+/// The error for removing a resource, or one version of a model, while a resource of the kind `referrer` refers to it. It does
+/// not name that resource, which the user may have no grant for.
+pub(super) fn referenced(kind: &str, name: &str, version: Option<u32>, referrer: &str) -> Error {
+    let part = version.map(|version| format!("version {version} of ")).unwrap_or_default();
+    let detail =
+        ErrorDetail::Referenced { kind: kind.into(), name: name.into(), version, referrer: referrer.into() };
+    Error::conflict(format!("{part}the {kind} `{name}` is named by a {referrer}")).detail(detail).hint(
+        format!(
+            "delete the {referrer} first: `embergrid get {referrer}`, then `embergrid delete {referrer} NAME`"
+        ),
+    )
 }
 
 impl Catalog {
     /// A hint with the resources that keep another one, or a version of a model, from being removed, as far as the user may see them.
     fn name_referrers(&self, error: &Error, may: &dyn Fn(Action<'_>) -> bool) -> Option<String> {
-        let Referenced { kind, name, version, referrer } = parse_referenced(error)?;
+        let ErrorDetail::Referenced { kind, name, version, referrer } = error.detail.as_deref()? else {
+            return None;
+        };
+        let (kind, name, referrer) = (kind.as_str(), name.as_str(), kind_named(referrer).ok()?);
         let mut names = referrer.referrers(self, kind, name);
         names.retain(|name| may(referrer.to_see(self, name).action()));
-        if let Some(version) = version {
+        if let Some(version) = *version {
             let holds = |binding: &Binding| self.models_held(binding).any(|held| held == (name, version));
             names.retain(|name| self.binding(name).is_ok_and(|binding| holds(binding)));
         }
@@ -94,9 +81,13 @@ impl Catalog {
         if let Some(hint) = self.name_referrers(&error, &may) {
             return error.hint(hint);
         }
-        let Some((what, name)) = parse_unknown(&error) else { return error };
+        let Some(ErrorDetail::Unknown { kind: what, name }) =
+            error.detail.as_deref().filter(|_| error.class == Class::NotFound)
+        else {
+            return error;
+        };
         // The nearest name would be that of the model, whose deletion removes all its versions.
-        if matches!(what, "model" | "processor") && name.contains('@') {
+        if matches!(what.as_str(), "model" | "processor") && name.contains('@') {
             let hint =
                 format!("a {what}'s name has no `@`; to remove one version, use `embergrid {what} remove`");
             return error.hint(hint);

@@ -255,7 +255,7 @@ mod tests {
             "the user `u` may not read the map `payments` (it takes the grant `read:payments`)"
         );
         assert_eq!(
-            refusal(Action::Update("payments")).hint.unwrap(),
+            &*refusal(Action::Update("payments")).hint.unwrap(),
             "it takes the grant `read:payments` together with `write:payments`"
         );
         assert!(refusal(Action::Read(&"\u{1b}[2J".repeat(1 << 20))).to_string().len() < 2000);

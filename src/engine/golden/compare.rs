@@ -1,6 +1,7 @@
 //! Comparison of tensors, with a tolerance for floats.
 
 use super::super::{Data, Tensor, tensor::each_data};
+use embergrid_types::{Error, ErrorDetail, shown_name};
 
 /// The tolerance for floats: `|given - expected| <= atol + rtol * |expected|`.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -17,20 +18,14 @@ impl Default for Tolerance {
     }
 }
 
-/// A description of the first difference between two tensors.
-///
-/// For a differing element it is `element INDEX: expected VALUE, got VALUE`. The Python package relies on this form to name the row.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Mismatch(pub String);
-
 /// Compares a result with the expected tensor. Returns the largest absolute difference of floats, and the
 /// first mismatch.
 ///
 /// Types, shapes and non-float elements must be equal. NaN equals NaN.
-pub fn compare(given: &Tensor, expected: &Tensor, tolerance: Tolerance) -> (f64, Result<(), Mismatch>) {
+pub fn compare(given: &Tensor, expected: &Tensor, tolerance: Tolerance) -> (f64, Result<(), Error>) {
     if given.dtype() != expected.dtype() || given.shape != expected.shape {
         let text = |tensor: &Tensor| format!("{} {:?}", tensor.dtype(), tensor.shape);
-        return (0.0, Err(Mismatch(format!("expected {}, got {}", text(expected), text(given)))));
+        return (0.0, Err(Error::invalid(format!("expected {}, got {}", text(expected), text(given)))));
     }
     match (&given.data, &expected.data) {
         (Data::F32(given), Data::F32(expected)) => {
@@ -47,17 +42,22 @@ pub fn compare(given: &Tensor, expected: &Tensor, tolerance: Tolerance) -> (f64,
         (same, expected) if same == expected => (0.0, Ok(())),
         (_, expected) => {
             let mismatch = each_data!(expected, expected => given.view().like(expected).and_then(|given| first(given, expected)));
-            (0.0, Err(mismatch.unwrap_or_else(|| Mismatch("the types differ".to_owned()))))
+            (0.0, Err(mismatch.unwrap_or_else(|| Error::invalid("the types differ"))))
         }
     }
 }
 
-fn first<T: PartialEq + std::fmt::Debug>(given: &[T], expected: &[T]) -> Option<Mismatch> {
+fn first<T: PartialEq + std::fmt::Debug>(given: &[T], expected: &[T]) -> Option<Error> {
     let place = given.iter().zip(expected).position(|(given, expected)| given != expected)?;
-    Some(Mismatch(format!("element {place}: expected {:?}, got {:?}", expected[place], given[place])))
+    Some(mismatch(place, &format!("{:?}", expected[place]), &format!("{:?}", given[place])))
 }
 
-fn floats(pairs: impl Iterator<Item = (f64, f64)>, tolerance: Tolerance) -> (f64, Result<(), Mismatch>) {
+fn mismatch(element: usize, expected: &str, given: &str) -> Error {
+    Error::invalid(format!("element {element}: expected {expected}, got {given}"))
+        .detail(ErrorDetail::Mismatch { element: element as u64, given: shown_name(given).to_string() })
+}
+
+fn floats(pairs: impl Iterator<Item = (f64, f64)>, tolerance: Tolerance) -> (f64, Result<(), Error>) {
     let mut most: f64 = 0.0;
     let mut result = Ok(());
     for (place, (given, expected)) in pairs.enumerate() {
@@ -70,7 +70,7 @@ fn floats(pairs: impl Iterator<Item = (f64, f64)>, tolerance: Tolerance) -> (f64
         }
         let within = error <= tolerance.atol + tolerance.rtol * expected.abs() && expected.is_finite();
         if !within && result.is_ok() {
-            result = Err(Mismatch(format!("element {place}: expected {expected}, got {given}")));
+            result = Err(mismatch(place, &expected.to_string(), &given.to_string()));
         }
     }
     (most, result)
@@ -87,7 +87,7 @@ mod tests {
         let near = Tensor::f32([2], vec![1.5, f32::NAN]);
         assert_eq!(compare(&near, &expected, tolerance), (0.5, Ok(())));
         let far = Tensor::f32([2], vec![1.75, f32::NAN]);
-        let mismatch = Mismatch("element 0: expected 1, got 1.75".into());
+        let mismatch = mismatch(0, "1", "1.75");
         assert_eq!(compare(&far, &expected, tolerance), (0.75, Err(mismatch)));
         let none = Tensor::f32([2], vec![1.0, 0.0]);
         assert!(compare(&none, &expected, tolerance).1.is_err());
@@ -101,9 +101,9 @@ mod tests {
         let tolerance = Tolerance::default();
         let mismatch =
             compare(&Tensor::i64([1], vec![1]), &Tensor::f32([1], vec![1.0]), tolerance).1.unwrap_err();
-        assert_eq!(mismatch.0, "expected f32 [1], got i64 [1]");
+        assert_eq!(mismatch.message, "expected f32 [1], got i64 [1]");
         let mismatch =
             compare(&Tensor::i64([2], vec![1, 2]), &Tensor::i64([2], vec![1, 3]), tolerance).1.unwrap_err();
-        assert_eq!(mismatch.0, "element 1: expected 3, got 2");
+        assert_eq!(mismatch.message, "element 1: expected 3, got 2");
     }
 }

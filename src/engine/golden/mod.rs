@@ -26,7 +26,7 @@ use super::{
 };
 use embergrid_types as types;
 
-pub use compare::{Mismatch, Tolerance, compare};
+pub use compare::{Tolerance, compare};
 pub use verify::{Case, Report, Verdict, verify, verify_dirs, verify_dirs_with};
 
 /// One sample: tensors in the order of the model's ports.

@@ -203,15 +203,19 @@ fn judge(
     let mut wrong = None;
     for dir in dirs {
         let sample = Sample::read(&dir, model, &options.limits)?;
-        let (error, message) = verify(model, &sample, tolerance)?;
+        let (error, mismatch) = verify(model, &sample, tolerance)?;
         most = most.max(error);
-        wrong = wrong.or(message);
+        wrong = wrong.or(mismatch.map(|mismatch| mismatch.to_string()));
     }
     Ok((most, wrong))
 }
 
 /// Runs one sample: the largest difference, and the first output that is not as expected.
-pub fn verify(model: &Model, sample: &Sample, tolerance: Tolerance) -> types::Result<(f64, Option<String>)> {
+pub fn verify(
+    model: &Model,
+    sample: &Sample,
+    tolerance: Tolerance,
+) -> types::Result<(f64, Option<types::Error>)> {
     let views: Vec<TensorView<'_>> = sample.inputs.iter().map(super::Tensor::view).collect();
     let outputs = model.run(&views)?;
     let mut most: f64 = 0.0;
@@ -220,7 +224,7 @@ pub fn verify(model: &Model, sample: &Sample, tolerance: Tolerance) -> types::Re
         let (error, result) = compare(given, expected, tolerance);
         most = most.max(error);
         if let Err(mismatch) = result {
-            wrong = wrong.or(Some(format!("{}, output `{}`: {}", sample.name, port.name, mismatch.0)));
+            wrong = wrong.or(Some(mismatch.within(format_args!("{}, output `{}`", sample.name, port.name))));
         }
     }
     Ok((most, wrong))

@@ -211,10 +211,8 @@ async fn a_model_is_deployed_only_if_it_reproduces_its_golden_samples() {
     wrong.files.insert(sample.to_owned(), bytes.into());
     let error = grid.deploy(wrong, None).await.unwrap_err();
     assert_eq!(error.class, Class::Invalid);
-    // python/embergrid/_export/upload.py matches this form.
     let prefix = "the golden samples disagree: test_data_set_0, output `probabilities`: element ";
-    let (index, values) = error.message.strip_prefix(prefix).unwrap().split_once(": expected ").unwrap();
-    assert!(index.parse::<usize>().is_ok() && values.contains(", got "), "{error}");
+    assert!(error.message.starts_with(prefix) && error.detail.is_some(), "{error}");
     assert!(grid.catalog().models().is_empty());
 
     let deployed = grid.deploy(package, None).await.unwrap();

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use embergrid_base::{
     mutant::Mutant,
-    types::{CatalogVersion, Error, MapId, NodeId, PartitionId, Position, Seq, SessionId, Timestamp},
+    types::{
+        CatalogVersion, Error, ErrorDetail, MapId, NodeId, PartitionId, Position, Seq, SessionId, Timestamp,
+    },
 };
 use smallvec::{SmallVec, smallvec};
 
@@ -388,15 +390,9 @@ impl LogWriter<'_> {
 /// The error for a write that is refused because a node has reached its memory limit.
 #[cold]
 pub(crate) fn memory_limit_error(node: NodeId, partition: PartitionId) -> Error {
-    Error::overloaded(format!("node {node}, which keeps partition {partition}, has reached its memory limit"))
+    Error::overloaded(format!("node {node}, which keeps partition {partition}, has reached its memory limit")).detail(ErrorDetail::FullNode(node))
         .hint(
             "remove rows, drop the window states of idle entities (`embergrid map forget`), add a node or raise \
          `node.memory_limit`; reads, removals and writes that add no bytes go on",
         )
-}
-
-/// Whether the error refuses a write because this node has reached its memory limit.
-pub fn is_memory_limit_of(error: &Error, node: NodeId) -> bool {
-    error.message.contains("has reached its memory limit")
-        && error.message.starts_with(&format!("node {node},"))
 }

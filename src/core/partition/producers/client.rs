@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use embergrid_base::{
     mutant::Mutant,
-    types::{Class, Error, RequestId, Seq, Timestamp},
+    types::{Class, Error, ErrorDetail, RequestId, Seq, Timestamp},
 };
 use smallvec::SmallVec;
 
@@ -165,6 +165,7 @@ impl WritePath<'_> {
                     "node {node}, which keeps partition {}, has reached its memory limit, and takes no new idempotency key",
                     self.log.env.partition
                 ))
+                .detail(ErrorDetail::FullNode(node))
                 .hint("retry later, remove rows in requests without a key, add a node or raise `node.memory_limit`"))
             }
             _ if !is_admitted => Err(Error::overloaded(format!(

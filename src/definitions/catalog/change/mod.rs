@@ -146,7 +146,7 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
 /// Deletes a resource, unless another one refers to it.
 fn delete(catalog: &mut Catalog, kind: &str, name: &str) -> Change {
     if let Some(referrer) = kinds().iter().find(|other| !other.referrers(catalog, kind, name).is_empty()) {
-        return Err(referenced(&format!("the {kind} `{name}`"), referrer.name()));
+        return Err(referenced(kind, name, None, referrer.name()));
     }
     kind_named(kind)?.delete(catalog, name)?;
     catalog.resource_versions.remove(kind, name);

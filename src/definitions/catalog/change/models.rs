@@ -186,7 +186,7 @@ pub(super) fn remove(catalog: &mut Catalog, name: &str, version: u32) -> Change 
     }
     if catalog.bindings().flat_map(|binding| catalog.models_held(binding)).any(|held| held == (name, version))
     {
-        return Err(referenced(&shown, BindingSpec::KIND));
+        return Err(referenced("model", name, Some(version), BindingSpec::KIND));
     }
     model.versions.remove(&version);
     model.retired.insert(version);

@@ -134,7 +134,7 @@ fn reproduce(
         let outputs = numbered(package, dir, "output_");
         let sample = Sample::decode(dir.clone(), &inputs, &outputs, model, &options.limits)?;
         if let (_, Some(difference)) = verify(model, &sample, tolerance)? {
-            return Err(Error::invalid(format!("the golden samples disagree: {difference}")).hint(
+            return Err(difference.within("the golden samples disagree").hint(
                 "nothing was deployed; check that the model and the samples come from the same training run",
             ));
         }

@@ -15,10 +15,9 @@ pub(super) use models::{check_memory_to_keep, check_memory_to_load, model_limits
 
 use super::shared::Shared;
 use crate::budget::Owner;
-use embergrid_base::types::Error;
+use embergrid_base::types::{Error, ErrorDetail};
 use embergrid_core::{
     catalog::supervisor::{BytesByOwner, MemoryUse},
-    partition::is_memory_limit_of,
     worker::{MemoryGauge, Sample},
 };
 use embergrid_net::telemetry::resident_bytes;
@@ -98,7 +97,8 @@ fn cached_bytes(shared: &Shared) -> u64 {
 /// Adds the largest owners to a partition's refusal for a full node. A partition knows only which nodes are full.
 #[cold]
 pub(super) fn name_largest_owners(shared: &Shared, error: &mut Error) {
-    if let Some((_, memory)) = shared.memory.load().iter().find(|(node, _)| is_memory_limit_of(error, **node))
+    if let Some(ErrorDetail::FullNode(node)) = error.detail.as_deref()
+        && let Some(memory) = shared.memory.load().get(node)
     {
         error.message = format!("{}; {}", error.message, memory.owners.describe_largest()).into();
     }

@@ -6,7 +6,7 @@ use super::sample::{RowSample, Scored, check_time};
 use crate::runtime::{grid::Grid, shared::Shared};
 use embergrid_base::{
     row::{Column, Kind, Schema},
-    types::{CategoryValues, Error, Key, Result, SchemaId},
+    types::{CategoryValues, Error, ErrorDetail, Key, Result, SchemaId},
 };
 use embergrid_control::task_error;
 use embergrid_core::{
@@ -45,7 +45,7 @@ impl Grid {
         let (reference, refused) = match fitted {
             Ok(fitted) => fitted,
             Err(error) if is_optional => return Ok(format!("no drift report: {}", error.message)),
-            Err(error) => return Err(error.within("reference")),
+            Err(error) => return Err(error.within("reference").detail(ErrorDetail::Reference {})),
         };
         version.reference = Some(self.store_reference(&reference).await?);
         Ok(match (reference.rows, refused) {
