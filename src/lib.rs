@@ -12,7 +12,8 @@
 //! | `types` | `types` | keys, ids, positions, time, error classes | |
 //! | `base` | `row` | schema and packed row | types |
 //! | | `resource` | specs and statuses of maps, models, bindings and users; their files | types, row |
-//! | | `report` | reports about models in production: revisions, comparisons, reasons, drift | types, row, resource |
+//! | | `report` | reports about the cluster, its jobs and its models | types, row, resource |
+//! | | `admin` | the table of administrative calls, with their requests and replies | types, resource, report |
 //! | | `topology` | PURE: key to partition to replicas | types, mutant |
 //! | | `session` | PURE: a client's session: what leaves for which node, and what is tried again | types, topology, mutant |
 //! | | `load` | PURE: a bulk load: checks, order, batches, retries and its report | types, row |
@@ -20,7 +21,7 @@
 //! | `definitions` | `expr` | SQL scalar expressions over rows, and their programs | types, row, mutant |
 //! | | `rolling` | PURE: aggregates over the earlier events of an entity | types, row, expr |
 //! | | `enrich` | PURE: labels, context from other partitions, computed columns | types, row, topology, mutant, expr, rolling |
-//! | | `catalog` | PURE: the cluster's metadata as a state machine | types, row, resource, report, topology, mutant, expr, rolling, enrich |
+//! | | `catalog` | PURE: the cluster's metadata as a state machine | types, row, resource, report, admin, topology, mutant, expr, rolling, enrich |
 //! | | `binding` | PURE: a binding's model inputs and rules, compiled for one catalog version | types, row, resource, report, mutant, expr, catalog |
 //! | | `drift` | PURE: reference histograms, summaries of rows, and their distances | base, expr, catalog, binding |
 //! | `core` | `store` | a partition's rows: one writer, many readers | types, row, mutant |

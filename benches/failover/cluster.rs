@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use embergrid_client::Client;
-use embergrid_client::wire::v1::StatusReply;
+use embergrid_client::report::status::ClusterStatus;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::clock::now;
@@ -39,11 +39,11 @@ impl Cluster {
         &self,
         what: &str,
         partitions: bool,
-        is_so: impl Fn(&StatusReply) -> bool,
-    ) -> StatusReply {
+        is_so: impl Fn(&ClusterStatus) -> bool,
+    ) -> ClusterStatus {
         wait_until(what, || match self.runtime.block_on(self.client.status(partitions)) {
             Ok(status) if is_so(&status) => Ok(status),
-            otherwise => Err(format!("{:?}", otherwise.map(|status| (status.nodes, status.totals)))),
+            otherwise => Err(format!("{:?}", otherwise.map(|status| (status.nodes, status.partitions)))),
         })
     }
 }

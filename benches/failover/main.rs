@@ -53,8 +53,7 @@ fn main() {
     let payments = Payments::prepare(ROWS);
     Payments::deploy(&cluster.nodes[0]);
     Payments::bind(&cluster.nodes[0]);
-    let partitions =
-        cluster.wait_for("the cluster is healthy", false, is_healthy).totals.expect("healthy").total;
+    let partitions = cluster.wait_for("the cluster is healthy", false, is_healthy).partitions.total;
     let partitions = u16::try_from(partitions).expect("few");
     let writers = cluster.runtime.block_on(Writers::start(&cluster.client, &payments, partitions));
     let writers = writers.expect("the map was created");

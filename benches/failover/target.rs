@@ -1,6 +1,6 @@
 //! Which node is killed next.
 
-use embergrid_client::wire::v1::{NodeStatus, StatusReply};
+use embergrid_client::report::status::{ClusterStatus, NodeStatus};
 
 /// One kill in so many is the control leader's turn: as many as chance would hit in a cluster of three.
 const LEADER_EVERY: u64 = 3;
@@ -21,8 +21,8 @@ pub(crate) struct Target {
 impl Target {
     /// Of the nodes that lead partitions: the control leader where it is its turn, or else of the others the one that leads
     /// most. Where all partitions have come to one of the two, it is that one's turn.
-    pub(crate) fn choose(status: &StatusReply, kill: u64) -> Self {
-        let leads = |node: &&NodeStatus| node.name == status.leader;
+    pub(crate) fn choose(status: &ClusterStatus, kill: u64) -> Self {
+        let leads = |node: &&NodeStatus| status.leader.as_ref() == Some(&node.name);
         let primaries = || status.nodes.iter().filter(|node| node.primaries > 0);
         let leader = primaries().find(leads);
         let other = primaries().filter(|node| !leads(node)).max_by_key(|node| node.primaries);
@@ -39,14 +39,14 @@ impl Target {
     }
 
     /// Whether the node is back, and everything as it was before the kill.
-    pub(crate) fn has_healed(&self, status: &StatusReply) -> bool {
+    pub(crate) fn has_healed(&self, status: &ClusterStatus) -> bool {
         let is_back = |node: &NodeStatus| node.name == self.name && node.incarnation > self.incarnation;
         status.nodes.iter().any(is_back) && is_healthy(status)
     }
 }
 
 /// Whether a control leader is known, every node is up, and every partition has all its copies.
-pub(crate) fn is_healthy(status: &StatusReply) -> bool {
-    let whole = status.totals.is_some_and(|totals| totals.total > 0 && totals.healthy == totals.total);
-    whole && !status.leader.is_empty() && status.nodes.iter().all(|node| node.state == "up")
+pub(crate) fn is_healthy(status: &ClusterStatus) -> bool {
+    let whole = status.partitions.total > 0 && status.partitions.healthy == status.partitions.total;
+    whole && status.leader.is_some() && status.nodes.iter().all(|node| node.state == "up")
 }

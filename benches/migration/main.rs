@@ -36,7 +36,7 @@ mod writers;
 
 use std::time::{Duration, Instant};
 
-use embergrid_client::wire::v1::StatusReply;
+use embergrid_client::{admin::DrainNode, report::status::ClusterStatus};
 
 use clock::now;
 use cluster::Cluster;
@@ -58,8 +58,11 @@ fn main() {
     Payments::deploy(&cluster.nodes[0]);
     Payments::bind(&cluster.nodes[0]);
     let status = cluster.wait_for("the cluster is even", true, is_even);
-    let writers =
-        cluster.runtime.block_on(Writers::start(&cluster.client, &payments, status.partitions.len() as u16));
+    let writers = cluster.runtime.block_on(Writers::start(
+        &cluster.client,
+        &payments,
+        status.partitions.each.len() as u16,
+    ));
     let writers = writers.expect("the map was created");
     std::thread::sleep(Duration::from_secs(2));
 
@@ -119,9 +122,13 @@ impl Cluster {
         let before = self.wait_for("the cluster is even", true, is_even);
         let address = self.nodes[node].address();
         let name = before.nodes.iter().find(|of| of.addr == address).expect("a member").name.clone();
-        let drained = self.runtime.block_on(self.client.drain_node(&name)).expect("it can be drained");
+        let drained = self
+            .runtime
+            .block_on(self.client.call(DrainNode { node: name.clone() }))
+            .expect("it can be drained")
+            .id;
         let begun = now();
-        let is_drained = |status: &StatusReply| {
+        let is_drained = |status: &ClusterStatus| {
             status.nodes.iter().any(|node| node.id == drained && node.state == "drained")
         };
         let away = self.wait_for("the node is drained", true, is_drained);

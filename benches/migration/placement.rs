@@ -1,6 +1,6 @@
 //! Who holds what, and what has moved.
 
-use embergrid_client::wire::v1::{PartitionStatus, StatusReply};
+use embergrid_client::report::status::{ClusterStatus, PartitionStatus};
 
 /// What has moved so far.
 #[derive(Default)]
@@ -17,8 +17,8 @@ impl Moves {
     }
 
     /// Adds what moved from one state to the next.
-    pub(crate) fn note(&mut self, before: &StatusReply, after: &StatusReply) {
-        for (was, is) in before.partitions.iter().zip(&after.partitions) {
+    pub(crate) fn note(&mut self, before: &ClusterStatus, after: &ClusterStatus) {
+        for (was, is) in before.partitions.each.iter().zip(&after.partitions.each) {
             self.primaries += u64::from(was.primary != is.primary);
             let had: Vec<&String> = holders(was).collect();
             self.replicas += holders(is).filter(|node| !had.contains(node)).count() as u64;
@@ -27,14 +27,14 @@ impl Moves {
 }
 
 fn holders(partition: &PartitionStatus) -> impl Iterator<Item = &String> {
-    partition.backups.iter().chain([&partition.primary])
+    partition.backups.iter().chain(&partition.primary)
 }
 
 /// Whether every node is up and has its share, every partition is whole, and nothing is about to move.
-pub(crate) fn is_even(status: &StatusReply) -> bool {
-    let whole = status.totals.is_some_and(|totals| totals.total > 0 && totals.healthy == totals.total);
-    let at_rest = status.partitions.iter().all(|of| of.learners.is_empty() && of.successor.is_empty());
-    let spread = |of: fn(&embergrid_client::wire::v1::NodeStatus) -> u32| {
+pub(crate) fn is_even(status: &ClusterStatus) -> bool {
+    let whole = status.partitions.total > 0 && status.partitions.healthy == status.partitions.total;
+    let at_rest = status.partitions.each.iter().all(|of| of.learners.is_empty() && of.successor.is_none());
+    let spread = |of: fn(&embergrid_client::report::status::NodeStatus) -> u32| {
         let counts = || status.nodes.iter().map(of);
         counts().max().unwrap_or(0) - counts().min().unwrap_or(0)
     };

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import warnings
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
@@ -18,6 +17,7 @@ from ._binding import AsyncBinding
 from ._explanation import Explanation
 from ._frames import Frame, NumpyFrame, listed, wrap
 from ._model import ModelVersion, Score, move_alias
+from ._processors import to_job
 from ._resources import Declared, Resource, documents, to_json
 from ._results import Applied, Defined, Deployed, Job
 from ._session import AsyncioSession, Session
@@ -246,7 +246,7 @@ class AsyncGrid:
 
     async def maps(self) -> list[str]:
         """See `Grid.maps`."""
-        return await self._session.run((await self._session.client()).maps())
+        return [each["name"] for each in await self.resources("map")]
 
     async def drop_map(self, name: str) -> None:
         """See `Grid.drop_map`."""
@@ -255,26 +255,24 @@ class AsyncGrid:
 
     async def apply(self, resources: Declared, *, dry_run: bool = False, force: bool = False) -> list[Applied]:
         """See `Grid.apply`."""
-        client = await self._session.client()
-        applied = await self._session.run(client.apply(documents(resources), dry_run, force))
-        return [Applied(**each) for each in json.loads(applied)]
+        files = [{"place": place, "text": text} for place, text in documents(resources)]
+        reply = await self._session.call("Apply", documents=files, dry_run=dry_run, force=force)
+        return [Applied(**each) for each in reply["applied"]]
 
     async def get(self, kind: str, name: str) -> Resource:
         """See `Grid.get`."""
-        resource: Resource = json.loads(await self._session.run((await self._session.client()).resource(kind, name)))
-        return resource
+        return await self._session.call("Get", kind=kind, name=name)
 
     async def resources(self, kind: str | None = None) -> list[Resource]:
         """See `Grid.resources`."""
-        resources: list[Resource] = json.loads(await self._session.run((await self._session.client()).resources(kind)))
-        return resources
+        return list((await self._session.call("List", kind=kind))["resources"])
 
     async def delete(self, kind: str, name: str) -> list[str]:
         """See `Grid.delete`."""
-        leftovers = await self._session.run((await self._session.client()).delete(kind, name))
+        reply = await self._session.call("Delete", kind=kind, name=name)
         if kind == "map":
             self._session.maps.pop(name, None)
-        return leftovers
+        return list(reply.get("leftovers", []))
 
     async def deploy_processor(self, name: str, module: File | bytes, *, alias: str | None = None) -> int:
         """See `Grid.deploy_processor`."""
@@ -283,19 +281,19 @@ class AsyncGrid:
 
     async def job(self, job: int) -> Job:
         """See `Grid.job`."""
-        return Job(**await self._session.run((await self._session.client()).job(job)))
+        return to_job(await self._session.call("GetJob", job=job))
 
     async def pause_job(self, job: int) -> Job:
         """See `Grid.pause_job`."""
-        return Job(**await self._session.run((await self._session.client()).pause_job(job)))
+        return to_job(await self._session.call("PauseJob", job=job))
 
     async def resume_job(self, job: int) -> Job:
         """See `Grid.resume_job`."""
-        return Job(**await self._session.run((await self._session.client()).resume_job(job)))
+        return to_job(await self._session.call("ResumeJob", job=job))
 
     async def cancel_job(self, job: int) -> Job:
         """See `Grid.cancel_job`."""
-        return Job(**await self._session.run((await self._session.client()).cancel_job(job)))
+        return to_job(await self._session.call("CancelJob", job=job))
 
     def binding(self, name: str) -> AsyncBinding:
         """See `Grid.binding`."""
@@ -303,27 +301,23 @@ class AsyncGrid:
 
     async def connectors(self) -> list[Resource]:
         """See `Grid.connectors`."""
-        client = await self._session.client()
-        result: list[Resource] = json.loads(await self._session.run(client.connectors()))
-        return result
+        return list((await self._session.call("ListConnectors"))["resources"])
 
     async def pause_connector(self, name: str) -> Resource:
         """See `Grid.pause_connector`."""
-        client = await self._session.client()
-        result: Resource = json.loads(await self._session.run(client.pause_connector(name)))
-        return result
+        return await self._session.call("PauseConnector", connector=name)
 
     async def resume_connector(self, name: str, *, skip: bool = False) -> Resource:
         """See `Grid.resume_connector`."""
-        client = await self._session.client()
-        result: Resource = json.loads(await self._session.run(client.resume_connector(name, skip)))
-        return result
+        return await self._session.call("ResumeConnector", connector=name, skip=skip)
 
     async def reset_connector(self, name: str, to: str, *, force: bool = False) -> Resource:
         """See `Grid.reset_connector`."""
-        client = await self._session.client()
-        result: Resource = json.loads(await self._session.run(client.reset_connector(name, to, force)))
-        return result
+        return await self._session.call("ResetConnector", connector=name, to=to, force=force)
+
+    async def call(self, name: str, /, **fields: Any) -> dict[str, Any]:
+        """See `Grid.call`."""
+        return await self._session.call(name, **fields)
 
     async def close(self) -> None:
         """See `Grid.close`."""

@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-import json
 import os
 import warnings
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Literal
 
 import pandas as pd
 
-from . import _native
 from ._comparison import Comparison, to_comparison
 from ._resources import to_json
 from ._results import Applied
@@ -31,19 +29,19 @@ class AsyncBinding:
 
     async def revisions(self) -> pd.DataFrame:
         """See `Binding.revisions`."""
-        revisions = pd.DataFrame((await self._call(lambda binding: binding.revisions()))["revisions"])
+        revisions = pd.DataFrame((await self._call("BindingRevisions"))["revisions"])
         # pandas elides the columns in the middle.
         revisions["event"] = revisions.pop("event")
         return revisions.assign(at=pd.to_datetime(revisions["at"], format="ISO8601")).set_index("revision")
 
     async def shadow(self, model: str | None = None, *, file: BindingFile | None = None) -> Applied:
         """See `Binding.shadow`."""
-        return Applied(**await self._call(lambda binding: binding.shadow(model, self._text(file))))
+        return Applied(**await self._call("Shadow", model=model, file=self._text(file)))
 
     async def compare(self, *, since: str | Seconds | None = None) -> Comparison:
         """See `Binding.compare`."""
         period = since if since is None or isinstance(since, str) else f"{duration('since', since) // MILLISECOND}ms"
-        return to_comparison(await self._call(lambda binding: binding.compare(period)))
+        return to_comparison(await self._call("Compare", since=period))
 
     async def backtest(
         self,
@@ -57,24 +55,24 @@ class AsyncBinding:
         threshold: float | None = None,
     ) -> Comparison:
         """See `Binding.backtest`."""
-        text, judge = self._text(file), (label, score, threshold)
-        return to_comparison(await self._call(lambda binding: binding.backtest(model, text, baseline, where, judge)))
+        options = {"baseline": baseline, "where": where, "label": label, "score": score, "threshold": threshold}
+        return to_comparison(await self._call("Backtest", model=model, file=self._text(file), **options))
 
     async def canary(self, percent: float, *, by: str | None = None, revision: int | None = None) -> Applied:
         """See `Binding.canary`."""
-        return Applied(**await self._call(lambda binding: binding.canary(percent, by, revision)))
+        return Applied(**await self._call("Canary", percent=percent, by=by, revision=revision))
 
     async def promote(self, *, guarded: bool = False, revision: int | None = None) -> Applied:
         """See `Binding.promote`."""
-        return Applied(**await self._call(lambda binding: binding.promote(guarded, revision)))
+        return Applied(**await self._call("Promote", guarded=guarded, revision=revision))
 
     async def rollback(self, *, only_candidate: bool = False, revision: int | None = None) -> Applied:
         """See `Binding.rollback`."""
-        return Applied(**await self._call(lambda binding: binding.rollback(only_candidate, revision)))
+        return Applied(**await self._call("Rollback", only_candidate=only_candidate, revision=revision))
 
     async def drift(self, *, where: str | None = None, candidate: bool = False) -> pd.DataFrame:
         """See `Binding.drift`."""
-        report = await self._call(lambda binding: binding.drift(where, candidate))
+        report = await self._call("Drift", where=where, candidate=candidate)
         for warning in report["warnings"]:
             warnings.warn(warning, stacklevel=2)
         figures = ["psi", "fold_change", "share", "reference_share"]
@@ -88,10 +86,10 @@ class AsyncBinding:
 
     async def set_reference(self, where: str, *, candidate: bool = False) -> int:
         """See `Binding.set_reference`."""
-        return int((await self._call(lambda binding: binding.set_reference(where, candidate)))["rows"])
+        return int((await self._call("SetDriftReference", where=where, candidate=candidate))["rows"])
 
-    async def _call(self, call: Callable[[_native.Binding], _native.Call[str]]) -> Any:
-        return json.loads(await self._session.run(call((await self._session.client()).binding(self.name))))
+    async def _call(self, name: str, **fields: Any) -> Any:
+        return await self._session.call(name, binding=self.name, **fields)
 
     def _text(self, file: BindingFile | None) -> str | None:
         if isinstance(file, Mapping):

@@ -433,6 +433,13 @@ class Grid:
         """
         return complete(self._grid.reset_connector(name, to, force=force))
 
+    def call(self, name: str, /, **fields: Any) -> dict[str, Any]:
+        """Makes any administrative call, such as `grid.call("Status", partitions=True)`, and returns its reply.
+
+        The calls and their fields are the operations with the tag `Admin` in a node's `/openapi.json`.
+        """
+        return complete(self._grid.call(name, **fields))
+
     def close(self) -> None:
         """Closes the connections once calls and subscriptions have ended, and stops the node of `local`."""
         complete(self._grid.close())

@@ -53,12 +53,18 @@ def conclude(by_key: _native.ByKey, convert: Callable[[Any], _T]) -> list[_T]:
     return [convert(result) for result, _ in by_key]
 
 
-async def run_job(session: Session, start: _native.Call[_native.JobInfo], wait: bool) -> Job:
-    job = Job(**await session.run(start))
+def to_job(reply: dict[str, Any]) -> Job:
+    uncounted = None if reply["total"] is None else reply.get("uncounted_rows", 0)
+    fields = {name: reply[name] for name in ["state", "total", "done", "refused", "reason", "refusal"]}
+    return Job(id=reply["job"], uncounted_rows=uncounted, **fields)
+
+
+async def run_job(session: Session, start: _native.Call[str], wait: bool) -> Job:
+    job = to_job(json.loads(await session.run(start)))
     if not wait:
         return job
     try:
-        job = Job(**await session.run((await session.client()).wait_for_job(job.id)))
+        job = to_job(json.loads(await session.run((await session.client()).wait_for_job(job.id))))
     except Error as error:
         # A caller who retries after an ordinary error would start the job again.
         raise JobError(job) from error

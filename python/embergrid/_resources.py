@@ -8,6 +8,8 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+import numpy as np
+
 from .errors import InvalidError
 
 #: `kind`, `name`, `spec` and `status`.
@@ -17,10 +19,12 @@ Declared = str | os.PathLike[str] | Mapping[str, Any] | Sequence[Mapping[str, An
 
 def to_json(value: Any) -> str:
     """The node treats an entry that is None as left out."""
-    return json.dumps(value, default=_as_dict)
+    return json.dumps(value, default=_as_builtin)
 
 
-def _as_dict(value: Any) -> dict[str, Any]:
+def _as_builtin(value: Any) -> Any:
+    if isinstance(value, np.generic) and value.dtype.kind in "biuf":
+        return value.item()
     if isinstance(value, Mapping):
         return dict(value)
     raise TypeError(f"a {type(value).__name__} has no JSON form")

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import json
 import os
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine
@@ -15,6 +16,7 @@ from typing import Any, NoReturn, TypeVar
 from weakref import WeakKeyDictionary, WeakSet
 
 from . import _native
+from ._resources import to_json
 from ._settings import Settings
 from .errors import InvalidError
 
@@ -45,6 +47,10 @@ class Session(ABC):
             client = await self.run(_native.connect(self.settings))
             self._client = self._client or client
         return self._client
+
+    async def call(self, name: str, /, **fields: Any) -> dict[str, Any]:
+        """Makes an administrative call, and returns its reply."""
+        return dict(json.loads(await self.run((await self.client()).call(name, to_json(fields)))))
 
     async def open(self, name: str) -> _native.Map:
         self.maps[name] = opened = await self.run((await self.client()).map(name))

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use embergrid_client::{Client, Error, Map, Result, wire::v1::JobDescription};
+use embergrid_client::{
+    Client, Error, Map, Result,
+    report::job::{Job, JobState},
+};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -11,19 +14,19 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) async fn run(client: &Client, map: &Map, recompute: bool) -> Result<Option<(u64, String)>> {
     let started = if recompute { map.start_recompute().await? } else { map.start_backfill().await? };
     let (job, map) = (wait(client, started).await?, map.name());
-    if job.state != "done" {
+    if job.state != JobState::Done {
         let reason = job.reason.map(|reason| format!(": {reason}")).unwrap_or_default();
         let message = format!("the backfill of `{map}`, job {}, is {}{reason}", job.job, job.state);
         return Err(
             Error::conflict(message).hint("the rows stay stored; `embergrid job` shows and resumes jobs")
         );
     }
-    Ok(job.refusal.map(|reason| (job.refused, reason)))
+    Ok(job.refused.zip(job.refusal))
 }
 
 /// Polls a job until it has ended or is paused.
-pub(crate) async fn wait(client: &Client, mut job: JobDescription) -> Result<JobDescription> {
-    while job.state == "running" {
+pub(crate) async fn wait(client: &Client, mut job: Job) -> Result<Job> {
+    while job.state == JobState::Running {
         tokio::time::sleep(POLL_INTERVAL).await;
         job = client.job(job.job).await?;
     }

@@ -3,21 +3,16 @@
 use std::{path::PathBuf, time::Duration};
 
 use bytes::Bytes;
-use embergrid_base::{
-    resource::{ApplyOptions, Json, Source, connector::ConnectorAction},
-    row::Column,
-    types::SchemaId,
-};
+use embergrid_base::{resource::Json, row::Column, types::SchemaId};
 use embergrid_client::{Deployment, Error, Kind, Options, Output, Result, Scalar, Schema, Tls, Values};
 use pyo3::prelude::*;
 
 use crate::{
     backfill,
-    binding::Binding,
     columns::{InputColumn, OutputColumn, Packer},
     describe::{BindingInfo, ModelInfo},
     map::Map,
-    processor::JobInfo,
+    processor::job_json,
     runtime::{Call, ForkSafe},
     sql::{SqlRows, transpose},
 };
@@ -92,31 +87,10 @@ impl Client {
         Call::new(async move { Ok(transpose(&client.sql_columns(&statement).await?, &[])) })
     }
 
-    /// Takes the name and the text of each document, and gives JSON.
-    fn apply(&self, documents: Vec<(String, String)>, dry_run: bool, force: bool) -> Call {
+    /// Makes an administrative call. Its request and its reply are JSON.
+    fn call(&self, name: String, request: String) -> Call {
         let client = self.0.clone();
-        let sources = Vec::from_iter(documents.into_iter().map(|(place, text)| Source { place, text }));
-        let options = ApplyOptions { dry_run, force, ..ApplyOptions::default() };
-        Call::new(async move { client.apply(&sources, &options).await.map(|all| Json::of(&all).to_string()) })
-    }
-
-    /// Gives JSON.
-    fn resource(&self, kind: String, name: String) -> Call {
-        let client = self.0.clone();
-        Call::new(async move { client.resource(&kind, &name).await.map(|one| Json::of(&one).to_string()) })
-    }
-
-    /// Gives JSON.
-    fn resources(&self, kind: Option<String>) -> Call {
-        let client = self.0.clone();
-        Call::new(
-            async move { client.resources(kind.as_deref()).await.map(|all| Json::of(&all).to_string()) },
-        )
-    }
-
-    fn delete(&self, kind: String, name: String) -> Call {
-        let client = self.0.clone();
-        Call::new(async move { client.delete(&kind, &name).await })
+        Call::new(async move { client.call_json(&name, request).await })
     }
 
     fn deploy_processor(&self, name: String, module: &[u8], alias: Option<String>) -> Call {
@@ -124,56 +98,10 @@ impl Client {
         Call::new(async move { Ok(client.deploy_processor(&name, module, alias.as_deref()).await?.version) })
     }
 
-    fn job(&self, job: u32) -> Call {
-        let client = self.0.clone();
-        Call::new(async move { client.job(job).await.map(JobInfo::from) })
-    }
-
-    fn pause_job(&self, job: u32) -> Call {
-        let client = self.0.clone();
-        Call::new(async move { client.pause_job(job).await.map(JobInfo::from) })
-    }
-
-    fn resume_job(&self, job: u32) -> Call {
-        let client = self.0.clone();
-        Call::new(async move { client.resume_job(job).await.map(JobInfo::from) })
-    }
-
-    fn cancel_job(&self, job: u32) -> Call {
-        let client = self.0.clone();
-        Call::new(async move { client.cancel_job(job).await.map(JobInfo::from) })
-    }
-
     /// Gives the job once it no longer runs.
     fn wait_for_job(&self, job: u32) -> Call {
         let client = self.0.clone();
-        Call::new(async move { backfill::wait(&client, client.job(job).await?).await.map(JobInfo::from) })
-    }
-
-    /// Gives JSON.
-    fn connectors(&self) -> Call {
-        let client = self.0.clone();
-        Call::new(async move { client.connectors().await.map(|all| Json::of(&all).to_string()) })
-    }
-
-    /// Gives JSON.
-    fn pause_connector(&self, name: String) -> Call {
-        self.control_connector(name, Ok(ConnectorAction::Pause))
-    }
-
-    /// Gives JSON.
-    fn resume_connector(&self, name: String, skip: bool) -> Call {
-        self.control_connector(name, Ok(ConnectorAction::Resume { skip }))
-    }
-
-    /// Gives JSON.
-    fn reset_connector(&self, name: String, to: &str, force: bool) -> Call {
-        self.control_connector(name, to.parse().map(|to| ConnectorAction::Reset { to, force }))
-    }
-
-    fn maps(&self) -> Call {
-        let client = self.0.clone();
-        Call::new(async move { Ok(Vec::from_iter(client.maps().await?.into_iter().map(|map| map.name))) })
+        Call::new(async move { backfill::wait(&client, client.job(job).await?).await.map(job_json) })
     }
 
     #[pyo3(signature = (name, schema, force = false))]
@@ -201,10 +129,6 @@ impl Client {
         Call::new(async move {
             client.apply_binding(&definition).await.map(|(applied, unscored)| (applied.changes, unscored))
         })
-    }
-
-    fn binding(&self, name: String) -> Binding {
-        Binding { client: ForkSafe::new(self.0.clone()), name }
     }
 
     fn bindings(&self) -> Call {
@@ -248,11 +172,6 @@ impl Client {
     fn set_alias(&self, name: String, alias: String, version: u32) -> Call {
         let client = self.0.clone();
         Call::new(async move { Ok(client.set_alias(&name, &alias, version).await?.changes) })
-    }
-
-    fn remove_model(&self, name: String, version: u32) -> Call {
-        let client = self.0.clone();
-        Call::new(async move { client.remove_model(&name, Some(version)).await.map(drop) })
     }
 
     /// Gives an `Explanation` as JSON. The rows are as for `predict`.
@@ -323,13 +242,4 @@ fn elements(output: &Output) -> Vec<OutputColumn> {
         )
     };
     (0..width).map(element).collect()
-}
-
-impl Client {
-    fn control_connector(&self, name: String, action: Result<ConnectorAction>) -> Call {
-        let client = self.0.clone();
-        Call::new(async move {
-            client.control_connector(&name, action?).await.map(|one| Json::of(&one).to_string())
-        })
-    }
 }

@@ -4,7 +4,7 @@
 //! ever attaches to the interpreter, so none can outlive it or an event loop. `embergrid/_native.pyi` has the signatures.
 
 mod backfill;
-mod binding;
+
 mod bulk;
 mod client;
 mod columns;

@@ -21,7 +21,7 @@ use crate::{
     describe::{MapInfo, key_kind},
     exception,
     lineage::{self, Origin},
-    processor::{JobInfo, by_key, invoked},
+    processor::{by_key, invoked, job_json},
     runtime::{Call, ForkSafe},
     subscription::Subscription,
     value::{self, PyKey, PyRow, PyTimeUnit, Value},
@@ -145,7 +145,7 @@ impl Map {
     fn execute_where(&self, condition: Option<String>, update: String, decide_again: bool) -> Call {
         let (map, options) = (self.map.clone(), UpdateJobOptions { decide_again });
         Call::new(async move {
-            map.execute_where_with(condition.as_deref(), &update, options).await.map(JobInfo::from)
+            map.execute_where_with(condition.as_deref(), &update, options).await.map(job_json)
         })
     }
 
@@ -169,9 +169,9 @@ impl Map {
     ) -> Call {
         let options = UpdateJobOptions { decide_again };
         let (map, call) = (self.map.clone(), Invocation::from_json(processor, argument));
-        Call::new(async move {
-            map.invoke_where_with(condition.as_deref(), &call?, options).await.map(JobInfo::from)
-        })
+        Call::new(
+            async move { map.invoke_where_with(condition.as_deref(), &call?, options).await.map(job_json) },
+        )
     }
 
     fn size(&self) -> Call {

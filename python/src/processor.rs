@@ -1,7 +1,6 @@
 //! The results of entry processors, of batches on keys, and of jobs.
 
-use embergrid_client::{Invoked, Result, wire::v1::JobDescription};
-use pyo3::prelude::*;
+use embergrid_client::{Invoked, Result, report::job::Job, resource::Json};
 
 use crate::map::PyPut;
 
@@ -21,32 +20,6 @@ pub(crate) fn by_key<T, U>(results: Vec<Result<T>>, convert: fn(T) -> U) -> Vec<
     results.into_iter().map(split).collect()
 }
 
-/// The fields of `embergrid.Job`.
-#[derive(IntoPyObject)]
-pub(crate) struct JobInfo {
-    id: u32,
-    state: String,
-    total: Option<u64>,
-    done: Option<u64>,
-    refused: Option<u64>,
-    uncounted_rows: Option<u64>,
-    reason: Option<String>,
-    refusal: Option<String>,
-}
-
-impl From<JobDescription> for JobInfo {
-    fn from(job: JobDescription) -> Self {
-        let [total, done, refused, uncounted_rows] = [job.total, job.done, job.refused, job.uncounted_rows]
-            .map(|rows| (!job.counts_withheld).then_some(rows));
-        JobInfo {
-            id: job.job,
-            state: job.state,
-            total,
-            done,
-            refused,
-            uncounted_rows,
-            reason: job.reason,
-            refusal: job.refusal,
-        }
-    }
+pub(crate) fn job_json(job: Job) -> String {
+    Json::of(&job).to_string()
 }

@@ -37,3 +37,12 @@ def test_a_directory_is_applied_whole_or_not_at_all(address, name, tmp_path):
             await grid.delete("map", name)
 
     asyncio.run(scenario())
+
+
+def test_any_administrative_call_is_made_by_its_name(grid):
+    partitions = grid.call("Status", partitions=True)["partitions"]
+    assert len(partitions["each"]) == partitions["total"]
+    with pytest.raises(embergrid.InvalidError, match="did you mean `Status`"):
+        grid.call("Statsu")
+    with pytest.raises(embergrid.InvalidError, match="`partitions`: invalid type"):
+        grid.call("Status", partitions="yes")

@@ -1,5 +1,6 @@
 //! Types and logic that all crates of Embergrid share. This crate uses no threads, sockets or clocks.
 
+pub mod admin;
 pub mod load;
 pub mod mutant;
 pub mod report;

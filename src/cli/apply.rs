@@ -11,7 +11,8 @@ use clap::Args;
 
 use crate::{command_env::CommandEnv, failure::Result, output::Output, rows::unreadable};
 use embergrid_base::{
-    resource::{Applied, ApplyOptions, Outcome, Source},
+    admin,
+    resource::{Applied, Outcome, Source},
     types::{self, Error, MAX_DOCUMENT_BYTES},
 };
 
@@ -46,8 +47,13 @@ impl Apply {
                 sources.push(read(&file).map_err(|error| unreadable(&file, &error))?);
             }
         }
-        let options = ApplyOptions { dry_run: self.dry_run, force: self.force, ..ApplyOptions::default() };
-        let applied = env.connect().await?.apply(&sources, &options).await?;
+        let request = admin::Apply {
+            documents: sources,
+            dry_run: self.dry_run,
+            force: self.force,
+            ..Default::default()
+        };
+        let applied = env.connect().await?.call(request).await?.applied;
         let mut lines: Vec<String> = applied.iter().flat_map(|applied| self.lines(applied)).collect();
         if self.dry_run {
             lines.push("dry run: nothing was changed".to_owned());

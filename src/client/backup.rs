@@ -18,7 +18,7 @@ use tokio::{
 use tokio_stream::wrappers::ReceiverStream;
 use xxhash_rust::xxh3::Xxh3;
 
-use super::{Client, channel, unary::Effect};
+use super::{Client, channel};
 use crate::wire::{from_status, v1};
 
 /// Lists the other files with their XXH3 checksums. It is written last: without it, a backup is incomplete.
@@ -122,13 +122,6 @@ impl Client {
             Ok(Restored { rows, expired })
         };
         tokio::try_join!(restored, send(folder, names, sender, progress)).map(|(restored, ())| restored)
-    }
-
-    /// Aborts an unfinished restore. Its maps, rows, models and bindings are dropped, which leaves the cluster empty.
-    pub async fn abort_restore(&self) -> Result<()> {
-        let v1::AbortRestoreReply {} =
-            self.admin("AbortRestore", Effect::Once, v1::AbortRestoreRequest {}).await?;
-        Ok(())
     }
 }
 

@@ -2,13 +2,10 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
-use tonic::{
-    Request, Response, Status, client::Grpc, service::interceptor::InterceptedService, transport::Endpoint,
-};
+use tonic::{service::interceptor::InterceptedService, transport::Endpoint};
 
 use super::{Options, authorization::Authorization};
-use crate::wire::{MAX_FRAME_BYTES, RawCodec, v1::admin_client::AdminClient, v1::grid_client::GridClient};
+use crate::wire::{MAX_FRAME_BYTES, v1::admin_client::AdminClient, v1::grid_client::GridClient};
 use embergrid_base::types::{Error, Result};
 
 /// Flow control windows of a call and of a connection.
@@ -39,20 +36,7 @@ pub(super) fn grid(channel: Channel) -> GridClient<Channel> {
 }
 
 pub(super) fn admin(channel: Channel) -> AdminClient<Channel> {
-    AdminClient::new(channel).max_decoding_message_size(REPLY_FRAME_BYTES)
-}
-
-/// Calls a unary method of the service `Admin` with an encoded request.
-pub(super) async fn admin_unary(
-    channel: Channel,
-    method: &str,
-    request: Bytes,
-) -> std::result::Result<Response<Bytes>, Status> {
-    let path = format!("/embergrid.v1.Admin/{method}").try_into();
-    let path = path.map_err(|_| Status::internal(format!("`{method}` is not a method name")))?;
-    let mut grpc = Grpc::new(channel).max_decoding_message_size(ADMIN_REPLY_BYTES);
-    grpc.ready().await.map_err(|error| Status::unknown(format!("the channel is not ready: {error}")))?;
-    grpc.unary(Request::new(request), path, RawCodec).await
+    AdminClient::new(channel).max_decoding_message_size(ADMIN_REPLY_BYTES)
 }
 
 fn endpoint(address: &str, options: &Options) -> Result<Endpoint> {

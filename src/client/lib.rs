@@ -17,6 +17,7 @@
 //! | score without storing | [`Map::predict`], [`Client::predict`] |
 //! | explain a score | [`Map::explain`], [`Client::explain`] |
 //! | score stored rows | [`Client::start_job`] |
+//! | define resources, roll out models, run the cluster | [`Client::call`] with a request of [`admin`] |
 //!
 //! # Deploying a model
 //!
@@ -39,19 +40,15 @@
 //! # Ok(()) }
 //! ```
 
-mod admin;
+mod admin_call;
 mod authorization;
 mod backup;
-mod bindings;
 mod calls;
 mod channel;
 mod cluster;
-mod comparison;
 mod connection;
-mod connectors;
 mod description;
 mod discovery;
-mod drift;
 mod encode;
 mod explain;
 mod jobs;
@@ -68,6 +65,7 @@ mod resources;
 mod rolling;
 mod row;
 mod score;
+mod shorthands;
 mod sql;
 mod subscription;
 mod tls;
@@ -77,19 +75,18 @@ mod users;
 pub mod wire;
 mod write;
 
-pub use admin::Deployment;
 pub use backup::{BackupSummary, Restored};
 pub use cluster::Client;
-pub use connectors::Connector;
 pub use description::Description;
+pub use shorthands::Deployment;
 // Types in the SDK's signatures, re-exported so that users depend on one crate.
 pub use embergrid_base::{
+    admin,
     load::{Fault, LoadInput, LoadMode, LoadOptions, LoadPlan, LoadReport, RowOutcome},
     report, resource,
     row::{Column, Expiry, Kind, Patch, Patcher, RowRef, Scalar, Schema, uncounted_warning},
     types::{AccessToken, Backoff, Class, Error, Key, KeyKind, Result, RowVersion, TimeUnit, Timestamp},
 };
-pub use jobs::ScoreJobOptions;
 pub use key::IntoKey;
 pub use load::{LoadAnswer, LoadValue, Loaded, Loader, Updated};
 pub use map::Map;

@@ -3,9 +3,11 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Client, IntoKey, Map, Put, calls::Answer, unary::Effect, unique::unique_id};
+use super::{Client, IntoKey, Map, Put, calls::Answer, unique::unique_id};
 use crate::wire::v1::{self, op::Verb, reply};
 use embergrid_base::{
+    admin::{DeployProcessor, DeployedProcessor, Effect, RemoveProcessor, StartUpdate},
+    report::job::Job,
     resource::{
         Spec,
         processor::{ProcessorSpec, check_argument, check_module_size},
@@ -115,11 +117,7 @@ impl Map {
     ///
     /// # Errors
     /// `conflict` while the same job is running or paused.
-    pub async fn invoke_where(
-        &self,
-        condition: Option<&str>,
-        invocation: &Invocation,
-    ) -> Result<v1::JobDescription> {
+    pub async fn invoke_where(&self, condition: Option<&str>, invocation: &Invocation) -> Result<Job> {
         self.invoke_where_with(condition, invocation, UpdateJobOptions::default()).await
     }
 
@@ -129,14 +127,15 @@ impl Map {
         condition: Option<&str>,
         invocation: &Invocation,
         options: UpdateJobOptions,
-    ) -> Result<v1::JobDescription> {
+    ) -> Result<Job> {
         let v1::InvokeOp { processor, argument, .. } = invocation.0.clone();
-        self.start_update(condition, v1::RowUpdate { processor, argument, ..Default::default() }, options)
-            .await
+        // The argument was checked, so only an empty one is no JSON.
+        let (processor, argument) = (Some(processor), serde_json::from_str(&argument).ok());
+        self.start_update(condition, StartUpdate { processor, argument, ..Default::default() }, options).await
     }
 
     /// Like [`invoke_where`](Self::invoke_where), for an update such as `SET visits = visits + 1`.
-    pub async fn execute_where(&self, condition: Option<&str>, update: &str) -> Result<v1::JobDescription> {
+    pub async fn execute_where(&self, condition: Option<&str>, update: &str) -> Result<Job> {
         self.execute_where_with(condition, update, UpdateJobOptions::default()).await
     }
 
@@ -146,28 +145,27 @@ impl Map {
         condition: Option<&str>,
         update: &str,
         options: UpdateJobOptions,
-    ) -> Result<v1::JobDescription> {
-        let update = v1::RowUpdate { update: update.to_owned(), ..Default::default() };
+    ) -> Result<Job> {
+        let update = StartUpdate { update: Some(update.to_owned()), ..Default::default() };
         self.start_update(condition, update, options).await
     }
 
     async fn start_update(
         &self,
         condition: Option<&str>,
-        update: v1::RowUpdate,
+        update: StartUpdate,
         UpdateJobOptions { decide_again }: UpdateJobOptions,
-    ) -> Result<v1::JobDescription> {
-        let (map, r#where) = (self.name(), condition.map(str::to_owned));
-        let (update, request_id) = (Some(v1::RowUpdate { decide_again, ..update }), Some(unique_id()));
-        let request = v1::StartJobRequest {
-            map,
-            r#where,
-            update,
-            request_id,
-            expected: self.expected(),
-            ..Default::default()
+    ) -> Result<Job> {
+        let request = StartUpdate {
+            map: self.name(),
+            condition: condition.map(str::to_owned),
+            all: condition.is_none(),
+            decide_again,
+            request_id: Some(unique_id()),
+            expected: self.expected().map(|map| (map.cluster, map.id)),
+            ..update
         };
-        self.client().request_job(request).await.map_err(|error| match error.class {
+        self.client().call_as(Effect::Idempotent, request).await.map_err(|error| match error.class {
             Class::Unavailable | Class::Deadline => error.hint(
                 "the job may have started, and a second would update its rows again: list the jobs first",
             ),
@@ -193,11 +191,10 @@ impl Client {
         name: &str,
         module: Bytes,
         alias: Option<&str>,
-    ) -> Result<v1::DeployProcessorReply> {
+    ) -> Result<DeployedProcessor> {
         check_module_size(module.len())?;
-        let request =
-            v1::DeployProcessorRequest { name: name.to_owned(), module, alias: alias.map(str::to_owned) };
-        self.admin("DeployProcessor", Effect::Idempotent, request).await
+        let (processor, alias) = (name.to_owned(), alias.map(str::to_owned));
+        self.call(DeployProcessor { processor, module: module.into(), alias }).await
     }
 
     /// Removes one version of a processor, or with `None` the whole processor.
@@ -206,8 +203,6 @@ impl Client {
     /// `conflict` while a job runs it; for one version also if an alias names it, or it is the only one.
     pub async fn remove_processor(&self, name: &str, version: Option<u32>) -> Result<()> {
         let Some(version) = version else { return self.delete(ProcessorSpec::KIND, name).await.map(drop) };
-        let request = v1::RemoveProcessorRequest { name: name.to_owned(), version };
-        let v1::RemoveProcessorReply {} = self.admin("RemoveProcessor", Effect::Once, request).await?;
-        Ok(())
+        self.call(RemoveProcessor { processor: name.to_owned(), version }).await.map(drop)
     }
 }

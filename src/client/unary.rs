@@ -2,20 +2,21 @@
 
 use std::{error::Error as _, future::Future, sync::Arc, time::Duration};
 
-use bytes::Bytes;
 use parking_lot::Mutex;
-use prost::Message;
 use tokio::time::Instant;
 use tonic::{ConnectError, Response, Status};
 
 use super::{
     Client, Options,
-    channel::{Channel, admin_unary},
+    channel::Channel,
     cluster::BoxFuture,
     discovery::{Found, connect_any},
 };
-use crate::wire::{NOT_EXECUTED, RawCodec, from_status};
-use embergrid_base::types::{Backoff, CallError, Result};
+use crate::wire::{NOT_EXECUTED, from_status};
+use embergrid_base::{
+    admin::Effect,
+    types::{Backoff, CallError, Result},
+};
 
 /// Delays between attempts.
 pub(super) const RETRY: Backoff = Backoff::new(Duration::from_millis(25), Duration::from_millis(500));
@@ -50,40 +51,13 @@ impl UnaryChannel {
     }
 }
 
-/// Whether a call may take effect twice, and can therefore be sent again when its outcome is unknown.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Effect {
-    Idempotent,
-    Once,
-}
-
 impl Client {
-    /// Calls a unary method of the service `Admin`, named as in the `.proto` file.
-    pub(super) async fn admin<R: Message + Default>(
-        &self,
-        method: &str,
-        effect: Effect,
-        request: impl Message,
-    ) -> Result<R> {
-        let reply = self.admin_encoded(method, effect, request.encode_to_vec().into()).await?;
-        RawCodec::parse(reply).map_err(from_status)
-    }
-
-    fn admin_encoded<'a>(
-        &'a self,
-        method: &'a str,
-        effect: Effect,
-        request: Bytes,
-    ) -> BoxFuture<'a, Result<Bytes>> {
-        Box::pin(self.call(move |channel| admin_unary(channel, method, request.clone()), effect))
-    }
-
     /// Makes an idempotent call. It is sent again after a transient error, or a connection error.
     pub(super) async fn call_idempotent<T, F>(&self, call: impl Fn(Channel) -> F) -> Result<T>
     where
         F: Future<Output = std::result::Result<Response<T>, Status>>,
     {
-        self.call(call, Effect::Idempotent).await
+        self.with_retries(call, Effect::Idempotent).await
     }
 
     /// Makes a call that must not take effect twice. It is sent again only if it has certainly not reached a node.
@@ -91,10 +65,10 @@ impl Client {
     where
         F: Future<Output = std::result::Result<Response<T>, Status>>,
     {
-        self.call(call, Effect::Once).await
+        self.with_retries(call, Effect::Once).await
     }
 
-    async fn call<T, F>(&self, call: impl Fn(Channel) -> F, effect: Effect) -> Result<T>
+    pub(super) async fn with_retries<T, F>(&self, call: impl Fn(Channel) -> F, effect: Effect) -> Result<T>
     where
         F: Future<Output = std::result::Result<Response<T>, Status>>,
     {
@@ -110,9 +84,7 @@ impl Client {
             let error = call_error(status);
             let may_retry = match &error {
                 CallError::NotDone(_) => true,
-                CallError::Unknown(error) => {
-                    effect == Effect::Idempotent && (is_broken || error.is_transient())
-                }
+                CallError::Unknown(error) => effect != Effect::Once && (is_broken || error.is_transient()),
             };
             if is_broken || may_retry {
                 self.fail_over(generation).await;

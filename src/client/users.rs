@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use super::{Client, resources::targeting, unary::Effect};
-use crate::wire::v1;
+use super::Client;
 use embergrid_base::{
-    resource::{ApplyOptions, Json, Spec, Typed, user::UserSpec},
+    admin::{Apply, Effect, RotateToken},
+    resource::{Json, Spec, Typed, user::UserSpec},
     types::{AccessToken, Error, Result},
 };
 
@@ -18,9 +18,9 @@ impl Client {
         grants: impl IntoIterator<Item = impl Into<String>>,
     ) -> Result<AccessToken> {
         let grants = grants.into_iter().map(|grant| grant.into().parse()).collect::<Result<_>>()?;
-        let options = ApplyOptions { create_only: true, ..targeting(UserSpec::KIND, Some(name)) };
-        let applied =
-            self.apply_one("spec", Json::of(&UserSpec { grants }).to_string(), options, false).await?;
+        let request = Apply::document("spec", Json::of(&UserSpec { grants }).to_string());
+        let request = Apply { create_only: true, ..request.defining(UserSpec::KIND, Some(name)) };
+        let applied = self.apply_one(Effect::Once, request).await?;
         applied.token.ok_or_else(|| Error::internal("the node sent no access token"))
     }
 
@@ -32,9 +32,7 @@ impl Client {
     /// Gives a user a new access token. The present one stays valid for the `overlap`, or until the next rotation.
     pub async fn rotate_token(&self, name: &str, overlap: Duration) -> Result<AccessToken> {
         let overlap_ms = u64::try_from(overlap.as_millis()).unwrap_or(u64::MAX);
-        let request = v1::RotateTokenRequest { name: name.to_string(), overlap_ms };
-        let rotated: v1::AccessToken = self.admin("RotateToken", Effect::Once, request).await?;
-        let token = rotated.token.parse();
+        let token = self.call(RotateToken { user: name.to_owned(), overlap_ms }).await?.token.parse();
         token.map_err(|_| Error::internal("the node sent an access token that this client cannot read"))
     }
 

@@ -19,7 +19,7 @@ use embergrid_client::wire::DESCRIPTORS;
 use embergrid_node::budget::{Reservation, Tenant};
 use embergrid_service::{Caller, Service};
 
-/// The names of all gRPC methods, as `Admin/DropMap`.
+/// The names of all gRPC methods, as `Admin/Call`.
 static METHODS: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
     let files = FileDescriptorSet::decode(DESCRIPTORS).expect("the build has encoded the descriptors").file;
     let services = files.iter().flat_map(|file| &file.service);
@@ -120,7 +120,7 @@ mod tests {
 
     #[test]
     fn only_the_names_of_grpc_methods_reach_the_audit_log() {
-        assert_eq!(call_at("/embergrid.v1.Admin/Status"), "Admin/Status");
+        assert_eq!(call_at("/embergrid.v1.Admin/Call"), "Admin/Call");
         assert_eq!(call_at("/inference.GRPCInferenceService/ModelInfer"), "GRPCInferenceService/ModelInfer");
         for path in ["/embergrid.v1.Admin/4111", "/v1/maps/cards/rows/4111"] {
             assert_eq!(call_at(path), "HTTP");

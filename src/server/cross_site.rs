@@ -83,7 +83,7 @@ mod tests {
 
     use super::*;
 
-    const DROP: &str = "/embergrid.v1.Admin/DropMap";
+    const DROP: &str = "/embergrid.v1.Admin/Call";
     const ROW: &str = "/v1/maps/m/rows/1";
 
     /// A URI, headers, and the expected error class.
@@ -110,7 +110,7 @@ mod tests {
             // curl, `curl -d`, an SDK, a probe without a name.
             (ROW, &[HERE], None),
             (ROW, &[HERE, FORM], None),
-            ("http://127.0.0.1:7700/embergrid.v1.Admin/DropMap", &[GRPC], None),
+            ("http://127.0.0.1:7700/embergrid.v1.Admin/Call", &[GRPC], None),
             ("/health/live", &[], None),
             // A page behind a reverse proxy.
             (ROW, &[HERE, ("origin", "https://grid.example"), ("sec-fetch-site", "same-origin")], None),
@@ -142,7 +142,7 @@ mod tests {
             // DNS rebinding: the page's host name resolves to the node.
             (ROW, &[("host", "evil.example:7700")], denied),
             (ROW, &[("host", "evil.example:7700"), ("origin", "http://evil.example:7700")], denied),
-            ("http://evil.example:7700/embergrid.v1.Admin/DropMap", &[GRPC], denied),
+            ("http://evil.example:7700/embergrid.v1.Admin/Call", &[GRPC], denied),
             ("http://evil.example/v1/maps/m/rows/1", &[HERE], denied),
             (ROW, &[HERE, ("host", "evil.example")], denied),
             (ROW, &[("host", "evil example")], invalid),

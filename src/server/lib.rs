@@ -9,6 +9,7 @@
 // The futures of axum and tonic nest deeper than the default limit.
 #![recursion_limit = "256"]
 
+mod admin;
 mod authentication;
 mod connections;
 mod console;

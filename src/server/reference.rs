@@ -41,7 +41,7 @@ fn reference_of_http() {
     let mut page = HTTP.to_owned();
     for route in table() {
         let needs = route.grant().map(|grant| format!("`{grant}`")).unwrap_or_default();
-        writeln!(page, "| {} | `{}` | {needs} | {} |", route.method(), route.path, route.says).unwrap();
+        writeln!(page, "| {} | `{}` | {needs} | {} |", route.method, route.path, route.says).unwrap();
     }
     page.push_str(include_str!("http/guide.md"));
     for class in Outcome::ALL.into_iter().filter_map(refused) {

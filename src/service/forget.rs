@@ -82,7 +82,7 @@ impl Service {
             let kinds = window_states_by_entity(map)?.1.into_values().collect();
             forget(&self.grid, map.map.id, Entities::IdleSince(kinds, since), self.grid.partitions()).await
         };
-        self.perform_detailed(act, work.boxed(), &|count| vec![format!("{count} entities")]).await
+        act.perform(work.boxed(), |count| vec![format!("{count} entities")]).await
     }
 }
 

@@ -8,22 +8,17 @@
 //! |---|---|
 //! | one row | [`Service::get`], [`Service::put`], [`Service::remove`], [`Service::execute`] |
 //! | many rows | [`Service::batch`], [`Service::open_session`] |
-//! | scans and changes | [`Service::sql`], [`Service::query`], [`Service::count`], [`Service::subscribe`] |
+//! | scans and changes | [`Service::sql`], [`Service::query`], [`Service::count`], [`Service::subscribe`], [`Service::sample`] |
 //! | models | [`Service::predict`], [`Service::infer`], [`Service::explain`], [`Service::deploy`] |
-//! | resources | [`Service::apply`], [`Service::get_resource`], [`Service::list_resources`], [`Service::delete_resource`] |
-//! | models in production | [`Service::control_rollout`], [`Service::binding_revisions`] |
-//! | candidates | [`Service::compare`], [`Service::backtest`] |
-//! | sources and sinks | [`Service::list_connectors`], [`Service::control_connector`], [`connectors`] |
-//! | administration | [`Service::status`], [`Service::start_job`], [`Service::rotate_token`], [`Service::backup`] and others |
-//! | recent activity | [`Service::rates`], [`Service::sample`], [`Service::audit_log`] |
-//! | status and jobs as JSON | [`report`] |
+//! | administration | [`Service::call`], [`Service::backup`], [`Service::restore`] |
+//! | sources and sinks | [`connectors`] |
 //! | rows in messages and files | [`rows`], [`row_json`], [`row_files`] |
 //!
 //! Any node takes any request. What concerns a partition that another node leads is forwarded there, in one hop.
 //!
 //! # Errors
 //! Every method that takes a [`Caller`] fails with `denied` if the caller lacks the grant, and with `unauthenticated` if its
-//! token has been revoked. The audit log names a call as gRPC does (`Admin/Delete`), whichever protocol it came by.
+//! token has been revoked. An adapter passes each error through [`Service::disclose`].
 
 // The futures of the pipeline nest deeper than the default limit.
 #![recursion_limit = "256"]
@@ -56,7 +51,7 @@ mod pipeline;
 mod query;
 mod rates;
 mod replication;
-pub mod report;
+
 mod revision_sweep;
 pub mod row_files;
 pub mod row_json;
@@ -76,6 +71,7 @@ mod turn;
 
 pub use self::{
     access::Caller,
+    admin::{Context, Handle},
     batch::{Batch, BatchBuilder, Element, ElementResult},
     idempotency::IdempotencyKey,
     limits::Limits,

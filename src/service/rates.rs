@@ -3,46 +3,22 @@
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
-use schemars::JsonSchema;
+
 use serde::{Deserialize, Serialize};
 
-use super::{Caller, Service, peers::REPORT_TIMEOUT};
-use embergrid_base::types::{Error, Result, Timestamp};
-use embergrid_core::catalog::Action;
+use super::{Context, Handle, Service, peers::REPORT_TIMEOUT};
+use embergrid_base::{
+    admin::GetRates,
+    report::activity::{Rates, SecondOfTraffic},
+    types::{Error, Result, Timestamp},
+};
+
 use embergrid_net::{Call, Net, on_beat, telemetry::Traffic};
 use embergrid_node::runtime::Grid;
 
 /// The number of seconds that a node keeps.
 const KEPT_SECONDS: usize = 300;
-
-/// The traffic of the cluster in each of the last seconds.
-#[derive(Debug, Serialize, JsonSchema)]
-pub struct Rates {
-    /// Oldest first. There are fewer than were asked for if no node has run that long.
-    seconds: Vec<SecondOfTraffic>,
-    /// The nodes whose traffic is left out, one sentence each.
-    warnings: Vec<String>,
-}
-
-/// The traffic of all nodes in one second.
-#[derive(Debug, Serialize, JsonSchema)]
-struct SecondOfTraffic {
-    /// Its end, in RFC 3339, to within a second.
-    at: String,
-    /// Successful writes of clients, and records that sources have committed.
-    writes: u64,
-    /// Successful reads of single rows.
-    reads: u64,
-    /// Attempts at an operation that a node has refused, or has forwarded without a reply. Calls that reach no node are missing.
-    errors: u64,
-    /// Rows that bindings have scored.
-    scores: u64,
-    /// The 99th percentile of the time that a primary took for a client's write, in microseconds, estimated from the buckets of
-    /// `embergrid_operation_duration_seconds`; null without writes.
-    write_p99_us: Option<f64>,
-    /// Whether a node is not counted: it is left out, or has started since.
-    partial: bool,
-}
+const DEFAULT_SECONDS: usize = 60;
 
 /// The traffic of this node by the second, newest first.
 #[derive(Clone, Default)]
@@ -93,13 +69,9 @@ impl RecentTraffic {
     }
 }
 
-impl Service {
-    /// The traffic of all nodes in each of the last `seconds`. A node that does not answer is left out, with a warning.
-    ///
-    /// # Errors
-    /// `invalid` unless `seconds` is from 1 to 300.
-    pub async fn rates(&self, caller: &Caller, seconds: usize) -> Result<Rates> {
-        caller.check("Admin/Rates", Action::Monitor)?;
+impl Handle<GetRates> for Service {
+    async fn handle(&self, _: &mut Context, GetRates { seconds }: GetRates) -> Result<Rates> {
+        let seconds = seconds.unwrap_or(DEFAULT_SECONDS);
         if !(1..=KEPT_SECONDS).contains(&seconds) {
             return Err(Error::invalid(format!("`seconds` must be from 1 to {KEPT_SECONDS}, not {seconds}"))
                 .hint("Prometheus keeps longer time series from /metrics"));

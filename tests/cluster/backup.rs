@@ -5,6 +5,7 @@ use std::{fs, path::Path, time::Duration};
 use embergrid_base::{row::schema_file::MapFile, types::Class};
 use embergrid_client::{
     BackupSummary, Client, Options,
+    admin::AbortRestore,
     wire::v1::{BackupPiece, admin_client::AdminClient},
 };
 use embergrid_core::catalog::Command;
@@ -53,7 +54,7 @@ async fn an_interrupted_restore_serves_nothing_until_it_is_finished_or_aborted()
     interrupted_restore(&node.address, folder.path()).await;
 
     let status = client.status(false).await.unwrap();
-    assert!(status.restoring && status.totals.unwrap().healthy == 0, "{status:?}");
+    assert!(status.restoring && status.partitions.healthy == 0, "{status:?}");
     for path in ["rows/1", "rows", "count", "events"].map(|path| format!("/v1/maps/payments/{path}")) {
         let (status, answer) = request(&node.address, "GET", &path, "").await;
         assert!(status == 503 && answer.contains("being restored"), "{path}: {status} {answer}");
@@ -63,11 +64,11 @@ async fn an_interrupted_restore_serves_nothing_until_it_is_finished_or_aborted()
     assert!(Client::with_options(impatient).await.unwrap().map("payments").await.unwrap_err().is_transient());
     assert_eq!(client.drop_map("payments").await.unwrap_err().class, Class::Conflict);
 
-    client.abort_restore().await.unwrap();
+    client.call(AbortRestore {}).await.unwrap();
     assert!(client.maps().await.unwrap().is_empty());
     interrupted_restore(&node.address, folder.path()).await;
     assert_eq!(client.restore(folder.path(), drop).await.unwrap().rows, ROWS);
-    assert_eq!(client.abort_restore().await.unwrap_err().class, Class::Conflict);
+    assert_eq!(client.call(AbortRestore {}).await.unwrap_err().class, Class::Conflict);
     assert_eq!(client.map("payments").await.unwrap().size().await.unwrap(), ROWS);
     node.stop().await;
 }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use embergrid_base::{
-    report::comparison::{BacktestOptions, Baseline, Comparison},
-    resource::rollout::{CandidateSource, RolloutAction},
+    admin::{AdminCall, Backtest, Canary, Compare, Rollback, Shadow},
+    report::comparison::{Baseline, Comparison},
 };
 use embergrid_client::Client;
 use embergrid_core::catalog::GuardCounts;
@@ -25,7 +25,7 @@ async fn write(client: &Client, rows: &[(i64, Value)], total: u64) -> Comparison
     assert!(puts.iter().all(Result::is_ok));
     soon(async {
         loop {
-            match client.compare(BINDING, None).await.unwrap() {
+            match client.call(Compare { binding: BINDING.into(), since: None }).await.unwrap() {
                 report if report.compared == total => return report,
                 _ => tokio::time::sleep(Duration::from_millis(20)).await,
             }
@@ -34,8 +34,8 @@ async fn write(client: &Client, rows: &[(i64, Value)], total: u64) -> Comparison
     .await
 }
 
-async fn control(cluster: &Cluster, client: &Client, action: RolloutAction) {
-    client.control_rollout(BINDING, action, None).await.unwrap();
+async fn control(cluster: &Cluster, client: &Client, action: impl AdminCall) {
+    client.call(action).await.unwrap();
     let version = cluster.grid(0).adopted();
     cluster.wait_until("all have cut over", |grid| grid.adopted() >= version).await;
 }
@@ -54,11 +54,13 @@ async fn shadows_and_backtests_add_up_over_the_nodes() {
     client.deploy(model()).await.unwrap();
     let stable = text("cluster/screening.binding.toml").replace("deadline_ms = 50", "deadline_ms = 60000");
     client.apply_binding(&stable).await.unwrap();
-    let with_map = RolloutAction::Shadow(CandidateSource::File(format!("[map.m]\n[binding.{BINDING}]")));
-    let refused = client.control_rollout(BINDING, with_map, None).await.unwrap_err();
+    let shadow = |file| Shadow { binding: BINDING.into(), model: None, file: Some(file) };
+    let backtest = || Backtest { binding: BINDING.into(), ..Default::default() };
+    let with_map = shadow(format!("[map.m]\n[binding.{BINDING}]"));
+    let refused = client.call(with_map).await.unwrap_err();
     assert!(refused.message.contains("expected only a binding, got `map`"), "{refused}");
     let fails_on_tenths = stable.replace("coalesce(mean_texture, 19.3)", "20 + 1 / (__key % 10)");
-    control(&cluster, &client, RolloutAction::Shadow(CandidateSource::File(fails_on_tenths.clone()))).await;
+    control(&cluster, &client, shadow(fails_on_tenths.clone())).await;
 
     let patients = patients();
     let live = write(&client, &patients[..100], 100).await;
@@ -67,30 +69,34 @@ async fn shadows_and_backtests_add_up_over_the_nodes() {
         guard_counts(&cluster, 1),
         GuardCounts { compared: 100, failed: 10, ..GuardCounts::default() }
     );
-    let labelled = BacktestOptions { label: Some("diagnosis = 'malignant'".into()), ..Default::default() };
-    let stored = client.backtest(BINDING, labelled).await.unwrap();
+    let labelled = Backtest { label: Some("diagnosis = 'malignant'".into()), ..backtest() };
+    let stored = client.call(labelled).await.unwrap();
     assert_eq!((stored.rows, stored.scores, stored.quality.unwrap().sampled), (100, live.scores, 90));
 
-    control(&cluster, &client, RolloutAction::Canary { percent: "100".parse().unwrap(), by: None }).await;
+    control(
+        &cluster,
+        &client,
+        Canary { binding: BINDING.into(), revision: None, percent: "100".parse().unwrap(), by: None },
+    )
+    .await;
     write(&client, &patients[100..150], 150).await;
     let step =
         GuardCounts { compared: 50, failed: 5, served: 50, served_failed: 5, ..GuardCounts::default() };
     assert_eq!([1, 2].map(|step| guard_counts(&cluster, step)), [GuardCounts::default(), step]);
     for (baseline, served_by_candidate) in [(Baseline::Served, 45), (Baseline::Stable, 0)] {
-        let report =
-            client.backtest(BINDING, BacktestOptions { baseline, ..Default::default() }).await.unwrap();
+        let report = client.call(Backtest { baseline, ..backtest() }).await.unwrap();
         assert_eq!((report.rows, report.skipped), (150, served_by_candidate));
     }
     for (file, served_by_it) in [(fails_on_tenths, 45), (stable, 0)] {
-        let options = BacktestOptions { file: Some(file), ..Default::default() };
-        assert_eq!(client.backtest(BINDING, options).await.unwrap().skipped, served_by_it);
+        let options = Backtest { file: Some(file), ..backtest() };
+        assert_eq!(client.call(options).await.unwrap().skipped, served_by_it);
     }
 
-    control(&cluster, &client, RolloutAction::Rollback { only_candidate: false }).await;
+    control(&cluster, &client, Rollback { binding: BINDING.into(), revision: None, only_candidate: false })
+        .await;
     over(&client, client.start_job("screening", BINDING, Some("__key <= 30")).await.unwrap().job).await;
     for (baseline, scored_by_job) in [(Baseline::Served, 30), (Baseline::Stable, 0)] {
-        let report =
-            client.backtest(BINDING, BacktestOptions { baseline, ..Default::default() }).await.unwrap();
+        let report = client.call(Backtest { baseline, ..backtest() }).await.unwrap();
         assert_eq!((report.rows, report.skipped), (150, scored_by_job));
     }
 }

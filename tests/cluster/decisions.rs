@@ -1,6 +1,6 @@
 //! Decisions on three nodes, through the SDK, unary gRPC and HTTP.
 
-use embergrid_base::resource::{ApplyOptions, Source};
+use embergrid_base::admin::Apply;
 use embergrid_client::{
     Client,
     wire::v1::{self, grid_client::GridClient, key::Payload, row::Form, value::Kind},
@@ -30,8 +30,7 @@ const RULES: &str = "scores = [{ name = 'decision', type = 'str' }, { name = 'ru
 const LARGE: &str = r#"{"amount": 2500}"#;
 
 async fn apply(client: &Client, parts: &[&str]) {
-    let source = Source { place: "test".into(), text: format!("format = 1\n{}", parts.concat()) };
-    soon(client.apply(&[source], &ApplyOptions::default())).await.unwrap();
+    soon(client.call(Apply::document("test", format!("format = 1\n{}", parts.concat())))).await.unwrap();
 }
 
 /// The outcome and the rule in the reply to a unary put.

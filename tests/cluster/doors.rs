@@ -64,9 +64,9 @@ async fn a_web_page_of_another_origin_changes_nothing() {
     let map = node.blobs().await;
     let id = map.description().id;
     let drop_map = |headers: &str| {
-        let body = b"\0\0\0\0\x07\n\x05blobs";
+        let body = b"\0\0\0\0\x27\n\x06Delete\x12\x1d{\"kind\":\"map\",\"name\":\"blobs\"}";
         let head = format!(
-            "POST /embergrid.v1.Admin/DropMap HTTP/1.1\r\nconnection: close\r\ncontent-length: {}\r\n{headers}\r\n",
+            "POST /embergrid.v1.Admin/Call HTTP/1.1\r\nconnection: close\r\ncontent-length: {}\r\n{headers}\r\n",
             body.len()
         );
         [head.as_bytes(), body].concat()

@@ -1,6 +1,9 @@
 //! Drift on three nodes: summaries add up, one node exports them, and reference data survives.
 
-use embergrid_base::{report::drift::DriftOptions, types::Class};
+use embergrid_base::{
+    admin::{Drift, SetDriftReference},
+    types::Class,
+};
 use embergrid_client::{Client, Deployment};
 use embergrid_node::runtime::Grid;
 
@@ -22,8 +25,12 @@ fn with_reference() -> Deployment {
     deployment
 }
 
-fn stored(condition: &str) -> DriftOptions {
-    DriftOptions { condition: Some(condition.into()), candidate: false }
+fn stored(condition: &str) -> SetDriftReference {
+    SetDriftReference { binding: BINDING.into(), condition: condition.into(), candidate: false }
+}
+
+fn live() -> Drift {
+    Drift { binding: BINDING.into(), ..Drift::default() }
 }
 
 async fn bind(client: &Client) {
@@ -32,7 +39,7 @@ async fn bind(client: &Client) {
 }
 
 async fn reference_rows(client: &Client) -> u64 {
-    client.drift(BINDING, &DriftOptions::default()).await.unwrap().reference_rows
+    client.call(live()).await.unwrap().reference_rows
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -47,7 +54,7 @@ async fn nodes_add_up_and_references_survive_absence_restart_and_restore() {
     let rows = (0_i64..).zip(patients.iter().chain(&patients).map(|(_, row)| row));
     assert!(map.put_all(rows).await.unwrap().iter().all(Result::is_ok));
 
-    let report = client.drift(BINDING, &DriftOptions::default()).await.unwrap();
+    let report = client.call(live()).await.unwrap();
     // A write that is retried after its scoring counts again.
     assert!(report.rows >= ROWS && report.variables.len() == 31, "{report:?}");
     assert!(report.variables.iter().all(|variable| variable.psi.unwrap() < 0.05), "{report:?}");
@@ -63,11 +70,11 @@ async fn nodes_add_up_and_references_survive_absence_restart_and_restore() {
     cluster
         .wait_until("the next leader exports", only_leader_exports("embergrid_reference_null_ratio{"))
         .await;
-    let report = client.drift(BINDING, &DriftOptions::default()).await.unwrap();
+    let report = client.call(live()).await.unwrap();
     assert!(report.warnings[0].contains("is left out"), "{report:?}");
-    let refused = client.set_drift_reference(BINDING, &stored("__key < 100")).await.unwrap_err();
+    let refused = client.call(stored("__key < 100")).await.unwrap_err();
     assert_eq!((refused.class, reference_rows(&client).await), (Class::Invalid, ROWS));
-    assert_eq!(client.set_drift_reference(BINDING, &stored("__key < 1100")).await.unwrap().rows, 1_100);
+    assert_eq!(client.call(stored("__key < 1100")).await.unwrap().rows, 1_100);
 
     let version = cluster.grid((absent + 1) % 3).adopted();
     cluster.restart(absent).await;

@@ -1,7 +1,7 @@
 //! Explanations of stored rows at every node of a cluster, also after the binding has changed.
 
 use embergrid_base::{report::explanation::Explanation, types::Class};
-use embergrid_client::{Client, Deployment, Map, ScoreJobOptions};
+use embergrid_client::{Client, Deployment, Map, admin::BindingRevisions, admin::StartScoring};
 use embergrid_core::catalog::RECENT_REVISIONS;
 use serde_json::json;
 
@@ -152,9 +152,16 @@ async fn a_job_replaces_the_score_behind_a_decision_only_if_it_is_told_to() {
     let client = cluster.client(0).await;
     let map = decided(&client).await;
     for (include_decided, counts, score) in [(false, (1, 1), 14.0), (true, (2, 0), 10.0)] {
-        let job = client.start_job_with("points", "sum", None, ScoreJobOptions { include_decided }).await;
+        let job = client
+            .call(StartScoring {
+                map: "points".into(),
+                binding: "sum".into(),
+                condition: None,
+                include_decided,
+            })
+            .await;
         let job = over(&client, job.unwrap().job).await;
-        assert_eq!((job.done, job.kept_for_decisions), counts);
+        assert_eq!((job.done.unwrap(), job.kept_for_decisions.unwrap_or(0)), counts);
         assert_eq!(map.explain(1, None).await.unwrap().rows[0].score, score);
     }
 }
@@ -191,14 +198,21 @@ async fn an_old_revision_stays_while_a_row_names_it() {
     let client = cluster.client(0).await;
     let map = decided(&client).await;
     // Afterwards only a rule names revision 1, and only a score revision 2.
-    let job = client.start_job_with("points", "sum", None, ScoreJobOptions { include_decided: true }).await;
+    let job = client
+        .call(StartScoring {
+            map: "points".into(),
+            binding: "sum".into(),
+            condition: None,
+            include_decided: true,
+        })
+        .await;
     over(&client, job.unwrap().job).await;
     let revision = |limit: usize| binding(1, "x - 5") + RULES.replace("12", &format!("{limit}.5")).as_str();
     for limit in 0..=RECENT_REVISIONS {
         client.apply_binding(&revision(limit)).await.unwrap();
     }
     cluster.wait_until("revision 3 is dropped", |grid| grid.catalog().binding_at("sum", 3).is_err()).await;
-    let log = client.binding_revisions("sum", None).await.unwrap();
+    let log = client.call(BindingRevisions { binding: "sum".into(), map: None }).await.unwrap();
     assert_eq!(Vec::from_iter(log.revisions.iter().take(3).map(|one| one.revision)), [1, 2, 4]);
 
     map.remove(1).await.unwrap();

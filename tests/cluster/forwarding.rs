@@ -9,9 +9,10 @@ use bytes::Bytes;
 use embergrid_base::types::{Key, PartitionId};
 use embergrid_client::{
     Client,
+    report::status::{PartitionStatus, ReplicaStatus},
     wire::{
         ClientFrame,
-        v1::{self, admin_client::AdminClient, grid_client::GridClient, key::Payload, reply::Answer},
+        v1::{self, grid_client::GridClient, key::Payload, reply::Answer},
     },
 };
 use embergrid_core::catalog::Health;
@@ -317,17 +318,15 @@ async fn a_deploy_that_cannot_reach_a_node_changes_nothing_and_names_it() {
 async fn status_and_health_follow_a_node_that_fails_and_returns() {
     let mut cluster = payments().await;
     cluster.wait_until_healthy().await;
-    let status = async |cluster: &Cluster, node: usize| {
-        let mut admin = AdminClient::new(channel(&cluster.nodes[node].address).await);
-        soon(admin.status(v1::StatusRequest { partitions: true })).await.unwrap().into_inner()
-    };
+    let status =
+        async |cluster: &Cluster, node: usize| soon(cluster.client(node).await.status(true)).await.unwrap();
     let well = status(&cluster, 1).await;
-    let totals = well.totals.unwrap();
+    let totals = &well.partitions;
     assert_eq!((totals.total, totals.healthy), (13, 13));
     assert_eq!(well.nodes.iter().map(|node| node.primaries).sum::<u32>(), 13);
     assert_eq!(well.nodes.iter().map(|node| node.backups).sum::<u32>(), 26);
-    assert!(well.nodes.iter().any(|node| node.name == well.leader));
-    assert!(well.partitions.iter().all(|one| one.backups.len() == 2 && one.learners.is_empty()));
+    assert!(well.nodes.iter().any(|node| well.leader.as_ref() == Some(&node.name)));
+    assert!(well.partitions.each.iter().all(|one| one.backups.len() == 2 && one.learners.is_empty()));
     let map = cluster.client(0).await.map("payments").await.unwrap();
     for id in 0..ROWS {
         map.set(id, &json!({"amount": 1.0, "country": "DE"})).await.unwrap();
@@ -335,12 +334,13 @@ async fn status_and_health_follow_a_node_that_fails_and_returns() {
     // Whichever node is asked, all primaries are heard.
     for node in 0..3 {
         let told = status(&cluster, node).await;
-        let progress: Vec<_> = told.partitions.iter().map(|one| one.progress.as_ref().unwrap()).collect();
-        assert_eq!(progress.iter().map(|one| one.rows).sum::<u64>(), ROWS as u64);
-        let is_done =
-            |replica: &v1::ReplicaProgress| replica.copied_rows.is_none() && !replica.node.is_empty();
-        assert!(progress.iter().all(|one| one.replicas.len() == 2 && one.replicas.iter().all(is_done)));
-        assert!(progress.iter().all(|one| !one.differs && one.position.starts_with("1.")));
+        let progress = &told.partitions.each;
+        assert_eq!(progress.iter().map(|one| one.rows.unwrap()).sum::<u64>(), ROWS as u64);
+        let is_done = |replica: &ReplicaStatus| replica.copied_rows.is_none() && !replica.node.is_empty();
+        for one in progress {
+            assert!(one.replicas.as_ref().is_some_and(|all| all.len() == 2 && all.iter().all(is_done)));
+            assert!(one.differs == Some(false) && one.position.as_ref().unwrap().starts_with("1."));
+        }
     }
     for node in &cluster.nodes {
         assert_eq!(json_of(&node.address, "GET", "/health/ready", "").await.0, 200);
@@ -355,28 +355,28 @@ async fn status_and_health_follow_a_node_that_fails_and_returns() {
     };
     cluster.wait_until("two nodes keep everything", is_down).await;
     // The primaries follow the catalog a moment later, and then have their lease from those that are left.
-    let is_alone = |one: &v1::PartitionStatus| {
-        let has_one_backup = one.progress.as_ref().is_some_and(|told| told.replicas.len() == 1);
+    let is_alone = |one: &PartitionStatus| {
+        let has_one_backup = one.replicas.as_ref().is_some_and(|replicas| replicas.len() == 1);
         has_one_backup && one.state == "under_replicated"
     };
     let ill = soon(async {
         loop {
             let ill = status(&cluster, 0).await;
-            if ill.partitions.iter().all(is_alone) {
+            if ill.partitions.each.iter().all(is_alone) {
                 return ill;
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     })
     .await;
-    assert_eq!(ill.totals.unwrap().under_replicated, 13);
+    assert_eq!(ill.partitions.under_replicated, 13);
     assert_eq!(ill.nodes.iter().filter(|node| node.state == "down").count(), 1);
     assert_eq!(json_of(&cluster.nodes[0].address, "GET", "/health/safe-to-stop", "").await.0, 200);
 
     cluster.restart(2).await;
     cluster.wait_until_healthy().await;
     let again = status(&cluster, 2).await;
-    assert_eq!(again.totals.unwrap().healthy, 13);
+    assert_eq!(again.partitions.healthy, 13);
     assert_eq!(again.nodes.iter().map(|node| node.learners).sum::<u32>(), 0);
 }
 

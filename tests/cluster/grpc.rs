@@ -96,9 +96,13 @@ async fn the_catalog_is_described() {
     let names: Vec<&str> = map.schemas[0].columns.iter().map(|column| column.name.as_str()).collect();
     assert_eq!(names, ["amount", "country", "attempts", "fraud"]);
 
-    let status = admin.status(v1::StatusRequest { partitions: true }).await.unwrap().into_inner();
-    assert_eq!(status.totals.map(|totals| (totals.total, totals.healthy)), Some((13, 13)));
-    assert_eq!((status.nodes.len(), status.partitions.len()), (1, 13));
+    let request = v1::CallRequest { name: "Status".into(), json: r#"{"partitions": true}"#.into() };
+    let status: serde_json::Value = admin.call(request).await.unwrap().into_inner().json.parse().unwrap();
+    assert_eq!(status["partitions"]["healthy"], 13);
+    assert_eq!(status["partitions"]["each"].as_array().unwrap().len(), 13);
+    let unknown =
+        admin.call(v1::CallRequest { name: "Statsu".into(), json: String::new() }).await.unwrap_err();
+    assert!(unknown.message().contains("did you mean `Status`?"), "{unknown}");
     node.stop().await;
 }
 

@@ -224,7 +224,10 @@ async fn a_repeat_with_its_key_gets_the_first_answer() {
         grid.remove(keyed("a", v1::RemoveRequest { map: map(), key: key(1), ..Default::default() })).await;
     assert_eq!(reused.unwrap_err().code(), Code::InvalidArgument);
     let mut admin = AdminClient::new(channel(&node.address).await);
-    let job = admin.start_job(keyed("g", v1::StartJobRequest::default())).await.unwrap_err();
+    let job = admin
+        .call(keyed("g", v1::CallRequest { name: "StartUpdate".into(), json: String::new() }))
+        .await
+        .unwrap_err();
     assert!(job.message().contains("only the writes of rows"), "{job}");
     node.stop().await;
 }
@@ -253,8 +256,7 @@ async fn a_repeated_call_of_a_processor_is_answered_after_the_processor_is_gone(
     assert_eq!(Vec::from_iter(first.results.iter().map(|result| &*result.value)), ["2", "2", "4"]);
     assert_eq!(grid.invoke(keyed("b", one.clone())).await.unwrap().into_inner().value, "4");
 
-    let name = v1::ResourceName { kind: "processor".into(), name: processor() };
-    AdminClient::new(channel(&node.address).await).delete(name).await.unwrap();
+    node.client().await.delete("processor", &processor()).await.unwrap();
     assert_eq!(grid.invoke_all(keyed("a", all.clone())).await.unwrap().into_inner(), first);
     assert_eq!(grid.invoke(keyed("b", one)).await.unwrap().into_inner().value, "4");
     assert_eq!(grid.invoke_all(all).await.unwrap_err().code(), Code::NotFound);

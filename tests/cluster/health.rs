@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use embergrid_base::types::Class;
-use embergrid_client::{Client, Options, wire::v1::StatusReply};
+use embergrid_client::{Client, Options, report::status::ClusterStatus};
 use embergrid_core::catalog::{Health, NodeState, Replica};
 use embergrid_node::runtime::{self, Grid};
 use futures_util::future::join_all;
@@ -33,11 +33,11 @@ async fn cluster() -> Cluster {
     cluster
 }
 
-async fn status(address: &str) -> StatusReply {
+async fn status(address: &str) -> ClusterStatus {
     Client::connect(address).await.unwrap().status(true).await.unwrap()
 }
 
-fn states(status: &StatusReply) -> Vec<&str> {
+fn states(status: &ClusterStatus) -> Vec<&str> {
     status.nodes.iter().map(|node| node.state.as_str()).collect()
 }
 
@@ -51,9 +51,9 @@ async fn the_last_of_three_nodes_says_that_nothing_can_be_read_or_written() {
     cluster.wait_until("nothing is served", |grid| !grid.health().is_serving()).await;
     // The failure detector has decided, and so has everything that tells of it.
     let told = status(&last).await;
-    let totals = told.totals.unwrap();
+    let totals = &told.partitions;
     assert_eq!((totals.total, totals.unavailable), (13, 13), "{totals:?}");
-    assert!(told.partitions.iter().all(|one| one.state == "unavailable"));
+    assert!(told.partitions.each.iter().all(|one| one.state == "unavailable"));
     let (code, ready) = json_of(&last, "GET", "/health/ready", "").await;
     assert_eq!((code, &ready["ready"]), (503, &json!(false)));
     assert!(ready["reason"].as_str().unwrap().contains("13 are unavailable and 0 are lost"), "{ready}");
@@ -75,7 +75,10 @@ async fn the_last_of_three_nodes_says_that_nothing_can_be_read_or_written() {
     cluster.wait_until("nobody leads", |grid| grid.leader().is_none()).await;
     let told = status(&last).await;
     assert_eq!(
-        (told.leader.as_str(), states(&told).iter().filter(|state| **state == "down").count()),
+        (
+            told.leader.as_deref().unwrap_or_default(),
+            states(&told).iter().filter(|state| **state == "down").count()
+        ),
         ("", 2)
     );
     assert_eq!(json_of(&last, "GET", "/health/safe-to-stop", "").await.0, 503);
@@ -92,7 +95,7 @@ async fn the_last_of_three_nodes_says_that_nothing_can_be_read_or_written() {
         .await;
     for node in &cluster.nodes {
         assert_eq!(request(&node.address, "GET", "/health/ready", "").await.0, 200);
-        let lost = status(&node.address).await.totals.unwrap().lost;
+        let lost = status(&node.address).await.partitions.lost;
         let (_, metrics) = request(&node.address, "GET", "/metrics", "").await;
         assert!(metrics.contains(&format!("embergrid_partitions{{health=\"lost\"}} {lost}\n")), "{metrics}");
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use embergrid_client::wire::v1::{StatusRequest, admin_client::AdminClient};
+use embergrid_client::wire::v1::{CallRequest, admin_client::AdminClient};
 use embergrid_node::runtime::Options;
 use embergrid_server::Server;
 use serde_json::{Value, json};
@@ -252,7 +252,13 @@ async fn administrative_requests_are_validated() {
             "unknown field `were`",
         ),
         ("POST", "/v1/maps/payments/jobs/backfill", "", 400, "no rolling features"),
-        ("POST", "/v1/cluster/nodes/absent/forget", r#"{"force": true}"#, 400, "unknown field `force`"),
+        (
+            "POST",
+            "/v1/cluster/nodes/absent/forget?force=false",
+            r#"{"force": true}"#,
+            400,
+            "duplicate field `force`",
+        ),
         ("POST", "/v1/cluster/nodes/absent/forget?force=true", "", 404, "`absent`"),
         ("POST", "/v1/users/u/rotate", "", 400, "missing field `overlap_ms`"),
     ] {
@@ -314,7 +320,7 @@ async fn a_node_that_has_not_started_says_so_until_it_has() {
     let (status, row) = json_of(&address, "GET", "/v1/maps/payments/rows/7", "").await;
     assert_eq!((status, &row["class"]), (503, &json!("unavailable")));
     let mut admin = AdminClient::new(channel(&address).await);
-    let refused = admin.status(StatusRequest::default()).await.unwrap_err();
+    let refused = admin.call(CallRequest::default()).await.unwrap_err();
     assert_eq!(refused.code(), Code::Unavailable);
     start.send("started").unwrap();
     assert_eq!(starting.await.unwrap(), Ok("started"));

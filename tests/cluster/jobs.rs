@@ -11,7 +11,8 @@ use std::{
 
 use embergrid_base::types::{Class, RowVersion};
 use embergrid_client::{
-    wire::v1::JobDescription,
+    admin::{CancelJob, PauseJob, ResumeJob},
+    report::job::{Job, JobState},
     {Client, EventKind, Map, Row, Subscribe},
 };
 use serde_json::{Value, json};
@@ -47,7 +48,7 @@ async fn bind(client: &Client) -> u64 {
     client.apply_binding(&definition).await.unwrap().1
 }
 
-async fn until(client: &Client, job: u32, is_met: impl Fn(&JobDescription) -> bool) -> JobDescription {
+async fn until(client: &Client, job: u32, is_met: impl Fn(&Job) -> bool) -> Job {
     let waiting = async {
         loop {
             let job = client.job(job).await.unwrap();
@@ -60,9 +61,9 @@ async fn until(client: &Client, job: u32, is_met: impl Fn(&JobDescription) -> bo
     tokio::time::timeout(Duration::from_secs(60), waiting).await.expect("the job comes so far")
 }
 
-async fn done(client: &Client, job: u32) -> JobDescription {
-    let job = until(client, job, |job| job.state != "running").await;
-    assert_eq!(job.state, "done", "{job:?}");
+async fn done(client: &Client, job: u32) -> Job {
+    let job = until(client, job, |job| job.state != JobState::Running).await;
+    assert_eq!(job.state, JobState::Done, "{job:?}");
     job
 }
 
@@ -82,10 +83,13 @@ async fn a_stored_row_gets_the_score_that_a_write_would_give_it() {
     let before = read(&map, &rows).await;
     assert_eq!(bind(&client).await, rows.len() as u64);
     let started = client.start_job("screening", BINDING, None).await.unwrap();
-    assert_eq!((started.job, started.total), (1, rows.len() as u64));
+    assert_eq!((started.job, started.total.unwrap()), (1, rows.len() as u64));
     let job = done(&client, 1).await;
-    assert_eq!((job.total, job.done, job.refused), (rows.len() as u64, rows.len() as u64, 0));
-    assert_eq!((job.map.as_str(), job.binding.as_str(), job.r#where), ("screening", BINDING, None));
+    assert_eq!(
+        (job.total.unwrap(), job.done.unwrap(), job.refused.unwrap()),
+        (rows.len() as u64, rows.len() as u64, 0)
+    );
+    assert_eq!((job.map.as_str(), job.binding.as_str(), job.condition), ("screening", BINDING, None));
 
     let scored = read(&map, &rows).await;
     let puts = map.put_all(rows.iter().map(|(id, row)| (*id, row))).await.unwrap();
@@ -115,7 +119,10 @@ async fn a_condition_limits_the_job_and_a_row_that_cannot_be_scored_is_named() {
     let wanted: Vec<i64> = rows.iter().filter(|(id, row)| wanted(id, row)).map(|(id, _)| *id).collect();
     client.start_job("screening", BINDING, Some(&condition)).await.unwrap();
     let job = done(&client, 1).await;
-    assert_eq!((job.total, job.done, job.refused), (wanted.len() as u64, wanted.len() as u64 - 1, 1));
+    assert_eq!(
+        (job.total.unwrap(), job.done.unwrap(), job.refused.unwrap()),
+        (wanted.len() as u64, wanted.len() as u64 - 1, 1)
+    );
     let refusal = job.refusal.unwrap();
     assert!(refusal.contains(&format!("row {broken}")) && refusal.contains("mean_area"), "{refusal}");
     for (id, row) in read(&map, &rows).await {
@@ -130,7 +137,10 @@ async fn a_condition_limits_the_job_and_a_row_that_cannot_be_scored_is_named() {
     map.put(broken, &rows[&broken]).await.unwrap();
     client.start_job("screening", BINDING, Some("malignant is null")).await.unwrap();
     let job = done(&client, 2).await;
-    assert_eq!((job.done, job.refused, job.refusal), ((rows.len() - wanted.len()) as u64, 0, None));
+    assert_eq!(
+        (job.done.unwrap(), job.refused.unwrap(), job.refusal),
+        ((rows.len() - wanted.len()) as u64, 0, None)
+    );
     assert!(read(&map, &rows).await.values().all(|row| score(row).is_some()));
 
     let error = client.start_job("screening", BINDING, Some("malignent is null")).await.unwrap_err();
@@ -177,7 +187,7 @@ async fn a_row_that_is_written_meanwhile_keeps_its_own_score() {
     for job in 1..=4 {
         client.start_job("screening", BINDING, None).await.unwrap();
         let job = done(&client, job).await;
-        assert_eq!((job.done, job.refused), (rows.len() as u64, 0), "{job:?}");
+        assert_eq!((job.done.unwrap(), job.refused.unwrap()), (rows.len() as u64, 0), "{job:?}");
     }
     stop.store(true, Ordering::Relaxed);
     let mut last = BTreeMap::new();
@@ -204,29 +214,32 @@ async fn a_job_rests_and_goes_on_and_scores_every_row_once() {
 
     client.start_job("screening", BINDING, None).await.unwrap();
     let error = client.start_job("screening", BINDING, None).await.unwrap_err();
-    let paused = client.pause_job(1).await.unwrap();
+    let paused = client.call(PauseJob { job: 1 }).await.unwrap();
     // It may have been quick.
-    if paused.state == "paused" {
+    if paused.state == JobState::Paused {
         assert_eq!(error.class, Class::Conflict, "{error}");
         for _ in 0..4 {
-            client.resume_job(1).await.unwrap();
+            client.call(ResumeJob { job: 1 }).await.unwrap();
             tokio::time::sleep(Duration::from_millis(20)).await;
-            if client.pause_job(1).await.is_err() {
+            if client.call(PauseJob { job: 1 }).await.is_err() {
                 break;
             }
         }
         // Whoever had a batch under way has finished or dropped it by then.
         let held = client.job(1).await.unwrap();
-        if held.state == "paused" {
+        if held.state == JobState::Paused {
             tokio::time::sleep(Duration::from_millis(300)).await;
             let later = client.job(1).await.unwrap();
-            assert_eq!((later.state.as_str(), later.seconds), ("paused", held.seconds));
-            client.resume_job(1).await.unwrap();
+            assert_eq!((later.state, later.seconds), (JobState::Paused, held.seconds));
+            client.call(ResumeJob { job: 1 }).await.unwrap();
         }
     }
     let job = done(&client, 1).await;
-    assert_eq!((job.total, job.done, job.refused), (rows.len() as u64, rows.len() as u64, 0));
-    assert_eq!(client.cancel_job(1).await.unwrap_err().class, Class::Conflict);
+    assert_eq!(
+        (job.total.unwrap(), job.done.unwrap(), job.refused.unwrap()),
+        (rows.len() as u64, rows.len() as u64, 0)
+    );
+    assert_eq!(client.call(CancelJob { job: 1 }).await.unwrap_err().class, Class::Conflict);
 
     let mut scored: BTreeMap<i64, u32> = BTreeMap::new();
     let telling = async {
@@ -265,27 +278,25 @@ async fn a_job_ends_when_it_is_cancelled_and_fails_with_its_binding() {
     loop {
         job += 1;
         assert_eq!(client.start_job("screening", BINDING, None).await.unwrap().job, job);
-        if client.cancel_job(job).await.is_ok_and(|cancelled| cancelled.state == "cancelled") {
+        if client.call(CancelJob { job }).await.is_ok_and(|cancelled| cancelled.state == JobState::Cancelled)
+        {
             break;
         }
         assert!(job < 50, "every job was over before it could be cancelled");
     }
-    assert_eq!(client.resume_job(job).await.unwrap_err().class, Class::Conflict);
+    assert_eq!(client.call(ResumeJob { job }).await.unwrap_err().class, Class::Conflict);
     loop {
         job += 1;
         client.start_job("screening", BINDING, None).await.unwrap();
-        client.pause_job(job).await.ok();
-        if client.job(job).await.unwrap().state == "paused" {
+        client.call(PauseJob { job }).await.ok();
+        if client.job(job).await.unwrap().state == JobState::Paused {
             break;
         }
         assert!(job < 50, "every job was over before it could be paused");
     }
     client.delete_binding(BINDING).await.unwrap();
     let failed = client.job(job).await.unwrap();
-    assert_eq!(
-        (failed.state.as_str(), failed.reason.as_deref()),
-        ("failed", Some("the binding was deleted"))
-    );
+    assert_eq!((failed.state, failed.reason.as_deref()), (JobState::Failed, Some("the binding was deleted")));
     assert_eq!(client.jobs().await.unwrap().len(), job as usize);
     node.stop().await;
 }

@@ -2,7 +2,7 @@
 
 use embergrid_base::types::{JobId, Key};
 use embergrid_client::{
-    wire::v1::JobDescription,
+    report::job::{Job, JobState},
     {Client, Map},
 };
 use embergrid_node::runtime::Grid;
@@ -27,12 +27,12 @@ async fn store(map: &Map, times: i64) -> Vec<Key> {
     rows.into_iter().map(|(key, _)| key).collect()
 }
 
-pub(crate) async fn over(client: &Client, job: u32) -> JobDescription {
+pub(crate) async fn over(client: &Client, job: u32) -> Job {
     soon(async {
         loop {
             // Whoever is asked may just have been killed.
             if let Ok(job) = client.job(job).await
-                && job.state != "running"
+                && job.state != JobState::Running
             {
                 return job;
             }
@@ -75,9 +75,13 @@ async fn a_job_survives_a_killed_node_and_counts_every_row_once() {
 
     // One that nobody disturbs, seen from another node.
     let first = client.start_job("screening", BINDING, None).await.unwrap();
-    assert_eq!(first.total, rows);
+    assert_eq!(first.total.unwrap(), rows);
     let job = over(&cluster.client(1).await, first.job).await;
-    assert_eq!((&*job.state, job.total, job.done, job.refused), ("done", rows, rows, 0), "{job:?}");
+    assert_eq!(
+        (job.state, job.total.unwrap(), job.done.unwrap(), job.refused.unwrap()),
+        (JobState::Done, rows, rows, 0),
+        "{job:?}"
+    );
     let expected: Vec<Option<f32>> = keys
         .iter()
         .map(|key| {
@@ -90,7 +94,11 @@ async fn a_job_survives_a_killed_node_and_counts_every_row_once() {
     let second = client.start_job("screening", BINDING, None).await.unwrap();
     cluster.kill(2);
     let job = over(&client, second.job).await;
-    assert_eq!((&*job.state, job.total, job.done, job.refused), ("done", rows, rows, 0), "{job:?}");
+    assert_eq!(
+        (job.state, job.total.unwrap(), job.done.unwrap(), job.refused.unwrap()),
+        (JobState::Done, rows, rows, 0),
+        "{job:?}"
+    );
     for (key, expected) in keys.iter().zip(&expected) {
         assert_eq!(score(&cluster, key), (*expected, Some(JobId(second.job))), "{key}");
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use embergrid_base::types::{Class, Key};
-use embergrid_client::{BackupSummary, Client, Options};
+use embergrid_client::{BackupSummary, Client, Options, admin::ResetLost};
 use embergrid_node::runtime::Grid;
 use serde_json::{Value, json};
 
@@ -45,7 +45,7 @@ async fn what_is_lost_answers_with_an_error_until_it_is_reset() {
     impatient.timeout = Duration::from_millis(500);
     let client = Client::with_options(impatient).await.unwrap();
     let status = client.status(false).await.unwrap();
-    assert_eq!(status.totals.unwrap().lost as usize, lost(cluster.grid(0)));
+    assert_eq!(status.partitions.lost as usize, lost(cluster.grid(0)));
     let map = client.map("payments").await.unwrap();
     let error = map.get::<Value>(gone[0]).await.unwrap_err();
     assert_eq!(error.class, Class::Unavailable, "{error}");
@@ -63,7 +63,7 @@ async fn what_is_lost_answers_with_an_error_until_it_is_reset() {
     assert_eq!(other.client().await.restore(folder.path(), drop).await.unwrap().rows, kept.len() as u64);
     other.stop().await;
 
-    assert_eq!(client.reset_lost(false).await.unwrap() as usize, count);
+    assert_eq!(client.call(ResetLost::default()).await.unwrap().partitions as usize, count);
     cluster.wait_until_healthy().await;
     let map = cluster.client(1).await.map("payments").await.unwrap();
     assert_eq!(soon(map.get::<Value>(gone[0])).await.unwrap(), None);

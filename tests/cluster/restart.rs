@@ -2,7 +2,7 @@
 
 use std::{sync::atomic::Ordering, time::Duration};
 
-use embergrid_client::{Client, Map};
+use embergrid_client::{Client, Map, admin::ForgetNode};
 use embergrid_core::catalog::{Health, NodeState};
 use embergrid_node::runtime::{Durability, Options, ReplicaCounts};
 use serde_json::{Value, json};
@@ -138,7 +138,10 @@ async fn a_forgotten_node_that_starts_again_joins_anew_and_gets_what_it_has_miss
     }
     leave(&mut cluster, gone).await;
     cluster.wait_until("it is down", |grid| !grid.catalog().is_up(id)).await;
-    assert_eq!(client.forget_node(&id.to_string(), false).await.unwrap(), id.to_string());
+    assert_eq!(
+        client.call(ForgetNode { node: id.to_string(), force: false }).await.unwrap().id,
+        id.to_string()
+    );
     cluster.wait_until("it is forgotten", |grid| grid.catalog().members().len() == 2).await;
     cluster.wait_until_healthy().await;
     for id in 50..100 {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use embergrid_client::{Class, Map, Row, Timestamp, Updated};
+use embergrid_client::{Class, Map, Row, Timestamp, Updated, report::job::JobState};
 use serde_json::{Value, json};
 
 use crate::{
@@ -90,7 +90,7 @@ async fn a_feature_is_added_while_writes_go_on_and_a_node_is_killed() {
         cluster.kill(2);
     });
     let job = over(&client, client.jobs().await.unwrap()[0].job).await;
-    assert_eq!((&*job.state, &*job.features.join(","), job.refused), ("done", "spent", 0));
+    assert_eq!((job.state, &*job.features.join(","), job.refused.unwrap()), (JobState::Done, "spent", 0));
     pay(&map, 20..21, now).await;
 
     let mut rows = soon(map.query("", None).await.unwrap().all()).await.unwrap();

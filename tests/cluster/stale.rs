@@ -2,7 +2,10 @@
 
 use std::{fs, path::Path, time::Duration};
 
-use embergrid_client::{Client, Map};
+use embergrid_client::{
+    Client, Map,
+    admin::{DrainNode, ForgetNode, Keep, Resolve},
+};
 use embergrid_core::catalog::{Catalog, Configuration, Durability};
 use embergrid_node::runtime::{Grid, Node, Options};
 
@@ -109,7 +112,7 @@ async fn a_copy_that_returns_too_late_is_kept_until_the_operator_decides() {
     let mut cluster = found(Duration::from_millis(300)).await;
     // Node 2 holds nothing, so it cannot tell that node 0 is stale. The old copies are served before node 1 is back.
     let witness = cluster.grid(2).me();
-    cluster.client(0).await.drain_node(&witness.to_string()).await.unwrap();
+    cluster.client(0).await.call(DrainNode { node: witness.to_string() }).await.unwrap();
     cluster
         .wait_until("it is empty", |grid| {
             grid.catalog().configurations().iter().all(|held| held.replica_at(witness).is_none())
@@ -122,7 +125,8 @@ async fn a_copy_that_returns_too_late_is_kept_until_the_operator_decides() {
     let catalog = cluster.grid(0).catalog();
     assert!(catalog.configurations().iter().any(Configuration::has_protected_copy));
     let late = catalog.members().find(|member| !member.is_up()).unwrap().node.id.to_string();
-    let refusal = cluster.client(0).await.forget_node(&late, false).await.unwrap_err();
+    let refusal =
+        cluster.client(0).await.call(ForgetNode { node: late.clone(), force: false }).await.unwrap_err();
     assert!(refusal.message.contains("may be newer"), "{refusal}");
     cluster.restart(1).await;
     let is_compared = |catalog: &Catalog| {
@@ -134,9 +138,9 @@ async fn a_copy_that_returns_too_late_is_kept_until_the_operator_decides() {
     let client = cluster.client(0).await;
     let status = client.status(true).await.unwrap();
     assert!(status.nodes.iter().any(|node| node.diverged > 0));
-    assert!(status.partitions.iter().any(|partition| !partition.diverged.is_empty()));
+    assert!(status.partitions.each.iter().any(|partition| !partition.diverged.is_empty()));
 
-    assert!(client.resolve(true).await.unwrap() > 0);
+    assert!(client.call(Resolve { keep: Keep::Returned }).await.unwrap().partitions > 0);
     cluster.wait_until("it is resolved", |grid| grid.catalog().diverged().is_empty()).await;
     cluster.wait_until_healthy().await;
     assert_eq!(rounds_stored(&cluster).await, 2.0);
@@ -172,8 +176,8 @@ async fn a_directory_that_is_stale_for_one_partition_is_not_trusted_alone_for_ot
         .wait_until("no rollout is held", |grid| grid.health().holdup(&grid.catalog(), grid.me()).is_none())
         .await;
     let client = cluster.client(0).await;
-    assert!(client.status(false).await.unwrap().totals.unwrap().unavailable > 0);
-    let refusal = client.forget_node(&late.to_string(), false).await.unwrap_err();
+    assert!(client.status(false).await.unwrap().partitions.unavailable > 0);
+    let refusal = client.call(ForgetNode { node: late.to_string(), force: false }).await.unwrap_err();
     assert!(refusal.message.contains("stale data directory"), "{refusal}");
     cluster.restart(1).await;
     cluster.wait_until_healthy().await;

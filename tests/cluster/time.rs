@@ -1,6 +1,7 @@
 //! Cluster time on real nodes. Wrong clocks are the simulator's matter: nodes in one process share theirs.
 
 use embergrid_base::types::Timestamp;
+use embergrid_client::admin::ResetTime;
 use embergrid_node::runtime::Grid;
 
 use crate::nodes::{Cluster, soon};
@@ -12,9 +13,12 @@ async fn nodes_tell_each_other_the_time_and_an_operator_may_reset_it() {
     cluster.wait_until("all know the time", all_know).await;
     let client = cluster.client(0).await;
     for node in client.status(false).await.unwrap().nodes {
-        assert!(node.clock.is_some_and(|clock| clock.skew_ms.is_some() && !clock.wrong), "{node:?}");
+        assert!(node.clock.as_ref().is_some_and(|clock| clock.skew_ms.is_some() && !clock.wrong), "{node:?}");
     }
     let before = cluster.grid(0).time_of_day();
-    assert!(soon(client.reset_time()).await.unwrap() >= Timestamp(before.0 - 2_000));
+    assert!(
+        soon(client.call(ResetTime {})).await.unwrap().time.parse::<Timestamp>().unwrap()
+            >= Timestamp(before.0 - 2_000)
+    );
     assert_eq!(cluster.grid(0).catalog().time_reset, cluster.grid(0).adopted());
 }

@@ -2,7 +2,10 @@
 
 use std::{fs, path::Path, time::Duration};
 
-use embergrid_client::{Class, Client, Options, Result, Tls};
+use embergrid_client::{
+    Class, Client, Options, Result, Tls,
+    admin::{ListAuthorities, RenewAuthority, SwitchAuthority},
+};
 use embergrid_server::TlsOptions;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, ExtendedKeyUsagePurpose, IsCa, KeyPair};
 use serde_json::{Value, json};
@@ -28,7 +31,7 @@ async fn a_client_that_trusts_the_clusters_authority_is_served_and_no_other_node
     let (node, stranger) = (node::start().await, node::start().await);
     node.payments().await;
     let plain = node.client().await;
-    let tls = Tls::trusting(plain.authorities().await.unwrap()).unwrap();
+    let tls = Tls::trusting(plain.call(ListAuthorities {}).await.unwrap().certificates).unwrap();
     works(&node, tls.clone()).await;
     let refused = connect(&stranger, tls).await.unwrap_err();
     assert_eq!(refused.class, Class::Invalid);
@@ -43,15 +46,15 @@ async fn the_authority_is_replaced_while_clients_go_on() {
     let map = node.payments().await;
     let client = node.client().await;
     let trusting = |certificates: &str| Tls::trusting(certificates).unwrap();
-    let old = client.authorities().await.unwrap();
-    let both = client.renew_authority().await.unwrap();
+    let old = client.call(ListAuthorities {}).await.unwrap().certificates;
+    let both = client.call(RenewAuthority {}).await.unwrap().certificates;
     assert!(both.starts_with(&old) && both.len() > old.len());
-    assert_eq!(client.renew_authority().await.unwrap_err().class, Class::Conflict);
+    assert_eq!(client.call(RenewAuthority {}).await.unwrap_err().class, Class::Conflict);
     // Clients that have the new file, and those that do not yet.
     works(&node, trusting(&both)).await;
     works(&node, trusting(&old)).await;
 
-    let new = client.switch_authority().await.unwrap();
+    let new = client.call(SwitchAuthority {}).await.unwrap().certificates;
     assert_eq!(format!("{old}{new}"), both);
     let switched = async {
         while connect(&node, trusting(&old)).await.is_ok() {
@@ -104,7 +107,7 @@ async fn the_operators_files_are_read_anew_and_clients_show_certificates_of_thei
     };
     let node = node::start_with_tls(options).await;
     node.payments().await;
-    let refused = node.client().await.authorities().await.unwrap_err();
+    let refused = node.client().await.call(ListAuthorities {}).await.unwrap_err();
     assert!(refused.message.contains("the operator's own certificate"), "{refused}");
 
     let shown = first.sign("a client", ExtendedKeyUsagePurpose::ClientAuth);

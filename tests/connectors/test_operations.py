@@ -276,7 +276,7 @@ def test_connectors_over_http_need_the_grants_for_their_map_and_connection(grid,
     grid.until_size("readings", 3)
 
     lines = map(json.loads, (grid.directory / "node1/audit.log").read_text().splitlines())
-    done = [(line["user"], line["on"]) for line in lines if line["call"] == "Admin/ControlConnector" and line["outcome"] == "done"]
+    done = [(line["user"], line["on"]) for line in lines if line["call"].endswith("Connector") and line["outcome"] == "done"]
     assert done == [("owner", "sink out: pause"), ("owner", "sink out: resume --skip"), ("owner", "source in: reset --to earliest")]
 
 

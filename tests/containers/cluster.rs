@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use embergrid_client::wire::v1::{NodeStatus, StatusReply};
+use embergrid_client::report::status::{ClusterStatus, NodeStatus};
 use embergrid_client::{Client, Error, Options};
 use tokio::runtime::Runtime;
 
@@ -37,12 +37,12 @@ impl<'a> Cluster<'a> {
     }
 
     /// What the cluster says now.
-    pub(crate) fn status(&self) -> Told<StatusReply> {
+    pub(crate) fn status(&self) -> Told<ClusterStatus> {
         self.runtime.block_on(self.client.status(false)).map_err(|error| error.to_string())
     }
 
     /// The first status of which `is_so` is true.
-    pub(crate) fn wait_for(&self, what: &str, is_so: impl Fn(&StatusReply) -> bool) -> Told<StatusReply> {
+    pub(crate) fn wait_for(&self, what: &str, is_so: impl Fn(&ClusterStatus) -> bool) -> Told<ClusterStatus> {
         wait_until(what, self.hangs, || match self.status() {
             Ok(status) if is_so(&status) => Ok(status),
             Ok(status) => Err(told(&status)),
@@ -67,15 +67,15 @@ pub(crate) async fn connect_with(mut options: Options) -> Told<Client> {
 
 /// Whether a control leader is known, so many nodes are up and filled, and every partition has all its copies. One that is
 /// down for good is still told of for a while.
-pub(crate) fn is_whole(status: &StatusReply, nodes: usize) -> bool {
-    let healthy = status.totals.is_some_and(|totals| totals.total > 0 && totals.healthy == totals.total);
+pub(crate) fn is_whole(status: &ClusterStatus, nodes: usize) -> bool {
+    let healthy = status.partitions.total > 0 && status.partitions.healthy == status.partitions.total;
     let mut present = status.nodes.iter().filter(|node| !["down", "left"].contains(&node.state.as_str()));
     let at_rest = |node: &NodeStatus| node.state == "up" && node.learners == 0;
-    healthy && !status.leader.is_empty() && present.clone().count() == nodes && present.all(at_rest)
+    healthy && status.leader.is_some() && present.clone().count() == nodes && present.all(at_rest)
 }
 
 /// Whether no node has two primaries, or two replicas, more than another.
-pub(crate) fn is_even(status: &StatusReply) -> bool {
+pub(crate) fn is_even(status: &ClusterStatus) -> bool {
     let up = || status.nodes.iter().filter(|node| node.state == "up");
     let spread = |count: fn(&NodeStatus) -> u32| {
         up().map(count).max().unwrap_or(0) - up().map(count).min().unwrap_or(0)
@@ -84,7 +84,7 @@ pub(crate) fn is_even(status: &StatusReply) -> bool {
 }
 
 /// A status in a line.
-pub(crate) fn told(status: &StatusReply) -> String {
+pub(crate) fn told(status: &ClusterStatus) -> String {
     let node = |node: &NodeStatus| {
         let NodeStatus { name, state, incarnation, primaries, backups, learners, .. } = node;
         format!(
@@ -92,5 +92,5 @@ pub(crate) fn told(status: &StatusReply) -> String {
         )
     };
     let nodes: Vec<String> = status.nodes.iter().map(node).collect();
-    format!("{:?}, led by {:?}: {}", status.totals.unwrap_or_default(), status.leader, nodes.join(", "))
+    format!("{:?}, led by {:?}: {}", status.partitions, status.leader, nodes.join(", "))
 }

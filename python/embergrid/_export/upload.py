@@ -52,7 +52,7 @@ async def upload(
         if alias is not None:
             await move_alias(session, name, alias, number)
     except Error:
-        await session.run(client.remove_model(name, number))
+        await session.call("RemoveModel", model=name, version=number)
         raise
     return version, drift
 

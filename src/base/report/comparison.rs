@@ -5,27 +5,6 @@ use std::str::FromStr;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The settings of a backtest. Without `model` and `file`, it tests the binding's candidate, or else its stable revision.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(default, deny_unknown_fields)]
-pub struct BacktestOptions {
-    /// Tests the stable revision with this model instead: `name@version` or `name@alias`.
-    pub model: Option<String>,
-    /// Tests this text of a binding file instead.
-    pub file: Option<String>,
-    /// The side that the candidate is compared with.
-    pub baseline: Baseline,
-    /// A SQL condition that selects the rows; all rows by default.
-    #[serde(rename = "where")]
-    pub condition: Option<String>,
-    /// A SQL condition that is true for the positive class, and null for a row without a label.
-    pub label: Option<String>,
-    /// The score column that `label` judges, if the binding has several.
-    pub score: Option<String>,
-    /// A score of at least this value predicts the positive class; 0.5 by default.
-    pub threshold: Option<f64>,
-}
-
 /// The side that a backtest compares the candidate with.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]

@@ -8,15 +8,6 @@ pub const MAJOR_PSI: f64 = 0.25;
 /// The fold change above which `EmbergridDrift` alerts: half of tenfold, so that noise does not hide that.
 pub const MAJOR_FOLD_CHANGE: f64 = 5.0;
 
-/// Selects the rows of a drift report.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct DriftOptions {
-    /// A SQL condition for stored rows; `None`: the writes of the last 24 hours.
-    pub condition: Option<String>,
-    /// Reports on the binding's candidate instead of its stable revision.
-    pub candidate: bool,
-}
-
 /// The drift of one binding.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct DriftReport {

@@ -1,7 +1,10 @@
-//! Reports about models in production, as all interfaces return them. Their doc comments become the OpenAPI description.
+//! Reports about the cluster, its jobs and its models, as all interfaces return them. Their doc comments become the OpenAPI description.
 
+pub mod activity;
 pub mod comparison;
 pub mod drift;
 pub mod explanation;
+pub mod job;
 pub mod reasons;
 pub mod revisions;
+pub mod status;

@@ -1,24 +1,10 @@
-//! The options and the result of an apply.
+//! The result of an apply.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Resource, Target};
+use super::Resource;
 use crate::types::AccessToken;
-
-/// The options of an apply.
-#[derive(Clone, Debug, Default)]
-pub struct ApplyOptions {
-    /// Checks everything and reports the outcomes, but changes nothing.
-    pub dry_run: bool,
-    /// Fails with a conflict if one of the resources exists.
-    pub create_only: bool,
-    /// Accepts a change after which a binding cannot be rolled back, and a source that reads records again
-    /// although they may then count twice in rolling features.
-    pub force: bool,
-    /// The one resource that the documents must define.
-    pub target: Option<Target>,
-}
 
 /// The result of applying one resource.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]

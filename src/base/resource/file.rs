@@ -6,8 +6,9 @@
 //! - the JSON of a [`Resource`](super::Resource), or a list of them under `resources`, as get and list return it;
 //! - a shorthand: the spec of one resource, with its name under the kind's [`NAME_KEY`](Spec::NAME_KEY) or in the [`Target`].
 
+use schemars::JsonSchema;
 use serde::{
-    Deserialize,
+    Deserialize, Serialize,
     de::{DeserializeOwned, IgnoredAny},
 };
 use toml::{
@@ -24,7 +25,8 @@ pub(super) const FORMAT: u32 = 1;
 type Node<'a> = Spanned<DeValue<'a>>;
 
 /// The text of a document that declares resources.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
 pub struct Source {
     /// The name of the document in errors, such as its path.
     pub place: String,
@@ -33,13 +35,15 @@ pub struct Source {
 }
 
 /// The resource that a request names beside its document. The document may omit what the target says, and must not contradict it.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Target {
     /// The kind.
     pub kind: String,
     /// The name; `None` leaves it to the document.
     pub name: Option<String>,
-    /// Top-level keys of the spec, with their values.
+    /// Top-level keys of the spec, with their values. Only the paths of HTTP imply any, so they are not sent.
+    #[serde(skip)]
     pub implied: Vec<(String, String)>,
 }
 

@@ -35,7 +35,7 @@ impl Json {
     /// Deserializes a text that a node has serialized. Fails like [`parse`](Self::parse).
     pub fn parse_str<T: DeserializeOwned>(text: &str) -> Result<T> {
         serde_json::from_str(text).map_err(|error| {
-            Error::internal(format!("failed to read a resource: {error}"))
+            Error::internal(format!("failed to read the node's reply: {error}"))
                 .hint("use the same release for clients and nodes")
         })
     }

@@ -33,7 +33,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 pub use self::{
-    applied::{Applied, ApplyOptions, Outcome},
+    applied::{Applied, Outcome},
     diff::diff,
     file::{Declaration, Named, Source, SpecError, Syntax, Target, declarations, unknown_kind},
     json::Json,

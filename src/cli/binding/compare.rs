@@ -9,7 +9,10 @@ use crate::{
     command_env::{CommandEnv, read_text},
     failure::Result,
 };
-use embergrid_base::report::comparison::{BacktestOptions, Baseline, Comparison};
+use embergrid_base::{
+    admin,
+    report::comparison::{Baseline, Comparison},
+};
 
 /// Compare the candidate with the stable (current) revision on live writes.
 #[derive(Debug, Args)]
@@ -58,7 +61,10 @@ pub(super) struct Backtest {
 
 impl Compare {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
-        print(env, &env.connect().await?.compare(&self.name, self.since.as_deref()).await?)
+        print(
+            env,
+            &env.connect().await?.call(admin::Compare { binding: self.name, since: self.since }).await?,
+        )
     }
 }
 
@@ -66,8 +72,9 @@ impl Backtest {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let Backtest { name, model, file, baseline, condition, label, score, threshold } = self;
         let file = file.as_deref().map(read_text).transpose()?;
-        let options = BacktestOptions { model, file, baseline, condition, label, score, threshold };
-        print(env, &env.connect().await?.backtest(&name, options).await?)
+        let request =
+            admin::Backtest { binding: name, model, file, baseline, condition, label, score, threshold };
+        print(env, &env.connect().await?.call(request).await?)
     }
 }
 

@@ -3,7 +3,7 @@
 use clap::Args;
 
 use crate::{command_env::CommandEnv, failure::Result, figures::count, table::Table};
-use embergrid_base::report::drift::{DriftOptions, DriftReport};
+use embergrid_base::{admin, report::drift::DriftReport};
 
 /// Report drift: compare recent features, scores, outcomes, rules and labels with reference data.
 #[derive(Debug, Args)]
@@ -25,9 +25,9 @@ pub(super) struct Drift {
 impl Drift {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let client = env.connect().await?;
-        let options = DriftOptions { condition: self.condition, candidate: self.candidate };
-        if self.set_reference {
-            let set = client.set_drift_reference(&self.name, &options).await?;
+        let Drift { name: binding, condition, set_reference, candidate } = self;
+        if let Some(condition) = condition.clone().filter(|_| set_reference) {
+            let set = client.call(admin::SetDriftReference { binding, condition, candidate }).await?;
             let text = format!(
                 "the drift of {} is now measured against {} rows",
                 title(&set.binding, set.model.as_deref()),
@@ -35,12 +35,12 @@ impl Drift {
             );
             return Ok(env.output.answer(&set, text)?);
         }
-        let report = client.drift(&self.name, &options).await?;
+        let report = client.call(admin::Drift { binding, condition: condition.clone(), candidate }).await?;
         let text = format!(
             "{}: {} {} against {} reference rows\n\n{}",
             title(&report.binding, report.model.as_deref()),
             count(report.rows),
-            if options.condition.is_some() { "stored rows" } else { "writes" },
+            if condition.is_some() { "stored rows" } else { "writes" },
             count(report.reference_rows),
             sections(&report).join("\n\n")
         );

@@ -4,6 +4,7 @@ use clap::Args;
 
 use crate::{command_env::CommandEnv, failure::Result, table::Table};
 use embergrid_base::{
+    admin,
     report::revisions::RevisionReport,
     resource::{Json, binding::BindingSpec, toml_section},
     types::Error,
@@ -25,7 +26,11 @@ pub(super) struct Revisions {
 
 impl Revisions {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
-        let log = env.connect().await?.binding_revisions(&self.name, self.map.as_deref()).await?;
+        let log = env
+            .connect()
+            .await?
+            .call(admin::BindingRevisions { binding: self.name.clone(), map: self.map })
+            .await?;
         let Some(number) = self.revision else {
             return Ok(env.output.answer(&log, table(&log.revisions))?);
         };

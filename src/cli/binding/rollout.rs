@@ -8,9 +8,9 @@ use crate::{
     command_env::{CommandEnv, read_text},
     failure::Result,
 };
-use embergrid_base::resource::{
-    binding::BindingStatus,
-    rollout::{Percent, RolloutAction},
+use embergrid_base::{
+    admin::{self, AdminCall},
+    resource::{Applied, binding::BindingStatus, rollout::Percent},
 };
 
 /// Test a candidate (a new model version or new rules) on live writes, without affecting their results.
@@ -75,42 +75,42 @@ struct Target {
 
 impl Shadow {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
-        let action =
-            RolloutAction::shadow(self.model.as_deref(), self.file.as_deref().map(read_text).transpose()?)?;
-        Target { name: self.name, revision: None }.run(env, action).await
+        let file = self.file.as_deref().map(read_text).transpose()?;
+        send(env, admin::Shadow { binding: self.name, model: self.model, file }).await
     }
 }
 
 impl Canary {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
-        self.target.run(env, RolloutAction::Canary { percent: self.percent, by: self.by }).await
+        let Target { name: binding, revision } = self.target;
+        send(env, admin::Canary { binding, revision, percent: self.percent, by: self.by }).await
     }
 }
 
 impl Promote {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
-        self.target.run(env, RolloutAction::Promote { guarded: self.guarded }).await
+        let Target { name: binding, revision } = self.target;
+        send(env, admin::Promote { binding, revision, guarded: self.guarded }).await
     }
 }
 
 impl Rollback {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
-        self.target.run(env, RolloutAction::Rollback { only_candidate: self.only_candidate }).await
+        let Target { name: binding, revision } = self.target;
+        send(env, admin::Rollback { binding, revision, only_candidate: self.only_candidate }).await
     }
 }
 
-impl Target {
-    async fn run(self, env: &CommandEnv, action: RolloutAction) -> Result {
-        let applied = env.connect().await?.control_rollout(&self.name, action, self.revision).await?;
-        let status: BindingStatus = applied.resource.status.parse()?;
-        let candidate = status.candidate.map_or("none".to_owned(), |candidate| candidate.to_string());
-        let head = format!(
-            "binding {}: {}; stable: revision {}; candidate: {candidate}",
-            self.name,
-            applied.outcome.name(),
-            status.revision
-        );
-        let changes: String = applied.changes.iter().map(|change| format!("\n  {change}")).collect();
-        Ok(env.output.answer(&applied, head + &changes)?)
-    }
+async fn send(env: &CommandEnv, request: impl AdminCall<Reply = Applied>) -> Result {
+    let applied = env.connect().await?.call(request).await?;
+    let status: BindingStatus = applied.resource.status.parse()?;
+    let candidate = status.candidate.map_or("none".to_owned(), |candidate| candidate.to_string());
+    let head = format!(
+        "binding {}: {}; stable: revision {}; candidate: {candidate}",
+        applied.resource.name,
+        applied.outcome.name(),
+        status.revision
+    );
+    let changes: String = applied.changes.iter().map(|change| format!("\n  {change}")).collect();
+    Ok(env.output.answer(&applied, head + &changes)?)
 }

@@ -1,10 +1,9 @@
 //! `embergrid cluster ca`
 
 use clap::Args;
-use serde_json::json;
 
 use crate::{command_env::CommandEnv, failure::Result};
-use embergrid_base::types::Error;
+use embergrid_base::{admin, types::Error};
 
 /// Print the certificate of the cluster's CA, with which clients verify its nodes.
 ///
@@ -32,11 +31,11 @@ impl Ca {
             .into());
         }
         let client = env.connect().await?;
-        let certificates = match self {
-            Ca { renew: true, .. } => client.renew_authority().await?,
-            Ca { switch: true, .. } => client.switch_authority().await?,
-            Ca { .. } => client.authorities().await?,
+        let trusted = match self {
+            Ca { renew: true, .. } => client.call(admin::RenewAuthority {}).await?,
+            Ca { switch: true, .. } => client.call(admin::SwitchAuthority {}).await?,
+            Ca { .. } => client.call(admin::ListAuthorities {}).await?,
         };
-        Ok(env.output.answer(&json!({ "certificates": certificates }), certificates.trim_end())?)
+        Ok(env.output.answer(&trusted, trusted.certificates.trim_end())?)
     }
 }

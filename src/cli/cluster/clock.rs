@@ -1,7 +1,7 @@
 //! Clock warnings of `embergrid cluster status`.
 
 use embergrid_base::types::rough_duration;
-use embergrid_client::wire::v1::NodeStatus;
+use embergrid_client::report::status::NodeStatus;
 
 /// Warnings about a node's clock, each preceded by a newline.
 pub(super) fn notices(node: &NodeStatus) -> String {
@@ -30,12 +30,12 @@ pub(super) fn notices(node: &NodeStatus) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use embergrid_client::wire::v1::ClockStatus;
+    use embergrid_client::report::status::NodeClock;
 
     #[test]
     fn only_clock_problems_are_reported() {
         let warnings = |skew_ms, wrong, partitions_ahead_ms| {
-            let clock = Some(ClockStatus { skew_ms, wrong, partitions_ahead_ms });
+            let clock = Some(NodeClock { skew_ms, wrong, partitions_ahead_ms });
             notices(&NodeStatus { name: "a".into(), clock, ..Default::default() })
         };
         assert_eq!(warnings(Some(40), false, 0), "");

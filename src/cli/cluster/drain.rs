@@ -6,8 +6,8 @@ use clap::Args;
 use serde_json::json;
 
 use crate::{command_env::CommandEnv, failure::Result, interrupt::Interrupt};
-use embergrid_base::types::Error;
-use embergrid_client::{Client, wire::v1::NodeStatus};
+use embergrid_base::{admin, types::Error};
+use embergrid_client::{Client, report::status::NodeStatus};
 
 /// The interval at which the node's status is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -29,7 +29,7 @@ impl Drain {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let client = env.connect().await?;
         let mut interrupt = Interrupt::listen()?;
-        let id = client.drain_node(&self.node).await?;
+        let id = client.call(admin::DrainNode { node: self.node }).await?.id;
         let node = tokio::select! {
             node = wait(env, &client, &id) => node?,
             () = interrupt.wait() => node_status(&client, &id).await?,

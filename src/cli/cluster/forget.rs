@@ -1,9 +1,9 @@
 //! `embergrid cluster forget`
 
 use clap::Args;
-use serde_json::json;
 
 use crate::{command_env::CommandEnv, failure::Result};
+use embergrid_base::admin;
 
 /// Remove a node that is permanently down from the cluster, its status and its alerts.
 ///
@@ -22,7 +22,8 @@ pub(super) struct Forget {
 
 impl Forget {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
-        let id = env.connect().await?.forget_node(&self.node, self.force).await?;
-        Ok(env.output.answer(&json!({ "id": id }), format!("the node {id} is no longer a member"))?)
+        let node =
+            env.connect().await?.call(admin::ForgetNode { node: self.node, force: self.force }).await?;
+        Ok(env.output.answer(&node, format!("the node {} is no longer a member", node.id))?)
     }
 }

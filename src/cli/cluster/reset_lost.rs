@@ -1,10 +1,9 @@
 //! `embergrid cluster reset-lost`
 
 use clap::Args;
-use serde_json::json;
 
 use crate::{command_env::CommandEnv, confirm::confirm, failure::Result};
-use embergrid_base::types::Error;
+use embergrid_base::{admin, types::Error};
 
 /// Reset lost partitions to the newest copy on the disk of a running node, or to empty.
 ///
@@ -40,12 +39,12 @@ impl ResetLost {
                 .into());
             }
         }
-        let partitions = client.reset_lost(self.unavailable).await?;
-        let text = match partitions {
+        let reset = client.call(admin::ResetLost { unavailable: self.unavailable }).await?;
+        let text = match reset.partitions {
             0 => "no partition is lost".to_owned(),
             1 => "reset 1 partition to the rows that remain on disk".to_owned(),
             many => format!("reset {many} partitions to the rows that remain on disk"),
         };
-        Ok(env.output.answer(&json!({ "partitions": partitions }), text)?)
+        Ok(env.output.answer(&reset, text)?)
     }
 }

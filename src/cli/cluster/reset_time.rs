@@ -1,9 +1,9 @@
 //! `embergrid cluster reset-time`
 
 use clap::Args;
-use serde_json::json;
 
 use crate::{command_env::CommandEnv, confirm::confirm, failure::Result};
+use embergrid_base::admin;
 
 /// Set the time used for expiry and rolling features back to the present, after clocks ran ahead.
 ///
@@ -22,7 +22,7 @@ pub(super) struct ResetTime {
 impl ResetTime {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
         confirm(env.output, self.yes, "rows will expire by the clock of the contacted node")?;
-        let time = env.connect().await?.reset_time().await?.to_string();
-        Ok(env.output.answer(&json!({ "time": time }), format!("partition time was reset to {time}"))?)
+        let reset = env.connect().await?.call(admin::ResetTime {}).await?;
+        Ok(env.output.answer(&reset, format!("partition time was reset to {}", reset.time))?)
     }
 }

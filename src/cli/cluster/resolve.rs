@@ -1,9 +1,9 @@
 //! `embergrid cluster resolve`
 
 use clap::{Args, ValueEnum};
-use serde_json::json;
 
 use crate::{command_env::CommandEnv, confirm::confirm, failure::Result};
+use embergrid_base::admin;
 
 /// Resolve diverged partitions: keep either their current rows or the copies of a node that has returned.
 ///
@@ -40,11 +40,12 @@ impl Resolve {
             }
         };
         confirm(env.output, self.yes, loss)?;
-        let partitions = env.connect().await?.resolve(self.keep == Keep::Returned).await?;
-        let text = match partitions {
+        let keep = if self.keep == Keep::Returned { admin::Keep::Returned } else { admin::Keep::Current };
+        let resolved = env.connect().await?.call(admin::Resolve { keep }).await?;
+        let text = match resolved.partitions {
             0 => "no partition has diverged".to_owned(),
-            _ => format!("resolved {partitions} diverged partitions, keeping {kept}"),
+            partitions => format!("resolved {partitions} diverged partitions, keeping {kept}"),
         };
-        Ok(env.output.answer(&json!({ "partitions": partitions }), text)?)
+        Ok(env.output.answer(&resolved, text)?)
     }
 }

@@ -11,10 +11,9 @@ use crate::{
     figures::{bytes, count, duration},
     table::Table,
 };
-use embergrid_client::wire::v1::{
-    BacklogStatus, MemoryStatus, NodeStatus, PartitionStatus, PartitionTotals, StatusReply,
+use embergrid_client::report::status::{
+    Backlog, ClusterStatus, NodeMemory, NodeStatus, PartitionStatus, PartitionSummary,
 };
-use embergrid_service::report::ClusterStatus;
 
 /// Show the nodes and how many partitions are healthy.
 #[derive(Debug, Args)]
@@ -28,33 +27,32 @@ pub(super) struct Status {
 impl Status {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let status = env.connect().await?.status(self.partitions).await?;
-        let totals = status.totals.unwrap_or_default();
-        let text = text(&status, &totals);
-        Ok(env.output.answer(&ClusterStatus::from(status), text)?)
+        Ok(env.output.answer(&status, text(&status))?)
     }
 }
 
-fn text(status: &StatusReply, totals: &PartitionTotals) -> String {
-    let leader = if status.leader.is_empty() { "none" } else { &status.leader };
+fn text(status: &ClusterStatus) -> String {
+    let leader = status.leader.as_deref().unwrap_or("none");
     let mut text = format!(
         "cluster {}, control leader {leader}, backup_count {}, min_in_sync {}\n",
         status.cluster, status.backup_count, status.min_in_sync
     );
-    text.push_str(&health(status, totals));
+    text.push_str(&health(status));
     text.push_str(&format!("\n\n{}", nodes(status)));
     text.push_str(&format!("\n\n{}", memory_owners(status)));
     if !status.maps.is_empty() {
         text.push_str(&format!("\n\n{}", maps(status)));
     }
-    if !status.partitions.is_empty() {
+    if !status.partitions.each.is_empty() {
         text.push_str(&format!("\n\n{}", partitions(status)));
     }
     text
 }
 
 /// The partition counts, followed by one line for each problem.
-fn health(status: &StatusReply, totals: &PartitionTotals) -> String {
-    let PartitionTotals { total, healthy, under_replicated, unavailable, lost, sharing_a_zone } = totals;
+fn health(status: &ClusterStatus) -> String {
+    let PartitionSummary { total, healthy, under_replicated, unavailable, lost, sharing_a_zone, .. } =
+        &status.partitions;
     let mut text = format!(
         "partitions: {} of {} healthy, {} under-replicated, {} unavailable, {} lost",
         count(*healthy),
@@ -63,7 +61,7 @@ fn health(status: &StatusReply, totals: &PartitionTotals) -> String {
         count(*unavailable),
         count(*lost)
     );
-    if status.leader.is_empty() {
+    if status.leader.is_none() {
         text.push_str(
             "\nno control leader is known to the contacted node: it is cut off, or too few nodes are up; there is no \
              failover, and definitions cannot be changed",
@@ -112,8 +110,8 @@ fn health(status: &StatusReply, totals: &PartitionTotals) -> String {
 }
 
 /// A warning if the control group of several nodes would not survive the next failure.
-fn votes_notice(status: &StatusReply) -> Option<String> {
-    let StatusReply { voters, voters_up, nodes, .. } = status;
+fn votes_notice(status: &ClusterStatus) -> Option<String> {
+    let ClusterStatus { voters, voters_up, nodes, .. } = status;
     let outlook = match voters_up.cmp(&(voters / 2 + 1)) {
         Ordering::Less if *voters > 0 => {
             "the majority is lost; start the others, or see `embergrid cluster force-new --help` if they are gone for good"
@@ -126,7 +124,7 @@ fn votes_notice(status: &StatusReply) -> Option<String> {
     Some(format!("\n{voters_up} of {voters} voters are up: {outlook}"))
 }
 
-fn backlog_notice(backlog: &BacklogStatus) -> String {
+fn backlog_notice(backlog: &Backlog) -> String {
     format!(
         "\n{} events are not yet counted in the windows of other entities; the oldest has waited {}",
         count(backlog.events),
@@ -171,11 +169,11 @@ fn disk_notice(node: &NodeStatus) -> Option<String> {
             "\nthe disk of {name} was full or hung: other nodes serve its partitions until the disk recovers"
         ));
     }
-    node.disk_full.then(|| format!("\nthe disk of {name} is full or has failed: writes of rows are refused"))
+    node.disk.full.then(|| format!("\nthe disk of {name} is full or has failed: writes of rows are refused"))
 }
 
 /// Warnings about nodes that are at or near their memory limit.
-fn memory_notices(status: &StatusReply, under_replicated: u32) -> String {
+fn memory_notices(status: &ClusterStatus, under_replicated: u32) -> String {
     let nodes_with = |headrooms: &[&str]| {
         let is_listed = |node: &&NodeStatus| {
             node.memory.as_ref().is_some_and(|memory| headrooms.contains(&memory.headroom.as_str()))
@@ -199,7 +197,7 @@ fn memory_notices(status: &StatusReply, under_replicated: u32) -> String {
     text
 }
 
-fn nodes(status: &StatusReply) -> Table {
+fn nodes(status: &ClusterStatus) -> Table {
     let mut nodes = Table::new([
         "NODE",
         "NAME",
@@ -215,7 +213,7 @@ fn nodes(status: &StatusReply) -> Table {
         "CONTROL",
     ]);
     for node in &status.nodes {
-        let control = if node.id == status.leader_id {
+        let control = if status.leader_id.as_ref() == Some(&node.id) {
             "leader"
         } else if node.voter {
             "voter"
@@ -224,7 +222,7 @@ fn nodes(status: &StatusReply) -> Table {
         };
         nodes.row([
             node.id.clone(),
-            if node.zone.is_empty() { node.name.clone() } else { format!("{} ({})", node.name, node.zone) },
+            node.zone.as_ref().map_or_else(|| node.name.clone(), |zone| format!("{} ({zone})", node.name)),
             node.incarnation.to_string(),
             node.state.clone(),
             node.addr.clone(),
@@ -232,10 +230,10 @@ fn nodes(status: &StatusReply) -> Table {
             count(node.backups),
             count(node.learners),
             node.memory.as_ref().map(used).unwrap_or_default(),
-            if node.disk_bytes == 0 {
+            if node.disk.used == 0 {
                 node.durability.clone()
             } else {
-                format!("{}, {}", node.durability, bytes(node.disk_bytes))
+                format!("{}, {}", node.durability, bytes(node.disk.used))
             },
             node.release.clone(),
             control.to_owned(),
@@ -244,7 +242,7 @@ fn nodes(status: &StatusReply) -> Table {
     nodes
 }
 
-fn used(memory: &MemoryStatus) -> String {
+fn used(memory: &NodeMemory) -> String {
     match memory.limit {
         Some(limit) => format!("{} of {}", bytes(memory.used), bytes(limit)),
         None => bytes(memory.used),
@@ -252,7 +250,7 @@ fn used(memory: &MemoryStatus) -> String {
 }
 
 /// The owners of each node's memory, the largest first.
-fn memory_owners(status: &StatusReply) -> Table {
+fn memory_owners(status: &ClusterStatus) -> Table {
     let mut table = Table::new(["MEMORY OF", "BY OWNER"]);
     for node in status.nodes.iter().filter(|node| node.state != "down") {
         let Some(memory) = &node.memory else { continue };
@@ -265,15 +263,15 @@ fn memory_owners(status: &StatusReply) -> Table {
     table
 }
 
-fn maps(status: &StatusReply) -> Table {
+fn maps(status: &ClusterStatus) -> Table {
     let mut maps = Table::new(["MAP", "BYTES OF ROWS", "ENTITIES", "BYTES OF WINDOW STATES"]);
     for map in &status.maps {
-        maps.row([map.name.clone(), bytes(map.bytes), count(map.entities), bytes(map.window_state_bytes)]);
+        maps.row([map.map.clone(), bytes(map.bytes), count(map.entities), bytes(map.window_state_bytes)]);
     }
     maps
 }
 
-fn partitions(status: &StatusReply) -> Table {
+fn partitions(status: &ClusterStatus) -> Table {
     let mut partitions = Table::new([
         "PARTITION",
         "STATE",
@@ -285,17 +283,16 @@ fn partitions(status: &StatusReply) -> Table {
         "ROWS",
         "NOTE",
     ]);
-    for partition in &status.partitions {
-        let progress = partition.progress.as_ref();
+    for partition in &status.partitions.each {
         partitions.row([
             partition.partition.to_string(),
             partition.state.clone(),
-            partition.primary.clone(),
+            partition.primary.clone().unwrap_or_default(),
             replica_list(&partition.backups, partition),
             replica_list(&partition.learners, partition),
             partition.epoch.to_string(),
-            progress.map(|progress| progress.position.clone()).unwrap_or_default(),
-            progress.map(|progress| count(progress.rows)).unwrap_or_default(),
+            partition.position.clone().unwrap_or_default(),
+            partition.rows.map(count).unwrap_or_default(),
             notice(partition),
         ]);
     }
@@ -304,11 +301,10 @@ fn partitions(status: &StatusReply) -> Table {
 
 /// The names of replicas, with the progress of those that lag or are being filled.
 fn replica_list(names: &[String], partition: &PartitionStatus) -> String {
-    let progress = partition.progress.as_ref();
     let with_progress = |name: &String| {
-        let found = progress?.replicas.iter().find(|replica| replica.node == *name)?;
+        let found = partition.replicas.as_ref()?.iter().find(|replica| replica.node == *name)?;
         Some(match found.copied_rows {
-            Some(copied) => format!("{name} ({} of {} rows)", count(copied), count(progress?.rows)),
+            Some(copied) => format!("{name} ({} of {} rows)", count(copied), count(partition.rows?)),
             None if found.lag > 0 => format!("{name} ({} behind)", count(found.lag)),
             None => name.clone(),
         })
@@ -319,14 +315,14 @@ fn replica_list(names: &[String], partition: &PartitionStatus) -> String {
 }
 
 fn notice(partition: &PartitionStatus) -> String {
-    if partition.progress.as_ref().is_some_and(|progress| progress.differs) {
+    if partition.differs == Some(true) {
         "the replicas hold different rows".to_owned()
     } else if !partition.diverged.is_empty() {
         format!("diverged from the copy at {}", partition.diverged.join(", "))
-    } else if !partition.successor.is_empty() {
-        format!("handing over to {}", partition.successor)
-    } else if !partition.shared_zone.is_empty() {
-        format!("several replicas in the zone {}", partition.shared_zone)
+    } else if let Some(successor) = &partition.successor {
+        format!("handing over to {successor}")
+    } else if let Some(zone) = &partition.shared_zone {
+        format!("several replicas in the zone {zone}")
     } else {
         String::new()
     }
@@ -335,56 +331,53 @@ fn notice(partition: &PartitionStatus) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use embergrid_client::wire::v1::{MapStatus, PartitionProgress, ReplicaProgress};
+    use embergrid_client::report::status::{MapUsage, ReplicaStatus};
 
     #[test]
     fn a_partition_shows_the_progress_of_its_replicas() {
-        let replica = |node: &str, lag, copied_rows| ReplicaProgress { node: node.into(), lag, copied_rows };
-        let progress = PartitionProgress {
-            position: "1.3.42".into(),
-            rows: 12_000,
-            replicas: vec![replica("b", 0, None), replica("c", 7, None), replica("d", 42, Some(4_000))],
-            ..Default::default()
-        };
+        let replica = |node: &str, lag, copied_rows| ReplicaStatus { node: node.into(), lag, copied_rows };
+
         let mut one = PartitionStatus {
             backups: vec!["b".into(), "c".into()],
             learners: vec!["d".into()],
-            successor: "c".into(),
-            progress: Some(progress),
+            successor: Some("c".into()),
+            rows: Some(12_000),
+            replicas: Some(vec![replica("b", 0, None), replica("c", 7, None), replica("d", 42, Some(4_000))]),
             ..Default::default()
         };
         assert_eq!(replica_list(&one.backups, &one), "b, c (7 behind)");
         assert_eq!(replica_list(&one.learners, &one), "d (4,000 of 12,000 rows)");
         assert_eq!(notice(&one), "handing over to c");
-        one.progress = None;
+        one.replicas = None;
         assert_eq!(replica_list(&one.learners, &one), "d");
     }
 
     #[test]
     fn each_problem_gets_a_line() {
         let node = |name: &str, learners| NodeStatus { name: name.into(), learners, ..Default::default() };
-        let mut status = StatusReply {
+        let mut status = ClusterStatus {
             cluster: "c".into(),
-            leader: "a".into(),
+            leader: Some("a".into()),
             nodes: vec![node("a", 0), node("b", 0)],
             ..Default::default()
         };
-        let totals = PartitionTotals { total: 9, healthy: 9, ..Default::default() };
+        status.partitions = PartitionSummary { total: 9, healthy: 9, ..Default::default() };
         assert_eq!(
-            text(&status, &totals).lines().take(3).collect::<Vec<_>>(),
+            text(&status).lines().take(3).collect::<Vec<_>>(),
             [
                 "cluster c, control leader a, backup_count 0, min_in_sync 0",
                 "partitions: 9 of 9 healthy, 0 under-replicated, 0 unavailable, 0 lost",
                 ""
             ]
         );
-        status.leader.clear();
-        let lines = text(&status, &totals);
+        status.leader = None;
+        let lines = text(&status);
         assert!(lines.lines().nth(2).is_some_and(|line| line.starts_with("no control leader")), "{lines}");
-        status.leader = "a".into();
+        status.leader = Some("a".into());
         status.nodes[1].learners = 2;
-        let totals = PartitionTotals { total: 9, under_replicated: 2, unavailable: 3, lost: 4, ..totals };
-        let text = text(&status, &totals);
+        status.partitions =
+            PartitionSummary { total: 9, under_replicated: 2, unavailable: 3, lost: 4, ..status.partitions };
+        let text = text(&status);
         let lines: Vec<&str> = text.lines().skip(2).take(3).collect();
         assert_eq!(lines[0], "2 new replicas are syncing; each then becomes a backup");
         assert!(lines[1].starts_with("3 partitions are unavailable: "), "{text}");
@@ -393,10 +386,10 @@ mod tests {
 
     #[test]
     fn undelivered_events_get_a_line() {
-        let backlog = Some(BacklogStatus { events: 1_200, age_ms: 200_000 });
-        let status = StatusReply { leader: "a".into(), backlog, ..Default::default() };
+        let backlog = Some(Backlog { events: 1_200, age_ms: 200_000 });
+        let status = ClusterStatus { leader: Some("a".into()), backlog, ..Default::default() };
         assert_eq!(
-            health(&status, &PartitionTotals::default()).lines().nth(1),
+            health(&status).lines().nth(1),
             Some(
                 "1,200 events are not yet counted in the windows of other entities; the oldest has waited 3 min 20 s"
             )
@@ -407,8 +400,12 @@ mod tests {
     fn the_leader_is_identified_by_id_not_by_name() {
         let node = |id: &str| NodeStatus { id: id.into(), name: "a".into(), ..Default::default() };
         let namesakes = vec![node("1"), node("2")];
-        let status =
-            StatusReply { leader: "a".into(), leader_id: "2".into(), nodes: namesakes, ..Default::default() };
+        let status = ClusterStatus {
+            leader: Some("a".into()),
+            leader_id: Some("2".into()),
+            nodes: namesakes,
+            ..Default::default()
+        };
         let table = nodes(&status).to_string();
         let leaders = table.lines().filter(|line| line.contains("leader"));
         assert_eq!(leaders.filter_map(|line| line.split_whitespace().next()).collect::<Vec<_>>(), ["2"]);
@@ -419,21 +416,26 @@ mod tests {
         let node = |name: &str, headroom: &str| {
             let owners = [("queries".into(), 1 << 20), ("rows".into(), 9 << 20)].into();
             let memory =
-                MemoryStatus { owners, used: 300 << 20, limit: Some(400 << 20), headroom: headroom.into() };
+                NodeMemory { owners, used: 300 << 20, limit: Some(400 << 20), headroom: headroom.into() };
             NodeStatus { name: name.into(), memory: Some(memory), ..Default::default() }
         };
         let nodes = vec![node("a", "nothing"), node("b", "rows"), node("c", "replicas")];
-        let maps = vec![MapStatus {
-            name: "payments".into(),
+        let maps = vec![MapUsage {
+            map: "payments".into(),
             bytes: 3 << 29,
             entities: 7,
             window_state_bytes: 5 << 20,
         }];
-        let status = StatusReply { leader: "a".into(), nodes, maps, ..Default::default() };
-        let whole = PartitionTotals { total: 9, healthy: 9, ..Default::default() };
-        let short = PartitionTotals { healthy: 7, under_replicated: 2, ..whole };
-        let warnings =
-            |totals| health(&status, totals).lines().skip(1).map(str::to_owned).collect::<Vec<_>>();
+        let status = ClusterStatus { leader: Some("a".into()), nodes, maps, ..Default::default() };
+        let whole = PartitionSummary { total: 9, healthy: 9, ..Default::default() };
+        let short = PartitionSummary { healthy: 7, under_replicated: 2, ..whole.clone() };
+        let warnings = |partitions: &PartitionSummary| {
+            health(&ClusterStatus { partitions: partitions.clone(), ..status.clone() })
+                .lines()
+                .skip(1)
+                .map(str::to_owned)
+                .collect::<Vec<_>>()
+        };
         assert_eq!(warnings(&whole).len(), 1);
         assert!(warnings(&whole)[0].starts_with("no memory for more rows at a: "), "{:?}", warnings(&whole));
         assert!(
@@ -441,7 +443,7 @@ mod tests {
             "{:?}",
             warnings(&short)
         );
-        let text = text(&status, &whole);
+        let text = text(&status);
         for shown in
             ["300.00 MiB of 400.00 MiB", "payments  1.50 GiB", "5.00 MiB", "rows 9.00 MiB, queries 1.00 MiB"]
         {

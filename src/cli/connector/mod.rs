@@ -5,7 +5,7 @@ mod text;
 use clap::{Args, Subcommand};
 
 use crate::{command_env::CommandEnv, failure::Result};
-use embergrid_base::resource::{connector::ConnectorAction, source::Start};
+use embergrid_base::{admin, resource::source::Start, types};
 
 /// Monitor and control streams from and to other systems, such as Kafka. `embergrid apply` creates them.
 #[derive(Debug, Args)]
@@ -58,20 +58,27 @@ enum Command {
 impl Connector {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let client = env.connect().await?;
-        let (name, action) = match self.command {
+        let changed = match self.command {
             Command::List => {
-                let connectors = client.connectors().await?;
+                let listed = client.call(admin::ListConnectors {}).await?.resources;
+                let connectors =
+                    listed.into_iter().map(text::with_status).collect::<types::Result<Vec<_>>>()?;
                 return Ok(env.output.answer(&connectors, text::list(&connectors))?);
             }
             Command::Show { name } => {
-                let connector = client.connector(&name).await?;
+                let connector =
+                    text::with_status(client.call(admin::GetConnector { connector: name }).await?)?;
                 return Ok(env.output.answer(&connector, text::details(&connector))?);
             }
-            Command::Pause { name } => (name, ConnectorAction::Pause),
-            Command::Resume { name, skip } => (name, ConnectorAction::Resume { skip }),
-            Command::Reset { name, to, force } => (name, ConnectorAction::Reset { to, force }),
+            Command::Pause { name } => client.call(admin::PauseConnector { connector: name }).await?,
+            Command::Resume { name, skip } => {
+                client.call(admin::ResumeConnector { connector: name, skip }).await?
+            }
+            Command::Reset { name, to, force } => {
+                client.call(admin::ResetConnector { connector: name, to, force }).await?
+            }
         };
-        let connector = client.control_connector(&name, action).await?;
+        let connector = text::with_status(changed)?;
         Ok(env.output.answer(&connector, text::summary(&connector))?)
     }
 }

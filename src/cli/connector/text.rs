@@ -4,8 +4,20 @@ use crate::{
     figures::{bytes, count, duration, whole},
     table::Table,
 };
-use embergrid_base::resource::connector::{ConnectorLag, ConnectorStatus};
-use embergrid_client::Connector;
+use embergrid_base::{
+    resource::{
+        Json, Resource,
+        connector::{ConnectorLag, ConnectorStatus},
+    },
+    types::Result,
+};
+
+/// A source or a sink, with its spec as JSON and its live status.
+type Connector = Resource<Json, ConnectorStatus>;
+
+pub(super) fn with_status(Resource { kind, name, spec, status }: Resource) -> Result<Connector> {
+    Ok(Resource { kind, name, spec, status: status.parse()? })
+}
 
 /// A table, followed by all errors and warnings.
 pub(super) fn list(connectors: &[Connector]) -> String {

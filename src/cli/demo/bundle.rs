@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use embergrid_base::{resource::rollout::RolloutAction, types::Result};
+use embergrid_base::{admin::Shadow, types::Result};
 use embergrid_client::{Client, Deployment, Map};
 #[cfg(test)]
 use embergrid_core::catalog::Manifest;
@@ -75,8 +75,7 @@ pub(super) async fn deploy(client: &Client, ttl: Option<Duration>) -> Result<Map
 pub(super) async fn shadow_stricter_rules(client: &Client) -> Result<()> {
     let file = BINDING.replace("fraud > 0.9", "fraud > 0.7")
         + "[rollout]\nhold = '10s'\nmin_rows = 500\nexempt = ['decline', 'review']\n";
-    let action = RolloutAction::shadow(None, Some(file))?;
-    client.control_rollout(BINDING_NAME, action, None).await.map(drop)
+    client.call(Shadow { binding: BINDING_NAME.to_owned(), model: None, file: Some(file) }).await.map(drop)
 }
 
 #[cfg(test)]

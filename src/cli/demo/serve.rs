@@ -11,7 +11,7 @@ use super::{
     stream::{Arrivals, MAX_PAYMENTS, Stream},
 };
 use crate::{command_env::CommandEnv, failure::Result, figures::count, interrupt::Interrupt};
-use embergrid_base::report::drift::DriftOptions;
+use embergrid_base::admin::SetDriftReference;
 use embergrid_client::{Client, Map};
 use embergrid_core::drift;
 
@@ -54,8 +54,8 @@ impl Serve {
             let phase = stream.run(Arrivals::PerSecond(WARM_UP_RATE), tokio::time::sleep(WARM_UP)).await?;
             phase.refusal.map_or(Ok(()), Err)?;
         }
-        let stored = DriftOptions { condition: Some("true".to_owned()), candidate: false };
-        client.set_drift_reference(bundle::BINDING_NAME, &stored).await?;
+        let (binding, condition) = (bundle::BINDING_NAME.to_owned(), "true".to_owned());
+        client.call(SetDriftReference { binding, condition, candidate: false }).await?;
         bundle::shadow_stricter_rules(&client).await?;
         self.announce(env, nodes.first_address(), ttl)?;
         self.pay(&map, stream, &live).await

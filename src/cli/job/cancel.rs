@@ -4,6 +4,7 @@ use clap::Args;
 
 use super::answer;
 use crate::{command_env::CommandEnv, failure::Result};
+use embergrid_base::admin::CancelJob;
 
 /// Cancel a job. The scores and updates that it has stored are kept.
 #[derive(Debug, Args)]
@@ -15,7 +16,7 @@ pub(super) struct Cancel {
 
 impl Cancel {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
-        let job = env.connect().await?.cancel_job(self.job).await?;
+        let job = env.connect().await?.call(CancelJob { job: self.job }).await?;
         answer(env, &job)
     }
 }

@@ -8,7 +8,7 @@ use crate::{
     figures::{count, duration},
     table::Table,
 };
-use embergrid_service::report::JobList;
+use embergrid_base::admin::ListJobs;
 
 /// List recent jobs, oldest first.
 #[derive(Debug, Args)]
@@ -19,28 +19,26 @@ impl List {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let mut table =
             Table::new(["JOB", "MAP", "TASK", "WHERE", "STATE", "DONE", "TOTAL", "REFUSED", "TOOK"]);
-        let jobs = env.connect().await?.jobs().await?;
-        for job in jobs.iter().cloned() {
-            let shown = |rows: u64| if job.counts_withheld { String::new() } else { count(rows) };
+        let listed = env.connect().await?.call(ListJobs {}).await?;
+        for job in listed.jobs.iter().cloned() {
+            let shown = |rows: Option<u64>| rows.map(count).unwrap_or_default();
             table.row([
                 job.job.to_string(),
                 job.map,
-                match job.update {
-                    Some(update) if update.update.is_empty() && update.processor.is_empty() => {
-                        "(update)".to_owned()
-                    }
-                    Some(update) => update.update + &update.processor,
+                match job.update.or(job.processor) {
+                    Some(update) if update.is_empty() => "(update)".to_owned(),
+                    Some(update) => update,
                     None if job.binding.is_empty() => "(backfill)".to_owned(),
                     None => job.binding,
                 },
-                job.r#where.unwrap_or_default(),
-                job.state,
+                job.condition.unwrap_or_default(),
+                job.state.to_string(),
                 shown(job.done),
                 shown(job.total),
                 shown(job.refused),
                 duration(job.seconds),
             ]);
         }
-        Ok(env.output.answer(&JobList::from(jobs), table)?)
+        Ok(env.output.answer(&listed, table)?)
     }
 }

@@ -7,8 +7,7 @@ use super::{
     failure::Result,
     figures::{count, duration},
 };
-use embergrid_client::wire::v1::JobDescription;
-use embergrid_service::report;
+use embergrid_base::report::job::{self as report, JobState};
 
 mod backfill;
 mod cancel;
@@ -58,16 +57,16 @@ impl Job {
 }
 
 /// A one-line summary of a job.
-pub(super) fn text(job: &JobDescription) -> String {
-    let condition = job.r#where.as_ref().map(|condition| format!(" where {condition}")).unwrap_or_default();
+pub(super) fn text(job: &report::Job) -> String {
+    let condition = job.condition.as_ref().map(|condition| format!(" where {condition}")).unwrap_or_default();
     let reason = job.reason.as_ref().map(|reason| format!(" ({reason})")).unwrap_or_default();
     let (task, done) = if !job.binding.is_empty() {
         let decided = if job.include_decided { ", decided rows too" } else { "" };
         (format!("scores {} under {}{condition}{decided}", job.map, job.binding), "scored")
-    } else if let Some(update) = &job.update {
-        let texts = [&update.update, &update.processor].into_iter().filter(|text| !text.is_empty());
+    } else if job.is_update() {
+        let texts = job.update.iter().chain(&job.processor).filter(|text| !text.is_empty());
         let with: String = texts.map(|text| format!(" with {text}")).collect();
-        let again = if update.decide_again { ", and decides again" } else { "" };
+        let again = if job.decide_again { ", and decides again" } else { "" };
         (format!("updates {}{with}{condition}{again}", job.map), "done")
     } else if job.recompute {
         (format!("recomputes the windows of {}", job.map), "done")
@@ -76,24 +75,21 @@ pub(super) fn text(job: &JobDescription) -> String {
     } else {
         (format!("backfills {} of {}", job.features.join(", "), job.map), "done")
     };
-    let stage = job.stage.as_ref().filter(|_| job.state != "done");
+    let stage = job.stage.as_ref().filter(|_| job.state != JobState::Done);
     let stage = stage.map(|stage| format!(" in stage {stage}")).unwrap_or_default();
-    let counts = match job.counts_withheld {
-        true => String::new(),
-        false => format!(
-            ", {} of {} rows {done}, {} refused",
-            count(job.done),
-            count(job.total),
-            count(job.refused)
-        ),
+    let counts = match [job.done, job.total, job.refused].map(|rows| rows.map(count)) {
+        [Some(rows), Some(total), Some(refused)] => {
+            format!(", {rows} of {total} rows {done}, {refused} refused")
+        }
+        _ => String::new(),
     };
     let kept = match job.kept_for_decisions {
-        0 => String::new(),
-        rows => format!(", {} not rescored because they have a decision", count(rows)),
+        None => String::new(),
+        Some(rows) => format!(", {} not rescored because they have a decision", count(rows)),
     };
     let uncounted = match job.uncounted_rows {
-        0 => String::new(),
-        rows => format!(", {} with a change that rolling features ignore", count(rows)),
+        None => String::new(),
+        Some(rows) => format!(", {} with a change that rolling features ignore", count(rows)),
     };
     let user = job.user.as_ref().map(|user| format!(" of {user}")).unwrap_or_default();
     format!(
@@ -105,14 +101,14 @@ pub(super) fn text(job: &JobDescription) -> String {
 }
 
 /// Prints a job to stdout, and the error of its first refused row to stderr.
-fn answer(env: &CommandEnv, job: &JobDescription) -> Result {
-    env.output.answer(&report::Job::from(job.clone()), text(job))?;
+fn answer(env: &CommandEnv, job: &report::Job) -> Result {
+    env.output.answer(job, text(job))?;
     note_refusal(env, job);
     Ok(())
 }
 
 /// Prints the error of a job's first refused row to stderr.
-pub(super) fn note_refusal(env: &CommandEnv, job: &JobDescription) {
+pub(super) fn note_refusal(env: &CommandEnv, job: &report::Job) {
     if let Some(refusal) = &job.refusal {
         env.output.note(format_args!("some rows were refused; the first error was: {refusal}"));
     }

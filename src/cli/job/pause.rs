@@ -4,6 +4,7 @@ use clap::Args;
 
 use super::answer;
 use crate::{command_env::CommandEnv, failure::Result};
+use embergrid_base::admin::PauseJob;
 
 /// Pause a job.
 #[derive(Debug, Args)]
@@ -15,7 +16,7 @@ pub(super) struct Pause {
 
 impl Pause {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
-        let job = env.connect().await?.pause_job(self.job).await?;
+        let job = env.connect().await?.call(PauseJob { job: self.job }).await?;
         answer(env, &job)
     }
 }

@@ -7,7 +7,10 @@ use crate::{command_env::CommandEnv, failure::Result, figures::count, interrupt:
 use embergrid_base::types::Error;
 use embergrid_client::{
     Client,
-    wire::v1::{JobDescription, NodeStatus},
+    report::{
+        job::{Job, JobState},
+        status::NodeStatus,
+    },
 };
 
 /// The interval at which the job is polled.
@@ -21,7 +24,7 @@ const STALLED_POLLS: u32 = 25;
 pub(super) async fn watch(
     env: &CommandEnv,
     client: Client,
-    job: JobDescription,
+    job: Job,
     interrupt: Option<Interrupt>,
 ) -> Result {
     let Some(interrupt) = interrupt else {
@@ -34,25 +37,25 @@ pub(super) async fn watch(
 }
 
 /// Fails if the job has failed or was cancelled, or is an update that has stopped at an error or has refused rows.
-pub(crate) fn check_outcome(job: &JobDescription) -> Result {
-    match job.state.as_str() {
-        "cancelled" => Err(Error::conflict(format!("job {} was cancelled", job.job)).into()),
-        "failed" => Err(Error::conflict(format!(
-            "job {} failed: {}",
-            job.job,
-            job.reason.as_deref().unwrap_or("unknown reason")
+pub(crate) fn check_outcome(job: &Job) -> Result {
+    let reason = job.reason.as_deref().unwrap_or("unknown reason");
+    let [refused, total] = [job.refused, job.total].map(Option::unwrap_or_default);
+    match job.state {
+        JobState::Cancelled => Err(Error::conflict(format!("job {} was cancelled", job.job)).into()),
+        JobState::Failed => Err(Error::conflict(format!(
+            "job {} failed: {reason}", job.job
         ))
         .into()),
-        "paused" if job.reason.is_some() => {
-            Err(Error::conflict(format!("job {} has paused: {}", job.job, job.reason()))
+        JobState::Paused if job.reason.is_some() => {
+            Err(Error::conflict(format!("job {} has paused: {reason}", job.job))
                 .hint(format!("remove the cause, then run `embergrid job resume {}`", job.job))
                 .into())
         }
-        "done" if job.update.is_some() && job.refused > 0 => Err(Error::invalid(format!(
+        JobState::Done if job.is_update() && refused > 0 => Err(Error::invalid(format!(
             "job {} has refused {} of {} rows",
             job.job,
-            count(job.refused),
-            count(job.total)
+            count(refused),
+            count(total)
         ))
         .hint("the others are updated, and another job would update them again unless its `--where` excludes them")
         .into()),
@@ -64,13 +67,14 @@ pub(crate) fn check_outcome(job: &JobDescription) -> Result {
 pub(crate) async fn follow(
     env: &CommandEnv,
     mut client: Client,
-    mut job: JobDescription,
+    mut job: Job,
     mut interrupt: Interrupt,
-) -> Result<JobDescription> {
-    let progress = env.output.progress(Some(job.total), "rows");
+) -> Result<Job> {
+    let progress = env.output.progress(job.total, "rows");
     let (mut failed_polls, mut stalled_polls, mut reported) = (0, 0, None::<String>);
     while is_active(&job) {
-        let is_stalled = job.state == "running" && progress.position() == job.done + job.refused;
+        let processed = job.done.unwrap_or(0) + job.refused.unwrap_or(0);
+        let is_stalled = job.state == JobState::Running && progress.position() == processed;
         stalled_polls = if is_stalled { stalled_polls + 1 } else { 0 };
         if stalled_polls == STALLED_POLLS {
             stalled_polls = 0;
@@ -81,9 +85,10 @@ pub(crate) async fn follow(
                 reported = Some(note);
             }
         }
-        progress.set_length(job.total);
-        progress.set_position(job.done + job.refused);
-        let note = if job.state == "paused" { "paused" } else { job.stage() };
+        progress.set_length(job.total.unwrap_or(0));
+        progress.set_position(processed);
+        let note =
+            if job.state == JobState::Paused { "paused" } else { job.stage.as_deref().unwrap_or_default() };
         progress.set_message(note.to_owned());
         tokio::select! {
             () = interrupt.wait() => {
@@ -123,12 +128,12 @@ fn memory_note(nodes: &[NodeStatus]) -> Option<String> {
     })
 }
 
-fn is_active(job: &JobDescription) -> bool {
-    matches!(job.state.as_str(), "running" | "paused") && job.reason.is_none()
+fn is_active(job: &Job) -> bool {
+    !job.state.is_over() && job.reason.is_none()
 }
 
 /// Tells the user how to manage a job that the command no longer follows.
-fn note_detached(env: &CommandEnv, job: &JobDescription) {
+fn note_detached(env: &CommandEnv, job: &Job) {
     let id = job.job;
     env.output.note(format_args!(
         "job {id} continues in the background; manage it with `embergrid job show {id}`, `embergrid job pause {id}`, \
@@ -138,7 +143,7 @@ fn note_detached(env: &CommandEnv, job: &JobDescription) {
 
 #[cfg(test)]
 mod tests {
-    use embergrid_client::wire::v1::MemoryStatus;
+    use embergrid_client::report::status::NodeMemory;
 
     use super::*;
 
@@ -146,7 +151,7 @@ mod tests {
     fn only_full_nodes_explain_a_wait() {
         let nodes = [("a", "rows"), ("b", "nothing")].map(|(name, headroom)| NodeStatus {
             name: name.to_owned(),
-            memory: Some(MemoryStatus { headroom: headroom.to_owned(), ..Default::default() }),
+            memory: Some(NodeMemory { headroom: headroom.to_owned(), ..Default::default() }),
             ..Default::default()
         });
         assert_eq!(memory_note(&nodes[..1]), None);

@@ -4,6 +4,7 @@ use clap::Args;
 
 use super::answer;
 use crate::{command_env::CommandEnv, failure::Result};
+use embergrid_base::admin::ResumeJob;
 
 /// Resume a paused job. Rows that it has already scored are skipped.
 #[derive(Debug, Args)]
@@ -15,7 +16,7 @@ pub(super) struct Resume {
 
 impl Resume {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
-        let job = env.connect().await?.resume_job(self.job).await?;
+        let job = env.connect().await?.call(ResumeJob { job: self.job }).await?;
         answer(env, &job)
     }
 }

@@ -4,7 +4,7 @@ use clap::Args;
 
 use super::progress::watch;
 use crate::{command_env::CommandEnv, failure::Result, interrupt::Interrupt};
-use embergrid_client::ScoreJobOptions;
+use embergrid_base::admin::StartScoring;
 
 /// Score the stored rows of a map. Scores that a decision was based on are kept, and a row that is written
 /// meanwhile keeps the score of that write.
@@ -36,8 +36,8 @@ impl Score {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let interrupt = Interrupt::listen()?;
         let client = env.connect().await?;
-        let options = ScoreJobOptions { include_decided: self.include_decided };
-        let job = client.start_job_with(&self.map, &self.binding, self.condition.as_deref(), options).await?;
-        watch(env, client, job, (!self.detach).then_some(interrupt)).await
+        let Score { map, binding, condition, include_decided, detach } = self;
+        let job = client.call(StartScoring { map, binding, condition, include_decided }).await?;
+        watch(env, client, job, (!detach).then_some(interrupt)).await
     }
 }

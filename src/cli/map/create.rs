@@ -9,6 +9,7 @@ use crate::{
     failure::Result,
 };
 use embergrid_base::{
+    report::job::JobState,
     resource::{
         Outcome,
         map::{MapSpec, ValueKind},
@@ -56,8 +57,9 @@ impl Create {
         let applied = client.create_map_with(&self.map, schema.as_deref(), self.force).await?;
         let map = applied.resource.clone().typed::<MapSpec>()?;
         let jobs = client.jobs().await.unwrap_or_default();
-        if let Some(job) =
-            jobs.iter().find(|job| job.map == map.name && !job.features.is_empty() && job.state == "running")
+        if let Some(job) = jobs
+            .iter()
+            .find(|job| job.map == map.name && !job.features.is_empty() && job.state == JobState::Running)
         {
             env.output.note(format_args!(
                 "job {0} computes {1} for the stored rows; `embergrid job show {0}` shows its progress",

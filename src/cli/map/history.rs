@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::Args;
 
 use crate::{command_env::CommandEnv, failure::Result, figures::count, interrupt::Interrupt, job};
-use embergrid_client::{LoadMode, LoadOptions, Map, wire::v1::JobDescription};
+use embergrid_client::{LoadMode, LoadOptions, Map, report::job::Job};
 
 /// Whether a load is history, and when its labels became known.
 #[derive(Debug, Args)]
@@ -37,7 +37,7 @@ impl HistoryArgs {
 }
 
 /// Starts the backfill that replays and scores the loaded rows, and follows it until it ends or the user interrupts.
-pub(super) async fn replay(env: &CommandEnv, map: &Map, interrupt: Interrupt) -> Result<JobDescription> {
+pub(super) async fn replay(env: &CommandEnv, map: &Map, interrupt: Interrupt) -> Result<Job> {
     let client = env.connect().await?;
     let started = map.start_backfill().await?;
     env.output.note(format_args!("the rows are stored; job {} replays and scores them", started.job));

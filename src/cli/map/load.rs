@@ -16,8 +16,7 @@ use crate::{
     interrupt::Interrupt,
     job,
 };
-use embergrid_client::{Error, LoadReport, wire::v1::JobDescription};
-use embergrid_service::report;
+use embergrid_client::{Error, LoadReport, report::job::Job};
 
 /// The note for an export that is loaded into a map with score columns.
 const EXPORT: &str =
@@ -80,7 +79,7 @@ impl Load {
             ));
         }
         print(env, &loaded, seconds, replay)?;
-        if replay.is_some_and(|job| job.state == "done") {
+        if replay.is_some_and(|job| job.state == embergrid_client::report::job::JobState::Done) {
             history::note_unscored(env, &map).await;
         }
         replayed?.as_ref().map_or(Ok(()), job::check_outcome)?;
@@ -90,14 +89,14 @@ impl Load {
 }
 
 /// Prints the report of a load, with the job that has replayed it.
-fn print(env: &CommandEnv, loaded: &LoadReport, seconds: f64, replay: Option<&JobDescription>) -> Result {
+fn print(env: &CommandEnv, loaded: &LoadReport, seconds: f64, replay: Option<&Job>) -> Result {
     let counts =
         [(loaded.acknowledged, "acknowledged"), (loaded.scored, "scored"), (loaded.skipped, "skipped")];
     let (mut object, text) =
         (json!(loaded), summary(loaded, &counts, &format!(", in {}", duration(seconds))));
     object["seconds"] = json!(seconds);
     let Some(replay) = replay else { return Ok(env.output.answer(&object, text)?) };
-    object["replay"] = json!(report::Job::from(replay.clone()));
+    object["replay"] = json!(replay);
     env.output.answer(&object, format_args!("{text}\n{}", job::text(replay)))?;
     job::note_refusal(env, replay);
     Ok(())

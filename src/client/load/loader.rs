@@ -263,11 +263,12 @@ impl Loader {
 }
 
 async fn is_replaying(map: &Map) -> Result<bool> {
-    Ok(map.client().jobs().await?.iter().any(|job| {
-        job.map == map.name()
-            && job.stage.as_deref() == Some("replay")
-            && ["running", "paused"].contains(&&*job.state)
-    }))
+    Ok(map
+        .client()
+        .jobs()
+        .await?
+        .iter()
+        .any(|job| job.map == map.name() && job.stage.as_deref() == Some("replay") && !job.state.is_over()))
 }
 
 /// Reads the rows of about one batch. The iterator may pack them, which takes time.

@@ -1,8 +1,5 @@
 //! The wire format: the generated protobuf of `embergrid.v1`, and conversions to and from Embergrid's types.
 
-mod apply;
-mod backtest;
-mod connector;
 mod error;
 mod event;
 mod frame;
@@ -10,7 +7,6 @@ mod identity;
 mod limits;
 mod op;
 mod raw;
-mod rollout;
 mod schema;
 mod varint;
 

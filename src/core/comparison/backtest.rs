@@ -14,7 +14,8 @@ use crate::{
     store::Record,
 };
 use embergrid_base::{
-    report::comparison::{BacktestOptions, Baseline, Comparison},
+    admin,
+    report::comparison::{Baseline, Comparison},
     resource::rollout::CandidateSource,
     row::RowRef,
     types::{Error, KeyRef, MapId, Result, Timestamp, shown_name},
@@ -51,16 +52,12 @@ struct Label {
 pub struct BacktestIdentity(MapId, [(Option<u32>, Option<String>); 2]);
 
 impl Backtest {
-    /// Compiles a backtest of the binding `name`, with this value for `now()`.
+    /// Compiles a backtest, with this value for `now()`.
     ///
     /// # Errors
     /// `not_found` for an unknown binding or model; `invalid` for options that do not fit each other or the map.
-    pub fn compile(
-        catalog: &Catalog,
-        name: &str,
-        options: &BacktestOptions,
-        now: Timestamp,
-    ) -> Result<Backtest> {
+    pub fn compile(catalog: &Catalog, options: &admin::Backtest, now: Timestamp) -> Result<Backtest> {
+        let name = options.binding.as_str();
         let map = catalog.map(&catalog.binding(name)?.spec.map)?;
         let view = Arc::new(MapView::compile(catalog, map)?);
         let stable = Contender::new(&view, name);
@@ -247,7 +244,7 @@ impl Label {
     fn compile(
         pairing: &Pairing,
         map: &Map,
-        options: &BacktestOptions,
+        options: &admin::Backtest,
         now: Timestamp,
     ) -> Result<Option<Label>> {
         let judges_score = options.score.is_some() || options.threshold.is_some();
@@ -288,7 +285,7 @@ fn candidate(
     catalog: &Catalog,
     view: &Arc<MapView>,
     name: &str,
-    options: &BacktestOptions,
+    options: &admin::Backtest,
 ) -> Result<(Contender, bool)> {
     let Some(source) = CandidateSource::from_parts(options.model.as_deref(), options.file.clone())? else {
         let candidate = view.candidate.as_ref().filter(|candidate| *candidate.name == *name);

@@ -1,7 +1,8 @@
 //! A backtest leaves out the rows that it cannot judge.
 
 use embergrid_base::{
-    report::comparison::{BacktestOptions, Comparison},
+    admin,
+    report::comparison::Comparison,
     row::Scalar,
     types::{Result, Timestamp},
 };
@@ -17,7 +18,8 @@ use crate::partition::tests::context::{
 impl Payments {
     /// Tests the present rules against what these rows were served. A model gives the stored scores.
     fn backtest(&self, rows: &[&str]) -> Result<Comparison> {
-        let backtest = Backtest::compile(self.catalog(), "fraud", &BacktestOptions::default(), Timestamp(0))?;
+        let request = admin::Backtest { binding: "fraud".into(), ..Default::default() };
+        let backtest = Backtest::compile(self.catalog(), &request, Timestamp(0))?;
         let (pairing, mut summary) = (&backtest.pairing, Summary::default());
         for row in rows {
             if let Some(case) = backtest.select(self.record(row).unwrap(), &mut summary)? {

@@ -1,10 +1,11 @@
 //! The state of jobs, which score, backfill or update the stored rows of a map.
 
-use std::{collections::BTreeSet, fmt, sync::Arc};
+use std::{collections::BTreeSet, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
 use super::{Action, Invocation, UserId};
+pub use embergrid_base::report::job::JobState;
 use embergrid_base::types::{BindingId, JobId, MapId, PartitionId, SchemaId, Timestamp};
 
 /// Works through the stored rows of a map, partition by partition, at the primaries.
@@ -127,23 +128,6 @@ impl JobStage {
     }
 }
 
-/// The state of a job.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum JobState {
-    /// It is running.
-    Running,
-    /// It is paused.
-    Paused,
-    /// All partitions are finished.
-    Done,
-    /// It was cancelled. Scores that it has stored stay.
-    Cancelled,
-    /// Its binding or its map was changed or deleted, or it is a backfill or an update that has refused every row, or it must not
-    /// recompute. Scores that it has stored stay.
-    Failed,
-}
-
 /// The results of rows, by number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobTally {
@@ -261,30 +245,6 @@ impl Job {
         let present = self.since.map_or(0, |since| now.0.saturating_sub(since.0));
         // The clocks of two nodes may differ.
         self.ran_ms + u64::try_from(present).unwrap_or(0)
-    }
-}
-
-impl JobState {
-    /// Whether the state is terminal.
-    pub fn is_over(self) -> bool {
-        matches!(self, JobState::Done | JobState::Cancelled | JobState::Failed)
-    }
-
-    /// The name in messages and in JSON.
-    pub fn name(self) -> &'static str {
-        match self {
-            JobState::Running => "running",
-            JobState::Paused => "paused",
-            JobState::Done => "done",
-            JobState::Cancelled => "cancelled",
-            JobState::Failed => "failed",
-        }
-    }
-}
-
-impl fmt::Display for JobState {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
     }
 }
 

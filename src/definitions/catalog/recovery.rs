@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+pub use embergrid_base::admin::Keep;
 use embergrid_base::types::{Epoch, NodeId, Position, Seq};
 use serde::{Deserialize, Serialize};
 
@@ -28,16 +29,6 @@ pub enum Divergence {
     Possible(Position),
     /// The copy has committed entries that the partition lacks. An operator has to decide.
     Found,
-}
-
-/// The side of a divergence that an operator keeps.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Keep {
-    /// The rows that are served.
-    Current,
-    /// The copy that has returned.
-    Returned,
 }
 
 impl FormerHolder {

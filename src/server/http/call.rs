@@ -19,7 +19,7 @@ use super::{
 };
 use crate::idempotency;
 use embergrid_base::types::{Error, Result, shown_name, unversioned};
-use embergrid_core::partition::MapView;
+use embergrid_core::{catalog::Action, partition::MapView};
 use embergrid_node::budget::Reservation;
 use embergrid_service::{Caller, IdempotencyKey};
 
@@ -57,7 +57,7 @@ impl Call {
         let (query, body) = (query(route, &head.uri)?, Mutex::new(Some(body)));
         let memory =
             head.extensions.remove().ok_or_else(|| Error::internal("the request has no reservation"))?;
-        let (headers, name) = (head.headers, route.audit_name);
+        let (headers, name) = (head.headers, route.name);
         let idempotency_key = idempotency::key(&caller, &headers)?;
         if idempotency_key.is_some() && !route.is_keyed && !route.is_read() {
             return Err(IdempotencyKey::unsupported());
@@ -81,8 +81,28 @@ impl Call {
 
     /// Refuses a caller who may not do this to the map or model in the path.
     pub(super) fn check(&self, need: Need) -> Result<()> {
-        let model = unversioned(self.segment("model"));
-        self.caller.check(self.name, need.action(self.segment("map"), model, self.segment("processor")))
+        let (map, model) = (|| self.segment("map"), || unversioned(self.segment("model")));
+        let action = match need {
+            Need::Connect | Need::Select | Need::ByKind => Action::Connect,
+            Need::Describe => Action::Describe(map()),
+            Need::Read => Action::Read(map()),
+            Need::Write => Action::Write(map()),
+            Need::Update => Action::Update(map()),
+            Need::Define => Action::Define(map()),
+            Need::DescribeModel => Action::DescribeModel(model()),
+            Need::Predict => Action::Predict(model()),
+            Need::Deploy => Action::Deploy(model()),
+            Need::Monitor => Action::Monitor,
+            Need::Admin(route) => {
+                let info = route.endpoint.info;
+                return self.caller.authorize(
+                    &self.service.grid().catalog(),
+                    info,
+                    self.segment(info.subject),
+                );
+            }
+        };
+        self.caller.check(self.name, action)
     }
 
     /// The decoded segment `{name}` of the path; empty if the route has none.
@@ -171,7 +191,7 @@ fn query(route: &Route, uri: &Uri) -> Result<Vec<(String, String)>> {
         Query::try_from_uri(uri).map_err(|rejection| Error::invalid(rejection.body_text()))?;
     for (at, (name, _)) in given.iter().enumerate() {
         if !route.parameters.contains(&name.as_str()) {
-            let hint = match route.parameters {
+            let hint = match &route.parameters[..] {
                 [] => "this request takes none".to_owned(),
                 known => format!("this request takes `{}`", known.join("`, `")),
             };

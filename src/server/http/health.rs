@@ -230,6 +230,17 @@ fn measure(grid: &Grid) {
     });
 }
 
+/// The credentials that the cluster asks for.
+#[derive(serde::Serialize, schemars::JsonSchema)]
+pub(super) struct Authentication {
+    /// Whether the cluster has users, so that requests need an access token.
+    token_required: bool,
+}
+
+pub(super) fn authentication(service: &Service) -> Response {
+    Json(Authentication { token_required: service.requires_token() }).into_response()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

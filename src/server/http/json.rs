@@ -88,7 +88,7 @@ impl<'de, T: Deserialize<'de>, const MAX: usize> Visitor<'de> for List<T, MAX> {
 }
 
 /// Calls `visit` with the name and the text of each member of an object.
-pub(super) fn for_each_member<'a>(
+pub(crate) fn for_each_member<'a>(
     text: &'a [u8],
     visit: impl FnMut(&str, &'a RawValue),
 ) -> serde_json::Result<()> {

@@ -3,23 +3,18 @@
 //! One [table](table::table) lists the routes. The router, the checks of grants and parameters, the [OpenAPI](openapi)
 //! description and the reference are all made from it.
 
-mod activity;
 mod admin;
 mod batch;
-mod bindings;
 mod body;
 mod call;
-mod comparison;
-mod connectors;
 mod decode;
-mod drift;
 mod encode;
 mod error;
 mod events;
 mod explain;
 mod health;
 mod inference;
-mod json;
+pub(super) mod json;
 mod models;
 mod openapi;
 mod predict;
@@ -28,6 +23,7 @@ mod query;
 mod resources;
 mod route;
 mod rows;
+mod sample;
 mod sql;
 mod table;
 
@@ -82,7 +78,8 @@ async fn dispatch(
         Handler::Guarded(need, answer) => {
             let (head, body) = request.into_parts();
             let caller = authenticator.caller(&head).await?;
-            let mut call = Call::admit((route, *need), service.clone(), caller.clone(), head, body).await?;
+            let admitted = Call::admit((route, *need), service.clone(), caller.clone(), head, body).await;
+            let mut call = admitted.map_err(|error| service.disclose(&caller, error))?;
             let response = match call.has_expected_layout() {
                 Ok(true) => answer(call).await,
                 // With its body unread, the connection would be reset, and the client might miss the response.

@@ -1,4 +1,4 @@
-//! Versions of models: deployment and removal.
+//! The deployment of a model from a multipart form.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use futures_util::FutureExt;
 use multer::{Constraints, Multipart, SizeLimit};
 use serde_json::json;
 
-use super::{call::Call, encode::respond, resources::deleted, route::Need};
+use super::{call::Call, encode::respond, route::Need};
 use embergrid_base::{
     resource::model::Training,
     types::{Error, Result, check_name},
@@ -18,17 +18,6 @@ use embergrid_service::row_files::take_reference;
 
 const MANIFEST: &str = "manifest.toml";
 const UPLOAD: &str = "send multipart/form-data, as `curl -F file=@manifest.toml -F file=@model.onnx` does";
-
-/// The version in the path.
-pub(super) fn version(call: &Call) -> Result<u32> {
-    call.segment("number")
-        .parse()
-        .map_err(|error| Error::invalid(format!("the version is not a number: {error}")))
-}
-
-pub(super) async fn remove_version(call: Call) -> Result<Response> {
-    deleted(call.service.remove_model_version(&call.caller, call.segment("model"), version(&call)?).await?)
-}
 
 pub(super) async fn deploy(call: Call) -> Result<Response> {
     check_name("model", call.segment("model"))?;

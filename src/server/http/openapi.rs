@@ -8,7 +8,6 @@ use schemars::{SchemaGenerator, generate::SchemaSettings};
 use serde_json::{Value, json};
 
 use super::{
-    admin,
     call::IF_MAP_LAYOUT,
     encode,
     route::{Handler, Need, Route},
@@ -28,12 +27,10 @@ pub(super) fn serve() -> Response {
 
 fn description() -> Value {
     let mut components: Value = include_str!("components.json").parse().expect("the file is JSON");
-    add_schemas(&mut components, SchemaSettings::draft2020_12().for_deserialize(), admin::request_schemas);
-    add_schemas(&mut components, SchemaSettings::draft2020_12().for_serialize(), admin::response_schemas);
     add_resources(&mut components);
     let mut paths = json!({});
     for route in table() {
-        paths[route.path][route.method().to_lowercase()] = operation(route, &components);
+        paths[route.path][route.method.to_lowercase()] = operation(route, &components);
     }
     json!({
         "openapi": "3.1.0",
@@ -66,7 +63,7 @@ fn operation(route: &Route, components: &Value) -> Value {
         .chain(IdempotencyKey::HEADERS.iter().filter(|_| route.is_keyed).map(|name| format!("header.{name}")))
         .chain(route.path.contains("{map}").then(|| format!("header.{IF_MAP_LAYOUT}")));
     let mut operation = json!({
-        "operationId": route.name.to_lowercase().replace('/', "").replace(' ', "_"),
+        "operationId": match route.handler { Handler::Guarded(Need::Admin(_), _) => route.name.to_owned(), _ => route.name.to_lowercase().replace('/', "").replace(' ', "_") },
         "summary": route.says.replace(['[', ']'], ""),
         "parameters": names.map(|name| reference("parameters", &name)).collect::<Value>(),
         "responses": { "default": body(components, "responses", "Error") },
@@ -136,7 +133,7 @@ mod tests {
     fn every_route_is_an_operation_of_its_own() {
         let paths = &description()["paths"];
         let id =
-            |route: &Route| paths[route.path][route.method().to_lowercase()]["operationId"].as_str().unwrap();
+            |route: &Route| paths[route.path][route.method.to_lowercase()]["operationId"].as_str().unwrap();
         assert_eq!(table().iter().map(id).collect::<BTreeSet<_>>().len(), table().len());
         assert!(table().iter().all(|route| !route.says.is_empty()));
     }

@@ -1,40 +1,22 @@
-//! Entry processors: their versions and their calls; and jobs that update all rows.
+//! Calls of entry processors.
 
-use axum::{
-    http::StatusCode,
-    response::{IntoResponse, Response},
-};
+use axum::response::Response;
 use serde::Deserialize;
-use serde_json::{json, value::RawValue};
+use serde_json::value::RawValue;
 
 use super::{
-    admin::start_job,
     batch::{self, Encode},
     call::Call,
     encode::respond,
-    models::version,
     route::{Need, Route},
     rows::{locate, write_options},
 };
-use embergrid_base::{
-    resource::processor::check_argument,
-    types::{Error, Result},
-};
+use embergrid_base::{resource::processor::check_argument, types::Result};
 use embergrid_client::wire::v1::{self, op::Verb};
 use embergrid_service::row_json::{Invoked, keyed};
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        Route::new("POST processor version", "/v1/processors/{processor}/versions", Need::DeployProcessor, deploy)
-            .says("Deploys the WebAssembly module in the body as a version of an entry processor.")
-            .audited_as("Admin/DeployProcessor")
-            .query(&["alias"])
-            .takes("Module")
-            .gives(200, "DeployedProcessor"),
-        Route::new("DELETE processor version", "/v1/processors/{processor}/versions/{number}", Need::DeployProcessor, remove)
-            .says("Removes a version of a processor that no alias and no unfinished job names.")
-            .audited_as("Admin/RemoveProcessor")
-            .gives(204, "Done"),
         Route::new("POST invoke", "/v1/maps/{map}/rows/{key}/invoke", Need::Update, invoke)
             .keyed()
             .says("Runs a processor on the key, atomically. Returns its value, and the scores of a row that it writes.")
@@ -47,29 +29,7 @@ pub(super) fn routes() -> Vec<Route> {
             .takes("BatchInvoke")
             .gives(200, "BatchInvoked")
             .gives(207, "BatchInvoked"),
-        Route::new("POST update job", "/v1/maps/{map}/jobs/update", Need::UpdateJob, start_update)
-            .says("Starts a job that runs a SQL update or a processor on each stored row, exactly once.")
-            .audited_as("Admin/StartJob")
-            .takes("UpdateJob")
-            .gives(202, "Job"),
     ]
-}
-
-async fn deploy(call: Call) -> Result<Response> {
-    let (name, alias) = (call.segment("processor"), call.text("alias"));
-    let request = v1::DeployProcessorRequest {
-        name: name.to_owned(),
-        module: call.body().await?,
-        alias: alias.map(str::to_owned),
-    };
-    let v1::DeployProcessorReply { version, created } =
-        call.service.deploy_processor(&call.caller, request).await?;
-    respond(&json!({ "name": name, "version": version, "created": created, "alias": alias }))
-}
-
-async fn remove(call: Call) -> Result<Response> {
-    call.service.remove_processor_version(&call.caller, call.segment("processor"), version(&call)?).await?;
-    Ok(StatusCode::NO_CONTENT.into_response())
 }
 
 async fn invoke(call: Call) -> Result<Response> {
@@ -106,30 +66,6 @@ async fn invoke_all(call: Call) -> Result<Response> {
         encode,
     )
     .await
-}
-
-async fn start_update(call: Call) -> Result<Response> {
-    #[derive(Default, Deserialize)]
-    #[serde(default, deny_unknown_fields)]
-    struct UpdateJob {
-        update: String,
-        processor: String,
-        argument: Option<Box<RawValue>>,
-        r#where: Option<String>,
-        all: bool,
-        decide_again: bool,
-    }
-    call.check(Need::Update)?;
-    let UpdateJob { update, processor, argument, r#where, all, decide_again } =
-        call.json(r#"{"update": "SET n = n + 1", "where": "n < 100"}"#).await?;
-    if all == r#where.is_some() {
-        return Err(Error::invalid(r#"an update job takes either `"where": "CONDITION"` or `"all": true`"#));
-    }
-    let (map, update) = (
-        call.segment("map").to_owned(),
-        Some(v1::RowUpdate { update, processor, argument: text(argument)?, decide_again }),
-    );
-    start_job(&call, v1::StartJobRequest { map, update, r#where, ..Default::default() }).await
 }
 
 /// The JSON of an argument; empty for null.

@@ -1,41 +1,34 @@
-//! Resources: the routes for all kinds, and the shorthands for maps, models and bindings.
+//! Shorthands for the calls on resources: paths for maps, models and bindings, and `PUT` for an apply of one resource.
 
 use std::collections::BTreeMap;
 
-use axum::{
-    http::StatusCode,
-    response::{IntoResponse, Response},
-};
+use axum::{http::StatusCode, response::Response};
 use serde::Deserialize;
 
-use super::{call::Call, encode::respond};
+use super::{
+    admin::{document, response},
+    call::Call,
+};
 use embergrid_base::{
-    resource::{Applied, ApplyOptions, Json, Source, Target, model::ModelSpec},
+    admin::{Apply, Delete, Get, List},
+    resource::{Json, Target, model::ModelSpec},
     types::{Error, Result},
 };
 
-pub(super) async fn apply(call: Call) -> Result<Response> {
-    let applied = apply_text(&call, text(&call).await?, None).await?;
-    respond(&BTreeMap::from([("applied", applied)]))
-}
-
-/// The resources of the kind in the path; of all kinds if it has none.
+/// The resources of the kind in the path.
 pub(super) async fn list(call: Call) -> Result<Response> {
-    let kind = Some(call.segment("kind")).filter(|kind| !kind.is_empty());
-    respond(&BTreeMap::from([("resources", call.service.list_resources(&call.caller, kind).await?)]))
+    respond(&call.service.call(&call.caller, List { kind: Some(call.segment("kind").to_owned()) }).await?)
 }
 
 /// The resources of one kind, under its plural.
 pub(super) async fn list_kind(call: Call, kind: &'static str) -> Result<Response> {
-    respond(&BTreeMap::from([(
-        format!("{kind}s"),
-        call.service.list_resources(&call.caller, Some(kind)).await?,
-    )]))
+    let listed = call.service.call(&call.caller, List { kind: Some(kind.to_owned()) }).await?;
+    respond(&BTreeMap::from([(format!("{kind}s"), listed.resources)]))
 }
 
 pub(super) async fn get(call: Call) -> Result<Response> {
     let (kind, name) = named(&call);
-    respond(&call.service.get_resource(&call.caller, kind, name).await?)
+    respond(&call.service.call(&call.caller, Get { kind: kind.to_owned(), name: name.to_owned() }).await?)
 }
 
 pub(super) async fn put(call: Call) -> Result<Response> {
@@ -45,15 +38,7 @@ pub(super) async fn put(call: Call) -> Result<Response> {
 
 pub(super) async fn delete(call: Call) -> Result<Response> {
     let (kind, name) = named(&call);
-    deleted(call.service.delete_resource(&call.caller, kind, name).await?)
-}
-
-/// The response to a deletion.
-pub(super) fn deleted(leftovers: Vec<String>) -> Result<Response> {
-    if leftovers.is_empty() {
-        return Ok(StatusCode::NO_CONTENT.into_response());
-    }
-    respond(&BTreeMap::from([("leftovers", leftovers)]))
+    respond(&call.service.call(&call.caller, Delete { kind: kind.to_owned(), name: name.to_owned() }).await?)
 }
 
 /// Without a body the map is plain.
@@ -95,20 +80,20 @@ fn named(call: &Call) -> (&str, &str) {
 }
 
 async fn text(call: &Call) -> Result<String> {
-    String::from_utf8(call.body().await?.into())
-        .map_err(|error| Error::invalid(format!("the body is not UTF-8: {error}")))
-}
-
-async fn apply_text(call: &Call, text: String, target: Option<Target>) -> Result<Vec<Applied>> {
-    let options = ApplyOptions {
-        dry_run: call.parse("dry_run")?.unwrap_or(false),
-        create_only: call.parse("create_only")?.unwrap_or(false),
-        force: call.parse("force")?.unwrap_or(false),
-        target,
-    };
-    call.service.apply(&call.caller, vec![Source { place: "body".to_owned(), text }], options).await
+    document(&call.body().await?).map(str::to_owned)
 }
 
 async fn apply_one(call: &Call, text: String, target: Target) -> Result<Response> {
-    respond(&apply_text(call, text, Some(target)).await?.pop())
+    let request = Apply {
+        dry_run: call.parse("dry_run")?.unwrap_or(false),
+        create_only: call.parse("create_only")?.unwrap_or(false),
+        force: call.parse("force")?.unwrap_or(false),
+        target: Some(target),
+        ..Apply::document("body", text)
+    };
+    respond(&call.service.call(&call.caller, request).await?.applied.pop())
+}
+
+fn respond(reply: &impl serde::Serialize) -> Result<Response> {
+    Ok(response(StatusCode::OK, &Json::of(reply)))
 }

@@ -3,10 +3,9 @@
 use std::sync::LazyLock;
 
 use super::{
-    activity, admin, batch, bindings, comparison, connectors, drift, events, explain, health, inference,
-    models, openapi, predict, processors, query, resources,
+    admin, batch, events, explain, health, inference, models, openapi, predict, processors, query, resources,
     route::{Need::*, Route},
-    rows, sql,
+    rows, sample, sql,
 };
 
 /// Every route.
@@ -21,14 +20,9 @@ pub(crate) fn table() -> &'static [Route] {
             node,
             inference_server,
             inference_models,
-            bindings::routes,
-            comparison::routes,
-            drift::routes,
             processors::routes,
-            connectors::routes,
-            admin::job_routes,
-            admin::cluster_routes,
-            activity::routes,
+            sample::routes,
+            admin::routes,
         ];
         groups.iter().flat_map(|group| group()).collect()
     });
@@ -145,31 +139,15 @@ fn many_rows() -> Vec<Route> {
 }
 
 fn all_resources() -> Vec<Route> {
-    const RESOURCE: &str = "/v1/resources/{kind}/{name}";
     vec![
-        Route::new("POST apply", "/v1/apply", ByKind, resources::apply)
-            .says("Creates or changes the [resources] of a document: all or none. Each takes the grants of its kind.")
-            .query(&["dry_run", "force"])
-            .takes("Document")
-            .gives(200, "AllApplied"),
-        Route::new("GET all resources", "/v1/resources", ByKind, resources::list)
-            .says("The resources that the caller may see, as a document for apply.")
-            .gives(200, "Resources"),
         Route::new("GET resources", "/v1/resources/{kind}", ByKind, resources::list)
             .says("The resources of one kind that the caller may see.")
             .gives(200, "Resources"),
-        Route::new("GET resource", RESOURCE, ByKind, resources::get)
-            .says("The spec and the status of a resource. It takes the grant of its kind.")
-            .gives(200, "Resource"),
-        Route::new("PUT resource", RESOURCE, ByKind, resources::put)
+        Route::new("PUT resource", "/v1/resources/{kind}/{name}", ByKind, resources::put)
             .says("Creates or changes a resource. It takes the grants of its kind.")
             .query(&["dry_run", "force", "create_only"])
             .takes("Spec")
             .gives(200, "Applied"),
-        Route::new("DELETE resource", RESOURCE, ByKind, resources::delete)
-            .says("Deletes a resource with the data that it owns, and lists the jobs and connectors that a user leaves. It takes the grant of its kind.")
-            .gives(200, "Leftovers")
-            .gives(204, "Done"),
     ]
 }
 
@@ -232,10 +210,6 @@ fn deployed_models() -> Vec<Route> {
             .says("Moves an alias, and the bindings that follow it.")
             .takes("Alias")
             .gives(200, "Applied"),
-        Route::new("DELETE version", "/v1/models/{model}/versions/{number}", Deploy, models::remove_version)
-            .says("Removes a version that no alias and no binding names.")
-            .gives(200, "Leftovers")
-            .gives(204, "Done"),
         Route::new("DELETE model", "/v1/models/{model}", Deploy, resources::delete)
             .says("Removes a model that no binding names.")
             .gives(200, "Leftovers")
@@ -258,6 +232,9 @@ fn node() -> Vec<Route> {
         Route::open("GET openapi", "/openapi.json", |_| openapi::serve())
             .says("All routes, described in OpenAPI 3.1.")
             .gives(200, "Object"),
+        Route::open("GET authentication", "/v1/authentication", health::authentication)
+            .says("Whether requests need an access token.")
+            .gives(200, "Authentication"),
         Route::new("GET /metrics", "/metrics", Monitor, health::metrics)
             .says("[Metrics] in Prometheus's text format.")
             .gives(200, "Metrics"),

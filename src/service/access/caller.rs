@@ -96,16 +96,6 @@ impl Caller {
         self.check(call, action).map(|()| self.act(call, subject))
     }
 
-    /// Like [`begin`](Self::begin), with [`check_indirect`](Self::check_indirect).
-    pub(crate) fn begin_indirect(
-        &self,
-        call: &'static str,
-        action: Action<'_>,
-        subject: &str,
-    ) -> Result<Act> {
-        self.check_indirect(call, action).map(|()| self.act(call, subject))
-    }
-
     /// Begins an action whose grants have been checked.
     pub(crate) fn act(&self, call: &'static str, subject: &str) -> Act {
         Act {
@@ -127,7 +117,7 @@ impl Caller {
 pub(crate) struct Act {
     caller: Caller,
     call: &'static str,
-    /// The subject; `None` once the outcome is recorded.
+    /// The subject; `None` once the record is written or discarded.
     on: Option<String>,
     details: Vec<String>,
     /// Whether its change is under way. If the client then disconnects, its record is exempt from the rate limit.
@@ -135,8 +125,27 @@ pub(crate) struct Act {
 }
 
 impl Act {
-    pub(crate) fn caller(&self) -> &Caller {
-        &self.caller
+    /// Replaces the subject of its record.
+    pub(crate) fn set_subject(&mut self, subject: String) {
+        self.on = Some(subject);
+    }
+
+    /// Writes no record.
+    pub(crate) fn discard(&mut self) {
+        self.on = None;
+    }
+
+    /// Does the work, and records its outcome with the details of its result.
+    pub(crate) async fn perform<T>(
+        mut self,
+        work: impl Future<Output = Result<T>>,
+        details: impl Fn(&T) -> Vec<String>,
+    ) -> Result<T> {
+        self.may_take_effect = true;
+        let outcome = work.await;
+        self.add_details(outcome.iter().flat_map(details));
+        self.end(outcome.as_ref().err()).await;
+        outcome
     }
 
     /// Adds details to its record.
@@ -154,8 +163,11 @@ impl Act {
         record.with_detail(&self.details.join("; "))
     }
 
-    /// Records the outcome. Failures are counted like refusals, because a client can repeat them at no cost.
+    /// Records the outcome, once. Failures are counted like refusals, because a client can repeat them at no cost.
     pub(crate) async fn end(&mut self, error: Option<&Error>) {
+        if self.on.is_none() {
+            return;
+        }
         if error.is_some() {
             return self.end_rate_limited(error);
         }

@@ -1,78 +1,53 @@
-//! The status of the cluster, and operations on its nodes and partitions.
+//! Operations on the nodes and partitions of the cluster.
 
-use futures_util::FutureExt;
+use crate::{Context, Handle, Service};
+use embergrid_base::{
+    admin::{
+        AffectedNode, AffectedPartitions, ClusterTime, DrainNode, ForgetNode, Keep, ResetLost, ResetTime,
+        Resolve,
+    },
+    types::{Error, NodeId, Result},
+};
+use embergrid_core::catalog::{self, Catalog, Command, MemberState};
 
-use super::describe;
-use crate::{Caller, Service, memory, replication};
-use embergrid_base::types::{Error, NodeId, Result, Timestamp};
-use embergrid_client::wire::v1;
-use embergrid_core::catalog::{self, Action, Catalog, Command, Keep, MemberState};
-
-impl Service {
-    /// The state of the nodes and maps, and with `partitions` that of each partition. Figures of nodes that do not answer
-    /// in time are left out.
-    pub async fn status(&self, caller: &Caller, partitions: bool) -> Result<v1::StatusReply> {
-        caller.check("Admin/Status", Action::Monitor)?;
-        let catalog = self.grid.catalog();
-        let mut status = describe::status(&catalog, &self.grid.health(), self.grid.leader(), partitions);
-        let maps = memory::of_maps(&self.grid).await;
-        describe::add_memory(&mut status, &catalog, &self.grid.memory(), &maps);
-        let models = self.grid.unavailable_models().into_iter();
-        status.unavailable_models = models.map(|one| format!("{}@{}", one.name, one.version)).collect();
-        status.foreign_seed = self.grid.net().and_then(|net| net.foreign_seed());
-        describe::add_clocks(&mut status, &catalog, &self.grid);
-        if partitions || self.grid.view().has_outboxes() {
-            let accounts = replication::progress(&self.grid).await;
-            status.backlog = describe::backlog(&accounts);
-            describe::add_accounts(&mut status, &catalog, &accounts);
-        }
-        Ok(status)
+impl Handle<ResetLost> for Service {
+    async fn handle(
+        &self,
+        cx: &mut Context,
+        ResetLost { unavailable }: ResetLost,
+    ) -> Result<AffectedPartitions> {
+        cx.act.set_subject(if unavailable { "lost and unavailable" } else { "lost" }.to_owned());
+        partitions_reset(self.grid.propose(Command::ResetLost { unavailable }).await?)
     }
+}
 
-    /// Restarts lost partitions empty, and with `unavailable` also those whose nodes are down. Returns their number.
-    pub async fn reset_lost(&self, caller: &Caller, unavailable: bool) -> Result<u32> {
-        let subject = if unavailable { "lost and unavailable" } else { "lost" };
-        let act = caller.begin("Admin/ResetLost", Action::Operate, subject)?;
-        partitions_reset(self.propose(act, Command::ResetLost { unavailable }).await?)
+impl Handle<Resolve> for Service {
+    async fn handle(&self, cx: &mut Context, Resolve { keep }: Resolve) -> Result<AffectedPartitions> {
+        cx.act.set_subject(if keep == Keep::Returned { "keep returned" } else { "keep current" }.to_owned());
+        partitions_reset(self.grid.propose(Command::Resolve(keep)).await?)
     }
+}
 
-    /// Chooses which rows the partitions that have diverged keep. Returns their number.
-    pub async fn resolve(&self, caller: &Caller, keep: Keep) -> Result<u32> {
-        let subject = match keep {
-            Keep::Returned => "keep returned",
-            Keep::Current => "keep current",
-        };
-        let act = caller.begin("Admin/Resolve", Action::Operate, subject)?;
-        partitions_reset(self.propose(act, Command::Resolve(keep)).await?)
+impl Handle<ResetTime> for Service {
+    async fn handle(&self, _: &mut Context, _: ResetTime) -> Result<ClusterTime> {
+        Ok(ClusterTime { time: self.grid.reset_time().await?.to_string() })
     }
+}
 
-    /// Sets the time of all partitions back to the cluster's, and returns that.
-    pub async fn reset_time(&self, caller: &Caller) -> Result<Timestamp> {
-        let act = caller.begin("Admin/ResetTime", Action::Operate, "all partitions")?;
-        self.perform(act, self.grid.reset_time().boxed()).await
+impl Handle<DrainNode> for Service {
+    async fn handle(&self, cx: &mut Context, DrainNode { node }: DrainNode) -> Result<AffectedNode> {
+        let node = member_named(&cx.catalog, &node, MemberState::Up)?;
+        self.grid.drain(node).await?;
+        Ok(AffectedNode { id: node.to_string() })
     }
+}
 
-    /// Starts moving all replicas off a node, given by its name or id.
-    pub async fn drain_node(&self, caller: &Caller, node: &str) -> Result<NodeId> {
-        let act = caller.begin("Admin/DrainNode", Action::Operate, node)?;
-        let work = async {
-            let node = member_named(&self.grid.catalog(), node, MemberState::Up)?;
-            self.grid.drain(node).await?;
-            Ok(node)
-        };
-        self.perform(act, work.boxed()).await
-    }
-
-    /// Removes a node that is down from the cluster, given by its name or id.
-    pub async fn forget_node(&self, caller: &Caller, node: &str, force: bool) -> Result<NodeId> {
-        let mut act = caller.begin("Admin/ForgetNode", Action::Operate, node)?;
-        act.add_details(force.then(|| "forced".to_owned()));
-        let work = async {
-            let node = member_named(&self.grid.catalog(), node, MemberState::Down)?;
-            self.grid.propose(Command::ForgetNode { node, force }).await?;
-            Ok(node)
-        };
-        self.perform(act, work.boxed()).await
+impl Handle<ForgetNode> for Service {
+    async fn handle(&self, cx: &mut Context, ForgetNode { node, force }: ForgetNode) -> Result<AffectedNode> {
+        cx.act.add_details(force.then(|| "forced".to_owned()));
+        let node = member_named(&cx.catalog, &node, MemberState::Down)?;
+        self.grid.propose(Command::ForgetNode { node, force }).await?;
+        Ok(AffectedNode { id: node.to_string() })
     }
 }
 
@@ -95,9 +70,9 @@ fn member_named(catalog: &Catalog, name: &str, preferred: MemberState) -> Result
     }
 }
 
-fn partitions_reset(response: catalog::Response) -> Result<u32> {
+fn partitions_reset(response: catalog::Response) -> Result<AffectedPartitions> {
     match response {
-        catalog::Response::Reset { partitions } => Ok(partitions.into()),
+        catalog::Response::Reset { partitions } => Ok(AffectedPartitions { partitions: partitions.into() }),
         _ => Err(Error::internal("unexpected kind of reply to a reset")),
     }
 }

@@ -2,8 +2,9 @@
 
 use futures_util::{FutureExt, future::BoxFuture};
 
-use crate::{Caller, Service, audit::detail};
+use crate::{Caller, Context, Handle, Service, audit::detail};
 use embergrid_base::{
+    admin::{Leftovers, RemoveModel},
     resource::{Applied, Spec, binding::BindingSpec, model::ModelStatus},
     types::{Digest, Result, shown_name},
 };
@@ -15,6 +16,22 @@ use embergrid_node::{
     runtime::{Deployed, Package},
     scoring::{deadline_warning, suggested_deadline_ms},
 };
+
+impl Handle<RemoveModel> for Service {
+    async fn handle(
+        &self,
+        cx: &mut Context,
+        RemoveModel { model, version }: RemoveModel,
+    ) -> Result<Leftovers> {
+        let reference = format!("{}@{version}", shown_name(&model));
+        cx.act.add_details(detail::model(&cx.catalog, &reference));
+        cx.act.set_subject(reference);
+        self.grid.propose(Command::RemoveModel { model: model.clone(), version }).await?;
+        Ok(Leftovers {
+            leftovers: Vec::from_iter(self.grid.catalog().model_removal_warning(&model, version)),
+        })
+    }
+}
 
 impl Service {
     /// Deploys a version of the model `name` on every node. `upload` receives its files, and is polled only if the caller may
@@ -42,21 +59,7 @@ impl Service {
             let alias = alias.iter().map(|alias| format!("alias {alias}"));
             alias.chain([detail::version(name, *version, *digest)]).chain(followers).collect()
         };
-        self.perform_detailed(act, work.boxed(), &details).await
-    }
-
-    /// Removes one version of a model. Returns the consequences, as [`Service::delete_resource`] does.
-    pub async fn remove_model_version(
-        &self,
-        caller: &Caller,
-        name: &str,
-        version: u32,
-    ) -> Result<Vec<String>> {
-        let reference = format!("{}@{version}", shown_name(name));
-        let mut act = caller.begin("Admin/RemoveModel", Action::Deploy(name), &reference)?;
-        act.add_details(detail::model(&self.grid.catalog(), &reference));
-        self.propose(act, Command::RemoveModel { model: name.to_owned(), version }).await?;
-        Ok(Vec::from_iter(self.grid.catalog().model_removal_warning(name, version)))
+        act.perform(work.boxed(), details).await
     }
 
     /// Adds each version's executor on this node to a model's status.

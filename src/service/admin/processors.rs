@@ -1,35 +1,29 @@
 //! Versions of entry processors: deployment and removal.
 
-use futures_util::FutureExt;
+use crate::{Context, Handle, Service, audit::detail};
+use embergrid_base::{
+    admin::{DeployProcessor, DeployedProcessor, Done, RemoveProcessor},
+    types::{Digest, Result, shown_name},
+};
+use embergrid_core::catalog::Command;
 
-use crate::{Caller, Service, audit::detail};
-use embergrid_base::types::{Digest, Result, shown_name};
-use embergrid_client::wire::v1;
-use embergrid_core::catalog::{Action, Command};
-
-impl Service {
-    /// Deploys a version of a processor. A deploy that fails has changed nothing.
-    pub async fn deploy_processor(
-        &self,
-        caller: &Caller,
-        request: v1::DeployProcessorRequest,
-    ) -> Result<v1::DeployProcessorReply> {
-        let v1::DeployProcessorRequest { name, module, alias } = request;
-        let mut act =
-            caller.begin("Admin/DeployProcessor", Action::DeployProcessor(&name), &shown_name(&name))?;
-        act.add_details(alias.iter().map(|alias| format!("alias {}", shown_name(alias))));
-        act.add_details([format!("module {}", Digest::of(&module))]);
-        let work = self.grid.deploy_processor(&name, module, alias).boxed();
-        let (version, created) =
-            self.perform_detailed(act, work, &|(version, _)| vec![format!("{name}@{version}")]).await?;
-        Ok(v1::DeployProcessorReply { version, created })
+impl Handle<DeployProcessor> for Service {
+    async fn handle(&self, cx: &mut Context, request: DeployProcessor) -> Result<DeployedProcessor> {
+        let DeployProcessor { processor: name, module, alias } = request;
+        cx.act.add_details(alias.iter().map(|alias| format!("alias {}", shown_name(alias))));
+        cx.act.add_details([format!("module {}", Digest::of(&module))]);
+        let (version, created) = self.grid.deploy_processor(&name, module.into(), alias.clone()).await?;
+        cx.act.add_details([format!("{name}@{version}")]);
+        Ok(DeployedProcessor { name, version, created, alias })
     }
+}
 
-    /// Removes one version of a processor.
-    pub async fn remove_processor_version(&self, caller: &Caller, name: &str, version: u32) -> Result<()> {
-        let reference = format!("{}@{version}", shown_name(name));
-        let mut act = caller.begin("Admin/RemoveProcessor", Action::DeployProcessor(name), &reference)?;
-        act.add_details(detail::processor(&self.grid.catalog(), &reference));
-        self.propose(act, Command::RemoveProcessor { name: name.to_owned(), version }).await.map(drop)
+impl Handle<RemoveProcessor> for Service {
+    async fn handle(&self, cx: &mut Context, request: RemoveProcessor) -> Result<Done> {
+        let RemoveProcessor { processor: name, version } = request;
+        let reference = format!("{}@{version}", shown_name(&name));
+        cx.act.add_details(detail::processor(&cx.catalog, &reference));
+        cx.act.set_subject(reference);
+        self.grid.propose(Command::RemoveProcessor { name, version }).await.map(|_| Done {})
     }
 }

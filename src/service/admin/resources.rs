@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 
-use crate::{Caller, Service, access::Act, audit::detail, offload::offload};
+use crate::{Caller, Context, Handle, Service, access::Act, audit::detail, offload::offload};
 use embergrid_base::{
+    admin::{AdminCall, AllApplied, Apply, Delete, Get, Leftovers, List, Resources},
     resource::{
-        Applied, ApplyOptions, Json, Outcome, Resource, Source, Spec, binding::BindingSpec, map::MapSpec,
-        model::ModelSpec, source::SourceSpec,
+        Applied, Json, Outcome, Resource, Spec, binding::BindingSpec, map::MapSpec, model::ModelSpec,
+        source::SourceSpec,
     },
     types::{AccessToken, Error, Result, shown_name},
 };
@@ -19,26 +20,17 @@ use embergrid_core::{
 };
 
 /// The name of an apply in the audit log.
-pub(crate) const APPLY: &str = "Admin/Apply";
+pub(crate) const APPLY: &str = Apply::INFO.audit_name;
 /// The most previews of one apply. Each one after the first means that another change of the same resources has succeeded.
 const MAX_ATTEMPTS: usize = 16;
 
-impl Service {
-    /// Creates or changes the resources that the documents declare: all of them, or none. Returns the result for each, in
-    /// dependency order.
-    ///
-    /// # Errors
-    /// `invalid` for an error in a document; `not_found` or `conflict` if a resource does not fit the catalog. A dry run fails alike.
-    pub async fn apply(
-        &self,
-        caller: &Caller,
-        sources: Vec<Source>,
-        options: ApplyOptions,
-    ) -> Result<Vec<Applied>> {
-        caller.check(APPLY, Action::Connect)?;
-        let ApplyOptions { dry_run, create_only, force, target } = options;
-        let bytes = sources.iter().map(|source| source.text.len()).sum();
-        let set = offload(bytes, move || ChangeSet::parse(&sources, target.as_ref())).await;
+impl Handle<Apply> for Service {
+    async fn handle(&self, cx: &mut Context, request: Apply) -> Result<AllApplied> {
+        let Apply { documents, dry_run, create_only, force, target } = request;
+        let (caller, bytes) = (&cx.caller, documents.iter().map(|document| document.text.len()).sum());
+        // Each resource gets an audit record of its own.
+        cx.act.discard();
+        let set = offload(bytes, move || ChangeSet::parse(&documents, target.as_ref())).await;
         let set = set.inspect_err(|error| caller.note_refusal(APPLY, None, error))?;
         let set = ChangeSet { create_only, force, by: caller.id(), ..set };
 
@@ -52,9 +44,51 @@ impl Service {
                 act.end_rate_limited(outcome.as_ref().err());
             }
         }
-        outcome.map_err(|error| self.disclose(caller, error))
+        Ok(AllApplied { applied: outcome? })
     }
+}
 
+impl Handle<Get> for Service {
+    async fn handle(&self, cx: &mut Context, Get { kind, name }: Get) -> Result<Resource> {
+        let (kind, catalog) = (kind_named(&kind)?, cx.catalog.clone());
+        cx.check(kind.to_see(&catalog, &name))?;
+        self.observe_one(&cx.caller, &catalog, kind, &name).await
+    }
+}
+
+impl Handle<List> for Service {
+    async fn handle(&self, cx: &mut Context, List { kind }: List) -> Result<Resources> {
+        let only = kind.as_deref().map(kind_named).transpose()?;
+        cx.check(Need::Direct(only.map_or(Action::Connect, |kind| kind.info().to_list)))?;
+        self.list_kinds(&cx.caller, only.as_ref().map_or(kinds(), std::slice::from_ref)).await
+    }
+}
+
+impl Handle<Delete> for Service {
+    async fn handle(&self, cx: &mut Context, Delete { kind, name }: Delete) -> Result<Leftovers> {
+        let (kind, catalog) = (kind_named(&kind)?, cx.catalog.clone());
+        cx.check(kind.to_change(&catalog, &name))?;
+        cx.act.set_subject(subject(kind, &name));
+        cx.act.add_details(detail::deleted(&catalog, kind.name(), &name));
+        // The grant may depend on the stored resource, so one that this node does not know must not reach the leader.
+        kind.get(&catalog, &name, self.grid.time_of_day())?;
+        let mut leftovers = kind.leftovers(&catalog, &name);
+        if kind.name() == BindingSpec::KIND {
+            // The deletion itself reports an error.
+            leftovers.extend(rollbacks_lost_by_deletion(&catalog, &name).unwrap_or_default());
+        }
+        self.grid.change_resources(Command::delete(kind.name(), &name)).await?;
+        cx.act.add_details(leftovers.clone());
+        // The resource is gone, even if a source's replication slot or session cannot be removed.
+        cx.act.end(None).await;
+        if let Some(source) = catalog.sources().get(&name).filter(|_| kind.name() == SourceSpec::KIND) {
+            self.clean_up_source(&catalog, source).boxed().await?;
+        }
+        Ok(Leftovers { leftovers })
+    }
+}
+
+impl Service {
     /// Authorizes and applies a set, and starts over when another request changes one of its resources first. Begins the `acts`
     /// for the audit log once the set is authorized.
     async fn apply_with_retries(
@@ -141,12 +175,16 @@ impl Service {
         Ok(Some(report))
     }
 
-    /// One resource.
-    pub async fn get_resource(&self, caller: &Caller, kind: &str, name: &str) -> Result<Resource> {
-        let (kind, catalog) = (kind_named(kind)?, self.grid.catalog());
-        caller.check_need("Admin/Get", kind.to_see(&catalog, name))?;
-        let mut resource = self.observe(caller, &catalog, kind, name)?;
-        self.observe_connectors(caller, &catalog, std::slice::from_mut(&mut resource)).boxed().await?;
+    /// Like [`observe`](Self::observe), with the status of a connector on all nodes.
+    pub(crate) async fn observe_one(
+        &self,
+        caller: &Caller,
+        catalog: &Arc<Catalog>,
+        kind: &dyn ResourceKind,
+        name: &str,
+    ) -> Result<Resource> {
+        let mut resource = self.observe(caller, catalog, kind, name)?;
+        self.observe_connectors(caller, catalog, std::slice::from_mut(&mut resource)).boxed().await?;
         Ok(resource)
     }
 
@@ -167,19 +205,12 @@ impl Service {
         Ok(Resource { spec, status, ..resource })
     }
 
-    /// The resources that the caller may see, of one kind or of all, in dependency order and then by name.
-    pub async fn list_resources(&self, caller: &Caller, kind: Option<&str>) -> Result<Vec<Resource>> {
-        let only = kind.map(kind_named).transpose()?;
-        caller.check("Admin/List", only.map_or(Action::Connect, |kind| kind.info().to_list))?;
-        self.list_kinds(caller, only.as_ref().map_or(kinds(), std::slice::from_ref)).await
-    }
-
     /// The resources of some kinds that the caller may see.
     pub(crate) async fn list_kinds(
         &self,
         caller: &Caller,
         kinds: &[&'static dyn ResourceKind],
-    ) -> Result<Vec<Resource>> {
+    ) -> Result<Resources> {
         let catalog = self.grid.catalog();
         let mut resources = Vec::new();
         for kind in kinds {
@@ -190,34 +221,7 @@ impl Service {
             }
         }
         self.observe_connectors(caller, &catalog, &mut resources).boxed().await?;
-        Ok(resources)
-    }
-
-    /// Deletes a resource with the data that it owns, such as the rows of a map. Returns one sentence for each thing that it leaves
-    /// behind, such as the connectors of a user.
-    ///
-    /// # Errors
-    /// `conflict` while another resource refers to it, and if a source was deleted but its replication slot or session was not.
-    pub async fn delete_resource(&self, caller: &Caller, kind: &str, name: &str) -> Result<Vec<String>> {
-        let (kind, catalog) = (kind_named(kind)?, self.grid.catalog());
-        caller.check_need("Admin/Delete", kind.to_change(&catalog, name))?;
-        let mut act = caller.act("Admin/Delete", &subject(kind, name));
-        act.add_details(detail::deleted(&catalog, kind.name(), name));
-        let work = async {
-            // The grant may depend on the stored resource, so one that this node does not know must not reach the leader.
-            kind.get(&catalog, name, self.grid.time_of_day())?;
-            self.grid.change_resources(Command::delete(kind.name(), name)).await.map(drop)
-        };
-        let mut leftovers = kind.leftovers(&catalog, name);
-        if kind.name() == BindingSpec::KIND {
-            // The deletion itself reports an error, and audits it.
-            leftovers.extend(rollbacks_lost_by_deletion(&catalog, name).unwrap_or_default());
-        }
-        self.perform_detailed(act, work.boxed(), &|()| leftovers.clone()).await?;
-        if let Some(source) = catalog.sources().get(name).filter(|_| kind.name() == SourceSpec::KIND) {
-            self.clean_up_source(&catalog, source).boxed().await?;
-        }
-        Ok(leftovers)
+        Ok(Resources { resources })
     }
 }
 

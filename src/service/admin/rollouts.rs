@@ -1,108 +1,71 @@
 //! Shadow, canary, promote, rollback, and the revision log of a binding.
 
-use std::sync::Arc;
-
 use futures_util::FutureExt;
 
-use crate::{Caller, Service, audit::detail, guards, offload::offload};
+use crate::{Caller, Context, Handle, Service, audit::detail, guards, offload::offload};
 use embergrid_base::{
+    admin::{BindingRevisions, Canary, Promote, Rollback, Shadow},
     report::revisions::RevisionLog,
     resource::{
         Applied, Json, Spec,
         binding::BindingSpec,
         rollout::{CandidateSource, RolloutAction},
     },
-    types::{Error, Result, shown_name},
+    types::{Error, Result},
 };
 use embergrid_core::{
     binding::admit,
-    catalog::{Action, Binding, Catalog, GuardVerdict, RULE_ORDER, Response, kind_named},
+    catalog::{Action, Binding, GuardVerdict, Need, RULE_ORDER, Response, kind_named},
 };
 
-const CONTROL: &str = "Admin/ControlRollout";
-const REVISIONS: &str = "Admin/BindingRevisions";
-
-impl Service {
-    /// Changes which revision of a binding serves. It takes `admin` on the map, `read` to define a candidate or the column of a
-    /// canary, and `predict` for a candidate with another model.
-    /// With `revision`, it acts only if that is the candidate, or the stable revision of a binding without one.
-    ///
-    /// # Errors
-    /// `invalid` for a candidate that does not fit; `conflict` if the binding is in another state than the action needs.
-    pub async fn control_rollout(
-        &self,
-        caller: &Caller,
-        name: &str,
-        action: RolloutAction,
-        revision: Option<u32>,
-    ) -> Result<Applied> {
-        let catalog = self.grid.catalog();
-        let binding = self.find_binding(caller, CONTROL, &catalog, name)?.clone();
-        let subject = format!("binding {name}, revision {}: {action}", binding.newest_revision());
-        let act = caller.begin_indirect(CONTROL, Action::Define(&binding.spec.map), &subject)?;
-        let (service, caller, now) = (self.clone(), caller.clone(), self.grid.time_of_day());
-        let bytes = match &action {
-            RolloutAction::Shadow(CandidateSource::File(text)) => text.len(),
-            _ => 0,
-        };
-        let preview = offload(bytes, move || {
-            check_revision(&binding, revision)?;
-            let read = Action::Read(&binding.spec.map);
-            if matches!(action, RolloutAction::Shadow(_) | RolloutAction::Canary { by: Some(_), .. }) {
-                caller.check(CONTROL, read)?;
-            }
-            if let RolloutAction::Shadow(source) = &action {
-                caller.check_candidate(CONTROL, &binding, source)?;
-            }
-            let adds_candidate = matches!(action, RolloutAction::Shadow(_));
-            let command = binding.command(action, now);
-            let after = admit(&catalog, &command)?;
-            if adds_candidate {
-                service.check_footprint(&catalog, &after)?;
-            }
-            let mut report = kind_named(BindingSpec::KIND)?.report(&catalog, &after, &binding.name, now)?;
-            report.resource.spec = caller.disclose_binding(&binding.name, &report.resource.spec)?;
-            report.changes.extend(after.revision_log_warning(&catalog, binding.map));
-            if !caller.may(read) {
-                report.diff.clear();
-                report.changes.retain(|change| !change.contains(RULE_ORDER));
-            }
-            Ok((command, report, detail::revisions(&after, &binding.name)))
-        });
-        let work = async {
-            let (command, report, revisions) = preview.await?;
-            match self.grid.propose(command).await? {
-                // No retry: after a guard's rollback, the user's would hit the stable revision.
-                Response::Outdated => Err(outdated(name, "has just changed")),
-                _ => Ok((report, revisions)),
-            }
-        };
-        Ok(self.perform_detailed(act, work.boxed(), &|(_, revisions)| revisions.clone()).await?.0)
+impl Handle<Shadow> for Service {
+    async fn handle(&self, cx: &mut Context, Shadow { binding, model, file }: Shadow) -> Result<Applied> {
+        self.control_rollout(cx, &binding, RolloutAction::shadow(model.as_deref(), file)?, None).await
     }
+}
 
-    /// The last revisions of a binding. It takes `read` or `admin` on the map; their expressions take `read`.
-    /// Revisions outlive the binding: if its name has been on several maps, they are those of `map`, or of the last one that the caller has a grant for.
-    pub async fn binding_revisions(
-        &self,
-        caller: &Caller,
-        name: &str,
-        map: Option<&str>,
-    ) -> Result<RevisionLog> {
-        let catalog = self.grid.catalog();
-        caller.check(REVISIONS, Action::Connect)?;
+impl Handle<Canary> for Service {
+    async fn handle(&self, cx: &mut Context, request: Canary) -> Result<Applied> {
+        let Canary { binding, percent, by, revision } = request;
+        if by.is_some() {
+            let map = cx.catalog.binding(&binding)?.spec.map.clone();
+            cx.check(Need::Direct(Action::Read(&map)))?;
+        }
+        self.control_rollout(cx, &binding, RolloutAction::Canary { percent, by }, revision).await
+    }
+}
+
+impl Handle<Promote> for Service {
+    async fn handle(&self, cx: &mut Context, request: Promote) -> Result<Applied> {
+        let Promote { binding, guarded, revision } = request;
+        self.control_rollout(cx, &binding, RolloutAction::Promote { guarded }, revision).await
+    }
+}
+
+impl Handle<Rollback> for Service {
+    async fn handle(&self, cx: &mut Context, request: Rollback) -> Result<Applied> {
+        let Rollback { binding, only_candidate, revision } = request;
+        self.control_rollout(cx, &binding, RolloutAction::Rollback { only_candidate }, revision).await
+    }
+}
+
+impl Handle<BindingRevisions> for Service {
+    async fn handle(&self, cx: &mut Context, request: BindingRevisions) -> Result<RevisionLog> {
+        let (caller, catalog, call) = (&cx.caller, &cx.catalog, cx.info.audit_name);
+        let (name, map) = (request.binding.as_str(), request.map.as_deref());
         let is_granted = |map: &str| caller.may(Action::Define(map)) || caller.may(Action::Read(map));
         let last =
             || catalog.maps_of_revisions(name).map(|map| map.name.as_str()).find(|map| is_granted(map));
         let map = match map.or_else(last) {
             Some(map) => {
                 if !is_granted(map) {
-                    caller.check(REVISIONS, Action::Read(map))?;
+                    caller.check(call, Action::Read(map))?;
                 }
                 catalog.map(map)?.id
             }
             None => {
-                let binding = self.find_binding(caller, REVISIONS, &catalog, name)?;
-                caller.check_indirect(REVISIONS, Action::Read(&binding.spec.map)).map(|()| binding.map)?
+                let binding = catalog.binding(name)?;
+                caller.check_indirect(call, Action::Read(&binding.spec.map)).map(|()| binding.map)?
             }
         };
         let mut log = catalog.revision_log(map, name);
@@ -119,20 +82,57 @@ impl Service {
         }
         Ok(log)
     }
+}
 
-    /// The binding that a call names. The grant for its map is yet to be checked.
-    pub(crate) fn find_binding<'a>(
+impl Service {
+    /// Changes which revision of a binding serves.
+    /// With `revision`, it acts only if that is the candidate, or the stable revision of a binding without one.
+    ///
+    /// # Errors
+    /// `invalid` for a candidate that does not fit; `conflict` if the binding is in another state than the action needs.
+    async fn control_rollout(
         &self,
-        caller: &Caller,
-        call: &'static str,
-        catalog: &'a Catalog,
+        cx: &mut Context,
         name: &str,
-    ) -> Result<&'a Arc<Binding>> {
-        caller.check(call, Action::Connect)?;
-        let found = catalog
-            .binding(name)
-            .inspect_err(|error| caller.note_refusal(call, Some(shown_name(name)), error));
-        found.map_err(|error| self.disclose(caller, error))
+        action: RolloutAction,
+        revision: Option<u32>,
+    ) -> Result<Applied> {
+        let (catalog, call) = (cx.catalog.clone(), cx.info.audit_name);
+        let binding = catalog.binding(name)?.clone();
+        cx.act.set_subject(format!("binding {name}, revision {}: {action}", binding.newest_revision()));
+        let (service, caller, now) = (self.clone(), cx.caller.clone(), self.grid.time_of_day());
+        let bytes = match &action {
+            RolloutAction::Shadow(CandidateSource::File(text)) => text.len(),
+            _ => 0,
+        };
+        let preview = offload(bytes, move || {
+            check_revision(&binding, revision)?;
+
+            if let RolloutAction::Shadow(source) = &action {
+                caller.check_candidate(call, &binding, source)?;
+            }
+            let adds_candidate = matches!(action, RolloutAction::Shadow(_));
+            let command = binding.command(action, now);
+            let after = admit(&catalog, &command)?;
+            if adds_candidate {
+                service.check_footprint(&catalog, &after)?;
+            }
+            let mut report = kind_named(BindingSpec::KIND)?.report(&catalog, &after, &binding.name, now)?;
+            report.resource.spec = caller.disclose_binding(&binding.name, &report.resource.spec)?;
+            report.changes.extend(after.revision_log_warning(&catalog, binding.map));
+            if !caller.may(Action::Read(&binding.spec.map)) {
+                report.diff.clear();
+                report.changes.retain(|change| !change.contains(RULE_ORDER));
+            }
+            Ok((command, report, detail::revisions(&after, &binding.name)))
+        });
+        let (command, report, revisions) = preview.await?;
+        // No retry: after a guard's rollback, the user's would hit the stable revision.
+        if let Response::Outdated = self.grid.propose(command).await? {
+            return Err(outdated(name, "has just changed"));
+        }
+        cx.act.add_details(revisions);
+        Ok(report)
     }
 }
 

@@ -6,9 +6,9 @@ use embergrid_base::{
     },
     types::{Digest, JobId, Timestamp},
 };
-use embergrid_client::wire::v1;
+
 use embergrid_core::{
-    catalog::{Binding, Catalog},
+    catalog::{Binding, Catalog, RowUpdate},
     expr::{Predicate, mask_literals},
 };
 
@@ -102,21 +102,21 @@ pub(crate) fn deleted(before: &Catalog, kind: &str, name: &str) -> Vec<String> {
 }
 
 /// The update and the rows of a requested job. SQL that does not compile is left out.
-pub(crate) fn job_request(catalog: &Catalog, request: &v1::StartJobRequest, now: Timestamp) -> Vec<String> {
-    let Ok(map) = catalog.map(&request.map) else { return Vec::new() };
-    let update = request.update.as_ref().and_then(|update| match update.update.as_str() {
-        "" => Some(update.processor.clone()),
-        text => map.parse_update(text, now).is_ok().then(|| mask_literals(text)),
+pub(crate) fn job_request(
+    catalog: &Catalog,
+    map: &str,
+    update: Option<&RowUpdate>,
+    condition: Option<&str>,
+    now: Timestamp,
+) -> Vec<String> {
+    let Ok(map) = catalog.map(map) else { return Vec::new() };
+    let update = update.and_then(|update| match update {
+        RowUpdate::Invoke(call) => Some(call.processor.clone()),
+        RowUpdate::Set(text) => map.parse_update(text, now).is_ok().then(|| mask_literals(text)),
     });
-    let (condition, scope) = (request.r#where.as_deref(), map.scope().with_now(Some(now)));
+    let scope = map.scope().with_now(Some(now));
     let compiles = condition.is_none_or(|text| Predicate::parse(text, &scope).is_ok());
-    let decides_again = request.update.as_ref().is_some_and(|update| update.decide_again);
-    update
-        .into_iter()
-        .chain(compiles.then(|| rows(condition)))
-        .chain(decides_again.then(|| "decides again".to_owned()))
-        .chain(request.include_decided.then(|| "includes decided rows".to_owned()))
-        .collect()
+    update.into_iter().chain(compiles.then(|| rows(condition))).collect()
 }
 
 /// The id of a job, and the processor or the revision that it runs.

@@ -14,7 +14,6 @@ use std::{net::IpAddr, path::Path, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 
-pub use self::recent::AuditLog;
 pub(super) use self::{recent::serve, record::Record};
 
 use self::{file::RotatingFile, pending::Pending};

@@ -5,81 +5,43 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::file;
-use crate::{Caller, Service, offload::always_offload, peers::REPORT_TIMEOUT};
-use embergrid_base::types::{Error, Result, Timestamp};
-use embergrid_core::catalog::Action;
+use crate::{Context, Handle, Service, offload::always_offload, peers::REPORT_TIMEOUT};
+use embergrid_base::{
+    admin::GetAudit,
+    report::activity::{AuditLine, AuditLog, NodeAuditLine},
+    types::{Error, Result, Timestamp},
+};
+
 use embergrid_net::{Call, Lane, Net};
 
 /// The most lines of one request.
 const MAX_LINES: usize = 1_000;
+const DEFAULT_LINES: usize = 100;
 /// The most bytes that a node reads for one request. No line is longer.
 const MAX_BYTES: u64 = 1 << 20;
 
-/// The newest lines of the audit logs of all nodes.
-#[derive(Debug, Serialize, JsonSchema)]
-pub struct AuditLog {
-    /// Newest first.
-    lines: Vec<NodeAuditLine>,
-    /// The nodes whose lines are left out, one sentence each.
-    warnings: Vec<String>,
-}
-
-#[derive(Debug, Serialize, JsonSchema)]
-struct NodeAuditLine {
-    /// The name of the node that has written it.
-    node: String,
-    #[serde(flatten)]
-    line: AuditLine,
-}
-
-/// An administrative action, a scan, or a refusal.
-#[derive(Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-struct AuditLine {
-    /// The time at which it was written, in RFC 3339.
-    at: String,
-    /// Null if the cluster had no users, or the client had no valid token.
-    user: Option<String>,
-    /// The client's address.
-    from: Option<String>,
-    /// A call such as `Admin/Apply`, or an operation such as `put`.
-    call: String,
-    /// Its subject.
-    on: Option<String>,
-    /// Versions, digests, and SQL with `?` for its literals.
-    detail: Option<String>,
-    /// `done`, or the class of the error.
-    outcome: String,
-    /// The number of identical events.
-    count: u64,
-}
-
 /// Asks a node for so many of its newest lines.
 #[derive(Clone, Copy, Serialize, Deserialize)]
-struct GetAudit(usize);
+struct GetLines(usize);
 
-impl Call for GetAudit {
+impl Call for GetLines {
     const NAME: &'static str = "server.audit";
     const LANE: Lane = Lane::Bulk;
     type Answer = Vec<AuditLine>;
 }
 
-impl Service {
-    /// The newest `limit` lines of all nodes, from up to 1 MiB of each log. A node that does not answer or has no audit log is left out, with a warning.
-    ///
-    /// # Errors
-    /// `invalid` for more than 1,000 lines.
-    pub async fn audit_log(&self, caller: &Caller, limit: usize) -> Result<AuditLog> {
-        caller.check("Admin/Audit", Action::Operate)?;
+impl Handle<GetAudit> for Service {
+    async fn handle(&self, _: &mut Context, GetAudit { lines }: GetAudit) -> Result<AuditLog> {
+        let limit = lines.unwrap_or(DEFAULT_LINES);
         if limit > MAX_LINES {
             return Err(Error::invalid(format!("a request gets at most {MAX_LINES} lines, not {limit}"))
                 .hint("older lines are in the audit file of each node"));
         }
         let own = read(self.audit_file.clone(), limit);
-        let (parts, warnings) = self.grid.gather(&GetAudit(limit), REPORT_TIMEOUT, own).await;
+        let (parts, warnings) = self.grid.gather(&GetLines(limit), REPORT_TIMEOUT, own).await;
         let mut lines = Vec::new();
         for (node, part) in parts {
             lines.extend(part.into_iter().map(|line| NodeAuditLine { node: node.name.clone(), line }));
@@ -116,7 +78,7 @@ fn newest_lines(path: &Path, limit: usize) -> Result<Vec<AuditLine>> {
 
 /// Answers other nodes from now on.
 pub(crate) fn serve(path: Option<PathBuf>, net: &Net) {
-    net.answer(move |_, GetAudit(limit)| read(path.clone(), limit.min(MAX_LINES)));
+    net.answer(move |_, GetLines(limit)| read(path.clone(), limit.min(MAX_LINES)));
 }
 
 #[cfg(test)]

@@ -16,7 +16,7 @@ pub(crate) struct Record {
     /// `None` if the cluster has no users, or the client presented no valid token.
     user: Option<String>,
     from: Option<IpAddr>,
-    /// A call such as `Admin/DropMap`, or an operation such as `put`.
+    /// A call such as `Admin/Delete`, or an operation such as `put`.
     call: &'static str,
     /// The target: a map, model, binding, job, node or user.
     on: Option<String>,
@@ -118,13 +118,13 @@ mod tests {
         let error = Error::not_found("there is no map, and 4111 1111 is a key");
         let on = format!("a\"\n{}", "x".repeat(1 << 20));
         let record =
-            Record::new(Some("ops"), Some([10, 0, 0, 7].into()), "Admin/DropMap", Some(on), Some(&error));
+            Record::new(Some("ops"), Some([10, 0, 0, 7].into()), "Admin/Delete", Some(on), Some(&error));
         let line = record.line(Timestamp(0), 3);
         assert_eq!((line.lines().count(), line.len() < MAX_CHARS + 500), (1, true));
         assert!(line.contains("more characters]"));
         let read: serde_json::Value = serde_json::from_str(&line).unwrap();
         let said = ["at", "user", "from", "call", "outcome"].map(|key| read[key].as_str().unwrap());
-        assert_eq!(said, ["1970-01-01T00:00:00Z", "ops", "10.0.0.7", "Admin/DropMap", "not_found"]);
+        assert_eq!(said, ["1970-01-01T00:00:00Z", "ops", "10.0.0.7", "Admin/Delete", "not_found"]);
         assert_eq!(read["count"], 3);
         assert!(read["on"].as_str().unwrap().starts_with("a\"?xx"));
     }

@@ -14,7 +14,10 @@ mod restore;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use embergrid_base::types::{MapId, PartitionId, Result, Seq};
+use embergrid_base::{
+    admin::{AbortRestore, Done},
+    types::{MapId, PartitionId, Result, Seq},
+};
 use embergrid_client::wire::v1::{BackupPiece, RestoreReply};
 use embergrid_control::MetadataJson;
 use embergrid_core::catalog::{Action, Command, RestoreStep};
@@ -27,7 +30,7 @@ use futures_util::{
 use serde::{Deserialize, Serialize};
 
 use self::{read::Backup, restore::Restore};
-use super::{Caller, Service, access::Act, gather, stream};
+use super::{Caller, Context, Handle, Service, access::Act, gather, stream};
 
 const METADATA: &str = "metadata.json";
 /// The format version of all these files.
@@ -85,13 +88,16 @@ impl Service {
     ) -> Result<RestoreReply> {
         let act = caller.begin("Admin/Restore", Action::Operate, "all maps")?;
         let pieces = stream::until(pieces, caller.clone().ended());
-        self.perform(act, Restore::new(self.grid.clone(), self.limits.model_bytes).run(pieces).boxed()).await
+        act.perform(Restore::new(self.grid.clone(), self.limits.model_bytes).run(pieces).boxed(), |_| {
+            Vec::new()
+        })
+        .await
     }
+}
 
-    /// Aborts the unfinished restore.
-    pub async fn abort_restore(&self, caller: &Caller) -> Result<()> {
-        let act = caller.begin("Admin/AbortRestore", Action::Operate, "all maps")?;
-        self.propose(act, Command::Restore(RestoreStep::Abort)).await.map(drop)
+impl Handle<AbortRestore> for Service {
+    async fn handle(&self, _: &mut Context, _: AbortRestore) -> Result<Done> {
+        self.grid.propose(Command::Restore(RestoreStep::Abort)).await.map(|_| Done {})
     }
 }
 

@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::round::{Page, Round};
-use crate::{Caller, Service, audit::detail, gather::gather, query::within_time_limit};
+use crate::{Caller, Context, Handle, Service, audit::detail, gather::gather, query::within_time_limit};
 use embergrid_base::{
-    report::comparison::{BacktestOptions, Comparison},
+    admin::{self, AdminCall},
+    report::comparison::Comparison,
     resource::rollout::CandidateSource,
     types::{Digest, Key, PartitionId, Result},
 };
@@ -16,7 +17,7 @@ use embergrid_core::{
 };
 use embergrid_node::runtime::Grid;
 
-const CALL: &str = "Admin/Backtest";
+const CALL: &str = admin::Backtest::INFO.audit_name;
 /// The fraction of the node's memory limit (1/n) that the sample may take.
 const SAMPLE_PART: u64 = 16;
 
@@ -52,55 +53,35 @@ impl Progress {
     }
 }
 
-impl Service {
-    /// Compares a candidate with a baseline on stored rows, and changes nothing. Dropping the future stops it. A node coordinates one
-    /// backtest at a time, and others wait.
-    ///
-    /// # Errors
-    /// Those of [`Backtest`]; `conflict` if the binding changes meanwhile; `unavailable` if a partition cannot be read;
-    /// `deadline` at the time limit of queries.
-    pub async fn backtest(
-        &self,
-        caller: &Caller,
-        name: &str,
-        options: BacktestOptions,
-    ) -> Result<Comparison> {
-        let map = self.find_binding(caller, CALL, &self.grid.catalog(), name)?.spec.map.clone();
-        caller.check_indirect(CALL, Action::Read(&map))?;
-        within_time_limit(self.limits, self.backtest_in_turn(caller, name, options)).await
+impl Handle<admin::Backtest> for Service {
+    async fn handle(&self, cx: &mut Context, request: admin::Backtest) -> Result<Comparison> {
+        within_time_limit(self.limits, self.backtest_in_turn(&cx.caller, request)).await
     }
+}
 
-    async fn backtest_in_turn(
-        &self,
-        caller: &Caller,
-        name: &str,
-        options: BacktestOptions,
-    ) -> Result<Comparison> {
+impl Service {
+    /// A node coordinates one backtest at a time, and others wait.
+    async fn backtest_in_turn(&self, caller: &Caller, request: admin::Backtest) -> Result<Comparison> {
         // The turn comes first, because a compiled candidate is far larger than its request.
         let turn = self.backtest_turn.clone().lock_owned().await;
         let (catalog, now) = (self.grid.catalog(), self.grid.cluster_time());
-        let stable = self.find_binding(caller, CALL, &catalog, name)?;
+        let stable = catalog.binding(&request.binding)?;
         let may_read = || caller.check_indirect(CALL, Action::Read(&stable.spec.map));
         may_read()?;
-        if let Some(source) = CandidateSource::from_parts(options.model.as_deref(), options.file.clone())? {
+        if let Some(source) = CandidateSource::from_parts(request.model.as_deref(), request.file.clone())? {
             caller.check_candidate(CALL, stable, &source)?;
         }
         self.grid.adopt(catalog.version).await?;
         self.grid.view().check_not_restoring()?;
-        let backtest = Backtest::compile(&catalog, name, &options, now)?;
+        let backtest = Backtest::compile(&catalog, &request, now)?;
         caller.note_scan(CALL, &stable.spec.map, || {
-            let mut details = vec![format!("binding {name}"), detail::rows(options.condition.as_deref())];
-            details.extend(options.model.as_deref().and_then(|model| detail::model(&catalog, model)));
-            details.extend(options.file.as_ref().map(|file| format!("file {}", Digest::of(file.as_bytes()))));
+            let mut details =
+                vec![format!("binding {}", stable.name), detail::rows(request.condition.as_deref())];
+            details.extend(request.model.as_deref().and_then(|model| detail::model(&catalog, model)));
+            details.extend(request.file.as_ref().map(|file| format!("file {}", Digest::of(file.as_bytes()))));
             details.join("; ")
         });
-        let mut round = Round {
-            binding: name.to_owned(),
-            options,
-            now,
-            identity: backtest.identity(),
-            positions: BTreeMap::new(),
-        };
+        let mut round = Round { request, now, identity: backtest.identity(), positions: BTreeMap::new() };
 
         let mut progress = Progress::new(self.grid.partitions(), Sample::new(sample_rows(&self.grid)));
 

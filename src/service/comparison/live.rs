@@ -2,20 +2,16 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Caller, Service, peers::CALL_TIMEOUT};
+use crate::{Context, Handle, Service, peers::CALL_TIMEOUT};
 use embergrid_base::{
+    admin::Compare,
     report::comparison::Comparison,
     row::Expiry,
     types::{Error, Result},
 };
-use embergrid_core::{
-    catalog::Action,
-    comparison::{Pairing, Summary},
-};
+use embergrid_core::comparison::{Pairing, Summary};
 use embergrid_net::{Call, Lane, Net};
 use embergrid_node::runtime::Grid;
-
-const CALL: &str = "Admin/Compare";
 
 /// Asks a node for its summary of a candidate.
 #[derive(Debug, Serialize, Deserialize)]
@@ -38,26 +34,24 @@ impl ShadowSummary {
     }
 }
 
-impl Service {
-    /// Compares a binding's candidate with its stable revision on live writes: all, or those of the last `since`, such as `1h`.
-    /// A node that does not answer becomes a warning.
-    ///
-    /// # Errors
-    /// `conflict` if the binding has no candidate.
-    pub async fn compare(&self, caller: &Caller, name: &str, since: Option<&str>) -> Result<Comparison> {
-        let catalog = self.grid.catalog();
-        let map = &self.find_binding(caller, CALL, &catalog, name)?.spec.map;
-        caller.check_indirect(CALL, Action::Read(map))?;
-        let window_ms =
-            since.map_or(Ok(u64::MAX), Expiry::parse_age_ms).map_err(|error| error.within("since"))?;
-        let map = self.map(map)?;
+impl Handle<Compare> for Service {
+    async fn handle(
+        &self,
+        cx: &mut Context,
+        Compare { binding: name, since }: Compare,
+    ) -> Result<Comparison> {
+        let window_ms = since
+            .as_deref()
+            .map_or(Ok(u64::MAX), Expiry::parse_age_ms)
+            .map_err(|error| error.within("since"))?;
+        let map = self.map(&cx.catalog.binding(&name)?.spec.map)?;
         let candidate = map.candidate.as_ref().filter(|candidate| *candidate.name == *name);
         let (candidate, pairing) = candidate.zip(Pairing::live(&map)).ok_or_else(|| {
             Error::conflict(format!("the binding `{name}` has no candidate"))
                 .hint(format!("`embergrid binding shadow {name}` adds one"))
         })?;
         let request = ShadowSummary {
-            binding: name.to_owned(),
+            binding: name,
             revision: candidate.revision,
             window_us: window_ms.saturating_mul(1_000),
         };

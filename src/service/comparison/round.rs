@@ -19,7 +19,7 @@ use crate::{
     offload::always_offload,
 };
 use embergrid_base::{
-    report::comparison::BacktestOptions,
+    admin,
     types::{Error, Key, MapId, PartitionId, Result, Timestamp},
 };
 use embergrid_core::{
@@ -36,8 +36,7 @@ const ROUND_ROWS: usize = 1 << 17;
 /// Asks for the next page of each partition.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Round {
-    pub(super) binding: String,
-    pub(super) options: BacktestOptions,
+    pub(super) request: admin::Backtest,
     /// The value of `now()`, at every node.
     pub(super) now: Timestamp,
     pub(super) identity: BacktestIdentity,
@@ -86,7 +85,7 @@ impl PartitionRequest for Round {
 
 impl Round {
     fn compile(&self, grid: &Grid) -> Result<Backtest> {
-        let backtest = Backtest::compile(&grid.catalog(), &self.binding, &self.options, self.now)?;
+        let backtest = Backtest::compile(&grid.catalog(), &self.request, self.now)?;
         if backtest.identity() != self.identity {
             return Err(Error::conflict("the binding or its candidate has changed during the backtest")
                 .hint("run it again"));

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use futures_util::FutureExt;
-
-use crate::{Caller, Service};
+use crate::{Context, Handle, Service};
 use embergrid_base::{
+    admin::{Get, GetConnector, ListConnectors, PauseConnector, ResetConnector, Resources, ResumeConnector},
     resource::{
         Applied, Resource, Source, Spec, Target, connector::ConnectorAction, sink::SinkSpec,
         source::SourceSpec,
@@ -13,75 +12,86 @@ use embergrid_base::{
     types::{Result, shown_name},
 };
 use embergrid_core::catalog::{
-    Action, Catalog, ChangeSet, Command, ConnectorCommand, RunState, SinkStart, kind_named,
+    Catalog, ChangeSet, Command, ConnectorCommand, RunState, SinkStart, kind_named,
 };
 
-const CONTROL: &str = "Admin/ControlConnector";
 /// The longest wait for connectors to find their first position.
 const POSITION_TIMEOUT: Duration = Duration::from_secs(15);
 /// The warning for a connector that has not found it.
 pub(super) const NO_POSITION: &str =
     "it has not found its first position yet; `latest` may miss what is written until then";
 
+impl Handle<ListConnectors> for Service {
+    async fn handle(&self, cx: &mut Context, _: ListConnectors) -> Result<Resources> {
+        self.list_kinds(&cx.caller, &[kind_named(SourceSpec::KIND)?, kind_named(SinkSpec::KIND)?]).await
+    }
+}
+
+impl Handle<GetConnector> for Service {
+    async fn handle(&self, cx: &mut Context, GetConnector { connector }: GetConnector) -> Result<Resource> {
+        let kind = kind_of(&cx.catalog, &connector)?.to_owned();
+        self.handle(cx, Get { kind, name: connector }).await
+    }
+}
+
+impl Handle<PauseConnector> for Service {
+    async fn handle(&self, cx: &mut Context, request: PauseConnector) -> Result<Resource> {
+        self.control_connector(cx, &request.connector, ConnectorAction::Pause).await
+    }
+}
+
+impl Handle<ResumeConnector> for Service {
+    async fn handle(&self, cx: &mut Context, request: ResumeConnector) -> Result<Resource> {
+        self.control_connector(cx, &request.connector, ConnectorAction::Resume { skip: request.skip }).await
+    }
+}
+
+impl Handle<ResetConnector> for Service {
+    async fn handle(&self, cx: &mut Context, request: ResetConnector) -> Result<Resource> {
+        let ResetConnector { connector, to, force } = request;
+        self.control_connector(cx, &connector, ConnectorAction::Reset { to, force }).await
+    }
+}
+
 impl Service {
-    /// The sources and then the sinks that the caller may see, with their live status.
-    pub async fn list_connectors(&self, caller: &Caller) -> Result<Vec<Resource>> {
-        caller.check("Admin/List", Action::Connect)?;
-        let kinds = [kind_named(SourceSpec::KIND)?, kind_named(SinkSpec::KIND)?];
-        self.list_kinds(caller, &kinds).await
-    }
-
-    /// The source or the sink of this name, with its live status.
-    pub async fn get_connector(&self, caller: &Caller, name: &str) -> Result<Resource> {
-        caller.check("Admin/Get", Action::Connect)?;
-        let kind = kind_of(&self.grid.catalog(), name).map_err(|error| self.disclose(caller, error))?;
-        self.get_resource(caller, kind, name).await
-    }
-
     /// Pauses, resumes or resets a source or a sink, and returns it. Waits up to 15 s until it has found a new position.
     ///
     /// # Errors
     /// `not_found` if there is none; `invalid` or `conflict` if the action does not fit it.
-    pub async fn control_connector(
+    async fn control_connector(
         &self,
-        caller: &Caller,
+        cx: &mut Context,
         name: &str,
         action: ConnectorAction,
     ) -> Result<Resource> {
-        caller.check(CONTROL, Action::Connect)?;
-        let catalog = self.grid.catalog();
-        let found = kind_of(&catalog, name)
-            .inspect_err(|error| caller.note_refusal(CONTROL, Some(shown_name(name)), error));
-        let kind = kind_named(found.map_err(|error| self.disclose(caller, error))?)?;
-        caller.check_need(CONTROL, kind.to_change(&catalog, name))?;
+        let catalog = cx.catalog.clone();
+        let kind = kind_named(kind_of(&catalog, name)?)?;
+        cx.check(kind.to_change(&catalog, name))?;
         // It takes all the grants of an apply, also those for the connection and for reading a sink's map.
         let text = kind.get(&catalog, name, self.grid.time_of_day())?.spec.to_string();
         let document = Source { place: "spec".to_owned(), text };
         let set = ChangeSet::parse(&[document], Some(&Target::new(kind.name(), Some(name))))?;
-        set.authorize(&catalog, &|need| caller.check_need(CONTROL, need))?;
+        set.authorize(&catalog, &|need| cx.caller.check_need(cx.info.audit_name, need))
+            .inspect_err(|_| cx.act.discard())?;
         for need in catalog.neighbour_grants(name, action) {
-            caller.check_need(CONTROL, need)?;
+            cx.check(need)?;
         }
-        let act = caller.act(CONTROL, &format!("{} {}: {}", kind.name(), shown_name(name), describe(action)));
-        let work = async {
-            let id = catalog.connector(name)?.id;
-            let adopter = caller.id().filter(|_| catalog.is_adopted_by(name, action));
-            let command = match action {
-                ConnectorAction::Pause => ConnectorCommand::Pause(id),
-                ConnectorAction::Resume { skip } => ConnectorCommand::Resume { id, skip, adopter },
-                ConnectorAction::Reset { to, force } => {
-                    to.check_not_ahead(self.grid.time_of_day())?;
-                    ConnectorCommand::Reset { id, to, force, adopter }
-                }
-            };
-            self.grid.propose(Command::Connector(command)).await
+        cx.act.set_subject(format!("{} {}: {}", kind.name(), shown_name(name), describe(action)));
+
+        let id = catalog.connector(name)?.id;
+        let adopter = cx.caller.id().filter(|_| catalog.is_adopted_by(name, action));
+        let command = match action {
+            ConnectorAction::Pause => ConnectorCommand::Pause(id),
+            ConnectorAction::Resume { skip } => ConnectorCommand::Resume { id, skip, adopter },
+            ConnectorAction::Reset { to, force } => {
+                to.check_not_ahead(self.grid.time_of_day())?;
+                ConnectorCommand::Reset { id, to, force, adopter }
+            }
         };
-        self.perform(act, work.boxed()).await?;
+        self.grid.propose(Command::Connector(command)).await?;
+        cx.act.end(None).await;
         self.await_positions(&[name.to_owned()]).await;
-        let catalog = self.grid.catalog();
-        let mut resource = self.observe(caller, &catalog, kind, name)?;
-        self.observe_connectors(caller, &catalog, std::slice::from_mut(&mut resource)).boxed().await?;
-        Ok(resource)
+        self.observe_one(&cx.caller, &self.grid.catalog(), kind, name).await
     }
 
     /// Waits until the connectors of an apply have found their first position, and notes those that have not.

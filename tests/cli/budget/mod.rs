@@ -22,7 +22,7 @@ fn routes(openapi: &Value) -> BTreeMap<String, String> {
             let segments = path.split('/').map(|segment| match segment {
                 _ if !segment.starts_with('{') => segment,
                 "{kind}" => "map",
-                "{key}" | "{version}" | "{number}" | "{job}" => "1",
+                "{key}" | "{version}" | "{job}" => "1",
                 "{map}" | "{name}" if method != "delete" => "notes",
                 "{model}" if method != "delete" => "digits",
                 _ => "unknown",

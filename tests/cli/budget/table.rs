@@ -2,7 +2,10 @@
 //!
 //! A call whose answer or whose work can be far larger than its request belongs into [`amplifying`].
 
-use embergrid_base::types::Key;
+use embergrid_base::{
+    admin::{AdminCall, Apply, CALLS, DeployProcessor},
+    types::Key,
+};
 use embergrid_client::wire::{
     ClientFrame,
     inference::{ModelInferRequest, model_infer_request::InferInputTensor},
@@ -16,29 +19,16 @@ use super::node::{Payload, ROWS, module};
 /// The calls that get a long body of padding. They ignore it, or refuse it after they have read it.
 const PADDED: &str = "
     get_live get_ready get_safe_to_stop get_started get_metrics get_openapi get_authentication get_bindings
-    post_backtest post_canary get_compare get_drift post_promote put_drift_reference get_binding_revisions
-    post_rollback post_shadow get_audit post_drain_node post_forget_node get_rates get_status get_connectors
-    get_connector post_pause_connector post_reset_connector post_resume_connector get_jobs get_job
-    post_cancel_job post_pause_job post_resume_job get_maps delete_map get_map put_map delete_binding
-    put_binding get_count delete_features get_features post_forget post_backfill_job post_score_job
-    post_update_job delete_row get_explanation get_models delete_model get_model put_alias post_explain
-    post_version delete_version post_processor_version delete_processor_version get_all_resources
-    get_resources delete_resource get_resource put_resource post_rotate_token get_whoami get_server
-    get_server_live get_server_ready get_all_statistics get_model_metadata get_model_config get_model_ready
-    get_model_statistics get_version_metadata get_version_config get_version_ready get_version_statistics
-    post_index post_load post_unload
-
-    Grid/Remove Grid/GetFeatures Grid/Size Grid/Forget Grid/Predict Grid/Explain Grid/ExplainRow
-    Grid/WatchTopology Admin/Get Admin/List Admin/Delete Admin/ControlConnector Admin/ControlRollout
-    Admin/Compare Admin/Backtest Admin/BindingRevisions Admin/DropMap Admin/DescribeMap Admin/RemoveModel
-    Admin/RemoveProcessor Admin/Drift Admin/SetDriftReference Admin/StartJob Admin/ListJobs Admin/DescribeJob
-    Admin/PauseJob Admin/ResumeJob Admin/CancelJob Admin/Status Admin/Restore Admin/AbortRestore
-    Admin/ResetLost Admin/Resolve Admin/ResetTime Admin/DrainNode Admin/ForgetNode Admin/RotateToken
-    Admin/ListAuthorities Admin/RenewAuthority Admin/SwitchAuthority GRPCInferenceService/ServerLive
-    GRPCInferenceService/ServerReady GRPCInferenceService/ServerMetadata GRPCInferenceService/ModelReady
-    GRPCInferenceService/ModelMetadata GRPCInferenceService/ModelConfig GRPCInferenceService/ModelStatistics
-    GRPCInferenceService/RepositoryIndex GRPCInferenceService/RepositoryModelLoad
-    GRPCInferenceService/RepositoryModelUnload
+    get_maps delete_map get_map put_map delete_binding put_binding get_count delete_features get_features
+    post_forget delete_row get_explanation get_models delete_model get_model put_alias post_explain
+    post_version get_resources put_resource get_server get_server_live get_server_ready get_all_statistics
+    get_model_metadata get_model_config get_model_ready get_model_statistics get_version_metadata
+    get_version_config get_version_ready get_version_statistics post_index post_load post_unload Grid/Remove
+    Grid/GetFeatures Grid/Size Grid/Forget Grid/Predict Grid/Explain Grid/ExplainRow Grid/WatchTopology
+    Admin/DescribeMap Admin/Restore GRPCInferenceService/ServerLive GRPCInferenceService/ServerReady
+    GRPCInferenceService/ServerMetadata GRPCInferenceService/ModelReady GRPCInferenceService/ModelMetadata
+    GRPCInferenceService/ModelConfig GRPCInferenceService/ModelStatistics GRPCInferenceService/RepositoryIndex
+    GRPCInferenceService/RepositoryModelLoad GRPCInferenceService/RepositoryModelUnload
 ";
 
 /// One flood of calls.
@@ -63,6 +53,7 @@ pub(super) fn rows(notes: u32) -> Vec<Row> {
         (proportional(), 16, true),
         (models_and_definitions(), 8, true),
         (padded.collect(), 8, false),
+        (administrative(), 8, false),
     ];
     groups
         .into_iter()
@@ -184,7 +175,7 @@ fn models_and_definitions() -> Vec<(&'static str, Payload)> {
     let definitions = String::from_iter((0..30).map(|number| format!("map.m{number}.kind = 'plain'\n")))
         + "# "
         + &padding();
-    let documents = vec![v1::Document { place: "flood".into(), text: definitions.clone() }];
+
     let pixels = Value::from_iter((0..64).map(|at| (format!("pixel_{at}"), 0)));
     let tensor = InferInputTensor {
         name: "X".into(),
@@ -214,23 +205,39 @@ fn models_and_definitions() -> Vec<(&'static str, Payload)> {
                 ..Default::default()
             }),
         ),
-        ("Admin/Apply", message(v1::ApplyRequest { documents, dry_run: true, ..Default::default() })),
-        ("post_apply", Payload::Text(definitions)),
+        call(Apply { dry_run: true, ..Apply::document("flood", &definitions) }),
+        ("Apply", Payload::Text(definitions)),
         (
             "Admin/Deploy",
             Payload::Messages(
                 upload.map(|part| v1::DeployRequest { part: Some(part) }.encode_to_vec().into()).into(),
             ),
         ),
-        (
-            "Admin/DeployProcessor",
-            message(v1::DeployProcessorRequest {
-                name: "long".into(),
-                module: module(&"call 1 ".repeat(10_000)),
-                alias: None,
-            }),
-        ),
+        call(DeployProcessor {
+            processor: "long".into(),
+            module: module(&"call 1 ".repeat(10_000)).into(),
+            alias: None,
+        }),
     ]
+}
+
+/// Each administrative call, over HTTP with a long body, and over gRPC with a long subject.
+fn administrative() -> Vec<(&'static str, Payload)> {
+    let rows = CALLS.iter().flat_map(|info| {
+        [
+            (info.name, text(json!({ "padding": padding() }))),
+            call_json(info.name, json!({ info.subject: padding() })),
+        ]
+    });
+    rows.collect()
+}
+
+fn call<C: AdminCall>(request: C) -> (&'static str, Payload) {
+    call_json(C::INFO.name, json!(request))
+}
+
+fn call_json(name: &str, request: Value) -> (&'static str, Payload) {
+    ("Admin/Call", message(v1::CallRequest { name: name.to_owned(), json: request.to_string() }))
 }
 
 fn padding() -> String {

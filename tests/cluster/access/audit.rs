@@ -125,7 +125,7 @@ async fn administration_over_http_is_checked_and_audited_like_grpc() {
         ("POST", "/v1/cluster/nodes/a/drain", "Admin/DrainNode", None),
         ("POST", "/v1/cluster/nodes/a/forget", "Admin/ForgetNode", None),
         ("POST", "/v1/users/admin/rotate", "Admin/RotateToken", None),
-        ("POST", "/v1/maps/screening/jobs/backfill", "Admin/StartJob", Some(MAP)),
+        ("POST", "/v1/maps/screening/jobs/backfill", "Admin/StartBackfill", Some(MAP)),
         ("POST", "/v1/jobs/1/pause", "Admin/PauseJob", Some(MAP)),
         ("POST", "/v1/jobs/1/resume", "Admin/ResumeJob", Some(MAP)),
         ("POST", "/v1/jobs/1/cancel", "Admin/CancelJob", Some(MAP)),
@@ -139,7 +139,7 @@ async fn administration_over_http_is_checked_and_audited_like_grpc() {
         lines.iter().map(|line| json!([line["user"], line["call"], line["on"], line["outcome"]])).collect();
     let done = [
         json!(["admin", "Admin/RotateToken", "guest", "done"]),
-        json!(["admin", "Admin/StartJob", BINDING, "done"]),
+        json!(["admin", "Admin/StartScoring", BINDING, "done"]),
     ];
     for expected in refused.map(|(_, _, call, on)| json!(["guest", call, on, "denied"])).iter().chain(&done) {
         assert!(records.contains(expected), "{expected} is not in {records:?}");
@@ -211,8 +211,8 @@ rolling = { entity = 'card', time = 'at', features = [{ name = 'f', agg = 'count
         ("Admin/Delete", &format!("model {MODEL}"), &model),
         ("Admin/Delete", "processor unused", &format!("unused@1 ({module})")),
         ("Grid/Forget", "cards", "idle for 0 ms; 0 entities"),
-        ("Admin/StartJob", "update of cards", &format!("all rows; job 1; calls@1 ({module})")),
-        ("Admin/StartJob", "update of cards", "SET \"n\" = ?; where card = ?; job 2"),
+        ("Admin/StartUpdate", "update of cards", &format!("all rows; job 1; calls@1 ({module})")),
+        ("Admin/StartUpdate", "update of cards", "SET \"n\" = ?; where card = ?; job 2"),
         ("Grid/Sql", "cards", "SELECT * FROM cards WHERE n IN (?, ?) AND ?"),
         ("Grid/Query", "cards", "where card=?"),
         ("remove_where", "cards", "where card = ?"),

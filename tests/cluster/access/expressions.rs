@@ -1,5 +1,6 @@
 //! Expressions: no answer shows one to a user without `read`, and such a user defines none.
 
+use embergrid_client::admin::BindingRevisions;
 use serde_json::json;
 
 use super::{Guarded, admin};
@@ -69,7 +70,13 @@ async fn the_revisions_of_a_deleted_binding_stay_with_its_map() {
     let intern = client.add_user("intern", ["admin:sandbox", "read:sandbox"]).await.unwrap();
     let numbers = async |client: &embergrid_client::Client| {
         Vec::from_iter(
-            client.binding_revisions("policy", None).await.unwrap().revisions.iter().map(|one| one.revision),
+            client
+                .call(BindingRevisions { binding: "policy".into(), map: None })
+                .await
+                .unwrap()
+                .revisions
+                .iter()
+                .map(|one| one.revision),
         )
     };
     client.delete_binding("policy").await.unwrap();
@@ -80,7 +87,15 @@ async fn the_revisions_of_a_deleted_binding_stay_with_its_map() {
         200
     );
     assert_eq!((numbers(&owner).await, numbers(&guarded.client(&intern).await).await), (vec![1], vec![2]));
-    assert_eq!(client.binding_revisions("policy", Some("pay")).await.unwrap().revisions[0].revision, 1);
+    assert_eq!(
+        client
+            .call(BindingRevisions { binding: "policy".into(), map: Some("pay".into()) })
+            .await
+            .unwrap()
+            .revisions[0]
+            .revision,
+        1
+    );
     assert_eq!(guarded.http(&intern, "GET", "/v1/bindings/policy/revisions?map=pay", "").await.0, 403);
     guarded.stop().await;
 }

@@ -108,9 +108,9 @@ async fn the_counts_of_a_job_take_the_right_to_read() {
     let token = client.add_user("definer", ["admin:*"]).await.unwrap();
     let definer = guarded.client(&token).await;
     let job = definer.start_job(MAP, BINDING, None).await.unwrap().job;
-    assert_eq!(over(&client, job).await.done, 1);
+    assert_eq!(over(&client, job).await.done, Some(1));
     for seen in [definer.job(job).await.unwrap(), definer.jobs().await.unwrap().remove(0)] {
-        assert_eq!((seen.counts_withheld, seen.total, seen.done), (true, 0, 0));
+        assert_eq!((seen.total, seen.done), (None, None));
     }
     let (_, seen) = guarded.http(&token, "GET", "/v1/jobs/1", "").await;
     assert_eq!((&seen["state"], &seen["total"], &seen["done"]), (&json!("done"), &Value::Null, &Value::Null));

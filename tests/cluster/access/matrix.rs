@@ -1,9 +1,10 @@
-//! The access matrix: every gRPC call and HTTP route, by every kind of user.
+//! The access matrix: every gRPC call and HTTP route, by every kind of user. `calls.rs` has the administrative calls.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use embergrid_client::{
     AccessToken,
+    admin::CALLS,
     wire::{
         ClientFrame, inference as v2,
         v1::{self, deploy_request::Part},
@@ -18,7 +19,7 @@ use crate::{
 };
 
 /// Whether a gRPC call is authorized. It may still fail for another reason.
-async fn calls(address: &str, call: &str, token: Option<&AccessToken>, message: &[u8]) -> bool {
+pub(super) async fn calls(address: &str, call: &str, token: Option<&AccessToken>, message: &[u8]) -> bool {
     const UNAUTHENTICATED: u8 = 16;
     const DENIED: u8 = 7;
     let body = [&[0][..], &(message.len() as u32).to_be_bytes(), message].concat();
@@ -34,20 +35,10 @@ async fn calls(address: &str, call: &str, token: Option<&AccessToken>, message: 
 /// Every gRPC call, with a message that is about [`MAP`] and [`MODEL`] and changes as little as can be; and the roles that may
 /// make it beside the administrator. `users` stands for all that have a token.
 fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
-    let (map, model, name) = (|| MAP.to_owned(), || MODEL.to_owned(), || "nobody".to_owned());
+    let (map, model) = (|| MAP.to_owned(), || MODEL.to_owned());
     let hello = ClientFrame { hello: Some(v1::Hello::default()), goodbye: true, ..Default::default() };
-    let drift = v1::DriftRequest { binding: BINDING.into(), ..Default::default() };
+
     let head = v1::DeployHead { name: model(), ..Default::default() };
-    let action = Some(v1::control_rollout_request::Action::Promote(Default::default()));
-    let promote = v1::ControlRolloutRequest { binding: BINDING.into(), revision: None, action };
-    let resource =
-        |kind: &str, name: &str| v1::ResourceName { kind: kind.into(), name: name.into() }.encode_to_vec();
-    let backtest =
-        |model| v1::BacktestRequest { binding: BINDING.into(), model, ..Default::default() }.encode_to_vec();
-    let apply = |text: &str| {
-        let documents = vec![v1::Document { place: "test".into(), text: text.into() }];
-        v1::ApplyRequest { documents, ..Default::default() }.encode_to_vec()
-    };
     let sql = |verb, only_columns| {
         v1::SqlRequest { statement: format!("{verb} count(*) FROM {MAP}"), only_columns }.encode_to_vec()
     };
@@ -117,20 +108,6 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
             v1::PredictRequest { model: format!("{MODEL}@1"), ..Default::default() }.encode_to_vec(),
             "predictor deployer",
         ),
-        ("Admin/Apply", apply("[map.screening]\nkind = 'plain'"), "definer"),
-        ("Admin/Apply", apply("[model.breast-cancer]\naliases = { nobody = 9 }"), "deployer"),
-        ("Admin/Apply", apply(&text("cluster/screening.binding.toml")), "binder"),
-        ("Admin/Apply", apply("[user.nobody]\ngrants = []"), "operator"),
-        ("Admin/Get", resource("map", MAP), "reader writer both definer"),
-        ("Admin/Get", resource("model", MODEL), "predictor deployer monitor operator"),
-        ("Admin/Get", resource("binding", BINDING), "reader writer both definer"),
-        ("Admin/Get", resource("user", "reader"), "operator"),
-        ("Admin/List", v1::ListResourcesRequest { kind: None }.encode_to_vec(), "users"),
-        ("Admin/List", v1::ListResourcesRequest { kind: Some("user".into()) }.encode_to_vec(), "operator"),
-        ("Admin/Delete", resource("map", MAP), "definer"),
-        ("Admin/Delete", resource("model", MODEL), "deployer"),
-        ("Admin/Delete", resource("user", "nobody"), "operator"),
-        ("Admin/DropMap", v1::DropMapRequest { name: map() }.encode_to_vec(), "definer"),
         (
             "Admin/DescribeMap",
             v1::DescribeMapRequest { name: map() }.encode_to_vec(),
@@ -138,69 +115,12 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
         ),
         ("Admin/Deploy", v1::DeployRequest { part: Some(Part::Head(head)) }.encode_to_vec(), "deployer"),
         (
-            "Admin/RemoveModel",
-            v1::RemoveModelRequest { name: model(), version: 9 }.encode_to_vec(),
-            "deployer",
+            "Admin/Call",
+            v1::CallRequest { name: "Whoami".into(), json: String::new() }.encode_to_vec(),
+            "users",
         ),
-        (
-            "Admin/StartJob",
-            v1::StartJobRequest { map: map(), binding: name(), ..Default::default() }.encode_to_vec(),
-            "definer",
-        ),
-        (
-            "Admin/DeployProcessor",
-            v1::DeployProcessorRequest { name: model(), ..Default::default() }.encode_to_vec(),
-            "coder",
-        ),
-        (
-            "Admin/RemoveProcessor",
-            v1::RemoveProcessorRequest { name: model(), version: 9 }.encode_to_vec(),
-            "coder",
-        ),
-        ("Admin/Delete", resource("processor", MODEL), "coder"),
-        ("Admin/ControlConnector", v1::ControlConnectorRequest::default().encode_to_vec(), "users"),
-        (
-            "Admin/Compare",
-            v1::CompareRequest { binding: BINDING.into(), since: None }.encode_to_vec(),
-            "reader both",
-        ),
-        ("Admin/Backtest", backtest(None), "reader both"),
-        ("Admin/Backtest", backtest(Some("unbound@1".into())), ""),
-        ("Admin/ControlRollout", promote.encode_to_vec(), "definer"),
-        (
-            "Admin/BindingRevisions",
-            v1::BindingRevisionsRequest { binding: BINDING.into(), map: None }.encode_to_vec(),
-            "reader both definer",
-        ),
-        ("Admin/Drift", drift.encode_to_vec(), "reader both"),
-        ("Admin/SetDriftReference", drift.encode_to_vec(), "binder"),
-        ("Admin/ListJobs", v1::ListJobsRequest {}.encode_to_vec(), "users"),
-        ("Admin/DescribeJob", v1::DescribeJobRequest { job: 1 }.encode_to_vec(), "definer"),
-        ("Admin/PauseJob", v1::PauseJobRequest { job: 1 }.encode_to_vec(), "definer"),
-        ("Admin/ResumeJob", v1::ResumeJobRequest { job: 1 }.encode_to_vec(), "definer"),
-        ("Admin/CancelJob", v1::CancelJobRequest { job: 1 }.encode_to_vec(), "definer"),
-        ("Admin/Status", v1::StatusRequest::default().encode_to_vec(), "monitor operator"),
-        ("Admin/ResetLost", v1::ResetLostRequest::default().encode_to_vec(), "operator"),
-        ("Admin/Resolve", v1::ResolveRequest::default().encode_to_vec(), "operator"),
-        ("Admin/ResetTime", v1::ResetTimeRequest {}.encode_to_vec(), "operator"),
         ("Admin/Backup", v1::BackupRequest::default().encode_to_vec(), "operator"),
         ("Admin/Restore", v1::BackupPiece::default().encode_to_vec(), "operator"),
-        ("Admin/AbortRestore", v1::AbortRestoreRequest {}.encode_to_vec(), "operator"),
-        ("Admin/DrainNode", v1::DrainNodeRequest { node: name() }.encode_to_vec(), "operator"),
-        (
-            "Admin/ForgetNode",
-            v1::ForgetNodeRequest { node: name(), force: false }.encode_to_vec(),
-            "operator",
-        ),
-        (
-            "Admin/RotateToken",
-            v1::RotateTokenRequest { name: name(), overlap_ms: 0 }.encode_to_vec(),
-            "operator",
-        ),
-        ("Admin/ListAuthorities", v1::ListAuthoritiesRequest {}.encode_to_vec(), "users"),
-        ("Admin/SwitchAuthority", v1::SwitchAuthorityRequest {}.encode_to_vec(), "operator"),
-        ("Admin/RenewAuthority", v1::RenewAuthorityRequest {}.encode_to_vec(), "operator"),
-        ("Admin/Delete", resource("binding", BINDING), "definer"),
     ]
 }
 
@@ -245,25 +165,21 @@ fn routes() -> Vec<(String, String)> {
     let rows = page.lines().filter_map(|line| {
         let cells: Vec<&str> = line.split('|').map(|cell| cell.trim().trim_matches('`')).collect();
         let [_, method, path, grant, ..] = cells[..] else { return None };
-        let path = path
-            .replace("{map}", MAP)
-            .replace("{model}", MODEL)
-            .replace("{processor}", MODEL)
-            .replace("{job}", "1")
-            .replace(['{', '}'], "");
+        if CALLS.iter().any(|call| (call.method, call.path) == (method, path)) {
+            return None;
+        }
+        let path = path.replace("{map}", MAP).replace("{model}", MODEL).replace(['{', '}'], "");
         path.starts_with('/').then(|| (format!("{method} {path}"), grant.to_owned()))
     });
     rows.collect()
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn every_call_and_route_is_open_to_those_who_have_the_grant() {
-    let guarded = Guarded::start().await;
-    let address = guarded.node.address.as_str();
+/// Creates the map, the model, the binding and a job, and returns the token of each role. A role's user has its name.
+pub(super) async fn roles(guarded: &Guarded) -> BTreeMap<&'static str, Option<AccessToken>> {
     let client = guarded.client(&admin()).await;
     screening(&client).await;
     client.start_job(MAP, BINDING, None).await.unwrap();
-    let mut roles = BTreeMap::from([("administrator", Some(admin())), ("nobody", None)]);
+    let mut roles = BTreeMap::from([("admin", Some(admin())), ("nobody", None)]);
     for (role, grants) in [
         ("stranger", &["read:other", "write:other", "admin:other", "deploy:other"][..]),
         ("reader", &["read:screening"]),
@@ -279,24 +195,33 @@ async fn every_call_and_route_is_open_to_those_who_have_the_grant() {
     ] {
         roles.insert(role, Some(client.add_user(role, grants.iter().copied()).await.unwrap()));
     }
+    roles
+}
 
+/// Whether a role has the grants of one of the `expected` roles.
+pub(super) fn may(role: &str, expected: &str) -> bool {
+    match role {
+        "admin" => true,
+        "nobody" => false,
+        "binder" => {
+            ["users", "binder", "definer", "reader", "predictor"].iter().any(|role| expected.contains(role))
+        }
+        role => expected == "users" || expected.split(' ').any(|expected| expected == role),
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_call_and_route_is_open_to_those_who_have_the_grant() {
+    let guarded = Guarded::start().await;
+    let address = guarded.node.address.as_str();
+    let roles = roles(&guarded).await;
     let table = [inference_table(), table()].concat();
     assert_eq!(table.iter().map(|(call, ..)| (*call).to_owned()).collect::<BTreeSet<_>>(), declared());
     for (call, message, expected) in table {
-        let may = |role| match role {
-            "administrator" => true,
-            "nobody" => false,
-            "binder" => ["users", "binder", "definer", "reader", "predictor"]
-                .iter()
-                .any(|role| expected.contains(role)),
-            role => expected == "users" || expected.split(' ').any(|expected| expected == role),
-        };
-        // Refused roles come first: a deleted binding has no map to check their grants against.
-        let (let_in, refused): (Vec<_>, Vec<_>) = roles.iter().partition(|(role, _)| may(role));
-        for (role, token) in refused.into_iter().chain(let_in) {
+        for (role, token) in &roles {
             assert_eq!(
                 soon(calls(address, call, token.as_ref(), &message)).await,
-                may(role),
+                may(role, expected),
                 "{call} by {role}"
             );
         }
@@ -310,20 +235,18 @@ async fn every_call_and_route_is_open_to_those_who_have_the_grant() {
                 matches!(
                     (grant, *role),
                     ("", _)
-                        | (_, "administrator")
+                        | (_, "admin")
                         | ("read", "reader" | "binder")
                         | ("write", "writer")
                         | ("read" | "write" | "read and write", "both")
                         | ("admin", "definer" | "binder")
                         | ("predict", "predictor" | "binder")
                         | ("deploy", "deployer")
-                        | ("code", "coder")
                         | ("monitor", "monitor" | "operator")
-                        | ("operate", "operator")
                 )
             };
-            // The service checks the grants of kinds and for bindings, as the gRPC calls above show.
-            let is_open = matches!(grant.as_str(), "any" | "by kind") || route.contains(" /v1/bindings/");
+            // `calls.rs` tests the grants of kinds.
+            let is_open = matches!(grant.as_str(), "any" | "by kind");
             let may = (is_open && token.is_some())
                 || grant.split(" or ").flat_map(|grants| grants.split(", ")).any(holds);
             let body =

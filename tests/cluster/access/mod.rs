@@ -1,6 +1,7 @@
 //! Access control, and the fixtures that its tests share.
 
 mod audit;
+mod calls;
 mod expressions;
 mod grants;
 mod idempotency;

@@ -1,6 +1,10 @@
 //! The grants of entry processors, and the isolation of their users.
 
-use embergrid_client::{Class, Invocation};
+use embergrid_client::{
+    Class, Invocation,
+    admin::{CancelJob, ResumeJob},
+    report::job::JobState,
+};
 use embergrid_control::FirstAdministrator;
 use serde_json::{Value, json};
 
@@ -27,8 +31,8 @@ async fn a_processor_runs_with_the_grants_of_its_caller_on_any_node() {
     for (user, grants, status, job_state) in [
         ("writer", "write:* admin:* predict:*", 403, None),
         ("teller", "read:* write:* predict:withdrawals", 200, None),
-        ("clerk", "read:* write:* admin:* predict:other", 403, Some("paused")),
-        ("manager", "read:* write:* admin:* predict:*", 200, Some("done")),
+        ("clerk", "read:* write:* admin:* predict:other", 403, Some(JobState::Paused)),
+        ("manager", "read:* write:* admin:* predict:*", 200, Some(JobState::Done)),
     ] {
         let token = client.add_user(user, grants.split(' ')).await.unwrap();
         let (header, body) = (
@@ -50,7 +54,7 @@ async fn a_processor_runs_with_the_grants_of_its_caller_on_any_node() {
         match (map.invoke_where(None, &fee).await, job_state) {
             (Ok(job), Some(state)) => {
                 assert_eq!(over(&client, job.job).await.state, state);
-                assert_eq!(client.cancel_job(job.job).await.is_ok(), state == "paused");
+                assert_eq!(client.call(CancelJob { job: job.job }).await.is_ok(), state == JobState::Paused);
             }
             (refused, _) => assert_eq!((refused.unwrap_err().class, job_state), (Class::Denied, None)),
         }
@@ -62,8 +66,8 @@ async fn a_processor_runs_with_the_grants_of_its_caller_on_any_node() {
     let map = connect(address, &token).await.unwrap().map("accounts").await.unwrap();
     assert_eq!(invoke(&map, "ann", "calls", Value::Null).await.unwrap(), json!(1));
     let job = over(&client, map.invoke_where(None, &fee).await.unwrap().job).await;
-    assert_eq!((&*job.state, job.user()), ("paused", "clerk"));
+    assert_eq!((job.state, job.user.as_deref().unwrap()), (JobState::Paused, "clerk"));
     assert!(client.remove_user("clerk").await.unwrap()[0].contains("is paused"));
-    assert_eq!(client.resume_job(job.job).await.unwrap().user(), "admin");
-    assert_eq!(over(&client, job.job).await.state, "done");
+    assert_eq!(client.call(ResumeJob { job: job.job }).await.unwrap().user.as_deref().unwrap(), "admin");
+    assert_eq!(over(&client, job.job).await.state, JobState::Done);
 }

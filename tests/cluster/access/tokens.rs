@@ -3,10 +3,7 @@
 use std::time::Duration;
 
 use embergrid_base::types::Class;
-use embergrid_client::{
-    Client, Options, Subscribe,
-    resource::{ApplyOptions, Json, Source},
-};
+use embergrid_client::{Client, Options, Subscribe, admin::Apply, resource::Json};
 use serde_json::{Value, json};
 
 use super::{Guarded, admin, connect};
@@ -83,8 +80,10 @@ async fn apply_reveals_a_token_once_and_changes_grants() {
     let client = guarded.client(&admin()).await;
     let apply = async |client: &Client, grant: &str, dry_run| {
         let text = format!("[map.notes]\nkind = 'plain'\n[user.app]\ngrants = ['{grant}']");
-        let options = ApplyOptions { dry_run, ..ApplyOptions::default() };
-        client.apply(&[Source { place: "test".into(), text }], &options).await.map(|mut all| all.remove(1))
+        client
+            .call(Apply { dry_run, ..Apply::document("test", text) })
+            .await
+            .map(|mut all| all.applied.remove(1))
     };
     assert_eq!(apply(&client, "admin:*", true).await.unwrap().token, None);
     let token = apply(&client, "admin:*", false).await.unwrap().token.unwrap();

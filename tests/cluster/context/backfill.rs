@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use embergrid_client::{Class, LoadMode, LoadOptions};
+use embergrid_client::{Class, LoadMode, LoadOptions, report::job::JobState};
 use serde_json::json;
 
 use super::{CARDS, Payments, edited, finish, numbers, old_payments, start, status};
@@ -66,7 +66,10 @@ async fn a_recompute_replaces_nothing_if_rows_may_have_expired() {
     payments.map.set_expiring(0, &payments.row(0), Duration::from_secs(86_400)).await.unwrap();
 
     let job = over(&client, client.map("payments").await.unwrap().start_recompute().await.unwrap().job).await;
-    assert!(job.state == "failed" && job.reason().contains("some rows have an expiry"), "{job:?}");
+    assert!(
+        job.state == JobState::Failed && job.reason.as_deref().unwrap().contains("some rows have an expiry"),
+        "{job:?}"
+    );
     for id in 0..20 {
         let row = payments.get(id).await;
         assert_eq!((status(&row), numbers(&row, ["n", "seen_1d"])), ("served", [Some(0); 2]), "{id}");

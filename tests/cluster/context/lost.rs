@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use embergrid_base::types::KeyRef;
-use embergrid_client::Key;
+use embergrid_client::{Key, admin::ResetLost};
 use embergrid_node::runtime::{Durability, Grid, Options};
 use serde_json::json;
 
@@ -95,7 +95,7 @@ async fn a_lost_partition_gives_nulls_and_gets_its_events_after_a_reset() {
     client.create_map("payments", Some(&edited("deadline_ms = 60000", "deadline_ms = 1"))).await.unwrap();
     assert!(map.put(2, &row(lost_merchant, payer)).await.unwrap().missed);
     assert_eq!((missed_reads(&cluster, "merchant").await, undelivered(&cluster).await), (1, 1));
-    client.reset_lost(false).await.unwrap();
+    client.call(ResetLost::default()).await.unwrap();
     cluster.wait_until_healthy().await;
     payments.check_count(lost_merchant, "seen_1d", 1).await;
     assert_eq!(number(&map.get_raw((card, 2)).await.unwrap().unwrap(), "seen_1d"), None);

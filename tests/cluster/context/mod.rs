@@ -7,7 +7,9 @@ mod lost;
 
 use std::{collections::BTreeMap, ops::Range, time::Duration};
 
-use embergrid_client::{AccessToken, Class, Client, LoadMode, LoadOptions, Map, Row, Timestamp};
+use embergrid_client::{
+    AccessToken, Class, Client, LoadMode, LoadOptions, Map, Row, Timestamp, report::job::JobState,
+};
 use embergrid_node::runtime::{Grid, Options};
 use serde_json::{Value, json};
 
@@ -197,7 +199,7 @@ async fn old_payments(node: &node::Running, client: &Client) -> Payments {
 
 async fn finish(client: &Client, job: u32) {
     let job = over(client, job).await;
-    assert_eq!((&*job.state, job.refused), ("done", 0), "{job:?}");
+    assert_eq!((job.state, job.refused.unwrap()), (JobState::Done, 0), "{job:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -3,14 +3,17 @@
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use embergrid_base::types::{MapId, PartitionId};
-use embergrid_client::wire::v1::JobDescription;
+use embergrid_client::{
+    admin::{CancelJob, ResumeJob},
+    report::job::{Job, JobState},
+};
 use embergrid_node::runtime::Grid;
 
 use super::*;
 use crate::{jobs_failover::over, node, nodes::soon, proxy::Proxy};
 
-fn counts(job: &JobDescription) -> (&str, u64, u64) {
-    (&job.state, job.done, job.refused)
+fn counts(job: &Job) -> (JobState, u64, u64) {
+    (job.state, job.done.unwrap(), job.refused.unwrap())
 }
 
 /// The map `counters`, in which `n` equals the key.
@@ -74,7 +77,7 @@ async fn add_beside_clients_and_through_a_failover(rows: i64) {
         cluster.wait_until("every node has updated rows", has_begun).await;
         cluster.kill(2);
         for job in jobs {
-            assert_eq!(counts(&over(&client, job).await), ("done", rows as u64, 0));
+            assert_eq!(counts(&over(&client, job).await), (JobState::Done, rows as u64, 0));
         }
         is_over.store(true, Relaxed);
     };
@@ -102,12 +105,12 @@ async fn a_job_changes_only_matching_rows_and_counts_those_that_it_cannot() {
     assert_eq!(client.jobs().await.unwrap(), []);
 
     let job = map.invoke_where(None, &Invocation::new("counter", "one").unwrap()).await.unwrap();
-    assert_eq!(counts(&over(&client, job.job).await), ("failed", 0, 6));
+    assert_eq!(counts(&over(&client, job.job).await), (JobState::Failed, 0, 6));
     assert_fails(map.execute_where(Some("9 / (n - 3) <> 0"), "SET n = 1").await, "no row was updated: row 3");
     let job = map.execute_where(Some("n >= 2"), "SET n = CASE WHEN n <> 4 THEN n + 10 END").await.unwrap();
     let job = over(&client, job.job).await;
-    assert_eq!(counts(&job), ("done", 3, 1));
-    assert!(job.refusal().starts_with("row 4: SET n"), "{job:?}");
+    assert_eq!(counts(&job), (JobState::Done, 3, 1));
+    assert!(job.refusal.as_deref().unwrap().starts_with("row 4: SET n"), "{job:?}");
     assert_eq!(added(&map).await, [0, 0, 10, 10, 0, 10]);
     map.execute_on_key(2, "SET n = id + 1").await.unwrap();
     over(&client, map.execute_where(Some("id > 2"), "SET n = id + 2").await.unwrap().job).await;
@@ -122,7 +125,8 @@ async fn a_start_whose_reply_is_lost_is_repeated_and_gives_the_first_job() {
     let behind_proxy = Client::connect(&proxy.address).await.unwrap().map("counters").await.unwrap();
     proxy.deafen();
     let cut = async {
-        soon(async { while client.jobs().await.unwrap().iter().all(|job| job.state != "done") {} }).await;
+        soon(async { while client.jobs().await.unwrap().iter().all(|job| job.state != JobState::Done) {} })
+            .await;
         proxy.cut().await;
     };
     let (job, ()) = tokio::join!(behind_proxy.execute_where(None, "SET n = n + 1"), cut);
@@ -139,7 +143,11 @@ async fn a_job_pauses_while_its_model_is_missing_and_keeps_its_version() {
     map.put_all((0..100).map(|key| (key.to_string(), json!({ "cents": 10_000 })))).await.unwrap();
     let fee = Invocation::new("balance-check", &json!({ "cents": 5 })).unwrap();
     let job = over(&client, map.invoke_where(None, &fee).await.unwrap().job).await;
-    assert!(job.state == "paused" && job.reason().contains("there is no model `withdrawals`"), "{job:?}");
+    assert!(
+        job.state == JobState::Paused
+            && job.reason.as_deref().unwrap().contains("there is no model `withdrawals`"),
+        "{job:?}"
+    );
     let same = Invocation::from_json("balance-check@1", r#"{ "cents": 5 }"#.into()).unwrap();
     assert_fails(map.invoke_where(None, &same).await, "makes this update of `accounts` already");
     assert_fails(client.remove_processor("balance-check", None).await, "job 1 runs balance-check@1");
@@ -147,9 +155,9 @@ async fn a_job_pauses_while_its_model_is_missing_and_keeps_its_version() {
     client.deploy_processor("balance-check", by_hand(COUNTS_CALLS), None).await.unwrap();
     assert_fails(map.invoke_where(None, &fee).await, "makes this update of `accounts` already");
     client.deploy(withdrawals()).await.unwrap();
-    client.resume_job(job.job).await.unwrap();
+    client.call(ResumeJob { job: job.job }).await.unwrap();
     let job = over(&client, job.job).await;
-    assert_eq!((counts(&job), &job.reason), (("done", 100, 0), &None));
+    assert_eq!((counts(&job), &job.reason), ((JobState::Done, 100, 0), &None));
     assert_eq!(map.query("cents = 9995", None).await.unwrap().all().await.unwrap().len(), 100);
 }
 
@@ -164,10 +172,10 @@ async fn a_job_that_stops_within_a_partition_counts_its_rows() {
     map.put_all(rows).await.unwrap();
     let fee = Invocation::new("balance-check", &json!({ "cents": 5 })).unwrap();
     let job = over(&client, map.invoke_where(Some("abs(cents) > 0"), &fee).await.unwrap().job).await;
-    assert_eq!(counts(&job), ("paused", 2, 0));
-    assert_eq!(counts(&client.jobs().await.unwrap()[0]), ("paused", 2, 0));
+    assert_eq!(counts(&job), (JobState::Paused, 2, 0));
+    assert_eq!(counts(&client.jobs().await.unwrap()[0]), (JobState::Paused, 2, 0));
     assert_fails(map.invoke_where(Some(" ABS(\"cents\")>0"), &fee).await, "already");
-    assert_eq!(counts(&client.cancel_job(job.job).await.unwrap()), ("cancelled", 2, 0));
+    assert_eq!(counts(&client.call(CancelJob { job: job.job }).await.unwrap()), (JobState::Cancelled, 2, 0));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -179,13 +187,14 @@ async fn a_job_fails_at_a_later_row_on_which_its_condition_fails() {
     map.put_all([("a", json!({ "cents": 9 }))]).await.unwrap();
     let fee = Invocation::new("balance-check", &json!({ "cents": 5 })).unwrap();
     let job = over(&client, map.invoke_where(Some("9 / cents > 0"), &fee).await.unwrap().job).await;
-    assert_eq!(counts(&job), ("paused", 0, 0), "its model is missing");
+    assert_eq!(counts(&job), (JobState::Paused, 0, 0), "its model is missing");
     map.put_all([("a", json!({ "cents": 0 }))]).await.unwrap();
-    client.resume_job(job.job).await.unwrap();
+    client.call(ResumeJob { job: job.job }).await.unwrap();
     let job = over(&client, job.job).await;
-    assert_eq!(counts(&job), ("failed", 0, 1));
+    assert_eq!(counts(&job), (JobState::Failed, 0, 1));
     assert!(
-        job.reason().contains("its condition fails") && job.refusal().starts_with("row a: in"),
+        job.reason.as_deref().unwrap().contains("its condition fails")
+            && job.refusal.as_deref().unwrap().starts_with("row a: in"),
         "{job:?}"
     );
 }
@@ -199,7 +208,10 @@ async fn a_job_pauses_if_its_model_takes_other_features() {
     client.deploy(withdrawals()).await.unwrap();
     let steps = Invocation::new("script", &json!([{ "score": ["withdrawals", "label", {}] }])).unwrap();
     let job = over(&client, map.invoke_where(None, &steps).await.unwrap().job).await;
-    assert!(counts(&job) == ("paused", 0, 0) && job.reason().contains("is not given"), "{job:?}");
+    assert!(
+        counts(&job) == (JobState::Paused, 0, 0) && job.reason.as_deref().unwrap().contains("is not given"),
+        "{job:?}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -213,6 +225,6 @@ async fn a_busy_job_that_is_cancelled_counts_the_rows_that_it_has_changed() {
     let job = map.invoke_where(None, &slow).await.unwrap().job;
     let changed = async || map.query("n = 1", None).await.unwrap().all().await.unwrap().len() as u64;
     soon(async { while changed().await == 0 {} }).await;
-    let job = client.cancel_job(job).await.unwrap();
-    assert_eq!(counts(&job), ("cancelled", changed().await, 0));
+    let job = client.call(CancelJob { job }).await.unwrap();
+    assert_eq!(counts(&job), (JobState::Cancelled, changed().await, 0));
 }

@@ -8,10 +8,7 @@ mod versions;
 use std::time::Duration;
 
 use bytes::Bytes;
-use embergrid_client::{
-    Client, Deployment, IntoKey, Invocation, Map, Options, Result,
-    resource::{ApplyOptions, Source},
-};
+use embergrid_client::{Client, Deployment, IntoKey, Invocation, Map, Options, Result, admin::Apply};
 use serde_json::{Value, json};
 
 use crate::{nodes::Cluster, scoring::text};
@@ -28,8 +25,7 @@ fn file(path: &str) -> Bytes {
 
 /// Creates the maps of the examples, and deploys one of them, or `script`.
 pub(crate) async fn deploy(client: &Client, name: &str) {
-    let maps = Source { place: "maps.toml".into(), text: text("models/processors/maps.toml") };
-    client.apply(&[maps], &ApplyOptions::default()).await.unwrap();
+    client.call(Apply::document("maps.toml", text("models/processors/maps.toml"))).await.unwrap();
     let directory = if name == "script" { "tests/cluster/processors/guest" } else { "models/processors" };
     client.deploy_processor(name, file(&format!("{directory}/{name}.wasm")), None).await.unwrap();
 }

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use embergrid_client::Options;
-use embergrid_client::wire::v1::StatusReply;
+use embergrid_client::report::status::ClusterStatus;
 use serde_json::{Value, json};
 
 use super::stage::{self, NODES, calm};
@@ -76,7 +76,7 @@ fn start_all(dice: &mut Dice) -> Told<()> {
 }
 
 /// Whether the cluster is whole, with a new incarnation of every node.
-fn is_recovered(before: &StatusReply, status: &StatusReply) -> bool {
+fn is_recovered(before: &ClusterStatus, status: &ClusterStatus) -> bool {
     let all_restarted = before
         .nodes
         .iter()

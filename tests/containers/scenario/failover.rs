@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use embergrid_client::wire::v1::NodeStatus;
+use embergrid_client::report::status::NodeStatus;
 use serde_json::json;
 
 use super::stage::{self, NODES, calm};
@@ -70,7 +70,7 @@ fn kill_one(cluster: &Cluster<'_>, load: &Load, turn: u64) -> Told<Kill> {
         is_whole(status, NODES.len()) && status.nodes.iter().any(is_back)
     })?;
     let wait_at_return = load.waits(|waits| waits.longest(now()));
-    let leads_control = status.leader == target.name;
+    let leads_control = status.leader.as_ref() == Some(&target.name);
     eprintln!(
         "kill {}: {} ({}primary of {}): callers waited {wait:.0?} at most, {slow} of them over {SLOW:?}; whole {:.1?} after its start, waits of {:.0?} \
          meanwhile",

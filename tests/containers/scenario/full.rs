@@ -1,7 +1,7 @@
 //! Three nodes with little memory are filled to the brim: they refuse what adds bytes and go on with everything else, none ends,
 //! none falls out of sync, and removed rows free memory for others.
 
-use embergrid_client::wire::v1::{NodeStatus, StatusReply};
+use embergrid_client::report::status::{ClusterStatus, NodeStatus};
 use tokio::runtime::Runtime;
 
 use super::stage::{self, NODES};
@@ -76,6 +76,6 @@ fn check(
 }
 
 /// Which start of each node it is.
-fn starts(status: &StatusReply) -> Vec<(String, u64)> {
+fn starts(status: &ClusterStatus) -> Vec<(String, u64)> {
     status.nodes.iter().map(|node| (node.name.clone(), node.incarnation)).collect()
 }

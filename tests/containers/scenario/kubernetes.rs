@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use embergrid_client::wire::v1::StatusReply;
+use embergrid_client::report::status::ClusterStatus;
 use embergrid_client::{Client, Options, Tls};
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
@@ -88,7 +88,7 @@ fn follow_steps(cluster: &Cluster<'_>, load: &Load, steps: &mut Vec<Value>) -> T
 }
 
 /// The memory use of the emptiest node that is up, in percent of its limit.
-fn least_memory_percent(status: &StatusReply) -> u64 {
+fn least_memory_percent(status: &ClusterStatus) -> u64 {
     let up = status.nodes.iter().filter(|node| node.state == "up");
     let percents = up.map(|node| node.memory.as_ref().and_then(|it| (it.used * 100).checked_div(it.limit?)));
     percents.min().flatten().unwrap_or(0)

@@ -76,7 +76,7 @@ fn cut_one(cluster: &Cluster<'_>, load: &Load, way: Way, from_one: bool, leads: 
     // Cut off from one peer alone it may well go on, by way of the other.
     let answered = if from_one { 0 } else { served.reads + served.writes };
     let round = json!({
-        "node": target.name, "way": way.name(), "from": peer.map(Node::name), "leader": status.leader == target.name,
+        "node": target.name, "way": way.name(), "from": peer.map(Node::name), "leader": status.leader.as_ref() == Some(&target.name),
         "primaries": target.primaries, "wait_ms": ms(wait), "heal_ms": ms(since(healing)),
         "acknowledged_while_cut": served.writes, "read_while_cut": served.reads,
     });

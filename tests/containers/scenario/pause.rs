@@ -63,7 +63,7 @@ fn pause_one(cluster: &Cluster<'_>, load: &Load, leads: bool) -> Told<Value> {
     cluster.wait_for("the cluster is whole again", |status| is_whole(status, NODES.len()))?;
     let wait_at_return = load.waits(|waits| waits.longest(now()));
     let round = json!({
-        "node": target.name, "leader": status.leader == target.name, "primaries": target.primaries,
+        "node": target.name, "leader": status.leader.as_ref() == Some(&target.name), "primaries": target.primaries,
         "wait_ms": wait.as_millis() as u64, "return_wait_ms": wait_at_return.as_millis() as u64,
         "heal_ms": goes_on.elapsed().as_millis() as u64,
     });
@@ -92,7 +92,7 @@ fn move_clock(cluster: &Cluster<'_>, load: &Load, clocks: &Clocks, seconds: i64,
     calm(1.0);
     let wait = load.waits(|waits| waits.longest(now()));
     let round = json!({
-        "node": target.name, "leader": status.leader == target.name, "seconds": seconds,
+        "node": target.name, "leader": status.leader.as_ref() == Some(&target.name), "seconds": seconds,
         "wait_ms": wait.as_millis() as u64, "refused": load.book().refused() - refused,
     });
     eprintln!("clock moved: {round}");

@@ -1,6 +1,7 @@
 //! Three nodes that hold many rows become five, and three again, while clients write: the rows are spread evenly, none is lost,
 //! no write is refused, and most of the throughput stays.
 
+use embergrid_client::admin::DrainNode;
 use std::time::Duration;
 
 use tokio::runtime::Runtime;
@@ -168,7 +169,7 @@ fn moved(load: &Load, ballast: &Ballast, by: impl FnOnce() -> Told<()>) -> Told<
 pub(super) fn leave(runtime: &Runtime, cluster: &Cluster<'_>, node: Node) -> Told<()> {
     let client = runtime.block_on(connect(&NODES))?;
     wait_until("the cluster lets the node leave", HANGS, || {
-        runtime.block_on(client.drain_node(&node.name())).map_err(|error| error.to_string())
+        runtime.block_on(client.call(DrainNode { node: node.name() })).map_err(|error| error.to_string())
     })?;
     let name = node.name();
     cluster.wait_for("the node is drained", |status| {

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use embergrid_client::Client;
-use embergrid_client::wire::v1::StatusReply;
+use embergrid_client::report::status::ClusterStatus;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::Told;
@@ -48,11 +48,11 @@ pub(crate) fn begin_at<'a>(
 pub(crate) fn start_load(
     runtime: &Runtime,
     client: &Client,
-    status: &StatusReply,
+    status: &ClusterStatus,
     arguments: &Arguments,
     leisure: u32,
 ) -> Told<Load> {
-    let partitions = status.totals.map_or(0, |totals| totals.total);
+    let partitions = status.partitions.total;
     let partitions = u16::try_from(partitions).map_err(|error| error.to_string())?;
     let payments = Payments::read(&arguments.payments, &arguments.scores)?;
     let load = runtime.block_on(Load::start(client, payments, partitions, arguments.seed, leisure));

@@ -1,4 +1,4 @@
-//! Recent activity in the whole cluster: rates, samples of written rows, and the audit log.
+//! Samples of the rows that were written last.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::{
     call::Call,
-    encode::{self, respond},
+    encode,
     route::{Need, Route},
 };
 use embergrid_base::types::{Error, Key, Result};
@@ -18,7 +18,6 @@ use embergrid_service::{
     row_json::{Contents, Members, Stored, keyed},
 };
 
-const DEFAULT_SECONDS: usize = 60;
 const DEFAULT_WINDOW_MS: u64 = 1_000;
 const DEFAULT_LIMIT: usize = 100;
 
@@ -28,25 +27,7 @@ pub(super) fn routes() -> Vec<Route> {
             .says("A sample of the rows that were written last.")
             .query(&["where", "window_ms", "size", "columns"])
             .gives(200, "Sample"),
-        Route::new("GET rates", "/v1/cluster/rates", Need::Monitor, rates)
-            .says("Writes, reads, errors, scores and the p99 of writes in each of the last seconds, over all nodes.")
-            .audited_as("Admin/Rates")
-            .query(&["seconds"])
-            .gives(200, "Rates"),
-        Route::new("GET audit", "/v1/cluster/audit", Need::Operate, audit)
-            .says("The newest lines of the audit logs of all nodes.")
-            .audited_as("Admin/Audit")
-            .query(&["lines"])
-            .gives(200, "AuditLog"),
     ]
-}
-
-async fn rates(call: Call) -> Result<Response> {
-    respond(&call.service.rates(&call.caller, call.parse("seconds")?.unwrap_or(DEFAULT_SECONDS)).await?)
-}
-
-async fn audit(call: Call) -> Result<Response> {
-    respond(&call.service.audit_log(&call.caller, call.parse("lines")?.unwrap_or(DEFAULT_LIMIT)).await?)
 }
 
 async fn sample(call: Call) -> Result<Response> {

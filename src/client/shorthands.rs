@@ -1,11 +1,13 @@
-//! Administration: shorthands for the resources `map`, `model` and `binding`, deploys, and the cluster itself.
+//! Shorthands for the usual administrative calls on maps, models and bindings, and the deployment of models.
 
 use bytes::Bytes;
 
-use super::{Client, Description, channel, resources::targeting, unary::Effect};
+use super::{Client, Description, channel};
 use crate::wire::v1::{self, deploy_request::Part};
 use embergrid_base::{
-    resource::{Applied, ApplyOptions, Spec, Typed, binding::BindingSpec, map::MapSpec, model::ModelSpec},
+    admin::{Apply, Effect, RemoveModel, Status},
+    report::status::ClusterStatus,
+    resource::{Applied, Spec, Typed, binding::BindingSpec, map::MapSpec, model::ModelSpec},
     types::{Class, Result, Timestamp},
 };
 
@@ -49,9 +51,9 @@ impl Client {
 
     /// Like [`create_map`](Self::create_map). With `force`, it accepts a change after which a binding cannot be rolled back.
     pub async fn create_map_with(&self, name: &str, schema: Option<&str>, force: bool) -> Result<Applied> {
-        let options = ApplyOptions { force, ..targeting(MapSpec::KIND, Some(name)) };
-        let text = schema.unwrap_or(r#"kind = "plain""#).to_owned();
-        self.apply_one("schema", text, options, true).await
+        let request = Apply::document("schema", schema.unwrap_or(r#"kind = "plain""#));
+        self.apply_one(Effect::Idempotent, Apply { force, ..request.defining(MapSpec::KIND, Some(name)) })
+            .await
     }
 
     /// Drops a map and its rows.
@@ -66,9 +68,10 @@ impl Client {
 
     /// The ids and the schema that encode the rows of a map.
     pub async fn describe(&self, name: &str) -> Result<Description> {
-        let request = v1::DescribeMapRequest { name: name.to_string() };
-        let described: v1::MapDescription = self.admin("DescribeMap", Effect::Idempotent, request).await?;
-        Description::new(described)
+        let described = self.call_idempotent(|channel| async move {
+            channel::admin(channel).describe_map(v1::DescribeMapRequest { name: name.to_owned() }).await
+        });
+        Description::new(described.await?)
     }
 
     /// Uploads a model. It is deployed once every check has passed on every node.
@@ -114,9 +117,7 @@ impl Client {
     /// A conflict while a binding uses it, or an alias names that one version.
     pub async fn remove_model(&self, name: &str, version: Option<u32>) -> Result<Vec<String>> {
         let Some(version) = version else { return self.delete(ModelSpec::KIND, name).await };
-        let request = v1::RemoveModelRequest { name: name.to_string(), version };
-        let v1::RemoveModelReply { leftovers } = self.admin("RemoveModel", Effect::Once, request).await?;
-        Ok(leftovers)
+        Ok(self.call(RemoveModel { model: name.to_owned(), version }).await?.leftovers)
     }
 
     /// Applies the text of a binding file. Returns the result and the number of stored rows without its score, which is 0 for a
@@ -127,8 +128,8 @@ impl Client {
 
     /// Like [`apply_binding`](Self::apply_binding). With `force`, it accepts a change after which a binding cannot be rolled back.
     pub async fn apply_binding_with(&self, definition: &str, force: bool) -> Result<(Applied, u64)> {
-        let options = ApplyOptions { force, ..targeting(BindingSpec::KIND, None) };
-        let applied = self.apply_one("binding", definition.to_owned(), options, false).await?;
+        let request = Apply::document("binding", definition).defining(BindingSpec::KIND, None);
+        let applied = self.apply_one(Effect::Once, Apply { force, ..request }).await?;
         let binding = applied.resource.clone().typed::<BindingSpec>()?;
         let counted = async { self.map(&binding.spec.map).await?.unscored(&binding.name).await };
         match counted.await {
@@ -149,70 +150,8 @@ impl Client {
     }
 
     /// The status of the cluster, and if requested of each partition.
-    pub async fn status(&self, partitions: bool) -> Result<v1::StatusReply> {
-        self.admin("Status", Effect::Idempotent, v1::StatusRequest { partitions }).await
-    }
-
-    /// Resets lost partitions and, if requested, unavailable ones: they become empty. Returns how many were reset.
-    pub async fn reset_lost(&self, unavailable: bool) -> Result<u32> {
-        let reset: v1::ResetLostReply =
-            self.admin("ResetLost", Effect::Once, v1::ResetLostRequest { unavailable }).await?;
-        Ok(reset.partitions)
-    }
-
-    /// Ends the divergence of partitions from copies that have returned with writes which they lack. With `keep_returned` they go
-    /// on from those copies and lose what was written since; without, the copies are discarded. Returns how many had diverged.
-    pub async fn resolve(&self, keep_returned: bool) -> Result<u32> {
-        let resolved: v1::ResolveReply =
-            self.admin("Resolve", Effect::Once, v1::ResolveRequest { keep_returned }).await?;
-        Ok(resolved.partitions)
-    }
-
-    /// Sets partition time back to cluster time after clocks were ahead, and returns that time. Where no majority of clocks
-    /// decides, that of the node that is asked counts.
-    pub async fn reset_time(&self) -> Result<Timestamp> {
-        let reset: v1::ResetTimeReply =
-            self.admin("ResetTime", Effect::Once, v1::ResetTimeRequest {}).await?;
-        Ok(Timestamp(reset.time_ms))
-    }
-
-    /// Drains a node, given by its id or name: other nodes take over its partitions until it restarts. The status shows when it
-    /// is drained. Returns the node's id.
-    pub async fn drain_node(&self, node: &str) -> Result<String> {
-        let request = v1::DrainNodeRequest { node: node.to_owned() };
-        let drained: v1::DrainNodeReply = self.admin("DrainNode", Effect::Once, request).await?;
-        Ok(drained.id)
-    }
-
-    /// Removes a member that is down, given by its id or name. Refused while it may have the last copy of a partition and,
-    /// without `force`, while restarted partitions have not been compared with its copies. Returns
-    /// the node's id.
-    pub async fn forget_node(&self, node: &str, force: bool) -> Result<String> {
-        let request = v1::ForgetNodeRequest { node: node.to_owned(), force };
-        let forgotten: v1::ForgetNodeReply = self.admin("ForgetNode", Effect::Once, request).await?;
-        Ok(forgotten.id)
-    }
-
-    /// The authorities by which clients know the nodes of this cluster: their certificates, in PEM. Only what comes over a
-    /// connection that nobody else can have answered is to be trusted.
-    pub async fn authorities(&self) -> Result<String> {
-        let listed: v1::Authorities =
-            self.admin("ListAuthorities", Effect::Idempotent, v1::ListAuthoritiesRequest {}).await?;
-        Ok(listed.certificates)
-    }
-
-    /// Announces a new authority, for clients to trust beside the one in force. Returns the certificates of both.
-    pub async fn renew_authority(&self) -> Result<String> {
-        let renewed: v1::Authorities =
-            self.admin("RenewAuthority", Effect::Once, v1::RenewAuthorityRequest {}).await?;
-        Ok(renewed.certificates)
-    }
-
-    /// Puts the announced authority in force: clients that do not trust it cannot connect any more. Returns its certificate.
-    pub async fn switch_authority(&self) -> Result<String> {
-        let switched: v1::Authorities =
-            self.admin("SwitchAuthority", Effect::Once, v1::SwitchAuthorityRequest {}).await?;
-        Ok(switched.certificates)
+    pub async fn status(&self, partitions: bool) -> Result<ClusterStatus> {
+        self.call(Status { partitions }).await
     }
 }
 

@@ -1,0 +1,145 @@
+//! Calls on the revisions of a binding: rollouts, comparisons and drift.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::{report::comparison::Baseline, resource::rollout::Percent};
+
+/// The last revisions of a binding, and what became of them.
+///
+/// Their expressions take the grant `read`. Revisions outlive their binding.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct BindingRevisions {
+    /// The binding's name.
+    pub binding: String,
+    /// The map, if the name has been on several; by default the last one that the caller has a grant for.
+    pub map: Option<String>,
+}
+
+/// Adds a candidate revision that serves no row, and is compared on live writes.
+///
+/// It takes either `model` or `file`, and the grant `predict` for a model that the binding does not name.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Shadow {
+    /// The binding's name.
+    pub binding: String,
+    /// The stable revision with this model, such as `payments@2`.
+    pub model: Option<String>,
+    /// The text of a binding file.
+    pub file: Option<String>,
+}
+
+/// Lets the candidate serve a share of the traffic.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Canary {
+    /// The binding's name.
+    pub binding: String,
+    /// From 0 to 100, with at most two decimals.
+    #[schemars(with = "f64")]
+    pub percent: Percent,
+    /// The column that names the entity, which takes the grant `read`. By default it stays: at first the affinity, or else the
+    /// key.
+    pub by: Option<String>,
+    /// Acts only if this revision is the candidate.
+    pub revision: Option<u32>,
+}
+
+/// Makes the candidate the stable revision, at once or by a guarded rollout.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Promote {
+    /// The binding's name.
+    pub binding: String,
+    /// Goes through the steps of `[rollout]`.
+    #[serde(default)]
+    pub guarded: bool,
+    /// Acts only if this revision is the candidate.
+    pub revision: Option<u32>,
+}
+
+/// Drops the candidate, or else returns to the revision before.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Rollback {
+    /// The binding's name.
+    pub binding: String,
+    /// Acts only if there is a candidate: one that its guards have promoted meanwhile keeps its number.
+    #[serde(default)]
+    pub only_candidate: bool,
+    /// Acts only if this is the revision that would be rolled back.
+    pub revision: Option<u32>,
+}
+
+/// The candidate compared with the stable revision on live writes.
+///
+/// A binding without a candidate is a `conflict`. A node that does not answer becomes a warning.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Compare {
+    /// The binding's name.
+    pub binding: String,
+    /// Only the writes of this last period, such as `1h`.
+    pub since: Option<String>,
+}
+
+/// A candidate compared with what was served on stored rows, and judged by a label. Nothing is stored.
+///
+/// Without `model` and `file`, it tests the binding's candidate, or else its stable revision. It is `invalid` if no row is
+/// left to compare or the label is null in every row, and a `conflict` if the binding changes meanwhile. It stops when the
+/// call is cancelled.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Backtest {
+    /// The binding's name.
+    pub binding: String,
+    /// Tests the stable revision with this model instead: `name@version` or `name@alias`. Another model takes the grant
+    /// `predict`.
+    pub model: Option<String>,
+    /// Tests this text of a binding file instead.
+    pub file: Option<String>,
+    /// The side that the candidate is compared with.
+    #[serde(default)]
+    pub baseline: Baseline,
+    /// A SQL condition that selects the rows; all rows by default.
+    #[serde(rename = "where")]
+    pub condition: Option<String>,
+    /// A SQL condition that is true for the positive class, and null for a row without a label.
+    pub label: Option<String>,
+    /// The score column that `label` judges, if the binding has several.
+    pub score: Option<String>,
+    /// A score of at least this value predicts the positive class; 0.5 by default.
+    pub threshold: Option<f64>,
+}
+
+/// Compares the writes of the last 24 hours, or with `where` stored rows, with the reference.
+///
+/// Without a reference of 1,000 rows it is a `conflict`, unless there are rules or labels to report on.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Drift {
+    /// The binding's name.
+    pub binding: String,
+    /// A SQL condition that selects stored rows.
+    #[serde(rename = "where")]
+    pub condition: Option<String>,
+    /// Reports on the binding's candidate instead of its stable revision.
+    #[serde(default)]
+    pub candidate: bool,
+}
+
+/// Makes stored rows the reference for the drift of a binding and its present model version.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SetDriftReference {
+    /// The binding's name.
+    pub binding: String,
+    /// A SQL condition that selects at least 1,000 rows; `true` selects all.
+    #[serde(rename = "where")]
+    pub condition: String,
+    /// Sets the reference of the binding's candidate instead.
+    #[serde(default)]
+    pub candidate: bool,
+}

@@ -1,0 +1,98 @@
+//! Calls on the cluster, its nodes and its partitions.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The status of nodes, partitions and maps. Figures of nodes that do not answer in time are left out.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Status {
+    /// Includes the status of every partition.
+    #[serde(default)]
+    pub partitions: bool,
+}
+
+/// Writes, reads, errors, scores and the p99 of writes in each of the last seconds, over all nodes.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct GetRates {
+    /// From 1 to 300; 60 by default.
+    pub seconds: Option<usize>,
+}
+
+/// Starts moving all replicas off a node. Its state becomes `drained` when it can be stopped.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DrainNode {
+    /// The node's id in hexadecimal, or its name if no other node has that.
+    pub node: String,
+}
+
+/// Removes a node that is down from the cluster, unless it may have the last copy of a partition.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ForgetNode {
+    /// The node's id in hexadecimal, or its name if no other node that is down has that.
+    pub node: String,
+    /// Also if it has copies that were not compared with those of restarted nodes, and may be newer.
+    #[serde(default)]
+    pub force: bool,
+}
+
+/// The node that a call has affected.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct AffectedNode {
+    /// The node's id, in hexadecimal.
+    pub id: String,
+}
+
+/// Resumes lost partitions from the newest copy on any node's disk, or empty.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ResetLost {
+    /// Also resets partitions whose nodes are unreachable. If those nodes return, their rows are discarded.
+    #[serde(default)]
+    pub unavailable: bool,
+}
+
+/// Ends the divergence of partitions from returned copies with more writes, by discarding the writes of one side.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Resolve {
+    /// The side whose writes stay.
+    pub keep: Keep,
+}
+
+/// The partitions that a call has affected.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct AffectedPartitions {
+    /// Their number.
+    pub partitions: u32,
+}
+
+/// Sets partition time back to cluster time. If no majority of clocks agrees, the answering node's clock is used.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ResetTime {}
+
+/// The time of the cluster.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ClusterTime {
+    /// In RFC 3339.
+    pub time: String,
+}
+
+/// Aborts an unfinished restore: its resources and rows are dropped.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct AbortRestore {}
+
+/// The side of a divergence that an operator keeps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Keep {
+    /// The rows that are served.
+    Current,
+    /// The copy that has returned.
+    Returned,
+}

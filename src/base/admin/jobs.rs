@@ -1,0 +1,110 @@
+//! Calls on jobs: long computations over the stored rows of a map.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use serde_json::value::RawValue;
+
+/// Starts a job that scores the stored rows.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct StartScoring {
+    /// The map's name.
+    pub map: String,
+    /// The binding that scores the rows.
+    pub binding: String,
+    /// A SQL condition that selects the rows; all rows by default. It takes the grant `read`.
+    #[serde(rename = "where")]
+    pub condition: Option<String>,
+    /// Also replaces the scores behind decisions, which are then lost. It takes the grant `read`.
+    #[serde(default)]
+    pub include_decided: bool,
+}
+
+/// Starts a job that computes added features and replays loaded history, or returns the one in progress.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct StartBackfill {
+    /// The map's name.
+    pub map: String,
+    /// Replaces the windows of all rows, served ones included. It takes the grant `read`, and is refused if rows may have
+    /// expired.
+    #[serde(default)]
+    pub recompute: bool,
+    /// Fails if the name has passed to another map than this one.
+    #[schemars(skip)]
+    pub expected: Option<MapIdentity>,
+}
+
+/// Starts a job that runs a SQL update or a processor on each stored row, exactly once.
+///
+/// It takes either `update` or `processor`, and either `where` or `all`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct StartUpdate {
+    /// The map's name.
+    pub map: String,
+    /// `SET column = expression, ..`
+    pub update: Option<String>,
+    /// `name@alias`, `name@1`, or `name` for the highest version. The job keeps the version that it starts with.
+    pub processor: Option<String>,
+    /// The processor's argument.
+    #[schemars(with = "Option<serde_json::Value>")]
+    pub argument: Option<Box<RawValue>>,
+    /// A SQL condition that selects the rows.
+    #[serde(rename = "where")]
+    pub condition: Option<String>,
+    /// Selects all rows.
+    #[serde(default)]
+    pub all: bool,
+    /// Decides a row again if the update changes one of its inputs. Otherwise it keeps its decision, with the scores and the
+    /// context behind it.
+    #[serde(default)]
+    pub decide_again: bool,
+    /// A random number that makes the call idempotent: a repeat returns the first job, while the cluster remembers that.
+    #[schemars(skip)]
+    pub request_id: Option<u64>,
+    /// Fails if the name has passed to another map than this one.
+    #[schemars(skip)]
+    pub expected: Option<MapIdentity>,
+}
+
+/// Recent jobs on the maps that the caller administers, oldest first.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ListJobs {}
+
+/// The state and progress of a job.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct GetJob {
+    /// The job's id.
+    pub job: u32,
+}
+
+/// Pauses a job.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PauseJob {
+    /// The job's id.
+    pub job: u32,
+}
+
+/// Resumes a paused job, which then belongs to the caller. It takes the grants of its start.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ResumeJob {
+    /// The job's id.
+    pub job: u32,
+}
+
+/// Cancels a job. Its writes stay.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CancelJob {
+    /// The job's id.
+    pub job: u32,
+}
+
+/// The ids of a cluster and of one of its maps.
+pub type MapIdentity = (u64, u32);

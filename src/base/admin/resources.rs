@@ -1,0 +1,154 @@
+//! Calls on resources of all kinds, and on the versions of models and processors.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::resource::{Applied, Resource, Source, Target};
+
+/// Creates or changes the resources that documents declare: all of them, or none. It never deletes one.
+///
+/// An error in a document is `invalid`, with file and line. A resource that does not fit the cluster is `not_found` or a
+/// `conflict`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Apply {
+    /// TOML or JSON: tables `[KIND.NAME]`, a schema file, a binding file, or resources as `Get` returns them.
+    pub documents: Vec<Source>,
+    /// Checks everything and reports the outcomes, but changes nothing.
+    #[serde(default)]
+    pub dry_run: bool,
+    /// Fails with a conflict if one of the resources exists.
+    #[serde(default)]
+    pub create_only: bool,
+    /// Accepts a change after which a binding cannot be rolled back, and a source that reads records again although they may
+    /// then count twice in rolling features.
+    #[serde(default)]
+    pub force: bool,
+    /// The one resource that the documents must define.
+    #[schemars(skip)]
+    pub target: Option<Target>,
+}
+
+/// The result of an apply.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct AllApplied {
+    /// The result for each resource, in dependency order.
+    pub applied: Vec<Applied>,
+}
+
+/// The spec and the status of a resource.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Get {
+    /// The kind, such as `map`.
+    pub kind: String,
+    /// The resource's name.
+    pub name: String,
+}
+
+/// The resources that the caller may see, as a document for apply.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct List {
+    /// Only those of this kind, such as `map`.
+    pub kind: Option<String>,
+}
+
+/// A list of resources.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Resources {
+    /// In dependency order, and then by name.
+    pub resources: Vec<Resource>,
+}
+
+/// Deletes a resource that no other one refers to, with the data that it owns.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Delete {
+    /// The kind, such as `map`.
+    pub kind: String,
+    /// The resource's name.
+    pub name: String,
+}
+
+/// The consequences of a deletion.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Leftovers {
+    /// One sentence for each thing that is left behind and needs attention, such as the connectors of a user.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub leftovers: Vec<String>,
+}
+
+/// Removes a version of a model that no alias and no binding names.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RemoveModel {
+    /// The model's name.
+    pub model: String,
+    /// The version's number.
+    pub version: u32,
+}
+
+/// Adds a version of an entry processor, unless its highest version has the same module.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DeployProcessor {
+    /// The processor's name.
+    pub processor: String,
+    /// A binary WebAssembly module of at most 2 MiB; in JSON, as Base64.
+    #[serde(with = "base64_text")]
+    #[schemars(with = "String")]
+    pub module: Vec<u8>,
+    /// An alias that names the version from now on.
+    pub alias: Option<String>,
+}
+
+/// A version of an entry processor.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct DeployedProcessor {
+    /// The processor's name.
+    pub name: String,
+    /// The version's number.
+    pub version: u32,
+    /// False if the highest version had this module already.
+    pub created: bool,
+    /// The alias that was moved to it.
+    pub alias: Option<String>,
+}
+
+/// Removes a version of a processor that no alias and no unfinished job names.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RemoveProcessor {
+    /// The processor's name.
+    pub processor: String,
+    /// The version's number.
+    pub version: u32,
+}
+
+impl Apply {
+    /// An apply of one document, which errors call `place`.
+    pub fn document(place: &str, text: impl Into<String>) -> Self {
+        Apply { documents: vec![Source { place: place.to_owned(), text: text.into() }], ..Apply::default() }
+    }
+
+    /// Requires the document to define one resource of this kind. With a `name`, the document may be the spec alone.
+    pub fn defining(self, kind: &str, name: Option<&str>) -> Self {
+        Apply { target: Some(Target::new(kind, name)), ..self }
+    }
+}
+
+mod base64_text {
+    use base64::{Engine, prelude::BASE64_STANDARD};
+    use serde::{Deserialize, Deserializer, Serializer, de::Error};
+
+    pub(super) fn serialize<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&BASE64_STANDARD.encode(bytes))
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<u8>, D::Error> {
+        BASE64_STANDARD
+            .decode(String::deserialize(deserializer)?)
+            .map_err(|error| D::Error::custom(format_args!("expected Base64: {error}")))
+    }
+}

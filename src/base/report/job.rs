@@ -1,0 +1,126 @@
+//! The state and progress of jobs.
+
+use std::fmt;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// A job that scores, backfills or updates the stored rows of a map. `where`, `total`, `done`, `refused` and `refusal` are null for a
+/// caller without the grant `read` on the map.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Job {
+    /// The job's id.
+    pub job: u32,
+    /// The map's name.
+    pub map: String,
+    /// The user who has started or last resumed it; absent if there was none, or it was removed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    /// The binding that scores the rows; empty for a backfill or an update.
+    pub binding: String,
+    /// Whether it also replaces the scores behind decisions; absent if not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub include_decided: bool,
+    /// The added columns that a backfill computes; absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub features: Vec<String>,
+    /// The stage of a backfill that replays rows: `seed`, then `replay`. Each counts the rows from 0. Absent for other jobs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stage: Option<String>,
+    /// Whether a backfill replaces the windows of all rows; absent if not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub recompute: bool,
+    /// The SQL update of an update job, which is empty without the grant `read`; absent for other jobs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub update: Option<String>,
+    /// The version of the processor that an update job runs instead, as `name@1`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub processor: Option<String>,
+    /// The argument of that processor; absent if it has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub argument: Option<serde_json::Value>,
+    /// Whether an update decides the rows again whose inputs it changes; absent if not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub decide_again: bool,
+    /// The SQL condition that selects the rows; null for all rows.
+    #[serde(rename = "where")]
+    pub condition: Option<String>,
+    /// The job's state.
+    pub state: JobState,
+    /// Rows to process; an estimate until the job is done.
+    pub total: Option<u64>,
+    /// Rows processed.
+    pub done: Option<u64>,
+    /// Rows that could not be processed.
+    pub refused: Option<u64>,
+    /// Selected rows that keep their scores, because a decision rests on them. They are not in `total`. Absent if there are none, and
+    /// without the grant `read`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kept_for_decisions: Option<u64>,
+    /// Rows in which an update has changed a column after a window read it. Live windows do not count such a change. Absent if there
+    /// are none, and without the grant `read`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub uncounted_rows: Option<u64>,
+    /// Running time, excluding pauses.
+    pub seconds: f64,
+    /// The reason for the state `failed`, the error that has paused an update, or why the counts of a cancelled one are incomplete.
+    pub reason: Option<String>,
+    /// The error of the first refused row.
+    pub refusal: Option<String>,
+}
+
+impl Job {
+    /// Whether it runs a SQL update or a processor.
+    pub fn is_update(&self) -> bool {
+        self.update.is_some() || self.processor.is_some()
+    }
+}
+
+/// Recent jobs on the maps that the caller administers.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct JobList {
+    /// Oldest first.
+    pub jobs: Vec<Job>,
+}
+
+/// The state of a job.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum JobState {
+    /// It is running.
+    #[default]
+    Running,
+    /// It is paused.
+    Paused,
+    /// All partitions are finished.
+    Done,
+    /// It was cancelled. Scores that it has stored stay.
+    Cancelled,
+    /// Its binding or its map was changed or deleted, or it is a backfill or an update that has refused every row, or it must not
+    /// recompute. Scores that it has stored stay.
+    Failed,
+}
+
+impl JobState {
+    /// Whether the state is terminal.
+    pub fn is_over(self) -> bool {
+        matches!(self, JobState::Done | JobState::Cancelled | JobState::Failed)
+    }
+
+    /// The name in messages and in JSON.
+    pub fn name(self) -> &'static str {
+        match self {
+            JobState::Running => "running",
+            JobState::Paused => "paused",
+            JobState::Done => "done",
+            JobState::Cancelled => "cancelled",
+            JobState::Failed => "failed",
+        }
+    }
+}
+
+impl fmt::Display for JobState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}

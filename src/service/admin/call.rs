@@ -1,0 +1,101 @@
+//! The steps that all administrative calls share: the check of their grants, and their audit record.
+
+use std::sync::Arc;
+
+use crate::{Caller, Service, access::Act};
+use embergrid_base::{
+    admin::{Access, AdminCall, CallInfo, Effect, MapGrant},
+    types::{Error, JobId, Result, shown_name},
+};
+use embergrid_core::catalog::{Action, Catalog, Need};
+
+/// The handler of an administrative call. Only [`Service::call`] runs it.
+pub trait Handle<C: AdminCall> {
+    /// Answers a caller who has the grants that the table of calls names.
+    fn handle(&self, cx: &mut Context, request: C) -> impl Future<Output = Result<C::Reply>> + Send;
+}
+
+/// An administrative call in progress.
+pub struct Context {
+    pub(crate) caller: Caller,
+    pub(crate) info: &'static CallInfo,
+    /// The catalog against which the grants were checked. In a later one, a binding may be on another map.
+    pub(crate) catalog: Arc<Catalog>,
+    /// The audit record, which is written when the handler returns. That of a read is discarded.
+    pub(crate) act: Act,
+}
+
+impl Context {
+    /// Checks a further grant. A refusal replaces the call's audit record.
+    pub(crate) fn check(&mut self, need: Need<'_>) -> Result<()> {
+        self.caller.check_need(self.info.audit_name, need).inspect_err(|_| self.act.discard())
+    }
+}
+
+impl Service {
+    /// Makes an administrative call. The audit log records every refusal, and the outcome of every change.
+    pub async fn call<C: AdminCall>(&self, caller: &Caller, request: C) -> Result<C::Reply>
+    where
+        Self: Handle<C>,
+    {
+        let mut cx = self.begin_call(caller, &C::INFO, &request.subject())?;
+        let outcome = self.handle(&mut cx, request).await;
+        cx.act.end(outcome.as_ref().err()).await;
+        outcome
+    }
+
+    fn begin_call(&self, caller: &Caller, info: &'static CallInfo, subject: &str) -> Result<Context> {
+        let catalog = self.grid.catalog();
+        caller.authorize(&catalog, info, subject)?;
+        let mut act = caller.act(info.audit_name, &shown_name(subject));
+        match info.effect {
+            Effect::Read => act.discard(),
+            Effect::Idempotent | Effect::Once => act.may_take_effect = true,
+        }
+        Ok(Context { caller: caller.clone(), info, catalog, act })
+    }
+}
+
+impl Caller {
+    /// Checks the grants that the table names for a call on `subject`, and records a refusal.
+    ///
+    /// # Errors
+    /// Those of [`check`](Self::check); `not_found` if the grants depend on a binding or a job that does not exist.
+    pub fn authorize(&self, catalog: &Catalog, info: &CallInfo, subject: &str) -> Result<()> {
+        let call = info.audit_name;
+        let check_owner = |grants: &[MapGrant], map: Result<&String>| {
+            self.check(call, Action::Connect)?;
+            let map = map.inspect_err(|error| self.note_refusal(call, Some(shown_name(subject)), error))?;
+            grants.iter().try_for_each(|grant| self.check_indirect(call, action(*grant, map)))
+        };
+        match info.access {
+            Access::Any | Access::ByKind | Access::ByHandler(_) => self.check(call, Action::Connect),
+            Access::Monitor => self.check(call, Action::Monitor),
+            Access::Operate => self.check(call, Action::Operate),
+            Access::Deploy => self.check(call, Action::Deploy(subject)),
+            Access::Code => self.check(call, Action::DeployProcessor(subject)),
+            Access::Map(grants) => {
+                grants.iter().try_for_each(|grant| self.check(call, action(*grant, subject)))
+            }
+            Access::Binding(grants) => {
+                check_owner(grants, catalog.binding(subject).map(|binding| &binding.spec.map))
+            }
+            Access::Job(grants) => {
+                check_owner(grants, catalog.job(job_id(subject)?).map(|job| &job.map_name))
+            }
+        }
+    }
+}
+
+fn action(grant: MapGrant, map: &str) -> Action<'_> {
+    match grant {
+        MapGrant::Admin => Action::Define(map),
+        MapGrant::Read => Action::Read(map),
+        MapGrant::Update => Action::Update(map),
+    }
+}
+
+fn job_id(text: &str) -> Result<JobId> {
+    let refuse = |_| Error::invalid(format!("expected a job id (an integer), got `{}`", shown_name(text)));
+    text.parse().map(JobId).map_err(refuse)
+}

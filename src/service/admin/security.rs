@@ -1,0 +1,67 @@
+//! Users' access tokens, and the cluster's certificate authority (CA).
+
+use std::time::Duration;
+
+use crate::{Context, Handle, Service};
+use embergrid_base::{
+    admin::{
+        Authorities, Identity, ListAuthorities, RenewAuthority, RotateToken, RotatedToken, SwitchAuthority,
+        Whoami,
+    },
+    types::{Error, Result},
+};
+
+impl Handle<Whoami> for Service {
+    async fn handle(&self, cx: &mut Context, _: Whoami) -> Result<Identity> {
+        Ok(match cx.caller.user() {
+            Some(user) => Identity {
+                user: Some(user.name.clone()),
+                grants: user.grants.iter().map(ToString::to_string).collect(),
+            },
+            None => Identity { user: None, grants: vec!["all".to_owned()] },
+        })
+    }
+}
+
+impl Handle<RotateToken> for Service {
+    async fn handle(&self, cx: &mut Context, request: RotateToken) -> Result<RotatedToken> {
+        let overlap = Duration::from_millis(request.overlap_ms);
+        cx.act.add_details([format!("overlap of {} s", overlap.as_secs())]);
+        let token = self.grid.rotate_token(&request.user, overlap).await?;
+        Ok(RotatedToken { user: request.user, token: token.reveal() })
+    }
+}
+
+impl Handle<ListAuthorities> for Service {
+    async fn handle(&self, _: &mut Context, _: ListAuthorities) -> Result<Authorities> {
+        self.authorities()
+    }
+}
+
+impl Handle<RenewAuthority> for Service {
+    async fn handle(&self, _: &mut Context, _: RenewAuthority) -> Result<Authorities> {
+        self.grid.renew_authority().await?;
+        self.authorities()
+    }
+}
+
+impl Handle<SwitchAuthority> for Service {
+    async fn handle(&self, _: &mut Context, _: SwitchAuthority) -> Result<Authorities> {
+        self.grid.switch_authority().await?;
+        self.authorities()
+    }
+}
+
+impl Service {
+    fn authorities(&self) -> Result<Authorities> {
+        if self.has_operators_certificate {
+            return Err(Error::conflict(
+                "this node uses the operator's own certificate, not one from the cluster's CA",
+            )
+            .hint("trust the CA that signed the file in `tls.certificate`"));
+        }
+        let catalog = self.grid.catalog();
+        let certificates = catalog.authorities().iter().map(|authority| authority.certificate.as_str());
+        Ok(Authorities { certificates: certificates.collect() })
+    }
+}
