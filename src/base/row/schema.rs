@@ -257,7 +257,10 @@ impl Schema {
             return Err(Error::invalid(format!("the column `{}` belongs to no schema", column.name)));
         }
         let by_name = by_name(&columns)?;
-        let (slots, by_slot, layouts) = lay_out(&columns, keys_only);
+        let mut by_slot: Vec<u16> = (0..columns.len() as u16).collect();
+        by_slot.sort_by_key(|at| columns[usize::from(*at)].since);
+        let in_order = Slot::in_order(by_slot.iter().map(|at| &columns[usize::from(*at)]));
+        let (slots, layouts) = lay_out(&columns, &by_slot, &in_order, keys_only);
         let set = |member: fn(&Column) -> bool| {
             let members = columns.iter().zip(&slots).filter(|(column, _)| member(column));
             SlotSet::of(slots.len(), members.map(|(_, slot)| slot.rank()))
@@ -266,8 +269,9 @@ impl Schema {
         let affinity = columns.iter().position(|column| column.is_affinity);
         let ranged = listed(&columns, |column| column.min.is_some() || column.max.is_some());
         let derived = set(|column| column.is_derived && !column.is_hidden());
-        let ends = Slot::in_order(by_slot.iter().map(|at| &columns[usize::from(*at)]));
-        let starts = std::iter::once([0, 0]).chain(ends.iter().map(|(_, layout)| layout.ends())).collect();
+
+        let starts =
+            std::iter::once([0, 0]).chain(in_order.iter().map(|(_, layout)| layout.ends())).collect();
         let [bools, texts] = [Kind::Bool, Kind::Str]
             .map(|kind| slots.iter().copied().filter(|slot| slot.kind == kind).collect());
         let schema = Schema {
@@ -350,23 +354,27 @@ fn by_name(columns: &[Column]) -> Result<Vec<u16>> {
     }
 }
 
-fn lay_out(columns: &[Column], keys_only: Option<SchemaId>) -> (Vec<Slot>, Vec<u16>, Vec<Layout>) {
-    let mut order: Vec<u16> = (0..columns.len() as u16).collect();
-    order.sort_by_key(|at| columns[usize::from(*at)].since);
+/// The slot of each column, and the layout of each schema version. `in_order` has the slots of the columns in `order`.
+fn lay_out(
+    columns: &[Column],
+    order: &[u16],
+    in_order: &[(Slot, Layout)],
+    keys_only: Option<SchemaId>,
+) -> (Vec<Slot>, Vec<Layout>) {
     let column = |at: &u16| &columns[usize::from(*at)];
-    let in_order = Slot::in_order(order.iter().map(column));
+
     let mut by_column: Vec<(u16, Slot)> =
         order.iter().copied().zip(in_order.iter().map(|(slot, _)| *slot)).collect();
     by_column.sort_by_key(|(at, _)| *at);
     let mut layouts = Vec::from_iter(keys_only.map(|id| Layout::new(id, 0, 0, 0)));
     for (at, (_, layout)) in order.iter().zip(in_order) {
-        let layout = Layout { schema: column(at).since, ..layout };
+        let layout = Layout { schema: column(at).since, ..*layout };
         match layouts.last_mut() {
             Some(last) if last.schema == layout.schema => *last = layout,
             _ => layouts.push(layout),
         }
     }
-    (by_column.into_iter().map(|(_, slot)| slot).collect(), order, layouts)
+    (by_column.into_iter().map(|(_, slot)| slot).collect(), layouts)
 }
 
 fn listed(columns: &[Column], member: fn(&Column) -> bool) -> Vec<u16> {

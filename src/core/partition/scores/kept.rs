@@ -213,7 +213,7 @@ fn retired_scores(write: &Overwrite<'_>) -> impl Iterator<Item = usize> {
 
 /// Whether the old row has a decision of rules that are gone, and the write is a label, a repeat or that of a job.
 fn keeps_retired_decision(write: &Overwrite<'_>) -> bool {
-    write.map.retired_outcomes.iter().any(|at| !write.before.is_null(*at))
+    write.map.retired_outcomes().iter().any(|at| !write.before.is_null(*at))
         && (!write.may_decide || write.changed_columns().next().is_none())
 }
 

@@ -13,11 +13,11 @@ pub(super) struct Dependencies {
     cluster: u64,
     /// The map, and those that it looks up.
     maps: Vec<Arc<Map>>,
-    /// Its bindings, with their candidates.
+    /// The map's bindings, with their candidates.
     bindings: Vec<Arc<Binding>>,
     models: Vec<Arc<ModelVersion>>,
-    /// They follow from the log of revisions.
-    retired_outcomes: Vec<usize>,
+    /// The retired columns that hold the outcomes of decisions, according to the revision log.
+    pub(super) retired_outcomes: Vec<usize>,
 }
 
 impl Dependencies {

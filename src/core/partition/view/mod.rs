@@ -95,8 +95,7 @@ pub struct MapView {
     pub(crate) text_scores: Vec<usize>,
     /// The columns that the grid no longer fills: retired features, and scores, decisions or reasons that no binding names.
     pub(crate) retired: Vec<usize>,
-    /// Those of them that hold the outcomes of decisions.
-    pub(crate) retired_outcomes: Vec<usize>,
+
     /// Its [column of the event time](Map::time_column).
     pub(crate) time_column: Option<usize>,
     dependencies: Dependencies,
@@ -131,13 +130,18 @@ impl MapView {
             model_inputs: Vec::new(),
             candidate: CandidateView::compile(catalog, map)?,
             text_scores,
-            retired_outcomes: retired_outcomes(catalog, map),
+
             retired: retired_columns(catalog, map),
             dependencies: Dependencies::of(catalog, map)?,
         };
         view.window_inputs = WindowInputs::of(view.rolling.as_deref(), view.enricher.as_deref());
         view.model_inputs = view.find_model_inputs();
         Ok(view)
+    }
+
+    /// The retired columns that hold the outcomes of decisions.
+    pub(crate) fn retired_outcomes(&self) -> &[usize] {
+        &self.dependencies.retired_outcomes
     }
 
     /// The plans of its own entity and of its sections of windows, each with the id of its window states.

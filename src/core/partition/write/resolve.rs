@@ -119,7 +119,7 @@ impl WritePath<'_> {
 fn adds_values(view: &MapView) -> bool {
     !view.bindings.is_empty()
         || !view.deciders.is_empty()
-        || !view.retired_outcomes.is_empty()
+        || !view.retired_outcomes().is_empty()
         || view.rolling.is_some()
         || view.enricher.is_some()
 }
