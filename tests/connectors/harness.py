@@ -21,14 +21,19 @@ PATIENCE_S = float(os.environ.get("EMBERGRID_TEST_PATIENCE_S", 180))
 _ports = iter(range(10_000 + os.getpid() % 100 * 200, 32_000, 3))
 
 
+def probe_ports(ports):
+    """Raises `OSError` unless all of them are free for TCP and UDP."""
+    for port in ports:
+        for kind in socket.SOCK_STREAM, socket.SOCK_DGRAM:
+            with socket.socket(type=kind) as probe:
+                probe.bind(("127.0.0.1", port))
+
+
 def free_port():
     """The first of three consecutive ports that are free for TCP and UDP."""
     for first in _ports:
         try:
-            for port in range(first, first + 3):
-                for kind in socket.SOCK_STREAM, socket.SOCK_DGRAM:
-                    with socket.socket(type=kind) as probe:
-                        probe.bind(("127.0.0.1", port))
+            probe_ports(range(first, first + 3))
             return first
         except OSError:
             continue

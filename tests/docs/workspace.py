@@ -8,7 +8,7 @@ import socket
 import sys
 from pathlib import Path
 
-from harness import BINARY, PASSWORD, ROOT, Server
+from harness import BINARY, PASSWORD, ROOT, Server, probe_ports
 from terminal import Terminal
 
 NODE_PORTS = (7700, 7701, 7710, 7711, 7720, 7721)
@@ -21,10 +21,7 @@ def free_node_ports(stack):
         try:
             # One more port stays bound, as a lock against other runs.
             stack.enter_context(socket.socket()).bind(("127.0.0.1", max(NODE_PORTS) + shift + 1))
-            for port in NODE_PORTS:
-                for kind in socket.SOCK_STREAM, socket.SOCK_DGRAM:
-                    with socket.socket(type=kind) as probe:
-                        probe.bind(("127.0.0.1", port + shift))
+            probe_ports(port + shift for port in NODE_PORTS)
         except OSError:
             continue
         return {f"127.0.0.1:{port}": f"127.0.0.1:{port + shift}" for port in NODE_PORTS}
