@@ -174,7 +174,7 @@ pub(in crate::catalog) fn start_backfill(
             "the map `{}` has no rolling features or computed columns that were added after it, and no context",
             map.name
         ))
-        .hint("add them to its schema, and run `embergrid map create` again"));
+        .hint("add them to its spec, and run `embergrid apply`"));
     }
     // Features that are asked for may have been retired and added again, so they need a job of their own.
     let is_covered = features.is_empty()
