@@ -28,10 +28,9 @@ def url(address):
 
 def without_precondition(description):
     """No map has a generated layout, so requests with that header would reach no handler."""
-    header = {"$ref": "#/components/parameters/header.if-map-layout"}
     for operations in description["paths"].values():
         for operation in operations.values():
-            operation["parameters"] = [parameter for parameter in operation["parameters"] if parameter != header]
+            operation["parameters"] = [each for each in operation["parameters"] if each["name"] != "if-map-layout"]
     return description
 
 

@@ -31,10 +31,14 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let out = std::path::PathBuf::from(std::env::var("OUT_DIR")?);
     std::fs::write(out.join("embergrid.v1.bin"), compiler.encode_file_descriptor_set())?;
     let serialized = SERIALIZED.iter().fold(tonic_prost_build::configure(), |builder, message| {
-        builder.type_attribute(format!(".inference.{message}"), "#[derive(serde::Serialize)]")
+        builder.type_attribute(
+            format!(".inference.{message}"),
+            "#[derive(serde::Serialize, schemars::JsonSchema)]",
+        )
     });
     serialized
         .field_attribute("data_type", "#[serde(serialize_with = \"DataType::serialize_name\")]")
+        .field_attribute("data_type", "#[schemars(with = \"String\")]")
         .build_server(false)
         .build_transport(false)
         .bytes(".")

@@ -1,11 +1,12 @@
 //! The JSON form of rows, scores and lineage, shared by HTTP and the command line.
 //!
 //! Each type borrows from its source and is serialized straight from the packed row. The source is a [`Record`] on a node
-//! (`of_record`), or a [`Row`] that the SDK has received (`of_row`).
+//! (`of_record`), or a [`Row`] that the SDK has received (`of_row`). The doc comments of the types are in the OpenAPI description.
 
 use std::{borrow::Cow, collections::BTreeMap};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use schemars::JsonSchema;
 use serde::{Serialize, Serializer};
 use serde_json::{Value, value::RawValue};
 
@@ -21,7 +22,8 @@ use embergrid_core::{
 };
 
 /// An object with `key`, `affinity` if the key has one, and the members of `T`.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "Keyed{T}", description = "")]
 pub struct Keyed<'a, T> {
     key: KeyRef<'a>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -36,18 +38,22 @@ pub fn keyed<T>(key: &Key, members: T) -> Keyed<'_, T> {
 }
 
 /// The value of a row.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 #[serde(untagged)]
+#[schemars(rename = "Row")]
 pub enum Contents<'a> {
-    /// All columns, as an object in schema order.
-    Columns(RowRef<'a>),
+    /// Columns by name, in schema order. One that a write leaves out is null.
+    Columns(#[schemars(with = "Members<'a>")] RowRef<'a>),
     /// Some columns, as an object in the given order.
+    #[schemars(skip)]
     Selected(Members<'a>),
     /// The bytes of a plain map, as a base64 string.
-    Plain(Scalar<'a>),
+    Plain(#[schemars(with = "String")] Scalar<'a>),
 }
 
 /// Named values, serialized as an object in this order.
+#[derive(JsonSchema)]
+#[schemars(with = "BTreeMap<String, Scalar<'a>>", inline, description = "")]
 pub struct Members<'a>(pub Vec<(&'a str, Scalar<'a>)>);
 
 impl Serialize for Members<'_> {
@@ -65,7 +71,7 @@ pub fn plain_value(json: &Value) -> Result<Vec<u8>> {
 }
 
 /// A stored row with its version and the lineage of its scores.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 pub struct Stored<'a> {
     version: RowVersion,
     /// The row's value.
@@ -73,6 +79,7 @@ pub struct Stored<'a> {
     lineage: Vec<Lineage<'a>>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     unscored: Vec<Unscored<'a>>,
+    /// The columns that the write has changed after a window read them, which lacks their new values. It needs the grant `read`.
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     uncounted: &'a [String],
 }
@@ -137,7 +144,7 @@ impl<'a> Stored<'a> {
 }
 
 /// The row before a write, with the lineage of its scores. `old` is null if there was none.
-#[derive(Default, Serialize)]
+#[derive(Default, Serialize, JsonSchema)]
 pub struct Old<'a> {
     old: Option<Contents<'a>>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -163,22 +170,28 @@ impl<'a> Old<'a> {
 }
 
 /// The result of a write that was applied.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 pub struct Written<'a> {
     version: Option<RowVersion>,
     scores: Vec<Score<'a>>,
+    /// The outcomes and rules of the row's decisions, by column. Rules need the grant `read`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     decisions: BTreeMap<&'a str, &'a str>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     unscored: Vec<Unscored<'a>>,
+    /// Present if the row came too late to get rolling features, now or at its first write.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     too_late: bool,
+    /// Present if the put replaced a row that keeps the rolling features of its first write.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     overwrote: bool,
+    /// The columns that the write has changed after a window read them, which lacks their new values. It needs the grant `read`.
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     uncounted: &'a [String],
+    /// Present if this repeat with an idempotency key lacks the previous row, which was too long to keep.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     old_omitted: bool,
+    /// Present if a section of the row's context could not be read; `__context` names it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     missed: bool,
 }
@@ -222,7 +235,7 @@ impl<'a> Written<'a> {
 }
 
 /// The result of a put, and the row that it replaced.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 pub struct Replaced<'a> {
     /// The version and the scores of the new row.
     #[serde(flatten)]
@@ -233,7 +246,7 @@ pub struct Replaced<'a> {
 }
 
 /// The result of a removal.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 pub struct Removed<'a> {
     /// Whether there was a row. A user without the grant `read` cannot tell that from `old`.
     pub removed: bool,
@@ -243,9 +256,12 @@ pub struct Removed<'a> {
 }
 
 /// The result of an entry processor. `version` is null if there is no row now.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 pub struct Invoked<'a> {
+    /// The value that the processor has returned.
+    #[schemars(with = "Value")]
     value: &'a RawValue,
+    /// Whether it has written or removed the row.
     changed: bool,
     #[serde(flatten)]
     written: Written<'a>,
@@ -268,7 +284,7 @@ impl<'a> Invoked<'a> {
 }
 
 /// A change of one row, as a subscription reports it.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 pub struct Change<'a> {
     partition: PartitionId,
     version: RowVersion,
@@ -290,17 +306,19 @@ impl<'a> Change<'a> {
 }
 
 /// The model version and the row version from which a binding computed its stored scores.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 struct Lineage<'a> {
     binding: Cow<'a, str>,
     model: &'a str,
+    /// 0 if the model has refused the row.
     model_version: u32,
+    /// The revision of the binding; 0 with a refusal.
     revision: u32,
     row_version: RowVersion,
 }
 
 /// The score columns of one binding; none if the binding was deleted.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 struct Score<'a> {
     binding: Cow<'a, str>,
     model: &'a str,
@@ -333,10 +351,11 @@ impl<'a> From<&'a client::Score> for Score<'a> {
 }
 
 /// A binding whose scores are null, and the cause.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 struct Unscored<'a> {
     binding: &'a str,
     columns: Vec<&'a str>,
+    /// `pending`, `refused`, `before_binding` or `awaiting_backfill`.
     cause: &'static str,
     reason: &'a str,
 }

@@ -2,6 +2,7 @@
 
 use std::{borrow::Cow, fmt};
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{ErrorDetail, text::cut};
@@ -15,8 +16,9 @@ const MAX_MISSPELT_BYTES: usize = 128;
 const MAX_COMPARISONS: usize = 1 << 20;
 
 /// The class of a failure. Every interface (gRPC, HTTP, exit codes) maps from this one enum.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
+#[schemars(rename = "ErrorClass")]
 pub enum Class {
     /// The request can never succeed as it stands.
     Invalid,

@@ -1,6 +1,9 @@
 //! Keys as people write them: in a URL, on a command line, in a file.
 
+use std::borrow::Cow;
+
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Serialize, Serializer};
 
 use super::{Error, Key, KeyKind, KeyRef, Result};
@@ -38,6 +41,16 @@ impl Serialize for KeyRef<'_> {
             KeyRef::Str(text) => serializer.serialize_str(text),
             KeyRef::Bytes(bytes) => serializer.serialize_str(&STANDARD.encode(bytes)),
         }
+    }
+}
+
+impl JsonSchema for KeyRef<'_> {
+    fn schema_name() -> Cow<'static, str> {
+        "Key".into()
+    }
+
+    fn json_schema(_: &mut SchemaGenerator) -> Schema {
+        json_schema!({ "type": ["integer", "string"], "description": "Bytes are base64." })
     }
 }
 

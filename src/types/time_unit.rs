@@ -2,6 +2,8 @@
 
 use std::{fmt, str::FromStr};
 
+use schemars::JsonSchema;
+
 use super::Timestamp;
 
 /// Below this magnitude a number is far more likely seconds (up to the year 2286) than milliseconds (within 116 days of 1970).
@@ -10,15 +12,19 @@ const MAX_SECONDS: u64 = 10_000_000_000;
 const MIN_NANOSECONDS: u64 = 100_000_000_000_000_000;
 
 /// The unit of a number that counts from the Unix epoch. It is written `s`, `ms`, `us` or `ns`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, JsonSchema)]
 pub enum TimeUnit {
     /// `s`
+    #[schemars(rename = "s")]
     Seconds,
     /// `ms`
+    #[schemars(rename = "ms")]
     Milliseconds,
     /// `us`
+    #[schemars(rename = "us")]
     Microseconds,
     /// `ns`
+    #[schemars(rename = "ns")]
     Nanoseconds,
 }
 

@@ -3,7 +3,10 @@
 //! Integers and finite floats are numbers; `NaN`, `Infinity` and `-Infinity` are strings. Bytes are base64, vectors are arrays,
 //! and timestamps are RFC 3339 (epoch numbers are accepted on input).
 
+use std::borrow::Cow;
+
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use schemars::{JsonSchema, SchemaGenerator, json_schema};
 use serde::ser::{Serialize, Serializer};
 use serde_json::{Map, Value};
 
@@ -34,6 +37,20 @@ impl Serialize for Scalar<'_> {
             Scalar::Timestamp(at) => serializer.collect_str(&at),
             Scalar::Vector(vector) => serializer.collect_seq(vector.iter().map(Scalar::F32)),
         }
+    }
+}
+
+impl JsonSchema for Scalar<'_> {
+    fn schema_name() -> Cow<'static, str> {
+        "Value".into()
+    }
+
+    fn json_schema(_: &mut SchemaGenerator) -> schemars::Schema {
+        json_schema!({
+            "type": ["null", "boolean", "number", "string", "array"],
+            "items": { "type": ["number", "string"] },
+            "description": "Bytes are base64, timestamps RFC 3339, vectors arrays. Floats may be `NaN`, `Infinity` or `-Infinity`, as strings.",
+        })
     }
 }
 

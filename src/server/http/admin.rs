@@ -10,13 +10,14 @@ use axum::{
 };
 use base64::{Engine, prelude::BASE64_STANDARD};
 use futures_util::FutureExt;
-use schemars::generate::SchemaSettings;
+use schemars::{JsonSchema, generate::SchemaSettings};
 use serde_json::{Value, json, value::to_raw_value};
 
 use super::{
+    body::Binary,
     call::Call,
     encode,
-    route::{Handler, Need, Route},
+    route::{BINARY, Handler, JSON, Need, Route},
 };
 use crate::admin::{ENDPOINTS, Endpoint, Fields};
 use embergrid_base::{
@@ -34,7 +35,7 @@ pub(super) struct AdminRoute {
 
 /// The contents of a request's body.
 #[derive(Clone, Copy)]
-pub(super) enum BodyKind {
+enum BodyKind {
     /// A JSON object of fields.
     Fields,
     /// The only element of the field `documents`.
@@ -42,6 +43,11 @@ pub(super) enum BodyKind {
     /// The field `module`.
     Module,
 }
+
+/// Specs by kind and name, or resources as a list returns them. The same as TOML is accepted too.
+#[derive(JsonSchema)]
+#[schemars(with = "Json", extend("examples" = [{"map": {"cache": {"kind": "plain"}}}]))]
+enum Document {}
 
 pub(super) fn routes() -> Vec<Route> {
     static ROUTES: LazyLock<Vec<AdminRoute>> =
@@ -59,11 +65,17 @@ impl AdminRoute {
         let info = self.endpoint.info;
         let handler = Handler::Guarded(Need::Admin(self), Box::new(|call| self.answer(call).boxed()));
         let summary = self.request["description"].as_str().and_then(|text| text.split("\n\n").next());
-        Route {
+        let route = Route {
             method: info.method,
             says: summary.unwrap_or_default(),
             parameters: self.fields().map(|(name, _)| name).filter(|name| !self.is_in_path(name)).collect(),
             ..Route::with(info.name, info.path, handler)
+        };
+        let route = route.responds(info.status, (JSON, self.endpoint.reply_schema));
+        match self.body_kind() {
+            BodyKind::Fields => route,
+            BodyKind::Document => route.takes::<Document>(),
+            BodyKind::Module => route.takes_as::<Binary>(BINARY),
         }
     }
 
@@ -79,7 +91,7 @@ impl AdminRoute {
         self.endpoint.info.path.contains(&format!("{{{field}}}"))
     }
 
-    pub(super) fn body_kind(&self) -> BodyKind {
+    fn body_kind(&self) -> BodyKind {
         let mut fields = self.request["properties"].as_object().into_iter().flatten();
         fields.find_map(|(name, _)| BodyKind::of_field(name)).unwrap_or(BodyKind::Fields)
     }
@@ -88,7 +100,7 @@ impl AdminRoute {
         let (kind, body) = (self.body_kind(), call.body().await?);
         let mut fields = offload(body.len(), move || kind.decode(&body)).await?;
         for (name, schema) in self.fields() {
-            let text = if self.is_in_path(name) { Some(call.segment(name)) } else { call.text(name) };
+            let text = if self.is_in_path(name) { Some(call.segment(name)) } else { call.query(name) };
             if let Some(text) = text {
                 add(&mut fields, name, &parameter(schema, text));
             }

@@ -7,21 +7,22 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use bytes::Bytes;
-use futures_util::stream::try_unfold;
-use serde::Deserialize;
-use serde_json::{json, value::RawValue};
+use futures_util::{StreamExt, stream::try_unfold};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 
 use super::{
     call::Call,
     decode,
     encode::{self, Page},
-    error,
+    error::{self, ErrorBody},
+    parameter,
     route::Need,
     rows::{put_options, written},
 };
 use embergrid_base::{
-    load::{Fault, LoadMode, LoadOptions, LoadPlan},
-    resource::Json,
+    load::{Fault, LoadMode, LoadOptions, LoadPlan, LoadReport},
     row::Patcher,
     types::{Error, Key, Result},
 };
@@ -30,12 +31,12 @@ use embergrid_core::partition::MapView;
 use embergrid_service::{
     ANSWER_BYTES, Batch, Done, Element, ElementResult, no_row,
     offload::offload,
-    row_json::{Stored, keyed},
+    row_json::{Keyed, Stored, keyed},
 };
 
 pub(super) async fn put(call: Call) -> Result<Response> {
     let map = call.map()?;
-    let ((options, mode), unit) = (put_mode(&call)?, call.parse("time_unit")?);
+    let ((options, mode), unit) = (put_mode(&call)?, call.parse(parameter::TIME_UNIT)?);
     let plan = plan_load(&call, &map, mode)?;
     let writable = plan.writable().to_vec();
     let decode = move |view: &MapView, text: &[u8]| {
@@ -51,7 +52,7 @@ pub(super) async fn put(call: Call) -> Result<Response> {
 /// The put of each row without its value, and the mode of the load.
 fn put_mode(call: &Call) -> Result<(v1::PutOp, LoadMode)> {
     let mut put = put_options(call)?;
-    let mode = match call.parse("history")? {
+    let mode = match call.parse(parameter::HISTORY)? {
         None => LoadMode::Auto,
         Some(false) => LoadMode::Live,
         Some(true) if put.mode() == PutMode::Always => {
@@ -68,16 +69,16 @@ fn put_mode(call: &Call) -> Result<(v1::PutOp, LoadMode)> {
 }
 
 fn plan_load(call: &Call, map: &MapView, mode: LoadMode) -> Result<LoadPlan> {
-    let label_delay = call.text("label_delay").map(LoadOptions::parse_label_delay).transpose();
+    let label_delay = call.text(parameter::LABEL_DELAY).map(LoadOptions::parse_label_delay).transpose();
     let label_delay = label_delay.map_err(|error| error.within("the parameter `label_delay`"))?;
-    let options = LoadOptions { mode, label_delay, skip_errors: call.parse("skip_errors")? };
+    let options = LoadOptions { mode, label_delay, skip_errors: call.parse(parameter::SKIP_ERRORS)? };
     LoadPlan::new(map.load_target(), options, call.service.grid().time_of_day())
 }
 
 pub(super) async fn update(call: Call) -> Result<Response> {
     let map = call.map()?;
     let patcher = Patcher::new(map.map.schema_to_update()?.clone())?;
-    let (plan, unit) = (plan_load(&call, &map, LoadMode::Update)?, call.parse("time_unit")?);
+    let (plan, unit) = (plan_load(&call, &map, LoadMode::Update)?, call.parse(parameter::TIME_UNIT)?);
     let decode = move |view: &MapView, text: &[u8]| {
         let (key, patch) = decode::keyed_patch(&view.map, &patcher, unit, text)?;
         Ok((key, Verb::from(patch)))
@@ -92,23 +93,32 @@ pub(super) async fn update(call: Call) -> Result<Response> {
     batch.write().await
 }
 
+#[derive(Serialize, JsonSchema)]
+pub(super) struct Deleted {
+    /// Whether there was a row.
+    removed: bool,
+}
+
 pub(super) async fn remove(call: Call) -> Result<Response> {
     let decode = |view: &MapView, text: &[u8]| {
         Ok((decode::key(&view.map, text)?, Verb::Remove(v1::RemoveOp::default())))
     };
     let encode: Encode =
-        |page, _, key, done| page.push(&keyed(key, json!({ "removed": done.written()?.applied })));
+        |page, _, key, done| page.push(&keyed(key, Deleted { removed: done.written()?.applied }));
     JsonBatch::read(&call, decode, encode).await?.write().await
 }
 
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(extend("examples" = [{"update": "SET n = n + 1", "keys": [17, 18]}]))]
+pub(super) struct BatchExecute {
+    update: String,
+    #[schemars(with = "decode::Keys")]
+    keys: Box<RawValue>,
+}
+
 pub(super) async fn execute(call: Call) -> Result<Response> {
-    #[derive(Deserialize)]
-    #[serde(deny_unknown_fields)]
-    struct Execute {
-        update: String,
-        keys: Box<RawValue>,
-    }
-    let Execute { update, keys } = call.json(r#"{"update": "SET n = n + 1", "keys": [17, 18]}"#).await?;
+    let BatchExecute { update, keys } = call.json().await?;
     let map = &call.map()?.map;
     map.parse_update(&update, call.service.grid().cluster_time())?;
     let encode: Encode =
@@ -140,7 +150,33 @@ pub(super) async fn get(call: Call) -> Result<Response> {
         batch.batch.release_results();
         Ok((page.bytes() > 0).then_some((page, batch)))
     });
-    encode::stream_rows(pages, call.caller.clone()).await
+    encode::stream_rows(pages.boxed(), call.caller.clone()).await
+}
+
+/// The result of a batch of writes.
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "Batch{T}")]
+pub(super) struct BatchReply<'a, T> {
+    /// The number of rows that have an error; the status is 207 if there are any.
+    failed: usize,
+    /// One for each column that is `uncounted` in a row. Of history or labels with past times: one if rows that are already
+    /// replayed or served may lack them.
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    warnings: &'a [String],
+    /// Of rows and updates: the report that `embergrid --json map load` prints.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    report: Option<&'a LoadReport>,
+    rows: Vec<T>,
+}
+
+/// The answer at the index of an element. An error has the row's key, if that could be read.
+#[derive(JsonSchema)]
+#[schemars(untagged, rename = "{T}OrError")]
+#[expect(dead_code, reason = "answers are serialized one by one, without this wrapper")]
+pub(super) enum RowAnswer<'a, T> {
+    Done(Keyed<'a, T>),
+    Failed(Keyed<'a, ErrorBody<'a>>),
+    Malformed(ErrorBody<'a>),
 }
 
 /// Adds the answer for one row to a page.
@@ -192,16 +228,10 @@ impl JsonBatch {
     async fn write(mut self) -> Result<Response> {
         let page = self.next_page(usize::MAX).await?;
         let report = self.batch.report().await;
-        let mut head = format!(r#"{{"failed":{},"#, self.failed);
-        if !report.warnings.is_empty() {
-            head += &format!(r#""warnings":{},"#, json!(report.warnings));
-        }
-        if self.is_load {
-            head += &format!(r#""report":{},"#, Json::of(&report));
-        }
+        let (warnings, report) = (&report.warnings, self.is_load.then_some(&report));
+        let reply = BatchReply::<()> { failed: self.failed, warnings, report, rows: Vec::new() };
         let status = if self.failed == 0 { StatusCode::OK } else { StatusCode::MULTI_STATUS };
-        let body = [head.as_bytes(), br#""rows":["#, page.as_first(), b"]}"].concat();
-        Ok((status, encode::response(body.into())).into_response())
+        Ok((status, page.respond(&reply)?).into_response())
     }
 
     /// The next results, about `bytes` long; none at the end.

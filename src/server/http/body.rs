@@ -8,10 +8,16 @@ use axum::{
 };
 use bytes::Bytes;
 use futures_util::TryStreamExt;
+use schemars::JsonSchema;
 
 use crate::inflate::inflate;
 use embergrid_base::types::{Error, Result};
 use embergrid_node::budget::Reservation;
+
+/// Bytes, without an encoding.
+#[derive(JsonSchema)]
+#[schemars(with = "String", inline, extend("format" = "binary"))]
+pub(super) enum Binary {}
 
 /// The size limit of a body, and the setting that defines it.
 #[derive(Clone, Copy)]

@@ -9,22 +9,22 @@ use axum::{
 };
 use bytes::Bytes;
 use parking_lot::Mutex;
+use schemars::{JsonSchema, SchemaGenerator};
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 
 use super::{
     Service,
     body::{self, BodyLimit},
     json::{Object, Short},
-    route::{Need, Route},
+    parameter::{IF_MAP_LAYOUT, Typed, WHERE},
+    route::{Need, Route, SchemaFn},
 };
 use crate::idempotency;
 use embergrid_base::types::{Error, Result, shown_name, unversioned};
 use embergrid_core::{catalog::Action, partition::MapView};
 use embergrid_node::budget::Reservation;
 use embergrid_service::{Caller, IdempotencyKey};
-
-/// The header that makes a request conditional on the `layout` in the status of its map.
-pub(super) const IF_MAP_LAYOUT: &str = "if-map-layout";
 
 pub(super) struct Call {
     pub(super) service: Arc<Service>,
@@ -117,37 +117,43 @@ impl Call {
 
     /// Whether the map in the path has the layout that the request expects, if it names one.
     pub(super) fn has_expected_layout(&mut self) -> Result<bool> {
-        let Some(expected) = self.headers.get(IF_MAP_LAYOUT) else { return Ok(true) };
+        let Some(expected) = self.headers.get(IF_MAP_LAYOUT.name) else { return Ok(true) };
         if self.segment("map").is_empty() {
             return Err(Error::invalid(format!(
-                "`{IF_MAP_LAYOUT}` is only for paths that begin with /v1/maps/MAP"
+                "`{}` is only for paths that begin with /v1/maps/MAP",
+                IF_MAP_LAYOUT.name
             )));
         }
         let map = self.checked_map.insert(self.map()?);
         Ok(*expected == map.layout)
     }
 
-    /// The text of a query parameter.
-    pub(super) fn text(&self, name: &str) -> Option<&str> {
+    /// The text of the query parameter with this name.
+    pub(super) fn query(&self, name: &str) -> Option<&str> {
         self.query.iter().find(|(known, _)| known == name).map(|(_, text)| text.as_str())
     }
 
-    /// The value of a query parameter.
-    pub(super) fn parse<T: FromStr<Err: Display>>(&self, name: &str) -> Result<Option<T>> {
-        let Some(text) = self.text(name) else { return Ok(None) };
-        let refuse = |error| {
-            Error::invalid(format!(
-                "invalid value `{}` for the parameter `{name}`: {error}",
-                shown_name(text)
-            ))
-        };
-        // Python writes `True`.
-        text.to_ascii_lowercase().parse().map(Some).map_err(refuse)
+    pub(super) fn text(&self, parameter: Typed<String>) -> Option<&str> {
+        self.query(parameter.name)
+    }
+
+    /// The value of a query parameter, in any case: Python writes `True`.
+    pub(super) fn parse<T: FromStr<Err: Display>>(&self, parameter: Typed<T>) -> Result<Option<T>> {
+        let Some(text) = self.query(parameter.name) else { return Ok(None) };
+        text.to_ascii_lowercase()
+            .parse()
+            .map(Some)
+            .map_err(|error| invalid_value(parameter.name, text, &error))
+    }
+
+    /// Whether a query parameter is given, and true.
+    pub(super) fn flag(&self, parameter: Typed<bool>) -> Result<bool> {
+        Ok(self.parse(parameter)? == Some(true))
     }
 
     /// The SQL condition `where`, unless it is blank.
     pub(super) fn condition(&self) -> Option<&str> {
-        self.text("where").filter(|text| !text.trim().is_empty())
+        self.text(WHERE).filter(|text| !text.trim().is_empty())
     }
 
     /// Takes the body as it arrives.
@@ -165,14 +171,11 @@ impl Call {
         self.read(BodyLimit { bytes: self.service.limits().batch_bytes, setting: "server.batch_bytes" }).await
     }
 
-    /// Reads a body that is a JSON object like `example`. An empty one is an empty object.
-    pub(super) async fn json<T: DeserializeOwned>(&self, example: &str) -> Result<T> {
+    /// Reads a body that is a JSON object. An empty one is an empty object.
+    pub(super) async fn json<T: DeserializeOwned + JsonSchema>(&self) -> Result<T> {
         let body = self.body().await?;
         let read = serde_json::from_slice(if body.is_empty() { b"{}" } else { &body });
-        read.map(|Short(Object(object))| object).map_err(|error| {
-            Error::invalid(format!("failed to parse the body: {error}"))
-                .hint(format!("write for example {example}"))
-        })
+        read.map(|Short(Object(object))| object).map_err(|error| invalid_body(&error, T::json_schema))
     }
 
     async fn read(&self, limit: BodyLimit) -> Result<Bytes> {
@@ -180,6 +183,18 @@ impl Call {
         // The token may have been revoked meanwhile.
         self.check(self.need).map(|()| body)
     }
+}
+
+fn invalid_value(name: &str, text: &str, error: &dyn Display) -> Error {
+    Error::invalid(format!("invalid value `{}` for the parameter `{name}`: {error}", shown_name(text)))
+}
+
+/// The hint shows the examples of the body's schema.
+fn invalid_body(error: &serde_json::Error, schema: SchemaFn) -> Error {
+    let schema = schema(&mut SchemaGenerator::default()).to_value();
+    let examples = schema["examples"].as_array().into_iter().flatten().map(Value::to_string);
+    Error::invalid(format!("failed to parse the body: {error}"))
+        .hint(format!("write for example {}", Vec::from_iter(examples).join(" or ")))
 }
 
 /// The query parameters. Paths of other protocols have none, and ignore those that scrapers and gateways add.

@@ -3,10 +3,12 @@
 use std::{cell::LazyCell, collections::HashSet};
 
 use bytes::Bytes;
+use schemars::JsonSchema;
 use serde_json::{Value, value::RawValue};
 
 use super::json::{List, for_each_member};
 use embergrid_base::{
+    resource::Json,
     row::{
         Builder, Patch, Patcher, RowRef, Shallow, read_json, read_json_into, read_partial_json,
         require_inputs, with_bare_words,
@@ -23,6 +25,22 @@ pub(crate) const MAX_BATCH_ROWS: usize = 100_000;
 const KEY: &str = "__key";
 const AFFINITY: &str = "__affinity";
 const VALUE: &str = "__value";
+
+/// Objects of columns, each with the key under its name or `__key`, and perhaps `__affinity`. A plain map's value is `__value`.
+/// Anything else is answered by an error at its index.
+#[derive(JsonSchema)]
+#[schemars(with = "List<Value, MAX_BATCH_ROWS>", extend("examples" = [[{"id": 17, "amount": 12.5}]]))]
+pub(super) enum Records {}
+
+/// Keys, or objects of `__key` and `__affinity`. Anything else is answered by an error at its index.
+#[derive(JsonSchema)]
+#[schemars(with = "List<Value, MAX_BATCH_ROWS>", extend("examples" = [[17, {"__key": 18, "__affinity": "c-17"}]]))]
+pub(super) enum Keys {}
+
+/// Objects with every feature by name, null for a missing value. Other members are ignored.
+#[derive(JsonSchema)]
+#[schemars(with = "List<Json, MAX_BATCH_ROWS>", extend("examples" = [[{"amount": 12.5}]]))]
+pub(super) enum FeatureRows {}
 
 /// The value to store: an object of columns, or a base64 string for a plain map.
 pub(super) fn value(map: &Map, unit: Option<TimeUnit>, text: &[u8]) -> Result<Bytes> {

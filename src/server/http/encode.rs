@@ -7,7 +7,11 @@ use axum::{
     http::{HeaderValue, header::CONTENT_TYPE},
     response::Response,
 };
-use futures_util::{Stream, StreamExt, TryStreamExt, stream::once};
+use futures_util::{
+    StreamExt, TryStreamExt,
+    stream::{BoxStream, once},
+};
+use schemars::JsonSchema;
 use serde::Serialize;
 
 use embergrid_base::types::{Error, Result};
@@ -15,6 +19,8 @@ use embergrid_service::{Caller, stream};
 
 /// The initial capacity of a response, in bytes: enough for a typical row.
 const ANSWER_BYTES: usize = 1 << 10;
+/// The end of an object whose last member is an array.
+const CLOSE: &[u8] = b"]}";
 
 /// A response of JSON.
 pub(super) fn respond(answer: &impl Serialize) -> Result<Response> {
@@ -49,30 +55,49 @@ impl Page {
         self.0.len()
     }
 
-    /// Its text at the beginning of an array.
-    pub(super) fn as_first(&self) -> &[u8] {
-        self.0.get(1..).unwrap_or_default()
+    /// The text of `envelope` with these elements in its last member, an empty array, which is left open.
+    fn open(&self, envelope: &impl Serialize) -> Result<Vec<u8>> {
+        let mut text = Vec::with_capacity(ANSWER_BYTES + self.bytes());
+        write(&mut text, envelope)?;
+        debug_assert!(text.ends_with(b"[]}"));
+        text.truncate(text.len() - CLOSE.len());
+        text.extend_from_slice(self.0.get(1..).unwrap_or_default());
+        Ok(text)
+    }
+
+    /// A response of `envelope` with these elements in its last member, an empty array.
+    pub(super) fn respond(&self, envelope: &impl Serialize) -> Result<Response> {
+        let mut text = self.open(envelope)?;
+        text.extend_from_slice(CLOSE);
+        Ok(response(text.into()))
     }
 }
 
-/// Streams `{"rows": [..]}` from non-empty pages. An error in the first page becomes the response. A later one aborts the
-/// transfer, so that a partial result is not mistaken for a complete one.
-pub(super) async fn stream_rows(
-    pages: impl Stream<Item = Result<Page>> + Send + 'static,
-    caller: Caller,
-) -> Result<Response> {
-    let mut pages = stream::until(pages, caller.ended()).fuse();
-    let first = pages.try_next().await?.unwrap_or_default();
-    Ok(stream_array(r#"{"rows":["#, &first, pages))
+/// Rows. If the request fails after the first ones, the transfer breaks off.
+#[derive(Serialize, JsonSchema)]
+#[schemars(inline)]
+pub(super) struct Rows<T> {
+    rows: Vec<T>,
 }
 
-/// Streams an object whose last member is an array. `opening` is the text before its first element.
+/// Streams [`Rows`] from non-empty pages. An error in the first page becomes the response. A later one aborts the
+/// transfer, so that a partial result is not mistaken for a complete one.
+pub(super) async fn stream_rows(pages: BoxStream<'static, Result<Page>>, caller: Caller) -> Result<Response> {
+    let mut pages = stream::until(pages, caller.ended()).fuse();
+    let first = pages.try_next().await?.unwrap_or_default();
+    stream_array(&Rows::<()> { rows: Vec::new() }, &first, pages.boxed())
+}
+
+/// Streams `envelope` with the pages in its last member, an empty array.
 pub(super) fn stream_array(
-    opening: &str,
+    envelope: &impl Serialize,
     first: &Page,
-    rest: impl Stream<Item = Result<Page>> + Send + 'static,
-) -> Response {
-    let head = [opening.as_bytes(), first.as_first()].concat();
-    let text = once(ready(Ok(head))).chain(rest.map_ok(|page| page.0)).chain(once(ready(Ok(b"]}".to_vec()))));
+    rest: BoxStream<'static, Result<Page>>,
+) -> Result<Response> {
+    Ok(stream_after(first.open(envelope)?, rest))
+}
+
+fn stream_after(head: Vec<u8>, rest: BoxStream<'static, Result<Page>>) -> Response {
+    let text = once(ready(Ok(head))).chain(rest.map_ok(|page| page.0)).chain(once(ready(Ok(CLOSE.to_vec()))));
     response(Body::from_stream(text))
 }

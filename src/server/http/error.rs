@@ -5,7 +5,8 @@ use axum::{
     http::{StatusCode, header::RETRY_AFTER},
     response::{IntoResponse, Response},
 };
-use serde_json::{Value, json};
+use schemars::JsonSchema;
+use serde::Serialize;
 
 use embergrid_base::types::{Class, Error};
 
@@ -16,9 +17,19 @@ const RETRY_AFTER_SECONDS: &str = "1";
 #[derive(Debug)]
 pub(crate) struct Refusal(pub(crate) Error);
 
-/// The JSON form of an error: a response body, or the result of a failed row in a batch.
-pub(super) fn to_json(error: &Error) -> Value {
-    json!({ "error": error.message, "class": error.class.name(), "hint": error.hint })
+/// The failure of a request, or of one row of a batch.
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "Error")]
+pub(super) struct ErrorBody<'a> {
+    class: Class,
+    /// What happened, and where.
+    error: &'a str,
+    /// What to do.
+    hint: Option<&'a str>,
+}
+
+pub(super) fn to_json(error: &Error) -> ErrorBody<'_> {
+    ErrorBody { class: error.class, error: &error.message, hint: error.hint.as_deref() }
 }
 
 impl IntoResponse for Refusal {

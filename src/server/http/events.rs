@@ -7,9 +7,10 @@ use axum::response::{
     sse::{self, KeepAlive, Sse},
 };
 use futures_util::{StreamExt, stream::iter};
+use schemars::JsonSchema;
 use serde_json::json;
 
-use super::{call::Call, error};
+use super::{call::Call, error, parameter};
 use embergrid_base::types::{Error, Key, PartitionId, Result};
 use embergrid_client::wire::event_kind;
 use embergrid_core::{
@@ -19,24 +20,30 @@ use embergrid_core::{
 use embergrid_node::runtime::{Notice, Subscription};
 use embergrid_service::{
     Subscribe,
-    row_json::{Change, Old, Stored, keyed},
+    row_json::{Change, Keyed, Old, Stored, keyed},
     rows::event_kinds,
 };
 
 /// Disables nginx's response buffering.
 const UNBUFFERED: [(&str, &str); 1] = [("x-accel-buffering", "no")];
 
+/// A stream without end. This is the data of the events `snapshot`, `added`, `updated` and `removed`. `snapshot_end`, `bookmark`
+/// and `overrun` are markers; `error` is the last.
+#[derive(JsonSchema)]
+#[schemars(with = "Keyed<'static, Change<'static>>")]
+pub(super) enum Events {}
+
 pub(super) async fn subscribe(call: Call) -> Result<Response> {
     let map = call.map()?;
     // A client reconnects to the same URL, so its header takes precedence over `from`.
     let last_id = call.headers.get("last-event-id").map(|id| String::from_utf8_lossy(id.as_bytes()));
-    let from = last_id.as_deref().filter(|id| !id.is_empty()).or(call.text("from"));
-    let snapshot = call.parse("snapshot")?.unwrap_or(true);
-    let names = call.text("kinds").into_iter().flat_map(|names| names.split(','));
+    let from = last_id.as_deref().filter(|id| !id.is_empty()).or(call.text(parameter::FROM));
+    let snapshot = call.parse(parameter::SNAPSHOT)?.unwrap_or(true);
+    let names = call.text(parameter::KINDS).into_iter().flat_map(|names| names.split(','));
     let kinds: Vec<i32> = names.map(|name| event_kind(name).map(i32::from)).collect::<Result<_>>()?;
     let request = Subscribe { map, condition: call.condition(), kinds: event_kinds(&kinds)?, from, snapshot };
     let events = call.service.subscribe(&call.caller, request, encode)?;
-    let last = |error| vec![marker("error", &error::to_json(&error))];
+    let last = |error| vec![marker("error", &json!(error::to_json(&error)))];
     let events = events.flat_map(move |events| iter(events.unwrap_or_else(last))).map(Ok::<_, Infallible>);
     Ok((UNBUFFERED, Sse::new(events).keep_alive(KeepAlive::default())).into_response())
 }

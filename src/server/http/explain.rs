@@ -4,7 +4,7 @@ use axum::response::Response;
 
 use super::{
     call::Call,
-    encode,
+    encode, parameter,
     predict::{Packed, RUN_ROWS, pack_batch},
     rows::locate,
 };
@@ -14,7 +14,7 @@ use embergrid_service::offload::offload;
 
 pub(super) async fn row(call: Call) -> Result<Response> {
     let (map, key) = locate(&call)?;
-    encode::respond(&call.service.explain_row(&call.caller, &map, &key, call.parse("score")?).await?)
+    encode::respond(&call.service.explain_row(&call.caller, &map, &key, call.parse(parameter::SCORE)?).await?)
 }
 
 pub(super) async fn rows(call: Call) -> Result<Response> {
@@ -22,7 +22,7 @@ pub(super) async fn rows(call: Call) -> Result<Response> {
     let Packed { schema, rows, memory } =
         pack_batch(&call.service, &call.caller, &model, call.batch_body().await?).await?;
     let explain_from = |first: usize| {
-        let (output, schema) = (call.text("score").map(str::to_owned), schema.clone());
+        let (output, schema) = (call.text(parameter::SCORE).map(str::to_owned), schema.clone());
         let rows = rows[first..].iter().take(RUN_ROWS).cloned().collect();
         call.service.explain(
             &call.caller,

@@ -5,7 +5,8 @@ use axum::{
     http::{StatusCode, header::CONTENT_TYPE},
     response::{IntoResponse, Response},
 };
-use serde_json::json;
+use schemars::JsonSchema;
+use serde::Serialize;
 
 use super::{Service, call::Call};
 use embergrid_base::types::{CatalogVersion, NodeId, PartitionId, Result};
@@ -17,17 +18,38 @@ use embergrid_node::runtime::Grid;
 
 const NOT_LOADED: &str = "the node has not loaded the maps and models of its cluster yet";
 
+/// The result of a health check.
+#[derive(Serialize, JsonSchema)]
+pub(super) struct Probe<'a> {
+    #[serde(flatten)]
+    check: Check,
+    /// The cause of a failure.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<&'a str>,
+}
+
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+enum Check {
+    Live(bool),
+    Ready(bool),
+    Started(bool),
+    SafeToStop(bool),
+}
+
+fn probe(check: fn(bool) -> Check, reason: Option<&str>) -> Response {
+    let status = if reason.is_none() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    (status, Json(Probe { check: check(reason.is_none()), reason })).into_response()
+}
+
 /// Liveness: the process answers.
 pub(crate) fn live() -> Response {
-    Json(json!({ "live": true })).into_response()
+    probe(Check::Live, None)
 }
 
 /// Readiness: the node serves at least one partition, itself or through another node.
 pub(super) fn ready(service: &Service) -> Response {
-    match why_not_ready(service.grid()) {
-        None => Json(json!({ "ready": true })).into_response(),
-        Some(reason) => not_ready(&reason),
-    }
+    probe(Check::Ready, why_not_ready(service.grid()).as_deref())
 }
 
 pub(crate) fn why_not_ready(grid: &Grid) -> Option<String> {
@@ -57,16 +79,12 @@ fn why_not_joined(grid: &Grid) -> Option<String> {
 }
 
 pub(crate) fn not_ready(reason: &str) -> Response {
-    let body = Json(json!({ "ready": false, "reason": reason }));
-    (StatusCode::SERVICE_UNAVAILABLE, body).into_response()
+    probe(Check::Ready, Some(reason))
 }
 
 /// The startup check: a rollout may proceed to the next node.
 pub(super) fn started(service: &Service) -> Response {
-    match why_not_started(service.grid()) {
-        None => Json(json!({ "started": true })).into_response(),
-        Some(reason) => not_started(&reason),
-    }
+    probe(Check::Started, why_not_started(service.grid()).as_deref())
 }
 
 fn why_not_started(grid: &Grid) -> Option<String> {
@@ -122,8 +140,7 @@ fn lack_of_memory(grid: &Grid, catalog: &Catalog) -> Option<String> {
 }
 
 pub(crate) fn not_started(reason: &str) -> Response {
-    let body = Json(json!({ "started": false, "reason": reason }));
-    (StatusCode::SERVICE_UNAVAILABLE, body).into_response()
+    probe(Check::Started, Some(reason))
 }
 
 /// Whether the node can be stopped safely: every partition has an in-sync replica on another live node, and the others have a
@@ -136,7 +153,7 @@ pub(super) fn safe_to_stop(service: &Service) -> Response {
     let alone = if is_kept { Vec::new() } else { held_alone(&catalog, &health, me) };
     let reason = match rows(service, &alone) {
         Ok(0) => match vote_is_needed(&catalog, &health, me, has_leader) {
-            None => return Json(json!({ "safe_to_stop": true })).into_response(),
+            None => return probe(Check::SafeToStop, None),
             Some(reason) => reason.to_owned(),
         },
         Ok(rows) => format!("{rows} rows are in the memory of this node alone"),
@@ -145,8 +162,7 @@ pub(super) fn safe_to_stop(service: &Service) -> Response {
             format!("{} partitions are in the memory of this node alone: {cause}", alone.len())
         }
     };
-    let body = Json(json!({ "safe_to_stop": false, "reason": reason }));
-    (StatusCode::SERVICE_UNAVAILABLE, body).into_response()
+    probe(Check::SafeToStop, Some(&reason))
 }
 
 /// The reason why the remaining nodes would lack a quorum; none if this node can hand over its vote, or is the last one.
@@ -231,7 +247,7 @@ fn measure(grid: &Grid) {
 }
 
 /// The credentials that the cluster asks for.
-#[derive(serde::Serialize, schemars::JsonSchema)]
+#[derive(Serialize, JsonSchema)]
 pub(super) struct Authentication {
     /// Whether the cluster has users, so that requests need an access token.
     token_required: bool,

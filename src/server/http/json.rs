@@ -4,6 +4,7 @@
 
 use std::{borrow::Cow, fmt, marker::PhantomData};
 
+use schemars::JsonSchema;
 use serde::{
     Deserialize, Deserializer,
     de::{self, Expected, MapAccess, SeqAccess, Unexpected, Visitor, value::MapAccessDeserializer},
@@ -14,7 +15,8 @@ use serde_json::value::RawValue;
 const SHORT_BYTES: usize = 128 << 10;
 
 /// A value whose text is short enough to be deserialized without further bounds.
-#[derive(Debug)]
+#[derive(Debug, JsonSchema)]
+#[schemars(inline, description = "")]
 pub(super) struct Short<T>(pub(super) T);
 
 impl<'de, T: Deserialize<'de>> Deserialize<'de> for Short<T> {
@@ -28,7 +30,8 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Short<T> {
 }
 
 /// A struct that is written as an object. Serde would also take an array.
-#[derive(Debug)]
+#[derive(Debug, JsonSchema)]
+#[schemars(inline, description = "")]
 pub(super) struct Object<T>(pub(super) T);
 
 impl<'de, T: Deserialize<'de>> Deserialize<'de> for Object<T> {
@@ -56,8 +59,9 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for ObjectVisitor<T> {
 }
 
 /// An array of at most `MAX` elements.
-#[derive(Debug)]
-pub(super) struct List<T, const MAX: usize>(pub(super) Vec<T>);
+#[derive(Debug, JsonSchema)]
+#[schemars(inline, description = "")]
+pub(super) struct List<T, const MAX: usize>(#[schemars(length(max = MAX))] pub(super) Vec<T>);
 
 impl<'de, T: Deserialize<'de>, const MAX: usize> Deserialize<'de> for List<T, MAX> {
     fn deserialize<D: Deserializer<'de>>(json: D) -> Result<Self, D::Error> {

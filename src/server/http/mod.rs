@@ -17,6 +17,7 @@ mod inference;
 pub(super) mod json;
 mod models;
 mod openapi;
+mod parameter;
 mod predict;
 mod processors;
 mod query;

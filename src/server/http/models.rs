@@ -6,9 +6,10 @@ use axum::{http::header::CONTENT_TYPE, response::Response};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use multer::{Constraints, Multipart, SizeLimit};
-use serde_json::json;
+use schemars::JsonSchema;
+use serde::Serialize;
 
-use super::{call::Call, encode::respond, route::Need};
+use super::{body::Binary, call::Call, encode::respond, parameter, route::Need};
 use embergrid_base::{
     resource::model::Training,
     types::{Error, Result, check_name},
@@ -19,28 +20,40 @@ use embergrid_service::row_files::take_reference;
 const MANIFEST: &str = "manifest.toml";
 const UPLOAD: &str = "send multipart/form-data, as `curl -F file=@manifest.toml -F file=@model.onnx` does";
 
+#[derive(JsonSchema)]
+pub(super) struct Upload {
+    /// The model, `manifest.toml` and golden samples. A file name is the path within the version's directory.
+    #[schemars(rename = "file", with = "Vec<Binary>", length(min = 1))]
+    files: BTreeMap<String, Bytes>,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(super) struct DeployedModel {
+    name: String,
+    version: u32,
+    digest: String,
+    alias: Option<String>,
+    nodes: u32,
+    inherited_from: Option<u32>,
+    changes: Vec<String>,
+    drift: Option<String>,
+}
+
 pub(super) async fn deploy(call: Call) -> Result<Response> {
     check_name("model", call.segment("model"))?;
     let outcome = call.service.deploy(&call.caller, call.segment("model"), package(&call).boxed()).await;
     let Deployed { name, version, digest, alias, nodes, inherited_from, changes, drift } = outcome?;
-    respond(&json!({
-        "name": name,
-        "version": version,
-        "digest": digest.to_string(),
-        "alias": alias,
-        "nodes": nodes,
-        "inherited_from": inherited_from,
-        "changes": changes,
-        "drift": drift,
-    }))
+    let digest = digest.to_string();
+    respond(&DeployedModel { name, version, digest, alias, nodes, inherited_from, changes, drift })
 }
 
 async fn package(call: &Call) -> Result<Package> {
-    let (version, alias) = (call.parse("version")?, call.text("alias").map(str::to_owned));
-    let trained_until = call.text("trained_until").map(Training::parse_end).transpose()?;
-    let mut files = receive(call).await?;
+    let (version, alias) = (call.parse(parameter::VERSION)?, call.text(parameter::ALIAS).map(str::to_owned));
+    let trained_until = call.text(parameter::TRAINED_UNTIL).map(Training::parse_end).transpose()?;
+    let Upload { mut files } = receive(call).await?;
     call.check(Need::Deploy)?;
-    let reference = call.text("reference").map(|path| take_reference(&mut files, path, false)).transpose()?;
+    let reference =
+        call.text(parameter::REFERENCE).map(|path| take_reference(&mut files, path, false)).transpose()?;
     let manifest = files.remove(MANIFEST).map(|bytes| String::from_utf8(bytes.into())).transpose();
     let manifest = manifest.map_err(|error| Error::invalid(format!("{MANIFEST}: {error}")))?;
     if manifest.is_none() && files.len() != 1 {
@@ -62,8 +75,7 @@ async fn package(call: &Call) -> Result<Package> {
     })
 }
 
-/// The files of a form. The file name of a part is its path within the version's directory.
-async fn receive(call: &Call) -> Result<BTreeMap<String, Bytes>> {
+async fn receive(call: &Call) -> Result<Upload> {
     let refuse =
         |error: multer::Error| Error::invalid(format!("failed to read the upload: {error}")).hint(UPLOAD);
     let content_type = call.headers.get(CONTENT_TYPE).and_then(|header| header.to_str().ok());
@@ -83,5 +95,5 @@ async fn receive(call: &Call) -> Result<BTreeMap<String, Bytes>> {
         }
         paths.push(path);
     }
-    Ok(files.finish())
+    Ok(Upload { files: files.finish() })
 }

@@ -1,21 +1,21 @@
-//! The OpenAPI description: its paths are made from the table of routes, and refer to `components.json` and to schemas that are
-//! derived from types.
+//! The OpenAPI description, derived from the table of routes and the types that it names.
 
 use std::sync::LazyLock;
 
-use axum::response::Response;
+use axum::{http::StatusCode, response::Response};
 use schemars::{SchemaGenerator, generate::SchemaSettings};
 use serde_json::{Value, json};
 
 use super::{
-    call::IF_MAP_LAYOUT,
+    admin::AdminRoute,
     encode,
-    route::{Handler, Need, Route},
+    error::ErrorBody,
+    parameter::{IDEMPOTENCY_HEADERS, IF_MAP_LAYOUT, Parameter, QUERY, SEGMENTS},
+    route::{Handler, JSON, Need, Route},
     table::table,
 };
-use embergrid_base::resource::Applied;
+use embergrid_base::admin::Access;
 use embergrid_core::catalog::{ResourceKind, kinds};
-use embergrid_service::IdempotencyKey;
 
 const DESCRIPTION: &str =
     "An in-memory data grid that scores: feature maps in memory, trained models next to the rows.";
@@ -26,101 +26,178 @@ pub(super) fn serve() -> Response {
 }
 
 fn description() -> Value {
-    let mut components: Value = include_str!("components.json").parse().expect("the file is JSON");
-    add_resources(&mut components);
-    let mut paths = json!({});
+    let (mut schemas, mut paths) = (Schemas::new(), json!({}));
     for route in table() {
-        paths[route.path][route.method.to_lowercase()] = operation(route, &components);
+        paths[route.path][route.method.to_lowercase()] = schemas.operation(route);
     }
+    let token =
+        json!({ "type": "http", "scheme": "bearer", "description": "Needed once the cluster has users." });
     json!({
         "openapi": "3.1.0",
         "info": { "title": "Embergrid", "version": env!("CARGO_PKG_VERSION"), "description": DESCRIPTION },
         "paths": paths,
-        "components": components,
+        "components": { "schemas": schemas.finish(), "securitySchemes": { "token": token } },
     })
 }
 
-/// Adds the schemas that are derived from the structs of the resources.
-fn add_resources(components: &mut Value) {
-    let variants: Value = add_schemas(components, SchemaSettings::draft2020_12(), |generator| {
-        generator.subschema_for::<Applied>();
-        let variant = |kind: &&dyn ResourceKind| {
-            let (spec, status) = kind.schemas(generator);
-            json!({ "properties": { "kind": { "const": kind.name() }, "spec": spec, "status": status } })
+/// The named schemas so far. A field with a default is optional in a request, and required in a response.
+struct Schemas {
+    requests: SchemaGenerator,
+    responses: SchemaGenerator,
+}
+
+impl Schemas {
+    fn new() -> Self {
+        let mut settings = SchemaSettings::draft2020_12();
+        settings.definitions_path = "/components/schemas".into();
+        Schemas { requests: settings.clone().into(), responses: settings.for_serialize().into() }
+    }
+
+    fn operation(&mut self, route: &Route) -> Value {
+        let (mut operation, mut parameters) = match route.handler {
+            Handler::Guarded(Need::Admin(call), _) => admin_operation(route, call),
+            _ => {
+                let id = route.name.to_lowercase().replace('/', "").replace(' ', "_");
+                (json!({ "operationId": id }), self.parameters(route))
+            }
         };
-        kinds().iter().map(variant).collect()
-    });
-    components["schemas"]["Resource"]["oneOf"] = variants;
-    let names: Value = kinds().iter().map(|kind| kind.name()).collect();
-    components["parameters"]["path.kind"]["schema"] = json!({ "type": "string", "enum": names });
-}
-
-fn operation(route: &Route, components: &Value) -> Value {
-    let segments = route.path.split('/').filter_map(|segment| segment.strip_prefix('{')?.strip_suffix('}'));
-    let names = segments
-        .map(|name| format!("path.{name}"))
-        .chain(route.parameters.iter().map(|name| format!("query.{name}")))
-        .chain(IdempotencyKey::HEADERS.iter().filter(|_| route.is_keyed).map(|name| format!("header.{name}")))
-        .chain(route.path.contains("{map}").then(|| format!("header.{IF_MAP_LAYOUT}")));
-    let mut operation = json!({
-        "operationId": match route.handler { Handler::Guarded(Need::Admin(_), _) => route.name.to_owned(), _ => route.name.to_lowercase().replace('/', "").replace(' ', "_") },
-        "summary": route.says.replace(['[', ']'], ""),
-        "parameters": names.map(|name| reference("parameters", &name)).collect::<Value>(),
-        "responses": { "default": body(components, "responses", "Error") },
-    });
-    for (status, name) in &route.responses {
-        operation["responses"][status.to_string()] = body(components, "responses", name);
-    }
-    if let Some(name) = route.request {
-        operation["requestBody"] = body(components, "requestBodies", name);
-    }
-    if let Some(grant) = route.grant() {
-        operation["description"] = match route.handler {
-            Handler::Guarded(Need::ByKind, _) => grants_by_kind(),
-            _ => format!("In a cluster with users it takes a grant: {grant}."),
+        parameters.extend(route.path.contains("{map}").then(|| self.optional("header", &IF_MAP_LAYOUT)));
+        operation["parameters"] = parameters.into();
+        operation["summary"] = route.says.replace(['[', ']'], "").into();
+        operation["responses"] = self.responses(route);
+        if let Some((media_type, schema)) = route.request {
+            let schema = schema(&mut self.requests).to_value();
+            operation["requestBody"] = request_body(media_type, &schema, resolve(&self.requests, &schema));
         }
-        .into();
-        operation["security"] = json!([{}, { "token": [] }]);
+        if let Some(grants) = grants(route) {
+            let text = operation["description"].as_str().unwrap_or_default();
+            operation["description"] = format!("{text}\n\n{grants}").trim().into();
+            operation["security"] = json!([{}, { "token": [] }]);
+        }
+        operation
     }
-    operation
+
+    fn parameters(&mut self, route: &Route) -> Vec<Value> {
+        let mut parameters = Vec::new();
+        let text = self.requests.subschema_for::<String>().to_value();
+        for (name, description) in
+            SEGMENTS.iter().filter(|(name, _)| route.path.contains(&format!("{{{name}}}")))
+        {
+            parameters.push(parameter("path", name, description, text.clone(), true));
+        }
+        for query in QUERY.iter().filter(|query| route.parameters.contains(&query.name)) {
+            parameters.push(self.optional("query", query));
+        }
+        for header in IDEMPOTENCY_HEADERS.iter().filter(|_| route.is_keyed) {
+            parameters.push(self.optional("header", header));
+        }
+        parameters
+    }
+
+    fn optional(&mut self, location: &str, of: &Parameter) -> Value {
+        parameter(location, of.name, of.description.trim(), (of.schema)(&mut self.requests).into(), false)
+    }
+
+    fn responses(&mut self, route: &Route) -> Value {
+        let error = json!({ JSON: { "schema": self.responses.subschema_for::<ErrorBody>().to_value() } });
+        let mut responses = json!({ "default": { "description": "Error", "content": error } });
+        for &(status, (media_type, schema)) in &route.responses {
+            let (response, schema) =
+                (&mut responses[status.to_string()], schema(&mut self.responses).to_value());
+            let is_admin = matches!(route.handler, Handler::Guarded(Need::Admin(_), _));
+            let may_lack_body = status == 204 || is_admin && may_be_empty(resolve(&self.responses, &schema));
+            response["description"] =
+                StatusCode::from_u16(status).ok().and_then(|it| it.canonical_reason()).into();
+            response["content"][media_type]["schema"] = schema;
+            if may_lack_body {
+                responses["204"] = json!({ "description": "No Content" });
+            }
+        }
+        responses
+    }
+
+    /// All named schemas, with a variant of `Resource` for each kind.
+    fn finish(mut self) -> Value {
+        let variant = |kind: &&dyn ResourceKind| {
+            let (spec, status) = kind.schemas(&mut self.requests);
+            json!({ "properties": { "kind": { "const": kind.name() }, "spec": spec.to_value(), "status": status.to_value() } })
+        };
+        let variants = kinds().iter().map(variant).collect();
+        let mut schemas = self.responses.take_definitions(true);
+        schemas["Resource"]["oneOf"] = variants;
+        for (name, schema) in self.requests.take_definitions(true) {
+            assert!(
+                schemas.get(&name).is_none_or(|other| *other == schema),
+                "two schemas are named `{name}`"
+            );
+            schemas.insert(name, schema);
+        }
+        schemas.into()
+    }
 }
 
-fn grants_by_kind() -> String {
-    let items: Vec<String> =
-        kinds().iter().map(|kind| format!("- `{}`. {}", kind.name(), kind.info().grants)).collect();
-    format!("In a cluster with users each resource takes the grants of its kind:\n\n{}", items.join("\n"))
+/// The beginning of the operation of an administrative call, and its parameters. A field is in the path, or else in the body if
+/// that is free for it, or else in the query.
+fn admin_operation(route: &Route, call: &AdminRoute) -> (Value, Vec<Value>) {
+    let has_body = route.request.is_none() && !["GET", "DELETE"].contains(&route.method);
+    let (mut parameters, mut required) = (Vec::new(), Vec::new());
+    let mut body = json!({ "type": "object", "additionalProperties": false });
+    for (name, schema) in call.fields() {
+        let is_required = call.request["required"].as_array().is_some_and(|all| all.contains(&name.into()));
+        if has_body && !call.is_in_path(name) {
+            body["properties"][name] = schema.clone();
+            required.extend(is_required.then_some(name));
+        } else {
+            let location = if call.is_in_path(name) { "path" } else { "query" };
+            let description = schema["description"].as_str().unwrap_or_default();
+            parameters.push(parameter(location, name, description, schema.clone(), is_required));
+        }
+    }
+    let mut operation =
+        json!({ "operationId": route.name, "tags": ["Admin"], "description": call.request["description"] });
+    if body.get("properties").is_some() {
+        body["required"] = required.into();
+        operation["requestBody"] = request_body(JSON, &body, &body);
+    }
+    (operation, parameters)
 }
 
-/// The request body or response of this name; without one, JSON of the schema of this name.
-fn body(components: &Value, section: &str, name: &str) -> Value {
-    if components[section].get(name).is_some() {
-        return reference(section, name);
+fn parameter(location: &str, name: &str, description: &str, mut schema: Value, is_required: bool) -> Value {
+    // An optional field also has the type null, which a URL cannot express.
+    if schema["type"].is_array() {
+        schema["type"] = schema["type"][0].take();
     }
-    let content = json!({ "application/json": { "schema": reference("schemas", name) } });
-    match section {
-        "responses" => json!({ "description": name, "content": content }),
-        _ => json!({ "required": true, "content": content }),
+    if name == "kind" {
+        schema["enum"] = kinds().iter().map(|kind| kind.name()).collect();
     }
+    json!({ "name": name, "in": location, "required": is_required, "description": description, "schema": schema })
 }
 
-/// Adds the schemas of the types that `register` names, and of the types that they contain. Returns its result.
-fn add_schemas<T>(
-    components: &mut Value,
-    mut settings: SchemaSettings,
-    register: fn(&mut SchemaGenerator) -> T,
-) -> T {
-    settings.definitions_path = "/components/schemas".into();
-    let mut generator = settings.into_generator();
-    let registered = register(&mut generator);
-    for (name, schema) in generator.take_definitions(true) {
-        let previous = std::mem::replace(&mut components["schemas"][&name], schema);
-        assert!(previous.is_null(), "two schemas are named `{name}`");
-    }
-    registered
+/// An absent body stands for `{}`.
+fn request_body(media_type: &str, schema: &Value, resolved: &Value) -> Value {
+    json!({ "required": !may_be_empty(resolved), "content": { media_type: { "schema": schema } } })
 }
 
-fn reference(section: &str, name: &str) -> Value {
-    json!({ "$ref": format!("#/components/{section}/{name}") })
+/// Whether `{}` is valid.
+fn may_be_empty(schema: &Value) -> bool {
+    schema["type"] == "object" && schema["required"][0].is_null()
+}
+
+/// Follows a reference.
+fn resolve<'a>(generator: &'a SchemaGenerator, schema: &'a Value) -> &'a Value {
+    let name = schema["$ref"].as_str().and_then(|path| path.rsplit('/').next());
+    name.map_or(schema, |name| &generator.definitions()[name])
+}
+
+/// A paragraph on the grants that a route takes; none if it is open to everybody.
+fn grants(route: &Route) -> Option<String> {
+    let grant = route.grant()?;
+    if grant != Access::ByKind.to_string() {
+        return Some(format!("In a cluster with users it takes a grant: {grant}."));
+    }
+    let items: String =
+        kinds().iter().map(|kind| format!("\n- `{}`. {}", kind.name(), kind.info().grants)).collect();
+    Some(format!("In a cluster with users each resource takes the grants of its kind:\n{items}"))
 }
 
 #[cfg(test)]
@@ -139,19 +216,26 @@ mod tests {
     }
 
     #[test]
-    fn the_components_are_those_that_are_referred_to() {
-        let description = description();
-        let text = description.to_string();
-        let referred =
-            text.split('"').filter_map(|text| text.strip_prefix("#/components/")).map(str::to_owned);
-        let defined =
-            ["parameters", "requestBodies", "responses", "schemas"].into_iter().flat_map(|section| {
-                description["components"][section]
-                    .as_object()
-                    .unwrap()
-                    .keys()
-                    .map(move |name| format!("{section}/{name}"))
-            });
-        assert_eq!(referred.collect::<BTreeSet<_>>(), defined.collect());
+    fn every_segment_is_described() {
+        let paths = &description()["paths"];
+        for route in table() {
+            let parameters = paths[route.path][route.method.to_lowercase()]["parameters"].as_array().unwrap();
+            let described = parameters.iter().filter(|it| it["in"] == "path" && it["description"] != "");
+            assert_eq!(described.count(), route.path.matches('{').count(), "{}", route.name);
+        }
+    }
+
+    #[test]
+    fn the_fields_of_a_call_are_in_its_path_its_query_or_its_body() {
+        let paths = &description()["paths"];
+        let canary = &paths["/v1/bindings/{binding}/canary"]["post"]["requestBody"];
+        assert!(
+            canary["required"] == true && canary["content"][JSON]["schema"]["required"] == json!(["percent"])
+        );
+        assert_eq!(paths["/v1/bindings/{binding}/promote"]["post"]["requestBody"]["required"], false);
+        assert_eq!(paths["/v1/apply"]["post"]["parameters"][0]["in"], "query");
+        assert_eq!(paths["/v1/resources"]["get"]["parameters"][0]["schema"]["enum"][0], kinds()[0].name());
+        let deleted = paths["/v1/resources/{kind}/{name}"]["delete"]["responses"].as_object().unwrap();
+        assert_eq!(BTreeSet::from_iter(deleted.keys().map(String::as_str)), ["200", "204", "default"].into());
     }
 }

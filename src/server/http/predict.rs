@@ -6,17 +6,12 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use axum::response::Response;
 use bytes::Bytes;
+use schemars::JsonSchema;
 use serde::{Serialize, Serializer, de::IgnoredAny};
-use serde_json::json;
 
-use super::{
-    call::Call,
-    decode,
-    encode::{self, Page},
-    json::for_each_member,
-};
+use super::{call::Call, decode, encode::Page, json::for_each_member};
 use embergrid_base::{
-    row::{Column, Kind, Observed, Schema, read_json, special_float},
+    row::{Column, Kind, Observed, Scalar, Schema, read_json, special_float},
     types::{Error, Result, SchemaId},
 };
 use embergrid_core::{
@@ -24,12 +19,20 @@ use embergrid_core::{
     catalog::{InputSignature, ModelVersion},
 };
 use embergrid_node::budget::Reservation;
-use embergrid_service::{Caller, Service, offload::offload};
+use embergrid_service::{Caller, Service, offload::offload, row_json::Members};
 
 /// The most rows that are offered to one run.
 pub(super) const RUN_ROWS: usize = 4_096;
 /// The usual length of a score in JSON.
 const NUMBER_BYTES: usize = 10;
+
+#[derive(Serialize, JsonSchema)]
+pub(super) struct Predictions<'a> {
+    model: &'a str,
+    model_version: u32,
+    #[schemars(with = "Vec<BTreeMap<String, Output<'a>>>")]
+    rows: Vec<Outputs<'a>>,
+}
 
 pub(super) async fn predict(call: Call) -> Result<Response> {
     let model = call.service.model_to_predict(&call.caller, call.segment("model"))?;
@@ -49,8 +52,7 @@ pub(super) async fn predict(call: Call) -> Result<Response> {
             response.grow_to(page.bytes())?;
         }
     }
-    let head = format!(r#"{{"model":{},"model_version":{},"rows":["#, json!(model.name), model.version);
-    Ok(encode::response([head.as_bytes(), page.as_first(), b"]}"].concat().into()))
+    page.respond(&Predictions { model: &model.name, model_version: model.version, rows: Vec::new() })
 }
 
 /// Rows of features, with the schema that was inferred for them.
@@ -157,24 +159,27 @@ impl Serialize for Outputs<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> std::result::Result<S::Ok, S::Error> {
         let Outputs(model, mut scores) = *self;
         serializer.collect_map(model.outputs.iter().map(|output| {
-            (
-                &output.name,
-                Output(&output.elements, scores.split_off(..output.elements.len()).unwrap_or_default()),
-            )
+            let scores = scores.split_off(..output.elements.len()).unwrap_or_default();
+            (&output.name, Output::new(&output.elements, scores))
         }))
     }
 }
 
 /// The only element of an output, or its elements by label.
-struct Output<'a>(&'a [String], &'a [Score]);
+#[derive(Serialize, JsonSchema)]
+#[serde(untagged)]
+#[schemars(inline)]
+enum Output<'a> {
+    Only(Scalar<'a>),
+    Labelled(Members<'a>),
+}
 
-impl Serialize for Output<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> std::result::Result<S::Ok, S::Error> {
-        match self {
-            Output(_, [only]) => only.value.scalar().serialize(serializer),
-            Output(labels, scores) => {
-                serializer.collect_map(labels.iter().zip(scores.iter().map(|score| score.value.scalar())))
-            }
+impl<'a> Output<'a> {
+    fn new(labels: &'a [String], scores: &'a [Score]) -> Self {
+        let labelled = labels.iter().zip(scores).map(|(label, score)| (&**label, score.value.scalar()));
+        match scores {
+            [only] => Output::Only(only.value.scalar()),
+            _ => Output::Labelled(Members(labelled.collect())),
         }
     }
 }

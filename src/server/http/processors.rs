@@ -1,61 +1,73 @@
 //! Calls of entry processors.
 
 use axum::response::Response;
+use schemars::JsonSchema;
 use serde::Deserialize;
-use serde_json::value::RawValue;
+use serde_json::{Value, value::RawValue};
 
 use super::{
     batch::{self, Encode},
     call::Call,
+    decode::Keys,
     encode::respond,
+    parameter::{AFFINITY, DEADLINE_MS},
     route::{Need, Route},
     rows::{locate, write_options},
 };
 use embergrid_base::{resource::processor::check_argument, types::Result};
 use embergrid_client::wire::v1::{self, op::Verb};
-use embergrid_service::row_json::{Invoked, keyed};
+use embergrid_service::row_json::{Invoked, Keyed, keyed};
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
         Route::new("POST invoke", "/v1/maps/{map}/rows/{key}/invoke", Need::Update, invoke)
             .keyed()
             .says("Runs a processor on the key, atomically. Returns its value, and the scores of a row that it writes.")
-            .query(&["affinity", "deadline_ms"])
-            .takes("Invoke")
-            .gives(200, "Invoked"),
+            .query(&[&AFFINITY, &DEADLINE_MS])
+            .takes::<Invoke>()
+            .gives::<Keyed<Invoked>>(200),
         Route::new("POST batch invoke", "/v1/maps/{map}/invoke", Need::Update, invoke_all)
             .keyed()
             .says("Runs a processor on a batch of keys, on each atomically.")
-            .takes("BatchInvoke")
-            .gives(200, "BatchInvoked")
-            .gives(207, "BatchInvoked"),
+            .takes::<BatchInvoke>()
+            .gives_each::<Invoked>(),
     ]
 }
 
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(extend("examples" = [{"processor": "counter", "argument": 1}]))]
+struct Invoke {
+    /// `name@alias`, `name@1`, or `name` for the highest version.
+    processor: String,
+    /// Any JSON value; null by default.
+    #[schemars(with = "Option<Value>")]
+    argument: Option<Box<RawValue>>,
+}
+
 async fn invoke(call: Call) -> Result<Response> {
-    #[derive(Deserialize)]
-    #[serde(deny_unknown_fields)]
-    struct Invoke {
-        processor: String,
-        argument: Option<Box<RawValue>>,
-    }
     let (map, key) = locate(&call)?;
-    let Invoke { processor, argument } = call.json(r#"{"processor": "counter", "argument": 1}"#).await?;
+    let Invoke { processor, argument } = call.json().await?;
     let op = v1::InvokeOp { processor, argument: text(argument)?, user: None };
     let outcome = call.service.invoke(&call.caller, &map, &key, op, write_options(&call)?).await?;
     respond(&keyed(&key, Invoked::of_outcome(&call.service.for_reply(&map, &outcome), &outcome)?))
 }
 
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(extend("examples" = [{"processor": "counter", "argument": 1, "keys": [17, 18]}]))]
+struct BatchInvoke {
+    /// `name@alias`, `name@1`, or `name` for the highest version.
+    processor: String,
+    /// Any JSON value; null by default.
+    #[schemars(with = "Option<Value>")]
+    argument: Option<Box<RawValue>>,
+    #[schemars(with = "Keys")]
+    keys: Box<RawValue>,
+}
+
 async fn invoke_all(call: Call) -> Result<Response> {
-    #[derive(Deserialize)]
-    #[serde(deny_unknown_fields)]
-    struct Invoke {
-        processor: String,
-        argument: Option<Box<RawValue>>,
-        keys: Box<RawValue>,
-    }
-    let Invoke { processor, argument, keys } =
-        call.json(r#"{"processor": "counter", "argument": 1, "keys": [17, 18]}"#).await?;
+    let BatchInvoke { processor, argument, keys } = call.json().await?;
     call.service.check_processor(&processor, call.idempotency_key)?;
     let encode: Encode =
         |page, map, key, done| page.push(&keyed(key, Invoked::of_outcome(map, &done.written()?)?));

@@ -2,11 +2,13 @@
 
 use axum::response::Response;
 use futures_util::StreamExt;
-use serde_json::json;
+use schemars::JsonSchema;
+use serde::Serialize;
 
 use super::{
     call::Call,
     encode::{Page, respond, stream_rows},
+    parameter,
 };
 use embergrid_base::types::{Error, Result};
 use embergrid_client::wire::v1::{self, keyed_row};
@@ -18,13 +20,13 @@ use embergrid_service::{
 };
 
 pub(super) async fn rows(call: Call) -> Result<Response> {
-    let (map, limit) = (call.map()?, call.parse("limit")?.unwrap_or(u64::MAX));
+    let (map, limit) = (call.map()?, call.parse(parameter::LIMIT)?.unwrap_or(u64::MAX));
     let condition = call.condition().unwrap_or_default().to_owned();
     let Call { service, caller, .. } = call;
     let replies =
         service.query(&caller, Query { map: map.clone(), condition, limit, form: RowForm::Packed })?;
     let pages = replies.map(move |reply| page(&service.latest(&map), reply?));
-    stream_rows(pages, caller).await
+    stream_rows(pages.boxed(), caller).await
 }
 
 fn page(map: &MapView, reply: v1::QueryReply) -> Result<Page> {
@@ -39,12 +41,17 @@ fn page(map: &MapView, reply: v1::QueryReply) -> Result<Page> {
     Ok(page)
 }
 
+#[derive(Serialize, JsonSchema)]
+pub(super) struct Count {
+    count: u64,
+}
+
 pub(super) async fn count(call: Call) -> Result<Response> {
     let map = &call.map()?.map;
-    let count = match (call.text("without_score"), call.condition()) {
+    let count = match (call.text(parameter::WITHOUT_SCORE), call.condition()) {
         (None, condition) => call.service.count(&call.caller, map, condition).await?,
         (Some(binding), None) => call.service.count_unscored(&call.caller, map, binding).await?,
         (Some(_), Some(_)) => return Err(Error::invalid("expected `where` or `without_score`, got both")),
     };
-    respond(&json!({ "count": count }))
+    respond(&Count { count })
 }

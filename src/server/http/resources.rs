@@ -3,17 +3,28 @@
 use std::collections::BTreeMap;
 
 use axum::{http::StatusCode, response::Response};
-use serde::Deserialize;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
 use super::{
     admin::{document, response},
     call::Call,
+    parameter,
 };
 use embergrid_base::{
     admin::{Apply, Delete, Get, List},
-    resource::{Json, Target, model::ModelSpec},
+    resource::{Json, Resource, Target, model::ModelSpec},
     types::{Error, Result},
 };
+
+/// The `spec` of a `Resource` of this kind, or the whole resource. It may omit what the path says. TOML is accepted too.
+#[derive(JsonSchema)]
+#[schemars(with = "Json")]
+pub(super) enum Spec {}
+
+/// One list, under `maps`, `models` or `bindings`.
+#[derive(Serialize, JsonSchema)]
+pub(super) struct ResourcesByKind(BTreeMap<String, Vec<Resource>>);
 
 /// The resources of the kind in the path.
 pub(super) async fn list(call: Call) -> Result<Response> {
@@ -23,7 +34,7 @@ pub(super) async fn list(call: Call) -> Result<Response> {
 /// The resources of one kind, under its plural.
 pub(super) async fn list_kind(call: Call, kind: &'static str) -> Result<Response> {
     let listed = call.service.call(&call.caller, List { kind: Some(kind.to_owned()) }).await?;
-    respond(&BTreeMap::from([(format!("{kind}s"), listed.resources)]))
+    respond(&ResourcesByKind(BTreeMap::from([(format!("{kind}s"), listed.resources)])))
 }
 
 pub(super) async fn get(call: Call) -> Result<Response> {
@@ -62,13 +73,15 @@ pub(super) async fn delete_binding(call: Call) -> Result<Response> {
     delete(call).await
 }
 
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(extend("examples" = [{"version": 2}]))]
+pub(super) struct Alias {
+    version: u32,
+}
+
 pub(super) async fn put_alias(call: Call) -> Result<Response> {
-    #[derive(Deserialize)]
-    #[serde(deny_unknown_fields)]
-    struct Alias {
-        version: u32,
-    }
-    let Alias { version } = call.json(r#"{"version": 2}"#).await?;
+    let Alias { version } = call.json().await?;
     let spec = Json::of(&ModelSpec::alias(call.segment("alias"), version)).to_string();
     apply_one(&call, spec, Target::new("model", Some(call.segment("model")))).await
 }
@@ -85,15 +98,15 @@ async fn text(call: &Call) -> Result<String> {
 
 async fn apply_one(call: &Call, text: String, target: Target) -> Result<Response> {
     let request = Apply {
-        dry_run: call.parse("dry_run")?.unwrap_or(false),
-        create_only: call.parse("create_only")?.unwrap_or(false),
-        force: call.parse("force")?.unwrap_or(false),
+        dry_run: call.flag(parameter::DRY_RUN)?,
+        create_only: call.flag(parameter::CREATE_ONLY)?,
+        force: call.flag(parameter::FORCE)?,
         target: Some(target),
         ..Apply::document("body", text)
     };
     respond(&call.service.call(&call.caller, request).await?.applied.pop())
 }
 
-fn respond(reply: &impl serde::Serialize) -> Result<Response> {
+fn respond(reply: &impl Serialize) -> Result<Response> {
     Ok(response(StatusCode::OK, &Json::of(reply)))
 }

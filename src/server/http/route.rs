@@ -2,9 +2,28 @@
 
 use axum::{http::Method, response::Response, routing::MethodFilter};
 use futures_util::{FutureExt, future::BoxFuture};
+use schemars::{JsonSchema, Schema, SchemaGenerator};
 
-use super::{Service, admin::AdminRoute, call::Call};
-use embergrid_base::{admin::Effect, types::Result};
+use super::{
+    Service,
+    admin::AdminRoute,
+    batch::{BatchReply, RowAnswer},
+    call::Call,
+    parameter::Parameter,
+};
+use embergrid_base::{
+    admin::{Access, Effect},
+    types::Result,
+};
+
+pub(super) const JSON: &str = "application/json";
+pub(super) const BINARY: &str = "application/octet-stream";
+
+/// The JSON schema of a type.
+pub(super) type SchemaFn = fn(&mut SchemaGenerator) -> Schema;
+
+/// The media type and the schema of a body.
+pub(super) type Content = (&'static str, SchemaFn);
 
 /// One method of one path.
 pub(crate) struct Route {
@@ -15,13 +34,13 @@ pub(crate) struct Route {
     pub(super) handler: Handler,
     /// The description, for the reference.
     pub(crate) says: &'static str,
-    /// Its query parameters. These and the following are names among the components of the OpenAPI description.
+    /// The names of its query parameters.
     pub(super) parameters: Vec<&'static str>,
-    pub(super) request: Option<&'static str>,
+    pub(super) request: Option<Content>,
     /// Whether it writes rows, and so takes an idempotency key.
     pub(super) is_keyed: bool,
     /// By status, errors left out.
-    pub(super) responses: Vec<(u16, &'static str)>,
+    pub(super) responses: Vec<(u16, Content)>,
 }
 
 type Answer = Box<dyn Fn(Call) -> BoxFuture<'static, Result<Response>> + Send + Sync>;
@@ -84,8 +103,8 @@ impl Route {
         Route { says, ..self }
     }
 
-    pub(super) fn query(self, parameters: &'static [&'static str]) -> Self {
-        Route { parameters: parameters.into(), ..self }
+    pub(super) fn query(self, parameters: &[&Parameter]) -> Self {
+        Route { parameters: parameters.iter().map(|parameter| parameter.name).collect(), ..self }
     }
 
     pub(super) fn keyed(self) -> Self {
@@ -100,12 +119,30 @@ impl Route {
             || matches!(self.handler, Handler::Guarded(Need::Read | Need::Select | Need::Predict, _))
     }
 
-    pub(super) fn takes(self, body: &'static str) -> Self {
-        Route { request: Some(body), ..self }
+    pub(super) fn takes<T: JsonSchema>(self) -> Self {
+        self.takes_as::<T>(JSON)
     }
 
-    pub(super) fn gives(mut self, status: u16, body: &'static str) -> Self {
-        self.responses.push((status, body));
+    pub(super) fn takes_as<T: JsonSchema>(mut self, media_type: &'static str) -> Self {
+        self.request = Some((media_type, SchemaGenerator::subschema_for::<T>));
+        self
+    }
+
+    pub(super) fn gives<T: JsonSchema>(self, status: u16) -> Self {
+        self.gives_as::<T>(status, JSON)
+    }
+
+    pub(super) fn gives_as<T: JsonSchema>(self, status: u16, media_type: &'static str) -> Self {
+        self.responds(status, (media_type, SchemaGenerator::subschema_for::<T>))
+    }
+
+    /// Declares the response to a batch of writes, each of which is answered by a `T`.
+    pub(super) fn gives_each<T: JsonSchema>(self) -> Self {
+        self.gives::<BatchReply<RowAnswer<T>>>(200).gives::<BatchReply<RowAnswer<T>>>(207)
+    }
+
+    pub(super) fn responds(mut self, status: u16, content: Content) -> Self {
+        self.responses.push((status, content));
         self
     }
 
@@ -119,7 +156,7 @@ impl Route {
         let Handler::Guarded(need, _) = self.handler else { return None };
         let grant = match need {
             Need::Connect => "any",
-            Need::ByKind => "by kind",
+            Need::ByKind => return Some(Access::ByKind.to_string()),
             Need::Admin(route) => return Some(route.endpoint.info.access.to_string()),
             Need::Describe => "read, write or admin",
             Need::Read | Need::Select => "read",

@@ -1,20 +1,17 @@
 //! Requests about one row.
 
-use std::{num::NonZeroU64, sync::Arc};
+use std::{num::NonZeroU64, str::FromStr, sync::Arc};
 
 use axum::{
     http::header::{IF_MATCH, IF_NONE_MATCH},
     response::Response,
 };
 use bytes::Bytes;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
-use super::{call::Call, decode, encode::respond, route::Need};
-use embergrid_base::{
-    row::scalar_to_json,
-    types::{Class, Error, Key, Result},
-};
+use super::{call::Call, decode, encode::respond, parameter, route::Need};
+use embergrid_base::types::{Class, Error, Key, Result, RowVersion};
 use embergrid_client::wire::v1::{self, PutMode};
 use embergrid_core::{
     partition::{MapView, Outcome},
@@ -23,7 +20,7 @@ use embergrid_core::{
 use embergrid_service::{
     WriteOptions, no_row,
     offload::offload,
-    row_json::{Old, Removed, Replaced, Stored, Written, keyed},
+    row_json::{Members, Old, Removed, Replaced, Stored, Written, keyed},
     rows::feature_values,
 };
 
@@ -66,14 +63,16 @@ pub(super) async fn remove(call: Call) -> Result<Response> {
     ))
 }
 
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(extend("examples" = [{"update": "SET n = n + 1"}]))]
+pub(super) struct Execute {
+    update: String,
+}
+
 pub(super) async fn execute(call: Call) -> Result<Response> {
-    #[derive(Deserialize)]
-    #[serde(deny_unknown_fields)]
-    struct Execute {
-        update: String,
-    }
     let (map, key) = locate(&call)?;
-    let Execute { update } = call.json(r#"{"update": "SET n = n + 1"}"#).await?;
+    let Execute { update } = call.json().await?;
     let outcome = call.service.execute(&call.caller, &map, &key, update, write_options(&call)?).await?;
     respond(&keyed(&key, Stored::of_update(&call.service.latest(&map), &outcome)?))
 }
@@ -86,35 +85,48 @@ pub(super) async fn predict(call: Call) -> Result<Response> {
     respond(&keyed(&key, Stored::of_record(&call.service.latest(&map), &record)?))
 }
 
+#[derive(Serialize, JsonSchema)]
+pub(super) struct EntityFeatures<'a> {
+    entity: &'a str,
+    features: Members<'a>,
+}
+
 pub(super) async fn features(call: Call) -> Result<Response> {
-    let (map, name, entity) = (call.map()?, call.text("entity"), call.segment("entity"));
-    let record = computed(call.service.features(&call.caller, &map, name, entity, call.parse("at")?).await?)?;
+    let (map, name, entity) = (call.map()?, call.text(parameter::ENTITY), call.segment("entity"));
+    let record =
+        computed(call.service.features(&call.caller, &map, name, entity, call.parse(parameter::AT)?).await?)?;
     let map = call.service.latest(&map);
-    let features = feature_values(&map, name, &record)?;
-    let features: Value = features.map(|(name, value)| (name, scalar_to_json(value))).collect();
-    respond(&json!({ "entity": entity, "features": features }))
+    respond(&EntityFeatures { entity, features: Members(feature_values(&map, name, &record)?.collect()) })
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(super) struct Forgotten {
+    forgotten: u64,
 }
 
 pub(super) async fn forget(call: Call) -> Result<Response> {
-    let (map, name) = (call.map()?, call.text("entity"));
+    let (map, name) = (call.map()?, call.text(parameter::ENTITY));
     let forgotten = call.service.forget_entity(&call.caller, &map, name, call.segment("entity")).await?;
-    respond(&json!({ "forgotten": forgotten }))
+    respond(&Forgotten { forgotten })
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(extend("examples" = [{"idle_ms": 86400000}]))]
+pub(super) struct Idle {
+    /// The least age of an entity's newest event, in milliseconds.
+    idle_ms: u64,
 }
 
 pub(super) async fn forget_idle(call: Call) -> Result<Response> {
-    #[derive(Deserialize)]
-    #[serde(deny_unknown_fields)]
-    struct Idle {
-        idle_ms: u64,
-    }
     let map = call.map()?;
-    let Idle { idle_ms } = call.json(r#"{"idle_ms": 86400000}"#).await?;
-    respond(&json!({ "forgotten": call.service.forget_idle(&call.caller, &map, idle_ms).await? }))
+    let Idle { idle_ms } = call.json().await?;
+    respond(&Forgotten { forgotten: call.service.forget_idle(&call.caller, &map, idle_ms).await? })
 }
 
 /// The value in the body.
 async fn value(call: &Call, map: &Arc<MapView>) -> Result<Bytes> {
-    let unit = call.parse("time_unit")?;
+    let unit = call.parse(parameter::TIME_UNIT)?;
     let (body, map) = (call.body().await?, map.clone());
     offload(body.len(), move || decode::value(&map.map, unit, &body)).await
 }
@@ -124,37 +136,65 @@ fn computed(outcome: Outcome) -> Result<Record> {
     outcome.record.ok_or_else(|| Error::internal("the answer lacks the row"))
 }
 
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(extend("examples" = [{"ttl_ms": 60000}, {"ttl_ms": null}], "required" = ["ttl_ms"]))]
+pub(super) struct Ttl {
+    /// Milliseconds from now; null for no expiry.
+    #[serde(deserialize_with = "Option::deserialize")]
+    ttl_ms: Option<NonZeroU64>,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(super) struct Versioned {
+    version: Option<RowVersion>,
+}
+
 pub(super) async fn set_ttl(call: Call) -> Result<Response> {
-    #[derive(Deserialize)]
-    #[serde(deny_unknown_fields)]
-    struct Ttl {
-        /// Null must be explicit: it is not the default.
-        #[serde(deserialize_with = "Option::deserialize")]
-        ttl_ms: Option<NonZeroU64>,
-    }
     let (map, key) = locate(&call)?;
-    let Ttl { ttl_ms } = call.json(r#"{"ttl_ms": 60000}, or {"ttl_ms": null} for no expiry"#).await?;
+    let Ttl { ttl_ms } = call.json().await?;
     let ttl_ms = ttl_ms.map_or(0, NonZeroU64::get);
     let outcome = call.service.set_ttl(&call.caller, &map, &key, ttl_ms, write_options(&call)?).await?;
-    respond(&keyed(&key, json!({ "version": outcome.version })))
+    respond(&keyed(&key, Versioned { version: outcome.version }))
 }
 
 pub(super) fn locate(call: &Call) -> Result<(Arc<MapView>, Key)> {
     let map = call.map()?;
-    let key = Key::parse(call.segment("key"), map.map.key_kind, call.text("affinity"))?;
+    let key = Key::parse(call.segment("key"), map.map.key_kind, call.text(parameter::AFFINITY))?;
     Ok((map, key))
+}
+
+#[derive(JsonSchema)]
+#[schemars(inline, rename_all = "snake_case")]
+pub(super) enum Presence {
+    Absent,
+    Present,
+}
+
+impl FromStr for Presence {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> std::result::Result<Self, Self::Err> {
+        match text {
+            "absent" => Ok(Presence::Absent),
+            "present" => Ok(Presence::Present),
+            _ => Err(CONDITIONS),
+        }
+    }
 }
 
 /// A put without its value: the condition and the time to live.
 pub(super) fn put_options(call: &Call) -> Result<v1::PutOp> {
-    let (mode, expected_version) = match (call.text("if"), expected_version(call)?) {
+    let (mode, expected_version) = match (call.parse(parameter::IF)?, expected_version(call)?) {
         (None, None) => (PutMode::Always, 0),
-        (Some("absent"), None) => (PutMode::IfAbsent, 0),
-        (Some("present"), None) => (PutMode::IfPresent, 0),
-        (None | Some("present"), Some(version)) => (PutMode::IfVersion, version),
-        _ => return Err(Error::invalid("the condition is unknown").hint(CONDITIONS)),
+        (Some(Presence::Absent), None) => (PutMode::IfAbsent, 0),
+        (Some(Presence::Present), None) => (PutMode::IfPresent, 0),
+        (None | Some(Presence::Present), Some(version)) => (PutMode::IfVersion, version),
+        (Some(Presence::Absent), Some(_)) => {
+            return Err(Error::invalid("an absent row has no version").hint(CONDITIONS));
+        }
     };
-    let mode = match (mode, call.parse("rescore")?.unwrap_or(false)) {
+    let mode = match (mode, call.flag(parameter::RESCORE)?) {
         (PutMode::Always, false) => PutMode::Always,
         (PutMode::Always, true) => PutMode::Rescore,
         (conditional, false) => call.check(Need::Update).map(|()| conditional)?,
@@ -162,7 +202,7 @@ pub(super) fn put_options(call: &Call) -> Result<v1::PutOp> {
             return Err(Error::invalid("a put with `rescore` takes no condition").hint("omit one of them"));
         }
     };
-    let ttl_ms = call.parse("ttl_ms")?.map_or(0, NonZeroU64::get);
+    let ttl_ms = call.parse(parameter::TTL_MS)?.map_or(0, NonZeroU64::get);
     Ok(v1::PutOp { mode: mode.into(), expected_version, ttl_ms, ..Default::default() })
 }
 
@@ -175,10 +215,10 @@ fn expected_version(call: &Call) -> Result<Option<u64>> {
             Error::invalid("rows have no entity tags for `if-match` or `if-none-match`").hint(CONDITIONS)
         );
     }
-    call.parse("if_version")
+    call.parse(parameter::IF_VERSION)
 }
 
 pub(super) fn write_options(call: &Call) -> Result<WriteOptions> {
-    let deadline_ms = call.parse("deadline_ms")?.unwrap_or(0);
+    let deadline_ms = call.parse(parameter::DEADLINE_MS)?.unwrap_or(0);
     Ok(WriteOptions { deadline_ms, idempotency_key: call.idempotency_key })
 }

@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use axum::response::Response;
+use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::{
     call::Call,
     encode,
+    parameter::{COLUMNS, SIZE, WHERE, WINDOW_MS},
     route::{Need, Route},
 };
 use embergrid_base::types::{Error, Key, Result};
@@ -15,7 +17,7 @@ use embergrid_core::partition::MapView;
 use embergrid_service::{
     Sample, SampleOptions,
     offload::offload,
-    row_json::{Contents, Members, Stored, keyed},
+    row_json::{Contents, Keyed, Members, Stored, keyed},
 };
 
 const DEFAULT_WINDOW_MS: u64 = 1_000;
@@ -25,18 +27,38 @@ pub(super) fn routes() -> Vec<Route> {
     vec![
         Route::new("GET sample", "/v1/maps/{map}/sample", Need::Read, sample)
             .says("A sample of the rows that were written last.")
-            .query(&["where", "window_ms", "size", "columns"])
-            .gives(200, "Sample"),
+            .query(&[&WHERE, &WINDOW_MS, &SIZE, &COLUMNS])
+            .gives::<SampleReply>(200),
     ]
+}
+
+#[derive(Serialize, JsonSchema)]
+struct SampleReply<'a> {
+    /// The rows as they are now, the newest write first.
+    rows: Vec<Keyed<'a, SampledRow<'a>>>,
+    /// The number of writes that they were drawn from, whatever the condition.
+    writes: u64,
+    /// The time from which every write had the same chance, in RFC 3339.
+    since: String,
+    /// The reasons why rows may be missing.
+    warnings: &'a [String],
+}
+
+#[derive(Serialize, JsonSchema)]
+struct SampledRow<'a> {
+    /// In RFC 3339.
+    written_at: String,
+    #[serde(flatten)]
+    stored: Stored<'a>,
 }
 
 async fn sample(call: Call) -> Result<Response> {
     let map = call.map()?;
-    let columns = call.text("columns").map(|names| known_columns(&map, names)).transpose()?;
+    let columns = call.text(COLUMNS).map(|names| known_columns(&map, names)).transpose()?;
     let options = SampleOptions {
         condition: call.condition(),
-        window: Duration::from_millis(call.parse("window_ms")?.unwrap_or(DEFAULT_WINDOW_MS)),
-        limit: call.parse("size")?.unwrap_or(DEFAULT_LIMIT),
+        window: Duration::from_millis(call.parse(WINDOW_MS)?.unwrap_or(DEFAULT_WINDOW_MS)),
+        limit: call.parse(SIZE)?.unwrap_or(DEFAULT_LIMIT),
     };
     let sample = call.service.sample(&call.caller, &map, options).await?;
     let (map, bytes) = (call.service.latest(&map), sample.rows.iter().map(|row| row.record.size()).sum());
@@ -58,19 +80,6 @@ fn known_columns(map: &MapView, names: &str) -> Result<Vec<String>> {
 }
 
 fn encode_sample(map: &MapView, sample: &Sample, columns: Option<&[String]>) -> Result<Vec<u8>> {
-    #[derive(Serialize)]
-    struct Answer<'a, T> {
-        rows: Vec<T>,
-        writes: u64,
-        since: String,
-        warnings: &'a [String],
-    }
-    #[derive(Serialize)]
-    struct Row<'a> {
-        written_at: String,
-        #[serde(flatten)]
-        stored: Stored<'a>,
-    }
     let keys: Vec<Key> =
         sample.rows.iter().map(|row| Ok(Key::from_packed(row.record.key())?)).collect::<Result<_>>()?;
     let mut rows = Vec::with_capacity(keys.len());
@@ -80,12 +89,17 @@ fn encode_sample(map: &MapView, sample: &Sample, columns: Option<&[String]>) -> 
             let selected = all.named_values().filter(|(name, _)| columns.iter().any(|column| column == name));
             stored.row = Contents::Selected(Members(selected.collect()));
         }
-        rows.push(keyed(key, Row { written_at: row.written_at.to_string(), stored }));
+        rows.push(keyed(key, SampledRow { written_at: row.written_at.to_string(), stored }));
     }
     let mut text = Vec::new();
     encode::write(
         &mut text,
-        &Answer { rows, writes: sample.writes, since: sample.since.to_string(), warnings: &sample.warnings },
+        &SampleReply {
+            rows,
+            writes: sample.writes,
+            since: sample.since.to_string(),
+            warnings: &sample.warnings,
+        },
     )
     .map(|()| text)
 }

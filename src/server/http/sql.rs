@@ -2,30 +2,47 @@
 
 use axum::response::Response;
 use futures_util::StreamExt;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
 use super::{
     call::Call,
     encode::{Page, stream_array},
 };
-use embergrid_base::{row::tuple, types::Result};
+use embergrid_base::{
+    row::{Scalar, tuple},
+    types::Result,
+};
 use embergrid_service::SqlResult;
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-struct Sql {
+#[schemars(extend("examples" = [{"statement": "SELECT count(*) FROM payments"}]))]
+pub(super) struct Sql {
     statement: String,
 }
 
+#[derive(Serialize, JsonSchema)]
+pub(super) struct ResultSet<'a> {
+    columns: Vec<ResultColumn<'a>>,
+    /// Each has a value for each column.
+    rows: Vec<&'a [Scalar<'a>]>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct ResultColumn<'a> {
+    name: &'a str,
+    r#type: String,
+}
+
 pub(super) async fn run(call: Call) -> Result<Response> {
-    let Sql { statement } = call.json(r#"{"statement": "SELECT count(*) FROM payments"}"#).await?;
+    let Sql { statement } = call.json().await?;
     let SqlResult { columns, first, rest } = call.service.sql(&call.caller, &statement).await?;
     let width = columns.len();
-    let columns: Value =
-        columns.iter().map(|column| json!({ "name": column.name, "type": column.kind })).collect();
-    let rest = rest.map(move |batch| page(&batch?, width));
-    Ok(stream_array(&format!(r#"{{"columns":{columns},"rows":["#), &page(&first, width)?, rest))
+    let columns =
+        columns.iter().map(|column| ResultColumn { name: &column.name, r#type: column.kind.to_string() });
+    let rest = rest.map(move |batch| page(&batch?, width)).boxed();
+    stream_array(&ResultSet { columns: columns.collect(), rows: Vec::new() }, &page(&first, width)?, rest)
 }
 
 fn page(batch: &[u8], width: usize) -> Result<Page> {

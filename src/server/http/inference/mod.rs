@@ -7,11 +7,12 @@ mod response;
 use std::collections::BTreeMap;
 
 use axum::response::Response;
-use serde::{Deserialize, de::IgnoredAny};
-use serde_json::json;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize, de::IgnoredAny};
 
+pub(super) use self::{request::Request, response::Head};
 use super::{call::Call, encode::respond};
-use embergrid_base::types::Result;
+use embergrid_base::{admin::Done, resource::Json, types::Result};
 use embergrid_service::inference::{server_metadata, tensor};
 use embergrid_service::offload::offload;
 
@@ -43,9 +44,15 @@ pub(super) async fn config(call: Call) -> Result<Response> {
     respond(&call.service.model_config(&call.caller, call.segment("model"), call.segment("version"))?)
 }
 
+#[derive(Serialize, JsonSchema)]
+pub(super) struct ModelReady<'a> {
+    name: &'a str,
+    ready: bool,
+}
+
 pub(super) async fn ready(call: Call) -> Result<Response> {
     call.service.check_model_ready(&call.caller, call.segment("model"), call.segment("version"))?;
-    respond(&json!({ "name": call.segment("model"), "ready": true }))
+    respond(&ModelReady { name: call.segment("model"), ready: true })
 }
 
 pub(super) async fn statistics(call: Call) -> Result<Response> {
@@ -53,25 +60,30 @@ pub(super) async fn statistics(call: Call) -> Result<Response> {
     respond(&call.service.model_statistics(&call.caller, name, version)?)
 }
 
+#[derive(Deserialize, JsonSchema)]
+#[schemars(extend("examples" = [{"ready": true}]))]
+pub(super) struct Index {
+    #[serde(default)]
+    ready: bool,
+}
+
 pub(super) async fn index(call: Call) -> Result<Response> {
-    #[derive(Deserialize)]
-    struct Index {
-        #[serde(default)]
-        ready: bool,
-    }
-    let Index { ready } = call.json(r#"{"ready": true}"#).await?;
+    let Index { ready } = call.json().await?;
     respond(&call.service.model_index(&call.caller, ready)?)
 }
 
+#[derive(Deserialize, JsonSchema)]
+#[schemars(extend("examples" = [{}]))]
+pub(super) struct Load {
+    #[serde(default)]
+    #[schemars(with = "Json")]
+    parameters: BTreeMap<String, IgnoredAny>,
+}
+
 pub(super) async fn load(call: Call) -> Result<Response> {
-    #[derive(Deserialize)]
-    struct Load {
-        #[serde(default)]
-        parameters: BTreeMap<String, IgnoredAny>,
-    }
-    let Load { parameters } = call.json("{}").await?;
+    let Load { parameters } = call.json().await?;
     call.service.load_model(&call.caller, call.segment("model"), !parameters.is_empty())?;
-    respond(&json!({}))
+    respond(&Done {})
 }
 
 pub(super) async fn unload(call: Call) -> Result<Response> {

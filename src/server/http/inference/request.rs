@@ -1,8 +1,9 @@
 //! Decodes an inference request: JSON, and after it the binary tensors in the order of their inputs.
 
 use axum::http::HeaderMap;
+use schemars::JsonSchema;
 use serde::{Deserialize, de::IgnoredAny};
-use serde_json::value::RawValue;
+use serde_json::{Value, value::RawValue};
 
 use super::{JSON_LENGTH, data, response::Form};
 use crate::http::json::{List, Object, Short};
@@ -15,8 +16,11 @@ use embergrid_engine::Tensor;
 use embergrid_node::budget::Reservation;
 use embergrid_service::inference::{Inputs, MAX_RANK, requested_outputs, tensor, unsupported_output};
 
-#[derive(Deserialize)]
-struct Request<'a> {
+/// Binary tensors follow the JSON, whose length is then in the header `Inference-Header-Content-Length`.
+#[derive(Deserialize, JsonSchema)]
+#[schemars(rename = "Inference")]
+#[schemars(extend("examples" = [{"inputs": [{"name": "amount", "datatype": "FP32", "shape": [1, 1], "data": [12.5]}]}]))]
+pub(crate) struct Request<'a> {
     id: Option<Short<String>>,
     parameters: Option<Short<Parameters>>,
     #[serde(borrow)]
@@ -24,29 +28,37 @@ struct Request<'a> {
     outputs: Option<Short<Vec<Output>>>,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
+#[schemars(inline)]
 struct Input<'a> {
     name: String,
+    /// `FP32`, `FP64`, `INT32`, `INT64`, `BOOL` or `BYTES`.
     datatype: String,
     shape: List<Short<i64>, MAX_RANK>,
     parameters: Option<Short<Parameters>>,
+    /// In row-major order: flat, or nested as the shape is.
     #[serde(borrow)]
+    #[schemars(with = "Option<Vec<Value>>")]
     data: Option<&'a RawValue>,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
+#[schemars(inline)]
 struct Output {
     name: String,
     parameters: Option<Parameters>,
 }
 
 /// The supported parameters of a request, an input or an output. The protocol allows any others.
-#[derive(Clone, Copy, Deserialize)]
+#[derive(Clone, Copy, Deserialize, JsonSchema)]
+#[schemars(inline)]
 struct Parameters {
     binary_data_output: Option<bool>,
     binary_data_size: Option<usize>,
     binary_data: Option<bool>,
+    #[schemars(skip)]
     classification: Option<IgnoredAny>,
+    #[schemars(skip)]
     shared_memory_region: Option<IgnoredAny>,
 }
 

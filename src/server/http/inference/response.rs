@@ -10,6 +10,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use flate2::{Compression, bufread::GzEncoder};
+use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::{JSON_LENGTH, data::Flat};
@@ -32,8 +33,9 @@ pub(super) struct Form {
     pub(super) outputs: Vec<(usize, bool)>,
 }
 
-#[derive(Serialize)]
-struct Head<'a> {
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "Inferred")]
+pub(crate) struct Head<'a> {
     model_name: &'a str,
     model_version: String,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -41,7 +43,8 @@ struct Head<'a> {
     outputs: Vec<Output<'a>>,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
+#[schemars(inline)]
 struct Output<'a> {
     name: &'a str,
     datatype: &'a str,
@@ -50,10 +53,10 @@ struct Output<'a> {
     contents: Contents<'a>,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 enum Contents<'a> {
     #[serde(rename = "data")]
-    Json(Flat<'a>),
+    Json(#[schemars(with = "Vec<serde_json::Value>")] Flat<'a>),
     #[serde(rename = "parameters")]
     Binary { binary_data_size: usize },
 }
