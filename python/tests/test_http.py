@@ -34,7 +34,7 @@ def test_a_condition_that_is_not_met_is_a_conflict(url):
     call("PUT", f"{row}?if=present", 409, json={})
     version = call("PUT", f"{row}?if=absent", json={"x": 1})["version"]
     call("PUT", f"{row}?if=absent", 409, json={})
-    assert call("PUT", f"{row}?if_version={version}", json={"x": 2})["old"] == {"x": 1}
+    assert call("PUT", f"{row}?if_version={version}&old=true", json={"x": 2})["old"] == {"x": 1}
     call("DELETE", f"{row}?if_version={version}", 409)
     call("PUT", row, 400, json={}, headers={"if-match": '"1"'})
     for query in ["if=new", "if=absent&if_version=1", "ttl=5", "ttl_ms=0", "ttl_ms=5&ttl_ms=6"]:

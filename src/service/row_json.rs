@@ -240,9 +240,9 @@ pub struct Replaced<'a> {
     /// The version and the scores of the new row.
     #[serde(flatten)]
     pub written: Written<'a>,
-    /// The previous row.
+    /// The previous row, if it was asked for.
     #[serde(flatten)]
-    pub old: Old<'a>,
+    pub old: Option<Old<'a>>,
 }
 
 /// The result of a removal.

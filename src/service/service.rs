@@ -109,7 +109,7 @@ impl Service {
         self.check_answer(caller, record.size()).map(|()| record)
     }
 
-    /// Stores one row; the outcome has the old one, if the caller may read.
+    /// Stores one row; the outcome has the old one, if the put wants it and the caller may read.
     pub async fn put(
         &self,
         caller: &Caller,
@@ -118,7 +118,7 @@ impl Service {
         put: v1::PutOp,
         options: WriteOptions,
     ) -> Result<Outcome> {
-        self.write(caller, (map, key), Verb::Put(v1::PutOp { want_old: true, ..put }), options).await
+        self.write(caller, (map, key), Verb::Put(put), options).await
     }
 
     /// Removes one row; the outcome has it, if the caller may read.

@@ -164,7 +164,7 @@ async fn http_neither_guesses_a_unit_nor_rounds_nor_merges_keys() {
         assert!(answer["rows"][at]["error"].as_str().unwrap().contains(why), "{answer}");
     }
     assert_eq!(send("POST", "/rows?time_unit=s", batch).await.1["failed"], 2);
-    let (_, put) = send("PUT", "/rows/a?time_unit=ns", r#"{"at": 1709251200000000000}"#).await;
+    let (_, put) = send("PUT", "/rows/a?time_unit=ns&old=true", r#"{"at": 1709251200000000000}"#).await;
     assert_eq!(put["old"]["at"], "2024-03-01T00:00:00Z");
     assert_eq!(send("GET", "/rows/a", "").await.1["row"], put["old"]);
     assert_eq!(send("PUT", "/rows/a?time_unit=days", "{}").await.0, 400);

@@ -50,9 +50,10 @@ async fn a_row_is_written_read_and_removed_through_any_node() {
     for id in 0..ROWS {
         let at = id as usize;
         let row = format!(r#"{{"amount": {id}, "country": "DE"}}"#);
-        let (status, first) = soon(json_of(address(at), "POST", &path(id), &row)).await;
+        let with_old = path(id) + "?old=true";
+        let (status, first) = soon(json_of(address(at), "POST", &with_old, &row)).await;
         assert_eq!((status, &first["old"]), (200, &Value::Null), "{first}");
-        let (status, second) = soon(json_of(address(at + 1), "POST", &path(id), &row)).await;
+        let (status, second) = soon(json_of(address(at + 1), "POST", &with_old, &row)).await;
         assert_eq!((status, &second["old"]["amount"]), (200, &json!(id as f64)), "{second}");
         for node in 0..3 {
             let (status, read) = soon(json_of(address(node), "GET", &path(id), "")).await;
@@ -405,7 +406,7 @@ async fn rows_of_a_node_that_was_killed_are_never_answered_as_missing() {
         let row = r#"{"amount": 7, "country": "DE"}"#;
         let write = async {
             loop {
-                match json_of(&cluster.nodes[0].address, "POST", &path(id), row).await {
+                match json_of(&cluster.nodes[0].address, "POST", &(path(id) + "?old=true"), row).await {
                     (200, put) => return put,
                     (503, refused) => assert_eq!(refused["class"], "unavailable", "{refused}"),
                     other => panic!("row {id}: {other:?}"),

@@ -88,10 +88,7 @@ async fn rows_are_put_read_and_deleted_as_json() {
 
     let row = r#"{"amount": 12.5, "country": "DE"}"#;
     let (status, put) = json_of(&node.address, "POST", path, row).await;
-    assert_eq!(
-        (status, &put["key"], &put["old"], &put["scores"]),
-        (200, &json!(7), &json!(null), &json!([]))
-    );
+    assert_eq!((status, &put["key"], put.get("old"), &put["scores"]), (200, &json!(7), None, &json!([])));
     let (status, read) = json_of(&node.address, "GET", path, "").await;
     let row = json!({"amount": 12.5, "country": "DE", "attempts": null, "fraud": null});
     assert_eq!(status, 200);

@@ -63,8 +63,8 @@ impl Put {
         }
         let put = map.put_raw(&key, row).await?;
         row_text::note_gaps(env.output, &put);
-        let object =
-            keyed(&key, Replaced { written: Written::of_put(&put), old: Old::of_row(put.old.as_ref())? });
+        let old = Some(Old::of_row(put.old.as_ref())?);
+        let object = keyed(&key, Replaced { written: Written::of_put(&put), old });
         let scores = row_text::scores(&put);
         Ok(env.output.answer(&object, format_args!("{key}: version {}{scores}", put.version))?)
     }

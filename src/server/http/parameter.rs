@@ -55,6 +55,8 @@ query! {
     TTL_MS "ttl_ms": NonZeroU64;
     /// Scores the row even if the write changes nothing that its bindings read. Takes no condition.
     RESCORE "rescore": bool;
+    /// Returns the previous row as `old`: null if there was none, and without the grant `read`.
+    OLD "old": bool;
     /// The write is given up after so many milliseconds; 0: no deadline.
     DEADLINE_MS "deadline_ms": u32;
     /// The unit of numbers in timestamp columns. Without it they must be plausible as milliseconds since 1970.

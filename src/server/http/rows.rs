@@ -41,13 +41,14 @@ pub(super) async fn get(call: Call) -> Result<Response> {
 
 pub(super) async fn put(call: Call) -> Result<Response> {
     let (map, key) = locate(&call)?;
-    let (put, options) = (put_options(&call)?, write_options(&call)?);
+    let (put, want_old, options) = (put_options(&call)?, call.flag(parameter::OLD)?, write_options(&call)?);
     // The body is read last, so that no memory is spent on a request that is refused anyway.
-    let put = v1::PutOp { value: value(&call, &map).await?, ..put };
+    let put = v1::PutOp { value: value(&call, &map).await?, want_old, ..put };
     let outcome = call.service.put(&call.caller, &map, &key, put, options).await?;
     let map = call.service.for_reply(&map, &outcome);
     let written = written(&map, &key, &outcome)?;
-    respond(&keyed(&key, Replaced { written, old: Old::of_record(&map, outcome.old.as_ref())? }))
+    let old = want_old.then(|| Old::of_record(&map, outcome.old.as_ref())).transpose()?;
+    respond(&keyed(&key, Replaced { written, old }))
 }
 
 pub(super) async fn remove(call: Call) -> Result<Response> {

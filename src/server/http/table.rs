@@ -50,7 +50,7 @@ fn one_row() -> Vec<Route> {
     let put = |name| {
         Route::new(name, ROW, Write, rows::put)
             .keyed()
-            .query(&[&AFFINITY, &IF, &IF_VERSION, &TTL_MS, &RESCORE, &DEADLINE_MS, &TIME_UNIT])
+            .query(&[&AFFINITY, &IF, &IF_VERSION, &TTL_MS, &RESCORE, &OLD, &DEADLINE_MS, &TIME_UNIT])
             .takes::<Contents>()
             .gives::<Keyed<Replaced>>(200)
     };
@@ -60,7 +60,7 @@ fn one_row() -> Vec<Route> {
             .query(&[&AFFINITY])
             .gives::<Keyed<Stored>>(200),
         put("POST row")
-            .says("Writes the row in the body. Returns its version, the previous row and the scores."),
+            .says("Writes the row in the body. Returns its version and the scores, and on request the previous row."),
         put("PUT row").says("Writes the row, as POST does."),
         Route::new("DELETE row", ROW, Write, rows::remove)
             .keyed()

@@ -29,8 +29,9 @@ async fn the_unfinished_uploads_of_one_user_leave_room_for_another() {
 #[tokio::test]
 async fn idempotency_keys_keep_little_have_a_share_and_go_with_their_map() {
     let small = SmallNode::start().await;
-    let put =
-        async || small.ask("PUT /v1/maps/notes/rows/1", Some("put"), &note().to_string()).await.unwrap();
+    let put = async || {
+        small.ask("PUT /v1/maps/notes/rows/1?old=true", Some("put"), &note().to_string()).await.unwrap()
+    };
     let first = put().await;
     assert!(first["old"].is_object() && first["old_omitted"].is_null());
 

@@ -134,7 +134,7 @@ async fn who_may_only_write_learns_nothing_of_the_rows() {
     let token = client.add_user("checkout", ["write:payments"]).await.unwrap();
     for (token, sees) in [(&token, false), (&admin(), true)] {
         for id in 0..30 {
-            let path = format!("/v1/maps/payments/rows/{id}");
+            let path = format!("/v1/maps/payments/rows/{id}?old=true");
             post(address, &path, token, &row).await;
             let old = post(address, &path, token, &row).await["old"].take();
             assert_eq!(old.is_object(), sees, "{id}: {old}");

@@ -16,7 +16,8 @@ async fn a_key_reveals_only_what_its_user_may_read() {
         let headers = format!("authorization: Bearer {}\r\nidempotency-key: k\r\n", token.reveal());
         let row = r#"{"amount": 1.0, "country": "DE"}"#;
         let (status, answer) =
-            request_with(&guarded.node.address, "PUT", "/v1/maps/payments/rows/1", &headers, row).await;
+            request_with(&guarded.node.address, "PUT", "/v1/maps/payments/rows/1?old=true", &headers, row)
+                .await;
         assert_eq!(status, 200, "{answer}");
         answer.parse().unwrap()
     };
