@@ -6,7 +6,7 @@
 
 use std::fmt;
 
-use super::{Column, Kind, Scalar};
+use super::{Column, Kind, Scalar, is_integer};
 use crate::types::{Error, Result, TimeUnit, Timestamp, WrongUnit};
 
 /// For an integer that no float equals.
@@ -190,6 +190,10 @@ fn timestamp(value: Scalar<'_>, unit: Option<TimeUnit>) -> std::result::Result<T
         (Scalar::F64(number), Some(unit)) => unit.timestamp_f64(number).ok_or(Misfit::Range),
         (Scalar::I64(number), None) => plausible(number),
         (Scalar::F64(number), None) => plausible(number as i64).and(whole(number).map(Timestamp)),
+        // Without a unit, digits may also be a date.
+        (Scalar::Str(text), Some(unit)) if is_integer(text) => {
+            text.parse().ok().and_then(|number| unit.timestamp(number)).ok_or(Misfit::Range)
+        }
         (Scalar::Str(text), _) => match Timestamp::from_rfc3339(text) {
             Some(at) if at > Timestamp::LATEST => Err(Misfit::Range),
             at => at.ok_or(Misfit::Type),

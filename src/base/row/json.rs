@@ -1,7 +1,8 @@
 //! The JSON form of values and rows.
 //!
 //! Integers and finite floats are numbers; `NaN`, `Infinity` and `-Infinity` are strings. Bytes are base64, vectors are arrays,
-//! and timestamps are RFC 3339 (epoch numbers are accepted on input).
+//! and timestamps are RFC 3339 (epoch numbers are accepted on input). For JavaScript, which has no 64-bit integers in JSON, input
+//! may have an integer as a string: any in a column of integers, and one from 2^53 on in a float.
 
 use std::borrow::Cow;
 
@@ -13,6 +14,8 @@ use serde_json::{Map, Value};
 use super::{
     Builder, Column, Kind, RowRef, Scalar, VectorRef,
     convert::{self, inexact, integer_f32, narrow},
+    is_big_integer, is_integer,
+    text::set_text,
 };
 use crate::types::{Error, Result};
 
@@ -98,8 +101,13 @@ pub fn set(builder: &mut Builder<'_>, i: usize, value: &Value) -> Result<()> {
         (_, Value::Null) => builder.set(i, Scalar::Null),
         (_, Value::Bool(value)) => builder.set(i, Scalar::Bool(*value)),
         (_, Value::Number(number)) => builder.set(i, self::number(column, number)?),
+        (Kind::I32 | Kind::I64, Value::String(text)) if is_integer(text) => match text.parse() {
+            Ok(integer) => builder.set(i, Scalar::I64(integer)),
+            Err(_) => Err(mistyped(column, "an integer beyond i64")),
+        },
         (Kind::F32 | Kind::F64, Value::String(text)) => match special(text) {
             Some(number) => builder.set(i, Scalar::F64(number)),
+            None if is_big_integer(text) => set_text(builder, i, text),
             None => builder.set(i, Scalar::Str(text)),
         },
         (Kind::Bytes, Value::String(text)) => builder.set(i, Scalar::Bytes(&base64(column, text)?)),
@@ -214,6 +222,20 @@ mod tests {
                 .unwrap_err()
                 .contains("`embedding[1]`: 9007199254740993")
         );
+    }
+
+    #[test]
+    fn only_the_exact_text_of_an_integer_is_taken() {
+        for integer in [i64::MIN, 0, i64::MAX] {
+            assert_eq!(stored("big", json!(integer.to_string())), Ok(json!(integer)));
+        }
+        assert_eq!(stored("small", json!("-7")), Ok(json!(-7)));
+        for text in ["", "-", "-0", "+1", "007", " 1", "1.0", "1e3", "9223372036854775808"] {
+            assert!(stored("big", json!(text)).is_err(), "{text}");
+        }
+        for (name, text) in [("double", "1"), ("double", "9007199254740993"), ("at", "20240229120000")] {
+            assert!(stored(name, json!(text)).is_err(), "{name} {text}");
+        }
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! A JSON tokenizer for what serde_json cannot tell: the bare words of Python's writer, and integers beyond 64 bits.
+//! A JSON tokenizer for what serde_json cannot tell: the bare words of Python's writer, and integers that floats round.
 
 use std::{cell::OnceCell, collections::HashMap};
 
@@ -33,6 +33,31 @@ pub fn with_bare_words<T>(
         let replaced = tokens(text).flat_map(|token| replacement(token).unwrap_or(token));
         parse(&replaced.copied().collect::<Vec<u8>>())
     })
+}
+
+/// Whether a text is an integer as JSON writes it: digits without leading zeros, perhaps after a minus sign.
+pub fn is_integer(text: &str) -> bool {
+    match text.strip_prefix('-').unwrap_or(text).as_bytes() {
+        [b'1'..=b'9', rest @ ..] => rest.iter().all(u8::is_ascii_digit),
+        _ => text == "0",
+    }
+}
+
+/// Whether a text is an integer of a magnitude from 2^53 on, where several integers share one 64-bit float.
+pub fn is_big_integer(text: &str) -> bool {
+    is_integer(text)
+        && !text.parse().is_ok_and(|number: i64| number.unsigned_abs() < 1 << f64::MANTISSA_DIGITS)
+}
+
+/// Appends `json` to `quoted`, with the numbers that `is_chosen` accepts turned into strings.
+pub fn quote_numbers(json: &[u8], is_chosen: fn(&str) -> bool, quoted: &mut Vec<u8>) {
+    for token in tokens(json) {
+        if matches!(token, [b'-' | b'0'..=b'9', ..]) && str::from_utf8(token).is_ok_and(is_chosen) {
+            quoted.extend(b"\"".iter().chain(token).chain(b"\""));
+        } else {
+            quoted.extend_from_slice(token);
+        }
+    }
 }
 
 /// The integers of a JSON text that have more than 64 bits, and that the parser has rounded to floats.

@@ -52,7 +52,7 @@ pub use expiry::Expiry;
 pub use inference::Observed;
 pub use json::{features_to_json, scalar_to_json, set as set_json, special as special_float, to_json};
 pub use json_reader::{read_json, read_json_except, read_json_into, read_partial_json};
-pub use json_text::{WideIntegers, parse_json, with_bare_words};
+pub use json_text::{WideIntegers, is_big_integer, is_integer, parse_json, quote_numbers, with_bare_words};
 pub use kind::Kind;
 pub use layout::Slot;
 pub use lookup::{Found, KeyLookup};

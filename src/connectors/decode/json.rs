@@ -58,9 +58,7 @@ impl JsonReader {
             let leaf = Leaf {
                 slot: 2 * input.index,
                 depth: if is_vector { Depth::Vector } else { Depth::Scalar },
-                is_encoded: mapping
-                    .kinds(input)
-                    .any(|kind| matches!(kind, Kind::F32 | Kind::F64 | Kind::Bytes)),
+                is_encoded: mapping.kinds(input).any(|kind| kind.is_numeric() || kind == Kind::Bytes),
             };
             root.child(&input.name).leaf = Some(leaf);
             if (2..=MAX_DEPTH).contains(&input.name.split('.').count()) {

@@ -5,6 +5,7 @@
 
 mod admin;
 mod batch;
+mod big_integers;
 mod body;
 mod call;
 mod decode;
@@ -81,13 +82,15 @@ async fn dispatch(
             let caller = authenticator.caller(&head).await?;
             let admitted = Call::admit((route, *need), service.clone(), caller.clone(), head, body).await;
             let mut call = admitted.map_err(|error| service.disclose(&caller, error))?;
+            let as_text = call.flag(parameter::BIG_INTEGERS_AS_TEXT)?;
             let response = match call.has_expected_layout() {
                 Ok(true) => answer(call).await,
                 // With its body unread, the connection would be reset, and the client might miss the response.
                 Ok(false) => call.batch_body().await.and(Err(layout_changed())),
                 Err(error) => Err(error),
             };
-            response.map_err(|error| service.disclose(&caller, error))
+            let response = response.map_err(|error| service.disclose(&caller, error))?;
+            Ok(if as_text { big_integers::as_text(response) } else { response })
         }
     }
 }

@@ -106,6 +106,8 @@ query! {
     REFERENCE "reference": String;
     /// The end of the training data, as a date or in RFC 3339. It overrides the manifest's.
     TRAINED_UNTIL "trained_until": String;
+    /// Gives integers of a magnitude from 2^53 on as strings, because JavaScript would round them.
+    BIG_INTEGERS_AS_TEXT "big_integers_as_text": bool;
 }
 
 /// The name and the description of each path segment. Handlers read them as texts.

@@ -11,7 +11,7 @@ use serde::{Serialize, Serializer, de::IgnoredAny};
 
 use super::{call::Call, decode, encode::Page, json::for_each_member};
 use embergrid_base::{
-    row::{Column, Kind, Observed, Scalar, Schema, read_json, special_float},
+    row::{Column, Kind, Observed, Scalar, Schema, is_integer, read_json, special_float},
     types::{Error, Result, SchemaId},
 };
 use embergrid_core::{
@@ -111,6 +111,7 @@ impl Feature {
             },
             Some(b'"') if self.input == Kind::Str => self.values.add(Kind::Str),
             Some(b'"') if special_float(value.trim_matches('"')).is_some() => self.values.add(Kind::F64),
+            Some(b'"') if is_integer(value.trim_matches('"')) => self.add(value.trim_matches('"')),
             Some(b'[') => {
                 let len = serde_json::from_str::<Vec<IgnoredAny>>(value).map_or(0, |elements| elements.len());
                 self.values.add(Kind::Vector(len as u32));

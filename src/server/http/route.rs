@@ -9,7 +9,7 @@ use super::{
     admin::AdminRoute,
     batch::{BatchReply, RowAnswer},
     call::Call,
-    parameter::Parameter,
+    parameter::{BIG_INTEGERS_AS_TEXT, Parameter},
 };
 use embergrid_base::{
     admin::{Access, Effect},
@@ -86,13 +86,18 @@ impl Route {
     }
 
     pub(super) fn with(name: &'static str, path: &'static str, handler: Handler) -> Self {
+        let is_about_rows = path.starts_with("/v1/")
+            && matches!(
+                handler,
+                Handler::Guarded(Need::Read | Need::Write | Need::Update | Need::Select | Need::Predict, _)
+            );
         Route {
             name,
             method: name.split(' ').next().unwrap_or_default(),
             path,
             handler,
             says: "",
-            parameters: Vec::new(),
+            parameters: Vec::from_iter(is_about_rows.then_some(BIG_INTEGERS_AS_TEXT.name)),
             request: None,
             is_keyed: false,
             responses: Vec::new(),
@@ -103,8 +108,9 @@ impl Route {
         Route { says, ..self }
     }
 
-    pub(super) fn query(self, parameters: &[&Parameter]) -> Self {
-        Route { parameters: parameters.iter().map(|parameter| parameter.name).collect(), ..self }
+    pub(super) fn query(mut self, parameters: &[&Parameter]) -> Self {
+        self.parameters.splice(..0, parameters.iter().map(|parameter| parameter.name));
+        self
     }
 
     pub(super) fn keyed(self) -> Self {
