@@ -51,6 +51,11 @@ async fn unary_calls_take_and_give_columns_by_name() {
     let row = grid.execute(execute).await.unwrap().into_inner().row.unwrap();
     assert_eq!(row.columns.unwrap().values["attempts"], value(Kind::Int(4)));
 
+    columns.insert("amount".into(), value(Kind::Int((1 << 53) + 1)));
+    let row = Some(v1::Row { form: Some(Form::Columns(v1::Columns { values: columns })) });
+    let put = v1::PutRequest { map: "payments".into(), key: key(7), row, ..Default::default() };
+    assert!(grid.put(put).await.unwrap_err().message().contains("would be rounded"));
+
     let remove = v1::RemoveRequest { map: "payments".into(), key: key(7), ..Default::default() };
     assert!(grid.remove(remove).await.unwrap().into_inner().old.is_some());
     assert_eq!(grid.get(get).await.unwrap_err().code(), Code::NotFound);

@@ -6,12 +6,8 @@
 
 use std::fmt;
 
-use super::{Column, Kind, Scalar, is_integer};
+use super::{Column, Kind, Scalar, is_integer, rounding, rounds_integer};
 use crate::types::{Error, Result, TimeUnit, Timestamp, WrongUnit};
-
-/// For an integer that no float equals.
-const INEXACT_HINT: &str =
-    "keep it in a column of i64 or str; if it may be rounded, write it as a float, with a decimal point";
 
 /// The value as the column stores it, or a refusal that names column, value and bounds. `unit` is that of epoch numbers.
 pub(super) fn fit<'a>(column: &Column, value: Scalar<'a>, unit: Option<TimeUnit>) -> Result<Scalar<'a>> {
@@ -37,7 +33,7 @@ fn misfit(column: &Column, value: impl fmt::Display, why: Misfit) -> Error {
     let error = Error::invalid(format!("the column `{}` is {}: {value} {}", column.name, column.kind, why));
     match (column.kind, why) {
         (_, Misfit::Rounded) => error.hint("write large integers without a decimal point or an exponent"),
-        (_, Misfit::Inexact) => error.hint(INEXACT_HINT),
+        (_, Misfit::Inexact) => error.hint(rounding::HINT),
         (_, Misfit::Unit(WrongUnit(likely))) => error.hint(format!(
             "write RFC 3339 text or epoch milliseconds; a put or a load can give the unit instead: `--time-unit {0}`, over HTTP and in \
              Python `time_unit={0}`, in a source `time_unit = \"{0}\"`",
@@ -65,40 +61,15 @@ pub(super) fn narrow(number: f64) -> Option<f32> {
     Some(number as f32).filter(|narrow| narrow.is_finite() || !number.is_finite())
 }
 
-/// The 64-bit float that equals an integer of up to 64 bits, signed or not.
-fn integer_f64(integer: impl Into<i128>) -> Option<f64> {
-    let integer = integer.into();
-    is_exact(integer, f64::MANTISSA_DIGITS).then_some(integer as f64)
-}
-
-/// The nearest 32-bit float of an integer of up to 64 bits, signed or not. Up to 2^53 an integer is a quantity, which is
-/// rounded like any other number; beyond, it is likely an id, and must be exact.
-pub(super) fn integer_f32(integer: impl Into<i128>) -> Option<f32> {
-    let integer = integer.into();
-    (integer.unsigned_abs() <= 1 << f64::MANTISSA_DIGITS || is_exact(integer, f32::MANTISSA_DIGITS))
-        .then_some(integer as f32)
-}
-
-fn is_exact(integer: i128, mantissa_bits: u32) -> bool {
-    let magnitude = integer.unsigned_abs();
-    magnitude.leading_zeros() + magnitude.trailing_zeros() + mantissa_bits >= u128::BITS
-}
-
 /// An integer beyond `i64`, as the float that a column holds exactly.
 pub(super) fn unsigned<'a>(column: &Column, integer: u64) -> Result<Scalar<'a>> {
-    let exact = match column.kind {
-        Kind::F32 => integer_f32(integer).map(Scalar::F32),
-        Kind::F64 => integer_f64(integer).map(Scalar::F64),
-        Kind::Timestamp => return Err(misfit(column, integer, Misfit::Range)),
-        _ => return Err(misfit(column, integer, Misfit::Overflow)),
+    let why = match column.kind {
+        kind @ (Kind::F32 | Kind::F64) if rounds_integer(kind, integer, integer as f64) => Misfit::Inexact,
+        Kind::F32 | Kind::F64 => return Ok(Scalar::F64(integer as f64)),
+        Kind::Timestamp => Misfit::Range,
+        _ => Misfit::Overflow,
     };
-    exact.ok_or_else(|| misfit(column, integer, Misfit::Inexact))
-}
-
-/// The refusal of an integer that the float of a column, or of an element `name[i]`, would round.
-pub(super) fn inexact(name: impl fmt::Display, integer: impl fmt::Display) -> Error {
-    Error::invalid(format!("the column `{name}`: {:.40} {}", integer.to_string(), Misfit::Inexact))
-        .hint(INEXACT_HINT)
+    Err(misfit(column, integer, why))
 }
 
 /// Refuses a number outside the column's range; NaN passes.
@@ -174,9 +145,12 @@ fn cast<'a>(
             i32::try_from(number).map(Scalar::I32).map_err(|_| Misfit::Overflow)
         }
         (Kind::I32 | Kind::I64, Scalar::F64(number)) => cast(kind, Scalar::I64(whole(number)?), unit),
-        (Kind::F32, Scalar::I64(number)) => integer_f32(number).map(Scalar::F32).ok_or(Misfit::Inexact),
+        (Kind::F32 | Kind::F64, Scalar::I64(number)) if rounds_integer(kind, number, number as f64) => {
+            Err(Misfit::Inexact)
+        }
+        (Kind::F32, Scalar::I64(number)) => Ok(Scalar::F32(number as f32)),
         (Kind::F32, Scalar::F64(number)) => narrow(number).map(Scalar::F32).ok_or(Misfit::Overflow),
-        (Kind::F64, Scalar::I64(number)) => integer_f64(number).map(Scalar::F64).ok_or(Misfit::Inexact),
+        (Kind::F64, Scalar::I64(number)) => Ok(Scalar::F64(number as f64)),
         (Kind::Timestamp, _) => timestamp(value, unit).map(Scalar::Timestamp),
         (Kind::Vector(_), Scalar::Vector(_)) => Err(Misfit::Length),
         _ => Err(Misfit::Type),

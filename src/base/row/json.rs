@@ -4,7 +4,7 @@
 //! and timestamps are RFC 3339 (epoch numbers are accepted on input). For JavaScript, which has no 64-bit integers in JSON, input
 //! may have an integer as a string: any in a column of integers, and one from 2^53 on in a float.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, fmt::Display};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use schemars::{JsonSchema, SchemaGenerator, json_schema};
@@ -12,8 +12,8 @@ use serde::ser::{Serialize, Serializer};
 use serde_json::{Map, Value};
 
 use super::{
-    Builder, Column, Kind, RowRef, Scalar, VectorRef,
-    convert::{self, inexact, integer_f32, narrow},
+    Builder, Column, Kind, RowRef, Scalar, VectorRef, check_rounding,
+    convert::{self, narrow},
     is_big_integer, is_integer,
     text::set_text,
 };
@@ -139,18 +139,19 @@ pub(super) fn base64(column: &Column, text: &str) -> Result<Vec<u8>> {
 pub(super) fn vector(column: &Column, elements: &[Value]) -> Result<Vec<u8>> {
     let mut bytes = Vec::with_capacity(elements.len() * 4);
     for (at, element) in elements.iter().enumerate() {
-        let integer = element.as_i64().map(i128::from).or_else(|| element.as_u64().map(i128::from));
-        if integer.is_some_and(|integer| integer_f32(integer).is_none()) {
-            return Err(inexact(format_args!("{}[{at}]", column.name), element));
-        }
         let number = match element {
             Value::Number(number) => number.as_f64(),
+            Value::String(text) if is_big_integer(text) => {
+                text.parse().ok().filter(|number: &f64| number.is_finite())
+            }
             Value::String(text) => special(text),
             _ => None,
         };
         let refuse =
             |what: &str| Err(Error::invalid(format!("the column `{}[{at}]` {what}: {element}", column.name)));
         let Some(number) = number else { return refuse("is not a number") };
+        let written: &dyn Display = if let Value::String(text) = element { text } else { element };
+        check_rounding(format_args!("{}[{at}]", column.name), column.kind, written, number)?;
         let Some(number) = narrow(number) else { return refuse("does not fit a 32-bit float") };
         bytes.extend_from_slice(&number.to_le_bytes());
     }
@@ -171,7 +172,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::row::{Schema, read_json, samples};
+    use crate::row::{Schema, parse_lossless, read_json, samples};
 
     fn pack(schema: &Schema, object: &Map<String, Value>) -> Result<Vec<u8>> {
         read_json(schema, None, &serde_json::to_vec(object).unwrap(), |_, _| false)
@@ -235,6 +236,18 @@ mod tests {
         }
         for (name, text) in [("double", "1"), ("double", "9007199254740993"), ("at", "20240229120000")] {
             assert!(stored(name, json!(text)).is_err(), "{name} {text}");
+        }
+    }
+
+    #[test]
+    fn an_integer_beyond_64_bits_is_judged_by_its_column() {
+        let stored = |name, text| stored(name, parse_lossless(text).unwrap());
+        assert_eq!(stored("double", "100000000000000000000"), Ok(json!(1e20)));
+        assert!(stored("embedding", "[1, 2, 18446744073709551616]").is_ok());
+        for (name, text) in
+            [("single", "100000000000000000000"), ("embedding", "[1, 2, 18446744073709551617]")]
+        {
+            assert!(stored(name, text).unwrap_err().contains("would be rounded"), "{name}");
         }
     }
 

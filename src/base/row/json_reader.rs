@@ -138,7 +138,7 @@ impl RowReader<'_> {
         if is_set {
             return Ok(());
         }
-        self.wide.check(name, &value)?;
+        self.wide.check(name, self.builder.schema().columns()[column].kind, &value)?;
         json::set(&mut self.builder, column, &value)
     }
 }

@@ -5,7 +5,7 @@ use std::{cell::OnceCell, collections::HashMap};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use super::convert::inexact;
+use super::{Kind, rounding::inexact, rounds_integer};
 use crate::types::{Result, shown_name};
 
 /// The words that Python writes for floats that JSON lacks, and what they are read as.
@@ -60,12 +60,22 @@ pub fn quote_numbers(json: &[u8], is_chosen: fn(&str) -> bool, quoted: &mut Vec<
     }
 }
 
+/// Parses JSON. An integer beyond 64 bits becomes a string instead of a float, so that its column sees all its digits.
+pub fn parse_lossless(text: &str) -> serde_json::Result<Value> {
+    let is_wide =
+        |number: &str| is_integer(number) && number.parse::<i64>().is_err() && number.parse::<u64>().is_err();
+    let mut quoted = Vec::with_capacity(text.len());
+    quote_numbers(text.as_bytes(), is_wide, &mut quoted);
+    serde_json::from_slice(&quoted)
+}
+
 /// The integers of a JSON text that have more than 64 bits, and that the parser has rounded to floats.
 #[derive(Debug)]
 pub struct WideIntegers<'t> {
     text: &'t [u8],
-    /// By the bits of their floats. The text is searched only once a value is large enough to be one of them.
-    rounded: OnceCell<HashMap<u64, &'t str>>,
+    /// By the kind of float that rounds them, and their bits as `f64`.
+    /// The text is searched only once a value is large enough to be one of them.
+    rounded: OnceCell<HashMap<(Kind, u64), &'t str>>,
 }
 
 impl<'t> WideIntegers<'t> {
@@ -74,35 +84,28 @@ impl<'t> WideIntegers<'t> {
         WideIntegers { text, rounded: OnceCell::new() }
     }
 
-    /// Refuses a value that was parsed from the text for the column `name`, if it or an element of it was rounded.
+    /// Refuses a value that was parsed from the text for the column `name`, if it or an element of it would be rounded.
     #[inline]
-    pub fn check(&self, name: &str, value: &Value) -> Result<()> {
+    pub fn check(&self, name: &str, kind: Kind, value: &Value) -> Result<()> {
         let elements = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
         let floats = elements.iter().filter(|element| element.is_f64()).filter_map(Value::as_f64);
-        match floats.filter(|float| float.abs() >= MIN_WIDE).find_map(|float| self.written(float)) {
-            Some(integer) => Err(inexact(shown_name(name), integer)),
+        match floats.filter(|float| float.abs() >= MIN_WIDE).find_map(|float| self.written(kind, float)) {
+            Some(integer) => Err(inexact(&shown_name(name), &integer)),
             None => Ok(()),
         }
     }
 
     #[cold]
-    fn written(&self, float: f64) -> Option<&'t str> {
-        let rounded = |token: &'t [u8]| {
+    fn written(&self, kind: Kind, float: f64) -> Option<&'t str> {
+        let rounded = |kind, token: &'t [u8]| {
             let literal = str::from_utf8(token).ok()?;
             let float = literal.parse::<f64>().ok().filter(|float| float.abs() >= MIN_WIDE)?;
-            is_rounded(literal, float).then_some((float.to_bits(), literal))
+            rounds_integer(kind, literal, float).then_some(((kind, float.to_bits()), literal))
         };
-        self.rounded
-            .get_or_init(|| tokens(self.text).filter_map(rounded).collect())
-            .get(&float.to_bits())
-            .copied()
+        let all = tokens(self.text).flat_map(|token| [rounded(Kind::F32, token), rounded(Kind::F64, token)]);
+        let kind = if matches!(kind, Kind::F32 | Kind::Vector(_)) { Kind::F32 } else { Kind::F64 };
+        self.rounded.get_or_init(|| all.flatten().collect()).get(&(kind, float.to_bits())).copied()
     }
-}
-
-/// Whether `literal`, which was parsed as the large `float`, is an integer that differs from it.
-pub(super) fn is_rounded(literal: &str, float: f64) -> bool {
-    let digits = literal.trim_start_matches(['+', '-']).trim_start_matches('0');
-    digits.bytes().all(|byte| byte.is_ascii_digit()) && format!("{:.0}", float.abs()) != digits
 }
 
 /// Splits any text into strings with their quotes, numbers and words, and single other bytes.
@@ -158,7 +161,7 @@ mod tests {
                 format!(r#"{{"x": {member}, "y": "18446744073709551617", "z": 333333333333333333333}}"#);
             let object: Value = parse_json(text.as_bytes()).unwrap();
             assert_eq!(
-                WideIntegers::of(text.as_bytes()).check("x", &object["x"]).is_err(),
+                WideIntegers::of(text.as_bytes()).check("x", Kind::F64, &object["x"]).is_err(),
                 is_refused,
                 "{member}"
             );

@@ -29,6 +29,7 @@ mod patch;
 #[cfg(test)]
 mod properties;
 pub mod rolling_file;
+mod rounding;
 #[cfg(test)]
 pub(crate) mod samples;
 mod scalar;
@@ -52,12 +53,15 @@ pub use expiry::Expiry;
 pub use inference::Observed;
 pub use json::{features_to_json, scalar_to_json, set as set_json, special as special_float, to_json};
 pub use json_reader::{read_json, read_json_except, read_json_into, read_partial_json};
-pub use json_text::{WideIntegers, is_big_integer, is_integer, parse_json, quote_numbers, with_bare_words};
+pub use json_text::{
+    WideIntegers, is_big_integer, is_integer, parse_json, parse_lossless, quote_numbers, with_bare_words,
+};
 pub use kind::Kind;
 pub use layout::Slot;
 pub use lookup::{Found, KeyLookup};
 pub use packed::{RowRef, written_under};
 pub use patch::{Patch, Patcher, uncounted_warning};
+pub use rounding::{check_rounding, rounds_integer};
 pub use scalar::{Scalar, VectorRef};
 pub use schema::Schema;
 pub use ser::{to_row, to_row_into};

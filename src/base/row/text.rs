@@ -3,10 +3,7 @@
 use serde_json::Value;
 
 use super::{
-    Builder, Column, Kind, Scalar, VectorRef,
-    convert::{inexact, narrow},
-    json,
-    json_text::{WideIntegers, is_rounded},
+    Builder, Column, Kind, Scalar, VectorRef, check_rounding, convert::narrow, json, json_text::WideIntegers,
 };
 use crate::types::{Error, Result};
 
@@ -23,18 +20,19 @@ pub fn set_text(builder: &mut Builder<'_>, i: usize, cell: &str) -> Result<()> {
         Kind::Vector(_) => match serde_json::from_str::<Vec<Value>>(cell) {
             Ok(elements) => {
                 let vector = Value::Array(elements);
-                WideIntegers::of(cell.as_bytes()).check(&column.name, &vector)?;
+                WideIntegers::of(cell.as_bytes()).check(&column.name, column.kind, &vector)?;
                 json::set(builder, i, &vector)
             }
             Err(_) => Err(mistyped(column, cell)),
         },
-        kind => match simple(kind, cell.trim()) {
-            Some(Scalar::F64(number)) if loses_digits(kind, cell.trim(), number) => {
-                Err(inexact(&column.name, cell.trim()))
+        kind => {
+            let text = cell.trim();
+            let value = simple(kind, text).ok_or_else(|| mistyped(column, cell))?;
+            if let Scalar::F64(number) = value {
+                check_rounding(&column.name, kind, text, number)?;
             }
-            Some(value) => builder.set(i, value),
-            None => Err(mistyped(column, cell)),
-        },
+            builder.set(i, value)
+        }
     }
 }
 
@@ -56,9 +54,7 @@ pub fn set_elements<'a>(
             Err(Error::invalid(format!("the column `{}_{at}` {what}: {}", column.name, Scalar::Str(cell))))
         };
         let Ok(number) = cell.parse::<f64>() else { return refuse("is not a number") };
-        if loses_digits(Kind::F32, cell, number) {
-            return Err(inexact(format_args!("{}_{at}", column.name), cell));
-        }
+        check_rounding(format_args!("{}_{at}", column.name), column.kind, cell, number)?;
         let Some(number) = narrow(number).filter(|_| !is_beyond(number, cell)) else {
             return refuse("does not fit a 32-bit float");
         };
@@ -89,19 +85,6 @@ fn simple(kind: Kind, cell: &str) -> Option<Scalar<'_>> {
             cell.parse().ok().filter(|number| !is_beyond(*number, cell)).map(Scalar::F64)
         }
         _ => cell.parse().map(Scalar::I64).or_else(|_| cell.parse().map(Scalar::F64)).ok(),
-    }
-}
-
-/// Whether a cell, parsed as `number`, holds an integer beyond 2^53 that a float of this kind would round.
-fn loses_digits(kind: Kind, cell: &str, number: f64) -> bool {
-    const LARGE: f64 = (1_u64 << f64::MANTISSA_DIGITS) as f64;
-    match kind {
-        _ if number.abs() < LARGE => false,
-        Kind::F32 => {
-            narrow(number).is_some_and(|single| single.is_finite() && is_rounded(cell, single.into()))
-        }
-        Kind::F64 => is_rounded(cell, number),
-        _ => false,
     }
 }
 

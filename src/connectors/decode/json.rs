@@ -21,7 +21,8 @@ const MAX_DEPTH: usize = 128;
 /// Finds the inputs of a mapping in JSON objects.
 pub(super) struct JsonReader {
     root: Node,
-    inputs: usize,
+    /// For each input, the narrowest kind of float among its columns.
+    floats: Vec<Kind>,
 }
 
 /// A trie of the inputs' paths: one member of a record, and the members within it that are read.
@@ -48,6 +49,7 @@ struct Members<'a> {
     /// Two for each input: the member of exactly its name, then the nested one.
     slots: Vec<Option<Field<'a>>>,
     wide: WideIntegers<'a>,
+    floats: &'a [Kind],
 }
 
 impl JsonReader {
@@ -66,7 +68,9 @@ impl JsonReader {
                 nested.leaf = Some(Leaf { slot: leaf.slot + 1, ..leaf });
             }
         }
-        JsonReader { root, inputs: mapping.inputs().len() }
+        let is_single = |kind: &Kind| matches!(kind, Kind::F32 | Kind::Vector(_));
+        let float = |input| mapping.kinds(input).find(is_single).unwrap_or(Kind::F64);
+        JsonReader { root, floats: mapping.inputs().iter().map(float).collect() }
     }
 
     /// Parses a record, and passes its fields to `convert`.
@@ -80,13 +84,13 @@ impl JsonReader {
             .map_err(|error| Error::invalid(format!("the record is not a JSON object: {error}")))?
     }
 
-    fn parse<'a>(&self, text: &'a [u8]) -> serde_json::Result<Members<'a>> {
+    fn parse<'a>(&'a self, text: &'a [u8]) -> serde_json::Result<Members<'a>> {
         // UTF-8 is validated once, not string by string.
         let mut json = serde_json::Deserializer::from_str(str::from_utf8(text).map_err(de::Error::custom)?);
-        let mut slots = vec![None; 2 * self.inputs];
+        let mut slots = vec![None; 2 * self.floats.len()];
         Seed { node: &self.root, slots: &mut slots }.deserialize(&mut json)?;
         json.end()?;
-        Ok(Members { slots, wide: WideIntegers::of(text) })
+        Ok(Members { slots, wide: WideIntegers::of(text), floats: &self.floats })
     }
 }
 
@@ -121,9 +125,9 @@ impl Fields for Members<'_> {
         let field = self.slots[2 * input.index..][..2].iter().flatten().next();
         match field {
             Some(Field::Scalar(Scalar::F64(number))) => {
-                self.wide.check(&input.name, &Value::from(*number))?
+                self.wide.check(&input.name, self.floats[input.index], &Value::from(*number))?
             }
-            Some(Field::Json(value)) => self.wide.check(&input.name, value)?,
+            Some(Field::Json(value)) => self.wide.check(&input.name, self.floats[input.index], value)?,
             _ => {}
         }
         Ok(field.cloned())

@@ -2,6 +2,8 @@
 
 use std::{mem, sync::Arc};
 
+use sqlparser::ast;
+
 use super::{
     Expr, Scope, Source, StepBudget,
     cast::Target,
@@ -12,7 +14,7 @@ use super::{
     value::{Type, Value},
 };
 use embergrid_base::{
-    row::{Builder, Column, Kind, RowRef, keep_missing},
+    row::{Builder, Column, Kind, RowRef, check_rounding, keep_missing},
     types::{Error, KeyRef, Result, SchemaId},
 };
 
@@ -52,6 +54,7 @@ impl Update {
                 typed => typed,
             };
             assignable(&schema.columns()[column], typed.1, &at)?;
+            check_literal(&schema.columns()[column], &tree)?;
             let value = Expr::new(whole.clone(), typed, Some(schema.id()));
             regex_bytes += regex::bytes_in(value.node());
             if regex_bytes > regex::MAX_BYTES {
@@ -110,6 +113,17 @@ impl Update {
                 None => row.lacks(at),
             }
         })
+    }
+}
+
+/// Refuses an integer literal that the column would round. One beyond `i64` is a float once it is compiled.
+fn check_literal(column: &Column, tree: &ast::Expr) -> Result<()> {
+    match tree {
+        ast::Expr::Nested(inner) | ast::Expr::UnaryOp { expr: inner, .. } => check_literal(column, inner),
+        ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::Number(digits, _), .. }) => digits
+            .parse()
+            .map_or(Ok(()), |nearest| check_rounding(&column.name, column.kind, digits, nearest)),
+        _ => Ok(()),
     }
 }
 

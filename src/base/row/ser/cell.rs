@@ -5,8 +5,8 @@ use serde::ser::{self, Impossible, Serialize, SerializeSeq, SerializeTuple, Seri
 use super::{Done, Refusal, leaf::Leaf};
 use crate::{
     row::{
-        Builder, Column, Kind, Scalar, VectorRef,
-        convert::{self, inexact, integer_f32, narrow},
+        Builder, Column, Kind, Scalar, VectorRef, check_rounding,
+        convert::{self, narrow},
     },
     types::{Error, Timestamp},
 };
@@ -180,7 +180,8 @@ impl Elements<'_, '_> {
                 return Ok(());
             }
             (Kind::Vector(_), Leaf::Integer(integer)) => {
-                integer_f32(integer).ok_or_else(|| inexact(format_args!("{}[{at}]", column.name), integer))
+                let name = format_args!("{}[{at}]", column.name);
+                check_rounding(name, column.kind, integer, integer as f64).map(|()| integer as f32)
             }
             (Kind::Vector(_), Leaf::Float(number)) => narrow(number).ok_or_else(|| {
                 Error::invalid(format!(

@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::schema::{Schema, Type};
 use crate::decode::{Field, Fields, Input};
 use embergrid_base::{
-    row::{Scalar, scalar_to_json},
+    row::{Scalar, parse_lossless, scalar_to_json},
     types::{Error, Result, Timestamp},
 };
 
@@ -202,7 +202,7 @@ impl Datum<'_> {
     pub(super) fn to_json(&self) -> Value {
         match self {
             Datum::Scalar(scalar) => scalar_to_json(*scalar),
-            Datum::Decimal(text) => text.parse().map_or(Value::Null, Value::Number),
+            Datum::Decimal(text) => parse_lossless(text).unwrap_or_default(),
             Datum::Uuid(text) => text.as_str().into(),
             Datum::Array(items) => items.iter().map(Datum::to_json).collect(),
             Datum::Record(members) => members.iter().map(|(name, datum)| (*name, datum.to_json())).collect(),

@@ -40,4 +40,10 @@ mod tests {
         let nulls = json!([{"name": "a", "type": {"type": "array", "items": "null"}}]);
         assert!(read(nulls, &[0xfe, 0xff, 0xff, 0xff, 0x7f, 0]).unwrap_err().message.contains("values"));
     }
+
+    #[test]
+    fn a_decimal_in_an_array_keeps_the_digits_of_an_integer() {
+        let digits = "18446744073709551617";
+        assert_eq!(Datum::Array(vec![Datum::Decimal(digits.into())]).to_json(), json!([digits]));
+    }
 }

@@ -11,7 +11,7 @@ use crate::{
     postgres::{error::failed, session::Session, text},
 };
 use embergrid_base::{
-    row::{self, Scalar},
+    row::{self, Scalar, parse_lossless},
     types::{Error, Result},
 };
 use embergrid_core::ingest::DeadLetter;
@@ -128,7 +128,7 @@ impl Fields for Row<'_> {
         let Some(path) = input.name.get(name.len() + 1..) else {
             return convert(kind, text, &cell.bytes).map(Some).ok_or_else(invalid);
         };
-        let mut document: Value = serde_json::from_str(text).map_err(|_| invalid())?;
+        let mut document = parse_lossless(text).map_err(|_| invalid())?;
         let member = path.split('.').try_fold(&mut document, |value, step| value.get_mut(step));
         Ok(member.map(|member| Field::Json(member.take())))
     }
@@ -162,7 +162,7 @@ fn element(kind: &Type, text: String) -> Value {
         | Type::FLOAT8
         | Type::NUMERIC
         | Type::JSON
-        | Type::JSONB => serde_json::from_str(&text).unwrap_or(Value::String(text)),
+        | Type::JSONB => parse_lossless(&text).unwrap_or(Value::String(text)),
         _ => Value::String(text),
     }
 }
@@ -185,5 +185,10 @@ mod tests {
         assert!(matches!(get(2), Some(Field::Scalar(Scalar::Bool(true)))));
         assert!(matches!(get(3), Some(Field::Text(text)) if text == "[1.5,2]"));
         assert!(get(1).is_none() && get(4).is_none());
+    }
+
+    #[test]
+    fn a_numeric_in_an_array_keeps_the_digits_of_an_integer() {
+        assert_eq!(element(&Type::NUMERIC, "18446744073709551617".into()), "18446744073709551617");
     }
 }

@@ -11,7 +11,7 @@ use serde_json::value::RawValue;
 
 use crate::http::json::unexpected_string;
 use embergrid_base::{
-    row::{Scalar, special_float},
+    row::{Kind, Scalar, rounds_integer, special_float},
     types::{self, Error},
 };
 use embergrid_core::catalog::ElementKind;
@@ -22,7 +22,7 @@ use embergrid_service::inference::tensor::not_deployable;
 pub(super) fn decode(kind: ElementKind, shape: &[usize], json: &RawValue) -> types::Result<Data> {
     let data = match kind {
         ElementKind::F32 => elements(json, shape, single).map(Data::F32),
-        ElementKind::F64 => elements(json, shape, double).map(Data::F64),
+        ElementKind::F64 => elements(json, shape, |text| float(Kind::F64, text)).map(Data::F64),
         ElementKind::I32 => elements(json, shape, |text| text.parse().ok()).map(Data::I32),
         ElementKind::I64 => elements(json, shape, |text| text.parse().ok()).map(Data::I64),
         ElementKind::Bool => elements(json, shape, |text| text.parse().ok()).map(Data::Bool),
@@ -31,17 +31,20 @@ pub(super) fn decode(kind: ElementKind, shape: &[usize], json: &RawValue) -> typ
     data.map_err(|error| Error::invalid(format!("`data`: {error}")))
 }
 
-fn double(text: &str) -> Option<f64> {
+fn float(kind: Kind, text: &str) -> Option<f64> {
     match text {
         "null" => Some(f64::NAN),
         _ if text.starts_with('"') => special_float(text.trim_matches('"')),
-        _ => text.parse().ok().filter(|number: &f64| number.is_finite()),
+        _ => text
+            .parse()
+            .ok()
+            .filter(|number: &f64| number.is_finite() && !rounds_integer(kind, text, *number)),
     }
 }
 
 /// Rounds through 64 bits, as NumPy does.
 fn single(text: &str) -> Option<f32> {
-    let wide = double(text)?;
+    let wide = float(Kind::F32, text)?;
     Some(wide as f32).filter(|narrow| narrow.is_finite() == wide.is_finite())
 }
 

@@ -9,7 +9,7 @@ use ::parquet::{
 
 use super::{corrupt, external, field::Logical, pages::Pages};
 use embergrid_base::{
-    row::{Scalar, VectorRef},
+    row::{Kind, Scalar, VectorRef, rounds_integer},
     types::Timestamp,
 };
 
@@ -51,12 +51,22 @@ impl Cell {
     /// Appends an element to a vector.
     fn push(&mut self, element: Option<Cell>) {
         let Cell::Vector(bytes) = self else { return };
-        let number = match element {
+        let number = match &element {
             Some(Cell::Fixed(number)) => number.as_f64(),
             Some(Cell::Text(number)) => number.parse().ok(),
             _ => None,
         };
+        let is_rounded = |nearest| match &element {
+            Some(Cell::Fixed(Scalar::I64(integer))) => rounds_integer(Kind::F32, integer, nearest),
+            Some(Cell::Text(text)) => rounds_integer(Kind::F32, text, nearest),
+            _ => false,
+        };
         match number {
+            Some(number) if is_rounded(number) => {
+                *self = Cell::Invalid(
+                    "an integer of the list would be rounded as a float; to allow that, write floats",
+                )
+            }
             Some(number) if (number as f32).is_finite() || !number.is_finite() => {
                 bytes.extend_from_slice(&(number as f32).to_le_bytes());
             }
