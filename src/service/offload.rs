@@ -25,7 +25,8 @@ pub async fn offload<T: Send + 'static>(
     if bytes <= INLINE_BYTES {
         return work();
     }
-    always_offload(work).await
+    // Not through `always_offload`: each generic layer is compiled once for every caller.
+    downcast(run_blocking(&PERMITS, erase(work)).await)
 }
 
 /// Runs `work` on a blocking thread.
@@ -40,11 +41,20 @@ pub(crate) async fn offload_with<T: Send + 'static>(
     permits: &'static Semaphore,
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
-    let result = run_blocking(permits, Box::new(move || -> AnyResult { Box::new(work()) })).await?;
-    *result.downcast::<Result<T>>().expect("the result is that of `work`")
+    downcast(run_blocking(permits, erase(work)).await)
 }
 
 type AnyResult = Box<dyn Any + Send>;
+
+fn erase<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Box<dyn FnOnce() -> AnyResult + Send> {
+    Box::new(move || Box::new(work()))
+}
+
+fn downcast<T: 'static>(result: Result<AnyResult>) -> Result<T> {
+    *result?.downcast().expect("the result is that of `work`")
+}
 
 /// Not generic, so that all callers share one copy of tokio's task machinery.
 async fn run_blocking(
