@@ -177,6 +177,8 @@ pub(super) struct SingleAnswer<'a> {
     map: &'a MapView,
     key: &'a Key,
     pub(super) safety: Safety,
+    /// Whether an earlier attempt of a keyed write may have taken effect.
+    is_in_doubt: bool,
     pub(super) result: Option<std::result::Result<Done, Failure>>,
 }
 
@@ -195,6 +197,9 @@ impl AnswerSink for SingleAnswer<'_> {
             Answer::Unanswered(CallError::NotDone(error)) => Err(Failure::Transient(error)),
             Answer::Unanswered(CallError::Unknown(error)) => Err(self.unanswered(error)),
         });
+        if self.safety == Safety::Keyed {
+            self.track_doubt();
+        }
     }
 
     fn bytes(&self) -> usize {
@@ -213,7 +218,7 @@ impl<'a> SingleAnswer<'a> {
             (false, true) => Safety::Keyed,
             (false, false) => Safety::Unsafe,
         };
-        SingleAnswer { map, key, safety, result: None }
+        SingleAnswer { map, key, safety, is_in_doubt: false, result: None }
     }
 
     fn decode(&self, answer: reply::Answer, newest: &View) -> std::result::Result<Done, Failure> {
@@ -247,6 +252,18 @@ impl<'a> SingleAnswer<'a> {
         }
     }
 
+    /// `overloaded` promises that nothing was done, so it cannot be the answer once an attempt may have taken effect.
+    fn track_doubt(&mut self) {
+        let Some(Err(failure)) = &mut self.result else { return };
+        match failure {
+            Failure::Transient(error) => self.is_in_doubt |= error.class != Class::NotPrimary,
+            Failure::Final(error) if self.is_in_doubt && error.class == Class::Overloaded => {
+                *failure = Failure::Transient(Error { class: Class::Unavailable, ..error.clone() });
+            }
+            Failure::Final(_) | Failure::Unknown(_) => {}
+        }
+    }
+
     fn unanswered(&self, error: Error) -> Failure {
         if self.safety == Safety::Unsafe { Failure::Unknown(error) } else { Failure::Transient(error) }
     }
@@ -268,11 +285,26 @@ mod tests {
     use embergrid_core::catalog::MapFile;
 
     #[test]
+    fn a_write_that_may_have_taken_effect_is_not_refused_as_overloaded() {
+        let view = view_of(&[MapFile::plain("m")]);
+        let (map, key) = (view.maps.values().next().unwrap(), Key::from(1));
+        let mut sink = SingleAnswer::new(map, &key, &Verb::Remove(v1::RemoveOp::default()), true);
+        let mut failure = |answer| {
+            sink.push(0, answer);
+            sink.result.take().unwrap().unwrap_err()
+        };
+        let full = || Error::overloaded("full");
+        assert_eq!(failure(Answer::Refused(full())), Failure::Final(full()));
+        failure(Answer::Unanswered(CallError::Unknown(Error::unavailable("no reply"))));
+        assert_eq!(failure(Answer::Refused(full())), Failure::Transient(Error::unavailable("full")));
+    }
+
+    #[test]
     fn only_reads_keyed_writes_and_operations_that_changed_nothing_are_retried() {
         let view = view_of(&[MapFile::plain("m")]);
         let (map, key) = (view.maps.values().next().unwrap(), Key::from(1));
         let failure = |safety: Safety, answer: Answer<'_>| {
-            let mut sink = SingleAnswer { map, key: &key, safety, result: None };
+            let mut sink = SingleAnswer { map, key: &key, safety, is_in_doubt: false, result: None };
             sink.push(0, answer);
             sink.result.unwrap().unwrap_err()
         };
