@@ -291,7 +291,9 @@ fn settings_that_would_lose_rows_are_refused() {
 
 /// A line of output without the layout of its first map, which is the cluster's, and the measurement of its first model.
 fn restorable(mut line: Value) -> String {
-    for pointer in ["/maps/0/status/layout", "/models/0/status/versions/0/suggested_deadline_ms"] {
+    for pointer in
+        ["/maps/0/status/layout", "/maps/0/status/uid", "/models/0/status/versions/0/suggested_deadline_ms"]
+    {
         line.pointer_mut(pointer).map(Value::take);
     }
     line.to_string()

@@ -153,6 +153,8 @@ pub struct MapStatus {
     /// A token that changes with the key, the columns and the event time, and when the map is created again. An HTTP request with
     /// the header `If-Map-Layout` is executed only while the map has that layout.
     pub layout: String,
+    /// Identifies the map. A map that is created again under its name, or in another cluster, has another.
+    pub uid: String,
 }
 
 impl MapFile {

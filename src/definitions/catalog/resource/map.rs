@@ -60,6 +60,7 @@ impl Kind for MapSpec {
             rolling_columns: rolling.map(|column| (column.name.clone(), column.kind)).collect(),
             bindings: catalog.bindings_of(map.id).map(|binding| binding.name.clone()).collect(),
             layout: map.layout(catalog.cluster),
+            uid: format!("{:016x}{:08x}", catalog.cluster, map.id.0),
         }
     }
 
