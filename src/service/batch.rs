@@ -14,7 +14,7 @@ use embergrid_base::{
     load::{Fault, Load, LoadInput, LoadPlan, LoadReport, PastEventsCheck, Receipt, RowOutcome},
     resource::decision::FALLBACK_SUFFIX,
     row::{Found, KeyLookup, RowRef},
-    types::{Error, Key, Result},
+    types::{Error, ErrorDetail, Key, Result},
 };
 use embergrid_client::wire::v1::op::Verb;
 use embergrid_core::{
@@ -129,7 +129,11 @@ impl BatchBuilder {
                     }
                     Err(fault) => fault,
                 };
-            let refuse_all = |error: Error| error.within(format_args!("nothing was done; at index {index}"));
+            let refuse_all = |error: Error| {
+                error
+                    .within(format_args!("nothing was done; at index {index}"))
+                    .detail(ErrorDetail::Element(index))
+            };
             let error = batch.load.reject(fault).map_err(refuse_all)?;
             if batch.refused.len() == MAX_MALFORMED {
                 return Err(error.within(format_args!(
@@ -160,11 +164,12 @@ impl Batch {
     pub async fn complete_keys(&mut self) -> Result<()> {
         let keys = self.operations.iter().map(|operation| &operation.key);
         let Some(mut found) = KeyLookup::new(keys) else { return Ok(()) };
-        if self.map.map.schema_to_update()?.affinity().is_none() && self.are_keys_complete().await? {
+        let may_be_complete = self.map.map.schema_to_update()?.affinity().is_none();
+        if may_be_complete && self.are_keys_complete().await? {
             return Ok(());
         }
         self.bulk.service.find_keys(&self.bulk.caller, &self.map, &mut found).await?;
-        self.replace_keys(&found);
+        self.replace_keys(&found, may_be_complete);
         Ok(())
     }
 
@@ -189,7 +194,7 @@ impl Batch {
     }
 
     /// Replaces the key of each operation, or refuses the operation.
-    fn replace_keys(&mut self, found: &KeyLookup) {
+    fn replace_keys(&mut self, found: &KeyLookup, may_be_complete: bool) {
         let mut earlier = mem::take(&mut self.refused);
         for (index, mut operation) in mem::take(&mut self.operations).into_iter().enumerate() {
             let after = self.operations.len();
@@ -203,6 +208,11 @@ impl Batch {
                 }
                 Err(error) => {
                     let is_absent = found.find(&operation.key) == Found::Absent;
+                    if is_absent && may_be_complete {
+                        // Its partition gives the same answer, and records it for a repeat with an idempotency key.
+                        self.operations.push(operation);
+                        continue;
+                    }
                     self.load.record(Ok(if is_absent { RowOutcome::Absent } else { RowOutcome::Ambiguous }));
                     let error = self.map.explain_missing_row(error);
                     self.refused.push_back(Refused { after, key: Some(operation.key), error });

@@ -39,4 +39,6 @@ pub enum ErrorDetail {
     },
     /// The reference rows of a deployment are at fault, and not its model.
     Reference {},
+    /// A batch was refused whole because of its element at this index.
+    Element(usize),
 }

@@ -8,7 +8,7 @@ use axum::{
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use embergrid_base::types::{Class, Error};
+use embergrid_base::types::{Class, Error, ErrorDetail};
 
 /// Seconds after which a request that met an overload may be retried.
 const RETRY_AFTER_SECONDS: &str = "1";
@@ -26,10 +26,17 @@ pub(super) struct ErrorBody<'a> {
     error: &'a str,
     /// What to do.
     hint: Option<&'a str>,
+    /// The position of the element for which a whole batch was refused.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    index: Option<usize>,
 }
 
 pub(super) fn to_json(error: &Error) -> ErrorBody<'_> {
-    ErrorBody { class: error.class, error: &error.message, hint: error.hint.as_deref() }
+    let index = match error.detail.as_deref() {
+        Some(ErrorDetail::Element(index)) => Some(*index),
+        _ => None,
+    };
+    ErrorBody { index, class: error.class, error: &error.message, hint: error.hint.as_deref() }
 }
 
 impl IntoResponse for Refusal {

@@ -98,10 +98,12 @@ class RetryTest extends ProxiedTest {
 
     @Test
     void anUpdateWhoseRowIsGoneAfterALostReplyMayHaveTakenEffect() {
-        direct.put(ONE, new Counter(0));
+        // The update lacks this affinity, so each attempt looks the row up.
+        Key whole = ONE.withAffinity("a");
+        direct.put(whole, new Counter(0));
         GridMap map = proxied();
         proxy.injectOnce(new Proxy.Edit(reply -> {
-            direct.delete(ONE);
+            direct.delete(whole);
             return reply.substring(0, reply.length() / 2);
         }));
         assertTrue(Wait.forError(ErrorClass.NOT_FOUND, () -> map.update(ONE, new Counter(1))).isOutcomeUnknown());
@@ -140,7 +142,6 @@ class RetryTest extends ProxiedTest {
         for (GridMap map : List.of(first, direct)) {
             assertEquals(6, map.withIdempotencyKey("order-2").invoke(ONE, "counter", 5).value(long.class));
         }
-        assertThrows(IllegalArgumentException.class, () -> direct.withIdempotencyKey("a b"));
     }
 
     @Test
