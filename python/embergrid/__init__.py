@@ -17,7 +17,20 @@ from ._comparison import Comparison, Quality
 from ._explanation import Explanation, RowExplanation
 from ._grid import Grid, connect, local
 from ._map import Map
-from ._results import Applied, Defined, Deployed, Event, Invoked, Job, Put, Rows, StoredRow, Updated
+from ._results import (
+    Applied,
+    Defined,
+    Deployed,
+    Event,
+    Invoked,
+    Job,
+    Put,
+    Removed,
+    Rows,
+    StoredRow,
+    StoredValue,
+    Updated,
+)
 from ._sql import AsyncQuery, Query
 from ._subscription import AsyncSubscription, Subscription
 from .errors import (
@@ -73,9 +86,11 @@ __all__ = [
     "Put",
     "PutAllError",
     "Query",
+    "Removed",
     "RowExplanation",
     "Rows",
     "StoredRow",
+    "StoredValue",
     "Subscription",
     "UnauthenticatedError",
     "UnavailableError",

@@ -21,7 +21,7 @@ from ._processors import to_job
 from ._resources import Declared, Resource, documents, to_json
 from ._results import Applied, Defined, Deployed, Job
 from ._session import AsyncioSession, Session
-from ._settings import Address, File
+from ._settings import Address, File, Token
 from ._sql import AsyncQuery
 from ._values import MILLISECOND, Seconds, Zone, duration
 from .errors import InvalidError, NotFoundError
@@ -30,10 +30,12 @@ from .errors import InvalidError, NotFoundError
 async def connect_async(
     address: Address = None,
     *,
-    token: str | None = None,
+    token: Token = None,
+    token_file: File | None = None,
     ca: File | None = None,
     cert: tuple[File, File] | None = None,
     timeout: Seconds = 10,
+    lazy: bool = False,
 ) -> AsyncGrid:
     """`connect` for asyncio.
 
@@ -43,8 +45,8 @@ async def connect_async(
         payments = await grid.map("payments")
         put = await payments.put(17, {"card": "c-17", "amount": 120.0})
     """
-    session = AsyncioSession(_settings.resolve(address, token, ca, cert, timeout))
-    await session.client()
+    session = AsyncioSession(_settings.resolve(address, token, token_file, ca, cert, timeout))
+    await session.client(lazy=lazy)
     return AsyncGrid(session)
 
 
@@ -208,7 +210,7 @@ class AsyncGrid:
     async def _describe(self, name: str) -> Resource | None:
         try:
             # Refuses a plain map.
-            await self._session.open(name)
+            await self._session.run((await self._session.open(name)).refresh())
             return await self.get("map", name)
         except NotFoundError:
             return None
@@ -321,7 +323,7 @@ class AsyncGrid:
 
     async def close(self) -> None:
         """See `Grid.close`."""
-        self._session.close()
+        await self._session.close()
 
     async def __aenter__(self) -> AsyncGrid:
         return self

@@ -13,7 +13,7 @@ from ._explanation import RowExplanation, of_row
 from ._frames import Frame, listed, wrap
 from ._loads import OnReport
 from ._processors import FullKey
-from ._results import Defined, EventKind, Invoked, Job, Put, Rows, StoredRow, Updated
+from ._results import Defined, EventKind, Invoked, Job, Put, Removed, Rows, Stored, StoredRow, Updated
 from ._session import Session
 from ._subscription import AsyncSubscription
 from ._values import Key, Row, Seconds, TimeUnit, Zone, duration, normalize, to_tzinfo
@@ -25,20 +25,31 @@ T = TypeVar("T")
 class AsyncMap:
     """A `Map` for asyncio. Concurrent calls share the connections and are batched."""
 
-    def __init__(self, session: Session, name: str, timezone: Zone) -> None:
+    def __init__(self, session: Session, name: str, timezone: Zone, idempotency_key: str | None = None) -> None:
         self.name = name
         self.defined: Defined | None = None
         self._session = session
         self._timezone = None if timezone is None else to_tzinfo(timezone)
+        self._idempotency_key = idempotency_key
+
+    def with_idempotency_key(self, key: str) -> AsyncMap:
+        """See `Map.with_idempotency_key`."""
+        if not isinstance(key, str):
+            raise InvalidError(f"the idempotency key is {key!r}", "give a string, such as the id of an order")
+        return AsyncMap(self._session, self.name, self._timezone, key)
 
     async def _open(self) -> _native.Map:
-        return self._session.maps.get(self.name) or await self._session.open(self.name)
+        native = self._session.maps.get(self.name) or await self._session.open(self.name)
+        return native if self._idempotency_key is None else native.with_idempotency_key(self._idempotency_key)
 
     async def put(
         self,
         key: Key,
-        row: Mapping[str, Any],
+        row: Mapping[str, Any] | bytes,
         *,
+        if_absent: bool = False,
+        if_present: bool = False,
+        if_version: int | None = None,
         ttl: Seconds | None = None,
         timezone: Zone = None,
         time_unit: TimeUnit = None,
@@ -46,8 +57,12 @@ class AsyncMap:
     ) -> Put:
         """See `Map.put`."""
         native = await self._open()
-        lifetime = None if ttl is None else duration("ttl", ttl)
-        arguments = (key, affinity), dict(row), lifetime, timezone or self._timezone, time_unit
+        options = None if ttl is None else duration("ttl", ttl), if_absent, if_present, _version(if_version)
+        if native.schema_id() is None:
+            return Put(*await self._session.run(native.put_value((key, affinity), self._plain_value(row), options)))
+        if isinstance(row, bytes):
+            raise InvalidError(f"the map `{self.name}` has columns, but the row is bytes", "give a dict")
+        arguments = (key, affinity), dict(row), options, timezone or self._timezone, time_unit
         return Put(*await self._send_row(native, lambda: self._session.run(native.put(*arguments))))
 
     async def _send_row(self, native: _native.Map, send: Callable[[], Awaitable[T]]) -> T:
@@ -77,6 +92,8 @@ class AsyncMap:
         on_report: OnReport = None,
     ) -> Any:
         """See `Map.put_all`."""
+        if (await self._open()).schema_id() is None:
+            return await self._put_values(frame)
         options = _loads.options(skip_errors, history, label_delay, replay, lineage)
         native, rows = await self._open(), wrap(frame)
         info = await self._session.run(native.refresh())
@@ -131,17 +148,39 @@ class AsyncMap:
         )
         return keys, [(column.name, column.encode(zone)) for column in columns if column]
 
-    async def get(self, key: Key, *, affinity: Key | None = None) -> StoredRow | None:
+    async def _put_values(self, values: Any) -> list[Put]:
+        if not isinstance(values, Mapping):
+            raise InvalidError(f"the map `{self.name}` is plain, and takes no frame", "give a dict of bytes by key")
+        keys, plain = _processors.with_affinities(values), [self._plain_value(value) for value in values.values()]
+        call = (await self._open()).put_values(keys, plain)
+        return _processors.conclude(await self._session.run(call), lambda put: Put(*put))
+
+    def _plain_value(self, value: Any) -> bytes:
+        if not isinstance(value, bytes | bytearray | memoryview):
+            raise InvalidError(f"the map `{self.name}` is plain, and takes no {type(value).__name__}", "give bytes")
+        return bytes(value)
+
+    async def get(self, key: Key, *, affinity: Key | None = None) -> Stored | None:
         """See `Map.get`."""
         return await self._session.run((await self._open()).get((key, affinity)))
+
+    async def get_all(self, keys: Iterable[FullKey]) -> list[Stored | None]:
+        """See `Map.get_all`."""
+        call = (await self._open()).get_all(_processors.with_affinities(keys))
+        return _processors.conclude(await self._session.run(call), lambda row: row)
 
     async def explain(self, key: Key, *, affinity: Key | None = None, score: str | None = None) -> RowExplanation:
         """See `Map.explain`."""
         return of_row(await self._session.run((await self._open()).explain((key, affinity), score)))
 
-    async def remove(self, key: Key, *, affinity: Key | None = None) -> StoredRow | None:
+    async def remove(self, key: Key, *, if_version: int | None = None, affinity: Key | None = None) -> Removed:
         """See `Map.remove`."""
-        return await self._session.run((await self._open()).remove((key, affinity)))
+        return Removed(*await self._session.run((await self._open()).remove((key, affinity), _version(if_version))))
+
+    async def remove_all(self, keys: Iterable[FullKey]) -> list[bool]:
+        """See `Map.remove_all`."""
+        call = (await self._open()).remove_all(_processors.with_affinities(keys))
+        return _processors.conclude(await self._session.run(call), bool)
 
     async def execute(self, key: Key, update: str, *, affinity: Key | None = None) -> StoredRow:
         """See `Map.execute`."""
@@ -220,6 +259,7 @@ class AsyncMap:
         kinds: EventKind | Iterable[EventKind] | None = None,
         snapshot: bool = True,
         resume: str | None = None,
+        max_outage: Seconds | None = None,
     ) -> AsyncSubscription:
         """See `Map.subscribe`.
 
@@ -231,11 +271,18 @@ class AsyncMap:
         names: list[str] = [kinds] if isinstance(kinds, str) else list(kinds or [])
         if kinds is not None and not names:
             raise InvalidError("`kinds` is empty", "leave it out for all kinds of events")
-        native = await self._session.run((await self._open()).subscribe(where, names, snapshot, resume))
+        limit = None if max_outage is None else duration("max_outage", max_outage)
+        native = await self._session.run((await self._open()).subscribe(where, names, snapshot, resume, limit))
         return AsyncSubscription(self._session, native)
 
     def __repr__(self) -> str:
         return f"<embergrid.AsyncMap {self.name}>"
+
+
+def _version(version: int | None) -> int | None:
+    if version is not None and not (isinstance(version, Integral) and 0 <= version < 2**64):
+        raise InvalidError(f"if_version={version!r} is no version", "give the `version` of a row or of a put")
+    return version
 
 
 def _entity(entity: str | int) -> str:

@@ -15,7 +15,7 @@ from ._node import LocalNode
 from ._resources import Declared, Resource
 from ._results import Applied, Deployed, Job
 from ._session import BlockingSession, complete
-from ._settings import Address, File, Settings
+from ._settings import Address, File, Settings, Token
 from ._sql import Query
 from ._values import Seconds, Zone, duration
 
@@ -23,19 +23,24 @@ from ._values import Seconds, Zone, duration
 def connect(
     address: Address = None,
     *,
-    token: str | None = None,
+    token: Token = None,
+    token_file: File | None = None,
     ca: File | None = None,
     cert: tuple[File, File] | None = None,
     timeout: Seconds = 10,
+    lazy: bool = False,
 ) -> Grid:
     """Connects to a cluster. One address is enough: the client discovers the other nodes.
 
     Args:
         address: `host:port`, or several. Default: `$EMBERGRID_ADDR`, else `127.0.0.1:7700`.
-        token: The access token. Default: `$EMBERGRID_TOKEN`, else the content of `$EMBERGRID_TOKEN_FILE`.
+        token: The access token, or a function that returns the current one, which a thread calls every second.
+        token_file: A file with the token, which is read again when that is rotated. Without either argument:
+            `$EMBERGRID_TOKEN`, else `$EMBERGRID_TOKEN_FILE`.
         ca: Turns TLS on: a PEM file with the CAs to trust, or `"system"`. Default: `$EMBERGRID_CA`.
         cert: The files of a client certificate and its key. Default: `$EMBERGRID_CLIENT_CERT`, `$EMBERGRID_CLIENT_KEY`.
         timeout: Seconds that an operation may take, retries and failover included.
+        lazy: Connects on first use instead, so the cluster may be down now. That call waits for a node until `timeout`.
 
     Raises:
         UnavailableError: No node answers.
@@ -45,7 +50,7 @@ def connect(
 
         grid = embergrid.connect("grid-1:7700,grid-2:7700", ca="ca.pem", token=os.environ["TOKEN"])
     """
-    return Grid(_settings.resolve(address, token, ca, cert, timeout))
+    return Grid(_settings.resolve(address, token, token_file, ca, cert, timeout), lazy=lazy)
 
 
 def local(*, timeout: Seconds = 10) -> Grid:
@@ -63,9 +68,9 @@ def local(*, timeout: Seconds = 10) -> Grid:
 class Grid:
     """A connection to a cluster, from `connect` or `local`. Thread-safe, and usable after `fork`."""
 
-    def __init__(self, settings: Settings, node: LocalNode | None = None) -> None:
+    def __init__(self, settings: Settings, node: LocalNode | None = None, *, lazy: bool = False) -> None:
         session = BlockingSession(settings)
-        complete(session.client())
+        complete(session.client(lazy=lazy))
         self._grid = AsyncGrid(session)
         self._node = node
         #: `host:port` of the given nodes, separated by commas.
@@ -256,7 +261,7 @@ class Grid:
         force: bool = False,
         **schema: Any,
     ) -> Map:
-        """Creates or alters a map. The arguments are the entries of a schema file.
+        """Creates or alters a map. The arguments are the entries of a schema file; `kind="plain"` gives a map of bytes.
 
         Rolling features that the map has and the arguments lack are retired: new rows have null there. `ttl` and
         `max_idle`, and `lateness` and `keep` of `rolling`, become what the arguments say, or their defaults. The map's
@@ -441,7 +446,7 @@ class Grid:
         return complete(self._grid.call(name, **fields))
 
     def close(self) -> None:
-        """Closes the connections once calls and subscriptions have ended, and stops the node of `local`."""
+        """Refuses new calls, waits for row operations in flight, ends subscriptions, and stops the node of `local`."""
         complete(self._grid.close())
         if self._node:
             self._node.stop()

@@ -1,5 +1,7 @@
 """The blocking interface to a map."""
 
+from __future__ import annotations
+
 from collections.abc import Iterable, Mapping
 from datetime import datetime, timedelta
 from typing import Any
@@ -8,7 +10,7 @@ from ._async_map import AsyncMap
 from ._explanation import RowExplanation
 from ._loads import OnReport
 from ._processors import FullKey
-from ._results import EventKind, Invoked, Job, Put, Rows, StoredRow, Updated
+from ._results import EventKind, Invoked, Job, Put, Removed, Rows, Stored, StoredRow, Updated
 from ._session import complete
 from ._subscription import Subscription
 from ._values import Key, Row, Seconds, TimeUnit, Zone
@@ -18,7 +20,7 @@ class Map:
     """Typed rows by key, from `Grid.score_on_write` or `Grid.map`. Threads may share it.
 
     `NaN`, `NaT`, `pd.NA` and `None` are stored as null, categories as their values, and times in milliseconds.
-    An `affinity` is a part of the key that keeps related rows in one partition.
+    An `affinity` is a part of the key that keeps related rows in one partition. A plain map has `bytes` for rows.
 
     Attributes:
         defined: What `Grid.create_map` or `Grid.score_on_write` did, if it returned this map; otherwise None.
@@ -29,11 +31,30 @@ class Map:
         self.defined = rows.defined
         self._rows = rows
 
+    def with_idempotency_key(self, key: str) -> Map:
+        """The same map, whose writes are safe to repeat after a timeout, or from another process.
+
+        The key names one write to each row. For five minutes, a repeat by the same user gets the first answer and
+        changes nothing. Another write to that row raises `InvalidError`, as do `execute_where` and `invoke_where`.
+        The client's own retries need no key.
+
+        Args:
+            key: 1 to 255 visible ASCII characters, such as the id of an order.
+
+        Example::
+
+            stock.with_idempotency_key("order-4711").execute("lamp", "SET n = n - 1")
+        """
+        return Map(self._rows.with_idempotency_key(key))
+
     def put(
         self,
         key: Key,
-        row: Mapping[str, Any],
+        row: Mapping[str, Any] | bytes,
         *,
+        if_absent: bool = False,
+        if_present: bool = False,
+        if_version: int | None = None,
         ttl: Seconds | None = None,
         timezone: Zone = None,
         time_unit: TimeUnit = None,
@@ -44,19 +65,35 @@ class Map:
         A write that changes nothing that the model reads keeps the row's scores, whichever version computed them.
 
         Args:
+            if_absent: Writes only if the key has no row. Each condition takes the grant `read` too.
+            if_present: Writes only if the key has a row.
+            if_version: Writes only if the row still has this `version` (compare-and-set).
             ttl: Seconds after which the row expires, in place of the map's `ttl`.
             timezone: The zone of times that have none.
             time_unit: The unit of numbers in timestamp columns. Without it they must be plausible as milliseconds.
 
         Raises:
             InvalidError: The map or the model does not take the row. Nothing is stored.
+            ConflictError: The condition is not met.
             DeadlineError: The score or the response did not arrive in time.
 
         Example::
 
             payments.put(17, {"card": "c-17", "amount": 120.0}).scores["fraud"]
         """
-        return complete(self._rows.put(key, row, ttl=ttl, timezone=timezone, time_unit=time_unit, affinity=affinity))
+        return complete(
+            self._rows.put(
+                key,
+                row,
+                if_absent=if_absent,
+                if_present=if_present,
+                if_version=if_version,
+                ttl=ttl,
+                timezone=timezone,
+                time_unit=time_unit,
+                affinity=affinity,
+            )
+        )
 
     def put_all(
         self,
@@ -78,6 +115,8 @@ class Map:
         A map with rolling features gets them by event time, then key; each entity keeps that order through retries.
         Rows that it has already keep the features of their first write, and a warning counts them. Another counts
         the rows whose context could not be read in time.
+
+        A plain map takes only a dict of bytes by key. It returns a `Put` for each, or raises `BatchError`.
 
         Args:
             frame: A frame of pandas or polars, an Arrow table, or a list of dicts (returned as pandas). The key is the
@@ -172,9 +211,13 @@ class Map:
             )
         )
 
-    def get(self, key: Key, *, affinity: Key | None = None) -> StoredRow | None:
-        """The row's columns and scores, with times in UTC; None if there is no such row."""
+    def get(self, key: Key, *, affinity: Key | None = None) -> Stored | None:
+        """A `StoredRow` with times in UTC, or the `StoredValue` of a plain map; None if there is no such row."""
         return complete(self._rows.get(key, affinity=affinity))
+
+    def get_all(self, keys: Iterable[FullKey]) -> list[Stored | None]:
+        """Reads rows in one batch, in the order of the keys. See `get` and `execute_all`."""
+        return complete(self._rows.get_all(keys))
 
     def explain(self, key: Key, *, affinity: Key | None = None, score: str | None = None) -> RowExplanation:
         """Each feature's contribution to a stored score, by the revision of the binding that computed it.
@@ -190,9 +233,13 @@ class Map:
         """
         return complete(self._rows.explain(key, affinity=affinity, score=score))
 
-    def remove(self, key: Key, *, affinity: Key | None = None) -> StoredRow | None:
-        """Removes a row and returns it; None if there was none, or without the grant `read`."""
-        return complete(self._rows.remove(key, affinity=affinity))
+    def remove(self, key: Key, *, if_version: int | None = None, affinity: Key | None = None) -> Removed:
+        """Removes a row. With `if_version` it raises `ConflictError` unless the row still has that `version`."""
+        return complete(self._rows.remove(key, if_version=if_version, affinity=affinity))
+
+    def remove_all(self, keys: Iterable[FullKey]) -> list[bool]:
+        """Removes rows in one batch, and returns for each key whether it had one. See `execute_all`."""
+        return complete(self._rows.remove_all(keys))
 
     def execute(self, key: Key, update: str, *, affinity: Key | None = None) -> StoredRow:
         """Updates a row atomically, scores it again if its inputs change, and returns it.
@@ -318,6 +365,7 @@ class Map:
         kinds: EventKind | Iterable[EventKind] | None = None,
         snapshot: bool = True,
         resume: str | None = None,
+        max_outage: Seconds | None = None,
     ) -> Subscription:
         """The rows that satisfy an SQL condition, and then every change of them.
 
@@ -325,13 +373,16 @@ class Map:
             kinds: Only these of `snapshot`, `added`, `updated` and `removed`. With `added`, a label repeats no alert.
             snapshot: Whether the rows that are already there come first.
             resume: The `token` of an earlier subscription with the same condition, to continue after it.
+            max_outage: Seconds without a connection after which it raises `UnavailableError`. Default: no limit.
 
         Example::
 
             for event in payments.subscribe("fraud > 0.9"):
                 print(event.kind, event.key, event.row)
         """
-        return Subscription(complete(self._rows.subscribe(where, kinds=kinds, snapshot=snapshot, resume=resume)))
+        return Subscription(
+            complete(self._rows.subscribe(where, kinds=kinds, snapshot=snapshot, resume=resume, max_outage=max_outage))
+        )
 
     def __repr__(self) -> str:
         return f"<embergrid.Map {self.name}>"

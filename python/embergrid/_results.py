@@ -16,12 +16,40 @@ class StoredRow(Row):
     """A dict of a row's columns and scores, with the lineage of the scores.
 
     Attributes:
+        version: The row's version, for `if_version`. Every write changes it.
         model_versions: By score column, the version of the model that computed it.
         unscored: By score column, why it is null.
     """
 
+    version: int
     model_versions: dict[str, int]
     unscored: dict[str, str]
+
+
+class StoredValue(bytes):
+    """The value of a plain map, with its `version`."""
+
+    version: int
+
+
+#: `Any` stands for the `StoredValue` of a plain map, so that users of rows need not rule that out for a type checker.
+Stored = StoredRow | Any
+
+
+@dataclass(slots=True)
+class Removed:
+    """The result of `remove`, which is true if there was a row.
+
+    Attributes:
+        applied: Whether there was a row.
+        old: That row, if the user has the grant `read`.
+    """
+
+    applied: bool
+    old: Stored | None
+
+    def __bool__(self) -> bool:
+        return self.applied
 
 
 @dataclass(slots=True)
@@ -143,7 +171,7 @@ class Event:
             changed, or ceased to. `overrun`: changes were not read in time, and a new snapshot follows unless
             `kinds` leaves it out.
         key: The row's key; None for `overrun`.
-        row: Columns and scores; None if the row is gone.
+        row: Columns and scores, or a plain map's value; None if the row is gone.
         old: The row before the change, if there was one.
         version: The row's version.
         affinity: The key's affinity, if it has one.
@@ -151,8 +179,8 @@ class Event:
 
     kind: EventKind | Literal["overrun"]
     key: Key | None
-    row: StoredRow | None
-    old: StoredRow | None
+    row: Stored | None
+    old: Stored | None
     version: int
     affinity: bytes | None
 
@@ -163,6 +191,7 @@ class Rows:
     Where keys have affinities, the column `__affinity` holds them. For each binding, `__model.BINDING` has the model
     and version of its scores, such as `fraud@2`, and `__unscored.BINDING` the reason if they are null, else "".
     In a map with context, `__context` is `served`, `missed:SECTIONS`, `pending` (awaits `backfill`) or `replayed`.
+    A plain map has its values in `__value`.
     """
 
     def __init__(self, table: pa.Table) -> None:

@@ -18,6 +18,7 @@ from weakref import WeakKeyDictionary, WeakSet
 from . import _native
 from ._resources import to_json
 from ._settings import Settings
+from ._tokens import follow
 from .errors import InvalidError
 
 T = TypeVar("T")
@@ -29,7 +30,7 @@ class Session(ABC):
         #: Open maps, by name.
         self.maps: dict[str, _native.Map] = {}
         self._client: _native.Client | None = None
-        self._is_closed = False
+        self.is_closed = False
         _sessions.add(self)
 
     @abstractmethod
@@ -40,13 +41,22 @@ class Session(ABC):
     async def compute(self, work: Callable[[], T]) -> T:
         """Runs CPU-bound work without blocking an event loop."""
 
-    async def client(self) -> _native.Client:
-        if self._is_closed:
-            raise InvalidError("the connection is closed", "connect again")
+    async def client(self, *, lazy: bool = True) -> _native.Client:
+        """The client of this process. Unless it is `lazy`, a new one connects at once."""
+        if self._client is None and not self.is_closed:
+            client = await self._new_client(lazy)
+            self._client = None if self.is_closed else self._client or client
         if self._client is None:
-            client = await self.run(_native.connect(self.settings))
-            self._client = self._client or client
+            raise InvalidError("the client is closed", "connect again")
         return self._client
+
+    async def _new_client(self, lazy: bool) -> _native.Client:
+        if (supplier := self.settings.token_supplier) is None:
+            return await self.run(_native.connect(self.settings, None, lazy))
+        token = _native.SuppliedToken(await self.compute(supplier))
+        client = await self.run(_native.connect(self.settings, token, lazy))
+        follow(supplier, token)
+        return client
 
     async def call(self, name: str, /, **fields: Any) -> dict[str, Any]:
         """Makes an administrative call, and returns its reply."""
@@ -60,9 +70,11 @@ class Session(ABC):
         self._client = None
         self.maps.clear()
 
-    def close(self) -> None:
-        self._is_closed = True
+    async def close(self) -> None:
+        client, self.is_closed = self._client, True
         self.disconnect()
+        if client:
+            await self.run(client.close())
 
     def __reduce__(self) -> NoReturn:
         raise TypeError("a connection cannot be pickled: pass `grid.address`, and connect in the other process")

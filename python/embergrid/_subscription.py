@@ -43,7 +43,8 @@ class AsyncSubscription:
                     return Event(*fields)
         except Error:
             self.close()
-            raise
+            if not self._session.is_closed:
+                raise
         return None
 
     def close(self) -> None:
@@ -82,7 +83,7 @@ class Subscription:
         return self._events.token
 
     def next(self, timeout: float | None = None) -> Event | None:
-        """The next event; None after `timeout` seconds without one, or once the subscription is closed."""
+        """The next event; None after `timeout` seconds without one, or once it or its client is closed."""
         return complete(self._events.next(timeout))
 
     def close(self) -> None:

@@ -129,7 +129,7 @@ class UpdateAllError(Error):
 
 
 class BatchError(Error):
-    """Some keys of `execute_all` or `invoke_all` have failed. The others are done, and must not be repeated.
+    """Some keys of a batch, such as `execute_all`, have failed. The others are done, and must not be repeated.
 
     Attributes:
         errors: The error of each failed key, by its position.

@@ -4,7 +4,7 @@ use std::{path::PathBuf, time::Duration};
 
 use bytes::Bytes;
 use embergrid_base::{resource::Json, row::Column, types::SchemaId};
-use embergrid_client::{Deployment, Error, Kind, Options, Output, Result, Scalar, Schema, Tls, Values};
+use embergrid_client::{Deployment, Kind, Options, Output, Result, Scalar, Schema, Tls, TokenSource, Values};
 use pyo3::prelude::*;
 
 use crate::{
@@ -15,6 +15,7 @@ use crate::{
     processor::job_json,
     runtime::{Call, ForkSafe},
     sql::{SqlRows, transpose},
+    token::SuppliedToken,
 };
 
 /// `embergrid._settings.Settings`
@@ -43,17 +44,17 @@ impl Settings {
 }
 
 #[pyfunction]
-pub(crate) fn connect(settings: Settings) -> Call {
+pub(crate) fn connect(settings: Settings, supplied: Option<&SuppliedToken>, lazy: bool) -> Call {
+    let supplied = supplied.map(SuppliedToken::source);
     Call::new(async move {
-        let (tls, token) = (settings.tls()?, settings.token.as_deref().map(str::parse).transpose()?);
-        let options = Options {
-            tls,
-            token,
-            token_file: settings.token_file,
-            timeout: settings.timeout,
-            ..Options::new(settings.addresses)
+        let (tls, fixed) = (settings.tls()?, settings.token.as_deref().map(str::parse).transpose()?);
+        let token = supplied.or(fixed.map(TokenSource::Fixed)).or(settings.token_file.map(TokenSource::File));
+        let options = Options { tls, token, timeout: settings.timeout, ..Options::new(settings.addresses) };
+        let client = match lazy {
+            true => embergrid_client::Client::new(options)?,
+            false => embergrid_client::Client::with_options(options).await?,
         };
-        Ok(Client(ForkSafe::new(embergrid_client::Client::with_options(options).await?)))
+        Ok(Client(ForkSafe::new(client)))
     })
 }
 
@@ -62,16 +63,18 @@ pub(crate) struct Client(ForkSafe<embergrid_client::Client>);
 
 #[pymethods]
 impl Client {
+    fn close(&self) -> Call {
+        let client = self.0.clone();
+        Call::new(async move {
+            client.close().await;
+            Ok(())
+        })
+    }
+
     fn map(&self, name: String) -> Call {
         let client = self.0.clone();
         Call::new(async move {
             let map = client.map(&name).await?;
-            if map.description().schema.is_none() {
-                return Err(Error::invalid(format!(
-                    "the map `{name}` is plain: its values are bytes, not rows"
-                ))
-                .hint("this package works with maps that have columns"));
-            }
             Ok(Map { map: ForkSafe::new(map), client: ForkSafe::new(client) })
         })
     }

@@ -10,7 +10,7 @@ use embergrid_base::{
     },
     types::label_words,
 };
-use embergrid_client::{Description, KeyKind, Kind, Result};
+use embergrid_client::{Description, Error, Key, KeyKind, Kind, Result, Schema};
 use pyo3::prelude::*;
 
 #[derive(IntoPyObject)]
@@ -52,7 +52,7 @@ struct ColumnInfo {
 
 impl MapInfo {
     pub(crate) fn new(map: &Description) -> Result<Self> {
-        let schema = map.require_schema()?;
+        let schema = schema(map)?;
         let columns = schema
             .columns()
             .iter()
@@ -69,13 +69,27 @@ impl MapInfo {
     }
 }
 
-/// The type of a column that holds the keys of a feature map.
-pub(crate) fn key_kind(map: &Description) -> Kind {
-    match map.key_kind {
-        Some(KeyKind::I64) => Kind::I64,
-        Some(KeyKind::Str) => Kind::Str,
-        Some(KeyKind::Bytes) | None => Kind::Bytes,
+/// The schema. Fails for a plain map.
+pub(crate) fn schema(map: &Description) -> Result<&Schema> {
+    Ok(map.require_schema().map_err(|error| error.hint("this call needs a map with columns"))?)
+}
+
+/// The type of a column that holds these keys. A plain map need not declare one.
+pub(crate) fn key_kind<'a>(map: &Description, keys: impl Iterator<Item = &'a Key>) -> Result<Kind> {
+    let mut kinds = map.key_kind.into_iter().chain(keys.map(|key| key.payload().kind()));
+    let first = kinds.next().unwrap_or(KeyKind::Str);
+    if kinds.any(|kind| kind != first) {
+        return Err(Error::invalid(format!(
+            "the keys of the map `{}` have several types, which no column holds",
+            map.name
+        ))
+        .hint("read its values with `get_all` or `subscribe`"));
     }
+    Ok(match first {
+        KeyKind::I64 => Kind::I64,
+        KeyKind::Str => Kind::Str,
+        KeyKind::Bytes => Kind::Bytes,
+    })
 }
 
 #[derive(IntoPyObject)]

@@ -18,6 +18,7 @@ mod runtime;
 mod scores;
 mod sql;
 mod subscription;
+mod token;
 mod value;
 
 use embergrid_base::resource::Json;
@@ -35,6 +36,7 @@ mod _native {
         runtime::{Call, Completions, Runtime, Task},
         sql::SqlRows,
         subscription::Subscription,
+        token::SuppliedToken,
     };
 }
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use embergrid_base::{resource::Json, row::Builder};
 use embergrid_client::{
-    Description, Error, Invocation, Key, Kind, Put, Result, Row, RowRef, Scalar, Score, Subscribe, TimeUnit,
-    Timestamp, UpdateJobOptions,
+    Condition, Description, Error, Invocation, Key, Kind, Put, PutOptions, Result, Row, RowRef, RowVersion,
+    Scalar, Score, Subscribe, TimeUnit, Timestamp, UpdateJobOptions,
 };
 use pyo3::{
     IntoPyObjectExt,
@@ -18,7 +18,7 @@ use crate::{
     backfill,
     bulk::{self, Keys, LoadArguments},
     columns::{InputColumn, OutputColumn, in_column},
-    describe::{MapInfo, key_kind},
+    describe::{MapInfo, key_kind, schema},
     exception,
     lineage::{self, Origin},
     processor::{by_key, invoked, job_json},
@@ -44,22 +44,37 @@ impl Map {
         Call::new(async move { MapInfo::new(&*map.refresh().await?) })
     }
 
+    fn with_idempotency_key(&self, key: &str) -> Map {
+        Map {
+            map: ForkSafe::new(self.map.with_idempotency_key(key)),
+            client: ForkSafe::new(self.client.clone()),
+        }
+    }
+
     fn put(
         &self,
         key: PyKey,
         row: &Bound<'_, PyDict>,
-        ttl: Option<Duration>,
+        options: PyPutOptions,
         timezone: &Bound<'_, PyAny>,
         time_unit: PyTimeUnit,
     ) -> PyResult<Call> {
-        let map = self.map.clone();
-        let row = pack(&map.description(), &key.0, row, timezone, time_unit.0)?;
-        Ok(Call::new(async move {
-            Ok(PyPut(match ttl {
-                Some(ttl) => map.set_raw_expiring(key.0, row, ttl).await?,
-                None => map.set_raw(key.0, row).await?,
-            }))
-        }))
+        let row = pack(&self.map.description(), &key.0, row, timezone, time_unit.0)?;
+        Ok(self.put_raw(key, row, options))
+    }
+
+    /// Stores the value of a plain map.
+    fn put_value(&self, key: PyKey, value: &[u8], options: PyPutOptions) -> Call {
+        self.put_raw(key, Bytes::copy_from_slice(value), options)
+    }
+
+    /// Stores values of a plain map.
+    fn put_values(&self, keys: Vec<PyKey>, values: Vec<Vec<u8>>) -> Call {
+        let (map, entries) = (
+            self.map.clone(),
+            Vec::from_iter(keys.into_iter().zip(values).map(|(key, value)| (key.0, Bytes::from(value)))),
+        );
+        Call::new(async move { Ok(by_key(map.put_all_raw(entries).await?, PyPut)) })
     }
 
     fn predict(
@@ -121,15 +136,32 @@ impl Map {
         Call::new(async move { Ok(map.get_raw(key.0).await?.map(PyRow)) })
     }
 
+    fn get_all(&self, keys: Vec<PyKey>) -> Call {
+        let map = self.map.clone();
+        Call::new(async move { Ok(by_key(map.get_all_raw(keys).await?, |row| row.map(PyRow))) })
+    }
+
     /// Gives an `Explanation` as JSON.
     fn explain(&self, key: PyKey, column: Option<String>) -> Call {
         let map = self.map.clone();
         Call::new(async move { Ok(Json::of(&map.explain(key.0, column.as_deref()).await?).to_string()) })
     }
 
-    fn remove(&self, key: PyKey) -> Call {
+    /// Gives the fields of `embergrid.Removed`.
+    fn remove(&self, key: PyKey, version: Option<u64>) -> Call {
         let map = self.map.clone();
-        Call::new(async move { Ok(map.remove(key.0).await?.old.map(PyRow)) })
+        Call::new(async move {
+            let removed = match version {
+                Some(version) => map.remove_if(key.0, RowVersion(version)).await?,
+                None => map.remove(key.0).await?,
+            };
+            Ok((removed.applied, removed.old.map(PyRow)))
+        })
+    }
+
+    fn remove_all(&self, keys: Vec<PyKey>) -> Call {
+        let map = self.map.clone();
+        Call::new(async move { Ok(by_key(map.remove_all(keys).await?, |applied| applied)) })
     }
 
     fn execute(&self, key: PyKey, update: String) -> Call {
@@ -138,7 +170,7 @@ impl Map {
     }
 
     fn execute_all(&self, keys: Vec<PyKey>, update: String) -> Call {
-        let (map, keys) = (self.map.clone(), Vec::from_iter(keys.into_iter().map(|key| key.0)));
+        let map = self.map.clone();
         Call::new(async move { Ok(by_key(map.execute_on_keys(keys, &update).await?, PyRow)) })
     }
 
@@ -156,7 +188,6 @@ impl Map {
 
     fn invoke_all(&self, keys: Vec<PyKey>, processor: &str, argument: String) -> Call {
         let (map, call) = (self.map.clone(), Invocation::from_json(processor, argument));
-        let keys = Vec::from_iter(keys.into_iter().map(|key| key.0));
         Call::new(async move { Ok(by_key(map.invoke_all(keys, &call?).await?, invoked)) })
     }
 
@@ -195,7 +226,14 @@ impl Map {
         })
     }
 
-    fn subscribe(&self, predicate: String, kinds: Vec<String>, snapshot: bool, from: Option<String>) -> Call {
+    fn subscribe(
+        &self,
+        predicate: String,
+        kinds: Vec<String>,
+        snapshot: bool,
+        from: Option<String>,
+        max_outage: Option<Duration>,
+    ) -> Call {
         let map = self.map.clone();
         Call::new(async move {
             let kinds = kinds.iter().map(|name| name.parse()).collect::<Result<_>>()?;
@@ -205,9 +243,39 @@ impl Map {
                 from,
                 no_snapshot: !snapshot,
                 token_each: false,
+                max_outage,
             };
             map.subscribe(what).await.map(Subscription::start)
         })
+    }
+}
+
+impl Map {
+    fn put_raw(&self, key: PyKey, value: Bytes, options: PyPutOptions) -> Call {
+        let map = self.map.clone();
+        Call::new(async move { map.set_raw_with(key, value, options.try_into()?).await.map(PyPut) })
+    }
+}
+
+/// In Python `(ttl, if_absent, if_present, if_version)`.
+#[derive(FromPyObject)]
+struct PyPutOptions(Option<Duration>, bool, bool, Option<u64>);
+
+impl TryFrom<PyPutOptions> for PutOptions {
+    type Error = Error;
+
+    fn try_from(PyPutOptions(ttl, if_absent, if_present, if_version): PyPutOptions) -> Result<Self> {
+        let condition = match (if_absent, if_present, if_version) {
+            (false, false, None) => None,
+            (true, false, None) => Some(Condition::Absent),
+            (false, true, None) => Some(Condition::Present),
+            (false, _, Some(version)) => Some(Condition::Version(RowVersion(version))),
+            (true, ..) => {
+                return Err(Error::invalid("`if_absent` contradicts `if_present` and `if_version`")
+                    .hint("give one of them"));
+            }
+        };
+        Ok(PutOptions { condition, ttl })
     }
 }
 
@@ -219,7 +287,7 @@ fn pack(
     timezone: &Bound<'_, PyAny>,
     time_unit: Option<TimeUnit>,
 ) -> PyResult<Bytes> {
-    let mut builder = Builder::new(map.require_schema().map_err(exception)?).with_time_unit(time_unit);
+    let mut builder = Builder::new(schema(map).map_err(exception)?).with_time_unit(time_unit);
     for (name, object) in row {
         let name = name.cast_into::<PyString>().or_else(|other| other.into_inner().str())?;
         let name = name.to_str()?;
@@ -241,18 +309,28 @@ fn same_key(key: &Key, repeated: Scalar<'_>) -> Result<()> {
         .hint("leave the column out"))
 }
 
-/// The key, the columns and, if any key has one that is no column, `__affinity`; then the origin of the scores.
+/// The key, the columns or a plain map's `__value` and, if any key has one that is no column, `__affinity`; then the origin of the scores.
 fn table(map: &Description, rows: &[(Key, Row)]) -> Result<Vec<OutputColumn>> {
-    let schema = map.require_schema()?;
     let keys = || rows.iter().map(|(key, _)| key);
     let origins: Vec<_> = rows.iter().map(|(_, row)| Origin::of_row(row)).collect();
-    let rows: Vec<_> = rows.iter().map(|(_, row)| RowRef::new(schema, row.bytes())).collect::<Result<_>>()?;
     let key_name = map.key_name.as_deref().unwrap_or("__key");
-    let mut table = vec![OutputColumn::new(key_name, key_kind(map), keys().map(value::payload))];
-    for (at, column) in schema.columns().iter().enumerate().filter(|(_, column)| !column.is_internal()) {
-        table.push(OutputColumn::new(&column.name, column.kind, rows.iter().map(|row| row.value(at))));
+    let mut table = vec![OutputColumn::new(key_name, key_kind(map, keys())?, keys().map(value::payload))];
+    if let Some(schema) = &map.schema {
+        let rows: Vec<_> =
+            rows.iter().map(|(_, row)| RowRef::new(schema, row.bytes())).collect::<Result<_>>()?;
+        for (at, column) in schema.columns().iter().enumerate().filter(|(_, column)| !column.is_internal()) {
+            table.push(OutputColumn::new(&column.name, column.kind, rows.iter().map(|row| row.value(at))));
+        }
+    } else {
+        table.push(OutputColumn::new(
+            "__value",
+            Kind::Bytes,
+            rows.iter().map(|(_, row)| Scalar::Bytes(row.bytes())),
+        ));
     }
-    if schema.affinity().is_none() && keys().any(|key| key.affinity().is_some()) {
+    if map.schema.as_ref().is_none_or(|schema| schema.affinity().is_none())
+        && keys().any(|key| key.affinity().is_some())
+    {
         let affinities = keys().map(|key| key.affinity().map_or(Scalar::Null, Scalar::Bytes));
         table.push(OutputColumn::new("__affinity", Kind::Bytes, affinities));
     }

@@ -1,7 +1,7 @@
 //! Single values, keys and rows between Python and the SDK.
 
 use embergrid_base::{row::VectorRef, types::KeyRef};
-use embergrid_client::{Error, Key, Result, Row, Scalar, TimeUnit, Timestamp, uncounted_warning};
+use embergrid_client::{Error, IntoKey, Key, Result, Row, Scalar, TimeUnit, Timestamp, uncounted_warning};
 use pyo3::{
     IntoPyObjectExt,
     exceptions::{PyOverflowError, PyValueError},
@@ -148,6 +148,12 @@ impl<'py> FromPyObject<'_, 'py> for PyKey {
     }
 }
 
+impl IntoKey for PyKey {
+    fn into_key(self) -> Result<Key> {
+        Ok(self.0)
+    }
+}
+
 /// The argument `time_unit`: a text, or `None`.
 pub(crate) struct PyTimeUnit(pub(crate) Option<TimeUnit>);
 
@@ -164,7 +170,7 @@ impl<'py> FromPyObject<'_, 'py> for PyTimeUnit {
     }
 }
 
-/// A row, which in Python is an `embergrid.StoredRow`.
+/// A row, which in Python is an `embergrid.StoredRow`, or the `StoredValue` of a plain map.
 pub(crate) struct PyRow(pub(crate) Row);
 
 impl<'py> IntoPyObject<'py> for PyRow {
@@ -173,6 +179,19 @@ impl<'py> IntoPyObject<'py> for PyRow {
     type Error = PyErr;
 
     fn into_pyobject(self, py: Python<'py>) -> PyResult<Self::Output> {
+        let stored = if self.0.is_plain() { self.value(py)? } else { self.columns(py)? };
+        stored.setattr("version", self.0.version.0)?;
+        Ok(stored)
+    }
+}
+
+impl PyRow {
+    fn value<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
+        static CLASS: PyOnceLock<Py<PyType>> = PyOnceLock::new();
+        CLASS.import(py, "embergrid._results", "StoredValue")?.call1((&self.0.bytes()[..],))
+    }
+
+    fn columns<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         static CLASS: PyOnceLock<Py<PyType>> = PyOnceLock::new();
         warn_uncounted(py, &self.0.uncounted)?;
         let (row, origin) = (self.0.columns().map_err(exception)?, Origin::of_row(&self.0));

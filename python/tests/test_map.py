@@ -20,7 +20,7 @@ def test_the_life_of_a_row(grid, payments, model):
     assert list(found.iloc[0, 4:]) == ["risk@1", ""]
     assert list(payments.query(limit=0).to_pandas()) == list(found)
     assert payments.execute(17, "SET amount = 1")["risk"] < 0.1
-    assert payments.remove(17)["amount"] == 1
+    assert payments.remove(17).old["amount"] == 1
     assert payments.get(17) is None
     grid.drop_map(payments.name)
     with pytest.raises(embergrid.NotFoundError):
@@ -38,6 +38,29 @@ def test_bad_rows_are_refused_by_name(payments):
     ]:
         with pytest.raises(embergrid.InvalidError, match=reason):
             payments.put(key, row)
+
+
+def test_bad_conditions_and_idempotency_keys_are_refused(payments):
+    for call in [
+        lambda: payments.put(1, SMALL, if_absent=True, if_version=1),
+        lambda: payments.remove(1, if_version=-1),
+        lambda: payments.with_idempotency_key(None),
+        lambda: payments.with_idempotency_key("order-1").execute_where(None, "SET amount = 1"),
+    ]:
+        with pytest.raises(embergrid.InvalidError):
+            call()
+
+
+def test_a_plain_map_is_queried_as_keys_and_values(grid, name, bind, frame):
+    blobs = grid.create_map(name, kind="plain")
+    blobs.put("a", bytearray(b"1"))
+    assert list(blobs.query()) == [{"__key": "a", "__value": b"1"}]
+    blobs.put(1, b"")
+    with pytest.raises(embergrid.InvalidError, match="several types"):
+        blobs.query()
+    for call in [bind, blobs.put_all, blobs.update_all]:
+        with pytest.raises(embergrid.InvalidError, match="is plain"):
+            call(frame)
 
 
 def test_an_affinity_is_part_of_the_key(payments):

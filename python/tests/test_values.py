@@ -72,15 +72,6 @@ def test_epoch_numbers_need_their_unit(events):
     assert events.get("a")["at"] == events.predict("c", {"at": int(seconds)}, time_unit="s")["at"] == NOON
 
 
-def test_elements_of_vectors_are_not_rounded(grid, name):
-    rows = grid.create_map(name, key={"name": "id", "type": "i64"}, columns=[{"name": "v", "type": "vector<f32,2>"}])
-    for vector, why in [([0.5, LARGE], "would be rounded"), ([1e39, 0], "does not fit")]:
-        with pytest.raises(embergrid.InvalidError, match=f"`v`.*{why}"):
-            rows.put(1, {"v": vector})
-    rows.put(1, {"v": [2**60, float("inf")]})
-    assert rows.get(1)["v"] == [2**60, float("inf")]
-
-
 def test_empty_keys_do_not_overwrite_each_other(events):
     with pytest.raises(embergrid.InvalidError, match="position 2: the key is empty"):
         events.put_all(pd.DataFrame({"id": ["", "a", ""], "x": [1.0, 2.0, 3.0]}), skip_errors=False)

@@ -9,7 +9,7 @@ use std::{
 use super::{failure::Result, output::Output, rows::unreadable, token, trust};
 use crate::config::is_loopback;
 use embergrid_base::types::{self, Error};
-use embergrid_client::{Client, Map, Tls};
+use embergrid_client::{Client, Map, Tls, TokenSource};
 
 /// The environment passed to every command.
 #[derive(Clone, Debug)]
@@ -36,9 +36,9 @@ impl CommandEnv {
     pub(super) async fn connect_by(&self, connections: usize) -> Result<Client> {
         let options = embergrid_client::Options::new(self.addresses.iter().cloned());
         let (token, token_file) = token::find(|name| std::env::var_os(name))?;
+        let token = token.map(TokenSource::Fixed).or(token_file.map(TokenSource::File));
         let tls = self.tls()?;
-        Ok(Client::with_options(embergrid_client::Options { connections, token, token_file, tls, ..options })
-            .await?)
+        Ok(Client::with_options(embergrid_client::Options { connections, token, tls, ..options }).await?)
     }
 
     fn tls(&self) -> types::Result<Option<Tls>> {

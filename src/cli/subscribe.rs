@@ -86,6 +86,7 @@ impl Subscribe {
             from: self.from.clone(),
             no_snapshot: self.no_snapshot,
             token_each: env.output.json(),
+            max_outage: None,
         };
         let mut events = map.subscribe(what).await?;
         let mut left = self.limit.unwrap_or(u64::MAX);

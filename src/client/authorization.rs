@@ -1,9 +1,10 @@
 //! The access token of a client's calls.
 
 use std::{
-    fs,
+    fmt, fs,
     io::ErrorKind,
     path::{Path, PathBuf},
+    sync::Arc,
 };
 
 use tonic::{Request, Status, metadata::AsciiMetadataValue, service::Interceptor};
@@ -11,26 +12,65 @@ use tonic::{Request, Status, metadata::AsciiMetadataValue, service::Interceptor}
 use super::Options;
 use embergrid_base::types::{AccessToken, Class, Error, Result};
 
+/// The source of a client's access token. A file or a supplier is read for each new call and stream, so its token can be rotated.
+#[derive(Clone)]
+pub enum TokenSource {
+    /// A token that does not change.
+    Fixed(AccessToken),
+    /// A file with the token. While it is missing or empty, new connections have no token.
+    File(PathBuf),
+    /// A function that returns the current token. It must not block.
+    Supplier(Arc<dyn Fn() -> AccessToken + Send + Sync>),
+}
+
+impl TokenSource {
+    fn read(&self) -> Result<Option<AccessToken>> {
+        match self {
+            TokenSource::Fixed(token) => Ok(Some(token.clone())),
+            TokenSource::File(file) => read_token(file),
+            TokenSource::Supplier(supply) => Ok(Some(supply())),
+        }
+    }
+}
+
+impl From<AccessToken> for TokenSource {
+    fn from(token: AccessToken) -> Self {
+        TokenSource::Fixed(token)
+    }
+}
+
+impl fmt::Debug for TokenSource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            TokenSource::Fixed(_) => f.write_str("Fixed(..)"),
+            TokenSource::File(file) => f.debug_tuple("File").field(file).finish(),
+            TokenSource::Supplier(_) => f.write_str("Supplier(..)"),
+        }
+    }
+}
+
 /// Adds the client's access token to calls, if it has one.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Authorization {
-    /// The header for the given token, or for that of the file when the connection was opened. It stands in while the file is being replaced.
+    /// The header for the token with which the connection was opened. It stands in while a token file is being replaced.
     header: Option<AsciiMetadataValue>,
-    /// The token file. Each call reads it; the operations of a session are one call.
-    file: Option<PathBuf>,
+    /// The source of a token that can change. Each call reads it; the operations of a session are one call.
+    rotating: Option<TokenSource>,
 }
 
 impl Authorization {
     pub(super) fn of(options: &Options) -> Result<Self> {
-        let file = options.token_source();
-        let token = file.map_or_else(|| Ok(options.token.clone()), read_token)?;
-        Ok(Authorization { header: token.as_ref().and_then(header), file: file.map(Path::to_owned) })
+        let token = options.token.as_ref().map_or(Ok(None), TokenSource::read)?;
+        Ok(Authorization {
+            header: token.as_ref().and_then(header),
+            rotating: options.rotating_token().cloned(),
+        })
     }
 }
 
 impl Interceptor for Authorization {
     fn call(&mut self, mut request: Request<()>) -> std::result::Result<Request<()>, Status> {
-        let fresh = self.file.as_deref().and_then(|file| read_token(file).ok()?);
+        let fresh = self.rotating.as_ref().and_then(|source| source.read().ok()?);
         if let Some(header) = fresh.as_ref().and_then(header).or_else(|| self.header.clone()) {
             request.metadata_mut().insert("authorization", header);
         }
@@ -48,27 +88,31 @@ fn header(token: &AccessToken) -> Option<AsciiMetadataValue> {
 impl Options {
     /// Reads a token file that can be read only once, such as a pipe, into `token`.
     pub(super) fn with_piped_token(mut self) -> Result<Self> {
-        if let Some(file) = self.token_source().filter(|file| file.exists() && !file.is_file()) {
-            self.token = read_token(file)?;
-            self.token_file = None;
+        if let Some(file) = self.token_file().filter(|file| file.exists() && !file.is_file()) {
+            self.token = read_token(file)?.map(TokenSource::Fixed);
         }
         Ok(self)
     }
 
     /// The file that the token comes from, if it does.
-    fn token_source(&self) -> Option<&Path> {
-        self.token_file.as_deref().filter(|_| self.token.is_none())
+    fn token_file(&self) -> Option<&Path> {
+        if let Some(TokenSource::File(file)) = &self.token { Some(file) } else { None }
     }
 
-    /// Classifies the end of a stream. If its token has expired, the file may have a new one, so the stream is worth opening again.
+    /// The source of the token, if it may have a new one.
+    fn rotating_token(&self) -> Option<&TokenSource> {
+        self.token.as_ref().filter(|source| !matches!(source, TokenSource::Fixed(_)))
+    }
+
+    /// Classifies the end of a stream. If its token has expired, its source may have a new one, so the stream is worth opening again.
     pub(super) fn stream_error(&self, error: Error) -> Error {
-        let may_be_rotated = error.class == Class::Unauthenticated && self.token_source().is_some();
+        let may_be_rotated = error.class == Class::Unauthenticated && self.rotating_token().is_some();
         if may_be_rotated { Error { class: Class::Unavailable, ..error } } else { error }
     }
 
     /// Names the token file in a refusal, if it has no token.
     pub(super) fn explain_refusal(&self, error: Error) -> Error {
-        let Some(file) = self.token_source().filter(|_| error.class == Class::Unauthenticated) else {
+        let Some(file) = self.token_file().filter(|_| error.class == Class::Unauthenticated) else {
             return error;
         };
         let fault = match read_token(file) {
@@ -107,7 +151,7 @@ mod tests {
     #[test]
     fn calls_show_the_token_and_nothing_else_does() {
         let token = AccessToken::new([0xab; 32]);
-        let options = Options { token: Some(token.clone()), ..Options::new(["a:1"]) };
+        let options = Options { token: Some(token.clone().into()), ..Options::new(["a:1"]) };
         let mut authorization = Authorization::of(&options).unwrap();
         let request = authorization.call(Request::new(())).unwrap();
         let header = request.metadata().get("authorization").unwrap();
@@ -127,15 +171,18 @@ mod tests {
         writeln!(writer, "{}", token.reveal()).unwrap();
         drop(writer);
         let options = Options {
-            token_file: Some(format!("/dev/fd/{}", reader.as_raw_fd()).into()),
+            token: Some(TokenSource::File(format!("/dev/fd/{}", reader.as_raw_fd()).into())),
             ..Options::new(["a:1"])
         };
-        assert_eq!(options.with_piped_token().unwrap().token, Some(token));
+        assert!(
+            matches!(options.with_piped_token().unwrap().token, Some(TokenSource::Fixed(read)) if read == token)
+        );
     }
 
     #[test]
     fn a_token_in_the_place_of_its_file_is_not_shown() {
-        let options = Options { token_file: Some("ab".repeat(32).into()), ..Options::new(["a:1"]) };
+        let options =
+            Options { token: Some(TokenSource::File("ab".repeat(32).into())), ..Options::new(["a:1"]) };
         let refusal = options.explain_refusal(Error::new(Class::Unauthenticated, "no token"));
         assert_eq!(refusal.message, "no token, but the token file is given as a token, not as a path");
     }

@@ -117,7 +117,7 @@ impl Client {
         names.sort_by_key(|name| (name.ends_with(".rows"), !name.ends_with(".model")));
         let (sender, pieces) = mpsc::channel(16);
         let restored = async {
-            let reply = channel::admin(self.unary().channel()).restore(ReceiverStream::new(pieces)).await;
+            let reply = channel::admin(self.channel().await?).restore(ReceiverStream::new(pieces)).await;
             let v1::RestoreReply { rows, expired } = reply.map_err(from_status)?.into_inner();
             Ok(Restored { rows, expired })
         };

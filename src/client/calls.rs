@@ -65,6 +65,11 @@ impl CallTable {
         Poll::Pending
     }
 
+    /// Whether any caller still waits for an answer.
+    pub(super) fn awaits_answers(&self) -> bool {
+        self.0.iter().any(|(_, call)| call.missing > 0 && !call.is_cancelled)
+    }
+
     /// Cancels a call. Its entry stays until the last answer has come.
     pub(super) fn cancel(&mut self, call: u32) {
         if let Some(pending) = self.0.get_mut(call as usize) {

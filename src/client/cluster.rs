@@ -2,14 +2,21 @@
 
 use std::{pin::Pin, sync::Arc};
 
+use tokio::{
+    sync::{OnceCell, watch},
+    time::{sleep, timeout},
+};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
     Map, Options,
     connection::{Connection, EncodedOps},
-    unary::UnaryChannel,
+    unary::{RETRY, UnaryChannel},
 };
-use embergrid_base::{session::Operation, types::Result};
+use embergrid_base::{
+    session::Operation,
+    types::{Error, Result},
+};
 
 /// The body of an `async fn` is compiled in each crate that polls it. A function that returns this type is compiled once, in the
 /// SDK, with the tasks that it spawns.
@@ -29,10 +36,14 @@ struct Inner {
     /// At least one.
     connections: Vec<Connection>,
     options: Arc<Options>,
+    /// Set once the channel and all connections have reached a node. From then on they reconnect by themselves.
+    connected: OnceCell<()>,
+    is_closed: watch::Sender<bool>,
 }
 
 impl Client {
-    /// Connects to the cluster of the node at `address`, as `host:port`; several are separated by commas.
+    /// Connects to the cluster of the node at `address`, as `host:port`; several are separated by commas. It tries each
+    /// address once, and fails if no node answers: see [`new`](Self::new).
     ///
     /// # Examples
     /// ```no_run
@@ -55,26 +66,89 @@ impl Client {
     ///
     /// let client = Client::with_options(Options {
     ///     tls: Some(Tls::trusting(ca_pem)?),
-    ///     token: Some(token),
+    ///     token: Some(token.into()),
     ///     ..Options::new(["grid.example.com:7700"])
     /// })
     /// .await?;
     /// # Ok(()) }
     /// ```
     pub async fn with_options(options: Options) -> Result<Self> {
-        Client::open(options).await
+        let client = Client::new(options)?;
+        client.try_connect().await?;
+        Ok(client)
     }
 
-    fn open(options: Options) -> BoxFuture<'static, Result<Self>> {
-        Box::pin(async move {
-            let options = Arc::new(options.with_piped_token()?);
-            let unary = UnaryChannel::connect(&options).await?;
-            let mut connections = Vec::with_capacity(options.connections.max(1));
-            for _ in 0..options.connections.max(1) {
-                connections.push(Connection::open(options.clone()).await?);
+    /// A client that connects when it is first used, so it can be made while the cluster is down. A call waits for a node until
+    /// [`Options::timeout`]; if it fails, the next one tries again.
+    ///
+    /// # Errors
+    /// `invalid` if the token file is a pipe with a malformed token.
+    pub fn new(options: Options) -> Result<Self> {
+        let options = Arc::new(options.with_piped_token()?);
+        let inner = Inner {
+            unary: UnaryChannel::default(),
+            connections: (0..options.connections.max(1)).map(|_| Connection::new(options.clone())).collect(),
+            options,
+            connected: OnceCell::new(),
+            is_closed: watch::Sender::new(false),
+        };
+        Ok(Client { inner: Arc::new(inner) })
+    }
+
+    /// Closes the client and all its clones: refuses new calls as `invalid`, waits for the row operations in flight, and ends all
+    /// subscriptions and sessions. Dropping the last clone and its maps ends the sessions too, without waiting.
+    pub async fn close(&self) {
+        for connection in &self.inner.connections {
+            connection.close().await;
+        }
+        self.inner.is_closed.send_replace(true);
+        self.inner.unary.close();
+    }
+
+    /// Whether [`close`](Self::close) has finished.
+    pub fn is_closed(&self) -> bool {
+        *self.inner.is_closed.borrow()
+    }
+
+    /// Runs `work`, and cancels it when the client is closed.
+    pub(super) async fn unless_closed<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
+        let mut is_closed = self.inner.is_closed.subscribe();
+        tokio::select! {
+            biased;
+            _ = is_closed.wait_for(|is_closed| *is_closed) => Err(closed()),
+            done = work => done,
+        }
+    }
+
+    /// Makes the first connections unless that is done, with retries until the timeout.
+    pub(super) fn connect_on_first_use(&self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(self.unless_closed(async move {
+            let (mut outage, mut backoff) = (None, RETRY);
+            let attempts = async {
+                loop {
+                    match self.try_connect().await {
+                        Err(error) if error.is_transient() => outage = Some(error),
+                        done => break done.copied(),
+                    }
+                    sleep(backoff.next_delay(fastrand::u64(..))).await;
+                }
+            };
+            let connected = timeout(self.options().timeout, attempts).await;
+            let silent =
+                || Error::unavailable(format!("no node answers at {}", self.options().addresses.join(", ")));
+            connected.unwrap_or_else(|_| Err(outage.unwrap_or_else(silent)))
+        }))
+    }
+
+    /// One attempt at the first connections, unless they are made.
+    fn try_connect(&self) -> BoxFuture<'_, Result<&()>> {
+        let Inner { unary, connections, options, connected, .. } = &*self.inner;
+        Box::pin(connected.get_or_try_init(move || async move {
+            for connection in connections {
+                connection.open().await?;
             }
-            Ok(Client { inner: Arc::new(Inner { unary, connections, options }) })
-        })
+            unary.connect(options).await
+        }))
     }
 
     /// Opens a map.
@@ -120,4 +194,10 @@ impl Client {
         };
         &connections[at]
     }
+}
+
+/// The error of a call on a closed client.
+#[cold]
+pub(super) fn closed() -> Error {
+    Error::invalid("the client is closed").hint("connect again")
 }

@@ -60,16 +60,17 @@ impl Operation for EncodedOp {
 
 /// Encodes the operations of one call.
 #[derive(Debug)]
-pub(super) struct OpEncoder {
+pub(super) struct OpEncoder<'a> {
     map: v1::MapIdentity,
+    idempotency_key: Option<&'a Bytes>,
     block: BytesMut,
     /// The minimum size of the next block. The first one has no spare capacity, as most calls have one operation.
     block_bytes: usize,
 }
 
-impl OpEncoder {
-    pub(super) fn new(map: v1::MapIdentity) -> Self {
-        OpEncoder { map, block: BytesMut::new(), block_bytes: 0 }
+impl<'a> OpEncoder<'a> {
+    pub(super) fn new(map: v1::MapIdentity, idempotency_key: Option<&'a Bytes>) -> Self {
+        OpEncoder { map, idempotency_key, block: BytesMut::new(), block_bytes: 0 }
     }
 
     /// Encodes one more operation.
@@ -86,6 +87,9 @@ impl OpEncoder {
         let key_at = block.len() as u8;
         block.put_slice(key);
         verb.encode(block);
+        if let Some(key) = self.idempotency_key {
+            encoding::bytes::encode(15, key, block);
+        }
         EncodedOp {
             bytes: block.split().freeze(),
             cluster: self.map.cluster,
@@ -107,7 +111,7 @@ mod tests {
     fn an_encoded_operation_is_the_message_without_tag_and_number() {
         let key = [1; 300];
         let put = v1::PutOp { value: vec![7; 5000].into(), want_old: true, ..Default::default() };
-        let mut encoder = OpEncoder::new(v1::MapIdentity { cluster: 7, id: u32::MAX });
+        let mut encoder = OpEncoder::new(v1::MapIdentity { cluster: 7, id: u32::MAX }, None);
         for verb in [Verb::Get(v1::GetOp { only_version: true }), Verb::Put(put)] {
             let encoded = encoder.encode(&key, &verb);
             assert_eq!(encoded.key(), key);
@@ -120,6 +124,7 @@ mod tests {
                     cluster: (cluster != 7).then_some(7),
                     key: Bytes::copy_from_slice(&key),
                     deadline_ms: 0,
+                    idempotency_key: None,
                     verb: Some(verb.clone()),
                 };
                 let mut ops = Packed::default();

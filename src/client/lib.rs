@@ -7,9 +7,10 @@
 //!
 //! | to | call |
 //! |---|---|
-//! | connect, and open a map | [`Client::connect`], [`Client::with_options`], [`Client::map`] |
+//! | connect, and open a map | [`Client::connect`], [`Client::with_options`], [`Client::new`], [`Client::map`] |
 //! | write rows and get their scores | [`Map::put`], [`Put::score`], [`Map::put_all`] |
 //! | load many rows or history, with a report | [`Map::load`], [`Loader`], [`Map::start_backfill`] |
+//! | write conditionally, or repeat a write | [`Map::set_with`], [`Map::remove_if`], [`Map::with_idempotency_key`] |
 //! | read | [`Map::get`], [`Map::query`], [`Map::get_features`] |
 //! | aggregate, sort and project | [`Client::sql`] |
 //! | change some columns | [`Map::update_all`], [`Map::execute_on_key`] |
@@ -58,6 +59,7 @@ mod map;
 mod options;
 mod predict;
 mod processor;
+mod put_options;
 mod read;
 mod remove_where;
 mod requirements;
@@ -75,6 +77,7 @@ mod users;
 pub mod wire;
 mod write;
 
+pub use authorization::TokenSource;
 pub use backup::{BackupSummary, Restored};
 pub use cluster::Client;
 pub use description::Description;
@@ -93,6 +96,7 @@ pub use map::Map;
 pub use options::Options;
 pub use predict::{Output, Prediction, Values};
 pub use processor::{Invocation, Invoked, UpdateJobOptions};
+pub use put_options::{Condition, PutOptions};
 pub use read::Rows;
 pub use remove_where::Removal;
 pub use row::{Lineage, Row};

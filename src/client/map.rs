@@ -36,12 +36,42 @@ pub struct Map {
 #[derive(Debug)]
 struct Inner {
     client: Client,
-    description: RwLock<Arc<Description>>,
+    /// Shared with the handles that differ only in their idempotency key.
+    description: Arc<RwLock<Arc<Description>>>,
+    idempotency_key: Option<Bytes>,
 }
 
 impl Map {
     pub(super) fn new(client: Client, description: Description) -> Self {
-        Map { inner: Arc::new(Inner { client, description: RwLock::new(Arc::new(description)) }) }
+        let description = Arc::new(RwLock::new(Arc::new(description)));
+        Map { inner: Arc::new(Inner { client, description, idempotency_key: None }) }
+    }
+
+    /// The same map, whose writes are safe to repeat after a timeout, or from another process. The client's own retries need no key.
+    ///
+    /// The key names one write to each row. For five minutes, a repeat by the same user gets the first answer and changes nothing;
+    /// another write to that row is `invalid`. So is a key that is not 1 to 255 visible ASCII characters, and an update job.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn example(stock: embergrid_client::Map) -> embergrid_client::Result<()> {
+    /// stock.with_idempotency_key("order-4711").execute_on_key("lamp", "SET n = n - 1").await?;
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn with_idempotency_key(&self, key: &str) -> Map {
+        let (client, description) = (self.inner.client.clone(), self.inner.description.clone());
+        let idempotency_key = Some(Bytes::copy_from_slice(key.as_bytes()));
+        Map { inner: Arc::new(Inner { client, description, idempotency_key }) }
+    }
+
+    /// Refuses a job that its caller believes to be safe to repeat.
+    pub(super) fn check_no_idempotency_key(&self) -> Result<()> {
+        match self.inner.idempotency_key {
+            None => Ok(()),
+            Some(_) => Err(Error::invalid("a job takes no idempotency key, so none was started")
+                .hint("start it without one; before you start it again, look for it among the jobs")),
+        }
     }
 
     pub(super) fn client(&self) -> &Client {
@@ -84,10 +114,10 @@ impl Map {
     }
 
     /// An encoder, and the schema if keys take their affinity from the rows.
-    fn encoder(&self) -> (OpEncoder, Option<Arc<Schema>>) {
+    fn encoder(&self) -> (OpEncoder<'_>, Option<Arc<Schema>>) {
         let description = self.inner.description.read();
         let schema = description.schema.as_ref().filter(|schema| schema.affinity().is_some());
-        (OpEncoder::new(description.identity()), schema.cloned())
+        (OpEncoder::new(description.identity(), self.inner.idempotency_key.as_ref()), schema.cloned())
     }
 
     /// Encodes the operations of one call.
@@ -174,7 +204,7 @@ impl Map {
 }
 
 fn encode(
-    (encoder, schema): &mut (OpEncoder, Option<Arc<Schema>>),
+    (encoder, schema): &mut (OpEncoder<'_>, Option<Arc<Schema>>),
     key: impl IntoKey,
     verb: &Verb,
 ) -> Result<EncodedOp> {

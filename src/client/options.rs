@@ -1,10 +1,10 @@
 //! The options of a client.
 
-use std::{path::PathBuf, time::Duration};
+use std::time::Duration;
 
-use super::Tls;
+use super::{Tls, TokenSource};
 use crate::wire::MAX_OUTSTANDING;
-use embergrid_base::types::{AccessToken, Backoff};
+use embergrid_base::types::Backoff;
 
 /// Addresses, timeouts and limits of a client.
 #[derive(Clone, Debug)]
@@ -12,9 +12,7 @@ pub struct Options {
     /// Addresses of nodes, `host:port`, tried in this order. One is enough: the client learns the others from it.
     pub addresses: Vec<String>,
     /// The access token, required by a cluster with users.
-    pub token: Option<AccessToken>,
-    /// A file with the access token, used without [`token`](Self::token). It is read for each new call and stream, so a token can be rotated.
-    pub token_file: Option<PathBuf>,
+    pub token: Option<TokenSource>,
     /// TLS settings. By default, nodes refuse plaintext requests from other machines.
     pub tls: Option<Tls>,
     /// Connections to each node, each with a session of its own. One serves many callers. More help only if one core cannot
@@ -38,7 +36,6 @@ impl Options {
         Options {
             addresses: addresses.into_iter().map(Into::into).collect(),
             token: None,
-            token_file: None,
             tls: None,
             connections: 1,
             connect_timeout: Duration::from_secs(5),

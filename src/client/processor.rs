@@ -156,6 +156,7 @@ impl Map {
         update: StartUpdate,
         UpdateJobOptions { decide_again }: UpdateJobOptions,
     ) -> Result<Job> {
+        self.check_no_idempotency_key()?;
         let request = StartUpdate {
             map: self.name(),
             condition: condition.map(str::to_owned),

@@ -1,8 +1,8 @@
 //! Subscriptions: a snapshot of the rows that satisfy a predicate, then every change of them.
 
-use std::{collections::VecDeque, str::FromStr, sync::Arc};
+use std::{collections::VecDeque, str::FromStr, sync::Arc, time::Duration};
 
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, timeout};
 use tonic::Streaming;
 
 use super::{
@@ -32,6 +32,8 @@ pub struct Subscribe {
     /// A token with each batch of events. Costs more traffic. Without it, [`Subscription::token`] makes one when it is
     /// called.
     pub token_each: bool,
+    /// The longest time for which it tries to resume after a broken connection; none: without a limit.
+    pub max_outage: Option<Duration>,
 }
 
 /// The kind of an event.
@@ -109,6 +111,9 @@ pub struct Subscription {
     token: Option<ResumeToken>,
     /// The generation of the channel that the stream uses.
     generation: u64,
+    max_outage: Duration,
+    /// The start of the current outage. It outlives a cancelled wait.
+    broken_since: Option<Instant>,
 }
 
 impl Map {
@@ -148,6 +153,8 @@ impl Map {
             ready: VecDeque::new(),
             token: what.from.map(|token| token.parse()).transpose()?,
             generation: 0,
+            max_outage: what.max_outage.unwrap_or(Duration::MAX),
+            broken_since: None,
         };
         subscription.open().await?;
         Ok(subscription)
@@ -155,15 +162,26 @@ impl Map {
 }
 
 impl Subscription {
-    /// The next event. Fails if the subscription is refused. It waits through an outage of any length.
+    /// The next event. It is cancel-safe.
+    ///
+    /// # Errors
+    /// `unavailable` after an outage of [`Subscribe::max_outage`], `invalid` once the client is closed, or a node's refusal.
     pub async fn next(&mut self) -> Result<Event> {
         loop {
             if let Some((event, position)) = self.ready.pop_front() {
                 self.advance(&event, position);
                 return Ok(event);
             }
+            let client = self.map.client().clone();
+            client.unless_closed(self.receive()).await.inspect_err(|_| self.replies = None)?;
+        }
+    }
+
+    /// Waits until there are events.
+    async fn receive(&mut self) -> Result<()> {
+        while self.ready.is_empty() {
             let Some(replies) = &mut self.replies else {
-                self.resume().await?;
+                self.resume_in_time().await?;
                 continue;
             };
             match replies.message().await {
@@ -187,6 +205,7 @@ impl Subscription {
                 }
             }
         }
+        Ok(())
     }
 
     /// Resumes after the events that were returned. If the last one was in the middle of a batch, the whole batch comes again.
@@ -213,6 +232,19 @@ impl Subscription {
         });
         self.replies = Some(opened.await?);
         Ok(())
+    }
+
+    async fn resume_in_time(&mut self) -> Result<()> {
+        let outage = self.broken_since.get_or_insert_with(Instant::now).elapsed();
+        let resumed = timeout(self.max_outage.saturating_sub(outage), self.resume()).await;
+        self.broken_since = None;
+        resumed.map_err(|_| {
+            Error::unavailable(format!(
+                "the subscription to `{}` could not resume within {:?}",
+                self.request.map, self.max_outage
+            ))
+            .hint("subscribe again from its token, or raise `max_outage`")
+        })?
     }
 
     async fn resume(&mut self) -> Result<()> {

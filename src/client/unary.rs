@@ -9,7 +9,7 @@ use tonic::{ConnectError, Response, Status};
 use super::{
     Client, Options,
     channel::Channel,
-    cluster::BoxFuture,
+    cluster::{BoxFuture, closed},
     discovery::{Found, connect_any},
 };
 use crate::wire::{NOT_EXECUTED, from_status};
@@ -21,9 +21,9 @@ use embergrid_base::{
 /// Delays between attempts.
 pub(super) const RETRY: Backoff = Backoff::new(Duration::from_millis(25), Duration::from_millis(500));
 
-/// The channel for unary calls. A failover replaces it.
-#[derive(Debug)]
-pub(super) struct UnaryChannel(Mutex<Current>);
+/// The channel for unary calls; none before the first connection and after `close`. A failover replaces it.
+#[derive(Debug, Default)]
+pub(super) struct UnaryChannel(Mutex<Option<Current>>);
 
 #[derive(Clone, Debug)]
 struct Current {
@@ -35,19 +35,23 @@ struct Current {
 
 impl UnaryChannel {
     /// Connects to the first of the user's addresses that answers.
-    pub(super) async fn connect(options: &Arc<Options>) -> Result<Self> {
+    pub(super) async fn connect(&self, options: &Arc<Options>) -> Result<()> {
         let Found { address, channel } = connect_any(&options.addresses, options).await?;
-        Ok(UnaryChannel(Mutex::new(Current { generation: 0, address, channel })))
+        *self.0.lock() = Some(Current { generation: 0, address, channel });
+        Ok(())
     }
 
-    /// The current channel, for a call that cannot be repeated.
-    pub(super) fn channel(&self) -> Channel {
-        self.0.lock().channel.clone()
+    pub(super) fn close(&self) {
+        *self.0.lock() = None;
     }
 
     /// The generation of the current channel.
     pub(super) fn generation(&self) -> u64 {
-        self.0.lock().generation
+        self.0.lock().as_ref().map_or(0, |current| current.generation)
+    }
+
+    fn current(&self) -> Option<Current> {
+        self.0.lock().clone()
     }
 }
 
@@ -75,7 +79,7 @@ impl Client {
         let started = Instant::now();
         let mut backoff = RETRY;
         loop {
-            let Current { generation, channel, .. } = self.unary().0.lock().clone();
+            let Current { generation, channel, .. } = self.current_channel().await?;
             let status = match call(channel).await {
                 Ok(response) => return Ok(response.into_inner()),
                 Err(status) => status,
@@ -97,23 +101,30 @@ impl Client {
         }
     }
 
+    /// The current channel, for a call that cannot be repeated.
+    pub(super) async fn channel(&self) -> Result<Channel> {
+        Ok(self.current_channel().await?.channel)
+    }
+
+    async fn current_channel(&self) -> Result<Current> {
+        if let Some(current) = self.unary().current() {
+            return Ok(current);
+        }
+        self.connect_on_first_use().await?;
+        self.unary().current().ok_or_else(closed)
+    }
+
     /// Replaces the channel of this generation by one to the next node that answers, unless another call has done so. If no
     /// node answers, the channel stays: it reconnects by itself.
     pub(super) fn fail_over(&self, generation: u64) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            let failed = {
-                let current = self.unary().0.lock();
-                if current.generation != generation {
-                    return;
-                }
-                current.address.clone()
-            };
-            let others = others(self.known_addresses(), &failed);
-            if let Ok(Found { address, channel }) = connect_any(&others, self.options()).await {
-                let mut current = self.unary().0.lock();
-                if current.generation == generation {
-                    *current = Current { generation: generation + 1, address, channel };
-                }
+            let is_failed = |current: &Current| current.generation == generation;
+            let Some(failed) = self.unary().current().filter(is_failed) else { return };
+            let others = others(self.known_addresses(), &failed.address);
+            if let Ok(Found { address, channel }) = connect_any(&others, self.options()).await
+                && let Some(current) = self.unary().0.lock().as_mut().filter(|current| is_failed(current))
+            {
+                *current = Current { generation: generation + 1, address, channel };
             }
         })
     }

@@ -9,6 +9,7 @@ use super::{
     Description, IntoKey, Map,
     calls::Answer,
     map,
+    put_options::{Condition, PutOptions, ttl_ms},
     requirements::Requirements,
     row::Row,
     score::{Score, Unscored},
@@ -38,6 +39,8 @@ pub struct Put {
     pub version: RowVersion,
     /// The previous row, if it was requested.
     pub old: Option<Row>,
+    /// Whether this is a repeat with an idempotency key that lacks the previous row, because that was longer than 1 KiB.
+    pub old_omitted: bool,
     /// The row's scores. A write that changes nothing that a binding reads keeps those of the previous row.
     pub scores: Vec<Score>,
     /// The reason for each null score.
@@ -126,34 +129,47 @@ impl Map {
         self.put_packing(key, value, v1::PutOp::default()).await
     }
 
-    /// Stores a row that expires. Returns its scores.
-    pub async fn set_expiring<T: Serialize + ?Sized>(
+    /// Stores a row under a condition, or with a time to live. Returns its scores.
+    ///
+    /// # Errors
+    /// `conflict` if the condition is not met.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn example(stock: embergrid_client::Map, read: embergrid_client::Row) -> embergrid_client::Result<()> {
+    /// use embergrid_client::Condition;
+    ///
+    /// stock.set_with("lamp", &serde_json::json!({ "n": 9 }), Condition::Version(read.version).into()).await?;
+    /// # Ok(()) }
+    /// ```
+    pub async fn set_with<T: Serialize + ?Sized>(
         &self,
         key: impl IntoKey,
         value: &T,
-        ttl: Duration,
+        options: PutOptions,
     ) -> Result<Put> {
-        self.put_packing(key, value, v1::PutOp { ttl_ms: millis(ttl), ..Default::default() }).await
+        let key = key.into_key()?;
+        self.send_packed(value, |value| self.set_raw_with(&key, value, options)).await
     }
 
     /// Stores a row if the key has none; otherwise returns the existing one.
     pub async fn put_if_absent<T: Serialize + ?Sized>(&self, key: impl IntoKey, value: &T) -> Result<Put> {
-        self.put_packing(key, value, conditional(PutMode::IfAbsent, 0)).await
+        self.put_packing(key, value, conditional(Condition::Absent)).await
     }
 
     /// Stores a row if the key has one already, and returns the previous one.
     pub async fn replace<T: Serialize + ?Sized>(&self, key: impl IntoKey, value: &T) -> Result<Put> {
-        self.put_packing(key, value, conditional(PutMode::IfPresent, 0)).await
+        self.put_packing(key, value, conditional(Condition::Present)).await
     }
 
-    /// Stores a row if the current one has this version (compare-and-set).
+    /// Stores a row if the current one has this version (compare-and-set), and returns the previous one.
     pub async fn replace_if<T: Serialize + ?Sized>(
         &self,
         key: impl IntoKey,
         version: RowVersion,
         value: &T,
     ) -> Result<Put> {
-        self.put_packing(key, value, conditional(PutMode::IfVersion, version.0)).await
+        self.put_packing(key, value, conditional(Condition::Version(version))).await
     }
 
     /// Stores a packed row, or a plain map's bytes. Returns the scores and the previous value.
@@ -166,9 +182,17 @@ impl Map {
         self.put_op(key, v1::PutOp { value, ..Default::default() }).await
     }
 
-    /// Stores a packed row, or a plain map's bytes, that expires. Returns the scores.
-    pub async fn set_raw_expiring(&self, key: impl IntoKey, value: Bytes, ttl: Duration) -> Result<Put> {
-        self.put_op(key, v1::PutOp { value, ttl_ms: millis(ttl), ..Default::default() }).await
+    /// Stores a packed row, or a plain map's bytes, as [`set_with`](Self::set_with) does.
+    pub async fn set_raw_with(&self, key: impl IntoKey, value: Bytes, options: PutOptions) -> Result<Put> {
+        let key = key.into_key()?;
+        let put = self.put_op(&key, v1::PutOp { value, ..options.op() }).await?;
+        match (put.applied, put.version) {
+            (true, _) => Ok(put),
+            (false, RowVersion(0)) => {
+                Err(Error::conflict(format!("the map `{}` has no row {key}", self.name())))
+            }
+            (false, version) => Err(Error::conflict(format!("the row {key} exists, in version {version}"))),
+        }
     }
 
     /// As [`set_raw`](Self::set_raw), but the row is scored even if the write changes nothing that its bindings read.
@@ -203,20 +227,32 @@ impl Map {
 
     /// Removes a row.
     pub async fn remove(&self, key: impl IntoKey) -> Result<Removed> {
-        let remove = v1::RemoveOp { want_old: true, ..Default::default() };
+        self.remove_op(key, None).await
+    }
+
+    /// Removes a row if it has this version, and otherwise fails as `conflict`.
+    pub async fn remove_if(&self, key: impl IntoKey, version: RowVersion) -> Result<Removed> {
+        self.remove_op(key, Some(version.0)).await
+    }
+
+    async fn remove_op(&self, key: impl IntoKey, expected_version: Option<u64>) -> Result<Removed> {
+        let remove = v1::RemoveOp { expected_version, want_old: true, ..Default::default() };
         let written = written(self.call(key, Verb::Remove(remove)).await?)?;
         Ok(Removed { applied: !written.skipped, old: self.optional_row(written.old.map(|old| *old)).await? })
     }
 
-    /// Removes a row if it has this version; returns whether it did.
-    pub async fn remove_if(&self, key: impl IntoKey, version: RowVersion) -> Result<bool> {
-        let remove = v1::RemoveOp { expected_version: Some(version.0), ..Default::default() };
-        Ok(!written(self.call(key, Verb::Remove(remove)).await?)?.skipped)
+    /// Removes rows in one batch. Each key has its own result: whether it had a row.
+    pub async fn remove_all<K: IntoKey>(
+        &self,
+        keys: impl IntoIterator<Item = K>,
+    ) -> Result<Vec<Result<bool>>> {
+        let ops = self.encode(keys.into_iter().map(|key| (key, Verb::Remove(v1::RemoveOp::default()))))?;
+        Ok(self.call_all(ops).await.into_iter().map(|answer| Ok(!written(answer?)?.skipped)).collect())
     }
 
     /// Sets the time to live of a row; `None` clears it, overriding the map's TTL too. Returns whether there is such a row.
     pub async fn set_ttl(&self, key: impl IntoKey, ttl: Option<Duration>) -> Result<bool> {
-        let op = v1::TtlOp { ttl_ms: ttl.map_or(0, millis) };
+        let op = v1::TtlOp { ttl_ms: ttl_ms(ttl) };
         Ok(!written(self.call(key, Verb::SetTtl(op)).await?)?.skipped)
     }
 
@@ -300,6 +336,7 @@ fn put(description: &Result<Arc<Description>>, written: v1::Written) -> Result<P
         applied: !written.skipped,
         version: RowVersion(written.version),
         old: None,
+        old_omitted: written.old_omitted,
         scores: Vec::new(),
         unscored: written.unscored.into_iter().map(Unscored::new).collect(),
         too_late: written.too_late,
@@ -322,13 +359,9 @@ fn new_row(answer: Answer) -> Result<(v1::Stored, Vec<String>)> {
     Ok((*row.ok_or_else(|| Error::internal("the answer lacks the row"))?, uncounted))
 }
 
-fn conditional(mode: PutMode, expected_version: u64) -> v1::PutOp {
-    v1::PutOp { mode: mode.into(), expected_version, want_old: true, ..Default::default() }
-}
-
-/// A TTL in milliseconds: at least 1, because 0 means no expiry.
-fn millis(ttl: Duration) -> u64 {
-    u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX).max(1)
+/// A conditional put that returns the row which it finds.
+fn conditional(condition: Condition) -> v1::PutOp {
+    v1::PutOp { want_old: true, ..PutOptions::from(condition).op() }
 }
 
 pub(super) fn written(answer: reply::Answer) -> Result<v1::Written> {

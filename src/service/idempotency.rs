@@ -73,6 +73,11 @@ impl IdempotencyKey {
                     .hint(format!("send all three, or only `{key}`")));
             }
         };
+        Ok(Some(IdempotencyKey { numbers, ..Self::new(user, key)? }))
+    }
+
+    /// A key without numbers.
+    pub(crate) fn new(user: UserId, key: &[u8]) -> Result<Self> {
         if !(1..=MAX_KEY_BYTES).contains(&key.len()) || !key.iter().all(u8::is_ascii_graphic) {
             return Err(Error::invalid(format!(
                 "an idempotency key has 1 to {MAX_KEY_BYTES} visible ASCII characters, and no space"
@@ -80,7 +85,7 @@ impl IdempotencyKey {
             .hint("use a UUID, or the id of the event"));
         }
         let scope = Digest::of(&[&user.0.to_le_bytes(), key].concat());
-        Ok(Some(IdempotencyKey { scope, user: KeyUser(user.0 as u16), numbers }))
+        Ok(IdempotencyKey { scope, user: KeyUser(user.0 as u16), numbers: None })
     }
 
     /// The error for a key on a request that changes something, and cannot use it.

@@ -20,7 +20,7 @@ use crate::{
     access::Caller,
     busy_poll::BusyPoll,
     operation_queue::{OperationQueue, PartitionOrder},
-    pipeline::{ANSWER_BYTES, EncodedReplies, Operation, Pipeline},
+    pipeline::{ANSWER_BYTES, Decoded, EncodedReplies, Operation, Pipeline},
     service::Service,
     throttle::{BULK_IN_FLIGHT, MAX_COUNTED_LEN, PendingPermit, Throttle},
     turn::SessionTurns,
@@ -301,7 +301,7 @@ impl Session {
         {
             work += OPERATION_WORK;
             match Operation::decode(element, cluster)? {
-                (_, Ok(operation)) => {
+                Decoded { tag, idempotency_key, operation: Ok(mut operation) } => {
                     if let Some((queue, len)) =
                         congested.take_if(|(queue, _)| batch.adds_to(*queue, &operation))
                         && self.throttle.is_bulk(len)
@@ -312,9 +312,20 @@ impl Session {
                         break;
                     }
                     work += operation.text_bytes() as u64;
+                    let keyed;
+                    if let Some(key) = idempotency_key {
+                        keyed = match batch.identify(&operation, &self.caller, key) {
+                            Ok(keyed) => keyed,
+                            Err(error) => {
+                                batch.refuse(tag, error);
+                                continue;
+                            }
+                        };
+                        operation.keyed = keyed.as_ref();
+                    }
                     batch.push(operation);
                 }
-                (tag, Err(error)) => batch.refuse(tag, error),
+                Decoded { tag, operation: Err(error), .. } => batch.refuse(tag, error),
             }
         }
         batch.submit();

@@ -97,18 +97,3 @@ async fn a_port_in_use_is_named() {
     assert_eq!(error.message, format!("the address {} is in use", node.address));
     node.stop().await;
 }
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_subscription_outlasts_the_timeout_of_its_client() {
-    let node = node::start().await;
-    let map = node.payments().await;
-    let options = Options { timeout: Duration::from_millis(50), ..Options::new([&node.address]) };
-    let impatient = Client::with_options(options).await.unwrap().map("payments").await.unwrap();
-    let mut events = impatient.subscribe(Subscribe::default()).await.unwrap();
-    assert_eq!(events.next().await.unwrap().kind, EventKind::SnapshotEnd);
-    let added = tokio::spawn(async move { while events.next().await.unwrap().kind != EventKind::Added {} });
-    let node = node.interrupt_during(async { tokio::time::sleep(Duration::from_millis(500)).await }).await;
-    map.set(1, &json!({"amount": 1.0, "country": "DE"})).await.unwrap();
-    crate::nodes::soon(added).await.unwrap();
-    node.stop().await;
-}

@@ -59,6 +59,7 @@ pub(crate) fn put(map: u32, number: u64, value: Bytes) -> v1::Op {
     v1::Op {
         tag: number as u32,
         cluster: None,
+        idempotency_key: None,
         number,
         map,
         key: Bytes::copy_from_slice(Key::from(number as i64 % 100).packed()),

@@ -109,19 +109,6 @@ async fn callers_share_a_connection() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_update_runs_where_the_row_is() {
-    let node = node::start().await;
-    let map = node.payments().await;
-    map.set(1, &payment(10.0)).await.unwrap();
-    let row = map.execute_on_key(1, "SET amount = amount * 2, attempts = 3").await.unwrap();
-    let updated = Payment { amount: 20.0, country: "DE".into(), attempts: Some(3) };
-    assert_eq!(row.decode::<Payment>().unwrap(), updated);
-    assert_eq!(map.get(1).await.unwrap(), Some(updated));
-    assert_eq!(map.execute_on_key(2, "SET amount = 1").await.unwrap_err().class, Class::NotFound);
-    node.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_query_gives_the_rows_that_satisfy_it() {
     let node = node::start().await;
     let map = node.payments().await;

@@ -60,7 +60,12 @@ pub(crate) async fn connect(nodes: &[Node]) -> Told<Client> {
 pub(crate) async fn connect_with(mut options: Options) -> Told<Client> {
     if let Some(file) = std::env::var_os("EMBERGRID_TOKEN_FILE") {
         let text = std::fs::read_to_string(&file).map_err(|error| format!("{}: {error}", file.display()))?;
-        options.token = Some(text.trim().parse().map_err(|error: Error| error.to_string())?);
+        options.token = Some(
+            text.trim()
+                .parse()
+                .map(embergrid_client::TokenSource::Fixed)
+                .map_err(|error: Error| error.to_string())?,
+        );
     }
     Client::with_options(options).await.map_err(|error| error.to_string())
 }

@@ -117,6 +117,7 @@ mod tests {
             applied: true,
             version: RowVersion(1),
             old: None,
+            old_omitted: false,
             scores: Vec::new(),
             unscored: Vec::new(),
             too_late: false,

@@ -9,7 +9,7 @@ use std::{
 use smallvec::SmallVec;
 
 use super::{EncodedOps, Shared};
-use crate::calls::Answers;
+use crate::{calls::Answers, cluster::closed};
 use embergrid_base::session::Caller;
 
 /// Resolves to the answers to a call's operations, in their order. Dropping it cancels the call; operations that were sent may
@@ -43,7 +43,12 @@ impl<'a> CallFuture<'a> {
         self.stage = Stage::Waiting(call);
         for (index, op) in ops.into_iter().enumerate() {
             let caller = Caller { call, index: index as u32 };
-            if let Err(refusal) = state_mut.session.submit(op, caller, deadline_us) {
+            let submitted = if state_mut.is_draining {
+                Err(closed())
+            } else {
+                state_mut.session.submit(op, caller, deadline_us)
+            };
+            if let Err(refusal) = submitted {
                 // The waker is not needed: the call is polled again at once.
                 let _ = state_mut.calls.answer(caller, Err(refusal));
             }

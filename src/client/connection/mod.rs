@@ -22,7 +22,7 @@ use std::{
 use parking_lot::{Mutex, MutexGuard};
 use smallvec::SmallVec;
 use tokio::sync::oneshot;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep, timeout};
 
 use self::call::CallFuture;
 use super::{Options, calls::CallTable, encode::EncodedOp};
@@ -38,6 +38,8 @@ const MISROUTED_RETRY: Backoff = Backoff::new(Duration::from_millis(10), Duratio
 const SUPERSEDED_TIMEOUT: Duration = Duration::from_millis(250);
 /// The grace period after a broken stream, before operations are routed through another node. It is longer than a failover takes.
 const RECONNECT_GRACE: Duration = Duration::from_secs(2);
+/// The longest wait for the nodes to confirm the end of a session.
+const GOODBYE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The operations of one call.
 pub(super) type EncodedOps = SmallVec<[EncodedOp; 1]>;
@@ -71,6 +73,8 @@ struct State {
     reached_at: BTreeMap<NodeId, String>,
     /// Whether a task looks for any node at the user's addresses.
     is_discovering: bool,
+    /// Whether new calls are refused.
+    is_draining: bool,
     is_closed: bool,
 }
 
@@ -95,13 +99,44 @@ impl ActiveStream {
 }
 
 impl Connection {
-    /// Connects to one node and opens a session.
-    pub(super) async fn open(options: Arc<Options>) -> Result<Self> {
-        let shared = Arc::new(Shared::new(options));
-        let first = maintain::open_any(&shared).await?;
-        maintain::attach(&shared, first);
-        tokio::spawn(timers::run_timers(shared.clone()));
-        Ok(Connection { shared })
+    pub(super) fn new(options: Arc<Options>) -> Self {
+        Connection { shared: Arc::new(Shared::new(options)) }
+    }
+
+    /// Connects to one node and opens a session, unless there is one.
+    pub(super) async fn open(&self) -> Result<()> {
+        let has_session = self.shared.state.lock().session.identity().is_some();
+        if !has_session {
+            maintain::attach(&self.shared, maintain::open_any(&self.shared).await?);
+            tokio::spawn(timers::run_timers(self.shared.clone()));
+        }
+        Ok(())
+    }
+
+    /// Graceful shutdown: refuses new calls, waits for the answers to the others, and ends the session.
+    pub(super) async fn close(&self) {
+        self.shared.state.lock().is_draining = true;
+        self.wait_until(|state| !state.calls.awaits_answers()).await;
+        self.say_goodbye();
+        // A session whose goodbye is lost expires.
+        let _ = timeout(GOODBYE_TIMEOUT, self.wait_until(|state| state.session.is_disconnected())).await;
+    }
+
+    /// Polls the state, so that replies need not look for a waiter.
+    async fn wait_until(&self, condition: fn(&State) -> bool) {
+        while !condition(&self.shared.state.lock()) {
+            sleep(timers::TICK).await;
+        }
+    }
+
+    /// Stops the tasks, and has each stream end the session.
+    fn say_goodbye(&self) {
+        let mut state = self.shared.state.lock();
+        state.is_closed = true;
+        let writers: Vec<Waker> =
+            state.streams.iter_mut().filter_map(|stream| stream.writer.take()).collect();
+        drop(state);
+        writers.into_iter().for_each(Waker::wake);
     }
 
     /// Sends operations and waits for all their answers.
@@ -120,12 +155,7 @@ impl Connection {
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        let mut state = self.shared.state.lock();
-        state.is_closed = true;
-        let writers: Vec<Waker> =
-            state.streams.iter_mut().filter_map(|stream| stream.writer.take()).collect();
-        drop(state);
-        writers.into_iter().for_each(Waker::wake);
+        self.say_goodbye();
     }
 }
 
@@ -175,6 +205,7 @@ impl Shared {
             maintained: BTreeSet::new(),
             reached_at: BTreeMap::new(),
             is_discovering: false,
+            is_draining: false,
             is_closed: false,
         };
         Shared { state: Mutex::new(state), started: Instant::now(), options }

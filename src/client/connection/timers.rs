@@ -8,7 +8,7 @@ use super::{Shared, maintain};
 use embergrid_base::types::NodeId;
 
 /// The resolution of deadlines and retries.
-const TICK: Duration = Duration::from_millis(10);
+pub(super) const TICK: Duration = Duration::from_millis(10);
 /// After this many ticks without any stream, discovery restarts from the user's addresses.
 const MAX_DISCONNECTED_TICKS: u32 = 10;
 

@@ -25,6 +25,8 @@ pub struct OpRef<'a> {
     pub map: u32,
     /// The cluster of that id, if it is not the session's.
     pub cluster: Option<u64>,
+    /// The caller's own name for a write.
+    pub idempotency_key: Option<&'a [u8]>,
     /// A packed key.
     pub key: &'a [u8],
     /// The time for which the client waits for the reply; 0: no limit.
@@ -51,7 +53,7 @@ impl<'a> OpRef<'a> {
         (op.0.is_empty() && put.0.is_empty()).then(|| {
             let verb =
                 Some(Verb::Put(v1::PutOp { value: element.handle(value), mode, ..Default::default() }));
-            OpRef { tag, number, map, cluster: None, key, deadline_ms, verb }
+            OpRef { tag, number, map, cluster: None, idempotency_key: None, key, deadline_ms, verb }
         })
     }
 
@@ -87,6 +89,7 @@ impl<'a> OpRef<'a> {
                     op.verb = Some(Verb::Invoke(v1::InvokeOp::decode(delimited(wire_type, tag, &mut rest)?)?))
                 }
                 14 => encoding::fixed64::merge(wire_type, op.cluster.insert(0), &mut rest, context())?,
+                15 => op.idempotency_key = Some(delimited(wire_type, tag, &mut rest)?),
                 _ => encoding::skip_field(wire_type, tag, &mut rest, context())?,
             }
         }
@@ -241,6 +244,7 @@ mod tests {
             number: op.number,
             map: op.map,
             cluster: op.cluster,
+            idempotency_key: op.idempotency_key.map(Bytes::copy_from_slice),
             key: Bytes::copy_from_slice(op.key),
             deadline_ms: op.deadline_ms,
             verb: op.verb,
@@ -255,7 +259,8 @@ mod tests {
             key in prop::collection::vec(any::<u8>(), 0..40),
             verb in verb(),
         ) {
-            let op = v1::Op { tag, number, map, cluster: (number % 2 == 0).then_some(number), key: key.into(), deadline_ms, verb };
+            let (cluster, idempotency_key) = ((number % 2 == 0).then_some(number), (tag % 2 == 0).then(|| "order-1".into()));
+            let op = v1::Op { tag, number, map, cluster, idempotency_key, key: key.into(), deadline_ms, verb };
             let (read, generated) = both(&op.encode_to_vec());
             prop_assert_eq!(&read, &generated);
             prop_assert_eq!(read, Some(op));

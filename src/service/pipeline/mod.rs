@@ -31,7 +31,7 @@ pub(super) use self::{
     answer::{Answer, AnswerSink, EncodedReplies},
     bulk::{Bulk, BulkBuilder, BulkOperation},
     forward::serve,
-    operation::{Operation, no_map},
+    operation::{Decoded, Operation, no_map},
     single::{read_row, write_row},
     turns::WindowTurns,
 };
@@ -41,8 +41,14 @@ pub use self::{
 };
 
 use self::{forward::Forwarder, local::LocalExecutor, operation::BatchEnv, permissions::Permissions};
-use super::{Limits, access::Caller, peers::CALL_TIMEOUT, throttle::passes};
-use embergrid_base::types::{Error, SessionId};
+use super::{
+    Limits,
+    access::Caller,
+    idempotency::{IdempotencyKey, KeyedWrite},
+    peers::CALL_TIMEOUT,
+    throttle::passes,
+};
+use embergrid_base::types::{Error, Result, SessionId};
 use embergrid_core::partition::View;
 use embergrid_node::runtime::{Grid, Primaries, Queue};
 
@@ -163,6 +169,20 @@ impl<S: AnswerSink> Batch<'_, S> {
     pub(super) fn adds_to(&self, queue: Queue, operation: &Operation<'_>) -> bool {
         !operation.verb.is_read()
             && self.pipeline.view.maps.get(&operation.map).is_some_and(|map| passes(map, queue))
+    }
+
+    /// Identifies an operation of a session by its idempotency key; none for a read.
+    #[cold]
+    pub(super) fn identify(
+        &self,
+        operation: &Operation<'_>,
+        caller: &Caller,
+        key: &[u8],
+    ) -> Result<Option<KeyedWrite>> {
+        let Pipeline { grid, view, .. } = &*self.pipeline;
+        let map = view.maps.get(&operation.map).ok_or_else(|| no_map(grid, operation.map))?;
+        let key = IdempotencyKey::new(caller.id().unwrap_or_default(), key)?;
+        Ok(key.identify(map, &operation.key, &operation.verb, 0, |_| 0))
     }
 
     /// Adds an operation. Every operation of every client passes through here.

@@ -46,32 +46,41 @@ pub(crate) struct Operation<'a> {
     pub(crate) encoded: Option<Element<'a>>,
 }
 
+/// A well-formed protobuf operation.
+pub(crate) struct Decoded<'a> {
+    pub(crate) tag: u32,
+    /// The client's idempotency key, not yet validated.
+    pub(crate) idempotency_key: Option<&'a [u8]>,
+    /// An error for an invalid key, a missing verb, or a map of another cluster.
+    pub(crate) operation: Result<Operation<'a>>,
+}
+
 impl<'a> Operation<'a> {
-    /// Decodes a protobuf operation. Returns its tag, with the operation or with the error for an invalid key, a missing
-    /// verb, or a map that is not of this `cluster`.
+    /// Decodes a protobuf operation at a node of `cluster`.
     pub(crate) fn decode(
         element: Element<'a>,
         cluster: u64,
-    ) -> std::result::Result<(u32, Result<Self>), DecodeError> {
+    ) -> std::result::Result<Decoded<'a>, DecodeError> {
         let op = OpRef::read(element)?;
-        let tag = op.tag;
+        let OpRef { tag, idempotency_key, .. } = op;
+        let refused = |error| Ok(Decoded { tag, idempotency_key, operation: Err(error) });
         if let Some(Err(error)) = op.cluster.map(|opened_in| check_cluster(opened_in, cluster)) {
-            return Ok((tag, Err(error)));
+            return refused(error);
         }
         let key = match Key::from_packed(op.key) {
             Ok(key) => key,
-            Err(error) => return Ok((tag, Err(error.into()))),
+            Err(error) => return refused(error.into()),
         };
         let Some(verb) = op.verb else {
             let error =
                 Error::invalid("the operation has no verb").hint("is the client newer than the node?");
-            return Ok((tag, Err(error)));
+            return refused(error);
         };
         let (number, map, deadline_ms) = (op.number, MapId(op.map), op.deadline_ms);
         let (has_final_key, encoded) = (true, Some(element));
         let operation =
             Operation { tag, number, keyed: None, map, key, has_final_key, deadline_ms, verb, encoded };
-        Ok((tag, Ok(operation)))
+        Ok(Decoded { tag, idempotency_key, operation: Ok(operation) })
     }
 
     /// Completes the key of a put with the affinity in its row.

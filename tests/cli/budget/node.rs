@@ -62,7 +62,7 @@ impl SmallNode {
         let token =
             node.run(&["user", "add", "shop", "--can", "all"]).json()["token"].as_str().unwrap().to_owned();
         let options = Options {
-            token: token.parse().ok(),
+            token: token.parse().ok().map(embergrid_client::TokenSource::Fixed),
             timeout: Duration::from_secs(25),
             ..Options::new([&node.address])
         };

@@ -68,7 +68,7 @@ fn audit_file(folder: &tempfile::TempDir) -> PathBuf {
 }
 
 async fn connect(address: &str, token: &AccessToken) -> embergrid_client::Result<Client> {
-    Client::with_options(Options { token: Some(token.clone()), ..Options::new([address]) }).await
+    Client::with_options(Options { token: Some(token.clone().into()), ..Options::new([address]) }).await
 }
 
 /// The status of a request, and of the gRPC call in it if it was refused at once. Streams may go on for ever: nobody reads them.

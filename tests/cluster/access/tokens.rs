@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use embergrid_base::types::Class;
-use embergrid_client::{Client, Options, Subscribe, admin::Apply, resource::Json};
+use embergrid_client::{Client, Subscribe, admin::Apply, resource::Json};
 use serde_json::{Value, json};
 
 use super::{Guarded, admin, connect};
@@ -104,29 +104,4 @@ async fn apply_reveals_a_token_once_and_changes_grants() {
     let listed = Json::of(&client.resources(None).await.unwrap());
     let seen = format!("{listed} {:?}", guarded.stop().await);
     assert!(!seen.contains(&token.reveal()) && !seen.contains(&token.digest().to_string()), "{seen}");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_client_follows_its_token_file() {
-    let guarded = Guarded::start().await;
-    let client = guarded.client(&admin()).await;
-    client.create_map("payments", Some(PAYMENTS)).await.unwrap();
-    let directory = tempfile::tempdir().unwrap();
-    let file = directory.path().join("mounted");
-    let options = Options { token_file: Some(file.clone()), ..Options::new([&guarded.node.address]) };
-    let missing = Client::with_options(options.clone()).await.unwrap_err();
-    assert!(missing.message.ends_with("mounted does not exist"), "{missing}");
-
-    let first = client.add_user("u", ["read:*", "write:*"]).await.unwrap();
-    std::fs::write(&file, first.reveal()).unwrap();
-    let map = Client::with_options(options).await.unwrap().map("payments").await.unwrap();
-    let mut events = map.subscribe(Subscribe::default()).await.unwrap();
-    let overlap = Duration::from_secs(3_600);
-    std::fs::write(&file, client.rotate_token("u", overlap).await.unwrap().reveal()).unwrap();
-    // A user has at most two tokens, so this ends the streams of the first.
-    client.rotate_token("u", overlap).await.unwrap();
-    connect(&guarded.node.address, &first).await.unwrap_err();
-    map.set(1, &json!({"amount": 1.0, "country": "DE"})).await.unwrap();
-    while soon(events.next()).await.unwrap().key.is_none() {}
-    guarded.stop().await;
 }

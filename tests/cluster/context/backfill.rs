@@ -63,7 +63,8 @@ async fn a_recompute_replaces_nothing_if_rows_may_have_expired() {
     let payments = old_payments(&node, &client).await;
     // In reverse order each payment counts no other, which a recompute would correct.
     payments.pay((1..20).rev()).await;
-    payments.map.set_expiring(0, &payments.row(0), Duration::from_secs(86_400)).await.unwrap();
+    let expiring = embergrid_client::PutOptions { ttl: Some(Duration::from_secs(86_400)), condition: None };
+    payments.map.set_with(0, &payments.row(0), expiring).await.unwrap();
 
     let job = over(&client, client.map("payments").await.unwrap().start_recompute().await.unwrap().job).await;
     assert!(

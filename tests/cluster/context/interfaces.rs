@@ -120,8 +120,9 @@ async fn events_before_replayed_rows_give_warnings_and_need_a_recompute() {
 async fn history_requires_the_grant_admin() {
     let (admin, directory) = (AccessToken::new([7; 32]), tempfile::tempdir().unwrap());
     let node = node::start_with_users(admin.clone(), directory.path().join("audit.log")).await;
-    let client =
-        Client::with_options(Options { token: Some(admin), ..Options::new([&node.address]) }).await.unwrap();
+    let client = Client::with_options(Options { token: Some(admin.into()), ..Options::new([&node.address]) })
+        .await
+        .unwrap();
     let payments = old_payments(&node, &client).await;
     let writer = client.add_user("writer", ["write:payments"]).await.unwrap();
     let loader = client.add_user("loader", ["write:payments", "admin:payments"]).await.unwrap();

@@ -404,9 +404,9 @@ async fn specs(client: &Client) -> BTreeMap<(String, String), String> {
 async fn bad_definitions_change_nothing() {
     let (admin, directory) = (AccessToken::new([7; 32]), tempfile::tempdir().unwrap());
     let node = node::start_with_users(admin.clone(), directory.path().join("audit.log")).await;
-    let connect = |token| {
+    let connect = |token: AccessToken| {
         let options = embergrid_client::Options::new([&node.address]);
-        Client::with_options(embergrid_client::Options { token: Some(token), ..options })
+        Client::with_options(embergrid_client::Options { token: Some(token.into()), ..options })
     };
     let client = connect(admin).await.unwrap();
     let owner = client.add_user("owner", ["admin:payments", "read:payments"]).await.unwrap();

@@ -105,7 +105,7 @@ impl Registers {
                 .map
                 .remove_if(key, version)
                 .await
-                .map(|applied| Outcome { applied, ..Outcome::default() }),
+                .map(|done| Outcome { applied: done.applied, ..Outcome::default() }),
             Op::Put { mode: PutMode::IfVersion(version), .. } => {
                 self.map.replace_if(key, version, &row).await.map(|put| written(&put))
             }

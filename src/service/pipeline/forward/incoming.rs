@@ -6,7 +6,7 @@ use super::{ForwardedBatch, ForwardedReplies, NewerCatalog, REPLY_BYTES};
 use crate::pipeline::{
     answer::{Answer, AnswerSink, EncodedReplies},
     local::LocalExecutor,
-    operation::{BatchEnv, Operation},
+    operation::{BatchEnv, Decoded, Operation},
 };
 use crate::throttle::{MIN_BULK_LEN, Permit, Throttle};
 use embergrid_base::types::{Error, MapId, Result};
@@ -87,7 +87,7 @@ fn push_all(
     let mut ops = Elements::read(batch.ops.0, OPS).ok_or_else(|| malformed("an operation is truncated"))?;
     let mut keys = batch.keyed.iter().peekable();
     while let Some(element) = ops.read_next() {
-        let (tag, operation) = Operation::decode(element, grid.cluster()).map_err(malformed)?;
+        let Decoded { tag, operation, .. } = Operation::decode(element, grid.cluster()).map_err(malformed)?;
         let keyed = keys.next_if(|(of, _)| *of == tag).map(|(_, keyed)| keyed);
         let accepted = operation.and_then(|operation| {
             if replies.bytes() + executor.bytes() >= REPLY_BYTES {

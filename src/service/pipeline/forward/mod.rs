@@ -48,7 +48,7 @@ struct ForwardedBatch {
     needs_rows: bool,
     /// Encoded [`embergrid_client::wire::v1::Op`]s, with the sender's tags.
     ops: Raw,
-    /// The operations with idempotency keys, by tag and in their order. `Op` has no field for that, because a client could forge it.
+    /// The operations with idempotency keys, by tag and in their order. `Op` has no field for their ids, which a client could forge.
     keyed: Vec<(u32, KeyedWrite)>,
 }
 

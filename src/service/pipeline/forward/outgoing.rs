@@ -115,6 +115,7 @@ impl PendingBatch {
             Some(encoded) => self.ops.push_with(encoded, &[(TAG, tag), (DEADLINE, deadline_ms)]),
             None => self.ops.push(&v1::Op {
                 cluster: None,
+                idempotency_key: None,
                 tag,
                 number: operation.number,
                 map: operation.map.0,
