@@ -1,5 +1,6 @@
 package io.embergrid;
 
+import com.fasterxml.jackson.databind.ObjectMapper;
 import java.io.IOException;
 import java.io.InputStream;
 import java.net.URI;
@@ -12,9 +13,11 @@ import java.security.cert.Certificate;
 import java.security.cert.CertificateException;
 import java.security.cert.CertificateFactory;
 import java.time.Duration;
+import java.time.ZoneId;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Objects;
+import java.util.Optional;
 import java.util.function.Supplier;
 import javax.net.ssl.SSLContext;
 import javax.net.ssl.TrustManagerFactory;
@@ -35,11 +38,13 @@ public final class ClientBuilder {
     private static final Duration MAX_TIMEOUT = Duration.ofMinutes(4);
 
     private final List<String> addresses;
-    private Supplier<String> token;
+    private TokenSource token = Optional::empty;
     private SSLContext tls;
     private Duration timeout = Duration.ofSeconds(30);
     private Duration attemptTimeout = Duration.ofSeconds(6);
     private int maxPendingBytes = 16 << 20;
+    private ObjectMapper mapper = Json.MAPPER;
+    private ZoneId zone;
 
     ClientBuilder(String... addresses) {
         this.addresses = Arrays.stream(addresses).flatMap(list -> Arrays.stream(list.split(",", -1))).map(String::strip).toList();
@@ -66,7 +71,19 @@ public final class ClientBuilder {
      * @return this builder
      */
     public ClientBuilder token(Supplier<String> token) {
-        this.token = Objects.requireNonNull(token, "token");
+        Objects.requireNonNull(token, "token");
+        this.token = () -> Optional.of(Objects.requireNonNullElse(token.get(), ""));
+        return this;
+    }
+
+    /**
+     * Reads the access token from a file, such as a mounted secret, before each request. So it may be rotated.
+     *
+     * @param file the file; until it has a token, requests have none
+     * @return this builder
+     */
+    public ClientBuilder tokenFile(Path file) {
+        this.token = new TokenSource.File(Objects.requireNonNull(file, "file"));
         return this;
     }
 
@@ -138,14 +155,46 @@ public final class ClientBuilder {
     }
 
     /**
+     * Converts rows, arguments and results with a copy of your own mapper: its naming strategy, modules and mix-ins apply. The client
+     * keeps its own form of times, and its rules for unknown columns, missing columns, nulls and fractions.
+     *
+     * @param mapper the mapper, which is not changed
+     * @return this builder
+     */
+    public ClientBuilder mapper(ObjectMapper mapper) {
+        this.mapper = Objects.requireNonNull(mapper, "mapper");
+        return this;
+    }
+
+    /**
+     * Makes {@code LocalDateTime} and {@code LocalDate} timestamps in a zone. Without one they are texts, for columns of {@code str}.
+     *
+     * @param zone also the zone in which a {@code ZonedDateTime} or an {@code OffsetDateTime} is read, which is otherwise UTC
+     * @return this builder
+     */
+    public ClientBuilder zone(ZoneId zone) {
+        this.zone = Objects.requireNonNull(zone, "zone");
+        return this;
+    }
+
+    /**
+     * Makes a client that connects when it is first used, so the cluster may be down now.
+     *
+     * @return a client, which must be closed
+     */
+    public EmbergridClient build() {
+        List<URI> uris = addresses.stream().map(this::uri).toList();
+        return new EmbergridClient(new Settings(uris, token, tls, timeout, attemptTimeout, maxPendingBytes, new ValueMapper(mapper, zone)));
+    }
+
+    /**
      * Connects to the cluster.
      *
      * @return a client, which must be closed
      * @throws EmbergridException if no node answers within the timeout, or the token or a certificate is refused
      */
     public EmbergridClient connect() {
-        List<URI> uris = addresses.stream().map(this::uri).toList();
-        return EmbergridClient.connect(new Settings(uris, token, tls, timeout, attemptTimeout, maxPendingBytes));
+        return build().connected();
     }
 
     private URI uri(String address) {

@@ -41,7 +41,7 @@ final class DescriptionCache {
     /** Asks a node, in one attempt. */
     MapDescription refresh(Transport transport, Duration timeout) {
         try (var response = transport.send(new Transport.Request("GET", latest.path(), Map.of(), new byte[0]), timeout)) {
-            MapDescription description = MapDescription.read(response.json());
+            MapDescription description = MapDescription.read(response.json(), latest.mapper());
             replace(description);
             return description;
         }

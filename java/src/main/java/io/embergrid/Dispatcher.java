@@ -104,12 +104,17 @@ final class Dispatcher {
         });
     }
 
+    /** Refuses a new call on a closed client. */
+    synchronized void checkOpen() {
+        if (isClosed) {
+            throw EmbergridException.invalid("the client is closed", "connect again");
+        }
+    }
+
     private void start(Call call) {
         boolean isReady;
         synchronized (this) {
-            if (isClosed) {
-                throw EmbergridException.closed();
-            }
+            checkOpen();
             pending.add(call);
             isReady = ordering.add(call);
         }

@@ -30,7 +30,7 @@ public final class EmbergridClient implements AutoCloseable {
     private final Map<String, DescriptionCache> descriptions = new ConcurrentHashMap<>();
     private final Set<Subscription> subscriptions = ConcurrentHashMap.newKeySet();
 
-    private EmbergridClient(Settings settings) {
+    EmbergridClient(Settings settings) {
         this.settings = settings;
         this.transport = new Transport(settings);
         this.dispatcher = new Dispatcher(settings, transport);
@@ -57,12 +57,12 @@ public final class EmbergridClient implements AutoCloseable {
         return new ClientBuilder(addresses);
     }
 
-    static EmbergridClient connect(Settings settings) {
-        var client = new EmbergridClient(settings);
+    /** Checks that a node accepts this client, and closes it otherwise. */
+    EmbergridClient connected() {
         try {
-            return client.dispatcher.call(Command.get("/v1/whoami", answer -> client));
+            return dispatcher.call(Command.get("/v1/whoami", answer -> this));
         } catch (RuntimeException e) {
-            client.close();
+            close();
             throw e;
         }
     }
@@ -70,15 +70,16 @@ public final class EmbergridClient implements AutoCloseable {
     /**
      * Opens a map. This takes a request, so keep the result.
      *
-     * <p>If the map is created again with another key, calls on rows fail with {@link ErrorClass#INVALID}: open it again. If it gains
-     * rolling features, the batches and asynchronous puts that were begun without knowing them fail like that, and can be repeated.
+     * <p>If the map is dropped, or another cluster takes over the addresses, calls fail with {@link ErrorClass#NOT_FOUND}, even if a new
+     * map has its name: open that. If it gains rolling features, the batches and asynchronous puts that were begun without knowing them
+     * fail with {@link ErrorClass#OUTDATED}, and can be repeated.
      *
      * @param name the name of the map
      * @return the map
      * @throws EmbergridException if there is no such map
      */
     public GridMap map(String name) {
-        MapDescription map = dispatcher.call(Command.get(MapDescription.path(name), MapDescription::read));
+        MapDescription map = dispatcher.call(Command.get(MapDescription.path(name), answer -> MapDescription.read(answer, settings.mapper())));
         DescriptionCache cache = descriptions.computeIfAbsent(name, absent -> new DescriptionCache(map));
         cache.replace(map);
         return new GridMap(this, new MapCommands(cache, map, null));
@@ -134,10 +135,13 @@ public final class EmbergridClient implements AutoCloseable {
     }
 
     <T> Stream<T> stream(String method, String target, byte[] body, Premise premise, Function<JsonNode, Function<JsonNode, T>> decoder) {
-        return RowStream.of(transport.openStream(new Transport.Request(method, target, Map.of(), body), premise, settings.timeout()), decoder);
+        dispatcher.checkOpen();
+        var request = new Transport.Request(method, target, Map.of(), body);
+        return RowStream.of(transport.openStream(request, premise, settings.timeout(), settings.timeout()), decoder);
     }
 
     Subscription subscribe(Premise premise, SubscribeOptions options) {
+        dispatcher.checkOpen();
         var subscription = new Subscription(transport, settings, premise, options, subscriptions::remove);
         subscriptions.add(subscription);
         try {
@@ -154,7 +158,7 @@ public final class EmbergridClient implements AutoCloseable {
     }
 
     /** A row of a result is an array, in the order of the columns in {@code head}. */
-    private static <T> Function<JsonNode, T> sqlDecoder(JsonNode head, Class<T> type) {
+    private <T> Function<JsonNode, T> sqlDecoder(JsonNode head, Class<T> type) {
         List<String> names = Json.list(head.path("columns"), column -> column.path("name").asText());
         if (Set.copyOf(names).size() < names.size()) {
             throw EmbergridException.invalid("the result has columns of the same name: " + names, "name them with AS");
@@ -164,7 +168,7 @@ public final class EmbergridClient implements AutoCloseable {
             for (int index = 0; index < names.size(); index++) {
                 row.set(names.get(index), values.get(index));
             }
-            return Json.convert(row, type, "a row of the result");
+            return settings.mapper().convert(row, type, "a row of the result");
         };
     }
 }

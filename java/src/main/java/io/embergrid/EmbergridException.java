@@ -1,7 +1,6 @@
 package io.embergrid;
 
 import com.fasterxml.jackson.databind.JsonNode;
-import java.util.Map;
 import java.util.Optional;
 
 /**
@@ -21,13 +20,6 @@ import java.util.Optional;
  */
 public sealed class EmbergridException extends RuntimeException permits BatchException {
     private static final long serialVersionUID = 1;
-    /** What to do in Java, by the option of the command line or of HTTP that a node's hint names. */
-    private static final Map<String, String> JAVA_ADVICE = Map.of(
-            "`--affinity", "call `Key.withAffinity`",
-            "`--history", "set `PutOptions.history`",
-            "`--label-delay", "add the label's time to the row",
-            "`--time-unit", "write an `Instant`",
-            "`?if=", "set one of `PutOptions.ifAbsent`, `ifPresent` and `ifVersion`");
 
     // Javadoc lists these under the serialized form, and warns if they lack a comment.
     /** The class of the error. */
@@ -38,6 +30,8 @@ public sealed class EmbergridException extends RuntimeException permits BatchExc
     private final String hint;
     /** Whether a write may have taken effect. */
     private final boolean outcomeUnknown;
+    /** The index of the element for which a node has refused a whole request, or -1. */
+    private int index = -1;
 
     EmbergridException(ErrorClass errorClass, String description, String hint, boolean outcomeUnknown, Throwable cause) {
         super(description + (outcomeUnknown ? "; it is unknown whether the write took effect" : "")
@@ -74,16 +68,9 @@ public sealed class EmbergridException extends RuntimeException permits BatchExc
     /** Reads an error of the HTTP API. */
     static EmbergridException of(JsonNode error, int status) {
         var errorClass = ErrorClass.of(error.path("class").asText(), status);
-        return new EmbergridException(errorClass, error.path("error").asText(), withJavaAdvice(error.path("hint").textValue()));
-    }
-
-    private static String withJavaAdvice(String hint) {
-        for (Map.Entry<String, String> advice : JAVA_ADVICE.entrySet()) {
-            if (hint != null && hint.contains(advice.getKey())) {
-                return hint + "; in Java, " + advice.getValue();
-            }
-        }
-        return hint;
+        var read = new EmbergridException(errorClass, error.path("error").asText(), error.path("hint").textValue());
+        read.index = error.path("index").asInt(-1);
+        return read;
     }
 
     /** {@return the class of the error} */
@@ -104,6 +91,10 @@ public sealed class EmbergridException extends RuntimeException permits BatchExc
      */
     public boolean isOutcomeUnknown() {
         return outcomeUnknown;
+    }
+
+    int index() {
+        return index;
     }
 
     String description() {

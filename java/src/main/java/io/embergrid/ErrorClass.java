@@ -16,7 +16,7 @@ public enum ErrorClass {
     UNAVAILABLE,
     /** No answer came before the timeout. */
     DEADLINE,
-    /** The access token is missing or not valid, or the node's certificate is not trusted. */
+    /** The access token is missing or not valid. */
     UNAUTHENTICATED,
     /** The user lacks a grant. */
     DENIED,
@@ -24,7 +24,7 @@ public enum ErrorClass {
     INTERNAL,
     /** The request was made for an older schema of its map, and had no effect. */
     OUTDATED,
-    /** The thread was interrupted, or the client was closed. */
+    /** A wait was ended by an interrupt, or by closing its subscription or its client. */
     CANCELLED;
 
     /** Whether another attempt may succeed. Such an answer does not prove that nothing was done. */

@@ -61,7 +61,7 @@ public final class Event {
      */
     public <T> Optional<T> old(Class<T> type) {
         return key().filter(key -> data.hasNonNull("old"))
-                .map(key -> Json.convert(map.withKeyColumn(data.get("old"), key), type, "the previous row " + key));
+                .map(key -> map.mapper().convert(map.withKeyColumn(data.get("old"), key), type, "the previous row " + key));
     }
 
     /** {@return the partition of the row or of the overrun; the events of one partition are in the order of its commits} */

@@ -26,6 +26,7 @@ final class EventReader {
     private final Settings settings;
     private final Premise premise;
     private final String target;
+    private final Duration maxOutage;
     private final Sink sink;
 
     private final List<Event> held = new ArrayList<>();
@@ -42,14 +43,15 @@ final class EventReader {
         this.premise = premise;
         this.target = Target.of(premise.opened().path() + "/events", options.parameters());
         this.token = options.token();
+        this.maxOutage = options.maxOutage();
         this.sink = sink;
         this.retry = new Retry(settings.attemptTimeout());
     }
 
-    Transport.Response connect() {
+    Transport.Response connect(Duration patience) {
         Map<String, String> headers = token == null ? Map.of() : Map.of("Last-Event-ID", token);
         var request = new Transport.Request("GET", target, headers, new byte[0]);
-        return transport.openStream(request, premise, KEEP_ALIVE.plus(settings.attemptTimeout()));
+        return transport.openStream(request, premise, patience, KEEP_ALIVE.plus(settings.attemptTimeout()));
     }
 
     /** Reads until an error that a reconnect does not cure, and returns it. */
@@ -70,17 +72,21 @@ final class EventReader {
         }
     }
 
-    /** Connects, through an outage of any length. */
+    /** Connects, through an outage of up to {@link #maxOutage}. */
     private Transport.Response reconnect() {
-        while (true) {
+        long start = System.nanoTime();
+        for (Duration left = maxOutage; !left.isNegative(); left = maxOutage.minusNanos(System.nanoTime() - start)) {
             try {
-                return connect();
+                return connect(left.compareTo(settings.timeout()) < 0 ? left : settings.timeout());
             } catch (EmbergridException e) {
                 if (!e.errorClass().isTransient()) {
                     throw e;
                 }
             }
         }
+        throw new EmbergridException(ErrorClass.UNAVAILABLE,
+                "the subscription to `" + premise.opened().name() + "` could not resume within " + maxOutage.toMillis() + " ms",
+                "subscribe again from its token, or raise `maxOutage`");
     }
 
     private EmbergridException readUntilError(Transport.Response response) throws InterruptedException {

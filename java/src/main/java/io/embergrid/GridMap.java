@@ -52,7 +52,7 @@ public final class GridMap {
      */
     public GridMap withIdempotencyKey(String key) {
         if (!Transport.isVisibleAscii(key) || key.length() > MAX_IDEMPOTENCY_KEY) {
-            throw new IllegalArgumentException("an idempotency key has 1 to 255 visible ASCII characters, unlike `" + key + "`");
+            throw EmbergridException.invalid("an idempotency key has 1 to 255 visible ASCII characters, unlike `" + key + "`", "use a UUID, or the id of the event");
         }
         return new GridMap(client, commands.withIdempotencyKey(key));
     }
@@ -221,7 +221,7 @@ public final class GridMap {
     }
 
     /**
-     * Removes a row, also from a node at its memory limit. If that cannot keep the answer, the removal is not retried.
+     * Removes a row, also from a node at its memory limit. If a node is overloaded and the next answer is lost, the removal is not retried.
      *
      * @param key the key
      * @return whether there was one

@@ -22,7 +22,7 @@ public final class Invoked {
      * @throws EmbergridException if the value does not fit the type. The call has taken effect all the same
      */
     public <T> T value(Class<T> type) {
-        return Json.convert(answer.path("value"), type, "the processor's value");
+        return map.mapper().convert(answer.path("value"), type, "the processor's value");
     }
 
     /** {@return whether the processor has written or removed the row} */

@@ -139,11 +139,11 @@ final class MapCommands {
             parameters.put("at", at.toString());
         }
         return Command.get(Target.of(path + "/features/" + Target.encode(entity), parameters),
-                answer -> Json.convert(answer.path("features"), type, "the features of `" + entity + "`"));
+                answer -> map.mapper().convert(answer.path("features"), type, "the features of `" + entity + "`")).withPremise(premise());
     }
 
     Command<Long> count(String condition) {
-        return Command.get(Target.of(path + "/count", Map.of("where", condition)), answer -> answer.path("count").asLong());
+        return Command.get(Target.of(path + "/count", Map.of("where", condition)), answer -> answer.path("count").asLong()).withPremise(premise());
     }
 
     Command<List<Row>> query(String condition, long limit) {
@@ -213,10 +213,11 @@ final class MapCommands {
 
     private Route invokeRoute(String processor, Object argument) {
         String name = text(Objects.requireNonNull(processor, "processor"));
-        return batchRoute("/invoke", "{\"processor\":" + name + ",\"argument\":" + text(argument) + ",\"keys\":");
+        String value = new String(map.mapper().write(argument), StandardCharsets.UTF_8);
+        return batchRoute("/invoke", "{\"processor\":" + name + ",\"argument\":" + value + ",\"keys\":");
     }
 
-    private static String text(Object value) {
+    private static String text(String value) {
         return new String(Json.write(value), StandardCharsets.UTF_8);
     }
 

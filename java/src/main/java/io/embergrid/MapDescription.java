@@ -4,29 +4,32 @@ import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import java.util.List;
 import java.util.Locale;
-import java.util.Objects;
 
 /**
- * The parts of a map's spec that the client needs.
+ * The parts of a map's spec that the client needs, and the mapper of its values.
  *
- * @param layout changes with all the other parts
+ * @param uid tells the map from others of its name, also in other clusters
+ * @param layout changes with the uid and with the parts of the spec
  * @param keyName null if the key has no name
  * @param eventOrder null without rolling features
  */
 record MapDescription(
-        String name, String layout, boolean isPlain, Key.Type keyType, String keyName, EventOrder eventOrder, List<String> scoreColumns) {
-    static MapDescription read(JsonNode resource) {
+        String name, String uid, String layout, boolean isPlain, Key.Type keyType, String keyName, EventOrder eventOrder,
+        List<String> scoreColumns, ValueMapper mapper) {
+    static MapDescription read(JsonNode resource, ValueMapper mapper) {
         JsonNode spec = resource.path("spec");
         JsonNode key = spec.path("key");
         JsonNode rolling = spec.path("rolling");
         return new MapDescription(
                 resource.path("name").asText(),
+                resource.path("status").path("uid").asText(),
                 resource.path("status").path("layout").asText(),
                 spec.path("kind").asText().equals("plain"),
                 Key.Type.valueOf(key.path("type").asText("str").toUpperCase(Locale.ROOT)),
                 key.path("name").textValue(),
                 rolling.isObject() ? new EventOrder(key.path("affinity").textValue(), rolling.path("time").asText()) : null,
-                Json.list(spec.path("scores"), column -> column.path("name").asText()));
+                Json.list(spec.path("scores"), column -> column.path("name").asText()),
+                mapper);
     }
 
     static String path(String name) {
@@ -35,11 +38,6 @@ record MapDescription(
 
     String path() {
         return path(name);
-    }
-
-    /** Whether keys and rows are encoded in the same way for both. */
-    boolean hasEncodingOf(MapDescription other) {
-        return isPlain == other.isPlain && keyType == other.keyType && Objects.equals(keyName, other.keyName);
     }
 
     /** Refuses a key of another type, which a node would convert: the integer 17 would silently become the text "17". */

@@ -6,9 +6,6 @@ import java.util.function.BooleanSupplier;
 
 /** One row of a {@link Call}. It is settled once, by its answer, its timeout or a cancellation, whichever comes first. */
 final class Operation {
-    /** A full node's words for a write that it has not run, because it cannot keep the answer. */
-    private static final String KEY_REFUSED = "takes no new idempotency key";
-
     private final Key key;
     private final byte[] json;
     private Call call;
@@ -16,7 +13,7 @@ final class Operation {
     private boolean isSent;
     /** The last transient error. */
     private EmbergridException setback;
-    /** Whether there was a transient error other than {@link #KEY_REFUSED}. */
+    /** Whether there was a transient error other than {@link ErrorClass#OVERLOADED}, which has no effect. */
     private boolean isInDoubt;
     private boolean isKeyDropped;
     private JsonNode answer;
@@ -79,20 +76,24 @@ final class Operation {
 
     synchronized void noteSetback(EmbergridException transientError) {
         setback = transientError;
-        isInDoubt |= !transientError.description().contains(KEY_REFUSED);
+        isInDoubt |= transientError.errorClass() != ErrorClass.OVERLOADED;
     }
 
-    /** Gives up the idempotency key if a full node has refused it in every attempt, so that none can take effect. */
+    /** Gives up the idempotency key if every attempt was refused as overloaded, so that none can take effect. */
     synchronized boolean dropRefusedKey() {
         boolean isRefused = !isSettled() && setback != null && !isInDoubt;
         isKeyDropped |= isRefused;
         return isRefused;
     }
 
-    /** Settles with the last transient error, unless it is settled. */
-    void giveUp() {
+    /** Ends an attempt without the key. If that was refused too, retries go on with the key; if it may have run, none follows. */
+    void endUnkeyedAttempt() {
         EmbergridException last;
         synchronized (this) {
+            if (!isSettled() && !isInDoubt) {
+                isKeyDropped = false;
+                return;
+            }
             last = setback;
         }
         abandon(last);

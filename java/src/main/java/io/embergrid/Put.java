@@ -50,7 +50,7 @@ public final class Put {
      * @throws EmbergridException if the map has no such score column, or the score does not fit the type
      */
     public <T> Optional<T> score(String column, Class<T> type) {
-        return value(column).map(value -> Json.convert(value, type, "the score `" + column + "`"));
+        return value(column).map(value -> map.mapper().convert(value, type, "the score `" + column + "`"));
     }
 
     /**

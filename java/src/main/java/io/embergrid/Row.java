@@ -15,12 +15,14 @@ import java.util.List;
  * }</pre>
  */
 public final class Row {
+    private final ValueMapper mapper;
     private final Key key;
     private final JsonNode stored;
     private final JsonNode columns;
 
     /** Reads the members {@code key}, {@code version}, {@code row}, {@code lineage} and {@code unscored} of an answer. */
     Row(MapDescription map, JsonNode stored) {
+        this.mapper = map.mapper();
         this.key = Key.read(stored, map.keyType());
         this.stored = stored;
         this.columns = map.withKeyColumn(stored.path("row"), key);
@@ -45,7 +47,7 @@ public final class Row {
      * @throws EmbergridException if a record has a component that is no column, or a value does not fit, such as null in a primitive
      */
     public <T> T as(Class<T> type) {
-        return Json.convert(columns, type, "the row " + key);
+        return mapper.convert(columns, type, "the row " + key);
     }
 
     /**
@@ -61,7 +63,7 @@ public final class Row {
         if (!columns.has(column)) {
             throw EmbergridException.invalid("the row " + key + " has no column `" + column + "`", null);
         }
-        return Json.convert(columns.get(column), type, "the column `" + column + "`");
+        return mapper.convert(columns.get(column), type, "the column `" + column + "`");
     }
 
     /** {@return the model versions that computed the scores} */

@@ -44,7 +44,7 @@ record RowEncoder(MapDescription map) {
     }
 
     private byte[] value(Key key, Object row) {
-        byte[] json = Json.write(Objects.requireNonNull(row, "row"));
+        byte[] json = map.mapper().write(Objects.requireNonNull(row, "row"));
         if (map.isPlain() ? !(row instanceof byte[]) : json[0] != '{') {
             throw EmbergridException.invalid("the row " + key + " is a " + row.getClass().getName(),
                     "the map `" + map.name() + "` takes " + (map.isPlain() ? "a byte[]" : "a record, or a Map of columns"));

@@ -5,16 +5,15 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
 import java.util.function.Consumer;
-import java.util.regex.Matcher;
-import java.util.regex.Pattern;
 import java.util.stream.Stream;
 
 /** Sends operations in one request, and repeats it until each of them is settled. */
 final class Sender {
     private static final System.Logger LOG = System.getLogger("io.embergrid");
-    /** A node's words for the row that makes it refuse a whole batch. The caller knows keys, not indices of a request. */
-    private static final Pattern CULPRIT = Pattern.compile("nothing was done; at index (\\d{1,4}): (.*)", Pattern.DOTALL);
+    /** The classes for which one call can have a shared request refused: by its row, or by its {@link Premise}. */
+    private static final Set<ErrorClass> CAUSED_BY_ONE = Set.of(ErrorClass.INVALID, ErrorClass.NOT_FOUND, ErrorClass.OUTDATED);
     /** In the place of a number, which is at least 1. */
     private static final long NO_NUMBER = 0;
 
@@ -98,12 +97,12 @@ final class Sender {
         }
     }
 
-    /** A node that is too full to keep an answer still takes removals without a key. These get one attempt: at most once. */
+    /** A node that is too full to keep an answer still takes removals without a key. One that may have run is not repeated. */
     private void removeWithoutKey(Route route, List<Operation> operations, Retry retry) {
         List<Operation> refused = operations.stream().filter(Operation::dropRefusedKey).toList();
         if (!refused.isEmpty()) {
             attempt(route, refused, NO_NUMBER, retry);
-            refused.forEach(Operation::giveUp);
+            refused.forEach(Operation::endUnkeyedAttempt);
         }
     }
 
@@ -196,7 +195,7 @@ final class Sender {
             operations.forEach(operation -> operation.noteSetback(error));
         } else if (errorClass == ErrorClass.CANCELLED) {
             throw error;
-        } else if (errorClass == ErrorClass.INVALID && call.command().isShareable() && operations.size() > 1) {
+        } else if (CAUSED_BY_ONE.contains(errorClass) && call.command().isShareable() && operations.size() > 1) {
             // Bisection: one caller's row must not fail the calls of others.
             int half = operations.size() / 2;
             deliver(route, operations.subList(0, half), number);
@@ -209,12 +208,11 @@ final class Sender {
         }
     }
 
+    /** Names the row that has had a request refused whole. The caller knows keys, not the indices of a request. */
     private static EmbergridException withCulprit(EmbergridException error, List<Operation> operations) {
-        Matcher culprit = CULPRIT.matcher(error.description());
-        if (!culprit.matches() || Integer.parseInt(culprit.group(1)) >= operations.size()) {
+        if (error.index() < 0 || error.index() >= operations.size()) {
             return error;
         }
-        Key key = operations.get(Integer.parseInt(culprit.group(1))).key();
-        return error.withDescription("refused because of the row " + key + ": " + culprit.group(2));
+        return error.withDescription("refused because of the row " + operations.get(error.index()).key() + ": " + error.description());
     }
 }

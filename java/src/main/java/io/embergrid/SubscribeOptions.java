@@ -1,5 +1,7 @@
 package io.embergrid;
 
+import java.time.Duration;
+import java.time.temporal.ChronoUnit;
 import java.util.EnumSet;
 import java.util.HashMap;
 import java.util.Locale;
@@ -15,15 +17,17 @@ import java.util.stream.Collectors;
  * }</pre>
  */
 public final class SubscribeOptions {
-    private static final SubscribeOptions DEFAULTS = new SubscribeOptions(Map.of(), null);
+    private static final SubscribeOptions DEFAULTS = new SubscribeOptions(Map.of(), null, ChronoUnit.FOREVER.getDuration());
 
     /** The parameters of the request. */
     private final Map<String, String> parameters;
     private final String token;
+    private final Duration maxOutage;
 
-    private SubscribeOptions(Map<String, String> parameters, String token) {
+    private SubscribeOptions(Map<String, String> parameters, String token, Duration maxOutage) {
         this.parameters = parameters;
         this.token = token;
+        this.maxOutage = maxOutage;
     }
 
     /** {@return a snapshot of all rows, and then all changes} */
@@ -68,17 +72,34 @@ public final class SubscribeOptions {
         if (!Transport.isVisibleAscii(token)) {
             throw new IllegalArgumentException("`" + token + "` is not the token of a subscription");
         }
-        return new SubscribeOptions(parameters, token);
+        return new SubscribeOptions(parameters, token, maxOutage);
+    }
+
+    /**
+     * Limits the time for which the subscription tries to resume. Then it ends with {@link ErrorClass#UNAVAILABLE}.
+     *
+     * @param maxOutage a positive time; by default there is no limit
+     * @return the new options
+     */
+    public SubscribeOptions maxOutage(Duration maxOutage) {
+        if (maxOutage.isNegative() || maxOutage.isZero()) {
+            throw new IllegalArgumentException("`maxOutage` must be positive, not " + maxOutage);
+        }
+        return new SubscribeOptions(parameters, token, maxOutage);
     }
 
     private SubscribeOptions with(String name, String value) {
         Map<String, String> changed = new HashMap<>(parameters);
         changed.put(name, Objects.requireNonNull(value, name));
-        return new SubscribeOptions(changed, token);
+        return new SubscribeOptions(changed, token, maxOutage);
     }
 
     Map<String, String> parameters() {
         return parameters;
+    }
+
+    Duration maxOutage() {
+        return maxOutage;
     }
 
     /** Null for a new subscription. */

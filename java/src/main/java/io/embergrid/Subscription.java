@@ -47,7 +47,7 @@ public final class Subscription implements AutoCloseable {
 
     /** Connects, and waits until the subscription {@link #hasBegun}. */
     void start(Duration timeout) {
-        Transport.Response first = reader.connect();
+        Transport.Response first = reader.connect(timeout);
         synchronized (this) {
             if (end != null) {
                 first.close();
@@ -69,8 +69,8 @@ public final class Subscription implements AutoCloseable {
      * Waits for the next event.
      *
      * @return the event
-     * @throws EmbergridException if the thread is interrupted, or the subscription has ended: it was closed or refused. An outage does
-     *     not end it
+     * @throws EmbergridException if the thread is interrupted, or the subscription has ended: it was closed or refused, or an outage
+     *     has exceeded {@link SubscribeOptions#maxOutage(Duration)}
      */
     public Event next() {
         Optional<Event> event;

@@ -14,7 +14,6 @@ import java.security.cert.CertificateException;
 import java.time.Duration;
 import java.util.HashMap;
 import java.util.Map;
-import java.util.Objects;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
@@ -161,9 +160,9 @@ final class Transport {
         }
     }
 
-    /** Sends a read whose answer is streamed, with retries until its headers have arrived. {@code premise} may be null. */
-    Response openStream(Request request, Premise premise, Duration readTimeout) {
-        long deadline = System.nanoTime() + settings.timeout().toNanos();
+    /** Sends a read whose answer is streamed, with retries for {@code patience} until its headers arrive. {@code premise} may be null. */
+    Response openStream(Request request, Premise premise, Duration patience, Duration readTimeout) {
+        long deadline = System.nanoTime() + patience.toNanos();
         var retry = new Retry(settings.attemptTimeout());
         while (true) {
             try {
@@ -182,7 +181,7 @@ final class Transport {
     }
 
     private Response attemptStream(Request request, Premise premise, Duration timeout, Duration readTimeout) {
-        Request sent = premise == null ? request : premise.cache().withLayout(request, premise::checkEncoding, this, timeout);
+        Request sent = premise == null ? request : premise.cache().withLayout(request, premise::checkIdentity, this, timeout);
         try {
             return attempt(sent, endpoint -> awaitHeaders(endpoint, sent, timeout, readTimeout));
         } catch (PreconditionFailed e) {
@@ -201,9 +200,7 @@ final class Transport {
     private HttpRequest.Builder build(Endpoint endpoint, Request request) {
         var builder = HttpRequest.newBuilder(URI.create(endpoint.address + request.target()));
         request.headers().forEach(builder::header);
-        if (settings.token() != null) {
-            builder.header("Authorization", "Bearer " + token());
-        }
+        settings.token().read().ifPresent(token -> builder.header("Authorization", "Bearer " + checked(token.strip())));
         if (request.body().length == 0) {
             return builder.method(request.method(), HttpRequest.BodyPublishers.noBody());
         }
@@ -212,10 +209,9 @@ final class Transport {
     }
 
     /** Checks the token first, because the JDK's own error would quote it. */
-    private String token() {
-        String token = Objects.requireNonNullElse(settings.token().get(), "").strip();
+    private static String checked(String token) {
         if (!isVisibleAscii(token)) {
-            throw new EmbergridException(ErrorClass.UNAUTHENTICATED, "the access token is null, is empty or has invalid characters",
+            throw EmbergridException.invalid("the access token is null, is empty or has invalid characters",
                     "give the token that `embergrid user add` has printed");
         }
         return token;
@@ -243,7 +239,7 @@ final class Transport {
         if (error.errorClass().isUnreachable()) {
             endpoints.failOver(endpoint, true);
         }
-        return error;
+        return error.errorClass() == ErrorClass.UNAUTHENTICATED ? settings.token().explain(error) : error;
     }
 
     private EmbergridException failure(Endpoint endpoint, IOException cause) {
@@ -258,7 +254,7 @@ final class Transport {
         for (Throwable inner = cause; inner != null; inner = inner.getCause()) {
             if (inner instanceof CertificateException) {
                 String hint = "trust the CA that `embergrid cluster ca` prints, and use a name that the node's certificate has";
-                return new EmbergridException(ErrorClass.UNAUTHENTICATED, description, hint, false, cause);
+                return new EmbergridException(ErrorClass.INVALID, description, hint, false, cause);
             }
         }
         var errorClass = cause instanceof HttpTimeoutException ? ErrorClass.DEADLINE : ErrorClass.UNAVAILABLE;

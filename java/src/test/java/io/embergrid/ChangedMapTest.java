@@ -39,15 +39,13 @@ class ChangedMapTest extends ProxiedTest {
     void anotherKeyTypeIsRefusedBeforeAnythingIsWritten() {
         GridMap map = grid.map(node.createMap(keyedBy("bytes")));
         createAgain(map, keyedBy("str"));
-        assertCreatedAgain(Wait.forError(ErrorClass.INVALID, () -> map.query("")));
+        assertCreatedAgain(Wait.forError(ErrorClass.NOT_FOUND, () -> map.query("")));
         GridMap idle = grid.map(map.name());
         createAgain(map, keyedBy("bytes"));
-        EmbergridException error = Wait.forError(ErrorClass.INVALID, () -> idle.put(Key.of("AAAA"), new Counter(1)));
+        EmbergridException error = Wait.forError(ErrorClass.NOT_FOUND, () -> idle.put(Key.of("AAAA"), new Counter(1)));
         assertCreatedAgain(error);
         assertFalse(error.isOutcomeUnknown());
-        assertEquals(0, idle.count(""));
-        // It fits again.
-        map.put(Key.of(new byte[] {1}), new Counter(1));
+        assertEquals(0, grid.map(map.name()).count(""));
     }
 
     @Test
@@ -58,13 +56,13 @@ class ChangedMapTest extends ProxiedTest {
         proxy.awaitRequests(1);
         createAgain(map, keyedBy("str"));
         release.complete(null);
-        EmbergridException error = Wait.forError(ErrorClass.INVALID, put);
+        EmbergridException error = Wait.forError(ErrorClass.NOT_FOUND, put);
         assertCreatedAgain(error);
         assertFalse(error.isOutcomeUnknown());
         assertEquals(0, grid.map(map.name()).count(""));
-        assertCreatedAgain(Wait.forError(ErrorClass.INVALID, () -> map.get(ONE)));
-        assertCreatedAgain(Wait.forError(ErrorClass.INVALID, map.async().query("", 1)));
-        assertCreatedAgain(Wait.forError(ErrorClass.INVALID, () -> map.subscribe(SubscribeOptions.defaults())));
+        assertCreatedAgain(Wait.forError(ErrorClass.NOT_FOUND, () -> map.get(ONE)));
+        assertCreatedAgain(Wait.forError(ErrorClass.NOT_FOUND, map.async().query("", 1)));
+        assertCreatedAgain(Wait.forError(ErrorClass.NOT_FOUND, () -> map.subscribe(SubscribeOptions.defaults())));
     }
 
     @Test
@@ -82,7 +80,7 @@ class ChangedMapTest extends ProxiedTest {
             while (event.kind() != Event.Kind.RESTART) {
                 event = events.next();
             }
-            assertCreatedAgain(Wait.forError(ErrorClass.INVALID, events::next));
+            assertCreatedAgain(Wait.forError(ErrorClass.NOT_FOUND, events::next));
         }
     }
 
@@ -97,7 +95,7 @@ class ChangedMapTest extends ProxiedTest {
         for (int id = 1_099; id >= 0; id--) {
             rows.put(Key.of(id), new Visit("card-" + id % 50, NOW.minusMillis(1_100 - id)));
         }
-        EmbergridException error = Wait.forError(ErrorClass.INVALID, () -> batches.putAll(rows));
+        EmbergridException error = Wait.forError(ErrorClass.OUTDATED, () -> batches.putAll(rows));
         assertTrue(error.getMessage().contains("rolling features") && !error.isOutcomeUnknown(), error.getMessage());
         batches.putAll(rows);
         Wait.until("all rows have their features", () -> batches.count("id >= 0 AND earlier * 50 = id - id % 50") == 1_100);

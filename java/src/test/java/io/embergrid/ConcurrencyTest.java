@@ -146,13 +146,13 @@ class ConcurrencyTest extends ProxiedTest {
         var closer = new CompletableFuture<Thread>();
         var closed = inBackground(closer, client::close);
         awaitBlocked(closer.join());
-        assertFalse(Wait.forError(ErrorClass.CANCELLED, map.async().delete(ONE)).isOutcomeUnknown());
+        assertFalse(Wait.forError(ErrorClass.INVALID, map.async().delete(ONE)).isOutcomeUnknown());
         release.complete(null);
         closed.join();
         assertEquals(20, stored(ONE));
         assertEquals(20, calls.get(19).join().value(long.class));
-        Wait.forError(ErrorClass.CANCELLED, () -> map.query(""));
-        Wait.forError(ErrorClass.CANCELLED, () -> map.subscribe(SubscribeOptions.defaults()));
+        Wait.forError(ErrorClass.INVALID, () -> map.query(""));
+        Wait.forError(ErrorClass.INVALID, () -> map.subscribe(SubscribeOptions.defaults()));
     }
 
     @Test

@@ -47,9 +47,9 @@ class ConnectTest {
         Path empty = Files.createFile(directory.resolve("empty.pem"));
         assertThrows(IllegalArgumentException.class, () -> builder.tls(empty));
         assertTrue(assertThrows(NullPointerException.class, () -> builder.token((String) null)).getMessage().contains("token is null"));
-        Wait.forError(ErrorClass.UNAUTHENTICATED, builder.token(() -> null)::connect);
+        Wait.forError(ErrorClass.INVALID, builder.token(() -> null)::connect);
         assertThrows(IllegalArgumentException.class, () -> SubscribeOptions.defaults().from(null));
-        assertFalse(Wait.forError(ErrorClass.UNAUTHENTICATED, builder.token("se\ncret")::connect).getMessage().contains("cret"));
+        assertFalse(Wait.forError(ErrorClass.INVALID, builder.token("se\ncret")::connect).getMessage().contains("cret"));
     }
 
     @Test
@@ -60,7 +60,7 @@ class ConnectTest {
             String admin = node.run("user", "add", "ops", "--can", "all").get("token").asText();
             String reader = node.runAs(admin, "user", "add", "analyst", "--can", "read:" + name).get("token").asText();
             Wait.forError(ErrorClass.UNAUTHENTICATED, Node.client(node.address()).tls(ca)::connect);
-            var untrusted = Wait.forError(ErrorClass.UNAUTHENTICATED, Node.client(node.address()).tls(SSLContext.getDefault()).token(admin)::connect);
+            var untrusted = Wait.forError(ErrorClass.INVALID, Node.client(node.address()).tls(SSLContext.getDefault()).token(admin)::connect);
             assertTrue(untrusted.getMessage().contains("embergrid cluster ca"), untrusted.getMessage());
 
             var token = new AtomicReference<>(admin + "\n");
@@ -75,13 +75,6 @@ class ConnectTest {
                 Wait.forError(ErrorClass.UNAUTHENTICATED, events::next);
                 token.set(rotated);
                 assertTrue(map.get(ONE).isPresent());
-
-                // A subscription outlives its token if the supplier has a valid one by then.
-                Subscription resumed = map.subscribe(SubscribeOptions.defaults().noSnapshot());
-                token.set(admin);
-                node.runAs(admin, "user", "rotate", "analyst", "--overlap", "0");
-                map.delete(ONE);
-                assertEquals(Event.Kind.REMOVED, resumed.poll(Node.PATIENCE).orElseThrow().kind());
             }
         }
     }

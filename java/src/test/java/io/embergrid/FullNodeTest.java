@@ -12,7 +12,7 @@ import org.junit.jupiter.api.Test;
 
 /** Removals from a node that is too full to keep their answers. */
 class FullNodeTest extends ProxiedTest {
-    private static final Proxy.Fault NO_NEW_KEY = new Proxy.Answer(429, "{\"class\":\"overloaded\",\"error\":\"takes no new idempotency key\"}");
+    private static final Proxy.Fault NO_NEW_KEY = new Proxy.Answer(429, "{\"class\":\"overloaded\",\"error\":\"full\"}");
 
     private static boolean hasKey(Proxy.Request request) {
         return request.headers().containsKey("Idempotency-Key");
@@ -48,6 +48,16 @@ class FullNodeTest extends ProxiedTest {
         assertTrue(Wait.forError(ErrorClass.UNAVAILABLE, () -> map.delete(ONE)).isOutcomeUnknown());
         assertEquals(List.of(true, false), proxy.requests().stream().map(FullNodeTest::hasKey).toList());
         assertEquals(0, direct.count(""));
+    }
+
+    @Test
+    void aRemovalThatIsAlsoRefusedWithoutItsKeyGetsItBack() {
+        direct.put(ONE, new Counter(1));
+        GridMap map = proxied();
+        var attempts = new AtomicInteger();
+        proxy.inject(request -> attempts.getAndIncrement() < 2 ? NO_NEW_KEY : Proxy.NONE);
+        assertTrue(map.delete(ONE));
+        assertEquals(List.of(true, false, true), proxy.requests().stream().map(FullNodeTest::hasKey).toList());
     }
 
     @Test

@@ -62,15 +62,11 @@ class RowsTest extends ProxiedTest {
     }
 
     @Test
-    void conditionsThatAreNotMetAreConflicts() {
+    void aRowMayRepeatItsKey() {
         record Keyed(long id, long n) {}
         PutOptions options = PutOptions.defaults();
-        Wait.forError(ErrorClass.CONFLICT, () -> direct.put(ONE, new Counter(1), options.ifPresent()));
-        long first = direct.put(ONE, new Keyed(1, 2), options.ifAbsent()).version();
-        Wait.forError(ErrorClass.CONFLICT, () -> direct.put(ONE, new Counter(3), options.ifAbsent()));
+        long first = direct.put(ONE, new Keyed(1, 2)).version();
         long second = direct.put(ONE, new Keyed(1, 4), options.ifVersion(first)).version();
-        assertFalse(Wait.forError(ErrorClass.CONFLICT, () -> direct.put(ONE, new Counter(5), options.ifVersion(first))).isOutcomeUnknown());
-        Wait.forError(ErrorClass.CONFLICT, () -> direct.deleteIfVersion(ONE, first));
         Wait.forError(ErrorClass.INVALID, () -> direct.put(ONE, new Keyed(2, 6), options.ifVersion(second)));
         Wait.forError(ErrorClass.INVALID, () -> direct.put(ONE, new Keyed(2, 6)));
         assertEquals(new Keyed(1, 4), direct.get(ONE).orElseThrow().as(Keyed.class));

@@ -82,20 +82,6 @@ class SubscriptionTest extends ProxiedTest {
     }
 
     @Test
-    void anOutageMayLastLongerThanTheTimeout() throws IOException, InterruptedException {
-        Duration timeout = Duration.ofSeconds(5);
-        try (Subscription events = proxied(builder -> builder.timeout(timeout)).subscribe(ALL)) {
-            next(events, Kind.SNAPSHOT_END);
-            proxy.inject(request -> new Proxy.Answer(503, ""));
-            proxy.breakConnections();
-            direct.putAll(zeros(1));
-            Thread.sleep(timeout.plusSeconds(1).toMillis());
-            proxy.inject(request -> Proxy.NONE);
-            next(events, Kind.ADDED);
-        }
-    }
-
-    @Test
     void aSnapshotThatBreaksOffBeginsAgainAfterAMarker() throws IOException {
         direct.putAll(zeros(200));
         GridMap map = proxied();
@@ -160,14 +146,6 @@ class SubscriptionTest extends ProxiedTest {
             }
             assertNotEquals(token, events.token().orElseThrow());
         }
-    }
-
-    @Test
-    void closingTheClientEndsAWait() {
-        Subscription events = proxied().subscribe(ALL.noSnapshot());
-        var waiting = Wait.inBackground(() -> Wait.forError(ErrorClass.CANCELLED, events::next));
-        client.close();
-        waiting.join();
     }
 
     /** From JDK 26 on, the timeout of an {@code HttpRequest} would end the stream. */

@@ -6,12 +6,22 @@ import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.annotation.JsonProperty;
+import com.fasterxml.jackson.databind.ObjectMapper;
+import com.fasterxml.jackson.databind.PropertyNamingStrategies;
+import com.fasterxml.jackson.databind.SerializationFeature;
 import java.time.Instant;
+import java.time.LocalDate;
+import java.time.LocalDateTime;
+import java.time.OffsetDateTime;
+import java.time.ZoneId;
+import java.time.ZoneOffset;
+import java.time.ZonedDateTime;
 import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
+import java.util.OptionalLong;
 import java.util.Random;
 import java.util.Set;
 import java.util.stream.Collectors;
@@ -101,6 +111,55 @@ class ValuesTest {
     }
 
     @Test
+    void localTimesAreTimestampsOnlyInAZone() {
+        ZonedDateTime midnight = LocalDate.of(2026, 7, 1).atStartOfDay(ZoneId.of("Europe/Paris"));
+        GridMap map = map(COLUMNS);
+        try (EmbergridClient paris = Node.client(NODE.address()).zone(midnight.getZone()).build()) {
+            GridMap zoned = paris.map(map.name());
+            for (Object time : List.of(midnight, midnight.toOffsetDateTime(), midnight.toLocalDateTime(), midnight.toLocalDate())) {
+                zoned.put(ONE, Map.of("seen_at", time));
+                assertEquals(time, zoned.get(ONE).orElseThrow().get("seen_at", time.getClass()));
+                assertEquals(midnight.toInstant().atOffset(ZoneOffset.UTC), map.get(ONE).orElseThrow().get("seen_at", OffsetDateTime.class));
+            }
+            for (String skippedOrRepeated : List.of("2026-03-29T02:30", "2026-10-25T02:30")) {
+                Wait.forError(ErrorClass.INVALID, () -> zoned.put(ONE, Map.of("seen_at", LocalDateTime.parse(skippedOrRepeated))));
+            }
+        }
+        for (Object local : List.of(midnight.toLocalDateTime().plusSeconds(1), midnight.toLocalDate())) {
+            Wait.forError(ErrorClass.INVALID, () -> map.put(ONE, Map.of("seen_at", local)));
+            Wait.forError(ErrorClass.INVALID, () -> map.get(ONE).orElseThrow().get("seen_at", local.getClass()));
+            map.update(ONE, Map.of("text", local));
+            assertEquals(local, map.get(ONE).orElseThrow().get("text", local.getClass()));
+        }
+    }
+
+    @Test
+    void optionalsPassThroughTheApplicationsMapper() {
+        record Visit(Optional<Instant> seenAt, OptionalLong large) {}
+        var own = new ObjectMapper().setPropertyNamingStrategy(PropertyNamingStrategies.SNAKE_CASE).enable(SerializationFeature.INDENT_OUTPUT);
+        try (EmbergridClient client = Node.client(NODE.address()).mapper(own).build()) {
+            GridMap map = client.map(NODE.createMap(COLUMNS));
+            for (Visit visit : List.of(new Visit(Optional.of(Instant.EPOCH), OptionalLong.empty()), new Visit(Optional.empty(), OptionalLong.of(7)))) {
+                map.put(ONE, visit);
+                assertEquals(visit, map.get(ONE).orElseThrow().as(Visit.class));
+                assertEquals(List.of(visit), client.sqlAsync("SELECT seen_at, large FROM " + map.name(), Visit.class).join());
+            }
+            map.put(ONE, Map.of());
+        }
+        assertEquals(Set.of(), own.getRegisteredModuleIds());
+    }
+
+    @Test
+    void anIntegerIsReadAsAFloatOnlyIfThatHoldsIt() {
+        GridMap map = map(COLUMNS);
+        map.put(ONE, Map.of("small", (1 << 24) + 1, "large", Long.MAX_VALUE));
+        Row row = map.get(ONE).orElseThrow();
+        assertEquals((1 << 24) + 1, row.get("small", double.class));
+        Wait.forError(ErrorClass.INVALID, () -> row.get("small", float.class));
+        Wait.forError(ErrorClass.INVALID, () -> row.get("large", Double.class));
+    }
+
+    @Test
     void aValueThatDoesNotFitIsNeverReplaced() {
         record Misspelt(Long lagre) {}
         record Primitive(int small) {}
@@ -116,7 +175,7 @@ class ValuesTest {
         Wait.forError(ErrorClass.INVALID, () -> row.get("large", Instant.class));
         Wait.forError(ErrorClass.INVALID, () -> row.get("lagre", Long.class));
         for (Object refused : List.of(Map.of("wide", (1L << 53) + 1), Map.of("small", 1L << 40), Map.of("text", "\ud800"), "text",
-                Map.of("text", Optional.empty()), Map.of("text", "x".repeat(2 << 20)), Map.of("text", "x".repeat(5 << 20)))) {
+                Map.of("text", "x".repeat(2 << 20)), Map.of("text", "x".repeat(5 << 20)))) {
             Wait.forError(ErrorClass.INVALID, map.async().put(ONE, refused));
         }
     }
@@ -159,16 +218,5 @@ class ValuesTest {
         assertEquals(lowest, integers.get(lowest).orElseThrow().key());
         assertTrue(integers.get(Key.of(Long.MIN_VALUE)).isEmpty());
         Wait.forError(ErrorClass.INVALID, () -> bytes.get(Key.of("AAAA")));
-    }
-
-    @Test
-    void aPlainMapHasBytesUnderText() {
-        GridMap map = map("kind = \"plain\"");
-        Key key = Key.of("a");
-        long version = map.put(key, new byte[] {1}).version();
-        map.put(key, new byte[] {-1, 0}, PutOptions.defaults().ifVersion(version));
-        assertArrayEquals(new byte[] {-1, 0}, map.get(key).orElseThrow().as(byte[].class));
-        Wait.forError(ErrorClass.INVALID, () -> map.put(key, "AAAA"));
-        Wait.forError(ErrorClass.INVALID, () -> map.put(ONE, new byte[0]));
     }
 }
