@@ -108,6 +108,17 @@ def test_a_signal_interrupts_a_wait(payments):
     assert events.next(60).key == 1
 
 
+def test_an_interrupted_comparison_leaves_no_unverified_version(grid, model, frame, name, monkeypatch):
+    def press_ctrl_c(*_):
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr("embergrid._export.upload._compare", press_ctrl_c)
+    with pytest.raises(KeyboardInterrupt):
+        grid.deploy(name, model, sample=frame.head(100))
+    with pytest.raises(embergrid.NotFoundError):
+        grid.predict(name, frame)
+
+
 def test_tls_and_tokens(tmp_path, monkeypatch):
     def command(*arguments):
         return subprocess.check_output([COMMAND, "--addr", node.address, *arguments], text=True)

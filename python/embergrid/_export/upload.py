@@ -4,6 +4,7 @@ Every node runs the golden tensors before the version exists. Then the same rows
 types, nulls and categories, and so do the probes. Only after that does the alias move.
 """
 
+import contextlib
 import math
 from typing import Any
 
@@ -53,6 +54,13 @@ async def upload(
             await move_alias(session, name, alias, number)
     except Error:
         await session.call("RemoveModel", model=name, version=number)
+        raise
+    except GeneratorExit:
+        raise
+    except BaseException:
+        # An interrupt must not leave an unverified version as the highest.
+        with contextlib.suppress(Error):
+            await session.call("RemoveModel", model=name, version=number)
         raise
     return version, drift
 
