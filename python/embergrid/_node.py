@@ -7,6 +7,7 @@ import subprocess
 import tempfile
 from importlib.metadata import files
 
+from ._gevent import yield_until_readable
 from .errors import NotFoundError, UnavailableError
 
 #: Kills the node when its input ends, which happens however this process ends.
@@ -42,19 +43,28 @@ class LocalNode:
                 ["/bin/sh", "-c", WATCHDOG, str(self._process.pid)], stdin=subprocess.PIPE, start_new_session=True
             )
             _running.add(self)
-            assert self._process.stdout
             try:
-                self.address: str = json.loads(self._process.stdout.readline())["addr"]
+                self.address: str = json.loads(self._read_line())["addr"]
             except (ValueError, KeyError):
                 self.stop()
                 log.seek(0)
                 raise UnavailableError(f"the node did not start: {log.read()[-2000:].strip()}") from None
+            except BaseException:
+                self.stop()
+                raise
+
+    def _read_line(self) -> bytes:
+        """The next line of the node's output; empty once the node has exited."""
+        assert self._process.stdout
+        yield_until_readable(self._process.stdout.fileno())
+        return self._process.stdout.readline()
 
     def stop(self) -> None:
         if self in _running:
             _running.remove(self)
             # In this order the node's process id cannot have been reused when it is killed.
             self._watchdog.communicate(b"\n")
+            self._read_line()
             self._process.communicate()
 
     def disown(self) -> None:

@@ -7,7 +7,6 @@ event loop, also inside a notebook's. A forked child has none of the parent's th
 from __future__ import annotations
 
 import asyncio
-import itertools
 import json
 import os
 from abc import ABC, abstractmethod
@@ -15,7 +14,8 @@ from collections.abc import Callable, Coroutine
 from typing import Any, NoReturn, TypeVar
 from weakref import WeakKeyDictionary, WeakSet
 
-from . import _native
+from . import _gevent, _native
+from ._dispatcher import Dispatcher
 from ._resources import to_json
 from ._settings import Settings
 from ._tokens import follow
@@ -82,7 +82,8 @@ class Session(ABC):
 
 class BlockingSession(Session):
     async def run(self, call: _native.Call[T]) -> T:
-        return _runtime(_native.Runtime.blocking).wait(call)
+        runtime = _runtime(_native.Runtime.blocking)
+        return await _gevent.run(runtime, call) if _gevent.can_switch() else runtime.wait(call)
 
     async def compute(self, work: Callable[[], T]) -> T:
         return work()
@@ -92,37 +93,12 @@ class AsyncioSession(Session):
     async def run(self, call: _native.Call[T]) -> T:
         loop = asyncio.get_running_loop()
         if loop not in _dispatchers:
-            _dispatchers[loop] = Dispatcher(loop)
+            _dispatchers[loop] = dispatcher = Dispatcher(_runtime(_native.Runtime.background))
+            loop.add_reader(dispatcher.fileno(), dispatcher.wake)
         return await _dispatchers[loop].run(call, loop.create_future())
 
     async def compute(self, work: Callable[[], T]) -> T:
         return await asyncio.to_thread(work)
-
-
-class Dispatcher:
-    """Wakes the tasks of one event loop whose calls have ended."""
-
-    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
-        self._completions = _native.Completions()
-        self._ids = itertools.count()
-        self._waiting: dict[int, asyncio.Future[None]] = {}
-        loop.add_reader(self._completions.fileno(), self._wake)
-
-    async def run(self, call: _native.Call[T], ended: asyncio.Future[None]) -> T:
-        number = next(self._ids)
-        task = _runtime(_native.Runtime.background).start(call, self._completions, number)
-        self._waiting[number] = ended
-        try:
-            await ended
-            return task.result()
-        finally:
-            # Dropping the task cancels its call. A traceback would keep it alive.
-            del self._waiting[number], task
-
-    def _wake(self) -> None:
-        for number in self._completions.drain():
-            if (ended := self._waiting.get(number)) and not ended.done():
-                ended.set_result(None)
 
 
 def complete(coroutine: Coroutine[Any, Any, T]) -> T:

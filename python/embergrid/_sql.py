@@ -9,7 +9,7 @@ from typing import Any
 import pandas as pd
 import pyarrow as pa
 
-from . import _native
+from . import _gevent, _native
 from ._columns import to_table
 from ._results import Rows
 from ._session import Session, complete
@@ -92,7 +92,8 @@ class Query:
         return self.schema.__arrow_c_schema__()
 
     def __arrow_c_stream__(self, requested_schema: object = None) -> object:
-        return pa.RecordBatchReader.from_batches(self.schema, self.batches()).__arrow_c_stream__(requested_schema)
+        batches = _gevent.without_switching(self.batches())
+        return pa.RecordBatchReader.from_batches(self.schema, batches).__arrow_c_stream__(requested_schema)
 
     def __iter__(self) -> Iterator[Row]:
         for batch in self.batches():

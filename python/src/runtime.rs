@@ -6,15 +6,18 @@ use std::{
     os::{fd::AsRawFd, unix::net::UnixStream},
     pin::Pin,
     process,
-    sync::Arc,
-    thread,
+    sync::{Arc, Weak},
+    thread::{self, Thread},
     time::Duration,
 };
 
 use embergrid_client::{Error, Result};
 use parking_lot::Mutex;
 use pyo3::{IntoPyObjectExt, prelude::*};
-use tokio::{task::AbortHandle, time::timeout};
+use tokio::{
+    task::AbortHandle,
+    time::{sleep, timeout},
+};
 
 use crate::exception;
 
@@ -49,27 +52,38 @@ impl Call {
 
 /// A single-threaded tokio runtime that lives as long as the process.
 #[pyclass(frozen)]
-pub(crate) struct Runtime(&'static tokio::runtime::Runtime);
+pub(crate) struct Runtime {
+    tokio: &'static tokio::runtime::Runtime,
+    driver: Thread,
+    /// Each started call holds a clone until it ends.
+    started: Arc<()>,
+}
 
 impl Runtime {
-    fn driven_by(drive: fn(&tokio::runtime::Runtime)) -> PyResult<Self> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let runtime = &*Box::leak(Box::new(runtime));
-        thread::Builder::new().name("embergrid".into()).spawn(move || drive(runtime))?;
-        Ok(Runtime(runtime))
+    fn driven_by(drive: fn(&tokio::runtime::Runtime, Weak<()>)) -> PyResult<Self> {
+        let tokio = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let (tokio, started) = (&*Box::leak(Box::new(tokio)), Arc::new(()));
+        let counted = Arc::downgrade(&started);
+        let driver = thread::Builder::new().name("embergrid".into()).spawn(move || drive(tokio, counted))?;
+        Ok(Runtime { tokio, driver: driver.thread().clone(), started })
     }
 }
 
 #[pymethods]
 impl Runtime {
-    /// For `wait`. Callers do their own I/O, which saves two thread switches per call. Between calls a thread keeps the
-    /// connections alive.
+    /// Callers of `wait` do their own I/O, which saves two thread switches per call. A thread keeps the connections alive
+    /// between calls, and does all I/O while started calls run: those of gevent's greenlets.
     #[staticmethod]
     fn blocking() -> PyResult<Self> {
-        Runtime::driven_by(|runtime| {
+        Runtime::driven_by(|runtime, started| {
             loop {
-                thread::sleep(TICK);
-                runtime.block_on(async { tokio::time::sleep(Duration::from_millis(1)).await });
+                thread::park_timeout(TICK);
+                runtime.block_on(async {
+                    sleep(Duration::from_millis(1)).await;
+                    while started.strong_count() > 1 {
+                        sleep(TICK).await;
+                    }
+                });
             }
         })
     }
@@ -77,14 +91,14 @@ impl Runtime {
     /// For `start`. A thread does all I/O.
     #[staticmethod]
     fn background() -> PyResult<Self> {
-        Runtime::driven_by(|runtime| runtime.block_on(std::future::pending()))
+        Runtime::driven_by(|runtime, _| runtime.block_on(std::future::pending()))
     }
 
     /// Runs a call to completion, without the GIL. An exception from a signal handler cancels it.
     fn wait(&self, py: Python<'_>, call: &Call) -> PyResult<Py<PyAny>> {
         let mut request = call.take()?;
         loop {
-            match py.detach(|| self.0.block_on(async { timeout(TICK, &mut request).await })) {
+            match py.detach(|| self.tokio.block_on(async { timeout(TICK, &mut request).await })) {
                 Ok(reply) => return reply.map_err(exception)?(py),
                 Err(_) => py.check_signals()?,
             }
@@ -95,11 +109,13 @@ impl Runtime {
     fn start(&self, call: &Call, completions: &Completions, id: u64) -> PyResult<Task> {
         let (request, reply) = (call.take()?, Arc::new(Mutex::new(None)));
         let (slot, notice) = (reply.clone(), Notice { queue: completions.0.clone(), id });
-        let task = self.0.spawn(async move {
-            let _notice = notice;
+        let started = self.started.clone();
+        let task = self.tokio.spawn(async move {
+            let _guards = (notice, started);
             let reply = request.await;
             *slot.lock() = Some(reply);
         });
+        self.driver.unpark();
         Ok(Task { reply, _running: ForkSafe::new(AbortOnDrop(task.abort_handle())) })
     }
 }
@@ -151,12 +167,20 @@ impl Completions {
         self.0.reader.as_raw_fd()
     }
 
-    fn drain(&self) -> PyResult<Vec<u64>> {
+    /// The ids of the completed calls, oldest first.
+    fn peek(&self) -> Vec<u64> {
+        self.0.ids.lock().clone()
+    }
+
+    /// Removes the oldest `count` ids.
+    fn consume(&self, count: usize) -> PyResult<()> {
         let mut ids = self.0.ids.lock();
-        if !ids.is_empty() {
+        let count = count.min(ids.len());
+        ids.drain(..count);
+        if count > 0 && ids.is_empty() {
             (&self.0.reader).read_exact(&mut [0])?;
         }
-        Ok(std::mem::take(&mut ids))
+        Ok(())
     }
 }
 

@@ -1,5 +1,6 @@
 """Triton's own clients against deployed models."""
 
+import gevent
 import grpc
 import numpy as np
 import pytest
@@ -42,6 +43,13 @@ def models(address):
         files = {"file": ("model.onnx", identity(datatypes))}
         response = requests.post(f"http://{address}/v1/models/{name}/versions", params={"alias": alias}, files=files)
         assert response.ok, response.text
+
+
+@pytest.fixture(scope="module", autouse=True)
+def no_hub_remains():
+    """Triton's HTTP client starts a gevent hub, through which all later tests would wait."""
+    yield
+    gevent.get_hub().destroy()
 
 
 @pytest.fixture(params=[tritonclient.http, tritonclient.grpc], ids=["http", "grpc"])
