@@ -160,6 +160,16 @@ class AsyncMap:
             raise InvalidError(f"the map `{self.name}` is plain, and takes no {type(value).__name__}", "give bytes")
         return bytes(value)
 
+    async def _compare_and_set_all(self, rows: Iterable[tuple[Key, Row, int | None]]) -> list[int]:
+        """Stores each row if its key has the given version, or with None no row. Returns the new versions.
+
+        Raises:
+            BatchError: Some rows were refused: with a `ConflictError`, if the condition was not met.
+        """
+        native, entries = await self._open(), [((key, None), row, version) for key, row, version in rows]
+        by_key = await self._send_row(native, lambda: self._session.run(native.compare_and_set_all(entries)))
+        return _processors.conclude(by_key, int)
+
     async def get(self, key: Key, *, affinity: Key | None = None) -> Stored | None:
         """See `Map.get`."""
         return await self._session.run((await self._open()).get((key, affinity)))

@@ -77,6 +77,22 @@ impl Map {
         Call::new(async move { Ok(by_key(map.put_all_raw(entries).await?, PyPut)) })
     }
 
+    /// Stores each row if its key has this version, or with `None` no row.
+    fn compare_and_set_all(
+        &self,
+        py: Python<'_>,
+        rows: Vec<(PyKey, Bound<'_, PyDict>, Option<u64>)>,
+    ) -> PyResult<Call> {
+        let (map, no_zone) = (self.map.clone(), py.None().into_bound(py));
+        let (description, mut entries) = (map.description(), Vec::with_capacity(rows.len()));
+        for (PyKey(key), row, version) in rows {
+            let packed = pack(&description, &key, &row, &no_zone, None)?;
+            let condition = version.map(RowVersion).map_or(Condition::Absent, Condition::Version);
+            entries.push((key, packed, condition.into()));
+        }
+        Ok(Call::new(async move { Ok(by_key(map.set_all_raw_with(&entries).await?, |put| put.version.0)) }))
+    }
+
     fn predict(
         &self,
         key: PyKey,

@@ -18,7 +18,7 @@ use crate::wire::v1::{self, PutMode, op::Verb, reply};
 use embergrid_base::{
     resource::decision::FALLBACK_SUFFIX,
     row::Scalar,
-    types::{Class, Error, Result, RowVersion},
+    types::{Class, Error, Key, Result, RowVersion},
 };
 
 /// The result of removing one row.
@@ -186,6 +186,20 @@ impl Map {
     pub async fn set_raw_with(&self, key: impl IntoKey, value: Bytes, options: PutOptions) -> Result<Put> {
         let key = key.into_key()?;
         let put = self.put_op(&key, v1::PutOp { value, ..options.op() }).await?;
+        self.require_applied(&key, put)
+    }
+
+    /// As [`set_raw_with`](Self::set_raw_with), for rows in one batch; each has its own options and its own result.
+    pub async fn set_all_raw_with(&self, entries: &[(Key, Bytes, PutOptions)]) -> Result<Vec<Result<Put>>> {
+        let ops = self.encode(entries.iter().map(|(key, value, options)| {
+            (key, Verb::Put(v1::PutOp { value: value.clone(), ..options.op() }))
+        }))?;
+        let puts = entries.iter().zip(self.put_answers(self.call_all(ops).await).await);
+        Ok(puts.map(|((key, ..), put)| self.require_applied(key, put?)).collect())
+    }
+
+    /// Turns an unmet condition into a conflict.
+    fn require_applied(&self, key: &Key, put: Put) -> Result<Put> {
         match (put.applied, put.version) {
             (true, _) => Ok(put),
             (false, RowVersion(0)) => {
