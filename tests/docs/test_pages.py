@@ -14,7 +14,10 @@ from output import is_same
 from page import Command, File, read_steps
 from workspace import Workspace
 
+#: tests/feast runs this one, because it needs Feast and the Python package.
+FEAST_GUIDE = ROOT / "src/docs/guides/feast.md"
 PAGES = [ROOT / "README.md", *sorted(ROOT.glob("src/docs/start/*.md")), *sorted(ROOT.glob("src/docs/guides/*.md"))]
+PAGES.remove(FEAST_GUIDE)
 IS_UPDATE = os.environ.get("UPDATE_EXPECT") == "1"
 #: An update cannot know the right output of a command with `eventually`, so it takes the one after this time.
 SETTLE_S = 10
