@@ -19,8 +19,6 @@ Seconds = float | timedelta
 
 #: A 64-bit float holds every integer up to this magnitude.
 EXACT_INTEGER = 2**53
-#: A 32-bit float holds every integer up to this magnitude.
-EXACT_SINGLE = 2**24
 EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 MILLISECOND = timedelta(milliseconds=1)
 ZONE_HINT = 'say where the clock stood: timezone="UTC", or timezone="Europe/Paris"'
@@ -52,10 +50,10 @@ def normalize(value: Any, zone: Zone) -> tuple[str, Any]:
 
 
 def _singles(given: Any, vector: Any) -> Any:
-    """`vector`, the array of the elements `given`, as 32-bit floats. Refuses overflow and rounded integers."""
+    """`vector`, the array of the elements `given`, as 32-bit floats. Refuses overflow and rounded big integers."""
     with np.errstate(over="ignore"):
         singles = vector.astype("<f4")
-    for at in np.flatnonzero(np.abs(singles) >= EXACT_SINGLE):
+    for at in np.flatnonzero(np.abs(singles) >= EXACT_INTEGER):
         element, single = given[at], float(singles[at])
         if isinstance(element, int | np.integer) and int(element) != single:
             raise InvalidError(

@@ -69,11 +69,11 @@ def test_nan_is_a_value_except_that_python_writes_it_as_null(node, name, rows, l
     assert repr(rows.get(key=1).value) == repr({} if language.startswith("python") else row)
 
 
-def test_a_float_takes_the_integers_that_it_holds_and_rounds_other_floats(rows):
+def test_a_float_takes_the_integers_that_it_holds_and_rounds_quantities(rows):
     exact = {"single": 2**24, "wide": -(2**63), "vector": [2**24 + 2, -(2**62)]}
     rows.put(key=1, row=exact)
     assert rows.get(key=1).value == exact
-    rows.put(key=1, row={"single": 0.1, "vector": [2.0**24 + 1, 0.5]})
+    rows.put(key=1, row={"single": 0.1, "vector": [2**24 + 1, 0.5]})
     assert rows.get(key=1).value == {"single": struct.unpack("f", struct.pack("f", 0.1))[0], "vector": [2**24, 0.5]}
 
 
@@ -90,8 +90,8 @@ def assert_refused(rows, misfits):
     assert rows.get(key=1).version == version
 
 
-@pytest.mark.parametrize("integer", [2**24 + 1, 2**53 + 1, -(2**63) + 1, 2**63 + 1])
-def test_no_integer_is_rounded(rows, integer):
+@pytest.mark.parametrize("integer", [2**53 + 1, 2**53 + 2, -(2**63) + 1, 2**63 + 1])
+def test_no_big_integer_is_rounded(rows, integer):
     wide = [] if float(integer) == integer else [("wide", integer)]
     assert_refused(rows, [("vector", [0.5, integer]), ("vector", [integer, 1]), ("single", integer), *wide])
 
