@@ -36,6 +36,8 @@ pub struct Description {
     pub labels: Vec<String>,
     /// Whether writes read windows of other entities, or other maps. Only then does history need a backfill.
     pub has_context: bool,
+    /// Whether a backfill was replaying its rows when it was described.
+    pub(super) is_replaying: bool,
     /// The columns that windows read and updates can change, by their index in the schema.
     /// Empty without the grant `read`.
     pub window_inputs: Vec<usize>,
@@ -72,6 +74,7 @@ impl Description {
             lateness: wire.lateness_ms.map(Duration::from_millis),
             labels: wire.labels,
             has_context: wire.has_context,
+            is_replaying: wire.is_replaying,
             window_inputs: indices(&wire.window_inputs),
             history_columns: indices(&wire.history_columns),
             window_times: indices(&wire.window_times),

@@ -281,7 +281,7 @@ impl Batch {
         let Batch { bulk, map, load, .. } = self;
         Ok(match load.past_events_check().filter(|_| bulk.caller.may(Action::Read(&map.map.name))) {
             None => false,
-            Some(_) if bulk.service.is_replaying(map) => true,
+            Some(_) if bulk.service.grid.catalog().is_replaying(map.map.id) => true,
             Some(PastEventsCheck::Rows([first, last])) => {
                 has_windows(bulk, map, first).await? || has_windows(bulk, map, last).await?
             }

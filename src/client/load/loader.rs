@@ -247,7 +247,7 @@ impl Loader {
     async fn may_have_windows(&self) -> Result<bool> {
         Ok(match self.load.past_events_check() {
             None => false,
-            Some(_) if is_replaying(&self.map).await? => true,
+            Some(_) if self.map.refresh().await?.is_replaying => true,
             Some(PastEventsCheck::Rows([first, last])) => {
                 self.has_windows(first).await? || self.has_windows(last).await?
             }
@@ -260,15 +260,6 @@ impl Loader {
     async fn has_windows(&self, key: &Key) -> Result<bool> {
         self.map.get_raw(key).await?.map_or(Ok(false), |row| row.columns().map(PastEventsCheck::has_windows))
     }
-}
-
-async fn is_replaying(map: &Map) -> Result<bool> {
-    Ok(map
-        .client()
-        .jobs()
-        .await?
-        .iter()
-        .any(|job| job.map == map.name() && job.stage.as_deref() == Some("replay") && !job.state.is_over()))
 }
 
 /// Reads the rows of about one batch. The iterator may pack them, which takes time.

@@ -257,3 +257,11 @@ impl std::ops::AddAssign for JobTally {
         self.uncounted = self.uncounted.saturating_add(other.uncounted);
     }
 }
+
+impl super::Catalog {
+    /// Whether a backfill of the map is in its replay.
+    pub fn is_replaying(&self, map: MapId) -> bool {
+        let mut jobs = self.jobs().filter(|job| job.map == map && !job.state.is_over());
+        jobs.any(|job| job.replay().is_some_and(|replay| replay.stage == JobStage::Replay))
+    }
+}

@@ -26,6 +26,7 @@ impl Service {
             let is_column = |name: &str| found.schema().is_some_and(|schema| schema.column(name).is_some());
             description.entities.retain(|entity| entity.name.as_deref().is_none_or(is_column));
             description.window_inputs.clear();
+            description.is_replaying = false;
         }
         Ok(description)
     }
@@ -59,6 +60,7 @@ fn map(catalog: &Catalog, view: &View, map: &Arc<Map>) -> Result<v1::MapDescript
         window_inputs: indices(&Vec::from_iter(compiled.window_inputs.columns())),
         window_times: indices(&compiled.window_times()),
         entities: entities(&compiled),
+        is_replaying: catalog.is_replaying(map.id),
     })
 }
 

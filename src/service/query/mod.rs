@@ -35,11 +35,7 @@ use self::{
 use crate::{Caller, Service, audit::detail, stream};
 use embergrid_base::types::Result;
 use embergrid_client::wire::v1;
-use embergrid_core::{
-    catalog::{Action, JobStage},
-    partition::MapView,
-    query::Plan,
-};
+use embergrid_core::{catalog::Action, partition::MapView, query::Plan};
 use embergrid_net::Net;
 use embergrid_node::{budget::Owner, runtime::Grid};
 
@@ -119,13 +115,6 @@ impl Service {
                 .await
         });
         Ok(stream::until(pages, caller.clone().ended()))
-    }
-
-    /// Whether a backfill of the map is in its replay.
-    pub(crate) fn is_replaying(&self, map: &MapView) -> bool {
-        let catalog = self.grid.catalog();
-        let mut jobs = catalog.jobs().filter(|job| job.map == map.map.id && !job.state.is_over());
-        jobs.any(|job| job.replay().is_some_and(|replay| replay.stage == JobStage::Replay))
     }
 
     /// Whether any row meets a condition.
