@@ -57,7 +57,7 @@ const FENCED: &[(&str, &[&str])] = &[
 ];
 
 /// Crates, each with the one whose modules it re-exports.
-const RE_EXPORTS: &[(&str, &str)] = &[("base", "types"), ("core", "definitions")];
+const RE_EXPORTS: &[(&str, &str)] = &[("base", "types"), ("core", "definitions"), ("core", "catalog")];
 
 /// Names that say nothing about what is inside.
 const EMPTY_NAMES: &[&str] = &["utils", "util", "common", "manager", "helper", "helpers", "misc"];

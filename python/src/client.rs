@@ -3,7 +3,8 @@
 use std::{path::PathBuf, time::Duration};
 
 use bytes::Bytes;
-use embergrid_base::{resource::Json, row::Column, types::SchemaId};
+use embergrid_base::{row::Column, types::SchemaId};
+use embergrid_client::resource::Json;
 use embergrid_client::{Deployment, Kind, Options, Output, Result, Scalar, Schema, Tls, TokenSource, Values};
 use pyo3::prelude::*;
 

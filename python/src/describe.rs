@@ -2,13 +2,11 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use embergrid_base::{
-    resource::{
-        Resource,
-        binding::{BindingSpec, BindingStatus},
-        model::{ModelSpec, ModelStatus, OutputStatus},
-    },
-    types::label_words,
+use embergrid_base::types::label_words;
+use embergrid_client::resource::{
+    Resource,
+    binding::{BindingSpec, BindingStatus},
+    model::{ModelSpec, ModelStatus, OutputStatus},
 };
 use embergrid_client::{Description, Error, Key, KeyKind, Kind, Result, Schema};
 use pyo3::prelude::*;

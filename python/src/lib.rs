@@ -21,8 +21,8 @@ mod subscription;
 mod token;
 mod value;
 
-use embergrid_base::resource::Json;
 use embergrid_client::Error;
+use embergrid_client::resource::Json;
 use pyo3::prelude::*;
 
 #[pymodule]

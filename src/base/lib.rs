@@ -1,10 +1,7 @@
 //! Types and logic that all crates of Embergrid share. This crate uses no threads, sockets or clocks.
 
-pub mod admin;
 pub mod load;
 pub mod mutant;
-pub mod report;
-pub mod resource;
 pub mod row;
 pub mod session;
 pub mod topology;

@@ -10,11 +10,11 @@ use std::{
 use clap::Args;
 
 use crate::{command_env::CommandEnv, failure::Result, output::Output, rows::unreadable};
-use embergrid_base::{
+use embergrid_api::{
     admin,
     resource::{Applied, Outcome, Source},
-    types::{self, Error, MAX_DOCUMENT_BYTES},
 };
+use embergrid_base::types::{self, Error, MAX_DOCUMENT_BYTES};
 
 /// Create or update maps, users and other resources from files, atomically.
 ///

@@ -3,10 +3,8 @@
 use serde_json::Value;
 
 use crate::{failure::Result, output::Output, table::Table};
-use embergrid_base::{
-    report::explanation::{Explanation, RowExplanation, ScoredBy},
-    types::shown_name,
-};
+use embergrid_api::report::explanation::{Explanation, RowExplanation, ScoredBy};
+use embergrid_base::types::shown_name;
 
 pub(super) fn print(output: Output, explanation: &Explanation) -> Result {
     let rows: Vec<String> = explanation.rows.iter().map(|row| text(explanation, row)).collect();

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use clap::Args;
 
 use crate::{command_env::CommandEnv, failure::Result};
-use embergrid_base::resource::toml_file;
+use embergrid_api::resource::toml_file;
 
 /// Print resources as a file that `embergrid apply` accepts, each with its status in comments.
 ///

@@ -27,7 +27,7 @@ impl Restore {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let client = env.connect().await?;
         let Some(directory) = self.directory else {
-            client.call(embergrid_base::admin::AbortRestore {}).await?;
+            client.call(embergrid_api::admin::AbortRestore {}).await?;
             let text = "the restore was aborted; the cluster is empty";
             return Ok(env.output.answer(&json!({ "aborted": self.abort }), text)?);
         };

@@ -2,11 +2,11 @@
 
 use super::{Client, channel, cluster::BoxFuture};
 use crate::wire::v1;
-use embergrid_base::{
+use embergrid_api::{
     admin::{AdminCall, CallInfo, Effect},
     resource::Json,
-    types::Result,
 };
+use embergrid_base::types::Result;
 
 impl Client {
     /// Makes an [administrative call](crate::admin). If its outcome is unknown, it is repeated only if its [`Effect`] allows that.

@@ -4,9 +4,8 @@ use bytes::Bytes;
 
 use super::{Client, IntoKey, Map, channel, predict::fitting};
 use crate::wire::{schema_chain, v1};
+use embergrid_api::{report::explanation::Explanation, resource::Json};
 use embergrid_base::{
-    report::explanation::Explanation,
-    resource::Json,
     row::Schema,
     types::{Error, Result},
 };

@@ -1,11 +1,11 @@
 //! Jobs: long computations that run in the background of the cluster.
 
 use super::{Client, Map};
-use embergrid_base::{
+use embergrid_api::{
     admin::{GetJob, ListJobs, StartBackfill, StartScoring},
     report::job::Job,
-    types::Result,
 };
+use embergrid_base::types::Result;
 
 impl Client {
     /// Starts a job that scores the stored rows of a map with a binding: those that satisfy the condition, or all. The scores behind

@@ -83,10 +83,9 @@ pub use cluster::Client;
 pub use description::Description;
 pub use shorthands::Deployment;
 // Types in the SDK's signatures, re-exported so that users depend on one crate.
+pub use embergrid_api::{admin, report, resource};
 pub use embergrid_base::{
-    admin,
     load::{Fault, LoadInput, LoadMode, LoadOptions, LoadPlan, LoadReport, RowOutcome},
-    report, resource,
     row::{Column, Expiry, Kind, Patch, Patcher, RowRef, Scalar, Schema, uncounted_warning},
     types::{AccessToken, Backoff, Class, Error, Key, KeyKind, Result, RowVersion, TimeUnit, Timestamp},
 };

@@ -5,15 +5,15 @@ use serde::{Deserialize, Serialize};
 
 use super::{Client, IntoKey, Map, Put, calls::Answer, unique::unique_id};
 use crate::wire::v1::{self, op::Verb, reply};
-use embergrid_base::{
+use embergrid_api::{
     admin::{DeployProcessor, DeployedProcessor, Effect, RemoveProcessor, StartUpdate},
     report::job::Job,
     resource::{
         Spec,
         processor::{ProcessorSpec, check_argument, check_module_size},
     },
-    types::{Class, Error, Result},
 };
+use embergrid_base::types::{Class, Error, Result};
 
 /// A processor and its argument.
 #[derive(Clone, Debug)]

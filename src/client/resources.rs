@@ -1,11 +1,11 @@
 //! Resources of all kinds: apply, get, list and delete.
 
 use super::Client;
-use embergrid_base::{
+use embergrid_api::{
     admin::{Apply, Delete, Effect, Get, List},
     resource::{Applied, Json, Resource, Spec, Typed},
-    types::{Error, Result},
 };
+use embergrid_base::types::{Error, Result};
 
 impl Client {
     /// Creates or changes one resource. Fails like [`Apply`].

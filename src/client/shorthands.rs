@@ -4,12 +4,12 @@ use bytes::Bytes;
 
 use super::{Client, Description, channel};
 use crate::wire::v1::{self, deploy_request::Part};
-use embergrid_base::{
+use embergrid_api::{
     admin::{Apply, Effect, RemoveModel, Status},
     report::status::ClusterStatus,
     resource::{Applied, Spec, Typed, binding::BindingSpec, map::MapSpec, model::ModelSpec},
-    types::{Class, Result, Timestamp},
 };
+use embergrid_base::types::{Class, Result, Timestamp};
 
 /// Files are uploaded in chunks of this size.
 const CHUNK_BYTES: usize = 1 << 20;

@@ -13,10 +13,8 @@ use super::{
     discovery::{Found, connect_any},
 };
 use crate::wire::{NOT_EXECUTED, from_status};
-use embergrid_base::{
-    admin::Effect,
-    types::{Backoff, CallError, Result},
-};
+use embergrid_api::admin::Effect;
+use embergrid_base::types::{Backoff, CallError, Result};
 
 /// Delays between attempts.
 pub(super) const RETRY: Backoff = Backoff::new(Duration::from_millis(25), Duration::from_millis(500));

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use super::Client;
-use embergrid_base::{
+use embergrid_api::{
     admin::{Apply, Effect, RotateToken},
     resource::{Json, Spec, Typed, user::UserSpec},
-    types::{AccessToken, Error, Result},
 };
+use embergrid_base::types::{AccessToken, Error, Result};
 
 impl Client {
     /// Adds a user with grants such as `write:payments`. Returns its access token, which cannot be read later. A user that

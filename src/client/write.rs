@@ -15,8 +15,8 @@ use super::{
     score::{Score, Unscored},
 };
 use crate::wire::v1::{self, PutMode, op::Verb, reply};
+use embergrid_api::resource::decision::FALLBACK_SUFFIX;
 use embergrid_base::{
-    resource::decision::FALLBACK_SUFFIX,
     row::Scalar,
     types::{Class, Error, Key, Result, RowVersion},
 };

@@ -17,10 +17,8 @@ use crate::{
     source::{Item, SourceTask},
     status::TaskStatus,
 };
-use embergrid_base::{
-    resource::connection::ConnectionSpec,
-    types::{Error, Result},
-};
+use embergrid_api::resource::connection::ConnectionSpec;
+use embergrid_base::types::{Error, Result};
 
 /// Checks that a connection can be made.
 pub(crate) async fn check_connection(options: &Arc<Options>, connection: &ConnectionSpec) -> Result<()> {

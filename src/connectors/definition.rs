@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use crate::Options;
-use embergrid_base::{resource::connection::ConnectionSpec, types::Result};
+use embergrid_api::resource::connection::ConnectionSpec;
+use embergrid_base::types::Result;
 use embergrid_core::{
     catalog::{Catalog, Connector, Sink, Source},
     partition::MapView,

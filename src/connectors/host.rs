@@ -18,8 +18,8 @@ use crate::{
     source::{Decoded, Item},
     supervisor::Shared,
 };
+use embergrid_api::resource::connector::ConnectorLag;
 use embergrid_base::{
-    resource::connector::ConnectorLag,
     row::{RowRef, scalar_to_json, to_json},
     types::{ConnectorId, Error, Result},
 };

@@ -6,10 +6,8 @@ use std::{
 };
 
 use crate::Options;
-use embergrid_base::{
-    resource::connection::Secret,
-    types::{Error, Result, check_name},
-};
+use embergrid_api::resource::connection::Secret;
+use embergrid_base::types::{Error, Result, check_name};
 
 /// The longest secret, in bytes. A bundle of certificates fits.
 const MAX_BYTES: u64 = 1 << 20;

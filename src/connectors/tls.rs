@@ -8,10 +8,8 @@ use rustls::{
 };
 
 use crate::Options;
-use embergrid_base::{
-    resource::connection::Secret,
-    types::{Error, Result},
-};
+use embergrid_api::resource::connection::Secret;
+use embergrid_base::types::{Error, Result};
 
 impl Options {
     /// A client that trusts `ca`, or else the system's certificates, and presents a certificate with its key if it has one.

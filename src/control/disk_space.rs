@@ -25,7 +25,7 @@ use redb::{BackendError, StorageBackend};
 use tokio::sync::watch;
 
 use embergrid_base::types::{Error, NodeId};
-use embergrid_definitions::catalog::Catalog;
+use embergrid_catalog::Catalog;
 
 /// The delay before a write is retried on a full disk.
 const RETRY_EVERY: Duration = Duration::from_millis(100);

@@ -20,7 +20,7 @@ use super::{
     raft::{HEARTBEAT_MS, LogId},
 };
 use embergrid_base::types::NodeId;
-use embergrid_definitions::catalog::voters::is_majority;
+use embergrid_catalog::voters::is_majority;
 use embergrid_net::{Call, Net, on_beat};
 
 /// The timeout of a pre-vote request.

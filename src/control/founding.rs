@@ -16,7 +16,7 @@ use super::{
     start::Search,
 };
 use embergrid_base::types::{Error, NodeId, Result};
-use embergrid_definitions::catalog::{ClusterKey, Command, Founding, Node, Response};
+use embergrid_catalog::{ClusterKey, Command, Founding, Node, Response};
 use embergrid_net::{Call, Net};
 
 /// The timeout of the calls in this module.

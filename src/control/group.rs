@@ -16,8 +16,8 @@ use super::{
     log::Log, raft::Raft, starts::Starts,
 };
 use embergrid_base::types::{Error, NodeId, Result};
-use embergrid_definitions::catalog::Inventory;
-use embergrid_definitions::catalog::{Catalog, Command, Node};
+use embergrid_catalog::Inventory;
+use embergrid_catalog::{Catalog, Command, Node};
 use embergrid_net::{Call, Net, Peer};
 
 /// An admission check for commands. It runs on the leader, and no other checked command is applied between

@@ -40,8 +40,8 @@ use super::{
     voter_reconciler,
 };
 use embergrid_base::types::{CallError, Digest, Error, Incarnation, NodeId, Result};
-use embergrid_definitions::catalog::{Catalog, Command, Node, Response, voters};
-use embergrid_definitions::catalog::{ConnectorSupport, Durability, Format, Inventory};
+use embergrid_catalog::{Catalog, Command, Node, Response, voters};
+use embergrid_catalog::{ConnectorSupport, Durability, Format, Inventory};
 use embergrid_net::Net;
 
 /// The options of the control group on one node.
@@ -202,6 +202,7 @@ impl Control {
     }
 
     /// The catalog as last published.
+    #[inline]
     pub fn catalog(&self) -> Arc<Catalog> {
         self.group.catalog()
     }

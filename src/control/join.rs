@@ -11,8 +11,8 @@ use super::{
     starts::Starts,
 };
 use embergrid_base::types::{Class, Error, Incarnation, NodeId, Result};
-use embergrid_definitions::catalog::Inventory;
-use embergrid_definitions::catalog::{Command, Node, Response};
+use embergrid_catalog::Inventory;
+use embergrid_catalog::{Command, Node, Response};
 use embergrid_net::{Call, Net};
 
 /// The timeout of a join. The leader commits two entries: one adds the learner, and one records the start.

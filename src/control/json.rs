@@ -43,7 +43,7 @@ mod tests {
 
     use super::*;
     use embergrid_base::types::codec;
-    use embergrid_definitions::catalog::{Command, MapFile};
+    use embergrid_catalog::{Command, MapFile};
     use embergrid_net::Raw;
 
     #[test]

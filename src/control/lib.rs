@@ -1,6 +1,6 @@
 //! The control group: replicates the catalog with Raft.
 //!
-//! openraft orders the commands of a [`Catalog`](embergrid_definitions::catalog::Catalog). [`Control`] proposes them
+//! openraft orders the commands of a [`Catalog`](embergrid_catalog::Catalog). [`Control`] proposes them
 //! from any node, and publishes the resulting catalog through a watch channel. The group is never on the path
 //! of a put. Votes and log entries are fsynced before they are acknowledged, and snapshots of the catalog
 //! compact the log. With a data directory, this state and the model files ([`Blobs`]) survive a restart.

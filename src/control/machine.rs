@@ -13,7 +13,7 @@ use super::{
     log::storage_error,
     raft::{Answer, Entry, LogId, Snapshot, SnapshotMeta, StorageError, StoredMembership, Types},
 };
-use embergrid_definitions::catalog::{Catalog, ResponseCache};
+use embergrid_catalog::{Catalog, ResponseCache};
 
 /// The replicated state: the catalog, the response cache and openraft's bookkeeping.
 #[derive(Clone, Default, Serialize, Deserialize)]

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _, ser::Error as _};
 use serde_json::value::{RawValue, to_raw_value};
 
-use embergrid_definitions::catalog::Metadata;
+use embergrid_catalog::Metadata;
 
 /// [`Metadata`] that only `serde_json` can encode and decode, in the same form as without this wrapper.
 ///
@@ -37,7 +37,7 @@ impl<'de> Deserialize<'de> for MetadataJson {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use embergrid_definitions::catalog::Catalog;
+    use embergrid_catalog::Catalog;
 
     #[test]
     fn the_wrapper_does_not_change_the_json() {

@@ -17,7 +17,7 @@ use super::{
     raft::Entry,
 };
 use embergrid_base::types::{Error, NodeId, Result};
-use embergrid_definitions::catalog::{Command, Submission};
+use embergrid_catalog::{Command, Submission};
 
 /// A node's persistent control state, loaded but not running yet.
 pub struct Opened {

@@ -17,7 +17,7 @@ use super::{
     leadership::leader_replaced,
 };
 use embergrid_base::types::{Backoff, CallError, Error, NodeId, Result};
-use embergrid_definitions::catalog::{Catalog, Command, Response, Restart, Submission, SubmissionId};
+use embergrid_catalog::{Catalog, Command, Response, Restart, Submission, SubmissionId};
 use embergrid_net::{Call, Net};
 
 /// The time for which a proposal is retried.

@@ -5,7 +5,7 @@ use std::{io::Cursor, sync::Arc};
 use openraft::{BasicNode, Config, SnapshotPolicy};
 
 use embergrid_base::types::{Error, Result};
-use embergrid_definitions::catalog::{Response, Submission};
+use embergrid_catalog::{Response, Submission};
 
 /// The result of applying an entry; `None` for openraft's own entries.
 pub(super) type Answer = Option<Result<Response>>;

@@ -22,7 +22,7 @@ use super::{
     raft::{LogId, SnapshotMeta, StoredMembership, Vote},
 };
 use embergrid_base::types::{Error, NodeId, Result};
-use embergrid_definitions::catalog::Catalog;
+use embergrid_catalog::Catalog;
 
 /// The locked data directory of a stopped node, and the new cluster that it can start.
 pub struct Survivor {

@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 use super::group::Group;
 use embergrid_base::types::NodeId;
-use embergrid_definitions::catalog::{
+use embergrid_catalog::{
     Catalog, Member,
     voters::{self, Change, Standing},
 };

@@ -3,7 +3,9 @@
 //! Every module but [`store`], which readers share, is a pure state machine: messages and the time in, effects out.
 //! That makes the protocol testable at a million steps a second. `embergrid-node` runs the machines.
 
+pub mod binding;
 pub mod comparison;
+pub mod drift;
 pub mod feed;
 pub mod filter;
 pub mod ingest;
@@ -13,4 +15,5 @@ pub mod storage;
 pub mod store;
 pub mod worker;
 
-pub use embergrid_definitions::{binding, catalog, drift, enrich, expr, rolling};
+pub use embergrid_catalog as catalog;
+pub use embergrid_definitions::{enrich, expr, rolling};

@@ -1,10 +1,7 @@
-//! The cluster's metadata, and the compiled forms of what users define: expressions, rolling features, enrichment and bindings.
+//! The compiled forms of what users define for a map: expressions, rolling features and enrichment.
 //!
 //! Nothing here performs I/O, reads a clock or stores rows. `embergrid-core` re-exports the modules.
 
-pub mod binding;
-pub mod catalog;
-pub mod drift;
 pub mod enrich;
 pub mod expr;
 pub mod rolling;

@@ -9,7 +9,6 @@
 // The futures of axum and tonic nest deeper than the default limit.
 #![recursion_limit = "256"]
 
-mod admin;
 mod authentication;
 mod connections;
 mod console;

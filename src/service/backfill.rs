@@ -1,10 +1,8 @@
 //! Backfills: jobs that compute added rolling features for the stored rows of a map.
 
 use super::{access::Caller, service::Service, size, trial};
-use embergrid_base::{
-    resource::{Spec, map::MapSpec},
-    types::{JobId, Result},
-};
+use embergrid_api::resource::{Spec, map::MapSpec};
+use embergrid_base::types::{JobId, Result};
 use embergrid_core::catalog::{Catalog, ChangeSet};
 
 impl Service {

@@ -10,9 +10,9 @@ use super::{
     query::complete_key,
     service::Service,
 };
+use embergrid_api::resource::decision::FALLBACK_SUFFIX;
 use embergrid_base::{
     load::{Fault, Load, LoadInput, LoadPlan, LoadReport, PastEventsCheck, Receipt, RowOutcome},
-    resource::decision::FALLBACK_SUFFIX,
     row::{Found, KeyLookup, RowRef},
     types::{Error, ErrorDetail, Key, Result},
 };

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use futures_util::{StreamExt, stream::BoxStream};
 
 use crate::{Caller, Context, Handle, Query, RowForm, Service, rows};
-use embergrid_base::{
+use embergrid_api::{
     admin::{Drift, SetDriftReference},
     report::drift::{DriftReference, DriftReport},
-    types::{Error, Result},
 };
+use embergrid_base::types::{Error, Result};
 use embergrid_client::wire::v1::{KeyedRow, keyed_row::Row};
 use embergrid_core::{partition::MapView, store::Record};
 use embergrid_node::runtime::DriftSubject;

@@ -30,6 +30,7 @@ mod backfill;
 mod backup;
 mod batch;
 mod batch_results;
+pub mod bounded_json;
 mod busy_poll;
 mod comparison;
 pub mod connectors;

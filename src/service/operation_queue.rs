@@ -98,9 +98,9 @@ mod tests {
 
     use super::*;
     use crate::fixtures::view_of;
+    use embergrid_api::resource::map::MapSpec;
     use embergrid_base::{topology::partition_of, types::Key};
     use embergrid_client::wire::{Packed, v1};
-    use embergrid_core::catalog::MapFile;
 
     const PARTITIONS: u16 = 31;
     const WITH_CONTEXT: u32 = 7;
@@ -168,14 +168,14 @@ columns = [{{ name = "card", type = "i64" }}, {{ name = "shop", type = "i64" }},
 rolling = {{ entity = "card", time = "time", features = [{{ name = "n", agg = "count", over = "1d" }}] }}
 {context}"#
             );
-            MapFile::parse(name, &text).unwrap()
+            MapSpec::parse_file(name, &text).unwrap()
         };
         let shops = r#"format = 1
 map = "shops"
 key = { name = "id", type = "i64" }
 columns = [{ name = "size", type = "i64" }]"#;
         let view = view_of(&[
-            MapFile::parse("shops", shops).unwrap(),
+            MapSpec::parse_file("shops", shops).unwrap(),
             map("rolling", ""),
             map(
                 "windows",

@@ -7,11 +7,11 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::{Context, Handle, Service, peers::REPORT_TIMEOUT};
-use embergrid_base::{
+use embergrid_api::{
     admin::GetRates,
     report::activity::{Rates, SecondOfTraffic},
-    types::{Error, Result, Timestamp},
 };
+use embergrid_base::types::{Error, Result, Timestamp};
 
 use embergrid_net::{Call, Net, on_beat, telemetry::Traffic};
 use embergrid_node::runtime::Grid;

@@ -10,8 +10,8 @@ use super::{
     pipeline::no_map,
     scan::PartitionScan,
 };
+use embergrid_api::resource::decision::revision_of_rule;
 use embergrid_base::{
-    resource::decision::revision_of_rule,
     row::Schema,
     types::{MapId, PartitionId, Result},
 };

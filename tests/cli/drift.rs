@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::process::{Ended, Node, eventually};
-use embergrid_base::report::drift::DriftReport;
+use embergrid_api::report::drift::DriftReport;
 
 const MAP: &str = "format = 1
 [map.orders]

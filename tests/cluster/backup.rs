@@ -2,7 +2,8 @@
 
 use std::{fs, path::Path, time::Duration};
 
-use embergrid_base::{row::schema_file::MapFile, types::Class};
+use embergrid_api::resource::map::MapSpec;
+use embergrid_base::types::Class;
 use embergrid_client::{
     BackupSummary, Client, Options,
     admin::AbortRestore,
@@ -99,7 +100,11 @@ async fn a_feature_that_awaits_its_backfill_still_does_after_a_restore() {
     pay(&client.map("payments").await.unwrap(), 0..1, now).await;
     // The feature is added without a job, as if that had been cancelled.
     let added = schema(r#"{ name = "amounts", agg = "distinct", of = "amount", over = "1d" },"#);
-    source.grid(0).propose(Command::apply_map(&MapFile::parse("schema", &added).unwrap())).await.unwrap();
+    source
+        .grid(0)
+        .propose(Command::apply_map(&MapSpec::parse_file("schema", &added).unwrap()))
+        .await
+        .unwrap();
     client.backup(folder.path(), drop).await.unwrap();
     assert_eq!(BackupSummary::read(folder.path()).await.unwrap().awaiting_backfill, ["payments"]);
 

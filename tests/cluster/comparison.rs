@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use embergrid_base::{
+use embergrid_api::{
     admin::{AdminCall, Backtest, Canary, Compare, Rollback, Shadow},
     report::comparison::{Baseline, Comparison},
 };

@@ -1,6 +1,6 @@
 //! Decisions on three nodes, through the SDK, unary gRPC and HTTP.
 
-use embergrid_base::admin::Apply;
+use embergrid_api::admin::Apply;
 use embergrid_client::{
     Client,
     wire::v1::{self, grid_client::GridClient, key::Payload, row::Form, value::Kind},

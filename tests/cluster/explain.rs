@@ -1,6 +1,7 @@
 //! Explanations of stored rows at every node of a cluster, also after the binding has changed.
 
-use embergrid_base::{report::explanation::Explanation, types::Class};
+use embergrid_api::report::explanation::Explanation;
+use embergrid_base::types::Class;
 use embergrid_client::{Client, Deployment, Map, admin::BindingRevisions, admin::StartScoring};
 use embergrid_core::catalog::RECENT_REVISIONS;
 use serde_json::json;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use embergrid_base::resource::decision::{DecisionSpec, RuleSpec};
-use embergrid_base::resource::reasons::ReasonsSpec;
+use embergrid_api::resource::decision::{DecisionSpec, RuleSpec};
+use embergrid_api::resource::reasons::ReasonsSpec;
 use embergrid_base::row::{Builder, Column, Kind, RowRef, Scalar, Schema, Writer};
 use embergrid_base::types::{Digest, Epoch, Generation, JoinId, MapId, NodeId, SchemaId};
 use embergrid_core::catalog::{

@@ -1,6 +1,7 @@
 //! The map with rolling features, as a table from which both its schema file and the oracle's values are made.
 
-use embergrid_base::row::{Builder, RowRef, Scalar, Schema, schema_file::MapFile};
+use embergrid_api::resource::map::MapSpec;
+use embergrid_base::row::{Builder, RowRef, Scalar, Schema};
 use embergrid_base::types::Timestamp;
 use embergrid_core::catalog::{Command, Map};
 
@@ -114,7 +115,7 @@ pub(crate) fn define(stages: usize) -> Command {
         future = '{future}'
         features = [{features}]"
     );
-    Command::apply_map(&MapFile::parse("payments.toml", &text).unwrap())
+    Command::apply_map(&MapSpec::parse_file("payments.toml", &text).unwrap())
 }
 
 /// The features of the first so many stages.

@@ -3,7 +3,8 @@
 //! Each purchase has a weight for each of its entities: a power of 4 that no other purchase of that entity has. So a sum of
 //! weights, written in base 4, says how often each event was counted.
 
-use embergrid_base::row::{Builder, RowRef, Scalar, Schema, schema_file::MapFile};
+use embergrid_api::resource::map::MapSpec;
+use embergrid_base::row::{Builder, RowRef, Scalar, Schema};
 use embergrid_base::types::Timestamp;
 use embergrid_core::catalog::{BindingFile, Command, Map};
 
@@ -111,7 +112,7 @@ pub(crate) fn birth(dice: &mut Dice) -> Vec<Command> {
         fallback = 'review'"
     );
     let mut commands = vec![
-        Command::apply_map(&MapFile::parse("customers.toml", &customers).unwrap()),
+        Command::apply_map(&MapSpec::parse_file("customers.toml", &customers).unwrap()),
         define(dice.one_of(&[10, 50, 50, 1_000]), false),
         Command::apply_binding(&BindingFile::parse("policy.toml", &rules).unwrap()),
     ];
@@ -171,7 +172,7 @@ pub(crate) fn define(deadline_ms: u32, has_added: bool) -> Command {
         key = 'customer_id'
         columns = ['amount']"
     );
-    Command::apply_map(&MapFile::parse("purchases.toml", &text).unwrap())
+    Command::apply_map(&MapSpec::parse_file("purchases.toml", &text).unwrap())
 }
 
 /// Whether the map has got the added series.

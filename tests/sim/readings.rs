@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use embergrid_base::resource::Source;
+use embergrid_api::{resource::Source, resource::map::MapSpec};
 use embergrid_base::row::{Builder, Patcher, RowRef, Scalar, Schema, schema_file::MapFile};
 use embergrid_base::types::{Key, KeyRef, Timestamp};
 use embergrid_core::catalog::{ChangeSet, Command, ConnectorSupport};
@@ -129,7 +129,7 @@ fn map(is_rolling: bool) -> MapFile {
             features = [{{ name = '{EARLIER}', agg = 'count', over = '1h' }}]"
         );
     }
-    MapFile::parse("readings.toml", &text).unwrap()
+    MapSpec::parse_file("readings.toml", &text).unwrap()
 }
 
 fn connectors() -> ChangeSet {

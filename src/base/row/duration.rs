@@ -7,7 +7,7 @@ const UNITS: [(&str, i64); 6] =
     [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000), ("d", DAY_MS), ("w", 7 * DAY_MS)];
 
 /// Reads a duration as milliseconds.
-pub(crate) fn parse(text: &str, max_days: i64) -> Result<i64> {
+pub fn parse(text: &str, max_days: i64) -> Result<i64> {
     let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
     let unit_ms = UNITS.iter().find(|(name, _)| *name == unit || text == "0").map(|(_, ms)| *ms);
     let ms = number.parse::<i64>().ok().zip(unit_ms).and_then(|(number, ms)| number.checked_mul(ms));

@@ -63,7 +63,7 @@ impl MapFile {
 }
 
 /// Refuses a name that reads as another one where it is shown.
-pub(crate) fn check_letters(what: &str, name: &str) -> Result<()> {
+pub fn check_letters(what: &str, name: &str) -> Result<()> {
     if !name.contains(is_deceptive) {
         return Ok(());
     }

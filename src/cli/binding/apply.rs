@@ -11,7 +11,7 @@ use crate::{
     failure::Result,
     figures::count,
 };
-use embergrid_base::resource::{Resource, binding::BindingSpec};
+use embergrid_api::resource::{Resource, binding::BindingSpec};
 
 /// Bind a model to a map, as a binding file describes: from now on, writes to the map are scored.
 ///

@@ -9,7 +9,7 @@ use crate::{
     command_env::{CommandEnv, read_text},
     failure::Result,
 };
-use embergrid_base::{
+use embergrid_api::{
     admin,
     report::comparison::{Baseline, Comparison},
 };

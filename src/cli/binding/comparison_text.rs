@@ -4,7 +4,7 @@ use crate::{
     figures::{count, significant},
     table::Table,
 };
-use embergrid_base::report::comparison::{CanaryTraffic, Comparison, Quality};
+use embergrid_api::report::comparison::{CanaryTraffic, Comparison, Quality};
 
 pub(super) fn text(report: &Comparison) -> String {
     let quality = report.quality.iter().flat_map(quality);

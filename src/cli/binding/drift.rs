@@ -3,7 +3,7 @@
 use clap::Args;
 
 use crate::{command_env::CommandEnv, failure::Result, figures::count, table::Table};
-use embergrid_base::{admin, report::drift::DriftReport};
+use embergrid_api::{admin, report::drift::DriftReport};
 
 /// Report drift: compare recent features, scores, outcomes, rules and labels with reference data.
 #[derive(Debug, Args)]

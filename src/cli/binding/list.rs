@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use clap::Args;
 
 use crate::{command_env::CommandEnv, failure::Result, table::Table};
-use embergrid_base::resource::Resource;
+use embergrid_api::resource::Resource;
 
 /// List the bindings.
 #[derive(Debug, Args)]

@@ -3,12 +3,12 @@
 use clap::Args;
 
 use crate::{command_env::CommandEnv, failure::Result, table::Table};
-use embergrid_base::{
+use embergrid_api::{
     admin,
     report::revisions::RevisionReport,
     resource::{Json, binding::BindingSpec, toml_section},
-    types::Error,
 };
+use embergrid_base::types::Error;
 
 /// List a binding's recent revisions (versions of its model and rules) and their status.
 #[derive(Debug, Args)]

@@ -8,7 +8,7 @@ use crate::{
     command_env::{CommandEnv, read_text},
     failure::Result,
 };
-use embergrid_base::{
+use embergrid_api::{
     admin::{self, AdminCall},
     resource::{Applied, binding::BindingStatus, rollout::Percent},
 };

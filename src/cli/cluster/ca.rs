@@ -3,7 +3,8 @@
 use clap::Args;
 
 use crate::{command_env::CommandEnv, failure::Result};
-use embergrid_base::{admin, types::Error};
+use embergrid_api::admin;
+use embergrid_base::types::Error;
 
 /// Print the certificate of the cluster's CA, with which clients verify its nodes.
 ///

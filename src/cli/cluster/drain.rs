@@ -6,7 +6,8 @@ use clap::Args;
 use serde_json::json;
 
 use crate::{command_env::CommandEnv, failure::Result, interrupt::Interrupt};
-use embergrid_base::{admin, types::Error};
+use embergrid_api::admin;
+use embergrid_base::types::Error;
 use embergrid_client::{Client, report::status::NodeStatus};
 
 /// The interval at which the node's status is polled.

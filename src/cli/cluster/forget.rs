@@ -3,7 +3,7 @@
 use clap::Args;
 
 use crate::{command_env::CommandEnv, failure::Result};
-use embergrid_base::admin;
+use embergrid_api::admin;
 
 /// Remove a node that is permanently down from the cluster, its status and its alerts.
 ///

@@ -3,7 +3,8 @@
 use clap::Args;
 
 use crate::{command_env::CommandEnv, confirm::confirm, failure::Result};
-use embergrid_base::{admin, types::Error};
+use embergrid_api::admin;
+use embergrid_base::types::Error;
 
 /// Reset lost partitions to the newest copy on the disk of a running node, or to empty.
 ///

@@ -3,7 +3,7 @@
 use clap::Args;
 
 use crate::{command_env::CommandEnv, confirm::confirm, failure::Result};
-use embergrid_base::admin;
+use embergrid_api::admin;
 
 /// Set the time used for expiry and rolling features back to the present, after clocks ran ahead.
 ///

@@ -3,7 +3,7 @@
 use clap::{Args, ValueEnum};
 
 use crate::{command_env::CommandEnv, confirm::confirm, failure::Result};
-use embergrid_base::admin;
+use embergrid_api::admin;
 
 /// Resolve diverged partitions: keep either their current rows or the copies of a node that has returned.
 ///

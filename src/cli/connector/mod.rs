@@ -5,7 +5,8 @@ mod text;
 use clap::{Args, Subcommand};
 
 use crate::{command_env::CommandEnv, failure::Result};
-use embergrid_base::{admin, resource::source::Start, types};
+use embergrid_api::{admin, resource::source::Start};
+use embergrid_base::types;
 
 /// Monitor and control streams from and to other systems, such as Kafka. `embergrid apply` creates them.
 #[derive(Debug, Args)]

@@ -4,13 +4,11 @@ use crate::{
     figures::{bytes, count, duration, whole},
     table::Table,
 };
-use embergrid_base::{
-    resource::{
-        Json, Resource,
-        connector::{ConnectorLag, ConnectorStatus},
-    },
-    types::Result,
+use embergrid_api::resource::{
+    Json, Resource,
+    connector::{ConnectorLag, ConnectorStatus},
 };
+use embergrid_base::types::Result;
 
 /// A source or a sink, with its spec as JSON and its live status.
 type Connector = Resource<Json, ConnectorStatus>;

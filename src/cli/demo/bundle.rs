@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use embergrid_base::{admin::Shadow, types::Result};
+use embergrid_api::admin::Shadow;
+use embergrid_base::types::Result;
 use embergrid_client::{Client, Deployment, Map};
 #[cfg(test)]
 use embergrid_core::catalog::Manifest;

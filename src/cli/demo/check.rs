@@ -15,8 +15,8 @@ use crate::{
     clock::now,
     payments::{Inputs, Ledger, Payment, Simulator},
 };
+use embergrid_api::report::reasons::StoredReasons;
 use embergrid_base::{
-    report::reasons::StoredReasons,
     row::{RowRef, Scalar},
     types::{Error, Result},
 };

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use super::{bundle, check::Scorer, nodes::Nodes};
 use crate::payments::{Inputs, Ledger, Simulator};
-use embergrid_base::report::drift::{DriftReport, MAJOR_FOLD_CHANGE, MAJOR_PSI};
+use embergrid_api::report::drift::{DriftReport, MAJOR_FOLD_CHANGE, MAJOR_PSI};
 use embergrid_client::Client;
 use embergrid_core::{
     binding::Observation,

@@ -11,7 +11,7 @@ use super::{
     stream::{Arrivals, MAX_PAYMENTS, Stream},
 };
 use crate::{command_env::CommandEnv, failure::Result, figures::count, interrupt::Interrupt};
-use embergrid_base::admin::SetDriftReference;
+use embergrid_api::admin::SetDriftReference;
 use embergrid_client::{Client, Map};
 use embergrid_core::drift;
 

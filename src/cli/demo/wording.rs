@@ -2,7 +2,7 @@
 
 use super::bundle::DECLINE;
 use crate::figures::whole;
-use embergrid_base::{
+use embergrid_api::{
     report::reasons::{Reason, StoredReasons},
     resource::decision::FALLBACK_SUFFIX,
 };

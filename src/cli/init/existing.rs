@@ -9,8 +9,8 @@ use std::{
 
 use super::output_dir::ALIAS;
 use crate::command_env::{CommandEnv, read_text};
+use embergrid_api::resource::{binding::BindingSpec, map::MapSpec, model::OutputStatus};
 use embergrid_base::{
-    resource::{binding::BindingSpec, map::MapSpec, model::OutputStatus},
     row::{
         BACKFILL, CONTEXT, COUNTED, CREATED, Column, Kind, Schema,
         enrichment::{Section, label_time},
@@ -64,7 +64,7 @@ impl Existing {
         let (schema, binding) = (latest(out, map, "schema.toml")?, latest(out, map, "binding.toml")?);
         let map = schema
             .as_ref()
-            .map(|file| MapFile::parse(&file.path.to_string_lossy(), &file.text))
+            .map(|file| MapSpec::parse_file(&file.path.to_string_lossy(), &file.text))
             .transpose()?;
         let spec = map.as_ref().map(MapSpec::of);
         Ok(Existing { map, spec, schema, binding, ..Existing::default() })

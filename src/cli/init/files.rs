@@ -11,15 +11,13 @@ use super::{
     scores::{Score, Scores},
     table::Table,
 };
-use embergrid_base::{
-    resource::{
-        Json,
-        map::{ColumnSpec, MapSpec},
-        model::Training,
-        toml_section,
-    },
-    types::KeyKind,
+use embergrid_api::resource::{
+    Json,
+    map::{ColumnSpec, MapSpec},
+    model::Training,
+    toml_section,
 };
+use embergrid_base::types::KeyKind;
 use embergrid_core::catalog::{ElementKind, NullPolicy};
 use embergrid_engine::Format;
 use embergrid_node::scoring::kind_of;

@@ -30,8 +30,8 @@ use super::{
     command_env::CommandEnv, failure::Result, figures::count, mlflow::MlflowModel, rows::DialectArgs,
 };
 use crate::{clock::now, model::read_model};
+use embergrid_api::resource::model::Training;
 use embergrid_base::{
-    resource::model::Training,
     row::Kind,
     types::{self, Error, check_name},
 };

@@ -5,14 +5,12 @@ use std::collections::BTreeMap;
 use serde::de::IgnoredAny;
 
 use super::{existing::Document, files::Sketch};
-use embergrid_base::{
-    resource::{
-        Json,
-        binding::{BindingFile, BindingSpec},
-        toml_section,
-    },
-    types::Result,
+use embergrid_api::resource::{
+    Json,
+    binding::{BindingFile, BindingSpec},
+    toml_section,
 };
+use embergrid_base::types::Result;
 
 /// The tables that depend on the model's version.
 const GENERATED: [&str; 2] = ["features", "outputs"];

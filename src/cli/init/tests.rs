@@ -2,9 +2,9 @@ use std::path::Path;
 
 use super::{features::Found, scores::Score, table::Key, *};
 use crate::rows::{Dialect, dialect_options};
+use embergrid_api::resource::map::MapSpec;
 use embergrid_base::{
-    resource::map::MapSpec,
-    row::{Column, Kind, Schema, schema_file::MapFile},
+    row::{Column, Kind, Schema},
     types::{KeyKind, SchemaId},
 };
 use embergrid_core::catalog::{BindingFile, ElementKind, Manifest, OutputRole, OutputSignature};
@@ -243,7 +243,7 @@ fn write(text: &'static str, width: usize) -> (tempfile::TempDir, Vec<PathBuf>) 
 fn the_files_say_what_their_readers_read() {
     let (_dir, written) = write(ROWS, 3);
     let read = |at: usize| std::fs::read_to_string(&written[at]).unwrap();
-    let file = MapFile::parse("s", &read(0)).unwrap();
+    let file = MapSpec::parse_file("s", &read(0)).unwrap();
     assert_eq!(
         (file.map.as_str(), file.key_name.as_deref(), file.key_kind),
         ("things", Some("id"), Some(KeyKind::I64))
@@ -399,7 +399,7 @@ lookups = [{ name = "owner", map = "owners", key = "card", columns = ["age"] }]"
         scores: &scores,
         existing: &existing,
     };
-    let mut after = MapSpec::of(&MapFile::parse("the wider schema", &sketch.schema(&[]).text).unwrap());
+    let mut after = MapSpec::of(&MapSpec::parse_file("the wider schema", &sketch.schema(&[]).text).unwrap());
     assert_eq!(after.columns.pop().unwrap().name, "added");
     assert_eq!(Some(after), existing.spec);
 }

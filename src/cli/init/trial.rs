@@ -11,8 +11,9 @@ use crate::{
     figures::count,
     rows::{self, Fault, Format, Line, Parsed, Shape, WORDS, unreadable},
 };
+use embergrid_api::resource::map::MapSpec;
 use embergrid_base::{
-    row::{Column, RowRef, Writer, scalar_to_json, schema_file::MapFile},
+    row::{Column, RowRef, Writer, scalar_to_json},
     types::{Digest, Error, NodeId, Result},
 };
 use embergrid_core::{
@@ -109,7 +110,7 @@ impl Trial {
             catalog.apply(&Command::apply_map(map))?;
         }
         for command in [
-            Command::apply_map(&MapFile::parse("the schema", &dir.schema.text)?),
+            Command::apply_map(&MapSpec::parse_file("the schema", &dir.schema.text)?),
             Command::AddModel {
                 version: version.clone(),
                 alias: Some(ALIAS.into()),

@@ -4,7 +4,7 @@ use clap::Args;
 
 use super::answer;
 use crate::{command_env::CommandEnv, failure::Result};
-use embergrid_base::admin::CancelJob;
+use embergrid_api::admin::CancelJob;
 
 /// Cancel a job. The scores and updates that it has stored are kept.
 #[derive(Debug, Args)]

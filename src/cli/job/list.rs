@@ -8,7 +8,7 @@ use crate::{
     figures::{count, duration},
     table::Table,
 };
-use embergrid_base::admin::ListJobs;
+use embergrid_api::admin::ListJobs;
 
 /// List recent jobs, oldest first.
 #[derive(Debug, Args)]

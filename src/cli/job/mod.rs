@@ -7,7 +7,7 @@ use super::{
     failure::Result,
     figures::{count, duration},
 };
-use embergrid_base::report::job::{self as report, JobState};
+use embergrid_api::report::job::{self as report, JobState};
 
 mod backfill;
 mod cancel;

@@ -4,7 +4,7 @@ use clap::Args;
 
 use super::answer;
 use crate::{command_env::CommandEnv, failure::Result};
-use embergrid_base::admin::PauseJob;
+use embergrid_api::admin::PauseJob;
 
 /// Pause a job.
 #[derive(Debug, Args)]

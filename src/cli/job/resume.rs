@@ -4,7 +4,7 @@ use clap::Args;
 
 use super::answer;
 use crate::{command_env::CommandEnv, failure::Result};
-use embergrid_base::admin::ResumeJob;
+use embergrid_api::admin::ResumeJob;
 
 /// Resume a paused job. Rows that it has already scored are skipped.
 #[derive(Debug, Args)]

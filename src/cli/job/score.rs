@@ -4,7 +4,7 @@ use clap::Args;
 
 use super::progress::watch;
 use crate::{command_env::CommandEnv, failure::Result, interrupt::Interrupt};
-use embergrid_base::admin::StartScoring;
+use embergrid_api::admin::StartScoring;
 
 /// Score the stored rows of a map. Scores that a decision was based on are kept, and a row that is written
 /// meanwhile keeps the score of that write.

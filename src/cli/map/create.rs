@@ -8,14 +8,14 @@ use crate::{
     command_env::{CommandEnv, read_text},
     failure::Result,
 };
-use embergrid_base::{
+use embergrid_api::{
     report::job::JobState,
     resource::{
         Outcome,
         map::{MapSpec, ValueKind},
     },
-    row::Expiry,
 };
+use embergrid_base::row::Expiry;
 
 /// Create or alter a map: a feature map (typed columns) from its schema file, or a plain map (raw bytes).
 ///

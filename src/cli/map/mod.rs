@@ -3,10 +3,8 @@
 use clap::{Args, Subcommand};
 
 use super::{command_env::CommandEnv, failure::Result};
-use embergrid_base::{
-    resource::{Typed, map::MapSpec},
-    row::Kind,
-};
+use embergrid_api::resource::{Typed, map::MapSpec};
+use embergrid_base::row::Kind;
 
 mod create;
 mod drop;

@@ -3,10 +3,8 @@
 use serde::Deserialize;
 
 use super::yaml::Yaml;
-use embergrid_base::{
-    resource::model::Training,
-    types::{Error, Result},
-};
+use embergrid_api::resource::model::Training;
+use embergrid_base::types::{Error, Result};
 use embergrid_engine::Format;
 
 /// The flavors whose files the engine reads: name, key of the library's version, and format.

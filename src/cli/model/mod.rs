@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 
 use super::{command_env::CommandEnv, failure::Result};
-use embergrid_base::resource::model::ModelSpec;
+use embergrid_api::resource::model::ModelSpec;
 
 mod alias;
 mod bench;

@@ -8,10 +8,8 @@ use std::{
 use bytes::Bytes;
 
 use crate::{command_env::read_text, mlflow::MlflowModel, rows::unreadable};
-use embergrid_base::{
-    resource::Json,
-    types::{Class, Error, Result},
-};
+use embergrid_api::resource::Json;
+use embergrid_base::types::{Class, Error, Result};
 use embergrid_client::{Client, Deployment};
 use embergrid_core::catalog::Manifest;
 use embergrid_engine::{Format, Limits};

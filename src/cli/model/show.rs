@@ -10,14 +10,12 @@ use crate::{
     failure::{Failure, Result},
     figures::count,
 };
-use embergrid_base::{
-    resource::{
-        Typed,
-        binding::{ModelReference, Target},
-        model::ModelSpec,
-    },
-    types::{self, Error},
+use embergrid_api::resource::{
+    Typed,
+    binding::{ModelReference, Target},
+    model::ModelSpec,
 };
+use embergrid_base::types::{self, Error};
 
 /// Show a deployed model's versions, aliases, inputs, outputs and changes between versions, or the contents of a model file.
 ///

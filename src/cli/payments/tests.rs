@@ -3,7 +3,8 @@
 use std::collections::HashMap;
 
 use super::*;
-use embergrid_base::row::{Scalar, schema_file::MapFile};
+use embergrid_api::resource::map::MapSpec;
+use embergrid_base::row::Scalar;
 
 #[test]
 fn a_seed_is_a_stream() {
@@ -85,7 +86,7 @@ fn allows((ledger, payment): &(Ledger, Payment), column: &str, value: Scalar<'st
 #[test]
 fn every_rolling_feature_of_the_schema_is_checked() {
     let text = include_str!("../../../cluster/payments.schema.toml");
-    let schema = MapFile::parse("payments.schema.toml", text).unwrap().schema.unwrap();
+    let schema = MapSpec::parse_file("payments.schema.toml", text).unwrap().schema.unwrap();
     let card = ledger([-2, -1]);
     let sent = card.1.columns().map(|(name, _)| name);
     for column in schema.columns() {

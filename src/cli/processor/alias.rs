@@ -4,7 +4,7 @@ use clap::Args;
 use serde_json::json;
 
 use crate::{command_env::CommandEnv, failure::Result};
-use embergrid_base::resource::processor::ProcessorSpec;
+use embergrid_api::resource::processor::ProcessorSpec;
 
 /// Point an alias at a deployed version. Calls that use the alias switch to it; jobs keep their version.
 #[derive(Debug, Args)]

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use clap::Args;
 
 use crate::{command_env::CommandEnv, failure::Result, figures::count, table::Table};
-use embergrid_base::resource::processor::ProcessorSpec;
+use embergrid_api::resource::processor::ProcessorSpec;
 
 /// List the versions of all processors.
 #[derive(Debug, Args)]

@@ -8,8 +8,8 @@ use super::{
     json::{self, JsonReader},
 };
 use crate::{definition::SourceDefinition, source::Decoded};
+use embergrid_api::resource::source::{SourceSpec, WriteMode};
 use embergrid_base::{
-    resource::source::{SourceSpec, WriteMode},
     row::{
         Builder, Column, Kind, MAX_ROW_BYTES, Patcher, RowRef, Scalar, Schema, require_affinity,
         require_inputs, text::set_elements, with_affinity,

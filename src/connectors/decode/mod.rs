@@ -47,10 +47,8 @@ pub(crate) use self::{
     mapping::Mapping,
 };
 use crate::{definition::SourceDefinition, source::Decoded};
-use embergrid_base::{
-    resource::source::Encoding,
-    types::{Error, Result},
-};
+use embergrid_api::resource::source::Encoding;
+use embergrid_base::types::{Error, Result};
 
 /// The largest record that is decoded.
 pub(crate) const MAX_RECORD_BYTES: usize = 4 << 20;

@@ -3,14 +3,12 @@
 use std::sync::Arc;
 
 use crate::definition::SourceDefinition;
-use embergrid_base::{
-    resource::{
-        self,
-        connection::{ConnectionSpec, FilesConnection},
-        source::SourceSpec,
-    },
-    types::{ConnectorId, NodeId, read_toml},
+use embergrid_api::resource::{
+    self,
+    connection::{ConnectionSpec, FilesConnection},
+    source::SourceSpec,
 };
+use embergrid_base::types::{ConnectorId, NodeId, read_toml};
 use embergrid_core::{
     binding::admit,
     catalog::{Catalog, ChangeSet, Command, Connector, Founding, Node, RunState, Source},

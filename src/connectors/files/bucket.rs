@@ -12,10 +12,8 @@ use object_store::{
 
 use super::{Object, directory::optional};
 use crate::Options;
-use embergrid_base::{
-    resource::connection::S3Connection,
-    types::{Error, Result},
-};
+use embergrid_api::resource::connection::S3Connection;
+use embergrid_base::types::{Error, Result};
 use embergrid_core::catalog::Pattern;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);

@@ -20,10 +20,8 @@ use super::{
     confine::{Confinement, failed},
 };
 use crate::Options;
-use embergrid_base::{
-    resource::connection::FilesConnection,
-    types::{Class, Error, Result},
-};
+use embergrid_api::resource::connection::FilesConnection;
+use embergrid_base::types::{Class, Error, Result};
 use embergrid_core::catalog::Pattern;
 
 /// A directory under `connectors.roots`.

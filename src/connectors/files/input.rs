@@ -13,10 +13,8 @@ use super::{
     records::Records,
 };
 use crate::{definition::SourceDefinition, parquet::ParquetFile, source::Item};
-use embergrid_base::{
-    resource::{connection::ConnectionSpec, source::Encoding},
-    types::{Error, Result},
-};
+use embergrid_api::resource::{connection::ConnectionSpec, source::Encoding};
+use embergrid_base::types::{Error, Result};
 use embergrid_core::catalog::Pattern;
 
 /// The bytes of one read from a disk, and from a bucket.

@@ -56,10 +56,8 @@ use std::sync::Arc;
 pub(crate) use self::store::{Object, Store};
 use self::{input::Input, task::FileTask};
 use crate::{Options, adapter::Checked, definition::SourceDefinition, fault::Fallible, source::SourceTask};
-use embergrid_base::{
-    resource::connection::ConnectionSpec,
-    types::{Class, Error, Result},
-};
+use embergrid_api::resource::connection::ConnectionSpec;
+use embergrid_base::types::{Class, Error, Result};
 
 /// The most files, and steps in each, that a check reads.
 const CHECKED_FILES: usize = 8;

@@ -10,10 +10,8 @@ use crate::{
     definition::SourceDefinition,
     source::Item,
 };
-use embergrid_base::{
-    resource::source::Encoding,
-    types::{Offset, Result},
-};
+use embergrid_api::resource::source::Encoding;
+use embergrid_base::types::{Offset, Result};
 
 /// The most records that are decoded before they are passed on.
 const BATCH_RECORDS: usize = 512;

@@ -8,10 +8,8 @@ use bytes::Bytes;
 use super::bucket::Bucket;
 use super::directory::{Directory, object};
 use crate::Options;
-use embergrid_base::{
-    resource::connection::ConnectionSpec,
-    types::{Error, Result},
-};
+use embergrid_api::resource::connection::ConnectionSpec;
+use embergrid_base::types::{Error, Result};
 use embergrid_core::catalog::Pattern;
 
 /// The files of a connection of type `files` or `s3`. Paths are relative to it, with `/`. Clones share the client.

@@ -13,10 +13,8 @@ use crate::{
     source::{Positions, SourceTask, SplitWriter},
     status::Observed,
 };
-use embergrid_base::{
-    resource::source::Start,
-    types::{Class, Error, Offset, Result, SplitId},
-};
+use embergrid_api::resource::source::Start;
+use embergrid_base::types::{Class, Error, Offset, Result, SplitId};
 use embergrid_core::catalog::{Seek, Split, SplitChange};
 
 /// An idle source pauses at least so many times as long as a listing takes.

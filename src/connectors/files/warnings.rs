@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::plan::{Listing, Tail};
-use embergrid_base::resource::source::{Encoding, SourceSpec};
+use embergrid_api::resource::source::{Encoding, SourceSpec};
 
 /// The age at which an incomplete record is reported. A younger one is likely still being written.
 const INCOMPLETE_US: u64 = 2_000_000;

@@ -13,7 +13,8 @@ use super::{
     errors::{Failure, missing_topic},
     ffi::{self, Topic},
 };
-use embergrid_base::{resource::source::Start, types::Result};
+use embergrid_api::resource::source::Start;
+use embergrid_base::types::Result;
 
 const TIMEOUT: Duration = Duration::from_secs(4);
 

@@ -16,10 +16,8 @@ use crate::{
     definition::{SinkDefinition, SourceDefinition},
     source::Item,
 };
-use embergrid_base::{
-    resource::{connection::KafkaConnection, sink::Delivery, source::Start},
-    types::{Error, Result},
-};
+use embergrid_api::resource::{connection::KafkaConnection, sink::Delivery, source::Start};
+use embergrid_base::types::{Error, Result};
 use embergrid_core::catalog::MAX_SPLITS;
 
 /// A preview shows the records that have come within this time.

@@ -7,10 +7,8 @@ use super::{
     client::Endpoint,
     reader::Reader,
 };
-use embergrid_base::{
-    resource::source::Start,
-    types::{Error, Result},
-};
+use embergrid_api::resource::source::Start;
+use embergrid_base::types::{Error, Result};
 use embergrid_core::catalog::Checkpoint;
 
 /// The key of every record.

@@ -27,10 +27,8 @@ use super::{
     settings,
 };
 use crate::Options;
-use embergrid_base::{
-    resource::connection::KafkaConnection,
-    types::{Error, Result},
-};
+use embergrid_api::resource::connection::KafkaConnection;
+use embergrid_base::types::{Error, Result};
 
 /// The longest time for which a client's thread waits for an event.
 pub(super) const POLL: Duration = Duration::from_millis(100);

@@ -17,10 +17,8 @@ use rustls::{
 };
 
 use crate::Options;
-use embergrid_base::{
-    resource::connection::Secret,
-    types::{Error, Result},
-};
+use embergrid_api::resource::connection::Secret;
+use embergrid_base::types::{Error, Result};
 
 const TIMEOUT: Duration = Duration::from_secs(4);
 const MAX_BODY_BYTES: usize = 1 << 20;

@@ -8,8 +8,8 @@ use crate::{
     definition::SinkDefinition,
     sink::{Change, Op},
 };
+use embergrid_api::resource::sink::Removals;
 use embergrid_base::{
-    resource::sink::Removals,
     row::{RowRef, Scalar},
     types::{Error, Key, KeyRef, Result},
 };

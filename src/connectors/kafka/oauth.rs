@@ -7,10 +7,8 @@ use tokio::runtime::Handle;
 
 use super::http::{Http, escape};
 use crate::Options;
-use embergrid_base::{
-    resource::connection::{KafkaConnection, SaslMechanism},
-    types::{Error, Result},
-};
+use embergrid_api::resource::connection::{KafkaConnection, SaslMechanism};
+use embergrid_base::types::{Error, Result};
 use embergrid_node::runtime::Clock;
 
 /// The lifetime of a token whose endpoint states none. It is short, since renewing early does no harm.

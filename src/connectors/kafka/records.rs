@@ -10,13 +10,11 @@ use crate::{
     definition::SourceDefinition,
     source::{Decoded, Item},
 };
-use embergrid_base::{
-    resource::{
-        connection::KafkaConnection,
-        source::{Encoding, Tombstones},
-    },
-    types::{Error, Offset, Result},
+use embergrid_api::resource::{
+    connection::KafkaConnection,
+    source::{Encoding, Tombstones},
 };
+use embergrid_base::types::{Error, Offset, Result};
 
 /// Decodes the records of one source.
 pub(super) struct RecordDecoder {

@@ -9,10 +9,8 @@ use super::{
     http::{Http, escape},
 };
 use crate::Options;
-use embergrid_base::{
-    resource::connection::KafkaConnection,
-    types::{Error, Result},
-};
+use embergrid_api::resource::connection::KafkaConnection;
+use embergrid_base::types::{Error, Result};
 
 /// The cache is cleared when it has so many schemas.
 const MAX_CACHED: usize = 256;

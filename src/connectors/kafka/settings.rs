@@ -4,10 +4,8 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use rdkafka::{ClientConfig, config::RDKafkaLogLevel};
 
 use crate::Options;
-use embergrid_base::{
-    resource::connection::{KafkaConnection, SaslMechanism},
-    types::{Error, Result, shown_name},
-};
+use embergrid_api::resource::connection::{KafkaConnection, SaslMechanism};
+use embergrid_base::types::{Error, Result, shown_name};
 
 /// The allow-list of `options`. Other settings load libraries, run commands, read files, or would break a guarantee.
 pub(super) const ALLOWED_OPTIONS: &[&str] = &[

@@ -23,10 +23,8 @@ use crate::{
     sink::{Item, Policy, Rejected, Target},
     status::TaskStatus,
 };
-use embergrid_base::{
-    resource::{connection::KafkaConnection, sink::Delivery},
-    types::{Error, Result},
-};
+use embergrid_api::resource::{connection::KafkaConnection, sink::Delivery};
+use embergrid_base::types::{Error, Result};
 use embergrid_core::catalog::Checkpoint;
 
 /// The timeout of the calls that begin and end transactions.

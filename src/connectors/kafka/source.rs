@@ -21,10 +21,8 @@ use crate::{
     source::{SourceTask, SplitWriter},
     status::Lag,
 };
-use embergrid_base::{
-    resource::{connection::KafkaConnection, source::Start},
-    types::{Error, Offset},
-};
+use embergrid_api::resource::{connection::KafkaConnection, source::Start};
+use embergrid_base::types::{Error, Offset};
 use embergrid_core::catalog::{Seek, SplitChange};
 
 const METADATA_INTERVAL: Duration = Duration::from_secs(10);

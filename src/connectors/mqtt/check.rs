@@ -7,11 +7,11 @@ use super::{
     reader,
 };
 use crate::{Options, decode::Decoder, definition::SourceDefinition, source::Item};
+use embergrid_api::resource::{
+    connection::MqttConnection,
+    source::{SourceSpec, Start},
+};
 use embergrid_base::{
-    resource::{
-        connection::MqttConnection,
-        source::{SourceSpec, Start},
-    },
     row::Expiry,
     types::{Error, Result},
 };

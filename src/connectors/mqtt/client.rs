@@ -20,10 +20,8 @@ use tokio_rustls::TlsConnector;
 
 use super::frame::{Deframer, Frame, Message};
 use crate::{Options, decode::MAX_RECORD_BYTES};
-use embergrid_base::{
-    resource::connection::MqttConnection,
-    types::{Error, Result},
-};
+use embergrid_api::resource::connection::MqttConnection;
+use embergrid_base::types::{Error, Result};
 
 /// The most messages that the broker may send before they are acknowledged.
 pub(super) const RECEIVE_MAXIMUM: u16 = 4096;

@@ -27,10 +27,8 @@ use crate::{
     fault::{Fallible, Fault},
     source::{SourceTask, SplitWriter},
 };
-use embergrid_base::{
-    resource::connection::MqttConnection,
-    types::{Error, Offset, Result},
-};
+use embergrid_api::resource::connection::MqttConnection;
+use embergrid_base::types::{Error, Offset, Result};
 use embergrid_core::catalog::{Seek, Split, SplitChange};
 
 pub(crate) async fn run_source(task: &SourceTask, connection: &MqttConnection) -> Fallible<()> {

@@ -13,8 +13,8 @@ use crate::{
     sink::Op,
     source::Item,
 };
+use embergrid_api::resource::source::WriteMode;
 use embergrid_base::{
-    resource::source::WriteMode,
     row::{Scalar, scalar_to_json},
     types::{Error, Offset, Result, nearest},
 };

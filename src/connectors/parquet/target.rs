@@ -12,8 +12,8 @@ use crate::{
     sink::{Change, Item, Policy, Rejected, Target},
     status::TaskStatus,
 };
+use embergrid_api::resource::sink::SinkSpec;
 use embergrid_base::{
-    resource::sink::SinkSpec,
     row::{Kind, RowRef, Scalar, Schema},
     types::{Error, KeyRef, Result},
 };

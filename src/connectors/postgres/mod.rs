@@ -48,7 +48,8 @@ pub(crate) use self::{
     source::{check_source, clean_up_source, run_source, watch_source},
 };
 use crate::Options;
-use embergrid_base::{resource::connection::PostgresConnection, types::Result};
+use embergrid_api::resource::connection::PostgresConnection;
+use embergrid_base::types::Result;
 
 /// Checks that the role can log in to the database.
 pub(crate) async fn check_connection(options: &Arc<Options>, connection: &PostgresConnection) -> Result<()> {

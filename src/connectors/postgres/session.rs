@@ -9,7 +9,8 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 
 use super::error::{failed, lost};
 use crate::Options;
-use embergrid_base::{resource::connection::PostgresConnection, types::Result};
+use embergrid_api::resource::connection::PostgresConnection;
+use embergrid_base::types::Result;
 
 /// The longest time for connecting and logging in.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -36,10 +36,8 @@ use crate::{
     status::TaskStatus,
     supervisor::require_lease,
 };
-use embergrid_base::{
-    resource::sink::{Removals, Updates},
-    types::{Error, Result},
-};
+use embergrid_api::resource::sink::{Removals, Updates};
+use embergrid_base::types::{Error, Result};
 use embergrid_core::{
     catalog::{Command, ConnectorCommand, Sink, SinkStart},
     feed::{EventKind, EventKinds},

@@ -1,7 +1,7 @@
 //! Proposals across leader failures and restarts.
 
 use super::*;
-use embergrid_base::resource::Outcome;
+use embergrid_api::resource::Outcome;
 use embergrid_base::types::{CallError, Class, Error, Incarnation};
 
 /// Removes the leader from `nodes` and returns it.

@@ -19,7 +19,7 @@ use std::{
 
 use super::{Admission, Control, DEAD_AFTER, FirstAdministrator, Leadership, Options, Started};
 use embergrid_base::types::{Digest, NodeId, Result};
-use embergrid_definitions::catalog::{
+use embergrid_catalog::{
     Catalog, Command, ElementKind, InputSignature, MapFile, ModelKind, ModelVersion, NullPolicy, OutputRole,
     OutputSignature, Response,
 };

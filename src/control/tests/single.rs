@@ -13,9 +13,9 @@ use super::{
     },
     options,
 };
-use embergrid_base::resource::Outcome;
+use embergrid_api::resource::Outcome;
 use embergrid_base::types::{AccessToken, Class, Digest, Incarnation, MapId, Result};
-use embergrid_definitions::catalog::{Command, MapFile, Response};
+use embergrid_catalog::{Command, MapFile, Response};
 
 struct OnDisk;
 

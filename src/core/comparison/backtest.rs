@@ -13,10 +13,12 @@ use crate::{
     partition::MapView,
     store::Record,
 };
-use embergrid_base::{
+use embergrid_api::{
     admin,
     report::comparison::{Baseline, Comparison},
     resource::rollout::CandidateSource,
+};
+use embergrid_base::{
     row::RowRef,
     types::{Error, KeyRef, MapId, Result, Timestamp, shown_name},
 };

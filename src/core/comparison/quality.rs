@@ -7,10 +7,8 @@ use super::{
     metrics::{are_probabilities, calibration, metrics},
     summary::{DecisionCounts, LabelCounts},
 };
-use embergrid_base::{
-    report::comparison::{OutcomeQuality, Quality, QualityMetric},
-    row::{Column, Kind},
-};
+use embergrid_api::report::comparison::{OutcomeQuality, Quality, QualityMetric};
+use embergrid_base::row::{Column, Kind};
 
 /// The quality of the decisions in `summary`, and of the column `score`, whose values are in the sample.
 pub(super) fn quality(

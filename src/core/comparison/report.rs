@@ -6,7 +6,7 @@ use super::{
     mean,
     summary::{DecisionCounts, Exclusion, SideCounts},
 };
-use embergrid_base::report::comparison::{ComparedSide, Comparison, DecisionPair, RuleHits, ScoreQuantile};
+use embergrid_api::report::comparison::{ComparedSide, Comparison, DecisionPair, RuleHits, ScoreQuantile};
 
 const QUANTILES: [f64; 5] = [0.1, 0.5, 0.9, 0.99, 0.999];
 

@@ -7,10 +7,8 @@ use smallvec::SmallVec;
 
 use super::{Case, Evaluated, Pairing, histogram::Histogram};
 use crate::{catalog::GuardCounts, partition::ServedBy};
-use embergrid_base::{
-    report::comparison::CanaryTraffic,
-    types::{Error, Result},
-};
+use embergrid_api::report::comparison::CanaryTraffic;
+use embergrid_base::types::{Error, Result};
 
 /// The results of both sides on some rows. Columns go by name, because their indices change with the schema.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,8 +1,7 @@
 //! A backtest leaves out the rows that it cannot judge.
 
+use embergrid_api::{admin, report::comparison::Comparison};
 use embergrid_base::{
-    admin,
-    report::comparison::Comparison,
     row::Scalar,
     types::{Result, Timestamp},
 };

@@ -1,7 +1,7 @@
 //! The logic of a sink: where it resumes, when it commits, and how it treats an overrun (protocol rules 76 and 77).
 
 use crate::catalog::{Checkpoint, Sink, SinkStart};
-use embergrid_base::resource::sink::OnOverrun;
+use embergrid_api::resource::sink::OnOverrun;
 
 /// The time after which a sink without rows stores its token, in microseconds.
 const IDLE_US: u64 = 10_000_000;
@@ -238,10 +238,8 @@ fn sequence(checkpoint: Option<&Checkpoint>) -> u64 {
 mod tests {
     use super::*;
     use crate::catalog::{Connector, RunState};
-    use embergrid_base::{
-        resource::sink::SinkSpec,
-        types::{ConnectorId, MapId},
-    };
+    use embergrid_api::resource::sink::SinkSpec;
+    use embergrid_base::types::{ConnectorId, MapId};
 
     const TABLE: CommitPolicy = CommitPolicy { max_bytes: 100, max_age_us: 50, commits_empty: true };
     const FILES: CommitPolicy = CommitPolicy { commits_empty: false, ..TABLE };

@@ -6,10 +6,11 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::{
-    catalog::{Map, MapFile, MapKind},
+    catalog::{Map, MapKind},
     expr::{Statement, StepBudget},
     store::{Record, Writer},
 };
+use embergrid_api::resource::map::MapSpec;
 use embergrid_base::{
     row::{Builder, Column, Kind, Scalar, tuple},
     types::{Class, Epoch, JoinId, Key, KeyRef, MapId, PartitionId, Result, SchemaId, Timestamp},
@@ -24,7 +25,7 @@ fn map(key: &str) -> Map {
          {{ name = 'x', type = 'f32', nullable = true }}, {{ name = 'n', type = 'i64' }},
          {{ name = 'v', type = 'vector<f32,2>', nullable = true }}]"
     );
-    let file = MapFile::parse("test", &text).unwrap();
+    let file = MapSpec::parse_file("test", &text).unwrap();
     Map {
         id: MAP,
         name: file.map,

@@ -11,7 +11,7 @@ use super::{
 
 /// Monotonicity: how a value moves when one column rises. False is less than true.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Trend {
+pub enum Trend {
     /// It does not depend on the column's magnitude.
     Flat,
     /// It never falls.
@@ -34,7 +34,7 @@ impl Trend {
 
     /// The trend of a value that the first true condition chooses, from the trend of each condition and its value. A monotonic
     /// condition takes rows from the branches after it; the others are ignored.
-    pub(crate) fn of_branches<T: PartialOrd>(branches: &[(Trend, T)]) -> Trend {
+    pub fn of_branches<T: PartialOrd>(branches: &[(Trend, T)]) -> Trend {
         let mut trend = Trend::Flat;
         for (at, (condition, value)) in
             branches.iter().enumerate().filter(|(_, (condition, _))| *condition != Trend::Unknown)
@@ -47,7 +47,7 @@ impl Trend {
     }
 
     /// The trend of a value that rises with both.
-    pub(crate) fn join(self, other: Trend) -> Trend {
+    pub fn join(self, other: Trend) -> Trend {
         match (self, other) {
             (Trend::Flat, only) | (only, Trend::Flat) => only,
             _ if self == other => self,
@@ -58,12 +58,12 @@ impl Trend {
 
 impl Predicate {
     /// Its monotonicity in a numeric column, assuming that factors without a minus sign, such as amounts, are positive.
-    pub(crate) fn trend(&self, column: usize) -> Trend {
+    pub fn trend(&self, column: usize) -> Trend {
         trend(self.0.node(), column)
     }
 
     /// Its value in every row that has these texts in these columns; none if it is null or depends on more.
-    pub(crate) fn given(&self, texts: &[(usize, &str)], steps: &StepBudget) -> Option<bool> {
+    pub fn given(&self, texts: &[(usize, &str)], steps: &StepBudget) -> Option<bool> {
         given(self.0.node(), texts, &Source::group(&[], steps))
     }
 }

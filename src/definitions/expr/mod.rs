@@ -38,13 +38,13 @@ mod truncate;
 mod update;
 mod value;
 
-pub(crate) use analysis::Trend;
+pub use analysis::Trend;
 pub use expression::Expr;
-pub(crate) use parse::is_same_sql;
+pub use parse::is_same_sql;
 pub use parse::{ends_with_semicolon, mask_literals};
 pub use periodic::Periodicity;
 pub use predicate::Predicate;
-pub(crate) use program::{BatchRow, LaneMask, MAX_LANES, Machine, Program};
+pub use program::{BatchRow, LaneMask, MAX_LANES, Machine, Output, Program};
 pub use scope::{Scope, Source};
 pub use select::{Aggregate, AggregateFunction, Direction, Grouping, Select};
 pub use statement::Statement;

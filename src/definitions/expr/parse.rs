@@ -213,7 +213,7 @@ pub fn mask_literals(text: &str) -> String {
 }
 
 /// Whether two texts differ only in spaces, comments, and the case and quotes of words.
-pub(crate) fn is_same_sql(one: &str, other: &str) -> bool {
+pub fn is_same_sql(one: &str, other: &str) -> bool {
     let tokens = |text| {
         let tokens = Tokenizer::new(&Sql::default(), text).tokenize().map_err(|_| text)?;
         Ok::<_, &str>(Vec::from_iter(tokens.into_iter().filter_map(|token| match token {

@@ -37,11 +37,13 @@ impl Periodicity {
         columns
     }
 
-    pub(crate) fn is_periodic_column(&self, column: usize) -> bool {
+    /// Whether a column is a periodic function of time.
+    pub fn is_periodic_column(&self, column: usize) -> bool {
         self.0.get(column) == Some(&Dependence::Periodic)
     }
 
-    pub(crate) fn is_periodic(&self, expression: &Expr) -> bool {
+    /// Whether an expression is a periodic function of time.
+    pub fn is_periodic(&self, expression: &Expr) -> bool {
         self.dependence(expression.node()) == Dependence::Periodic
     }
 

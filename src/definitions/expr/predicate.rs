@@ -40,7 +40,7 @@ impl Predicate {
     }
 
     /// Whether it is a periodic function of timestamps.
-    pub(crate) fn is_periodic(&self, columns: &Periodicity) -> bool {
+    pub fn is_periodic(&self, columns: &Periodicity) -> bool {
         columns.is_periodic(&self.0)
     }
 

@@ -2,8 +2,9 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use embergrid_api::resource::map::MapSpec;
 use embergrid_base::{
-    row::{Builder, RowRef, Scalar, schema_file::MapFile},
+    row::{Builder, RowRef, Scalar},
     types::{KeyRef, Result, Timestamp},
 };
 use proptest::prelude::*;
@@ -27,7 +28,7 @@ lateness = "1h"
 "#;
 
 fn compile(text: &str) -> Result<Plan> {
-    let file = MapFile::parse("m.toml", text)?;
+    let file = MapSpec::parse_file("m.toml", text)?;
     let rolling = file.rolling.unwrap();
     Plan::compile(&Arc::new(with_features(&file.schema.unwrap(), None, &rolling)?), None, &rolling)
 }

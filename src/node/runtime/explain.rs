@@ -6,8 +6,8 @@ use bytes::Bytes;
 
 use super::grid::Grid;
 use crate::scoring::{Explainer, Models};
+use embergrid_api::report::explanation::{Explanation, ScoredBy};
 use embergrid_base::{
-    report::explanation::{Explanation, ScoredBy},
     row::{Kind, RowRef, Schema},
     types::{Error, Key, Result},
 };

@@ -11,8 +11,8 @@ use parking_lot::Mutex;
 
 use super::{Grid, shared::Shared, throttled::Throttled};
 use crate::scoring::{Explainer, Models};
+use embergrid_api::report::reasons::StoredReasons;
 use embergrid_base::{
-    report::reasons::StoredReasons,
     row::{RowRef, Schema},
     types::{Error, Key, MapId, PartitionId, Result},
 };

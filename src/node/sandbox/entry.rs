@@ -5,8 +5,8 @@ use std::{mem, sync::Arc};
 use rmpv::ValueRef;
 
 use super::msgpack;
+use embergrid_api::resource::processor::MAX_VALUE_BYTES;
 use embergrid_base::{
-    resource::processor::MAX_VALUE_BYTES,
     row::{self, Builder, Kind, MAX_ROW_BYTES, RowRef, Scalar, Schema, Writer},
     types::{Error, KeyRef, Result},
 };

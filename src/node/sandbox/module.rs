@@ -12,10 +12,8 @@ use super::{
     memory::Limiter,
 };
 use crate::budget::Reservation;
-use embergrid_base::{
-    resource::processor::check_module_size,
-    types::{Error, Result, shown_name},
-};
+use embergrid_api::resource::processor::check_module_size;
+use embergrid_base::types::{Error, Result, shown_name};
 
 const MAGIC: &[u8] = b"\0asm";
 const PROCESS: &str = "process";

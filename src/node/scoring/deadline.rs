@@ -1,6 +1,6 @@
 //! Deadlines that fit the measured cost of a model.
 
-use embergrid_base::resource::binding::MAX_DEADLINE_MS;
+use embergrid_api::resource::binding::MAX_DEADLINE_MS;
 
 /// The default `deadline_ms` of a binding, and the step of suggested ones.
 const STEP_MS: u64 = 50;

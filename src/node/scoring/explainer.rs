@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use super::{Loaded, Models, batch};
+use embergrid_api::report::explanation::{Method, RowExplanation};
 use embergrid_base::{
-    report::explanation::{Method, RowExplanation},
     row::{Kind, RowRef, scalar_to_json},
     types::{Error, Key, Result},
 };

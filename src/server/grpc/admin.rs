@@ -9,9 +9,9 @@ use super::{
     response::{Adapter, Reply, accept, accept_read},
     streaming,
 };
-use crate::admin::{Endpoint, Fields};
-use embergrid_base::admin::Effect;
+use embergrid_api::admin::Effect;
 use embergrid_client::wire::{from_status, to_status, v1};
+use embergrid_endpoints::{Endpoint, Fields};
 use embergrid_service::offload::offload;
 
 pub(super) fn methods() -> Methods {

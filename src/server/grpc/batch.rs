@@ -3,9 +3,9 @@
 use prost::Message;
 
 use super::grid::{open_map, put_reply};
+use embergrid_api::resource::processor::check_argument;
 use embergrid_base::{
     load::{Fault, LoadMode, LoadOptions, LoadPlan},
-    resource::processor::check_argument,
     row::{RowRef, require_inputs},
     types::{Error, Result},
 };

@@ -20,7 +20,7 @@ pub(super) async fn answer(
     let head = receive_head(&mut parts).await?;
     let name = head.name.clone();
     let upload = receive_files(head, parts, service.limits().model_bytes);
-    let deployed = service.deploy(caller, &name, upload.boxed()).await?;
+    let deployed = embergrid_endpoints::deploy(service, caller, &name, upload.boxed()).await?;
     Ok(v1::DeployReply {
         name: deployed.name,
         version: deployed.version,

@@ -2,7 +2,8 @@
 
 use super::{grid::open_map, predict::schema_of};
 use crate::http::{Packed, pack_batch};
-use embergrid_base::{report::explanation::Explanation, resource::Json, types::Result};
+use embergrid_api::{report::explanation::Explanation, resource::Json};
+use embergrid_base::types::Result;
 use embergrid_client::wire::v1;
 use embergrid_core::catalog::Action;
 use embergrid_node::runtime::RowsToExplain;

@@ -19,11 +19,9 @@ use super::{
     encode,
     route::{BINARY, Handler, JSON, Need, Route},
 };
-use crate::admin::{ENDPOINTS, Endpoint, Fields};
-use embergrid_base::{
-    resource::Json,
-    types::{Error, Result},
-};
+use embergrid_api::resource::Json;
+use embergrid_base::types::{Error, Result};
+use embergrid_endpoints::{ENDPOINTS, Endpoint, Fields};
 use embergrid_service::offload::offload;
 
 /// The HTTP form of an administrative call.

@@ -16,7 +16,6 @@ use serde_json::Value;
 use super::{
     Service,
     body::{self, BodyLimit},
-    json::{Object, Short},
     parameter::{IF_MAP_LAYOUT, Typed, WHERE},
     route::{Need, Route, SchemaFn},
 };
@@ -24,6 +23,7 @@ use crate::idempotency;
 use embergrid_base::types::{Error, Result, shown_name, unversioned};
 use embergrid_core::{catalog::Action, partition::MapView};
 use embergrid_node::budget::Reservation;
+use embergrid_service::bounded_json::{Object, Short};
 use embergrid_service::{Caller, IdempotencyKey};
 
 pub(super) struct Call {

@@ -6,9 +6,8 @@ use bytes::Bytes;
 use schemars::JsonSchema;
 use serde_json::{Value, value::RawValue};
 
-use super::json::{List, for_each_member};
+use embergrid_api::resource::Json;
 use embergrid_base::{
-    resource::Json,
     row::{
         Builder, Patch, Patcher, RowRef, Shallow, read_json, read_json_into, read_partial_json,
         require_inputs, with_bare_words,
@@ -17,6 +16,7 @@ use embergrid_base::{
 };
 use embergrid_client::wire::MAX_FRAME_BYTES;
 use embergrid_core::catalog::Map;
+use embergrid_service::bounded_json::{List, for_each_member};
 use embergrid_service::row_json::plain_value;
 
 /// The most rows or keys of one request.

@@ -15,7 +15,7 @@ mod events;
 mod explain;
 mod health;
 mod inference;
-pub(super) mod json;
+
 mod models;
 mod openapi;
 mod parameter;

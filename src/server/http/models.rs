@@ -10,10 +10,8 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::{body::Binary, call::Call, encode::respond, parameter, route::Need};
-use embergrid_base::{
-    resource::model::Training,
-    types::{Error, Result, check_name},
-};
+use embergrid_api::resource::model::Training;
+use embergrid_base::types::{Error, Result, check_name};
 use embergrid_node::runtime::{Deployed, IncomingFiles, Package};
 use embergrid_service::row_files::take_reference;
 
@@ -41,7 +39,13 @@ pub(super) struct DeployedModel {
 
 pub(super) async fn deploy(call: Call) -> Result<Response> {
     check_name("model", call.segment("model"))?;
-    let outcome = call.service.deploy(&call.caller, call.segment("model"), package(&call).boxed()).await;
+    let outcome = embergrid_endpoints::deploy(
+        &call.service,
+        &call.caller,
+        call.segment("model"),
+        package(&call).boxed(),
+    )
+    .await;
     let Deployed { name, version, digest, alias, nodes, inherited_from, changes, drift } = outcome?;
     let digest = digest.to_string();
     respond(&DeployedModel { name, version, digest, alias, nodes, inherited_from, changes, drift })

@@ -14,7 +14,7 @@ use super::{
     route::{Handler, JSON, Need, Route},
     table::table,
 };
-use embergrid_base::admin::Access;
+use embergrid_api::admin::Access;
 use embergrid_core::catalog::{ResourceKind, kinds};
 
 const DESCRIPTION: &str =

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use schemars::JsonSchema;
 use serde::{Serialize, Serializer, de::IgnoredAny};
 
-use super::{call::Call, decode, encode::Page, json::for_each_member};
+use super::{call::Call, decode, encode::Page};
 use embergrid_base::{
     row::{Column, Kind, Observed, Scalar, Schema, is_integer, read_json, special_float},
     types::{Error, Result, SchemaId},
@@ -19,6 +19,7 @@ use embergrid_core::{
     catalog::{InputSignature, ModelVersion},
 };
 use embergrid_node::budget::Reservation;
+use embergrid_service::bounded_json::for_each_member;
 use embergrid_service::{Caller, Service, offload::offload, row_json::Members};
 
 /// The most rows that are offered to one run.

@@ -14,7 +14,8 @@ use super::{
     route::{Need, Route},
     rows::{locate, write_options},
 };
-use embergrid_base::{resource::processor::check_argument, types::Result};
+use embergrid_api::resource::processor::check_argument;
+use embergrid_base::types::Result;
 use embergrid_client::wire::v1::{self, op::Verb};
 use embergrid_service::row_json::{Invoked, Keyed, keyed};
 

@@ -11,11 +11,12 @@ use super::{
     call::Call,
     parameter,
 };
-use embergrid_base::{
+use embergrid_api::{
     admin::{Apply, Delete, Get, List},
     resource::{Json, Resource, Target, model::ModelSpec},
-    types::{Error, Result},
 };
+use embergrid_base::types::{Error, Result};
+use embergrid_endpoints as endpoints;
 
 /// The `spec` of a `Resource` of this kind, or the whole resource. It may omit what the path says. TOML is accepted too.
 #[derive(JsonSchema)]
@@ -28,18 +29,24 @@ pub(super) struct ResourcesByKind(BTreeMap<String, Vec<Resource>>);
 
 /// The resources of the kind in the path.
 pub(super) async fn list(call: Call) -> Result<Response> {
-    respond(&call.service.call(&call.caller, List { kind: Some(call.segment("kind").to_owned()) }).await?)
+    respond(
+        &endpoints::list(&call.service, &call.caller, List { kind: Some(call.segment("kind").to_owned()) })
+            .await?,
+    )
 }
 
 /// The resources of one kind, under its plural.
 pub(super) async fn list_kind(call: Call, kind: &'static str) -> Result<Response> {
-    let listed = call.service.call(&call.caller, List { kind: Some(kind.to_owned()) }).await?;
+    let listed = endpoints::list(&call.service, &call.caller, List { kind: Some(kind.to_owned()) }).await?;
     respond(&ResourcesByKind(BTreeMap::from([(format!("{kind}s"), listed.resources)])))
 }
 
 pub(super) async fn get(call: Call) -> Result<Response> {
     let (kind, name) = named(&call);
-    respond(&call.service.call(&call.caller, Get { kind: kind.to_owned(), name: name.to_owned() }).await?)
+    respond(
+        &endpoints::get(&call.service, &call.caller, Get { kind: kind.to_owned(), name: name.to_owned() })
+            .await?,
+    )
 }
 
 pub(super) async fn put(call: Call) -> Result<Response> {
@@ -49,7 +56,14 @@ pub(super) async fn put(call: Call) -> Result<Response> {
 
 pub(super) async fn delete(call: Call) -> Result<Response> {
     let (kind, name) = named(&call);
-    respond(&call.service.call(&call.caller, Delete { kind: kind.to_owned(), name: name.to_owned() }).await?)
+    respond(
+        &endpoints::delete(
+            &call.service,
+            &call.caller,
+            Delete { kind: kind.to_owned(), name: name.to_owned() },
+        )
+        .await?,
+    )
 }
 
 /// Without a body the map is plain.
@@ -104,7 +118,7 @@ async fn apply_one(call: &Call, text: String, target: Target) -> Result<Response
         target: Some(target),
         ..Apply::document("body", text)
     };
-    respond(&call.service.call(&call.caller, request).await?.applied.pop())
+    respond(&endpoints::apply(&call.service, &call.caller, request).await?.applied.pop())
 }
 
 fn respond(reply: &impl Serialize) -> Result<Response> {

@@ -11,10 +11,8 @@ use super::{
     call::Call,
     parameter::{BIG_INTEGERS_AS_TEXT, Parameter},
 };
-use embergrid_base::{
-    admin::{Access, Effect},
-    types::Result,
-};
+use embergrid_api::admin::{Access, Effect};
+use embergrid_base::types::Result;
 
 pub(super) const JSON: &str = "application/json";
 pub(super) const BINARY: &str = "application/octet-stream";

@@ -13,7 +13,7 @@ use super::{
     route::{BINARY, Need::*, Route},
     rows, sample, sql,
 };
-use embergrid_base::{
+use embergrid_api::{
     admin::{Done, Leftovers, Resources},
     report::explanation::Explanation,
     resource::{Applied, Json, Resource},

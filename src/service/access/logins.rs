@@ -131,7 +131,8 @@ impl Logins {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use embergrid_base::{resource::Source, types::NodeId};
+    use embergrid_api::resource::Source;
+    use embergrid_base::types::NodeId;
     use embergrid_core::catalog::{Action, ChangeSet, Command, Founding, Node};
 
     fn digest(text: &str) -> Digest {

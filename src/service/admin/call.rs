@@ -3,10 +3,8 @@
 use std::sync::Arc;
 
 use crate::{Caller, Service, access::Act};
-use embergrid_base::{
-    admin::{Access, AdminCall, CallInfo, Effect, MapGrant},
-    types::{Error, JobId, Result, shown_name},
-};
+use embergrid_api::admin::{Access, AdminCall, CallInfo, Effect, MapGrant};
+use embergrid_base::types::{Error, JobId, Result, shown_name};
 use embergrid_core::catalog::{Action, Catalog, Need};
 
 /// The handler of an administrative call. Only [`Service::call`] runs it.

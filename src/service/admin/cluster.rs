@@ -1,13 +1,10 @@
 //! Operations on the nodes and partitions of the cluster.
 
 use crate::{Context, Handle, Service};
-use embergrid_base::{
-    admin::{
-        AffectedNode, AffectedPartitions, ClusterTime, DrainNode, ForgetNode, Keep, ResetLost, ResetTime,
-        Resolve,
-    },
-    types::{Error, NodeId, Result},
+use embergrid_api::admin::{
+    AffectedNode, AffectedPartitions, ClusterTime, DrainNode, ForgetNode, Keep, ResetLost, ResetTime, Resolve,
 };
+use embergrid_base::types::{Error, NodeId, Result};
 use embergrid_core::catalog::{self, Catalog, Command, MemberState};
 
 impl Handle<ResetLost> for Service {

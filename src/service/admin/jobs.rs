@@ -4,15 +4,15 @@ use futures_util::future::join_all;
 use serde_json::Value;
 
 use crate::{Caller, Context, Handle, Service, audit::detail, job_tally, size};
-use embergrid_base::{
+use embergrid_api::{
     admin::{
         CancelJob, GetJob, ListJobs, MapIdentity, PauseJob, ResumeJob, StartBackfill, StartScoring,
         StartUpdate,
     },
     report::job::{Job, JobList},
     resource::processor::check_argument,
-    types::{Error, JobId, MapId, Result, Timestamp, shown_name},
 };
+use embergrid_base::types::{Error, JobId, MapId, Result, Timestamp, shown_name};
 use embergrid_client::wire::v1;
 use embergrid_core::catalog::{self, Action, Invocation, JobTask, Need, RowUpdate};
 

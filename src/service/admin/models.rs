@@ -3,11 +3,11 @@
 use futures_util::{FutureExt, future::BoxFuture};
 
 use crate::{Caller, Context, Handle, Service, audit::detail};
-use embergrid_base::{
+use embergrid_api::{
     admin::{Leftovers, RemoveModel},
     resource::{Applied, Spec, binding::BindingSpec, model::ModelStatus},
-    types::{Digest, Result, shown_name},
 };
+use embergrid_base::types::{Digest, Result, shown_name};
 use embergrid_core::{
     binding::Mode,
     catalog::{Action, Catalog, Command, ModelVersion},

@@ -1,10 +1,8 @@
 //! Versions of entry processors: deployment and removal.
 
 use crate::{Context, Handle, Service, audit::detail};
-use embergrid_base::{
-    admin::{DeployProcessor, DeployedProcessor, Done, RemoveProcessor},
-    types::{Digest, Result, shown_name},
-};
+use embergrid_api::admin::{DeployProcessor, DeployedProcessor, Done, RemoveProcessor};
+use embergrid_base::types::{Digest, Result, shown_name};
 use embergrid_core::catalog::Command;
 
 impl Handle<DeployProcessor> for Service {

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 
 use crate::{Caller, Context, Handle, Service, access::Act, audit::detail, offload::offload};
-use embergrid_base::{
+use embergrid_api::{
     admin::{AdminCall, AllApplied, Apply, Delete, Get, Leftovers, List, Resources},
     resource::{
         Applied, Json, Outcome, Resource, Spec, binding::BindingSpec, map::MapSpec, model::ModelSpec,
         source::SourceSpec,
     },
-    types::{AccessToken, Error, Result, shown_name},
 };
+use embergrid_base::types::{AccessToken, Error, Result, shown_name};
 use embergrid_control::random_token;
 use embergrid_core::{
     binding::{admit, describe_reasons, lost_rollbacks, rollbacks_lost_by_deletion},

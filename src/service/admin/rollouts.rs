@@ -3,7 +3,7 @@
 use futures_util::FutureExt;
 
 use crate::{Caller, Context, Handle, Service, audit::detail, guards, offload::offload};
-use embergrid_base::{
+use embergrid_api::{
     admin::{BindingRevisions, Canary, Promote, Rollback, Shadow},
     report::revisions::RevisionLog,
     resource::{
@@ -11,8 +11,8 @@ use embergrid_base::{
         binding::BindingSpec,
         rollout::{CandidateSource, RolloutAction},
     },
-    types::{Error, Result},
 };
+use embergrid_base::types::{Error, Result};
 use embergrid_core::{
     binding::admit,
     catalog::{Action, Binding, GuardVerdict, Need, RULE_ORDER, Response, kind_named},

@@ -3,13 +3,11 @@
 use std::time::Duration;
 
 use crate::{Context, Handle, Service};
-use embergrid_base::{
-    admin::{
-        Authorities, Identity, ListAuthorities, RenewAuthority, RotateToken, RotatedToken, SwitchAuthority,
-        Whoami,
-    },
-    types::{Error, Result},
+use embergrid_api::admin::{
+    Authorities, Identity, ListAuthorities, RenewAuthority, RotateToken, RotatedToken, SwitchAuthority,
+    Whoami,
 };
+use embergrid_base::types::{Error, Result};
 
 impl Handle<Whoami> for Service {
     async fn handle(&self, cx: &mut Context, _: Whoami) -> Result<Identity> {

@@ -3,14 +3,14 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use crate::{Context, Handle, Service, memory, replication};
-use embergrid_base::{
+use embergrid_api::{
     admin::Status,
     report::status::{
         Backlog, ClusterStatus, MapUsage, NodeClock, NodeDisk, NodeMemory, NodeStatus, PartitionStatus,
         PartitionSummary, ReplicaStatus,
     },
-    types::{MapId, NodeId, PartitionId, Result},
 };
+use embergrid_base::types::{MapId, NodeId, PartitionId, Result};
 use embergrid_core::{
     catalog::{Catalog, ClusterHealth, Configuration, Health, Map, Member, Replica, supervisor::MemoryUse},
     partition::{self, Account, Progress},

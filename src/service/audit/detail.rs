@@ -1,11 +1,9 @@
 //! The details of audit records: the versions and digests that a call has put to work, and its SQL without literals.
 
-use embergrid_base::{
-    resource::{
-        Applied, Json, Spec, binding::BindingSpec, model::ModelSpec, processor::ProcessorSpec, sink::SinkSpec,
-    },
-    types::{Digest, JobId, Timestamp},
+use embergrid_api::resource::{
+    Applied, Json, Spec, binding::BindingSpec, model::ModelSpec, processor::ProcessorSpec, sink::SinkSpec,
 };
+use embergrid_base::types::{Digest, JobId, Timestamp};
 
 use embergrid_core::{
     catalog::{Binding, Catalog, RowUpdate},

@@ -9,11 +9,11 @@ use serde::{Deserialize, Serialize};
 
 use super::file;
 use crate::{Context, Handle, Service, offload::always_offload, peers::REPORT_TIMEOUT};
-use embergrid_base::{
+use embergrid_api::{
     admin::GetAudit,
     report::activity::{AuditLine, AuditLog, NodeAuditLine},
-    types::{Error, Result, Timestamp},
 };
+use embergrid_base::types::{Error, Result, Timestamp};
 
 use embergrid_net::{Call, Lane, Net};
 

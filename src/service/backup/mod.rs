@@ -14,10 +14,8 @@ mod restore;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use embergrid_base::{
-    admin::{AbortRestore, Done},
-    types::{MapId, PartitionId, Result, Seq},
-};
+use embergrid_api::admin::{AbortRestore, Done};
+use embergrid_base::types::{MapId, PartitionId, Result, Seq};
 use embergrid_client::wire::v1::{BackupPiece, RestoreReply};
 use embergrid_control::MetadataJson;
 use embergrid_core::catalog::{Action, Command, RestoreStep};

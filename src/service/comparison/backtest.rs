@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::round::{Page, Round};
 use crate::{Caller, Context, Handle, Service, audit::detail, gather::gather, query::within_time_limit};
-use embergrid_base::{
+use embergrid_api::{
     admin::{self, AdminCall},
     report::comparison::Comparison,
     resource::rollout::CandidateSource,
-    types::{Digest, Key, PartitionId, Result},
 };
+use embergrid_base::types::{Digest, Key, PartitionId, Result};
 use embergrid_control::try_blocking;
 use embergrid_core::{
     catalog::Action,

@@ -3,9 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use crate::{Context, Handle, Service, peers::CALL_TIMEOUT};
+use embergrid_api::{admin::Compare, report::comparison::Comparison};
 use embergrid_base::{
-    admin::Compare,
-    report::comparison::Comparison,
     row::Expiry,
     types::{Error, Result},
 };

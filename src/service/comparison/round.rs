@@ -18,10 +18,8 @@ use crate::{
     gather::{PartitionRequest, Parts},
     offload::always_offload,
 };
-use embergrid_base::{
-    admin,
-    types::{Error, Key, MapId, PartitionId, Result, Timestamp},
-};
+use embergrid_api::admin;
+use embergrid_base::types::{Error, Key, MapId, PartitionId, Result, Timestamp};
 use embergrid_core::{
     comparison::{Backtest, BacktestIdentity},
     query::ScanCursor,

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use crate::{Context, Handle, Service};
-use embergrid_base::{
+use embergrid_api::{
     admin::{Get, GetConnector, ListConnectors, PauseConnector, ResetConnector, Resources, ResumeConnector},
     resource::{
         Applied, Resource, Source, Spec, Target, connector::ConnectorAction, sink::SinkSpec,
         source::SourceSpec,
     },
-    types::{Result, shown_name},
 };
+use embergrid_base::types::{Result, shown_name};
 use embergrid_core::catalog::{
     Catalog, ChangeSet, Command, ConnectorCommand, RunState, SinkStart, kind_named,
 };

@@ -15,10 +15,8 @@ use std::{collections::BTreeMap, fmt::Debug, sync::Arc};
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
-use embergrid_base::{
-    resource::connector::ConnectorLag,
-    types::{ConnectorId, Result, SplitId},
-};
+use embergrid_api::resource::connector::ConnectorLag;
+use embergrid_base::types::{ConnectorId, Result, SplitId};
 use embergrid_core::catalog::{Catalog, Source};
 use embergrid_node::runtime::Grid;
 

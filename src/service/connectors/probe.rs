@@ -7,13 +7,11 @@ use serde::{Deserialize, Serialize};
 
 use super::{ConnectorHost, Probe, control::is_connector};
 use crate::{Service, offload::offload};
-use embergrid_base::{
-    resource::{
-        Applied, Json, Spec,
-        connection::{ConnectionSpec, FilesConnection},
-    },
-    types::{CatalogVersion, Class, Error, NodeId, Result},
+use embergrid_api::resource::{
+    Applied, Json, Spec,
+    connection::{ConnectionSpec, FilesConnection},
 };
+use embergrid_base::types::{CatalogVersion, Class, Error, NodeId, Result};
 use embergrid_core::{
     binding::admit,
     catalog::{Catalog, ChangeSet, Command, Source},

@@ -10,13 +10,11 @@ use super::{
     control::{NO_POSITION, is_connector, is_seeking},
 };
 use crate::{Caller, Service, size::size};
-use embergrid_base::{
-    resource::{
-        Json, Resource,
-        connector::{ConnectorLag, ConnectorState, ConnectorStatus},
-    },
-    types::{ConnectorId, MapId, NodeId, Result},
+use embergrid_api::resource::{
+    Json, Resource,
+    connector::{ConnectorLag, ConnectorState, ConnectorStatus},
 };
+use embergrid_base::types::{ConnectorId, MapId, NodeId, Result};
 use embergrid_core::catalog::{Action, Catalog, RunState};
 use embergrid_net::{Call, Lane, Net, telemetry::ConnectorSample};
 

@@ -3,10 +3,8 @@
 use std::sync::Arc;
 
 use crate::{Caller, Service};
-use embergrid_base::{
-    report::explanation::Explanation,
-    types::{Key, Result, unversioned},
-};
+use embergrid_api::report::explanation::Explanation;
+use embergrid_base::types::{Key, Result, unversioned};
 use embergrid_core::{
     catalog::{Action, ModelVersion},
     partition::MapView,

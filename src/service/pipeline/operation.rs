@@ -5,8 +5,8 @@ use std::sync::{Arc, Weak};
 use prost::{DecodeError, Message};
 
 use crate::idempotency::KeyedWrite;
+use embergrid_api::resource::processor::{MAX_VALUE_BYTES, check_argument};
 use embergrid_base::{
-    resource::processor::{MAX_VALUE_BYTES, check_argument},
     row::{self, MAX_ROW_BYTES, Patch, RowRef, Writer},
     types::{Error, Key, KeyKind, MapId, Precedence, RequestId, Result, RowVersion, SessionId, Timestamp},
 };

@@ -2,10 +2,8 @@
 //!
 //! A call whose answer or whose work can be far larger than its request belongs into [`amplifying`].
 
-use embergrid_base::{
-    admin::{AdminCall, Apply, CALLS, DeployProcessor},
-    types::Key,
-};
+use embergrid_api::admin::{AdminCall, Apply, CALLS, DeployProcessor};
+use embergrid_base::types::Key;
 use embergrid_client::wire::{
     ClientFrame,
     inference::{ModelInferRequest, model_infer_request::InferInputTensor},

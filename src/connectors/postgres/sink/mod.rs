@@ -26,10 +26,8 @@ use crate::{
     sink::{Change, Item, Op, Policy, Rejected, Target},
     status::TaskStatus,
 };
-use embergrid_base::{
-    resource::connection::PostgresConnection,
-    types::{Error, Result},
-};
+use embergrid_api::resource::connection::PostgresConnection;
+use embergrid_base::types::{Error, Result};
 use embergrid_core::catalog::Checkpoint;
 
 const POLICY: Policy = Policy {

@@ -11,7 +11,8 @@ use crate::{
         table::{Table, qualified, quote},
     },
 };
-use embergrid_base::{resource::sink::Removals, types::Result};
+use embergrid_api::resource::sink::Removals;
+use embergrid_base::types::Result;
 
 /// The comment of a table that a sink has created. Only such a table gets new columns.
 const MANAGED: &str = "Created by an Embergrid sink, which adds the new columns of its map.";

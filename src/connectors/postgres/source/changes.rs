@@ -17,10 +17,8 @@ use crate::{
     postgres::error::unexpected,
     source::{Decoded, Item},
 };
-use embergrid_base::{
-    resource::source::WriteMode,
-    types::{Error, Offset, Result, Timestamp},
-};
+use embergrid_api::resource::source::WriteMode;
+use embergrid_base::types::{Error, Offset, Result, Timestamp};
 
 /// PostgreSQL counts microseconds from the year 2000.
 const EPOCH_MS: i64 = 946_684_800_000;

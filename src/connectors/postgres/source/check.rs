@@ -2,10 +2,8 @@
 
 use super::Reading;
 use crate::postgres::{error::failed, session::Session, table::quote};
-use embergrid_base::{
-    resource::source::WriteMode,
-    types::{Error, Result},
-};
+use embergrid_api::resource::source::WriteMode;
+use embergrid_base::types::{Error, Result};
 
 /// Refuses a server or a role with which no slot can be made.
 pub(super) async fn server(session: &Session, reading: &Reading<'_>, user: &str) -> Result<()> {

@@ -30,10 +30,8 @@ use crate::{
     source::{SourceTask, SplitWriter},
     status::TaskStatus,
 };
-use embergrid_base::{
-    resource::{connection::PostgresConnection, source::Start},
-    types::{Error, Offset, Result, SplitId, Timestamp},
-};
+use embergrid_api::resource::{connection::PostgresConnection, source::Start};
+use embergrid_base::types::{Error, Offset, Result, SplitId, Timestamp};
 use embergrid_core::catalog::{Seek, Split, SplitChange};
 
 /// Checks the server, the role and the table. Returns up to `preview` of the table's rows.

@@ -23,7 +23,7 @@ use crate::{
     raft::{Entry, LogId, SnapshotMeta, StorageError, Vote},
 };
 use embergrid_base::types::NodeId;
-use embergrid_definitions::catalog::{Command, Founding, MapFile, Node};
+use embergrid_catalog::{Command, Founding, MapFile, Node};
 
 /// The node that owns the disk.
 const ME: NodeId = NodeId(1);

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use embergrid_api::report::reasons::StoredReasons;
 use embergrid_base::{
     mutant::Mutant,
-    report::reasons::StoredReasons,
     row::{Editor, RowRef, Scalar},
     types::{BindingId, Result},
 };

@@ -1,7 +1,7 @@
 //! Reasons that a row is owed: a mark in its lineage, set with the score and cleared with the reasons (protocol rule 79).
 
+use embergrid_api::report::reasons::StoredReasons;
 use embergrid_base::{
-    report::reasons::StoredReasons,
     row::{RowRef, Scalar, with_scores},
     types::{BindingId, KeyRef},
 };

@@ -4,10 +4,8 @@ use std::collections::BTreeSet;
 
 use super::bench::*;
 use crate::partition::{Op, PutMode};
-use embergrid_base::{
-    resource::rollout::RolloutAction,
-    types::{Error, JoinId, Key, KeyRef, SchemaId, Timestamp},
-};
+use embergrid_api::resource::rollout::RolloutAction;
+use embergrid_base::types::{Error, JoinId, Key, KeyRef, SchemaId, Timestamp};
 
 impl Bench {
     /// Revision 1 runs version 1. The candidate, revision 2, runs it on another feature, and so has an id of its own.

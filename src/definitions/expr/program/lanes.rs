@@ -1,27 +1,30 @@
 //! Sets of the rows of a batch.
 
 /// The most rows of a batch.
-pub(crate) const MAX_LANES: usize = u64::BITS as usize;
+pub const MAX_LANES: usize = u64::BITS as usize;
 
 /// A set of lanes, one bit for each. It iterates in ascending order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct LaneMask(pub(super) u64);
+pub struct LaneMask(pub(super) u64);
 
 impl LaneMask {
     /// All lanes of a batch of 1 to [`MAX_LANES`] rows.
-    pub(crate) fn all(rows: usize) -> Self {
+    pub fn all(rows: usize) -> Self {
         LaneMask(u64::MAX >> (MAX_LANES - rows))
     }
 
-    pub(crate) fn contains(self, lane: usize) -> bool {
+    /// Whether a lane is in the set.
+    pub fn contains(self, lane: usize) -> bool {
         self.0 >> lane & 1 == 1
     }
 
-    pub(crate) fn insert(&mut self, lane: usize) {
+    /// Adds a lane.
+    pub fn insert(&mut self, lane: usize) {
         self.0 |= 1 << lane;
     }
 
-    pub(crate) fn remove(&mut self, lane: usize) {
+    /// Removes a lane.
+    pub fn remove(&mut self, lane: usize) {
         self.0 &= !(1 << lane);
     }
 }

@@ -31,15 +31,15 @@ use self::{
     branches::Branches,
     instruction::{Catch, Class, Handler, HandlerId, Instruction, Label, Register},
 };
-pub(crate) use self::{
+pub use self::{
     lanes::{LaneMask, MAX_LANES},
-    machine::Machine,
+    machine::{Machine, Output},
 };
 use super::{Expr, Predicate, Source, StepBudget, Value};
 
 /// Several compiled expressions over one schema. They share the loads of their columns.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Program {
+pub struct Program {
     schema: SchemaId,
     /// The primitive columns that it reads, ascending. They are loaded into the first registers.
     columns: Vec<(usize, Slot)>,
@@ -62,16 +62,19 @@ pub(crate) struct Program {
 
 /// One row of a batch.
 #[derive(Clone, Copy)]
-pub(crate) struct BatchRow<'a> {
-    pub(crate) row: RowRef<'a>,
-    pub(crate) cells: Cells<'a>,
+pub struct BatchRow<'a> {
+    /// The row.
+    pub row: RowRef<'a>,
+    /// The row's fixed-width cells.
+    pub cells: Cells<'a>,
     key: KeyRef<'a>,
     steps: &'a StepBudget,
 }
 
 impl<'a> BatchRow<'a> {
+    /// A row with its key, and the budget for its expressions.
     #[inline]
-    pub(crate) fn new(row: RowRef<'a>, key: KeyRef<'a>, steps: &'a StepBudget) -> Self {
+    pub fn new(row: RowRef<'a>, key: KeyRef<'a>, steps: &'a StepBudget) -> Self {
         BatchRow { row, cells: row.cells(), key, steps }
     }
 
@@ -82,7 +85,7 @@ impl<'a> BatchRow<'a> {
 
 impl Program {
     /// An entry for each expression, with the results of [`Expr::eval`].
-    pub(crate) fn new(schema: &Schema, expressions: &[&Expr]) -> Self {
+    pub fn new(schema: &Schema, expressions: &[&Expr]) -> Self {
         Program::of_values(schema, expressions, false)
     }
 
@@ -106,7 +109,7 @@ impl Program {
 
     /// One entry for a decision list. If rule `n` is the first that is not false, the result is `2n` if it is true, and `2n + 1`
     /// if it fails or depends on a missing value. If all are false, `n` is their number.
-    pub(crate) fn of_rules(schema: &Schema, rules: &[Predicate]) -> Self {
+    pub fn of_rules(schema: &Schema, rules: &[Predicate]) -> Self {
         let mut assembler = Assembler::new(schema, rules.iter().map(|rule| &rule.0), true);
         assembler.entry(|code, end| {
             let result = code.register(Class::Int);
@@ -148,7 +151,7 @@ impl Program {
     }
 
     /// The most rows of a batch. The texts of all its rows are in memory together.
-    pub(crate) fn max_rows(&self) -> usize {
+    pub fn max_rows(&self) -> usize {
         if self.grows_texts { 1 } else { MAX_LANES }
     }
 }

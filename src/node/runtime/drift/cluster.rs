@@ -10,10 +10,8 @@ use super::{
     subject::Observed,
 };
 use crate::runtime::grid::Grid;
-use embergrid_base::{
-    report::drift::DriftReport,
-    types::{Digest, MapId, Result},
-};
+use embergrid_api::report::drift::DriftReport;
+use embergrid_base::types::{Digest, MapId, Result};
 use embergrid_control::try_blocking;
 use embergrid_net::{Call, Lane, Net};
 

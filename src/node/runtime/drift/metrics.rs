@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use crate::runtime::grid::Grid;
-use embergrid_base::report::drift::{ShareDrift, VariableKind};
+use embergrid_api::report::drift::{ShareDrift, VariableKind};
 use embergrid_core::drift::label_of;
 use embergrid_net::telemetry::DriftSample;
 

@@ -12,8 +12,8 @@ use crate::runtime::{
     grid::Grid,
     reference::{RowSample, Scored},
 };
+use embergrid_api::report::drift::{DriftReference, DriftReport};
 use embergrid_base::{
-    report::drift::{DriftReference, DriftReport},
     row::RowRef,
     types::{Error, Key, Result},
 };

@@ -5,8 +5,8 @@ use std::{collections::BTreeSet, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use crate::scoring::Models;
+use embergrid_api::report::drift::{DriftReport, VariableDrift, VariableKind};
 use embergrid_base::{
-    report::drift::{DriftReport, VariableDrift, VariableKind},
     row::Schema,
     types::{Digest, Error, MapId, Result},
 };

@@ -10,10 +10,8 @@ use crate::{
     runtime::Grid,
     sandbox::Module,
 };
-use embergrid_base::{
-    resource::model::check_alias,
-    types::{Class, Digest, Error, Result, check_name},
-};
+use embergrid_api::resource::model::check_alias;
+use embergrid_base::types::{Class, Digest, Error, Result, check_name};
 use embergrid_control::try_blocking;
 use embergrid_core::catalog::{Blob, Catalog, Command, ProcessorVersion, Response};
 

@@ -9,13 +9,13 @@ use serde::{
 };
 use serde_json::value::RawValue;
 
-use crate::http::json::unexpected_string;
 use embergrid_base::{
     row::{Kind, Scalar, rounds_integer, special_float},
     types::{self, Error},
 };
 use embergrid_core::catalog::ElementKind;
 use embergrid_engine::Data;
+use embergrid_service::bounded_json::unexpected_string;
 use embergrid_service::inference::tensor::not_deployable;
 
 /// Decodes elements. Null is NaN among floats; a number that the type cannot hold is refused.

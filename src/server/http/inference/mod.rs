@@ -12,7 +12,8 @@ use serde::{Deserialize, Serialize, de::IgnoredAny};
 
 pub(super) use self::{request::Request, response::Head};
 use super::{call::Call, encode::respond};
-use embergrid_base::{admin::Done, resource::Json, types::Result};
+use embergrid_api::{admin::Done, resource::Json};
+use embergrid_base::types::Result;
 use embergrid_service::inference::{server_metadata, tensor};
 use embergrid_service::offload::offload;
 

@@ -6,7 +6,6 @@ use serde::{Deserialize, de::IgnoredAny};
 use serde_json::{Value, value::RawValue};
 
 use super::{JSON_LENGTH, data, response::Form};
-use crate::http::json::{List, Object, Short};
 use embergrid_base::{
     row::with_bare_words,
     types::{Error, Result},
@@ -14,6 +13,7 @@ use embergrid_base::{
 use embergrid_core::catalog::{MAX_PORTS, ModelVersion};
 use embergrid_engine::Tensor;
 use embergrid_node::budget::Reservation;
+use embergrid_service::bounded_json::{List, Object, Short};
 use embergrid_service::inference::{Inputs, MAX_RANK, requested_outputs, tensor, unsupported_output};
 
 /// Binary tensors follow the JSON, whose length is then in the header `Inference-Header-Content-Length`.

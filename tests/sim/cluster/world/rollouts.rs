@@ -1,7 +1,7 @@
 //! Rollouts: an operator tries candidates, and whichever node takes itself for the control leader judges their steps.
 
-use embergrid_base::resource::rollout::{RolloutAction, RolloutSpec};
-use embergrid_base::resource::{Json, toml_section};
+use embergrid_api::resource::rollout::{RolloutAction, RolloutSpec};
+use embergrid_api::resource::{Json, toml_section};
 use embergrid_base::types::NodeId;
 use embergrid_core::catalog::{Binding, Candidate, Command, GuardCounts, GuardVerdict};
 

@@ -1,6 +1,6 @@
 //! Reasons explain the end of the score's range that selects their rows.
 
-use embergrid_base::resource::reasons::Adverse::{self, High, Low};
+use embergrid_api::resource::reasons::Adverse::{self, High, Low};
 
 use super::*;
 use crate::{

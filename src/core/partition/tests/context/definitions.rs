@@ -7,8 +7,8 @@ use crate::{
     catalog::{Action, Catalog, ChangeSet, Command, Founding, Map, Need, Node, kind_named},
     partition::{MapView, tests::bench::model},
 };
+use embergrid_api::resource::{Resource, Source, toml_file};
 use embergrid_base::{
-    resource::{Resource, Source, toml_file},
     row::Kind,
     types::{Class, NodeId, Result, Timestamp},
 };

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::{expr::MAX_ROW_STEPS, rolling::MAX_AHEAD_MS};
+use embergrid_api::resource::map::MapSpec;
 
 const FRAUD: (&str, Scalar<'_>) = ("is_fraud", Scalar::Bool(true));
 
@@ -81,7 +82,7 @@ fn a_value_from_before_the_column_was_a_label_gets_no_time() {
         ]
         scores = [{ name = 'risk', type = 'f32' }]";
     let mut map = Payments { bench: Bench::new(), sent: Vec::new(), changed_inputs: Vec::new() };
-    map.apply(Command::apply_map(&MapFile::parse("payments.toml", undeclared).unwrap()));
+    map.apply(Command::apply_map(&MapSpec::parse_file("payments.toml", undeclared).unwrap()));
     map.pay("a1", &[FRAUD]);
     map.apply(payments(&[]));
     assert_eq!(map.update("a1", "SET amount = 2"), ["a1 is_fraud=true"]);

@@ -15,8 +15,9 @@ mod recompile;
 
 use std::sync::Arc;
 
+use embergrid_api::resource::map::MapSpec;
 use embergrid_base::{
-    row::{Builder, RowRef, Scalar, Schema, schema_file::MapFile},
+    row::{Builder, RowRef, Scalar, Schema},
     types::{Key, KeyRef, MapId, PartitionId, Timestamp},
 };
 
@@ -57,7 +58,7 @@ pub(crate) fn payments(parts: &[&str]) -> Command {
         {}",
         parts.concat()
     );
-    Command::apply_map(&MapFile::parse("payments.toml", &text).unwrap())
+    Command::apply_map(&MapSpec::parse_file("payments.toml", &text).unwrap())
 }
 
 /// So many milliseconds of the bench's clock.

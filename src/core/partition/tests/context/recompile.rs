@@ -1,6 +1,7 @@
 //! The maps that consecutive views share.
 
 use super::*;
+use embergrid_api::resource::map::MapSpec;
 
 #[test]
 fn a_catalog_change_recompiles_only_the_maps_that_depend_on_it() {
@@ -23,6 +24,6 @@ fn a_catalog_change_recompiles_only_the_maps_that_depend_on_it() {
     bench.apply(payments(&[ROLLING, BLOCKED, SALES]));
     assert_eq!(recompiled(&bench.catalog), ["payments"]);
     let plain = "format = 1\nmap = 'plain'\nkind = 'plain'\nkey = { name = 'id', type = 'str' }\nttl = '1h'";
-    bench.apply(Command::apply_map(&MapFile::parse("plain.toml", plain).unwrap()));
+    bench.apply(Command::apply_map(&MapSpec::parse_file("plain.toml", plain).unwrap()));
     assert_eq!(recompiled(&bench.catalog), ["plain", "payments"]);
 }

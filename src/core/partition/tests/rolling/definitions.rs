@@ -1,9 +1,7 @@
 //! Rolling features are added and retired, and never changed (protocol rules 36 and 52).
 
-use embergrid_base::{
-    resource::Outcome,
-    types::{Class, JobId, PartitionId, Timestamp},
-};
+use embergrid_api::resource::Outcome;
+use embergrid_base::types::{Class, JobId, PartitionId, Timestamp};
 
 use crate::{
     binding::admit,

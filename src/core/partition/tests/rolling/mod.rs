@@ -14,8 +14,9 @@ mod sources;
 
 use std::sync::Arc;
 
+use embergrid_api::resource::map::MapSpec;
 use embergrid_base::{
-    row::{Builder, RowRef, Scalar, Schema, schema_file::MapFile},
+    row::{Builder, RowRef, Scalar, Schema},
     types::{Epoch, Error, Key, KeyRef, MapId, Result, Seq, Timestamp},
 };
 
@@ -48,7 +49,7 @@ pub(crate) fn payments(rolling: &str) -> Command {
         scores = [{{ name = 'risk', type = 'f32' }}]
         {rolling}"
     );
-    Command::apply_map(&MapFile::parse("payments.toml", &text).unwrap())
+    Command::apply_map(&MapSpec::parse_file("payments.toml", &text).unwrap())
 }
 
 /// The section with these features and a lateness of 2 s.

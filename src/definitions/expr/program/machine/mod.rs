@@ -14,7 +14,7 @@ use super::{
 use crate::expr::{Expr, Value, eval::Fault};
 
 /// A program with a batch of at most `LANES` rows. With one lane, it is compiled to a scalar machine.
-pub(crate) struct Machine<'a, const LANES: usize> {
+pub struct Machine<'a, const LANES: usize> {
     program: &'a Program,
     rows: &'a [BatchRow<'a>],
     /// Whether a row is read with another schema than the program's.
@@ -34,12 +34,12 @@ pub(crate) struct Machine<'a, const LANES: usize> {
 
 /// The result of a run. It is valid until the next one, in the lanes that have run and not failed.
 #[derive(Clone, Copy)]
-pub(crate) struct Output(Register);
+pub struct Output(Register);
 
 impl<'a, const LANES: usize> Machine<'a, LANES> {
     /// Loads a batch of 1 to `LANES` rows.
     #[inline]
-    pub(crate) fn new(program: &'a Program, rows: &'a [BatchRow<'a>]) -> Self {
+    pub fn new(program: &'a Program, rows: &'a [BatchRow<'a>]) -> Self {
         debug_assert!((1..=LANES).contains(&rows.len()));
         Machine {
             program,
@@ -55,7 +55,7 @@ impl<'a, const LANES: usize> Machine<'a, LANES> {
     }
 
     /// Runs an entry of the program for some lanes. With `LANES` of 1, the lane runs in any case.
-    pub(crate) fn run(&mut self, entry: usize, lanes: LaneMask) -> Output {
+    pub fn run(&mut self, entry: usize, lanes: LaneMask) -> Output {
         let (addresses, result) = &self.program.entries[entry];
         let code = &self.program.code[..addresses.end];
         (self.next, self.active) = (addresses.start, lanes);
@@ -91,13 +91,13 @@ impl<'a, const LANES: usize> Machine<'a, LANES> {
     }
 
     /// The lanes that have failed in the last run, which was that of `expression`.
-    pub(crate) fn errors(&self, expression: &Expr) -> impl Iterator<Item = (usize, Error)> {
+    pub fn errors(&self, expression: &Expr) -> impl Iterator<Item = (usize, Error)> {
         self.faults.iter().map(|(lane, fault)| (*lane, fault.explain(expression.text())))
     }
 
     /// Borrows the result in one lane.
     #[inline(always)]
-    pub(crate) fn scalar(&self, output: Output, lane: usize) -> Scalar<'_> {
+    pub fn scalar(&self, output: Output, lane: usize) -> Scalar<'_> {
         self.registers.scalar(output.0, lane)
     }
 

@@ -1,0 +1,343 @@
+//! The kind `binding`.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    str::FromStr,
+};
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    Named, Spec, SpecError,
+    decision::DecisionSpec,
+    file::parse_one,
+    model::check_alias,
+    reasons::ReasonsSpec,
+    rollout::{CandidateStatus, RolloutSpec},
+};
+use embergrid_base::types::{Error, Result, check_name, shown_name};
+
+/// The longest scoring deadline, in milliseconds.
+pub const MAX_DEADLINE_MS: u64 = 60_000;
+
+/// Ties a model to a map: when a row is written, the model scores it, and the scores are stored in the row. Rules may
+/// turn them into a decision.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct BindingSpec {
+    /// The map that it scores.
+    pub map: String,
+    /// The model: `name@alias` follows the alias, `name@1` stays with that version. A binding with a decision needs none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
+    pub model: Option<ModelReference>,
+    /// Whether a write waits for its score.
+    #[serde(default)]
+    pub mode: Mode,
+    /// The longest time that a write waits for its score: 1 to 60,000 milliseconds.
+    #[serde(default = "default_deadline_ms")]
+    pub deadline_ms: u64,
+    /// The treatment of a write whose score is late.
+    #[serde(default)]
+    pub on_deadline: OnDeadline,
+    /// The treatment of NaN in a feature.
+    #[serde(default)]
+    pub nan: Nan,
+    /// The SQL expression of each feature. A feature that is not listed is read from the column of the same name.
+    #[serde(default)]
+    pub features: BTreeMap<String, String>,
+    /// The output element for each score column, such as `probabilities.malignant` or `prediction`. A model needs at least one.
+    #[serde(default)]
+    pub outputs: BTreeMap<String, String>,
+    /// The rules that decide each write.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub decision: Option<DecisionSpec>,
+    /// The reasons that are stored with selected rows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reasons: Option<ReasonsSpec>,
+    /// The steps and the guards by which it is promoted as a candidate.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rollout: Option<RolloutSpec>,
+}
+
+fn default_deadline_ms() -> u64 {
+    50
+}
+
+impl Spec for BindingSpec {
+    const KIND: &'static str = "binding";
+    const NAME_KEY: Option<&'static str> = Some("name");
+    type Status = BindingStatus;
+}
+
+/// The version and the outputs that a binding uses now.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct BindingStatus {
+    /// The number of its present definition, from 1. Every change of the spec or of the model's version makes a new one.
+    pub revision: u32,
+    /// The version that `model` refers to; absent without a model.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub model_version: Option<u32>,
+    /// The value that each score column holds. A position such as `probabilities[0]` stands for the class that it had when it was
+    /// first applied.
+    pub outputs: BTreeMap<String, String>,
+    /// The revision that is tried beside this one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub candidate: Option<CandidateStatus>,
+}
+
+/// The content of a binding file.
+pub type BindingFile = Named<BindingSpec>;
+
+impl BindingFile {
+    /// Parses and checks a binding file. `place` names it in errors.
+    pub fn parse(place: &str, text: &str) -> Result<Self> {
+        parse_one(place, text, |name, spec: BindingSpec| {
+            spec.check().map(|()| Named { name: name.to_owned(), spec })
+        })
+    }
+}
+
+impl BindingSpec {
+    /// Checks everything that does not depend on the catalog.
+    pub fn check(&self) -> std::result::Result<(), SpecError> {
+        check_name("map", &self.map).map_err(SpecError::at("map"))?;
+        if !(1..=MAX_DEADLINE_MS).contains(&self.deadline_ms) {
+            let error = Error::invalid(format!("deadline_ms = {} is out of range", self.deadline_ms));
+            return Err(SpecError::at("deadline_ms")(
+                error.hint(format!("it lies between 1 and {MAX_DEADLINE_MS}")),
+            ));
+        }
+        self.check_model()?;
+        self.decision.as_ref().map_or(Ok(()), DecisionSpec::check)?;
+        self.reasons.as_ref().map_or(Ok(()), ReasonsSpec::check)?;
+        self.rollout.as_ref().map_or(Ok(()), |rollout| rollout.check(self.decision.as_ref()))?;
+        let mut written = BTreeSet::new();
+        match self.columns().find(|column| !written.insert(*column)) {
+            Some(twice) => Err(SpecError::at("decision")(
+                Error::invalid(format!("the binding writes the column `{}` twice", shown_name(twice))).hint(
+                    "give each output, the decision, the rule and the reasons a score column of its own",
+                ),
+            )),
+            None => Ok(()),
+        }
+    }
+
+    fn check_model(&self) -> std::result::Result<(), SpecError> {
+        let is_for_model = !self.outputs.is_empty() || !self.features.is_empty() || self.reasons.is_some();
+        match self.model {
+            Some(_) if self.outputs.is_empty() => {
+                Err(SpecError::at("outputs")(Error::invalid("the binding stores no output").hint(
+                    "under [outputs] say which score column takes which output: `risk = \"probabilities.fraud\"`",
+                )))
+            }
+            None if is_for_model || self.decision.is_none() => Err(Error::invalid("the binding has no `model`")
+                .hint("write `model = \"name@alias\"`; only a binding with a [decision], and no features, outputs or reasons, needs none")
+                .into()),
+            _ => Ok(()),
+        }
+    }
+
+    /// The name of its model.
+    pub fn model_name(&self) -> Option<&str> {
+        self.model.as_ref().map(|model| model.name.as_str())
+    }
+
+    /// The score columns that it writes: those of its outputs, of its decision and of its reasons.
+    pub fn columns(&self) -> impl Iterator<Item = &String> {
+        let decision = self.decision.iter().flat_map(DecisionSpec::columns);
+        self.outputs.keys().chain(decision).chain(self.reasons.iter().map(|reasons| &reasons.column))
+    }
+}
+
+impl Mode {
+    /// `sync` or `async`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Mode::Sync => "sync",
+            Mode::Async => "async",
+        }
+    }
+}
+
+/// Whether a write waits for its score.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Mode {
+    /// The write waits, and row and score commit together.
+    #[default]
+    Sync,
+    /// The write does not wait, and the score follows in an entry of its own.
+    Async,
+}
+
+/// The treatment of a write whose score is late.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum OnDeadline {
+    /// The write is refused.
+    #[default]
+    Reject,
+    /// The row is stored, marked as unscored, and scored later.
+    StoreUnscored,
+}
+
+/// The treatment of NaN in a feature.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Nan {
+    /// The write is refused.
+    #[default]
+    Reject,
+    /// NaN is passed to the model.
+    Pass,
+}
+
+/// A reference to a model version: `name@alias` or `name@1`.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct ModelReference {
+    /// The model's name.
+    pub name: String,
+    /// The version, or an alias of it.
+    pub target: Target,
+}
+
+/// The version in a model reference.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Target {
+    /// An alias. A binding follows it when it is moved to another version.
+    Alias(String),
+    /// A fixed version.
+    Version(u32),
+}
+
+impl FromStr for ModelReference {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Self> {
+        let refuse = || {
+            Error::invalid(format!("`{}` does not name a version of a model", text.escape_debug()))
+                .hint("write `name@alias` or `name@1`")
+        };
+        let (name, target) = text.split_once('@').ok_or_else(refuse)?;
+        check_name("model", name)?;
+        let target = match target.parse::<u32>() {
+            Ok(version) => Target::Version(version),
+            Err(_) => {
+                check_alias(target).map_err(|_| refuse())?;
+                Target::Alias(target.to_owned())
+            }
+        };
+        Ok(ModelReference { name: name.to_owned(), target })
+    }
+}
+
+impl fmt::Display for ModelReference {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.target {
+            Target::Alias(alias) => write!(f, "{}@{alias}", self.name),
+            Target::Version(version) => write!(f, "{}@{version}", self.name),
+        }
+    }
+}
+
+impl TryFrom<String> for ModelReference {
+    type Error = Error;
+
+    fn try_from(text: String) -> Result<Self> {
+        text.parse()
+    }
+}
+
+impl From<ModelReference> for String {
+    fn from(reference: ModelReference) -> Self {
+        reference.to_string()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FILE: &str = r#"
+format = 1
+name = "screening-malignant"
+map = "screening"
+model = "breast-cancer@champion"
+mode = "sync"
+deadline_ms = 50
+on_deadline = "store_unscored"
+nan = "pass"
+[features]
+mean_texture = "coalesce(mean_texture, 19.3)"
+[outputs]
+malignant = "probabilities.malignant"
+"#;
+
+    #[test]
+    fn reads_a_file() {
+        let file = BindingFile::parse("b.toml", FILE).unwrap();
+        assert_eq!(file.name, "screening-malignant");
+        assert_eq!(
+            file.spec,
+            BindingSpec {
+                map: "screening".into(),
+                model: Some(ModelReference {
+                    name: "breast-cancer".into(),
+                    target: Target::Alias("champion".into()),
+                }),
+                decision: None,
+                reasons: None,
+                rollout: None,
+                mode: Mode::Sync,
+                deadline_ms: 50,
+                on_deadline: OnDeadline::StoreUnscored,
+                nan: Nan::Pass,
+                features: [("mean_texture".to_owned(), "coalesce(mean_texture, 19.3)".to_owned())].into(),
+                outputs: [("malignant".to_owned(), "probabilities.malignant".to_owned())].into(),
+            }
+        );
+    }
+
+    #[test]
+    fn refuses_what_it_does_not_know() {
+        let refusal = |from: &str, to: &str| {
+            BindingFile::parse("b.toml", &FILE.replace(from, to)).unwrap_err().to_string()
+        };
+        assert_eq!(
+            refusal("deadline_ms = 50", "deadline = 50"),
+            "b.toml:7: there is no key `deadline` (did you mean `deadline_ms`?)"
+        );
+        assert_eq!(
+            refusal("\"sync\"", "\"syn\""),
+            "b.toml:6: there is no choice `syn` (did you mean `sync`?)"
+        );
+        assert_eq!(
+            refusal("format = 1", "format = 2"),
+            "b.toml:2: format 2 is unknown (this version reads `format = 1`)"
+        );
+        assert_eq!(
+            refusal("deadline_ms = 50", "deadline_ms = 0"),
+            "b.toml:7: deadline_ms = 0 is out of range (it lies between 1 and 60000)"
+        );
+        assert_eq!(
+            refusal("breast-cancer@champion", "breast-cancer"),
+            "b.toml:5: `breast-cancer` does not name a version of a model (write `name@alias` or `name@1`)"
+        );
+        assert!(refusal("malignant = \"probabilities.malignant\"", "").contains("stores no output"));
+    }
+
+    #[test]
+    fn a_reference_is_an_alias_or_a_number() {
+        for text in ["m@champion", "m@1", "m@v1"] {
+            assert_eq!(text.parse::<ModelReference>().unwrap().to_string(), text);
+        }
+        assert_eq!("m@7".parse::<ModelReference>().unwrap().target, Target::Version(7));
+        for text in ["m", "m@", "@1", "m@a b", "m@99999999999"] {
+            assert!(text.parse::<ModelReference>().is_err(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,330 @@
+//! The kind `connection`.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{Declaration, Spec};
+
+/// An external system that sources read from and sinks write to. Only a connection names hosts, directories and secrets.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(tag = "type", rename_all = "snake_case")]
+pub enum ConnectionSpec {
+    /// A directory on the nodes.
+    Files(FilesConnection),
+    /// An Apache Kafka cluster. It needs the cargo feature `kafka`.
+    Kafka(KafkaConnection),
+    /// An MQTT 5 broker.
+    Mqtt(MqttConnection),
+    /// A PostgreSQL database. It needs the cargo feature `postgres`.
+    Postgres(PostgresConnection),
+    /// A bucket of S3 or of a compatible object store. It needs the cargo feature `s3`.
+    S3(S3Connection),
+}
+
+impl Spec for ConnectionSpec {
+    const KIND: &'static str = "connection";
+    type Status = ConnectionStatus;
+
+    /// Reads `type` first, then the other keys. Serde buffers the table of a tagged enum, and its errors lose their lines.
+    fn from_declaration(declaration: &Declaration<'_>) -> embergrid_base::types::Result<Self> {
+        #[derive(Deserialize)]
+        #[serde(rename_all = "snake_case")]
+        enum Type {
+            Files,
+            Kafka,
+            Mqtt,
+            Postgres,
+            S3,
+        }
+        #[derive(Deserialize)]
+        struct Tag {
+            r#type: Type,
+        }
+        let tag = Some("type");
+        match declaration.deserialize::<Tag>(None)?.r#type {
+            Type::Files => declaration.deserialize(tag).map(ConnectionSpec::Files),
+            Type::Kafka => declaration.deserialize(tag).map(ConnectionSpec::Kafka),
+            Type::Mqtt => declaration.deserialize(tag).map(ConnectionSpec::Mqtt),
+            Type::Postgres => declaration.deserialize(tag).map(ConnectionSpec::Postgres),
+            Type::S3 => declaration.deserialize(tag).map(ConnectionSpec::S3),
+        }
+    }
+}
+
+/// The users of a connection.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ConnectionStatus {
+    /// The names of the sources and sinks that use it.
+    pub used_by: Vec<String>,
+}
+
+/// The kinds of connectors that may use a connection.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Serves {
+    /// Only sources.
+    Sources,
+    /// Only sinks.
+    Sinks,
+    /// Sources and sinks.
+    #[default]
+    Both,
+}
+
+/// A reference to a secret, whose value each node reads whenever it connects.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Secret {
+    /// The name of a file in `connectors.secrets_dir`, or the `NAME` of the variable `EMBERGRID_SECRET_NAME`.
+    pub secret: String,
+}
+
+/// A directory that exists on one node, or on all of them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct FilesConnection {
+    /// An absolute path under one of `connectors.roots`. The paths of sources and sinks are relative to it.
+    pub directory: String,
+    /// The name of the only node that has the directory.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node: Option<String>,
+    /// Whether all nodes see the same directory. Give this or `node`.
+    #[serde(default)]
+    pub shared: bool,
+    /// The kinds of connectors that may use it.
+    #[serde(default)]
+    pub serves: Serves,
+    /// The only directories that its connectors may use, with all that is below them, as relative paths. All by default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub paths: Option<Vec<String>>,
+}
+
+/// An Apache Kafka cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct KafkaConnection {
+    /// The bootstrap brokers, each as `host:port`.
+    pub brokers: Vec<String>,
+    /// Whether to connect with TLS.
+    #[serde(default)]
+    pub tls: bool,
+    /// The PEM certificates to trust instead of the system's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ca: Option<Secret>,
+    /// The PEM certificate of the client, for mutual TLS.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cert: Option<Secret>,
+    /// The PEM private key of `cert`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<Secret>,
+    /// The SASL login.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sasl: Option<Sasl>,
+    /// The schema registry, for Avro records.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub schema_registry: Option<SchemaRegistry>,
+    /// Further settings of librdkafka, such as `client.rack`. Only those on an allow-list are accepted.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub options: BTreeMap<String, String>,
+    /// The kinds of connectors that may use it.
+    #[serde(default)]
+    pub serves: Serves,
+    /// The only topics that its connectors may use. A name that ends in `*` is a prefix. All by default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub topics: Option<Vec<String>>,
+}
+
+/// A SASL login.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Sasl {
+    /// The mechanism.
+    pub mechanism: SaslMechanism,
+    /// The user name; with `OAUTHBEARER`, the client id.
+    pub user: String,
+    /// The password; with `OAUTHBEARER`, the client secret.
+    pub password: Secret,
+    /// With `OAUTHBEARER`: the URL of the token endpoint.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub token_url: Option<String>,
+    /// With `OAUTHBEARER`: the scope to ask for.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scope: Option<String>,
+}
+
+/// A SASL mechanism.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum SaslMechanism {
+    /// The password in clear text.
+    #[serde(rename = "PLAIN")]
+    Plain,
+    /// SCRAM with SHA-256.
+    #[serde(rename = "SCRAM-SHA-256")]
+    ScramSha256,
+    /// SCRAM with SHA-512.
+    #[serde(rename = "SCRAM-SHA-512")]
+    ScramSha512,
+    /// A token from the OAuth 2 grant of client credentials.
+    #[serde(rename = "OAUTHBEARER")]
+    OauthBearer,
+}
+
+/// A schema registry with Confluent's HTTP API.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SchemaRegistry {
+    /// Its URL.
+    pub url: String,
+    /// The user name of basic authentication.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    /// The password of `user`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub password: Option<Secret>,
+}
+
+/// An MQTT 5 broker.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct MqttConnection {
+    /// The host name or address.
+    pub host: String,
+    /// The port: 1883 by default, 8883 with TLS.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub port: Option<u16>,
+    /// The user name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    /// The password of `user`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub password: Option<Secret>,
+    /// Whether to connect with TLS.
+    #[serde(default)]
+    pub tls: bool,
+    /// The PEM certificates to trust instead of the system's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ca: Option<Secret>,
+    /// The PEM certificate of the client, for mutual TLS.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cert: Option<Secret>,
+    /// The PEM private key of `cert`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<Secret>,
+    /// The time for which the broker keeps the messages of a source that is disconnected: `1h` by default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub session_expiry: Option<String>,
+    /// The kinds of connectors that may use it.
+    #[serde(default)]
+    pub serves: Serves,
+    /// The only topic filters that its sources may use. One that ends in `#` allows all that begin like it. All by default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub topics: Option<Vec<String>>,
+}
+
+/// A PostgreSQL database.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PostgresConnection {
+    /// The host name or address.
+    pub host: String,
+    /// The port: 5432 by default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub port: Option<u16>,
+    /// The name of the database.
+    pub database: String,
+    /// The role to log in as.
+    pub user: String,
+    /// Its password.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub password: Option<Secret>,
+    /// Whether to connect with TLS. The server's certificate and name are verified, as with `sslmode=verify-full`.
+    #[serde(default)]
+    pub tls: bool,
+    /// The PEM certificates to trust instead of the system's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ca: Option<Secret>,
+    /// The PEM certificate of the client, for mutual TLS.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cert: Option<Secret>,
+    /// The PEM private key of `cert`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<Secret>,
+    /// The kinds of connectors that may use it.
+    #[serde(default)]
+    pub serves: Serves,
+    /// The only tables that its connectors may use, spelled as in their `table`. A name that ends in `*` is a prefix within one schema. All by default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tables: Option<Vec<String>>,
+}
+
+impl PostgresConnection {
+    /// The port, or the default one.
+    pub fn port(&self) -> u16 {
+        self.port.unwrap_or(5432)
+    }
+}
+
+/// A bucket of S3 or of a compatible object store.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct S3Connection {
+    /// The name of the bucket.
+    pub bucket: String,
+    /// Its region: `us-east-1` by default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub region: Option<String>,
+    /// The URL of a compatible store, such as MinIO. Amazon S3 by default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub endpoint: Option<String>,
+    /// The id of an access key. Without one, the role of the machine is used.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub access_key_id: Option<String>,
+    /// The secret of that key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secret_access_key: Option<Secret>,
+    /// The PEM certificates to trust beside the system's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ca: Option<Secret>,
+    /// The kinds of connectors that may use it.
+    #[serde(default)]
+    pub serves: Serves,
+    /// The only directories that its connectors may use, with all that is below them, as relative paths. All by default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub paths: Option<Vec<String>>,
+}
+
+impl ConnectionSpec {
+    /// The value of `type`.
+    pub fn type_name(&self) -> &'static str {
+        match self {
+            ConnectionSpec::Files(_) => "files",
+            ConnectionSpec::Kafka(_) => "kafka",
+            ConnectionSpec::Mqtt(_) => "mqtt",
+            ConnectionSpec::Postgres(_) => "postgres",
+            ConnectionSpec::S3(_) => "s3",
+        }
+    }
+
+    /// Whether the splits of a source are spread over the nodes, and not all read by one.
+    pub fn spreads_splits(&self) -> bool {
+        matches!(self, ConnectionSpec::Kafka(_))
+    }
+
+    /// The cargo feature that a node needs for it; none if every build has it.
+    pub fn feature(&self) -> Option<&'static str> {
+        (!matches!(self, ConnectionSpec::Files(_) | ConnectionSpec::Mqtt(_))).then(|| self.type_name())
+    }
+}
+
+impl MqttConnection {
+    /// The session expiry in milliseconds.
+    ///
+    /// # Errors
+    /// `invalid` unless it is a length of time of at most a year.
+    pub fn session_expiry_ms(&self) -> embergrid_base::types::Result<u64> {
+        embergrid_base::row::duration::parse(self.session_expiry.as_deref().unwrap_or("1h"), 365)
+            .map(i64::unsigned_abs)
+    }
+}

@@ -1,0 +1,68 @@
+//! The scope of a connection: the kinds of connectors that it serves, and its allow-list of tables, topics or paths.
+
+use std::path::Path;
+
+use super::{
+    SpecError,
+    connection::{ConnectionSpec, Serves},
+    map::Checked,
+};
+use embergrid_base::types::{Error, Result, shown_name};
+
+const WIDEN: &str = "use another connection, or have a user with the grant `operate` change this one";
+
+impl ConnectionSpec {
+    fn scope(&self) -> (Serves, Option<&[String]>) {
+        match self {
+            ConnectionSpec::Files(files) => (files.serves, files.paths.as_deref()),
+            ConnectionSpec::Kafka(kafka) => (kafka.serves, kafka.topics.as_deref()),
+            ConnectionSpec::Mqtt(mqtt) => (mqtt.serves, mqtt.topics.as_deref()),
+            ConnectionSpec::Postgres(postgres) => (postgres.serves, postgres.tables.as_deref()),
+            ConnectionSpec::S3(s3) => (s3.serves, s3.paths.as_deref()),
+        }
+    }
+
+    /// Checks the form of the allow-list.
+    pub(super) fn check_allow_list(&self) -> Checked<()> {
+        let (Some(entries), key) = (self.scope().1, format!("{}s", self.location_key())) else {
+            return Ok(());
+        };
+        let is_directory = |entry: &String| {
+            let mut names = entry.trim_end_matches('/').split('/');
+            !entry.contains(['*', '?', '[']) && names.all(|name| !matches!(name, "" | "." | ".."))
+        };
+        let expected = match self {
+            _ if entries.is_empty() => "at least one entry; without the key, all are allowed",
+            ConnectionSpec::Files(_) | ConnectionSpec::S3(_) if !entries.iter().all(is_directory) => {
+                "relative directories such as `exports/daily`, without wildcards, `.` or `..`"
+            }
+            _ => return Ok(()),
+        };
+        Err(SpecError::at(key.as_str())(Error::invalid(format!("`{key}`: expected {expected}"))))
+    }
+
+    /// Checks that a connector of the given kind may use a topic, a table or a path.
+    pub(super) fn check_scope(&self, kind: Serves, location: &str) -> Result<()> {
+        let ((serves, entries), key) = (self.scope(), self.location_key());
+        if serves != Serves::Both && serves != kind {
+            let served = if serves == Serves::Sources { "sources" } else { "sinks" };
+            return Err(Error::invalid(format!("its connection serves only {served}")).hint(WIDEN));
+        }
+        if entries.is_some_and(|entries| !entries.iter().any(|entry| self.covers(entry, location))) {
+            let message = format!("`{}` is not among the `{key}s` of its connection", shown_name(location));
+            return Err(Error::invalid(message).hint(WIDEN));
+        }
+        Ok(())
+    }
+
+    fn covers(&self, entry: &str, location: &str) -> bool {
+        let after = |wildcard: char| location.strip_prefix(entry.strip_suffix(wildcard)?);
+        entry == location
+            || match self {
+                ConnectionSpec::Files(_) | ConnectionSpec::S3(_) => Path::new(location).starts_with(entry),
+                ConnectionSpec::Kafka(_) => after('*').is_some(),
+                ConnectionSpec::Mqtt(_) => after('#').is_some(),
+                ConnectionSpec::Postgres(_) => after('*').is_some_and(|rest| !rest.contains('.')),
+            }
+    }
+}

@@ -1,0 +1,299 @@
+//! The table `context` and the list `computed` of a map's spec.
+
+use std::collections::BTreeSet;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    SpecError,
+    map::{Checked, MapSpec},
+    rolling::FeatureSpec,
+};
+use embergrid_base::{
+    row::{
+        Column, Kind, MAX_COLUMNS, Schema,
+        enrichment::{
+            Computed, DEFAULT_DEADLINE_MS, Enrichment, Lookup, MAX_COMPUTED, MAX_DEADLINE_MS, MAX_SECTIONS,
+            Section, Windows,
+        },
+        rolling_file::{Feature, Rolling},
+        schema_file::check_column,
+    },
+    types::{Error, Result, check_expression_length, check_name, shown_name},
+};
+
+/// The values that a write reads from other partitions before it is scored. It has at most 16 sections, windows and lookups
+/// together.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ContextSpec {
+    /// The longest wait of a write for its reads, and again for the delivery of its events: 1 to 600,000 milliseconds. A read that
+    /// takes longer gives nulls.
+    #[serde(default = "default_deadline_ms")]
+    pub deadline_ms: u32,
+    /// Aggregates over the events of other entities. They take `time`, `lateness` and `keep` from `rolling`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub windows: Vec<WindowsSpec>,
+    /// Columns of other maps. A lookup that is left out is retired: stored rows keep its values, and new rows have null.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lookups: Vec<LookupSpec>,
+}
+
+fn default_deadline_ms() -> u32 {
+    DEFAULT_DEADLINE_MS
+}
+
+/// Aggregates over the earlier events of an entity other than the key's affinity.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct WindowsSpec {
+    /// The entity: a column or an SQL expression that gives text, an integer or bytes. A row for which it is null is no event, and
+    /// has null features.
+    pub entity: String,
+    /// A label of the type `bool`: the event is the label turning true. By default it is the creation of the row. With it,
+    /// features may read labels and their times, as they were at that event.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub on: Option<String>,
+    /// The features, at most 128 over all sections. One that is left out is retired.
+    pub features: Vec<FeatureSpec>,
+}
+
+/// Columns of the row that another map has under a key.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct LookupSpec {
+    /// The name of a `bool` column that says whether the row was found.
+    pub name: String,
+    /// The other map. Its key has a declared type, and no affinity.
+    pub map: String,
+    /// The key in the other map: a column or an SQL expression. A null key finds nothing.
+    pub key: String,
+    /// The columns to copy, each as `NAME_COLUMN`. An existing lookup can only gain columns.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub columns: Vec<String>,
+    /// Whether the rows of the other map never change, so that a backfill may give their values to old rows.
+    #[serde(rename = "static", default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_static: bool,
+}
+
+/// A column that the grid computes from other columns of the row.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ComputedSpec {
+    /// The name.
+    pub name: String,
+    /// An SQL expression over written, rolling, context and other computed columns. If it fails on a row, the value is null.
+    pub expr: String,
+}
+
+impl ContextSpec {
+    /// The spec of the sections that are not retired; `None` if it would have only defaults.
+    pub(super) fn of(enrichment: &Enrichment) -> Option<ContextSpec> {
+        let windows = |windows: &Windows| WindowsSpec {
+            entity: windows.entity.clone(),
+            on: windows.on.clone(),
+            features: windows.active().map(FeatureSpec::of).collect(),
+        };
+        let lookup = |lookup: &Lookup| LookupSpec {
+            name: lookup.name.clone(),
+            map: lookup.map.clone(),
+            key: lookup.key.clone(),
+            columns: lookup.columns.clone(),
+            is_static: lookup.is_static,
+        };
+        let deadline_ms = enrichment.deadline_ms;
+        (enrichment.active().next().is_some() || deadline_ms != DEFAULT_DEADLINE_MS).then(|| ContextSpec {
+            deadline_ms,
+            windows: enrichment.windows().map(windows).collect(),
+            lookups: enrichment.lookups().map(lookup).collect(),
+        })
+    }
+}
+
+impl ComputedSpec {
+    /// The specs of the computed columns that are not retired.
+    pub(super) fn all(enrichment: &Enrichment) -> Vec<ComputedSpec> {
+        let spec =
+            |column: &Computed| ComputedSpec { name: column.name.clone(), expr: column.expression.clone() };
+        enrichment.active_computed().map(spec).collect()
+    }
+}
+
+/// Checks the context and the computed columns of the map `name`, except for their expressions and the maps that they look up.
+pub(super) fn check(
+    name: &str,
+    spec: &MapSpec,
+    schema: &Schema,
+    rolling: Option<&Rolling>,
+) -> Checked<Enrichment> {
+    let labels = spec.columns.iter().filter(|column| column.label).map(|column| column.name.clone());
+    let columns = schema.columns().iter().map(|column| &column.name);
+    let features = rolling.into_iter().flat_map(Rolling::active).map(|feature| &feature.name);
+    let mut checker = Checker {
+        map: name,
+        schema,
+        has_rolling: rolling.is_some(),
+        names: columns.chain(features).chain(spec.key.iter().map(|key| &key.name)).cloned().collect(),
+        features: Vec::new(),
+        enrichment: Enrichment { labels: labels.collect(), ..Enrichment::default() },
+    };
+    if let Some(context) = &spec.context {
+        checker.add_context(context)?;
+    }
+    for (at, computed) in spec.computed.iter().enumerate() {
+        checker
+            .add_computed(computed)
+            .map_err(|error| error.within(format_args!("computed column `{}`", shown_name(&computed.name))))
+            .map_err(SpecError::at(format!("computed.{at}")))?;
+    }
+    Ok(checker.enrichment)
+}
+
+/// Builds an [`Enrichment`]. It checks each limit before it copies anything, because a spec is checked before the caller's grants.
+struct Checker<'a> {
+    map: &'a str,
+    schema: &'a Schema,
+    has_rolling: bool,
+    /// The names of the key and of all columns so far.
+    names: BTreeSet<String>,
+    /// The features of all sections so far.
+    features: Vec<Feature>,
+    enrichment: Enrichment,
+}
+
+impl Checker<'_> {
+    fn add_context(&mut self, context: &ContextSpec) -> Checked<()> {
+        self.enrichment.deadline_ms =
+            check_deadline(context.deadline_ms).map_err(SpecError::at("context.deadline_ms"))?;
+        check_sections(context.windows.len() + context.lookups.len()).map_err(SpecError::at("context"))?;
+        for (at, spec) in context.windows.iter().enumerate() {
+            let windows = self.windows(spec, &format!("context.windows.{at}"))?;
+            self.enrichment.sections.push(Section::Windows(windows));
+        }
+        for (at, spec) in context.lookups.iter().enumerate() {
+            let lookup = self
+                .lookup(spec)
+                .map_err(|error| error.within(format_args!("lookup `{}`", shown_name(&spec.name))))
+                .map_err(SpecError::at(format!("context.lookups.{at}")))?;
+            self.enrichment.sections.push(Section::Lookup(lookup));
+        }
+        Ok(())
+    }
+
+    fn windows(&mut self, spec: &WindowsSpec, path: &str) -> Checked<Windows> {
+        self.check_windows(spec)
+            .map_err(|error| error.within(format_args!("windows of `{}`", shown_name(&spec.entity))))
+            .map_err(SpecError::at(path))?;
+        let first = self.features.len();
+        for (at, feature) in spec.features.iter().enumerate() {
+            self.add_feature(feature)
+                .map_err(|error| error.within(format_args!("feature `{}`", shown_name(&feature.name))))
+                .map_err(SpecError::at(format!("{path}.features.{at}")))?;
+        }
+        Ok(Windows {
+            entity: spec.entity.clone(),
+            on: spec.on.clone(),
+            features: self.features[first..].to_vec(),
+        })
+    }
+
+    fn check_windows(&self, spec: &WindowsSpec) -> Result<()> {
+        check_expression_length(&spec.entity)?;
+        if !self.has_rolling {
+            return Err(Error::invalid("the map has no [rolling] table, which names the event time")
+                .hint("add [rolling] with `entity` and `time`; it needs no features"));
+        }
+        if spec.features.is_empty() {
+            return Err(Error::invalid("`features` is empty").hint("add a feature, or leave the section out"));
+        }
+        if self.enrichment.windows().any(|other| other.entity == spec.entity && other.on == spec.on) {
+            return Err(Error::invalid("another section has the same `entity` and `on`")
+                .hint("list the features of both in one section"));
+        }
+        spec.on.as_deref().map_or(Ok(()), |on| self.check_on(on))
+    }
+
+    fn check_on(&self, on: &str) -> Result<()> {
+        let column = &self.schema.columns()[self.schema.require(on)?];
+        if column.kind == Kind::Bool && self.enrichment.labels.contains(&column.name) {
+            return Ok(());
+        }
+        Err(Error::invalid(format!("`on` names `{on}`, which is not a label of the type bool"))
+            .hint("declare the column with `type = \"bool\", nullable = true, label = true`"))
+    }
+
+    fn add_feature(&mut self, spec: &FeatureSpec) -> Result<()> {
+        let first = self.features.len();
+        spec.expand(self.schema, "features in its context", &mut self.features)?;
+        self.features[first..].iter().try_for_each(|feature| claim(&mut self.names, &feature.name))
+    }
+
+    fn lookup(&mut self, spec: &LookupSpec) -> Result<Lookup> {
+        claim(&mut self.names, &spec.name)?;
+        check_name("map", &spec.map)?;
+        if spec.map == self.map {
+            return Err(Error::invalid("a map cannot look itself up").hint("name another map"));
+        }
+        check_expression_length(&spec.key)?;
+        let mut lookup = Lookup {
+            name: spec.name.clone(),
+            map: spec.map.clone(),
+            key: spec.key.clone(),
+            columns: Vec::new(),
+            is_static: spec.is_static,
+            is_retired: false,
+            revived_at: None,
+        };
+        for column in &spec.columns {
+            check_column(&Column::new(column, Kind::I64))?;
+            claim(&mut self.names, &lookup.copy_of(column))?;
+            lookup.columns.push(column.clone());
+        }
+        Ok(lookup)
+    }
+
+    fn add_computed(&mut self, spec: &ComputedSpec) -> Result<()> {
+        if self.enrichment.computed.len() == MAX_COMPUTED {
+            return Err(Error::invalid(format!("a map has at most {MAX_COMPUTED} computed columns")));
+        }
+        claim(&mut self.names, &spec.name)?;
+        check_expression_length(&spec.expr)?;
+        let computed = Computed {
+            name: spec.name.clone(),
+            expression: spec.expr.clone(),
+            is_retired: false,
+            revived_at: None,
+        };
+        self.enrichment.computed.push(computed);
+        Ok(())
+    }
+}
+
+/// Adds the name of a derived column to those that are in use.
+fn claim(names: &mut BTreeSet<String>, name: &str) -> Result<()> {
+    check_column(&Column::new(name, Kind::I64))?;
+    if names.len() > MAX_COLUMNS {
+        return Err(Error::invalid(format!("a map has at most {MAX_COLUMNS} columns")));
+    }
+    if names.insert(name.to_owned()) {
+        return Ok(());
+    }
+    Err(Error::invalid(format!("there are two columns `{name}`"))
+        .hint("the grid adds this column: give it a name that neither the key nor another column has"))
+}
+
+fn check_deadline(ms: u32) -> Result<u32> {
+    if (1..=MAX_DEADLINE_MS).contains(&ms) {
+        return Ok(ms);
+    }
+    Err(Error::invalid(format!("`deadline_ms` is {ms}, not 1 to {MAX_DEADLINE_MS}")))
+}
+
+fn check_sections(count: usize) -> Result<()> {
+    if count <= MAX_SECTIONS {
+        return Ok(());
+    }
+    Err(Error::invalid(format!("the context has {count} sections, more than the limit of {MAX_SECTIONS}"))
+        .hint("windows and lookups count together; one section can have many features or columns"))
+}

@@ -1,0 +1,105 @@
+//! The section `[decision]` of a binding.
+
+use std::{collections::BTreeSet, iter};
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::SpecError;
+use embergrid_base::types::{Error, check_name};
+
+/// The most rules of a binding.
+pub const MAX_RULES: usize = 256;
+/// The longest outcome, in bytes.
+pub const MAX_OUTCOME_BYTES: usize = 256;
+/// Stands for the rule of a decision that no rule has made.
+pub const OTHERWISE: &str = "otherwise";
+/// Ends the rule of a decision that is the fallback.
+pub const FALLBACK_SUFFIX: &str = ":fallback";
+
+/// Rules that turn a row and its scores into an outcome, which commits with the row.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DecisionSpec {
+    /// The score column for the outcome, of type `str`.
+    pub column: String,
+    /// The score column for the rule and the binding's revision, such as `high@7`, of type `str`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rule_column: Option<String>,
+    /// 1 to 256 rules. The first one that is true decides.
+    pub rules: Vec<RuleSpec>,
+    /// The outcome if no rule is true.
+    pub otherwise: String,
+    /// The outcome if a rule fails, or depends on a missing value such as a late score.
+    pub fallback: String,
+}
+
+/// One rule of a decision.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RuleSpec {
+    /// Its name, unique within the binding.
+    pub name: String,
+    /// A SQL condition over the row's columns and the scores of the map's `sync` bindings. It may not read labels.
+    pub when: String,
+    /// The outcome: any text of 1 to 256 bytes.
+    pub then: String,
+}
+
+impl DecisionSpec {
+    /// The columns that it writes.
+    pub fn columns(&self) -> impl Iterator<Item = &String> {
+        iter::once(&self.column).chain(&self.rule_column)
+    }
+
+    /// Whether a row can get this outcome.
+    pub(super) fn has_outcome(&self, outcome: &str) -> bool {
+        self.otherwise == outcome
+            || self.fallback == outcome
+            || self.rules.iter().any(|rule| rule.then == outcome)
+    }
+
+    /// Checks everything that does not depend on the catalog.
+    pub(super) fn check(&self) -> Result<(), SpecError> {
+        if !(1..=MAX_RULES).contains(&self.rules.len()) {
+            let error = Error::invalid(format!("the decision has {} rules", self.rules.len()));
+            return Err(SpecError::at("decision.rules")(error.hint(format!("it needs 1 to {MAX_RULES}"))));
+        }
+        let mut names = BTreeSet::new();
+        for (at, rule) in self.rules.iter().enumerate() {
+            rule.check(&mut names).map_err(SpecError::at(format!("decision.rules.{at}")))?;
+        }
+        check_outcome(&self.otherwise).map_err(SpecError::at("decision.otherwise"))?;
+        check_outcome(&self.fallback).map_err(SpecError::at("decision.fallback"))
+    }
+}
+
+impl RuleSpec {
+    /// `earlier` has the names of the rules before it, and gains its own.
+    fn check<'a>(&'a self, earlier: &mut BTreeSet<&'a str>) -> Result<(), Error> {
+        check_name("rule", &self.name)?;
+        if self.name == OTHERWISE {
+            return Err(Error::invalid(format!("`{OTHERWISE}` cannot name a rule"))
+                .hint("it is stored for rows that match no rule: choose another name"));
+        }
+        if !earlier.insert(&self.name) {
+            return Err(Error::invalid(format!("there are two rules `{}`", self.name))
+                .hint("rename one, or join their conditions with `or`"));
+        }
+        check_outcome(&self.then)
+    }
+}
+
+pub(super) fn check_outcome(outcome: &str) -> Result<(), Error> {
+    if (1..=MAX_OUTCOME_BYTES).contains(&outcome.len()) {
+        return Ok(());
+    }
+    Err(Error::invalid(format!("an outcome has {} bytes", outcome.len()))
+        .hint(format!("write a text of 1 to {MAX_OUTCOME_BYTES} bytes, such as \"decline\"")))
+}
+
+/// The revision in a rule as rows store it: 7 for `high@7` and `high@7:fallback`.
+#[inline]
+pub fn revision_of_rule(stored: &str) -> Option<u32> {
+    stored.trim_end_matches(FALLBACK_SUFFIX).rsplit_once('@')?.1.parse().ok()
+}

@@ -1,0 +1,383 @@
+//! Splits a document into the resources that it declares.
+//!
+//! A document is TOML or JSON, in one of three forms:
+//!
+//! - tables `[KIND.NAME]`, each holding a spec;
+//! - the JSON of a [`Resource`](super::Resource), or a list of them under `resources`, as get and list return it;
+//! - a shorthand: the spec of one resource, with its name under the kind's [`NAME_KEY`](Spec::NAME_KEY) or in the [`Target`].
+
+use schemars::JsonSchema;
+use serde::{
+    Deserialize, Serialize,
+    de::{DeserializeOwned, IgnoredAny},
+};
+use toml::{
+    Spanned,
+    de::{DeTable, DeValue, ValueDeserializer},
+};
+
+use super::Spec;
+use embergrid_base::types::{Document, Error, Result, check_name, nearest, shown_name};
+
+/// The value of the key `format`, which a document may omit.
+pub(super) const FORMAT: u32 = 1;
+
+type Node<'a> = Spanned<DeValue<'a>>;
+
+/// The text of a document that declares resources.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Source {
+    /// The name of the document in errors, such as its path.
+    pub place: String,
+    /// TOML or JSON.
+    pub text: String,
+}
+
+/// The resource that a request names beside its document. The document may omit what the target says, and must not contradict it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Target {
+    /// The kind.
+    pub kind: String,
+    /// The name; `None` leaves it to the document.
+    pub name: Option<String>,
+    /// Top-level keys of the spec, with their values. Only the paths of HTTP imply any, so they are not sent.
+    #[serde(skip)]
+    pub implied: Vec<(String, String)>,
+}
+
+impl Target {
+    /// A target that implies nothing about the spec.
+    pub fn new(kind: &str, name: Option<&str>) -> Self {
+        Target { kind: kind.to_owned(), name: name.map(str::to_owned), implied: Vec::new() }
+    }
+}
+
+/// The constants of a [`Spec`] that the parser needs.
+#[derive(Clone, Copy, Debug)]
+pub struct Syntax {
+    /// See [`Spec::KIND`].
+    pub kind: &'static str,
+    /// See [`Spec::NAME_KEY`].
+    pub name_key: Option<&'static str>,
+}
+
+impl Syntax {
+    /// The syntax of one kind.
+    pub fn of<S: Spec>() -> Self {
+        Syntax { kind: S::KIND, name_key: S::NAME_KEY }
+    }
+}
+
+/// An error in a spec, with the path of the value that causes it.
+#[derive(Debug)]
+pub struct SpecError {
+    /// Keys and indexes, as in `columns.2`; empty for the whole spec.
+    path: String,
+    error: Error,
+}
+
+impl SpecError {
+    /// A function for `map_err` that blames the value at `path`, such as `columns.2`.
+    pub fn at(path: impl Into<String>) -> impl FnOnce(Error) -> SpecError {
+        move |error| SpecError { path: path.into(), error }
+    }
+}
+
+impl From<SpecError> for Error {
+    fn from(blamed: SpecError) -> Self {
+        blamed.error
+    }
+}
+
+impl From<Error> for SpecError {
+    fn from(error: Error) -> Self {
+        SpecError { path: String::new(), error }
+    }
+}
+
+/// A spec with the name of its resource.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Named<S> {
+    /// The name of the resource.
+    pub name: String,
+    /// The spec.
+    pub spec: S,
+}
+
+/// Parses a document that declares exactly one resource of the kind `S`, and passes its name and spec to `check`.
+pub(super) fn parse_one<S: Spec, T>(
+    place: &str,
+    text: &str,
+    check: impl FnOnce(&str, S) -> std::result::Result<T, SpecError>,
+) -> Result<T> {
+    let document = Document::new(place, text)?;
+    let declared = declarations(&document, &[Syntax::of::<S>()], Some(&Target::new(S::KIND, None)))?;
+    declared.first().ok_or_else(|| Error::internal("the document declares nothing"))?.read(check)
+}
+
+/// A resource in a document, whose spec has not been read yet.
+#[derive(Debug)]
+pub struct Declaration<'a> {
+    /// The kind.
+    pub kind: &'static str,
+    /// The name, which is valid.
+    pub name: String,
+    /// The offset of the name in the document.
+    pub offset: usize,
+    document: &'a Document<'a>,
+    spec: Node<'a>,
+    is_shorthand: bool,
+}
+
+impl Declaration<'_> {
+    /// Deserializes the spec, and passes it to `check` with the name. Errors name the file and the line.
+    pub fn read<S: Spec, T>(
+        &self,
+        check: impl FnOnce(&str, S) -> std::result::Result<T, SpecError>,
+    ) -> Result<T> {
+        let spec = S::from_declaration(self)?;
+        check(&self.name, spec).map_err(|SpecError { path, error }| self.locate(error, self.offset_of(&path)))
+    }
+
+    /// Deserializes the spec, leaving out the key `without`.
+    pub(super) fn deserialize<T: DeserializeOwned>(&self, without: Option<&str>) -> Result<T> {
+        let mut spec = self.spec.clone();
+        if let (DeValue::Table(table), Some(key)) = (spec.get_mut(), without) {
+            table.remove(key);
+        }
+        T::deserialize(ValueDeserializer::from(spec))
+            .map_err(|error| self.locate(self.document.explain(&error), error.span().unwrap_or(0..0).start))
+    }
+
+    /// The offset of the value at `path`, or of its nearest ancestor that the document has.
+    fn offset_of(&self, path: &str) -> usize {
+        let mut node = &self.spec;
+        for step in path.split('.') {
+            let child = match step.parse::<usize>() {
+                Ok(index) => node.get_ref().get(index),
+                Err(_) => node.get_ref().get(step),
+            };
+            let Some(child) = child else { break };
+            node = child;
+        }
+        node.span().start
+    }
+
+    fn locate(&self, error: Error, offset: usize) -> Error {
+        let position = self.document.position(offset);
+        match self.is_shorthand {
+            true => error.within(position),
+            false => error.within(format_args!("{position}: {} `{}`", self.kind, self.name)),
+        }
+    }
+}
+
+/// The resources that a document declares; exactly one if there is a `target`. `kinds` is in dependency order.
+///
+/// # Errors
+///
+/// `Invalid` for a syntax error, an unknown kind, an invalid name, or a document that contradicts the target.
+pub fn declarations<'a>(
+    document: &'a Document<'a>,
+    kinds: &[Syntax],
+    target: Option<&Target>,
+) -> Result<Vec<Declaration<'a>>> {
+    let (parser, mut root) = (Parser { document, kinds }, document.root()?);
+    if let Some(format) = root.remove("format") {
+        parser.check_format(format)?;
+    }
+    if root.contains_key("file") && root.contains_key("version") {
+        let error = Error::invalid("expected resources, got the manifest of a model");
+        return Err(parser.at(0, error.hint("deploy its directory with `embergrid model deploy`")));
+    }
+    let mut declared = if root.contains_key("resources") {
+        parser.resource_list(root)?
+    } else if root.contains_key("spec") {
+        vec![parser.resource(table(root))?]
+    } else if let Some(syntax) = parser.shorthand_kind(&root, target)? {
+        vec![parser.shorthand(syntax, root, target)?]
+    } else {
+        parser.tables(root)?
+    };
+    if let Some(target) = target {
+        impose(target, &mut declared).map_err(|error| error.within(document.position(0)))?;
+    }
+    Ok(declared)
+}
+
+/// The error for a kind that is not among `known`.
+pub fn unknown_kind<'a>(name: &str, known: impl Iterator<Item = &'a str> + Clone) -> Error {
+    let error = Error::invalid(format!("there is no kind `{}`", shown_name(name)));
+    match nearest(name, known.clone()) {
+        Some(near) => error.hint(format!("did you mean `{near}`?")),
+        None => error.hint(format!("the kinds are `{}`", known.collect::<Vec<_>>().join("`, `"))),
+    }
+}
+
+struct Parser<'a, 'k> {
+    document: &'a Document<'a>,
+    kinds: &'k [Syntax],
+}
+
+impl<'a> Parser<'a, '_> {
+    fn read<T: DeserializeOwned>(&self, node: Node<'a>) -> Result<T> {
+        T::deserialize(ValueDeserializer::from(node)).map_err(|error| self.document.locate(&error))
+    }
+
+    fn at(&self, offset: usize, error: Error) -> Error {
+        error.within(self.document.position(offset))
+    }
+
+    fn check_format(&self, format: Node<'a>) -> Result<()> {
+        let offset = format.span().start;
+        match self.read::<u32>(format)? {
+            FORMAT => Ok(()),
+            other => {
+                let error = Error::invalid(format!("format {other} is unknown"));
+                Err(self.at(offset, error.hint(format!("this version reads `format = {FORMAT}`"))))
+            }
+        }
+    }
+
+    fn syntax(&self, kind: &str, offset: usize) -> Result<Syntax> {
+        let found = self.kinds.iter().find(|syntax| syntax.kind == kind).copied();
+        let error = || match self.kinds {
+            [only] if nearest(kind, [only.kind]).is_none() => {
+                Error::invalid(format!("expected only a {}, got `{}`", only.kind, shown_name(kind))).hint(
+                    format!(
+                        "give the {} in a file of its own; `embergrid apply -f` takes several kinds",
+                        only.kind
+                    ),
+                )
+            }
+            kinds => unknown_kind(kind, kinds.iter().map(|syntax| syntax.kind)),
+        };
+        found.ok_or_else(|| self.at(offset, error()))
+    }
+
+    fn declare(&self, syntax: Syntax, name: &str, offset: usize, spec: Node<'a>) -> Result<Declaration<'a>> {
+        check_name(syntax.kind, name).map_err(|error| self.at(offset, error))?;
+        if !spec.get_ref().is_table() {
+            return Err(self.expected_table(&format!("{}.{name}", syntax.kind), &spec));
+        }
+        let (kind, name, document) = (syntax.kind, name.to_owned(), self.document);
+        Ok(Declaration { kind, name, offset, document, spec, is_shorthand: false })
+    }
+
+    fn expected_table(&self, key: &str, node: &Node<'a>) -> Error {
+        let error = Error::invalid(format!("`{key}`: expected a table, got {}", node.get_ref().type_str()));
+        self.at(node.span().start, error.hint("begin each resource with a line `[KIND.NAME]`"))
+    }
+
+    fn tables(&self, root: DeTable<'a>) -> Result<Vec<Declaration<'a>>> {
+        let mut declared = Vec::new();
+        for (kind, resources) in &root {
+            let syntax = self.syntax(kind.get_ref(), kind.span().start)?;
+            let named =
+                resources.get_ref().as_table().ok_or_else(|| self.expected_table(syntax.kind, resources))?;
+            for (name, spec) in named {
+                declared.push(self.declare(syntax, name.get_ref(), name.span().start, spec.clone())?);
+            }
+        }
+        Ok(declared)
+    }
+
+    fn resource_list(&self, root: DeTable<'a>) -> Result<Vec<Declaration<'a>>> {
+        #[derive(Deserialize)]
+        #[serde(deny_unknown_fields)]
+        struct List {
+            #[serde(rename = "resources")]
+            _resources: Vec<IgnoredAny>,
+        }
+        let root = table(root);
+        self.read::<List>(root.clone())?;
+        let list = root.get_ref().get("resources").and_then(|list| list.get_ref().as_array());
+        list.into_iter().flatten().map(|resource| self.resource(resource.clone())).collect()
+    }
+
+    fn resource(&self, resource: Node<'a>) -> Result<Declaration<'a>> {
+        #[derive(Deserialize)]
+        #[serde(deny_unknown_fields)]
+        struct Head {
+            kind: String,
+            name: String,
+            #[serde(rename = "spec")]
+            _spec: Option<IgnoredAny>,
+            #[serde(rename = "status")]
+            _status: Option<IgnoredAny>,
+        }
+        let (offset, spec) = (resource.span().start, resource.get_ref().get("spec").cloned());
+        let Head { kind, name, .. } = self.read(resource)?;
+        let spec = spec.ok_or_else(|| self.at(offset, missing("spec")))?;
+        self.declare(self.syntax(&kind, offset)?, &name, offset, spec)
+    }
+
+    /// The kind of a shorthand; `None` if the document has another form.
+    fn shorthand_kind(&self, root: &DeTable<'a>, target: Option<&Target>) -> Result<Option<Syntax>> {
+        let value = |key: &str| root.get(key).map(Spanned::get_ref);
+        Ok(match target {
+            Some(target) if value(&target.kind).is_some_and(DeValue::is_table) => None,
+            Some(target) => Some(self.syntax(&target.kind, 0)?),
+            // The last one that matches, because a spec names its dependencies: a binding has the key `map` too.
+            None => {
+                let is_named =
+                    |syntax: &&Syntax| syntax.name_key.and_then(value).is_some_and(DeValue::is_str);
+                self.kinds.iter().rfind(is_named).copied()
+            }
+        })
+    }
+
+    fn shorthand(
+        &self,
+        syntax: Syntax,
+        mut root: DeTable<'a>,
+        target: Option<&Target>,
+    ) -> Result<Declaration<'a>> {
+        let (offset, name) = match syntax.name_key.and_then(|key| root.remove(key)) {
+            Some(name) => (name.span().start, Some(self.read::<String>(name)?)),
+            None => (0, target.and_then(|target| target.name.clone())),
+        };
+        let name = name.ok_or_else(|| self.at(0, missing(syntax.name_key.unwrap_or("name"))))?;
+        Ok(Declaration { is_shorthand: true, ..self.declare(syntax, &name, offset, table(root))? })
+    }
+}
+
+fn table(root: DeTable<'_>) -> Node<'_> {
+    Spanned::new(0..0, DeValue::Table(root))
+}
+
+fn missing(key: &str) -> Error {
+    Error::invalid(format!("the key `{key}` is missing"))
+}
+
+/// Checks that the document declares the target and nothing else, and adds the implied keys to its spec.
+fn impose(target: &Target, declared: &mut [Declaration<'_>]) -> Result<()> {
+    const HINT: &str = "names given in a file and beside it must agree";
+    let count = declared.len();
+    let [one] = declared else {
+        return Err(Error::invalid(format!(
+            "expected one {}, got {count} resources",
+            shown_name(&target.kind)
+        )));
+    };
+    let name = target.name.as_ref().unwrap_or(&one.name);
+    if one.kind != target.kind || one.name != *name {
+        let (kind, name) = (shown_name(&target.kind), shown_name(name));
+        return Err(Error::invalid(format!(
+            "expected the {kind} `{name}`, got the {} `{}`",
+            one.kind, one.name
+        ))
+        .hint(HINT));
+    }
+    let DeValue::Table(spec) = one.spec.get_mut() else { return Ok(()) };
+    for (key, value) in &target.implied {
+        let given = spec.entry(Spanned::new(0..0, key.clone().into()));
+        let given = given.or_insert_with(|| Spanned::new(0..0, DeValue::String(value.clone().into())));
+        if given.get_ref().as_str() != Some(value.as_str()) {
+            return Err(Error::invalid(format!("expected `{key}` to be `{}`", shown_name(value))).hint(HINT));
+        }
+    }
+    Ok(())
+}

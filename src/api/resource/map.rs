@@ -1,0 +1,446 @@
+//! The kind `map`.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    Spec, SpecError,
+    context::{self, ComputedSpec, ContextSpec},
+    file::parse_one,
+    rolling::RollingSpec,
+};
+use embergrid_base::{
+    row::{
+        Column, Expiry, Kind, MAX_COLUMNS, Schema, duration,
+        enrichment::{Enrichment, label_time},
+        schema_file::{MapFile, WhenFull, check_column, check_letters},
+    },
+    types::{Error, KeyKind, Result, SchemaId, shown_name},
+};
+
+pub(super) type Checked<T> = std::result::Result<T, SpecError>;
+
+/// Rows by key. An existing map takes new nullable columns, new scores, new labels, other rolling features, windows, lookups and
+/// computed columns, and other values of `ttl`, `max_idle`, `lateness`, `keep`, `future`, `deadline_ms` and `static`. Any other change
+/// is a conflict.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct MapSpec {
+    /// The type of the values.
+    #[serde(default)]
+    pub kind: ValueKind,
+    /// The key. A plain map may omit it, and then takes keys of any type.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key: Option<KeySpec>,
+    /// The columns that clients write. A map without any is a set of keys, such as a block list.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub columns: Vec<ColumnSpec>,
+    /// The columns that the grid computes from other columns, at most 128. One that is left out is retired: stored rows keep its
+    /// values, and new rows have null.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub computed: Vec<ComputedSpec>,
+    /// The columns that bindings write. One that is left out stays.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub scores: Vec<ScoreSpec>,
+    /// The treatment of a write at the memory limit.
+    #[serde(default)]
+    pub when_full: WhenFull,
+    /// A row expires so long after a put, such as `90d`. By default it never does.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ttl: Option<String>,
+    /// A row expires if it is neither read nor written for so long, such as `12h`. By default it never does.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_idle: Option<String>,
+    /// The rolling features.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rolling: Option<RollingSpec>,
+    /// Windows of other entities, and lookups in other maps.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub context: Option<ContextSpec>,
+}
+
+impl Spec for MapSpec {
+    const KIND: &'static str = "map";
+    const NAME_KEY: Option<&'static str> = Some("map");
+    type Status = MapStatus;
+}
+
+/// The type of a map's values.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum ValueKind {
+    /// Rows with columns.
+    #[default]
+    Feature,
+    /// Opaque bytes.
+    Plain,
+}
+
+impl ValueKind {
+    /// `feature` or `plain`.
+    pub fn name(self) -> &'static str {
+        match self {
+            ValueKind::Feature => "feature",
+            ValueKind::Plain => "plain",
+        }
+    }
+}
+
+/// The key of a map.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct KeySpec {
+    /// The key's column in files of rows.
+    pub name: String,
+    /// The type of the keys.
+    #[serde(rename = "type")]
+    pub kind: KeyKind,
+    /// A column that is part of the key: rows with the same value there share a partition.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub affinity: Option<String>,
+    /// Whether rows are indexed by `affinity`, so that a query finds those of one value without a scan. By default they are not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub index: bool,
+}
+
+/// A column that clients write.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ColumnSpec {
+    /// The name.
+    pub name: String,
+    /// `bool`, `i32`, `i64`, `f32`, `f64`, `str`, `bytes`, `timestamp` or `vector<f32,N>`.
+    #[serde(rename = "type")]
+    #[schemars(with = "String")]
+    pub kind: Kind,
+    /// Whether a row may have null here. By default it may not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub nullable: bool,
+    /// Whether its value becomes known after the row was scored. A label is nullable, and only windows with `on` may
+    /// read it. One of the type `bool` adds the column `NAME_at`: the time at which it became true.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub label: bool,
+    /// The least number that clients may write.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub min: Option<f64>,
+    /// The greatest number that clients may write.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max: Option<f64>,
+}
+
+/// A column that a binding writes. It is null until then.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ScoreSpec {
+    /// The name.
+    pub name: String,
+    /// The type, as of a column.
+    #[serde(rename = "type")]
+    #[schemars(with = "String")]
+    pub kind: Kind,
+}
+
+/// The parts of a map that its spec does not list.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct MapStatus {
+    /// The type of each column that rolling features, context and computed columns add, retired ones included.
+    #[schemars(with = "BTreeMap<String, String>")]
+    pub rolling_columns: BTreeMap<String, Kind>,
+    /// The bindings that score the map.
+    pub bindings: Vec<String>,
+    /// A token that changes with the key, the columns and the event time, and when the map is created again. An HTTP request with
+    /// the header `If-Map-Layout` is executed only while the map has that layout.
+    pub layout: String,
+    /// Identifies the map. A map that is created again under its name, or in another cluster, has another.
+    pub uid: String,
+}
+
+impl MapSpec {
+    /// Parses and checks a schema file. `place` names it in errors.
+    pub fn parse_file(place: &str, text: &str) -> Result<MapFile> {
+        parse_one(place, text, |name, spec: MapSpec| spec.check(name))
+    }
+
+    /// The spec of a map with these settings. Derived columns and the times of labels are left out, and so is all that is retired.
+    pub fn of(file: &MapFile) -> MapSpec {
+        let columns = || file.schema.iter().flat_map(Schema::columns);
+        let affinity = columns().find(|column| column.is_affinity).map(|column| column.name.clone());
+        let data = |Column { name, kind, nullable, min, max, .. }: &Column| ColumnSpec {
+            name: name.clone(),
+            kind: *kind,
+            nullable: *nullable,
+            label: file.enrichment.labels.contains(name),
+            min: *min,
+            max: *max,
+        };
+        let is_declared = |column: &&Column| {
+            let label =
+                file.schema.as_ref().and_then(|schema| file.enrichment.label_of(schema, &column.name));
+            !column.is_generated() && label.is_none_or(|label| label == column.name)
+        };
+        let score = |column: &Column| ScoreSpec { name: column.name.clone(), kind: column.kind };
+        let time = |ms: u64| duration::format(ms.cast_signed());
+        MapSpec {
+            kind: if file.schema.is_some() { ValueKind::Feature } else { ValueKind::Plain },
+            columns: columns().filter(is_declared).map(data).collect(),
+            computed: ComputedSpec::all(&file.enrichment),
+            context: ContextSpec::of(&file.enrichment),
+            scores: columns().filter(|column| column.is_score).map(score).collect(),
+            when_full: file.when_full,
+            ttl: file.expiry.ttl_ms.map(time),
+            max_idle: file.expiry.max_idle_ms.map(time),
+            rolling: file
+                .rolling
+                .as_ref()
+                .zip(affinity.clone())
+                .map(|(rolling, entity)| RollingSpec::of(rolling, entity)),
+            key: file.key_name.clone().zip(file.key_kind).map(|(name, kind)| KeySpec {
+                name,
+                kind,
+                affinity,
+                index: file.has_affinity_index,
+            }),
+        }
+    }
+
+    /// Checks everything but expressions and the maps that are looked up, and returns the definition of the map `name`.
+    pub fn check(&self, name: &str) -> Checked<MapFile> {
+        if let Some(key) = &self.key {
+            check_letters("key", &key.name)?;
+            check_index(key).map_err(SpecError::at("key.index"))?;
+        }
+        let mut schema = self.schema()?;
+        if schema.is_some() && self.when_full == WhenFull::Evict {
+            let error = Error::invalid("a feature map does not evict rows");
+            return Err(error.hint("leave out `when_full`, or write `kind = \"plain\"`").into());
+        }
+        if let Some(column) = self.key.as_ref().and_then(|key| key.affinity.as_ref()) {
+            schema = Some(mark_affinity(schema, column).map_err(SpecError::at("key.affinity"))?);
+        }
+        let rolling = match (&self.rolling, &schema) {
+            (Some(rolling), Some(schema)) => Some(rolling.check(schema)?),
+            (Some(_), None) => return Err(Error::invalid("a plain map has no rolling features").into()),
+            (None, _) => None,
+        };
+        let enrichment = match &schema {
+            Some(schema) => context::check(name, self, schema, rolling.as_ref())?,
+            None if self.context.is_none() && self.computed.is_empty() => Enrichment::default(),
+            None => return Err(Error::invalid("a plain map has no context and no computed columns").into()),
+        };
+        Ok(MapFile {
+            map: name.to_owned(),
+            key_name: self.key.as_ref().map(|key| key.name.clone()),
+            key_kind: self.key.as_ref().map(|key| key.kind),
+            has_affinity_index: self.key.as_ref().is_some_and(|key| key.index),
+            schema,
+            when_full: self.when_full,
+            rolling,
+            enrichment,
+            expiry: self.expiry()?,
+        })
+    }
+
+    /// The values of `ttl` and `max_idle`.
+    pub fn expiry(&self) -> Checked<Expiry> {
+        let parse = |key: &str, text: Option<&str>| {
+            text.map(Expiry::parse_ms).transpose().map_err(SpecError::at(key))
+        };
+        Ok(Expiry {
+            ttl_ms: parse("ttl", self.ttl.as_deref())?,
+            max_idle_ms: parse("max_idle", self.max_idle.as_deref())?,
+        })
+    }
+
+    /// `None` for a plain map.
+    fn schema(&self) -> Checked<Option<Schema>> {
+        let error = match (self.kind, &self.key) {
+            (ValueKind::Feature, Some(key)) => return self.feature_schema(&key.name).map(Some),
+            (ValueKind::Plain, _) if self.columns.is_empty() && self.scores.is_empty() => return Ok(None),
+            (ValueKind::Plain, _) => Error::invalid("a plain map has no columns")
+                .hint("leave out `columns` and `scores`, or write `kind = \"feature\"`"),
+            (ValueKind::Feature, None) => Error::invalid("the key `key` is missing")
+                .hint("write for example `key = { name = \"id\", type = \"i64\" }`"),
+        };
+        Err(error.into())
+    }
+
+    fn feature_schema(&self, key: &str) -> Checked<Schema> {
+        let mut data = Vec::new();
+        for (at, spec) in self.columns.iter().enumerate().take(MAX_COLUMNS + 1) {
+            let (path, column) =
+                (format!("columns.{at}"), Column::new(&spec.name, spec.kind).range(spec.min, spec.max));
+            let time = self.label_time(spec, key).map_err(SpecError::at(&path))?;
+            data.push((path.clone(), if spec.nullable { column.nullable() } else { column }));
+            data.extend(time.map(|time| (path, time)));
+        }
+        let scores = self.scores.iter().enumerate();
+        let scores = scores.map(|(at, spec)| (format!("scores.{at}"), Column::score(&spec.name, spec.kind)));
+        let mut checked = Vec::new();
+        for (path, column) in data.into_iter().chain(scores).take(MAX_COLUMNS + 1) {
+            check_next_column(&column, key, &checked).map_err(SpecError::at(path))?;
+            checked.push(column);
+        }
+        Ok(Schema::new(SchemaId(0), checked)?)
+    }
+
+    /// Checks a label, and returns the column of its time, unless it has none or the spec lists it.
+    fn label_time(&self, column: &ColumnSpec, key: &str) -> Result<Option<Column>> {
+        if column.label && !column.nullable {
+            return Err(Error::invalid(format!("the label `{}` is not nullable", shown_name(&column.name)))
+                .hint("it is null until it becomes known: declare it with `nullable = true`"));
+        }
+        if !column.label || column.kind != Kind::Bool {
+            return Ok(None);
+        }
+        let name = label_time(&column.name);
+        match self.columns.iter().take(MAX_COLUMNS).find(|other| other.name == name) {
+            None if name != key => Ok(Some(Column::new(name, Kind::Timestamp).nullable())),
+            Some(listed) if listed.kind == Kind::Timestamp && listed.nullable && !listed.label => Ok(None),
+            _ => Err(Error::invalid(format!(
+                "the label `{}` needs the name `{}` for its time",
+                shown_name(&column.name),
+                shown_name(&name)
+            ))
+            .hint("leave that column out, declare it as a nullable timestamp, or rename the label")),
+        }
+    }
+}
+
+fn check_index(key: &KeySpec) -> Result<()> {
+    if key.index && key.affinity.is_none() {
+        return Err(Error::invalid("the key has no affinity to index")
+            .hint("name a column with `affinity`, or leave out `index`"));
+    }
+    Ok(())
+}
+
+fn check_next_column(column: &Column, key: &str, earlier: &[Column]) -> Result<()> {
+    if column.name == key {
+        return Err(Error::invalid(format!("the column `{key}` has the name of the key"))
+            .hint("the key is not a column"));
+    }
+    if earlier.iter().any(|other| other.name == column.name) {
+        return Err(Error::invalid(format!("there are two columns `{}`", column.name)));
+    }
+    check_column(column)?;
+    check_exact_bounds(column)
+}
+
+/// Bounds are held as `f64`, so a larger integer may have been rounded when it was read.
+fn check_exact_bounds(column: &Column) -> Result<()> {
+    const MAX_EXACT: f64 = 9_007_199_254_740_991.0;
+    if column.kind != Kind::I64
+        || [column.min, column.max].iter().flatten().all(|bound| bound.abs() <= MAX_EXACT)
+    {
+        return Ok(());
+    }
+    Err(Error::invalid(format!("the column `{}` has a bound that cannot be held exactly", column.name))
+        .hint(format!("use one from -{MAX_EXACT} to {MAX_EXACT}, or leave it out")))
+}
+
+fn mark_affinity(schema: Option<Schema>, column: &str) -> Result<Schema> {
+    let schema = schema.ok_or_else(|| Error::invalid("a plain map has no column for an affinity"))?;
+    let mut columns = schema.columns().to_vec();
+    columns[schema.require(column)?].is_affinity = true;
+    Schema::new(schema.id(), columns)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const GOOD: &str = r#"format = 1
+map = "screening"
+kind = "feature"
+key = { name = "id", type = "i64" }
+columns = [
+  { name = "mean_radius",  type = "f64", min = 0.0 },
+  { name = "diagnosis", type = "str", nullable = true },
+  { name = "shape", type = "vector<f32,3>", nullable = true },
+]
+scores = [{ name = "malignant", type = "f32" }]
+"#;
+
+    fn refusal(from: &str, to: &str) -> String {
+        assert!(GOOD.contains(from), "{from}");
+        MapSpec::parse_file("s.toml", &GOOD.replace(from, to)).unwrap_err().to_string()
+    }
+
+    #[test]
+    fn reads_a_feature_map() {
+        let file = MapSpec::parse_file("s.toml", GOOD).unwrap();
+        assert_eq!((file.map.as_str(), file.key_name.as_deref()), ("screening", Some("id")));
+        assert_eq!(file.key_kind, Some(KeyKind::I64));
+        assert_eq!(
+            file.schema.unwrap().columns(),
+            [
+                Column::new("mean_radius", Kind::F64).range(0.0, None),
+                Column::new("diagnosis", Kind::Str).nullable(),
+                Column::new("shape", Kind::Vector(3)).nullable(),
+                Column::score("malignant", Kind::F32),
+            ]
+        );
+    }
+
+    #[test]
+    fn reads_a_plain_map() {
+        let file = MapSpec::parse_file("s.toml", "format = 1\nmap = \"cache\"\nkind = \"plain\"\n").unwrap();
+        assert_eq!(file, MapFile::plain("cache"));
+        let text = "format = 1\nmap = \"cache\"\nkind = \"plain\"\nwhen_full = \"evict\"\n";
+        let evicting = MapFile { when_full: WhenFull::Evict, ..MapFile::plain("cache") };
+        assert_eq!(MapSpec::parse_file("s.toml", text).unwrap(), evicting);
+    }
+
+    #[test]
+    fn expiry_is_read_and_written() {
+        let lines = "ttl = \"3650d\"\nmax_idle = \"90s\"\n";
+        let expiry = MapSpec::parse_file("s.toml", &format!("{GOOD}{lines}")).unwrap().expiry;
+        assert_eq!(expiry, Expiry { ttl_ms: Some(315_360_000_000), max_idle_ms: Some(90_000) });
+        assert_eq!(expiry.to_toml(), lines);
+    }
+
+    #[test]
+    fn refusals_name_the_line() {
+        for (from, to, expected) in [
+            ("format = 1", "format = 2", "s.toml:1: format 2 is unknown (this version reads `format = 1`)"),
+            ("\"screening\"", "\"a b\"", "s.toml:2: `a b` cannot name a map"),
+            ("scores =", "score =", "s.toml:10: there is no key `score` (did you mean `scores`?)"),
+            ("min = 0.0", "minn = 0.0", "s.toml:6: there is no key `minn` (did you mean `min`?)"),
+            (
+                "min = 0.0",
+                "min = 1.0, max = 0.0",
+                "s.toml:6: the column `mean_radius` has a min of 1 above its max of 0",
+            ),
+            (
+                "\"f64\", min = 0.0",
+                "\"i64\", min = -9007199254740993",
+                "s.toml:6: the column `mean_radius` has a bound that cannot be held exactly",
+            ),
+            ("\"str\"", "\"string\"", "s.toml:7: "),
+            ("\"malignant\"", "\"diagnosis\"", "s.toml:10: there are two columns `diagnosis`"),
+            (
+                "\"diagnosis\"",
+                "\"id\"",
+                "s.toml:7: the column `id` has the name of the key (the key is not a column)",
+            ),
+            ("\"diagnosis\"", "\"\"", "s.toml:7: a column's name has 0 bytes, not 1 to 128"),
+            // On a terminal it reads `fraud_tnuoma`.
+            (
+                "\"diagnosis\"",
+                "\"fraud_\\u202eamount\"",
+                "s.toml:7: `fraud_\\u202eamount` cannot name a column (names have no control characters",
+            ),
+            ("\"id\"", "\"i\\u2066d\"", "s.toml: `i\\u2066d` cannot name a key"),
+            ("\"feature\"", "\"plain\"", "s.toml: a plain map has no columns"),
+            ("format = 1", "format = 1\nttl = \"0s\"", "s.toml:2: rows would expire at once"),
+            ("format = 1", "format = 1\nmax_idle = \"5\"", "s.toml:2: `5` is not a length of time"),
+            ("key = {", "# {", "s.toml: the key `key` is missing"),
+            ("format = 1", "format = 1\nwhen_full = \"evict\"", "s.toml: a feature map does not evict rows"),
+        ] {
+            let refusal = refusal(from, to);
+            assert!(refusal.starts_with(expected), "{refusal:?} lacks {expected:?}");
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! The kind `processor`.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::Spec;
+use embergrid_base::types::{Error, Result};
+
+/// The largest WebAssembly module of a processor, in bytes.
+pub const MAX_MODULE_BYTES: usize = 2 << 20;
+/// The longest argument of a processor and the longest value that it returns, in bytes of JSON.
+pub const MAX_VALUE_BYTES: usize = 64 << 10;
+
+/// The aliases of an entry processor. Its versions are uploaded by `embergrid processor deploy`, which also creates the processor.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ProcessorSpec {
+    /// The version that each alias refers to. An alias that is left out stays as it is.
+    #[serde(default)]
+    pub aliases: BTreeMap<String, u32>,
+}
+
+impl Spec for ProcessorSpec {
+    const KIND: &'static str = "processor";
+    type Status = ProcessorStatus;
+}
+
+/// The deployed versions of an entry processor.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ProcessorStatus {
+    /// The versions, in ascending order.
+    pub versions: Vec<ModuleStatus>,
+}
+
+/// One version of an entry processor.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ModuleStatus {
+    /// The version number.
+    pub version: u32,
+    /// The digest of the WebAssembly module, in hexadecimal.
+    pub digest: String,
+    /// The size of the module.
+    pub bytes: u64,
+}
+
+/// Refuses a module of more than [`MAX_MODULE_BYTES`].
+pub fn check_module_size(bytes: usize) -> Result<()> {
+    if bytes <= MAX_MODULE_BYTES {
+        return Ok(());
+    }
+    Err(Error::invalid(format!("the module is larger than the limit of {} MiB", MAX_MODULE_BYTES >> 20))
+        .hint("build it with `--release`, and without debug information"))
+}
+
+/// Refuses an argument that is too long, or is not JSON. An empty one stands for null.
+#[inline]
+pub fn check_argument(json: &str) -> Result<()> {
+    if json.len() > MAX_VALUE_BYTES {
+        let (bytes, limit) = (json.len(), MAX_VALUE_BYTES);
+        return Err(Error::invalid(format!(
+            "the argument has {bytes} bytes of JSON, more than the limit of {limit}"
+        )));
+    }
+    match serde_json::from_str::<serde::de::IgnoredAny>(json) {
+        Err(error) if !json.is_empty() => Err(Error::invalid(format!("the argument is not JSON: {error}"))
+            .hint(r#"write it as `{"amount": 25}`, `25` or `"text"`, with the double quotes"#)),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,200 @@
+//! The kind `source`.
+
+use std::{collections::BTreeMap, fmt, str::FromStr};
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{Spec, connector::ConnectorStatus};
+use embergrid_base::{
+    row::enrichment::is_future,
+    types::{Error, Result, TimeUnit, Timestamp, shown_name},
+};
+
+/// Reads the records of a topic, a table or files into a map.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SourceSpec {
+    /// The connection that it reads through.
+    pub connection: String,
+    /// The map that it writes to.
+    pub map: String,
+    /// Kafka: the topic. MQTT: the topic filter.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub topic: Option<String>,
+    /// PostgreSQL: the table, as `name` or `schema.name`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub table: Option<String>,
+    /// Files and S3: a glob pattern, relative to the directory or the bucket.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub path: Option<String>,
+    /// The encoding of the records: `json` by default. PostgreSQL has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub encoding: Option<Encoding>,
+    /// With `text`: a regular expression whose named groups are the fields.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pattern: Option<String>,
+    /// With `csv`: the names of the fields. Files without it begin with a header.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub header: Option<Vec<String>>,
+    /// With `protobuf`: the absolute path of a descriptor set (`protoc --include_imports -o`), under `connectors.roots` on every node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub descriptor: Option<String>,
+    /// With `protobuf`: the full name of the message.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub message: Option<String>,
+    /// The effect of a record.
+    #[serde(default)]
+    pub write: WriteMode,
+    /// With `write = "update"`: the only columns that it sets. By default it sets every column whose field a record has.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub set: Option<Vec<String>>,
+    /// The start position of a new source: `earliest`, `latest`, or for Kafka a time such as `2027-01-31T08:00:00Z`.
+    #[serde(default)]
+    #[schemars(with = "String")]
+    pub start: Start,
+    /// The field of each column, or of the key, whose name differs: a path such as `total.value`, or one of `@key`, `@time`,
+    /// `@topic` and `@id`. Other columns take the field of their own name, and other fields are ignored.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub columns: BTreeMap<String, String>,
+    /// The unit of times that are numbers: `s`, `ms`, `us` or `ns`. Without it they must be plausible as milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub time_unit: Option<String>,
+    /// Kafka: the effect of a record without a value.
+    #[serde(default)]
+    pub tombstones: Tombstones,
+    /// The most records a second, in the whole cluster. It protects online writes from a backlog.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_rate: Option<u32>,
+    /// Allows a start in the past in a map with `[context]`. A backlog is then scored with the present windows of other entities.
+    #[serde(default)]
+    pub live: bool,
+}
+
+impl Spec for SourceSpec {
+    const KIND: &'static str = "source";
+    type Status = ConnectorStatus;
+}
+
+impl SourceSpec {
+    /// The topic, table or path, whichever it has.
+    pub fn location(&self) -> &str {
+        self.topic.as_deref().or(self.table.as_deref()).or(self.path.as_deref()).unwrap_or_default()
+    }
+
+    /// The parsed `time_unit`.
+    ///
+    /// # Errors
+    /// `invalid` for an unknown unit.
+    pub fn time_unit(&self) -> Result<Option<TimeUnit>> {
+        self.time_unit.as_deref().map(str::parse).transpose().map_err(Error::invalid)
+    }
+}
+
+/// The encoding of records.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Encoding {
+    /// A JSON object; in files, one on each line.
+    #[default]
+    Json,
+    /// Comma-separated values.
+    Csv,
+    /// A line of text, whose fields `pattern` finds.
+    Text,
+    /// Avro, with the writer's schema from the schema registry. Kafka only.
+    Avro,
+    /// Protocol Buffers. Kafka and MQTT only.
+    Protobuf,
+    /// The rows of Parquet files.
+    Parquet,
+}
+
+/// The effect of a record.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum WriteMode {
+    /// It writes a whole row.
+    #[default]
+    Put,
+    /// It sets the columns that it has in an existing row, such as a label. Without that row it is a dead letter.
+    Update,
+}
+
+/// The effect of a Kafka record without a value.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Tombstones {
+    /// None.
+    #[default]
+    Ignore,
+    /// The row of its key is removed.
+    Remove,
+}
+
+/// The start position of a connector.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub enum Start {
+    /// With the oldest record that is kept; for a table or a map, with its present rows.
+    #[default]
+    Earliest,
+    /// With the next record.
+    Latest,
+    /// With the first record at or after this time.
+    At(Timestamp),
+}
+
+impl Start {
+    /// Refuses a time that [is in the future](is_future): Kafka would answer with the end of the topic, and so with records
+    /// from before that time.
+    pub fn check_not_ahead(self, now: Timestamp) -> Result<()> {
+        match self {
+            Start::At(time) if is_future(time, now) => {
+                Err(Error::invalid(format!("the start {time} is in the future"))
+                    .hint("check its time zone, and give an earlier time or `latest`"))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+impl FromStr for Start {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Self> {
+        match text {
+            "earliest" => Ok(Start::Earliest),
+            "latest" => Ok(Start::Latest),
+            _ => Timestamp::from_rfc3339(text).map(Start::At).ok_or_else(|| {
+                Error::invalid(format!("`{}` is not a position to start from", shown_name(text))).hint(
+                    "write `earliest`, `latest`, or a time with its zone such as `2027-01-31T08:00:00Z`",
+                )
+            }),
+        }
+    }
+}
+
+impl fmt::Display for Start {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Start::Earliest => f.write_str("earliest"),
+            Start::Latest => f.write_str("latest"),
+            Start::At(time) => time.fmt(f),
+        }
+    }
+}
+
+impl TryFrom<String> for Start {
+    type Error = Error;
+
+    fn try_from(text: String) -> Result<Self> {
+        text.parse()
+    }
+}
+
+impl From<Start> for String {
+    fn from(start: Start) -> Self {
+        start.to_string()
+    }
+}

@@ -1,0 +1,168 @@
+//! The reply to a definition that alters a map: each change, and what holds for the rows and windows that exist.
+
+use embergrid_base::row::{
+    Column, Expiry, duration,
+    enrichment::{Enrichment, Lookup},
+    rolling_file::{FutureEvents, Rolling},
+};
+
+use super::listing;
+use crate::Map;
+
+/// One sentence for each difference between two definitions of a map.
+pub(crate) fn describe(before: &Map, after: &Map) -> Vec<String> {
+    let mut changes =
+        vec![columns(before, after), ttl(before.expiry, after.expiry), max_idle(before.expiry, after.expiry)];
+    if let (Some(old), Some(new)) = (&before.rolling, &after.rolling) {
+        changes.extend([lateness(old, new), keep(old, new), future(old, new)]);
+    }
+    let (old, new) = (&before.enrichment, &after.enrichment);
+    changes.extend([labels(old, new), deadline(old, new), retired(before, after), added(before, after)]);
+    changes.extend(new.lookups().flat_map(|lookup| [is_static(old, lookup), copies(before, lookup)]));
+    changes.extend([computed(before, after), replay(before, after)]);
+    changes.into_iter().flatten().collect()
+}
+
+fn columns(before: &Map, after: &Map) -> Option<String> {
+    let (old, new) = (before.schema()?, after.schema()?);
+    let is_added = |column: &&Column| !column.is_derived && old.column(&column.name).is_none();
+    let names = names(new.columns().iter().filter(is_added).map(|column| &column.name))?;
+    Some(format!("added {names}: stored rows have null there"))
+}
+
+fn ttl(old: Expiry, new: Expiry) -> Option<String> {
+    let effect = match old.ttl_ms {
+        Some(_) => "stored rows keep their expiry times until they are put again",
+        None => "stored rows get it only when they are put again",
+    };
+    setting("ttl", time_or_none(old.ttl_ms), time_or_none(new.ttl_ms), effect)
+}
+
+fn max_idle(old: Expiry, new: Expiry) -> Option<String> {
+    let effect = match new.max_idle_ms {
+        Some(ms) if old.max_idle_ms.is_none_or(|before| ms < before) => {
+            "stored rows expire too, and are deleted, unless they are read or written within that time from now"
+        }
+        Some(_) => "it holds for stored rows too, whose idle time begins now",
+        None => "stored rows no longer expire for being idle",
+    };
+    setting("max_idle", time_or_none(old.max_idle_ms), time_or_none(new.max_idle_ms), effect)
+}
+
+fn lateness(old: &Rolling, new: &Rolling) -> Option<String> {
+    let effect = match new.lateness_ms > old.lateness_ms {
+        true => {
+            "stored rows keep their features, and an event time that is too late for its entity now stays so: \
+             existing windows have dropped what it would read. The exception is an entity that is forgotten already: \
+             its late events get features that lack its forgotten events"
+        }
+        false => "it holds for every entity from now on; stored rows keep their features",
+    };
+    setting("lateness", duration::format(old.lateness_ms), duration::format(new.lateness_ms), effect)
+}
+
+fn keep(old: &Rolling, new: &Rolling) -> Option<String> {
+    let effect = match new.keep > old.keep {
+        true => {
+            "stored rows keep their features, and events that are folded stay so: \
+             an existing window is exact once they have left it"
+        }
+        false => {
+            "stored rows keep their features; existing windows are folded with their entity's next events"
+        }
+    };
+    setting("keep", old.keep.to_string(), new.keep.to_string(), effect)
+}
+
+fn future(old: &Rolling, new: &Rolling) -> Option<String> {
+    let shown = |future: FutureEvents| future.name().to_owned();
+    setting("future", shown(old.future), shown(new.future), "stored rows keep their times")
+}
+
+fn labels(old: &Enrichment, new: &Enrichment) -> Option<String> {
+    let names = names(new.labels.iter().filter(|label| !old.labels.contains(label)))?;
+    Some(format!(
+        "declared {names} as labels: only windows with `on` may read them, and a put that omits them keeps them; \
+         a stored label counts in windows only if it has a time"
+    ))
+}
+
+fn deadline(old: &Enrichment, new: &Enrichment) -> Option<String> {
+    let (old, new) = (old.deadline_ms.to_string(), new.deadline_ms.to_string());
+    setting("deadline_ms", old, new, "it holds for writes from now on; reads that were missed stay null")
+}
+
+fn is_static(old: &Enrichment, lookup: &Lookup) -> Option<String> {
+    let known = old.lookups().find(|known| known.name == lookup.name)?;
+    let effect = match lookup.is_static {
+        true => "old rows may take the present values of the other map",
+        false => "stored rows keep their values, and old rows get no others",
+    };
+    let change = setting("static", known.is_static.to_string(), lookup.is_static.to_string(), effect)?;
+    Some(format!("lookup `{}`: {change}", lookup.name))
+}
+
+fn copies(before: &Map, lookup: &Lookup) -> Option<String> {
+    let known = before.active_columns();
+    let added: Vec<String> = lookup.column_names().filter(|name| !known.contains(name)).collect();
+    let effect = match lookup.is_static {
+        true => "a job looks up the values for stored rows",
+        false => "stored rows are not looked up, because the lookup is not `static`",
+    };
+    Some(format!("added {}, from the map `{}`: {effect}", names(added.iter())?, lookup.map))
+}
+
+fn computed(before: &Map, after: &Map) -> Option<String> {
+    let known = before.active_columns();
+    let computed = after.enrichment.active_computed().map(|column| &column.name);
+    let names = names(computed.filter(|name| !known.contains(*name)))?;
+    Some(format!("added {names}: a job computes the values for stored rows"))
+}
+
+fn replay(before: &Map, after: &Map) -> Option<String> {
+    let replays = !after.enrichment.sections.is_empty() && !after.features_added(Some(before)).is_empty();
+    let change = "the job also replays pending rows: their windows will lack history that is loaded later";
+    replays.then(|| change.to_owned())
+}
+
+fn retired(before: &Map, after: &Map) -> Option<String> {
+    let (old, new) = (before.active_columns(), after.active_columns());
+    let columns = before.schema()?.columns().iter().map(|column| &column.name);
+    let names = names(columns.filter(|name| old.contains(*name) && !new.contains(*name)))?;
+    Some(format!(
+        "retired {names}, which the definition lacks: stored rows keep their values, new rows have null there"
+    ))
+}
+
+/// A backfill knows only the rows, and windows may reach further back than those (protocol rule 36).
+fn added(before: &Map, after: &Map) -> Option<String> {
+    let added = after.features_added(Some(before));
+    let features = || after.features().filter(|feature| added.contains(&feature.name));
+    let window_ms = features().map(|feature| feature.window_ms).max()?;
+    let (names, window) = (names(features().map(|feature| &feature.name))?, duration::format(window_ms));
+    let lifetimes = [before.expiry.ttl_ms, before.expiry.max_idle_ms].into_iter().flatten();
+    let gap = match lifetimes.min().is_some_and(|ms| ms.cast_signed() < window_ms) {
+        true => {
+            format!("rows expire ({}) sooner than a window of {window} ends, so events are", before.expiry)
+        }
+        false => "events whose rows were removed or have expired are".to_owned(),
+    };
+    Some(format!(
+        "added {names}: a job computes the values from the rows that the map still has; {gap} missing from them \
+         for up to {window} from now"
+    ))
+}
+
+/// None if the setting is as it was.
+fn setting(name: &str, old: String, new: String, effect: &str) -> Option<String> {
+    (old != new).then(|| format!("`{name}` is {new}, was {old}: {effect}"))
+}
+
+fn time_or_none(ms: Option<u64>) -> String {
+    ms.map_or_else(|| "none".to_owned(), |ms| duration::format(ms.cast_signed()))
+}
+
+/// None without any.
+fn names<'a>(names: impl Iterator<Item = &'a String>) -> Option<String> {
+    Some(listing(names.map(String::as_str))).filter(|listed| !listed.is_empty())
+}

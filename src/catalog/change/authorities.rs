@@ -1,0 +1,29 @@
+//! CA rotation for client connections: the active CA, and the announced one that will replace it.
+
+use std::sync::Arc;
+
+use super::Change;
+use crate::{Authority, Catalog, Response};
+use embergrid_base::types::Error;
+
+pub(super) fn add(catalog: &mut Catalog, authority: &Authority, is_first: bool) -> Change {
+    match (catalog.authorities.len(), is_first) {
+        // Another node was faster.
+        (1.., true) => return Ok((Response::Authority { changed: false }, false)),
+        (2.., false) => {
+            return Err(Error::conflict("a new CA is announced already")
+                .hint("once all clients trust it, activate it: `embergrid cluster ca --switch`"));
+        }
+        _ => catalog.authorities.push(Arc::new(authority.clone())),
+    }
+    Ok((Response::Authority { changed: true }, true))
+}
+
+pub(super) fn switch(catalog: &mut Catalog) -> Change {
+    if catalog.authorities.len() < 2 {
+        return Err(Error::conflict("there is no announced CA to switch to")
+            .hint("announce one first: `embergrid cluster ca --renew`"));
+    }
+    catalog.authorities.remove(0);
+    Ok((Response::Authority { changed: true }, true))
+}

@@ -1,0 +1,187 @@
+//! Bindings. Only names and score columns are checked here. The rest was checked before the command was
+//! proposed, by compiling the binding.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use super::{
+    jobs, listing,
+    models::{check_deployed, forget_references},
+    take,
+};
+use crate::{
+    Binding, BindingFile, BindingSpec, Candidate, Catalog, MAX_BINDINGS_OF_A_MAP, Map, ModelReference,
+    ModelVersion, Target,
+};
+use embergrid_base::types::{BindingId, Error, Result};
+use embergrid_definitions::expr::Predicate;
+
+/// Adds or replaces a binding. [`claim_columns`] completes it.
+pub(crate) fn apply(catalog: &mut Catalog, file: BindingFile) -> Result<()> {
+    let map = catalog.map(&file.spec.map)?.id;
+    let before = catalog.stored.bindings.get(&file.name).filter(|before| before.map == map).cloned();
+    let before = before.as_deref();
+    if before.is_some_and(|before| before.spec == file.spec) {
+        return Ok(());
+    }
+    if let Some(candidate) = catalog.candidate(&file.name) {
+        return Err(in_rollout(candidate, "its definition cannot change"));
+    }
+    let mut binding = define(catalog, file, before, before)?;
+    if let Some(before) = before {
+        let is_pinned = before.is_pinned && before.spec.model == binding.spec.model;
+        let left_alias = before.left_alias.clone().filter(|_| is_pinned);
+        binding = Binding { is_pinned, left_alias, ..before.succeeded_by(binding) };
+    }
+    install(catalog, binding);
+    Ok(())
+}
+
+/// The next revision of a binding, without former definitions. It takes the id of `present` if their scores mean the same, and its
+/// columns keep the quantities that they hold in `template`.
+pub(super) fn define(
+    catalog: &mut Catalog,
+    file: BindingFile,
+    present: Option<&Binding>,
+    template: Option<&Binding>,
+) -> Result<Binding> {
+    let map = catalog.map(&file.spec.map)?;
+    let version = file.spec.model.as_ref().map(|model| resolve(catalog, model)).transpose()?;
+    let version = version.as_deref();
+    check_outputs(map, &file.spec)?;
+    present.map_or(Ok(()), |present| check_outcome_column(&present.spec, &file.spec))?;
+    let resolve = |version| Binding::resolve_outputs(&file.spec, version, template);
+    let quantities = version.map(resolve).transpose()?.unwrap_or_default();
+    let revision = catalog.next_revision(&file.name);
+    let read_by_rules = rule_columns(map, &file.spec).map(|column| (column, revision..=u32::MAX)).collect();
+    let map = map.id;
+    let (id, read_by) = match present {
+        // Under the same id, the scores that rows have remain the binding's own (protocol rule 57).
+        Some(present) if present.has_meaning_of(&file.spec, &quantities) => {
+            (present.id, present.read_by.clone())
+        }
+        _ => (BindingId(take(&mut catalog.next.binding, "binding")?), BTreeMap::new()),
+    };
+    Ok(Binding { revision, read_by, read_by_rules, ..Binding::new(id, file, map, quantities, None) }
+        .with_version(version))
+}
+
+/// The names of the columns that the rules of a spec read. A rule that does not parse is refused when the binding is compiled.
+fn rule_columns(map: &Map, spec: &BindingSpec) -> impl Iterator<Item = String> {
+    let rules = spec.decision.iter().flat_map(|decision| &decision.rules);
+    let conditions = rules.filter_map(|rule| Predicate::parse(&rule.when, &map.scope()).ok());
+    conditions
+        .flat_map(|condition| Vec::from_iter(condition.columns()))
+        .filter_map(|at| Some(map.schema()?.columns()[at].name.clone()))
+}
+
+/// Makes a revision the stable one.
+pub(super) fn install(catalog: &mut Catalog, binding: Binding) {
+    if catalog.binding(&binding.name).is_ok_and(|before| before.map != binding.map) {
+        forget_references(catalog, &binding.name);
+    }
+    if let Some(before) = catalog.stored.bindings.insert(binding.name.clone(), Arc::new(binding)) {
+        jobs::fail(catalog, |job| job.binding() == Some(before.id), "the binding was redefined");
+    }
+}
+
+/// The error for a change that would spoil the comparison with a candidate.
+pub(super) fn in_rollout(candidate: &Candidate, consequence: &str) -> Error {
+    let Binding { name, revision, .. } = &*candidate.binding;
+    Error::conflict(format!("binding `{name}`: revision {revision} is its candidate, and {consequence}"))
+        .hint(format!("first run `embergrid binding promote {name}` or `embergrid binding rollback {name}`"))
+}
+
+fn resolve(catalog: &Catalog, model: &ModelReference) -> Result<Arc<ModelVersion>> {
+    let number = match model.target {
+        Target::Version(number) => Some(number),
+        Target::Alias(_) => None,
+    };
+    check_deployed(catalog, &model.name, number)?;
+    catalog.resolve(model).cloned()
+}
+
+/// Makes a binding the only owner of its columns: no other one may write them, and former definitions lose them. Its own keep
+/// those that hold its scores.
+pub(crate) fn claim_columns(catalog: &mut Catalog, name: &str) -> Result<()> {
+    let binding = catalog.binding(name)?.clone();
+    check_owner(catalog, &binding)?;
+    let all = catalog.stored.bindings.values_mut();
+    for other in all.filter(|other| other.map == binding.map && !other.former.is_empty()) {
+        let is_own = other.name == name;
+        let is_kept = |column: &String| {
+            (is_own && binding.spec.outputs.contains_key(column))
+                || binding.spec.columns().all(|claimed| claimed != column)
+        };
+        Arc::make_mut(other).former.iter_mut().for_each(|former| former.columns.retain(is_kept));
+    }
+    Ok(())
+}
+
+/// Checks that the binding writes to score columns.
+fn check_outputs(map: &Map, spec: &BindingSpec) -> Result<()> {
+    let schema = map.schema().ok_or_else(|| {
+        Error::invalid(format!("the map `{}` is plain: it has no columns to score", map.name))
+            .hint("create the map with a schema")
+    })?;
+    for column in spec.columns() {
+        if !schema.columns()[schema.require(column)?].is_score {
+            let scores: Vec<_> = schema.columns().iter().filter(|column| column.is_score).collect();
+            return Err(Error::invalid(format!("the column `{column}` is not a score")).hint(
+                match scores[..] {
+                    [] => format!("declare it under `scores` in the schema of `{}`", map.name),
+                    _ => {
+                        format!("the scores are {}", listing(scores.iter().map(|score| score.name.as_str())))
+                    }
+                },
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Refuses to put outcomes or reasons into a column that holds other values of the binding: stored rows would keep those.
+fn check_outcome_column(before: &BindingSpec, after: &BindingSpec) -> Result<()> {
+    let check = |what: &str, column_of: fn(&BindingSpec) -> Option<&String>| {
+        let moved = column_of(after).filter(|column| column_of(before) != Some(*column));
+        match moved.filter(|column| before.columns().any(|written| written == *column)) {
+            Some(column) => Err(Error::conflict(format!(
+                "stored rows have other values in the column `{column}`, not {what}"
+            ))
+            .hint(format!("declare another score column for the {what}"))),
+            None => Ok(()),
+        }
+    };
+    check("outcomes", |spec| Some(&spec.decision.as_ref()?.column))?;
+    check("reasons", |spec| Some(&spec.reasons.as_ref()?.column))
+}
+
+/// Checks that no other binding writes to the same score columns.
+fn check_owner(catalog: &Catalog, Binding { name, spec, map, .. }: &Binding) -> Result<()> {
+    let others = || catalog.bindings_of(*map).filter(|other| other.name != *name);
+    for other in others() {
+        if let Some(column) = spec.columns().find(|column| other.spec.columns().any(|taken| taken == *column))
+        {
+            return Err(Error::conflict(format!(
+                "the score column `{column}` is written by the binding `{}`",
+                other.name
+            ))
+            .hint(
+                "a score column belongs to one binding: delete that one, or declare another score column",
+            ));
+        }
+    }
+    match others().count() {
+        count if count < MAX_BINDINGS_OF_A_MAP => Ok(()),
+        count => {
+            Err(Error::conflict(format!("the map `{}` has {count} bindings already, the limit", spec.map)))
+        }
+    }
+}
+
+pub(crate) fn delete(catalog: &mut Catalog, name: &str) -> Result<()> {
+    let id = catalog.binding(name)?.id;
+    catalog.stored.bindings.remove(name);
+    jobs::fail(catalog, |job| job.binding() == Some(id), "the binding was deleted");
+    forget_references(catalog, name);
+    Ok(())
+}

@@ -1,0 +1,238 @@
+//! The state of sources and sinks: the commands of users and of tasks (protocol rules 69 and 75).
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use super::Change;
+use crate::{
+    Catalog, Connector, ConnectorCommand, MAX_FINISHED_FILES, MAX_SPLITS, Response, RunState, Seek, Sink,
+    SinkStart, Source, SplitChange, TaskId, UserId, connector::NEEDS_RESET,
+};
+use embergrid_api::resource::source::Start;
+use embergrid_base::types::{ConnectorId, ConnectorsVersion, Error, NodeId, Result, SplitId};
+
+/// A copy of a connector, which is stored once a command has passed all checks.
+enum Entry {
+    Source(Source),
+    Sink(Sink),
+}
+
+impl Entry {
+    fn find(catalog: &Catalog, id: ConnectorId) -> Option<Entry> {
+        let source = catalog.sources().values().find(|source| source.connector.id == id);
+        let sink = catalog.sinks().values().find(|sink| sink.connector.id == id);
+        source
+            .map(|source| Entry::Source(Source::clone(source)))
+            .or_else(|| sink.map(|sink| Entry::Sink(Sink::clone(sink))))
+    }
+
+    fn of_user(catalog: &Catalog, id: ConnectorId) -> Result<Entry> {
+        Entry::find(catalog, id).ok_or_else(|| Error::not_found("the connector was deleted"))
+    }
+
+    /// The connector of a task that runs its present resource version.
+    fn of_task(catalog: &Catalog, task: TaskId) -> Result<Entry> {
+        let is_current = |entry: &Entry| {
+            entry.connector().resource_version == task.resource_version
+                && entry.connector().state == RunState::Running
+        };
+        Entry::find(catalog, task.id)
+            .filter(is_current)
+            .ok_or_else(|| Error::conflict("the connector has changed since its task began"))
+    }
+
+    fn connector(&self) -> &Connector {
+        let (Entry::Source(Source { connector, .. }) | Entry::Sink(Sink { connector, .. })) = self;
+        connector
+    }
+
+    /// Stores it in this state, as a new resource version.
+    fn enter(mut self, state: RunState, catalog: &mut Catalog) -> Change {
+        let (Entry::Source(Source { connector, .. }) | Entry::Sink(Sink { connector, .. })) = &mut self;
+        connector.state = state;
+        connector.resource_version += 1;
+        self.store(catalog);
+        Ok((Response::Done, true))
+    }
+
+    fn store(self, catalog: &mut Catalog) {
+        let (all, name) = (&mut catalog.stored.connectors, self.connector().name.clone());
+        match self {
+            Entry::Source(source) => drop(all.sources.insert(name, Arc::new(source))),
+            Entry::Sink(sink) => drop(all.sinks.insert(name, Arc::new(sink))),
+        }
+    }
+}
+
+pub(super) fn apply(catalog: &mut Catalog, command: &ConnectorCommand) -> Change {
+    match command {
+        ConnectorCommand::Pause(id) => pause(catalog, *id),
+        ConnectorCommand::Resume { id, skip, adopter } => {
+            let (response, changed) = resume(catalog, *id, *skip)?;
+            Ok((response, adopt(catalog, *id, *adopter) || changed))
+        }
+        ConnectorCommand::Reset { id, to, force, adopter } => {
+            let (response, changed) = reset(catalog, *id, *to, *force)?;
+            Ok((response, adopt(catalog, *id, *adopter) || changed))
+        }
+        ConnectorCommand::Fail(task, error) => {
+            Entry::of_task(catalog, *task)?.enter(RunState::Failed(error.clone()), catalog)
+        }
+        ConnectorCommand::Splits(task, change) => change_splits(catalog, *task, change),
+        ConnectorCommand::SinkStarted(task, token) => report(catalog, *task, |sink| {
+            if sink.start == SinkStart::Latest {
+                sink.start = SinkStart::After(token.clone());
+            }
+        }),
+        ConnectorCommand::Checkpoint(task, checkpoint) => report(catalog, *task, |sink| {
+            if sink.checkpoint.as_ref().is_none_or(|last| last.sequence <= checkpoint.sequence) {
+                sink.checkpoint = Some(checkpoint.clone());
+                sink.may_skip = false;
+            }
+        }),
+    }
+}
+
+/// Returns whether the connector has a new author.
+fn adopt(catalog: &mut Catalog, id: ConnectorId, adopter: Option<UserId>) -> bool {
+    adopter.is_some_and(|user| catalog.connector_authors.insert((user, id)))
+}
+
+fn pause(catalog: &mut Catalog, id: ConnectorId) -> Change {
+    let entry = Entry::of_user(catalog, id)?;
+    if entry.connector().state == RunState::Paused {
+        return Ok((Response::Done, false));
+    }
+    entry.enter(RunState::Paused, catalog)
+}
+
+fn resume(catalog: &mut Catalog, id: ConnectorId, skip: bool) -> Change {
+    let mut entry = Entry::of_user(catalog, id)?;
+    let Connector { name, state, .. } = entry.connector();
+    if catalog.stored.connectors.awaiting_reset.contains(&id) {
+        return Err(Error::conflict(format!("the connector `{name}` cannot resume: {NEEDS_RESET}"))
+            .hint(format!("run `embergrid connector reset {name} --to earliest`, or `--to latest`")));
+    }
+    if *state == RunState::Running && !skip {
+        return Ok((Response::Done, false));
+    }
+    match &mut entry {
+        // A pending seek stays. Its task compares the old generations to find the watermarks that were given up.
+        Entry::Source(source) if skip => source.seek = source.seek.or(Some(Seek::Skip)),
+        Entry::Source(source) if source.seek == Some(Seek::Skip) => {}
+        Entry::Source(source) => source.generations = catalog.generations(),
+        Entry::Sink(sink) => sink.may_skip |= skip,
+    }
+    entry.enter(RunState::Running, catalog)
+}
+
+fn reset(catalog: &mut Catalog, id: ConnectorId, to: Start, force: bool) -> Change {
+    let mut entry = Entry::of_user(catalog, id)?;
+    match &mut entry {
+        Entry::Source(source) => {
+            let rules = catalog.reread_rules(&source.spec)?;
+            rules.connection.check_start(to)?;
+            rules.check_live(to)?;
+            if !force {
+                rules.check_repeats(to)?;
+            }
+            source.seek = Some(Seek::To(to));
+            source.splits.clear();
+            source.finished = Arc::default();
+            source.generations = catalog.generations();
+        }
+        Entry::Sink(sink) => {
+            sink.start = match to {
+                Start::Earliest => SinkStart::Snapshot,
+                Start::Latest => SinkStart::Latest,
+                Start::At(_) => {
+                    return Err(Error::invalid("a sink cannot start from a time")
+                        .hint("use `earliest` to write the present rows first, or `latest`"));
+                }
+            };
+            sink.generation += 1;
+            sink.may_skip = false;
+        }
+    }
+    catalog.stored.connectors.awaiting_reset.remove(&id);
+    entry.enter(RunState::Running, catalog)
+}
+
+fn change_splits(catalog: &mut Catalog, task: TaskId, change: &SplitChange) -> Change {
+    let Entry::Source(before) = Entry::of_task(catalog, task)? else {
+        return Err(Error::invalid("a sink has no splits"));
+    };
+    check_node(task, catalog.source_node(&before))?;
+    let (mut source, mut last_id) = (before.clone(), catalog.stored.connectors.last_id);
+    open_and_close(&mut source, change, &mut last_id)?;
+    remember_files(&mut source, &change.forget, &change.finish)?;
+    if source.seek.take().is_some() {
+        source.generations = catalog.generations();
+    }
+    if source == before {
+        return Ok((Response::Done, false));
+    }
+    catalog.stored.connectors.last_id = last_id;
+    Entry::Source(source).store(catalog);
+    Ok((Response::Done, true))
+}
+
+fn open_and_close(source: &mut Source, change: &SplitChange, last_id: &mut u64) -> Result<()> {
+    for id in &change.close {
+        source.splits.remove(id);
+    }
+    let mut open: BTreeSet<String> = source.splits.values().map(|split| split.identity.clone()).collect();
+    for split in change.open.iter().filter(|split| open.insert(split.identity.clone())) {
+        if source.splits.len() >= MAX_SPLITS {
+            return Err(Error::invalid(format!("a source has at most {MAX_SPLITS} open splits"))
+                .hint("divide its topic partitions or files among several sources"));
+        }
+        *last_id += 1;
+        source.splits.insert(SplitId(*last_id), split.clone());
+    }
+    for (id, start) in &change.skip {
+        if let Some(split) = source.splits.get_mut(id) {
+            split.start = split.start.max(*start);
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn remember_files(source: &mut Source, forget: &[u64], finish: &[(u64, u64)]) -> Result<()> {
+    if forget.is_empty() && finish.is_empty() {
+        return Ok(());
+    }
+    let finished = Arc::make_mut(&mut source.finished);
+    for file in forget {
+        finished.remove(file);
+    }
+    finished.extend(finish.iter().copied());
+    if finished.len() > MAX_FINISHED_FILES {
+        return Err(Error::invalid(format!(
+            "a source remembers at most {MAX_FINISHED_FILES} finished files"
+        ))
+        .hint("move or delete files that were read, so that its `path` no longer matches them"));
+    }
+    Ok(())
+}
+
+/// Records the progress of a sink. Watchers see it, but no partition cuts over.
+fn report(catalog: &mut Catalog, task: TaskId, update: impl FnOnce(&mut Sink)) -> Change {
+    let Entry::Sink(before) = Entry::of_task(catalog, task)? else {
+        return Err(Error::invalid("a source has no checkpoints"));
+    };
+    check_node(task, catalog.sink_node(&before))?;
+    let mut sink = before.clone();
+    update(&mut sink);
+    if sink != before {
+        Entry::Sink(sink).store(catalog);
+        catalog.connectors_version = ConnectorsVersion(catalog.connectors_version.0 + 1);
+    }
+    Ok((Response::Done, false))
+}
+
+fn check_node(task: TaskId, home: Option<NodeId>) -> Result<()> {
+    if home == Some(task.node) {
+        return Ok(());
+    }
+    Err(Error::conflict(format!("node {} no longer runs the connector", task.node)))
+}

@@ -1,0 +1,118 @@
+//! Failover: a node leaves all its partitions at once, and backups are promoted.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use super::recovery;
+use crate::{Catalog, Configuration, Inventory, Member, Replica};
+use embergrid_base::{
+    mutant::Mutant,
+    topology::share,
+    types::{NodeId, PartitionId},
+};
+
+/// The reason why a node leaves its partitions.
+#[derive(Clone, Copy)]
+pub(super) enum Cause<'a> {
+    /// It does not respond, but may still have its rows.
+    Unresponsive,
+    /// It has restarted, and its rows are lost.
+    Restarted,
+    /// It has restarted, and found this on its disk. It stays where its replica is complete.
+    Recovered(&'a Inventory),
+}
+
+/// Removes a node from all partitions. Where it was the primary, a backup is promoted, chosen so that
+/// primaries are spread as evenly over the nodes as the in-sync sets allow.
+pub(super) fn fail_over(catalog: &mut Catalog, node: NodeId, cause: Cause<'_>) {
+    let is_durable = catalog.member(node).is_some_and(Member::is_durable);
+    let min_in_sync = usize::from(catalog.min_in_sync);
+    let (up, staying) = (catalog.up(), catalog.staying());
+    let (mut orphaned, mut candidates) = (Vec::new(), Vec::new());
+    let mut primaries: BTreeMap<NodeId, usize> = BTreeMap::new();
+    let configurations = Arc::make_mut(&mut catalog.configurations);
+    for (partition, configuration) in configurations.iter_mut().enumerate() {
+        let left = match cause {
+            Cause::Unresponsive => remove_unresponsive(configuration, node, min_in_sync, is_durable),
+            Cause::Recovered(found) => {
+                recovery::restart(configuration, node, found.of(PartitionId(partition as u16)))
+            }
+            Cause::Restarted => remove_restarted(configuration, node),
+        };
+        if left {
+            configuration.begin_epoch();
+        }
+        if let Some(primary) = configuration.primary_node() {
+            *primaries.entry(primary).or_default() += 1;
+        } else if configuration.replicas().next().is_some() {
+            orphaned.push(partition);
+            candidates.push(successors(configuration, &up, &staying));
+        }
+    }
+    let chosen = share(&mut primaries, &candidates);
+    for (partition, successor) in orphaned.into_iter().zip(chosen) {
+        if let Some(successor) = successor {
+            configurations[partition].promote(successor);
+        }
+    }
+}
+
+/// Removes an unresponsive node. Returns whether anything changed.
+fn remove_unresponsive(
+    configuration: &mut Configuration,
+    node: NodeId,
+    min_in_sync: usize,
+    is_durable: bool,
+) -> bool {
+    let learners = configuration.learners.len();
+    configuration.learners.retain(|learner| learner.node != node);
+    let left = configuration.learners.len() != learners;
+    // The only in-sync replica stays: no other one is known to have all rows.
+    let in_sync = configuration.in_sync.iter().find(|replica| replica.node == node);
+    match in_sync.copied() {
+        Some(_) if configuration.in_sync.len() == 1 && Mutant::SilentIsLost.is_on() => {
+            configuration.lose();
+            true
+        }
+        Some(replica) if configuration.in_sync.len() > 1 => {
+            configuration.take_out(replica.join, min_in_sync);
+            if is_durable {
+                configuration.remember(node);
+            }
+            true
+        }
+        _ => left,
+    }
+}
+
+/// Removes a restarted node. Returns whether anything changed.
+fn remove_restarted(configuration: &mut Configuration, node: NodeId) -> bool {
+    let is_sole = configuration.sole_node() == Some(node);
+    let fault = if is_sole { Mutant::LostIsEmpty } else { Mutant::CountsRestarted };
+    if fault.is_on() {
+        return false;
+    }
+    let held = configuration.replica_at(node).is_some() || configuration.former_holder(node).is_some();
+    configuration.remove_node(node);
+    configuration.forget(node);
+    held
+}
+
+/// The candidates for the primary's role: in-sync replicas, or else eligible ones. Among these, nodes that
+/// are up and not draining are preferred, then nodes that are up.
+fn successors(
+    configuration: &Configuration,
+    up: &BTreeSet<NodeId>,
+    staying: &BTreeSet<NodeId>,
+) -> Vec<NodeId> {
+    let Configuration { in_sync, eligible, .. } = configuration;
+    let replicas: &[Replica] = if in_sync.is_empty() { eligible } else { in_sync };
+    let all: Vec<NodeId> = replicas.iter().map(|replica| replica.node).collect();
+    let among = |nodes: &BTreeSet<NodeId>| {
+        let found: Vec<NodeId> = all.iter().copied().filter(|node| nodes.contains(node)).collect();
+        (!found.is_empty()).then_some(found)
+    };
+    among(if Mutant::PromotesDraining.is_on() { up } else { staying }).or_else(|| among(up)).unwrap_or(all)
+}

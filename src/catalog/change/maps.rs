@@ -1,0 +1,259 @@
+//! Maps and their schemas.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use super::{check_limit, enrichment, features, jobs, take};
+use crate::{Catalog, Job, JobTask, MAX_MAPS, Map, MapFile, MapKind};
+use embergrid_base::{
+    row::{Column, Expiry, MAX_NAME_BYTES, Schema},
+    types::{Error, KeyKind, MapId, Result, SchemaId},
+};
+use embergrid_definitions::{
+    enrich::{Enricher, with_columns},
+    rolling::with_features,
+};
+
+/// The hint for a setting that cannot change.
+pub(super) const KEEP_HINT: &str =
+    "keep the value that `embergrid get map` prints. Dropping the map to redefine it deletes all its rows";
+
+pub(crate) fn apply(catalog: &mut Catalog, mut file: MapFile) -> Result<()> {
+    if let (Some(schema), Some(rolling)) = (&mut file.schema, &file.rolling) {
+        *schema = with_features(schema, file.key_kind, rolling)?;
+    }
+    if let Some(schema) = file.schema.as_mut().filter(|_| !file.enrichment.is_empty()) {
+        *schema =
+            with_columns(schema, file.key_kind, &file.enrichment, &|name| Ok(catalog.map(name)?.shape()))?;
+    }
+    match catalog.stored.map_ids.get(&file.map).and_then(|id| catalog.stored.maps.get(id)).cloned() {
+        Some(map) => evolve(catalog, &map, &file),
+        None => add(catalog, &file),
+    }
+}
+
+/// Checks the columns that a map's definition reads, and the rules that span maps.
+pub(crate) fn check(catalog: &Catalog, name: &str) -> Result<()> {
+    let map = catalog.map(name)?;
+    enrichment::check_labels_not_copied(catalog, map)?;
+    enrichment::check_no_cycle(catalog, map)?;
+    Enricher::compile(map.shape(), catalog.partition_count, &|name| Ok(catalog.map(name)?.shape()))
+        .map(|_| ())
+}
+
+fn add(catalog: &mut Catalog, file: &MapFile) -> Result<()> {
+    check_limit("maps", catalog.stored.maps.len(), MAX_MAPS)?;
+    check_limit("map ids", catalog.next.map as usize, MapId::MAX_MAPS as usize)?;
+    if file.key_name.as_ref().is_some_and(|name| name.is_empty() || name.len() > MAX_NAME_BYTES) {
+        return Err(Error::invalid(format!("the key's name has 1 to {MAX_NAME_BYTES} bytes")));
+    }
+    let kind = match &file.schema {
+        None => MapKind::Plain,
+        Some(columns) => {
+            let id = SchemaId(catalog.next.schema);
+            let schema = columns.clone().with_id(id)?;
+            check_key_name(file.key_name.as_deref(), &schema)?;
+            take(&mut catalog.next.schema, "schema")?;
+            MapKind::Feature { schemas: vec![Arc::new(schema)] }
+        }
+    };
+    let id = MapId(take(&mut catalog.next.map, "map")?);
+    let mut map = Map {
+        id,
+        name: file.map.clone(),
+        key_name: file.key_name.clone(),
+        key_kind: file.key_kind,
+        has_affinity_index: file.has_affinity_index,
+        kind,
+        when_full: file.when_full,
+        rolling: file.rolling.clone(),
+        enrichment: file.enrichment.clone(),
+        expiry: file.expiry,
+        had_expiry: false,
+    };
+    map.enrichment.ready = map.level();
+    catalog.stored.map_ids.insert(map.name.clone(), id);
+    catalog.stored.maps.insert(id, Arc::new(map));
+    Ok(())
+}
+
+/// Checks that no column has the name of the key, which would make files ambiguous.
+fn check_key_name(key: Option<&str>, schema: &Schema) -> Result<()> {
+    match key {
+        Some(key) if schema.column(key).is_some() => {
+            Err(Error::invalid(format!("`{key}` names the key and a column")).hint("rename one of them"))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Applies a file to an existing map: it may add columns and labels, add or retire derived columns, and change settings of expiry,
+/// `[rolling]` and `[context]`. Anything else is a conflict.
+fn evolve(catalog: &mut Catalog, map: &Map, file: &MapFile) -> Result<()> {
+    let place = format!("map `{}`", map.name);
+    check_same_key(map, file).map_err(|error| error.within(&place))?;
+    if map.has_affinity_index != file.has_affinity_index {
+        return Err(Error::conflict(format!("{place} has another `key.index`")).hint(KEEP_HINT));
+    }
+    if map.when_full != file.when_full {
+        return Err(Error::conflict(format!("{place} has another `when_full`")).hint(KEEP_HINT));
+    }
+    let altered = Map { expiry: file.expiry, ..map.clone() };
+    let (schemas, asked) = match (&map.kind, &file.schema) {
+        (MapKind::Plain, None) => {
+            replace(catalog, map, altered);
+            return Ok(());
+        }
+        (MapKind::Feature { schemas }, Some(asked)) => (schemas, asked),
+        (MapKind::Plain, Some(_)) => {
+            return Err(Error::conflict(format!("{place} is plain: it has no schema")));
+        }
+        (MapKind::Feature { .. }, None) => {
+            return Err(Error::conflict(format!("{place} has a schema: it is not plain")));
+        }
+    };
+    let Some(present) = map.schema() else {
+        return Err(Error::internal(format!("{place} has no schema")));
+    };
+    let id = SchemaId(catalog.next.schema);
+    let rolling = features::evolve(map.rolling.as_ref(), file.rolling.as_ref(), id)
+        .map_err(|error| error.within(&place))?;
+    let enrichment =
+        enrichment::evolve(&map.enrichment, &file.enrichment, id).map_err(|error| error.within(&place))?;
+    enrichment::check_owners(rolling.as_ref(), &enrichment).map_err(|error| error.within(&place))?;
+    enrichment::check_new_labels(present, &map.enrichment, &enrichment)
+        .map_err(|error| error.within(&place))?;
+    let altered = Map { rolling, enrichment, ..altered };
+    let asked = &features::with_generated_columns(asked, present)?;
+    let added = difference(present, asked).map_err(|error| error.within(&place))?;
+    if added == 0 {
+        if altered.level() == id || altered.features().any(|feature| feature.revived_at == Some(id)) {
+            // A revived column has this id as its place in the order, though no schema gets it.
+            take(&mut catalog.next.schema, "schema")?;
+        }
+        replace(catalog, map, altered);
+        return Ok(());
+    }
+    let schema = present.evolve(id, asked.columns().to_vec()).map_err(|error| error.within(&place))?;
+    check_key_name(map.key_name.as_deref(), &schema)?;
+    take(&mut catalog.next.schema, "schema")?;
+    let mut schemas = schemas.clone();
+    schemas.push(Arc::new(schema));
+    replace(catalog, map, Map { kind: MapKind::Feature { schemas }, ..altered });
+    Ok(())
+}
+
+/// Stores a map if it differs from the one `before`, and ends a backfill that has nothing left to compute.
+fn replace(catalog: &mut Catalog, before: &Map, mut map: Map) {
+    if map == *before {
+        return;
+    }
+    if !map.schema().is_some_and(|schema| map.enrichment.awaits_backfill(schema)) {
+        map.enrichment.ready = map.level();
+    }
+    let backfillable: BTreeSet<String> = map.backfillable_columns().collect();
+    let is_retired = |name: &String| !backfillable.contains(name);
+    let is_void = |job: &Job| {
+        job.map == map.id
+            && matches!(&job.task, JobTask::Backfill { features, replay: None } if features.iter().all(is_retired))
+    };
+    jobs::fail(catalog, is_void, "its features were retired");
+    let recomputes = |job: &Job| job.map == map.id && job.replay().is_some_and(|replay| replay.recompute);
+    jobs::fail(catalog, |job| recomputes(job) && map.may_have_lost_rows(), "the map's rows now expire");
+    let had_expiry = before.had_expiry || before.expiry != Expiry::default();
+    catalog.stored.maps.insert(map.id, Arc::new(Map { had_expiry, ..map }));
+}
+
+const KEY_HINT: &str = "a key never changes: keep it, or create a map with the new key under another name, and load the rows into that";
+
+fn check_same_key(map: &Map, file: &MapFile) -> Result<()> {
+    let shown = |name: &Option<String>, kind: Option<KeyKind>| {
+        let name = name.as_deref().unwrap_or("unnamed");
+        match kind {
+            None => format!("{name}, of any type"),
+            Some(kind) => format!("{name}, of type {}", kind_name(kind)),
+        }
+    };
+    if (&map.key_name, map.key_kind) == (&file.key_name, file.key_kind) {
+        return Ok(());
+    }
+    Err(Error::conflict(format!(
+        "the key is `{}`, not `{}`",
+        shown(&map.key_name, map.key_kind),
+        shown(&file.key_name, file.key_kind)
+    ))
+    .hint(KEY_HINT))
+}
+
+fn check_same_affinity(present: &Schema, asked: &Schema) -> Result<()> {
+    let [present, asked] = [present, asked].map(|schema| match schema.affinity() {
+        Some(at) => format!("the affinity `{}`", schema.columns()[at].name),
+        None => "no affinity".to_owned(),
+    });
+    if present == asked {
+        return Ok(());
+    }
+    Err(Error::conflict(format!("its key has {present}, and the file has {asked}")).hint(KEY_HINT))
+}
+
+fn kind_name(kind: KeyKind) -> &'static str {
+    match kind {
+        KeyKind::I64 => "i64",
+        KeyKind::Str => "str",
+        KeyKind::Bytes => "bytes",
+    }
+}
+
+/// The number of columns that the file adds, or a conflict if it makes any other change. Columns are compared
+/// by name, in any order.
+fn difference(present: &Schema, asked: &Schema) -> Result<usize> {
+    const HINT: &str = "columns cannot be removed or changed: put it back as `embergrid get map` prints it. \
+                        Dropping the map to redefine it deletes all its rows";
+    check_same_affinity(present, asked)?;
+    for old in present.columns() {
+        let Some(new) = asked.named(&old.name) else {
+            return Err(Error::conflict(format!("the column `{}` is missing", old.name)).hint(HINT));
+        };
+        if let Some(what) = changed(old, new) {
+            return Err(Error::conflict(format!("the column `{}` {what}", old.name)).hint(HINT));
+        }
+    }
+    let added = || asked.columns().iter().filter(|column| present.column(&column.name).is_none());
+    match added().find(|column| !column.nullable) {
+        Some(column) => Err(Error::conflict(format!(
+            "the new column `{}` is not nullable: stored rows lack it",
+            column.name
+        ))
+        .hint("declare it with `nullable = true`")),
+        None => Ok(added().count()),
+    }
+}
+
+/// Describes the difference between two definitions of a column.
+fn changed(old: &Column, new: &Column) -> Option<String> {
+    if old.kind != new.kind {
+        return Some(format!("is {}, not {}", old.kind, new.kind));
+    }
+    if old.is_score != new.is_score {
+        return Some(if old.is_score { "is a score".into() } else { "is not a score".into() });
+    }
+    if old.is_derived != new.is_derived {
+        return Some(format!("is {}filled by the grid", if old.is_derived { "" } else { "not " }));
+    }
+
+    if old.nullable != new.nullable {
+        return Some(if old.nullable { "is nullable".into() } else { "is not nullable".into() });
+    }
+    if (old.min, old.max) != (new.min, new.max) {
+        let bound = |bound: Option<f64>| bound.map_or("none".to_owned(), |bound| bound.to_string());
+        return Some(format!("has min {} and max {}", bound(old.min), bound(old.max)));
+    }
+    None
+}
+
+pub(crate) fn drop(catalog: &mut Catalog, name: &str) -> Result<()> {
+    let id = catalog.map(name)?.id;
+    catalog.stored.map_ids.remove(name);
+    catalog.stored.maps.remove(&id);
+    jobs::fail(catalog, |job| job.map == id, "the map was dropped");
+    Ok(())
+}

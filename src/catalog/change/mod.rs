@@ -1,0 +1,188 @@
+//! The effect of each command. A command that fails changes nothing.
+
+pub(super) mod alterations;
+mod authorities;
+pub(super) mod bindings;
+mod configurations;
+mod connectors;
+mod divergence;
+mod enrichment;
+mod failover;
+mod features;
+mod forget;
+pub(super) mod jobs;
+pub(super) mod maps;
+pub(super) mod models;
+mod nodes;
+pub(super) mod processors;
+mod recovery;
+mod regroup;
+mod reset;
+mod restarts;
+mod restore;
+mod rollouts;
+mod sessions;
+#[cfg(test)]
+pub(super) mod tests;
+pub(super) mod users;
+
+use super::{
+    Catalog, Command, Response, kind_named, kinds, model::VersionOrigin, name::referenced,
+    rollout::revision_log,
+};
+use embergrid_api::resource::{Outcome, Spec, model::ModelSpec};
+use embergrid_base::types::{CatalogVersion, Error, PlacementVersion, Result};
+
+/// The response, and whether the catalog's version increases.
+type Change = Result<(Response, bool)>;
+
+pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response> {
+    if !catalog.is_founded() && !matches!(command, Command::Found(_)) {
+        return Err(Error::unavailable("the cluster is not founded yet"));
+    }
+    restore::check_allowed(catalog, command)?;
+    users::check_author(catalog, command)?;
+    let (response, changed) = match command {
+        Command::Found(founding) => nodes::found(catalog, founding),
+        Command::StartNode { node, after, found } => nodes::start(catalog, node, *after, found.as_ref()),
+        Command::Upgrade(format) => nodes::upgrade(catalog, *format),
+        #[cfg(feature = "next-release")]
+        Command::Canary => Ok((Response::Done, false)),
+        Command::Restore(step) => restore::take(catalog, step),
+        Command::FailNode { node, incarnation } => nodes::fail(catalog, *node, *incarnation),
+        Command::ReturnNode { node, incarnation } => nodes::restore(catalog, *node, *incarnation),
+        Command::DrainNode { node, incarnation } => nodes::drain(catalog, *node, *incarnation),
+        Command::BeginRestart(restart) => restarts::begin(catalog, *restart),
+        Command::EndRestart(restart) => restarts::end(catalog, *restart),
+        Command::FailDisk { node, incarnation } => nodes::fail_disk(catalog, *node, *incarnation),
+        Command::RestoreDisk { node, incarnation } => nodes::restore_disk(catalog, *node, *incarnation),
+        Command::ForgetNode { node, force } => forget::node(catalog, *node, *force),
+        Command::Lead => nodes::lead(catalog),
+        Command::Configure(changes) => configurations::configure(catalog, changes),
+        Command::ResetLost { unavailable } => reset::lost(catalog, *unavailable),
+        Command::Resolve(keep) => divergence::resolve(catalog, *keep),
+        Command::ResetTime => {
+            catalog.time_reset = CatalogVersion(catalog.version.0 + 1);
+            Ok((Response::Done, true))
+        }
+        Command::Apply(set) if set.is_outdated(catalog)? => Ok((Response::Outdated, false)),
+        Command::Apply(set) => set.apply(catalog).map(|outcomes| {
+            let maps = revision_log::record_new(catalog, set.at);
+            if set.force {
+                revision_log::evict(catalog, &maps);
+            }
+            let changed = outcomes.iter().any(|outcome| *outcome != Outcome::Unchanged);
+            (Response::Applied(outcomes), changed)
+        }),
+        Command::Delete { kind, name } => delete(catalog, kind, name),
+        Command::AddModel { version, alias, at, by } => {
+            let by = by.and_then(|id| catalog.user_by_id(id)).map(|user| user.name.clone());
+            let origin = VersionOrigin { at: *at, by };
+            models::add(catalog, version, alias.as_deref(), origin).inspect(|(_, changed)| {
+                if *changed {
+                    catalog.resource_versions.record(ModelSpec::KIND, &version.name, catalog.version);
+                    revision_log::record_new(catalog, *at);
+                }
+            })
+        }
+        Command::RemoveModel { model, version } => models::remove(catalog, model, *version),
+        Command::AddProcessor { name, module, alias } => {
+            processors::add(catalog, name, *module, alias.as_deref())
+        }
+        Command::RemoveProcessor { name, version } => processors::remove(catalog, name, *version),
+        Command::SetReference { binding, map, histograms, shares } => {
+            models::set_reference(catalog, (binding, *map), histograms.as_ref(), shares.as_ref())
+        }
+        Command::Rollout(command) => rollouts::apply(catalog, command),
+        Command::ForgetRevisions { map, revisions } => {
+            Ok((Response::Done, revision_log::forget(catalog, *map, revisions)))
+        }
+        Command::StartJob { map, binding, includes_decided, condition, rows, at, by } => {
+            let start = jobs::Start { rows: *rows, at: *at, by: *by };
+            jobs::start_scoring(catalog, map, binding, *includes_decided, condition.as_deref(), start)
+        }
+        Command::StartBackfill { map, features, recompute, rows, at, by } => {
+            let start = jobs::Start { rows: *rows, at: *at, by: *by };
+            jobs::start_backfill(catalog, map, features, *recompute, start)
+        }
+        Command::StartUpdate { map, update, decides_again, condition, rows, at, request_id, by } => {
+            let start = jobs::Start { rows: *rows, at: *at, by: *by };
+            jobs::start_update(
+                catalog,
+                map,
+                update.clone(),
+                *decides_again,
+                condition.clone(),
+                start,
+                *request_id,
+            )
+        }
+        Command::PauseJobOnError { job, reason, at } => jobs::pause_on_error(catalog, *job, reason, *at),
+        Command::PauseJob { job, at } => jobs::pause(catalog, *job, *at),
+        Command::ResumeJob { job, at, by } => jobs::resume(catalog, *job, *at, *by),
+        Command::CancelJob { job, tally, at } => jobs::cancel(catalog, *job, *tally, *at),
+        Command::JobProgress { job, round, finished, at } => {
+            jobs::progress(catalog, *job, *round, finished, *at)
+        }
+        Command::Connector(command) => connectors::apply(catalog, command),
+        Command::RotateToken { name, token, at, overlap_ms } => {
+            users::rotate(catalog, name, *token, *at, *overlap_ms)
+        }
+        Command::AddAuthority { authority, is_first } => authorities::add(catalog, authority, *is_first),
+        Command::SwitchAuthority => authorities::switch(catalog),
+        Command::GrantSessions { count } => sessions::grant(catalog, *count),
+    }?;
+    if let Command::StartNode { node, found, .. } = command {
+        regroup::skip_versions(catalog, node.id, found.as_ref());
+    }
+    if changed {
+        catalog.version = CatalogVersion(catalog.version.0 + 1);
+    }
+    Ok(response)
+}
+
+/// Deletes a resource, unless another one refers to it.
+fn delete(catalog: &mut Catalog, kind: &str, name: &str) -> Change {
+    if let Some(referrer) = kinds().iter().find(|other| !other.referrers(catalog, kind, name).is_empty()) {
+        return Err(referenced(kind, name, None, referrer.name()));
+    }
+    kind_named(kind)?.delete(catalog, name)?;
+    catalog.resource_versions.remove(kind, name);
+    revision_log::trim(catalog);
+    Ok((Response::Done, true))
+}
+
+/// Increases the placement version, after a change of members, configurations or the supervisor's term.
+/// Any of these may be what a recovery has waited for.
+fn bump_placement(catalog: &mut Catalog) {
+    recovery::recover_partitions(catalog);
+    jobs::follow_generations(catalog);
+    catalog.placement = PlacementVersion(catalog.placement.0 + 1);
+}
+
+/// Takes the next id.
+fn take(next: &mut u32, what: &str) -> Result<u32> {
+    let id = *next;
+    *next =
+        id.checked_add(1).ok_or_else(|| Error::unavailable(format!("the cluster has no {what} ids left")))?;
+    Ok(id)
+}
+
+/// Refuses to add another `what` beyond the limit.
+pub(super) fn check_limit(what: &str, present: usize, max: usize) -> Result<()> {
+    if present < max {
+        return Ok(());
+    }
+    Err(Error::conflict(format!("there are {present} {what} already, the limit")))
+}
+
+/// Formats names as `` `a`, `b` and 3 more``.
+pub(super) fn listing<'a>(names: impl Iterator<Item = &'a str>) -> String {
+    const SHOWN: usize = 5;
+    let names: Vec<&str> = names.collect();
+    let shown: Vec<String> = names.iter().take(SHOWN).map(|name| format!("`{name}`")).collect();
+    match names.len().saturating_sub(SHOWN) {
+        0 => shown.join(", "),
+        more => format!("{} and {more} more", shown.join(", ")),
+    }
+}

@@ -1,0 +1,112 @@
+//! Entry processors and their aliases.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use super::{Change, check_limit, jobs};
+use crate::{
+    Blob, Catalog, MAX_ALIASES, MAX_PROCESSOR_BYTES, MAX_PROCESSOR_VERSIONS, ProcessorVersion, Response,
+    check_name, processor::Processor,
+};
+use embergrid_api::resource::{Spec, model::check_alias, processor::ProcessorSpec};
+use embergrid_base::types::{Error, Result};
+
+/// Adds a version, unless the highest one has this module. So a repeated deploy changes nothing.
+pub(super) fn add(catalog: &mut Catalog, name: &str, module: Blob, alias: Option<&str>) -> Change {
+    check_name(ProcessorSpec::KIND, name)?;
+    let before = catalog.processors().0.get(name).cloned().unwrap_or_default();
+    let mut processor = Processor::clone(&before);
+    let same = before.versions.values().next_back().filter(|highest| highest.module == module);
+    let version = same.map_or(before.last_version.saturating_add(1), |same| same.version);
+    if same.is_none() {
+        check_capacity(catalog, module)?;
+        processor.last_version = version;
+        processor
+            .versions
+            .insert(version, Arc::new(ProcessorVersion { name: name.to_owned(), version, module }));
+    }
+    alias.map_or(Ok(()), |alias| point(&mut processor, alias, version))?;
+    let changed = processor != *before;
+    if changed {
+        store(catalog, name, processor);
+        catalog.resource_versions.record(ProcessorSpec::KIND, name, catalog.version);
+    }
+    Ok((Response::Processor { version, is_new: same.is_none() }, changed))
+}
+
+fn check_capacity(catalog: &Catalog, module: Blob) -> Result<()> {
+    const HINT: &str = "remove versions that are no longer used: `embergrid processor remove NAME@VERSION`";
+    let versions = || catalog.processors().versions();
+    check_limit("versions of processors", versions().count(), MAX_PROCESSOR_VERSIONS)
+        .map_err(|error| error.hint(HINT))?;
+    if versions().map(|version| version.module.bytes).sum::<u64>() + module.bytes > MAX_PROCESSOR_BYTES as u64
+    {
+        let limit = MAX_PROCESSOR_BYTES >> 20;
+        return Err(
+            Error::conflict(format!("the modules of all processors would exceed {limit} MiB")).hint(HINT)
+        );
+    }
+    Ok(())
+}
+
+/// Moves aliases, and leaves the others.
+pub(crate) fn set_aliases(catalog: &mut Catalog, name: &str, aliases: &BTreeMap<String, u32>) -> Result<()> {
+    let mut processor = Processor::clone(catalog.processors().named(name)?);
+    for (alias, version) in aliases {
+        catalog.processors().select(&format!("{name}@{version}"))?;
+        point(&mut processor, alias, *version)?;
+    }
+    store(catalog, name, processor);
+    Ok(())
+}
+
+fn point(processor: &mut Processor, alias: &str, version: u32) -> Result<()> {
+    check_alias(alias)?;
+    if !processor.aliases.contains_key(alias) {
+        check_limit("aliases of the processor", processor.aliases.len(), MAX_ALIASES)?;
+    }
+    processor.aliases.insert(alias.to_owned(), version);
+    Ok(())
+}
+
+/// Removes one of several versions.
+pub(super) fn remove(catalog: &mut Catalog, name: &str, version: u32) -> Change {
+    let removed = catalog.processors().select(&format!("{name}@{version}"))?;
+    check_unused(catalog, removed)?;
+    let mut processor = Processor::clone(catalog.processors().named(name)?);
+    if processor.versions.len() == 1 {
+        return Err(Error::conflict(format!("{removed} is the only version of the processor"))
+            .hint(format!("remove the whole processor: `embergrid processor remove {name}`")));
+    }
+    if let Some((alias, _)) = processor.aliases.iter().find(|(_, named)| **named == version) {
+        return Err(Error::conflict(format!("the alias `{alias}` names {removed}"))
+            .hint("move it first: `embergrid processor alias`"));
+    }
+    processor.versions.remove(&version);
+    store(catalog, name, processor);
+    Ok((Response::Done, true))
+}
+
+/// Removes a processor with all its versions.
+pub(crate) fn delete(catalog: &mut Catalog, name: &str) -> Result<()> {
+    catalog
+        .processors()
+        .named(name)?
+        .versions
+        .values()
+        .try_for_each(|version| check_unused(catalog, version))?;
+    catalog.stored.processors.0.remove(name);
+    Ok(())
+}
+
+fn check_unused(catalog: &Catalog, version: &ProcessorVersion) -> Result<()> {
+    let reference = version.to_string();
+    match jobs::active(catalog).find(|job| job.invocation().is_some_and(|call| call.processor == reference)) {
+        Some(job) => Err(Error::conflict(format!("job {} runs {version}, and is {}", job.id, job.state))
+            .hint("wait for it, or cancel it: `embergrid job cancel`")),
+        None => Ok(()),
+    }
+}
+
+fn store(catalog: &mut Catalog, name: &str, processor: Processor) {
+    catalog.stored.processors.0.insert(name.to_owned(), Arc::new(processor));
+}

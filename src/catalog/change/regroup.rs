@@ -1,0 +1,87 @@
+//! Creates a new cluster from the catalog of one node, after most others have lost their data directories.
+//!
+//! The node's log may lack the last commands of the old cluster, although its rows and its clients may reflect them.
+//! So every counter skips ahead, and no id or version of the old cluster is reused.
+
+use std::sync::Arc;
+
+use super::bump_placement;
+use crate::{Catalog, Configuration, Inventory, Member};
+use embergrid_base::types::{Error, NodeId, Result};
+
+/// The amount by which the catalog's version, the generations of partitions, and the ids of definitions and jobs, skip ahead.
+const SKIPPED_IDS: u32 = 1_000;
+/// The amount by which session ids skip ahead.
+const SKIPPED_SESSIONS: u64 = 1 << 32;
+
+impl Catalog {
+    /// Makes this the catalog of a new cluster whose only member is `survivor`. Partitions of which it has no current replica are
+    /// lost. The new id keeps the former members out.
+    pub fn regroup(&mut self, survivor: NodeId, cluster: u64) -> Result<()> {
+        if self.member(survivor).is_none() {
+            return Err(Error::conflict(format!("the node {survivor} is not a member of its cluster"))
+                .hint("use the data directory of another node"));
+        }
+        self.cluster = cluster;
+        self.members.retain(|node, _| *node == survivor);
+        self.restart = None;
+        Arc::make_mut(&mut self.configurations).iter_mut().for_each(|held| keep_only(held, survivor));
+        self.version.0 += u64::from(SKIPPED_IDS);
+        let next = &mut self.next;
+        for id in [&mut next.map, &mut next.schema, &mut next.binding, &mut next.job] {
+            *id = id.saturating_add(SKIPPED_IDS);
+        }
+        next.session = next.session.saturating_add(SKIPPED_SESSIONS);
+        self.is_forced = true;
+        bump_placement(self);
+        Ok(())
+    }
+}
+
+/// Removes all other nodes. If the survivor's copy is known to be behind, only an operator can accept it (protocol rule 41).
+fn keep_only(held: &mut Configuration, survivor: NodeId) {
+    if held.in_sync.iter().chain(&held.eligible).any(|replica| replica.node == survivor) {
+        held.promote(survivor);
+        held.in_sync.retain(|replica| replica.node == survivor);
+        held.learners.clear();
+        held.eligible.clear();
+    } else {
+        held.lose();
+    }
+    held.former.retain(|former| former.node == survivor);
+    held.is_recovering = false;
+    held.begin_epoch();
+}
+
+/// At the survivor's first start, has its complete replicas begin a new generation, whose versions leap (protocol rule 42): the
+/// old cluster may have gone on without it. Not earlier, because only the start tells which replicas are damaged.
+pub(super) fn skip_versions(catalog: &mut Catalog, survivor: NodeId, found: Option<&Inventory>) {
+    if !std::mem::take(&mut catalog.is_forced) || !catalog.member(survivor).is_some_and(Member::is_durable) {
+        return;
+    }
+    found.into_iter().for_each(|found| catch_up(catalog, found));
+    for held in Arc::make_mut(&mut catalog.configurations) {
+        if !held.is_lost() {
+            held.lose();
+            held.remember(survivor);
+            held.is_recovering = true;
+        }
+        // The survivor's marks may name a generation that its catalog lacks. Events below a mark would be skipped (rule 64).
+        held.generation.0 = held.generation.0.saturating_add(SKIPPED_IDS);
+        held.begin_epoch();
+    }
+    bump_placement(catalog);
+}
+
+/// Raises the counters to those of the rows, which are later if the log was put back from a copy.
+fn catch_up(catalog: &mut Catalog, found: &Inventory) {
+    if catalog.version <= found.catalog {
+        catalog.version.0 = found.catalog.0 + 1;
+    }
+    let configurations = Arc::make_mut(&mut catalog.configurations);
+    for (partition, replica) in &found.replicas {
+        if let Some((held, end)) = configurations.get_mut(usize::from(partition.0)).zip(replica.end) {
+            (held.generation, held.epoch) = (held.generation.max(end.generation), held.epoch.max(end.epoch));
+        }
+    }
+}

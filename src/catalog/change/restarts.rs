@@ -1,0 +1,54 @@
+//! The beginning and the end of a planned restart (protocol rule 48).
+
+use super::{
+    Change, bump_placement,
+    nodes::{drain, member_at},
+};
+use crate::{Catalog, Member, Response, Restart};
+use embergrid_base::{mutant::Mutant, types::NodeId};
+
+/// A node will stop and come back. It is drained instead if it keeps no rows on disk, or if another node is stopping too.
+pub(super) fn begin(catalog: &mut Catalog, restart: Restart) -> Change {
+    let member = member_at(catalog, restart.node, restart.incarnation)?;
+    if member.draining {
+        return Ok((Response::Node { changed: false }, false));
+    }
+    let is_awaited = member.stays() && member.is_durable() && !is_any_stopping(catalog);
+    let drained = drain(catalog, restart.node, restart.incarnation)?;
+    catalog.restart = is_awaited.then_some(restart);
+    Ok(drained)
+}
+
+/// Whether a node is away for a restart, or is giving up its replicas.
+fn is_any_stopping(catalog: &Catalog) -> bool {
+    let holds = |node| catalog.configurations.iter().any(|held| held.replica_at(node).is_some());
+    let is_stopping = |member: &Member| {
+        let node = member.node.id;
+        !member.stays() && (catalog.is_restarting(node) || member.is_up() && holds(node))
+    };
+    catalog.members().any(is_stopping)
+}
+
+/// The node is back, or its time is up.
+pub(super) fn end(catalog: &mut Catalog, restart: Restart) -> Change {
+    let changed = catalog.restart == Some(restart);
+    if changed {
+        stop_waiting(catalog);
+        bump_placement(catalog);
+    }
+    Ok((Response::Node { changed }, false))
+}
+
+/// A node has failed. The cluster waits for no other one any more.
+pub(super) fn note_failure(catalog: &mut Catalog, node: NodeId) {
+    if !catalog.is_restarting(node) && !Mutant::WaitsAfterSecondFailure.is_on() {
+        stop_waiting(catalog);
+    }
+}
+
+/// Ends the wait. A node that still runs is drained from now on; one that has stopped counts as failed.
+pub(super) fn stop_waiting(catalog: &mut Catalog) {
+    if let Some(member) = catalog.restart.take().and_then(|restart| catalog.members.get_mut(&restart.node)) {
+        member.draining &= member.is_up();
+    }
+}

@@ -1,0 +1,228 @@
+//! Shadow, canary, promotion and rollback (protocol rules 80 and 81).
+
+use std::sync::Arc;
+
+use super::{Change, bindings, listing};
+use crate::{
+    Binding, BindingFile, BindingSpec, Candidate, Catalog, Response, RolloutChange, RolloutCommand,
+    rollout::revision_log::{self, Actor, Event},
+};
+use embergrid_api::resource::{
+    Spec,
+    rollout::{CandidateSource, Percent, RolloutAction},
+};
+use embergrid_base::{
+    mutant::Mutant,
+    types::{Error, Result, Timestamp},
+};
+
+pub(super) fn apply(catalog: &mut Catalog, command: &RolloutCommand) -> Change {
+    let stable = catalog.binding(&command.binding)?.clone();
+    if is_outdated(&stable, command) {
+        return Ok((Response::Outdated, false));
+    }
+    let mut rollout = Rollout { catalog: catalog.clone(), stable: &stable, at: command.at };
+    match &command.change {
+        RolloutChange::Action(action) => rollout.act(action)?,
+        RolloutChange::Verdict { has_passed, figures, .. } => rollout.end_step(*has_passed, figures)?,
+    }
+    let is_changed = *rollout.catalog.binding(&stable.name)? != stable;
+    if is_changed {
+        *catalog = rollout.catalog;
+        catalog.resource_versions.record(BindingSpec::KIND, &stable.name, catalog.version);
+    }
+    Ok((Response::Done, is_changed))
+}
+
+fn is_outdated(stable: &Binding, command: &RolloutCommand) -> bool {
+    let is_replaced = command.revision != stable.newest_revision();
+    match command.change {
+        RolloutChange::Action(_) => is_replaced,
+        RolloutChange::Verdict { step, .. } => {
+            let is_over = stable.candidate.as_ref().is_none_or(|candidate| candidate.step != step);
+            (is_replaced || is_over) && !Mutant::TakesStaleVerdicts.is_on()
+        }
+    }
+}
+
+/// One change of a binding, on a copy of the catalog.
+struct Rollout<'a> {
+    catalog: Catalog,
+    stable: &'a Binding,
+    at: Timestamp,
+}
+
+impl Rollout<'_> {
+    fn act(&mut self, action: &RolloutAction) -> Result<()> {
+        match action {
+            RolloutAction::Shadow(source) => self.shadow(source),
+            RolloutAction::Canary { percent, by } => self.canary(*percent, by.clone()),
+            RolloutAction::Promote { guarded: true } => self.start_guards(),
+            RolloutAction::Promote { guarded: false } => self.promote("promoted".to_owned()),
+            RolloutAction::Rollback { only_candidate: false } if self.stable.candidate.is_none() => {
+                self.revert()
+            }
+            RolloutAction::Rollback { .. } => self.drop_candidate(Actor::User, "rolled back".to_owned()),
+        }
+    }
+
+    fn candidate(&self) -> Result<Candidate> {
+        let name = &self.stable.name;
+        self.stable.candidate.as_deref().cloned().ok_or_else(|| {
+            Error::conflict(format!("the binding `{name}` has no candidate")).hint(format!(
+                "`embergrid binding shadow {name}` adds one; `embergrid binding revisions {name}` shows what became of the last"
+            ))
+        })
+    }
+
+    /// Adds a candidate. The same one again changes nothing, so that the request can be retried.
+    fn shadow(&mut self, source: &CandidateSource) -> Result<()> {
+        let binding = Arc::new(self.catalog.define_candidate(self.stable, source)?);
+        let present =
+            self.catalog.bindings_of(self.stable.map).find_map(|binding| binding.candidate.as_ref());
+        match present {
+            Some(present) if present.binding.spec == binding.spec => Ok(()),
+            Some(present) => Err(bindings::in_rollout(present, "a map has one candidate at a time")),
+            None => {
+                let (percent, abolished) = (Percent::ZERO, &self.stable.outcomes() - &binding.outcomes());
+                self.begin_step(
+                    Candidate { binding, abolished, step: 0, percent, by: None, plan: None, since: self.at },
+                    "",
+                );
+                Ok(())
+            }
+        }
+    }
+
+    /// Sets the percent by hand, which ends a guarded rollout.
+    fn canary(&mut self, percent: Percent, by: Option<String>) -> Result<()> {
+        let candidate = self.candidate()?;
+        let schema = self.catalog.map(&self.stable.spec.map)?.schema();
+        let default = schema.and_then(|schema| Some(&schema.columns()[schema.affinity()?].name));
+        let by = by.or_else(|| candidate.by.clone()).filter(|by| Some(by) != default);
+        if by != candidate.by && candidate.percent.min(percent) > Percent::ZERO {
+            return Err(Error::conflict("another column would move entities between the revisions")
+                .hint("leave the column out, or set the percent to 0 first"));
+        }
+        self.begin_step(Candidate { percent, by, plan: None, ..candidate }, "");
+        Ok(())
+    }
+
+    /// A canary that is beyond the first step keeps its entities.
+    fn start_guards(&mut self) -> Result<()> {
+        let candidate = self.candidate()?;
+        let plan = candidate.binding.spec.rollout.clone().unwrap_or_default();
+        let percent = plan.steps.first().map_or(candidate.percent, |first| candidate.percent.max(*first));
+        self.begin_step(Candidate { percent, plan: Some(plan), ..candidate }, "");
+        Ok(())
+    }
+
+    fn end_step(&mut self, has_passed: bool, figures: &str) -> Result<()> {
+        let candidate = self.candidate()?;
+        let evidence = format!("at {}: {figures}", candidate.percent);
+        if !has_passed {
+            return self.drop_candidate(Actor::Guard, format!("rolled back by a guard {evidence}"));
+        }
+        let mut steps = candidate.plan.iter().flat_map(|plan| plan.steps.iter().copied());
+        let Some(percent) = steps.find(|step| *step > candidate.percent) else {
+            return self.promote(format!("promoted by its guards {evidence}"));
+        };
+        self.begin_step(Candidate { percent, ..candidate }, &format!("; passed {evidence}"));
+        Ok(())
+    }
+
+    /// Stores a candidate that has changed. `remark` is appended to its event.
+    fn begin_step(&mut self, candidate: Candidate, remark: &str) {
+        if self.stable.candidate.as_deref() == Some(&candidate) {
+            return;
+        }
+        let candidate = Candidate { step: candidate.step.wrapping_add(1), since: self.at, ..candidate };
+        revision_log::record(
+            &mut self.catalog,
+            &candidate.binding,
+            Event::new(self.at, format!("{candidate}{remark}")),
+        );
+        let mut stable = self.stable.clone();
+        if candidate.percent > Percent::ZERO {
+            stable.adopt_scores_of(&candidate.binding);
+        }
+        stable.candidate = Some(Arc::new(candidate));
+        self.catalog.stored.bindings.insert(stable.name.clone(), Arc::new(stable));
+    }
+
+    fn promote(&mut self, event: String) -> Result<()> {
+        let promoted = self.stable.succeeded_by(Binding::clone(&self.candidate()?.binding));
+        self.install(promoted, event)
+    }
+
+    fn drop_candidate(&mut self, actor: Actor, text: String) -> Result<()> {
+        let dropped = self.candidate()?.binding;
+        revision_log::record(
+            &mut self.catalog,
+            &dropped,
+            Event { at: self.at, text, rolled_back_by: Some(actor) },
+        );
+        let stable = Binding { candidate: None, ..self.stable.clone() };
+        self.catalog.stored.bindings.insert(stable.name.clone(), Arc::new(stable));
+        Ok(())
+    }
+
+    /// Makes a revision with the definition of the one before. It cannot be rolled back itself: a rollback is final, and a
+    /// repeated one must not go further.
+    fn revert(&mut self) -> Result<()> {
+        let Binding { name, revision, previous, .. } = self.stable;
+        let previous = previous.ok_or_else(|| {
+            Error::conflict(format!(
+                "the binding `{name}` has no candidate, and its revision {revision} is the first or the result of a rollback"
+            ))
+            .hint(format!("to return to another one, apply the file that `embergrid binding revisions {name} --revision N` prints"))
+        })?;
+        let old = self.catalog.binding_at(name, previous)?;
+        let file = BindingFile { name: name.clone(), spec: old.pinned_spec() };
+        let restored = bindings::define(&mut self.catalog, file, Some(self.stable), Some(&old))?;
+        let event = Event { rolled_back_by: Some(Actor::User), ..Event::new(self.at, "rolled back") };
+        revision_log::record(&mut self.catalog, self.stable, event);
+        let restored = Binding { previous: None, ..self.stable.succeeded_by(restored) };
+        self.install(restored, format!("returned to revision {previous}"))
+    }
+
+    /// Makes a revision with a pinned version the stable one.
+    fn install(&mut self, binding: Binding, event: String) -> Result<()> {
+        revision_log::record(&mut self.catalog, &binding, Event::new(self.at, event));
+        let left_alias = self.stable.alias().or(self.stable.left_alias.as_ref()).cloned();
+        bindings::install(&mut self.catalog, Binding { is_pinned: true, left_alias, ..binding });
+        bindings::claim_columns(&mut self.catalog, &self.stable.name)
+    }
+}
+
+impl Catalog {
+    /// The next revision of a binding as a candidate, with its version pinned. It only takes an id from the catalog.
+    pub fn define_candidate(&mut self, stable: &Binding, source: &CandidateSource) -> Result<Binding> {
+        let spec = stable.candidate_spec(source)?;
+        check_interchangeable(&stable.spec, &spec)?;
+        // Under one id, the stable revision could not tell which columns the candidate's expressions have read.
+        let same_id = Some(stable).filter(|stable| stable.spec.features == spec.features);
+        let candidate =
+            bindings::define(self, BindingFile { name: stable.name.clone(), spec }, same_id, Some(stable))?;
+        Ok(Binding { spec: candidate.pinned_spec(), ..candidate })
+    }
+}
+
+/// Clients must not notice which revision serves a row, except by the values.
+fn check_interchangeable(stable: &BindingSpec, candidate: &BindingSpec) -> Result<()> {
+    let outcome = |spec: &BindingSpec| {
+        spec.decision.as_ref().map(|decision| decision.columns().cloned().collect::<Vec<_>>())
+    };
+    let columns = |spec: &BindingSpec| listing(spec.columns().map(String::as_str));
+    let difference = if candidate.map != stable.map {
+        format!("scores the map `{}`, the stable revision `{}`", candidate.map, stable.map)
+    } else if !candidate.columns().eq(stable.columns()) || outcome(candidate) != outcome(stable) {
+        format!("fills the columns {}, the stable revision {}", columns(candidate), columns(stable))
+    } else if candidate.mode != stable.mode {
+        format!("is {}, the stable revision {}", candidate.mode.name(), stable.mode.name())
+    } else {
+        return Ok(());
+    };
+    Err(Error::invalid(format!("the candidate {difference}"))
+        .hint("both need the same map, mode and columns, in the same roles: change those with `embergrid binding apply`"))
+}

@@ -1,0 +1,21 @@
+//! Session ids, granted in blocks.
+
+use super::Change;
+use crate::{Catalog, MAX_SESSION_BLOCK, Response};
+use embergrid_base::{
+    mutant::Mutant,
+    types::{Error, SessionId},
+};
+
+pub(super) fn grant(catalog: &mut Catalog, count: u32) -> Change {
+    if !(1..=MAX_SESSION_BLOCK).contains(&count) {
+        return Err(Error::invalid(format!("a block of {count} sessions cannot be granted"))
+            .hint(format!("blocks have 1 to {MAX_SESSION_BLOCK}")));
+    }
+    let first = catalog.next.session;
+    let next = first
+        .checked_add(u64::from(count))
+        .ok_or_else(|| Error::unavailable("the cluster has no session ids left"))?;
+    catalog.next.session = if Mutant::GrantsSessionsTwice.is_on() { next - 1 } else { next };
+    Ok((Response::Sessions { first: SessionId(first), count }, false))
+}

@@ -1,0 +1,303 @@
+//! Jobs, from their start to their end.
+
+use super::{
+    metadata::{alias, binding, refused, toured},
+    placement::{cluster, start},
+};
+use crate::{
+    Catalog, Command, Job, JobPart, JobState, JobTally, MAX_CONDITION_BYTES, MAX_JOBS, MAX_RUNNING_JOBS,
+    MapFile, Response, RowUpdate,
+};
+use embergrid_base::types::{JobId, PartitionId, Timestamp};
+
+const FIRST: JobId = JobId(1);
+
+fn score(binding: &str, at: i64) -> Command {
+    Command::StartJob {
+        map: "screening".into(),
+        binding: binding.into(),
+        includes_decided: false,
+        condition: None,
+        rows: 100,
+        at: Timestamp(at),
+        by: None,
+    }
+}
+
+fn part(partition: u16, done: u64, refused: u64, passed: u64) -> JobPart {
+    let refusal = (refused > 0).then(|| format!("{partition}").repeat(JobPart::MAX_REFUSAL_CHARS + 1));
+    JobPart {
+        partition: PartitionId(partition),
+        tally: JobTally { done, refused, passed, ..JobTally::default() },
+        refusal,
+        failure: None,
+    }
+}
+
+fn report(job: JobId, finished: Vec<JobPart>, at: i64) -> Command {
+    Command::JobProgress { job, round: 0, finished, at: Timestamp(at) }
+}
+
+fn pause(job: JobId, at: i64) -> Command {
+    Command::PauseJob { job, at: Timestamp(at) }
+}
+
+fn resume(job: JobId, at: i64) -> Command {
+    Command::ResumeJob { job, at: Timestamp(at), by: None }
+}
+
+fn cancel(job: JobId, at: i64) -> Command {
+    Command::CancelJob { job, tally: None, at: Timestamp(at) }
+}
+
+/// Applies a command about a job, which never lets a partition cut over: the state of the job after it, and whether it
+/// is shown to those who watch.
+fn step(catalog: &mut Catalog, command: &Command) -> (JobState, bool) {
+    let (version, jobs) = (catalog.version, catalog.jobs_version);
+    let Response::Job { id, state } = catalog.apply(command).unwrap() else { panic!("{command:?}") };
+    assert_eq!((catalog.version, catalog.job(id).unwrap().state), (version, state));
+    (state, catalog.jobs_version != jobs)
+}
+
+fn job(catalog: &Catalog, id: JobId) -> &Job {
+    catalog.job(id).unwrap()
+}
+
+/// Total, done, refused, milliseconds.
+fn figures(catalog: &Catalog, now: i64) -> (u64, u64, u64, u64) {
+    let job = job(catalog, FIRST);
+    (job.total(), job.tally.done, job.tally.refused, job.ran_ms(Timestamp(now)))
+}
+
+#[test]
+fn a_job_is_done_when_every_partition_is() {
+    let mut catalog = toured();
+    assert_eq!(step(&mut catalog, &score("screen", 1_000)), (JobState::Running, true));
+    assert_eq!(figures(&catalog, 1_500), (100, 0, 0, 500));
+    assert!(job(&catalog, FIRST).is_open(PartitionId(0)));
+
+    let first = report(FIRST, vec![part(0, 40, 2, 10)], 2_000);
+    assert_eq!(step(&mut catalog, &first), (JobState::Running, true));
+    assert_eq!(figures(&catalog, 2_000), (90, 40, 2, 1_000));
+    assert!(!job(&catalog, FIRST).is_open(PartitionId(0)) && job(&catalog, FIRST).is_open(PartitionId(1)));
+    assert_eq!(step(&mut catalog, &first), (JobState::Running, false), "a report counts once");
+
+    let rest = report(FIRST, vec![part(0, 40, 2, 10), part(1, 70, 3, 0)], 3_000);
+    assert_eq!(step(&mut catalog, &rest), (JobState::Done, true));
+    assert_eq!(figures(&catalog, 9_000), (115, 110, 5, 2_000), "what there was to do is known in the end");
+    assert_eq!(job(&catalog, FIRST).refusal, Some("0".repeat(JobPart::MAX_REFUSAL_CHARS)));
+    assert!(!job(&catalog, FIRST).is_open(PartitionId(1)));
+    assert_eq!(step(&mut catalog, &rest), (JobState::Done, false));
+}
+
+#[test]
+fn a_job_rests_goes_on_and_ends() {
+    let mut catalog = toured();
+    step(&mut catalog, &score("screen", 0));
+    assert_eq!(step(&mut catalog, &pause(FIRST, 10)), (JobState::Paused, true));
+    assert_eq!(step(&mut catalog, &pause(FIRST, 15)), (JobState::Paused, false));
+    assert!(!job(&catalog, FIRST).is_open(PartitionId(0)));
+    let late = report(FIRST, vec![part(0, 1, 0, 0)], 20);
+    assert_eq!(step(&mut catalog, &late), (JobState::Paused, true), "what was finished by then is finished");
+    assert_eq!(step(&mut catalog, &resume(FIRST, 100)), (JobState::Running, true));
+    assert_eq!(step(&mut catalog, &resume(FIRST, 105)), (JobState::Running, false));
+    assert!(!job(&catalog, FIRST).is_open(PartitionId(0)) && job(&catalog, FIRST).is_open(PartitionId(1)));
+    assert_eq!(step(&mut catalog, &cancel(FIRST, 107)), (JobState::Cancelled, true));
+    assert_eq!(figures(&catalog, 900), (100, 1, 0, 17));
+    assert_eq!(step(&mut catalog, &cancel(FIRST, 110)), (JobState::Cancelled, false));
+    let over = report(FIRST, vec![part(1, 9, 0, 0)], 120);
+    assert_eq!(step(&mut catalog, &over), (JobState::Cancelled, false));
+    assert_eq!(
+        refused(&mut catalog, &resume(FIRST, 130)),
+        "conflict: job 1 is cancelled (start another: `embergrid job score MAP --binding NAME`)"
+    );
+    assert_eq!(
+        refused(&mut catalog, &pause(JobId(2), 130)),
+        "not_found: there is no job 2 (`embergrid job list` shows those there are)"
+    );
+    assert_eq!(step(&mut catalog, &score("screen", 200)), (JobState::Running, true));
+    assert_eq!(job(&catalog, JobId(2)).tally, JobTally::default());
+}
+
+#[test]
+fn a_clock_that_goes_back_takes_no_time_away() {
+    let mut catalog = toured();
+    step(&mut catalog, &score("screen", 1_000));
+    assert_eq!(figures(&catalog, 400).3, 0);
+    step(&mut catalog, &pause(FIRST, 1_700));
+    step(&mut catalog, &resume(FIRST, 5_000));
+    step(&mut catalog, &pause(FIRST, 4_000));
+    assert_eq!(figures(&catalog, 0).3, 700);
+}
+
+#[test]
+fn what_cannot_be_scored_is_not_started() {
+    let mut catalog = toured();
+    catalog.apply(&Command::apply_map(&MapFile::plain("notes"))).unwrap();
+    let wrong = |change: &dyn Fn(&mut String, &mut String, &mut Option<String>)| {
+        let (mut map, mut binding, mut condition) = ("screening".into(), "screen".into(), None);
+        change(&mut map, &mut binding, &mut condition);
+        Command::StartJob {
+            map,
+            binding,
+            includes_decided: false,
+            condition,
+            rows: 0,
+            at: Timestamp(0),
+            by: None,
+        }
+    };
+    assert_eq!(
+        refused(&mut catalog, &wrong(&|map, _, _| *map = "screning".into())),
+        "not_found: there is no map `screning` (did you mean `screening`?)"
+    );
+    assert_eq!(
+        refused(&mut catalog, &wrong(&|_, binding, _| *binding = "scren".into())),
+        "not_found: there is no binding `scren` (did you mean `screen`?)"
+    );
+    assert_eq!(
+        refused(&mut catalog, &wrong(&|map, _, _| *map = "notes".into())),
+        "invalid: the binding `screen` does not score the map `notes`"
+    );
+    let long = "x".repeat(MAX_CONDITION_BYTES + 1);
+    assert_eq!(
+        refused(&mut catalog, &wrong(&|_, _, condition| *condition = Some(long.clone()))),
+        "invalid: the condition has 16385 bytes, more than 16384"
+    );
+    step(&mut catalog, &score("screen", 0));
+    assert_eq!(
+        refused(&mut catalog, &score("screen", 1)),
+        "conflict: job 1 scores `screening` under `screen` already: it is running (wait for it: `embergrid job \
+         show`, or cancel it: `embergrid job cancel`)"
+    );
+    assert_eq!(
+        refused(&mut catalog, &report(FIRST, vec![part(2, 0, 0, 0)], 1)),
+        "not_found: there is no partition 2"
+    );
+    let three = (0..3).map(|_| part(0, 0, 0, 0)).collect();
+    assert_eq!(refused(&mut catalog, &report(FIRST, three, 1)), "invalid: 3 partitions are reported of 2");
+}
+
+#[test]
+fn a_job_follows_its_binding_while_that_is_there() {
+    let mut catalog = toured();
+    step(&mut catalog, &score("screen", 0));
+    let version = crate::ModelVersion {
+        version: 2,
+        ..crate::ModelVersion::clone(catalog.model_version("cancer", 1).unwrap())
+    };
+    catalog.apply(&Command::AddModel { version, alias: None, at: Default::default(), by: None }).unwrap();
+    catalog.apply(&alias(2)).unwrap();
+    assert_eq!(job(&catalog, FIRST).state, JobState::Running);
+
+    let other = binding("screen", "benign", "cancer@champion");
+    catalog.apply(&Command::apply_binding(&other)).unwrap();
+    let failed = job(&catalog, FIRST);
+    assert_eq!(
+        (failed.state, failed.reason.as_deref()),
+        (JobState::Failed, Some("the binding was redefined"))
+    );
+
+    step(&mut catalog, &score("screen", 0));
+    let jobs = catalog.jobs_version;
+    catalog.apply(&Command::apply_binding(&other)).unwrap();
+    assert_eq!((job(&catalog, JobId(2)).state, catalog.jobs_version), (JobState::Running, jobs));
+    catalog.apply(&Command::delete("binding", "screen")).unwrap();
+    let failed = job(&catalog, JobId(2));
+    assert_eq!((failed.state, failed.reason.as_deref()), (JobState::Failed, Some("the binding was deleted")));
+    assert_ne!(catalog.jobs_version, jobs);
+}
+
+#[test]
+fn the_jobs_that_are_over_longest_are_forgotten() {
+    let mut catalog = toured();
+    for job in 1..=MAX_JOBS as u32 + 5 {
+        step(&mut catalog, &score("screen", 0));
+        step(&mut catalog, &cancel(JobId(job), 0));
+    }
+    let ids: Vec<u32> = catalog.jobs().map(|job| job.id.0).collect();
+    assert_eq!(ids, (6..=MAX_JOBS as u32 + 5).collect::<Vec<_>>());
+}
+
+#[test]
+fn only_so_many_jobs_are_under_way() {
+    let mut catalog = toured();
+    let columns: Vec<String> = (0..=MAX_RUNNING_JOBS).map(|n| format!("m{n}")).collect();
+    for map in &columns {
+        let mut file = super::metadata::screening();
+        file.map.clone_from(map);
+        catalog.apply(&Command::apply_map(&file)).unwrap();
+        let mut bound = binding(map, "malignant", "cancer@champion");
+        bound.spec.map.clone_from(map);
+        catalog.apply(&Command::apply_binding(&bound)).unwrap();
+    }
+    let start = |map: &String| Command::StartJob {
+        map: map.clone(),
+        binding: map.clone(),
+        includes_decided: false,
+        condition: None,
+        rows: 0,
+        at: Timestamp(0),
+        by: None,
+    };
+    columns[..MAX_RUNNING_JOBS].iter().for_each(|map| drop(catalog.apply(&start(map)).unwrap()));
+    assert_eq!(
+        refused(&mut catalog, &start(&columns[MAX_RUNNING_JOBS])),
+        "conflict: there are 16 unfinished jobs already, the limit"
+    );
+}
+
+#[test]
+fn jobs_survive_a_snapshot() {
+    let mut catalog = toured();
+    step(&mut catalog, &score("screen", 3));
+    step(&mut catalog, &report(FIRST, vec![part(1, 4, 0, 0)], 5));
+    let restored: Catalog = serde_json::from_slice(&serde_json::to_vec(&catalog).unwrap()).unwrap();
+    assert_eq!(restored, catalog);
+}
+
+/// One node with two partitions, and a running update.
+fn with_update() -> Catalog {
+    let mut catalog = cluster(1, 2, 0, 1);
+    catalog.apply(&Command::apply_map(&MapFile::plain("m"))).unwrap();
+    let (map, update, at) = ("m".into(), RowUpdate::Set("SET n = 1".into()), Timestamp(0));
+    let start = Command::StartUpdate {
+        map,
+        update,
+        decides_again: false,
+        condition: None,
+        rows: 9,
+        at,
+        request_id: None,
+        by: None,
+    };
+    catalog.apply(&start).unwrap();
+    catalog
+}
+
+#[test]
+fn an_update_visits_finished_partitions_again_in_a_new_generation() {
+    let (mut catalog, at) = (with_update(), Timestamp(0));
+    let report = Command::JobProgress {
+        job: FIRST,
+        round: job(&catalog, FIRST).round,
+        finished: vec![part(0, 4, 0, 0)],
+        at,
+    };
+    assert_eq!(step(&mut catalog, &report), (JobState::Running, true));
+    // The only node has lost its rows, and its report arrives once more.
+    catalog.apply(&start(1)).unwrap();
+    assert_eq!(step(&mut catalog, &report), (JobState::Running, false));
+    assert!(job(&catalog, FIRST).is_open(PartitionId(0)) && job(&catalog, FIRST).tally.done == 0);
+}
+
+#[test]
+fn a_cancelled_update_says_if_its_counts_are_incomplete() {
+    for tally in [Some(JobTally { done: 4, ..JobTally::default() }), None] {
+        let (mut catalog, at) = (with_update(), Timestamp(0));
+        catalog.apply(&pause(FIRST, 1)).unwrap();
+        catalog.apply(&Command::CancelJob { job: FIRST, tally, at }).unwrap();
+        let job = job(&catalog, FIRST);
+        assert_eq!((job.tally, job.reason.is_some()), (tally.unwrap_or_default(), tally.is_none()));
+    }
+}

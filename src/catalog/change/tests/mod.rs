@@ -1,0 +1,14 @@
+mod authorities;
+mod departure;
+mod divergence;
+mod forget;
+mod jobs;
+pub(crate) mod metadata;
+mod moves;
+mod placement;
+mod properties;
+mod quantities;
+mod regroup;
+mod restore;
+mod upgrades;
+mod users;

@@ -1,0 +1,66 @@
+//! An open restore, and the ways out of it.
+
+use super::placement::cluster;
+use crate::{Catalog, ClusterHealth, Command, Health, MapFile, Observations, RestoreStep};
+use embergrid_base::types::{Class, MapId};
+
+fn create(name: &str) -> Command {
+    Command::apply_map(&MapFile::plain(name))
+}
+
+/// Begins the restore of a backup with one map, whose id is 1.
+fn begin(backup: u64, map: &str) -> Command {
+    let mut source = cluster(1, 1, 0, 1);
+    source.apply(&create(map)).unwrap();
+    let metadata = Box::new(source.metadata());
+    Command::Restore(RestoreStep::Begin { backup, metadata, ready_series: [].into() })
+}
+
+fn restoring() -> Catalog {
+    let mut catalog = cluster(3, 6, 1, 1);
+    catalog.apply(&begin(1, "old")).unwrap();
+    catalog
+}
+
+#[test]
+fn an_open_restore_is_unavailable_and_keeps_its_definitions() {
+    let mut catalog = restoring();
+    let drop = Command::delete("map", "old");
+    for command in [&drop, &create("new"), &begin(2, "other")] {
+        assert!(catalog.apply(command).unwrap_err().to_string().contains("restore --abort"), "{command:?}");
+    }
+    let health = |catalog: &Catalog| ClusterHealth::new(catalog, &Observations::default());
+    assert_eq!((health(&catalog).count(Health::Unavailable), health(&catalog).is_serving()), (6, false));
+
+    catalog.apply(&Command::Restore(RestoreStep::End)).unwrap();
+    assert_eq!(health(&catalog).count(Health::Healthy), 6);
+    assert_eq!(catalog.apply(&Command::Restore(RestoreStep::Abort)).unwrap_err().class, Class::Conflict);
+    catalog.apply(&drop).unwrap();
+}
+
+#[test]
+fn the_index_of_a_damaged_backup_is_not_trusted() {
+    let mut command = begin(1, "old");
+    let Command::Restore(RestoreStep::Begin { metadata, .. }) = &mut command else { unreachable!() };
+    metadata.stored.map_ids = [("other".to_owned(), MapId(1))].into();
+    let mut catalog = cluster(3, 6, 1, 1);
+    catalog.apply(&command).unwrap();
+    assert_eq!(catalog, restoring());
+}
+
+#[test]
+fn after_an_abort_the_cluster_takes_new_maps_or_another_backup() {
+    let mut aborted = restoring();
+    aborted.apply(&Command::Restore(RestoreStep::Abort)).unwrap();
+    assert_eq!(aborted.maps().count(), 0);
+    assert_eq!(aborted.apply(&Command::Restore(RestoreStep::End)).unwrap_err().class, Class::Conflict);
+
+    let mut used = aborted.clone();
+    used.apply(&create("old")).unwrap();
+    assert_eq!(used.map("old").unwrap().id, MapId(2));
+    assert_eq!(used.apply(&begin(2, "other")).unwrap_err().class, Class::Conflict);
+
+    aborted.apply(&begin(2, "other")).unwrap();
+    aborted.apply(&Command::Restore(RestoreStep::End)).unwrap();
+    assert_eq!(aborted.apply(&begin(3, "third")).unwrap_err().class, Class::Conflict);
+}

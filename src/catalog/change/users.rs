@@ -1,0 +1,115 @@
+//! Users and their access tokens.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use super::{Change, check_limit, jobs, take};
+use crate::{
+    Catalog, ChangeSet, Command, ConnectorCommand, Grant, Job, MAX_GRANTS, MAX_TOKEN_OVERLAP_MS, MAX_USERS,
+    PreviousToken, Response, User, UserId, name::missing,
+};
+use embergrid_base::types::{Class, Digest, Error, Result, Timestamp};
+
+/// Changes the grants of a user, or adds one with this token. [`check_administrator`] completes it.
+pub(crate) fn apply(
+    catalog: &mut Catalog,
+    name: &str,
+    grants: BTreeSet<Grant>,
+    token: Option<Digest>,
+) -> Result<()> {
+    if !(1..=MAX_GRANTS).contains(&grants.len()) {
+        return Err(Error::invalid(format!("the user `{name}` cannot have {} grants", grants.len()))
+            .hint(format!("a user has 1 to {MAX_GRANTS}")));
+    }
+    let user = match catalog.users.get(name) {
+        Some(present) => User { grants, ..User::clone(present) },
+        None => {
+            check_limit("users", catalog.users.len(), MAX_USERS)?;
+            let token = token.ok_or_else(|| Error::internal("the command lacks the token of a new user"))?;
+            User {
+                id: UserId(take(&mut catalog.next.user, "user")?),
+                name: name.to_owned(),
+                grants,
+                token,
+                previous: None,
+            }
+        }
+    };
+    let is_denied = |job: &Job| job.owner == Some(user.id) && !job.actions().all(|action| user.may(action));
+    jobs::pause_all(catalog, is_denied, &format!("its user `{name}` has lost a grant that it needs"));
+    catalog.users.insert(name.to_owned(), Arc::new(user));
+    Ok(())
+}
+
+/// Checks that one of the users can manage them.
+pub(crate) fn check_administrator(catalog: &Catalog) -> Result<()> {
+    if catalog.users().any(|user| user.is_administrator()) {
+        return Ok(());
+    }
+    Err(Error::invalid(
+        "one user must be an administrator: clients need tokens, and nobody else could give them out",
+    )
+    .hint("add one first: `embergrid user add admin --can all`"))
+}
+
+pub(super) fn rotate(
+    catalog: &mut Catalog,
+    name: &str,
+    token: Digest,
+    at: Timestamp,
+    overlap_ms: u64,
+) -> Change {
+    let present = user(catalog, name)?;
+    if present.token == token {
+        return Ok((Response::User { changed: false }, false));
+    }
+    if overlap_ms > MAX_TOKEN_OVERLAP_MS {
+        return Err(Error::invalid("a replaced token cannot stay valid for so long")
+            .hint(format!("at most {} s", MAX_TOKEN_OVERLAP_MS / 1000)));
+    }
+    // It fits: the limit was checked.
+    let expires_at = Timestamp(at.0.saturating_add(overlap_ms as i64));
+    let previous = (overlap_ms > 0).then_some(PreviousToken { token: present.token, expires_at });
+    let rotated = User { token, previous, ..User::clone(present) };
+    catalog.users.insert(name.to_owned(), Arc::new(rotated));
+    Ok((Response::User { changed: true }, true))
+}
+
+pub(crate) fn remove(catalog: &mut Catalog, name: &str) -> Result<()> {
+    let id = user(catalog, name)?.id;
+    let mut others = catalog.users().filter(|user| user.name != name);
+    if !others.any(|user| user.is_administrator()) {
+        return Err(Error::conflict(format!("the user `{name}` is the last administrator"))
+            .hint("add another one first: `embergrid user add NAME --can all`"));
+    }
+    catalog.users.remove(name);
+    catalog.connector_authors.retain(|(author, _)| *author != id);
+    jobs::pause_all(catalog, |job| job.owner == Some(id), &format!("its user `{name}` was removed"));
+    Ok(())
+}
+
+/// Refuses a command whose user was removed after it was authorized: the removal has missed its jobs and connectors.
+pub(super) fn check_author(catalog: &Catalog, command: &Command) -> Result<()> {
+    let author = match command {
+        Command::Apply(ChangeSet { by, .. })
+        | Command::AddModel { by, .. }
+        | Command::StartJob { by, .. }
+        | Command::StartBackfill { by, .. }
+        | Command::StartUpdate { by, .. }
+        | Command::ResumeJob { by, .. } => *by,
+        Command::Connector(
+            ConnectorCommand::Resume { adopter, .. } | ConnectorCommand::Reset { adopter, .. },
+        ) => *adopter,
+        _ => None,
+    };
+    if author.is_some_and(|id| catalog.user_by_id(id).is_none()) {
+        return Err(Error::new(
+            Class::Unauthenticated,
+            "the user was removed during the request, and nothing was done",
+        ));
+    }
+    Ok(())
+}
+
+fn user<'a>(catalog: &'a Catalog, name: &str) -> Result<&'a Arc<User>> {
+    catalog.users.get(name).ok_or_else(|| missing("user", name, catalog.users.keys()))
+}

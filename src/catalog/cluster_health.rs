@@ -1,0 +1,250 @@
+//! The health of the cluster as one node currently observes it. Status, health checks and metrics all show this.
+//!
+//! The catalog alone is not enough: it only says which node should serve a partition, and without a quorum it does not
+//! change when nodes fail.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Catalog, Configuration, Health, Member};
+use embergrid_base::types::{NodeId, PartitionId};
+
+/// A node's observations that are not in the catalog.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Observations {
+    /// The nodes that have failed, by this node's own failure detector.
+    pub silent: BTreeSet<NodeId>,
+    /// The partitions whose primary has no lease and does not serve them, each with the reporting node.
+    pub unserved: BTreeSet<(NodeId, PartitionId)>,
+    /// The nodes whose disks are full or hang, as of their last heartbeats.
+    pub full_disks: BTreeSet<NodeId>,
+    /// The voters without which the control group would have no majority.
+    pub needed_voters: BTreeSet<NodeId>,
+    /// The voters of the control group.
+    pub voters: BTreeSet<NodeId>,
+    /// Whether a live node is yet to get a vote.
+    pub lacks_voter: bool,
+    /// The other members to which this node has no connection. They may have failed a moment ago.
+    pub unreached: BTreeSet<NodeId>,
+}
+
+/// The state of a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum NodeState {
+    /// It sends heartbeats.
+    Up,
+    /// Others take over its partitions and its vote.
+    Draining,
+    /// It can be stopped: neither a partition nor the control group needs it.
+    Drained,
+    /// Its disk is full or hangs: other nodes take over its partitions until the disk recovers.
+    DiskFault,
+    /// It has stopped for a planned restart, and the cluster waits for it.
+    Restarting,
+    /// It has failed.
+    Down,
+    /// It was drained and has stopped.
+    Left,
+}
+
+/// The health of every partition and the state of every node, as one node finds them.
+#[derive(Clone, Debug)]
+pub struct ClusterHealth {
+    nodes: BTreeMap<NodeId, NodeState>,
+    /// By partition.
+    partitions: Vec<Health>,
+    is_serving: bool,
+    voters: BTreeSet<NodeId>,
+    pub(super) lacks_voter: bool,
+    pub(super) unreached: BTreeSet<NodeId>,
+}
+
+impl NodeState {
+    /// The name used in status reports.
+    pub fn name(self) -> &'static str {
+        match self {
+            NodeState::Up => "up",
+            NodeState::Draining => "draining",
+            NodeState::Drained => "drained",
+            NodeState::DiskFault => "disk_fault",
+            NodeState::Restarting => "restarting",
+            NodeState::Down => "down",
+            NodeState::Left => "left",
+        }
+    }
+
+    /// Whether the node runs.
+    pub fn is_up(self) -> bool {
+        matches!(self, NodeState::Up | NodeState::Draining | NodeState::Drained | NodeState::DiskFault)
+    }
+}
+
+impl ClusterHealth {
+    /// The health that follows from the catalog and a node's observations.
+    pub fn new(catalog: &Catalog, observed: &Observations) -> Self {
+        let nodes = catalog.members().map(|member| (member.node.id, observed.state(catalog, member)));
+        let configurations = (0..).map(PartitionId).zip(catalog.configurations());
+        let is_served =
+            |(partition, held)| catalog.restoring.is_none() && observed.is_served(partition, held);
+        let served: Vec<bool> = configurations.map(is_served).collect();
+        let health = |(held, is_served): (&Configuration, &bool)| match catalog.health(held) {
+            Health::Healthy | Health::UnderReplicated if !is_served || observed.refuses_writes(held) => {
+                Health::Unavailable
+            }
+            health => health,
+        };
+        ClusterHealth {
+            nodes: nodes.collect(),
+            partitions: catalog.configurations().iter().zip(&served).map(health).collect(),
+            is_serving: served.contains(&true),
+            voters: observed.voters.clone(),
+            lacks_voter: observed.lacks_voter,
+            unreached: observed.unreached.clone(),
+        }
+    }
+
+    /// The state of a node. A non-member is down.
+    pub fn node(&self, node: NodeId) -> NodeState {
+        self.nodes.get(&node).copied().unwrap_or(NodeState::Down)
+    }
+
+    /// Whether a node votes in the control group.
+    pub fn is_voter(&self, node: NodeId) -> bool {
+        self.voters.contains(&node)
+    }
+
+    /// The number of voters, and of those that are up.
+    pub fn votes(&self) -> (usize, usize) {
+        (self.voters.len(), self.voters.iter().filter(|node| self.node(**node).is_up()).count())
+    }
+
+    /// The health of each partition.
+    pub fn partitions(&self) -> &[Health] {
+        &self.partitions
+    }
+
+    /// The number of partitions in this health.
+    pub fn count(&self, health: Health) -> usize {
+        self.partitions.iter().filter(|found| **found == health).count()
+    }
+
+    /// Whether any partition answers reads: at this node, or at another one that it reaches.
+    pub fn is_serving(&self) -> bool {
+        self.is_serving
+    }
+}
+
+impl Observations {
+    fn is_served(&self, partition: PartitionId, held: &Configuration) -> bool {
+        held.primary_node()
+            .is_some_and(|node| !self.silent.contains(&node) && !self.unserved.contains(&(node, partition)))
+    }
+
+    fn refuses_writes(&self, held: &Configuration) -> bool {
+        held.in_sync.iter().any(|replica| self.full_disks.contains(&replica.node))
+    }
+
+    fn state(&self, catalog: &Catalog, member: &Member) -> NodeState {
+        let node = member.node.id;
+        let is_away = !member.is_up() || self.silent.contains(&node);
+        if catalog.has_left(member) {
+            NodeState::Left
+        } else if is_away && catalog.is_restarting(node) {
+            NodeState::Restarting
+        } else if is_away {
+            NodeState::Down
+        } else if member.stays() {
+            NodeState::Up
+        } else if !member.draining {
+            NodeState::DiskFault
+        } else if catalog.is_safe_to_stop(node) && !self.needed_voters.contains(&node) {
+            NodeState::Drained
+        } else {
+            NodeState::Draining
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Command, Founding, Node};
+    use embergrid_base::types::Incarnation;
+
+    fn node(id: u64) -> Node {
+        Node {
+            id: NodeId(id),
+            name: format!("n{id}"),
+            address: String::new(),
+            peer_address: String::new(),
+            ..Node::default()
+        }
+    }
+
+    /// Three nodes with six partitions, each with one backup.
+    fn cluster() -> Catalog {
+        let others = vec![node(2), node(3)];
+        let mut catalog = Catalog::default();
+        catalog
+            .apply(&Command::Found(Founding { others, ..Founding::alone(9, 6, node(1)) }))
+            .expect("a founding");
+        catalog
+    }
+
+    fn led(catalog: &Catalog, by: u64) -> Vec<PartitionId> {
+        let held = (0..).map(PartitionId).zip(catalog.configurations());
+        held.filter(|(_, held)| held.primary_node() == Some(NodeId(by)))
+            .map(|(partition, _)| partition)
+            .collect()
+    }
+
+    fn unserved(catalog: &Catalog, by: u64) -> BTreeSet<(NodeId, PartitionId)> {
+        led(catalog, by).into_iter().map(|partition| (NodeId(by), partition)).collect()
+    }
+
+    #[test]
+    fn a_node_without_a_quorum_does_not_believe_the_catalog() {
+        let catalog = cluster();
+        let well = ClusterHealth::new(&catalog, &Observations::default());
+        assert_eq!((well.count(Health::Healthy), well.is_serving()), (6, true));
+        // Nobody can tell the catalog that two nodes have died. This one has no lease without its backups.
+        let silent = BTreeSet::from([NodeId(2), NodeId(3)]);
+        let unserved = unserved(&catalog, 1);
+        assert!(!unserved.is_empty());
+        let alone = ClusterHealth::new(&catalog, &Observations { silent, unserved, ..Default::default() });
+        assert_eq!((alone.count(Health::Unavailable), alone.is_serving()), (6, false));
+        assert_eq!([1, 2, 3].map(|id| alone.node(NodeId(id)).name()), ["up", "down", "down"]);
+    }
+
+    #[test]
+    fn some_partitions_without_a_lease_do_not_take_a_node_out_of_service() {
+        let catalog = cluster();
+        let (theirs, mine) = (unserved(&catalog, 2), led(&catalog, 2));
+        let seen = ClusterHealth::new(&catalog, &Observations { unserved: theirs, ..Default::default() });
+        let unavailable = (0..).map(PartitionId).zip(seen.partitions());
+        let unavailable = unavailable.filter(|(_, health)| **health == Health::Unavailable);
+        assert_eq!(unavailable.map(|(partition, _)| partition).collect::<Vec<_>>(), mine);
+        assert!(seen.is_serving());
+        // A former primary's report about a partition is ignored.
+        let stale = led(&catalog, 1).into_iter().map(|partition| (NodeId(2), partition)).collect();
+        let seen = ClusterHealth::new(&catalog, &Observations { unserved: stale, ..Default::default() });
+        assert_eq!(seen.count(Health::Healthy), 6);
+    }
+
+    #[test]
+    fn a_node_is_drained_when_neither_rows_nor_votes_need_it() {
+        let two = Founding { others: vec![node(2)], ..Founding::alone(9, 1, node(1)) };
+        let mut catalog = Catalog::default();
+        catalog.apply(&Command::Found(two)).expect("a founding");
+        let backup = catalog.configurations()[0].in_sync[1].node;
+        let incarnation = Incarnation(1);
+        catalog.apply(&Command::DrainNode { node: backup, incarnation }).expect("another stays");
+        let state = |catalog: &Catalog, needed: &[NodeId]| {
+            let needed_voters = needed.iter().copied().collect();
+            ClusterHealth::new(catalog, &Observations { needed_voters, ..Default::default() }).node(backup)
+        };
+        assert_eq!(state(&catalog, &[backup]), NodeState::Draining);
+        assert_eq!(state(&catalog, &[]), NodeState::Drained);
+        catalog.apply(&Command::FailNode { node: backup, incarnation }).expect("a member");
+        assert_eq!(state(&catalog, &[]), NodeState::Left);
+    }
+}

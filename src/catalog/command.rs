@@ -1,0 +1,371 @@
+//! Commands that change the catalog, and its responses.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    Authority, Blob, ChangeSet, ConfigurationChange, ConnectorCommand, Format, Founding, Inventory, JobPart,
+    JobState, JobTally, Keep, ModelVersion, Node, Restart, RestoreStep, RolloutCommand, RowUpdate,
+    ShareCounts, UserId, VersionReference,
+};
+use embergrid_api::resource::Outcome;
+use embergrid_base::types::{
+    Digest, Epoch, Incarnation, JobId, MapId, NodeId, Result, SessionId, SupervisorTerm, Timestamp,
+};
+
+/// A change of the cluster's metadata.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Command {
+    /// Founds (bootstraps) the cluster.
+    Found(Founding),
+    /// A node has started and becomes a member. If it was one before, it leaves the partitions of which its disk
+    /// has no complete replica.
+    StartNode {
+        /// The node.
+        node: Node,
+        /// Compare-and-set on the incarnation, which makes a retried proposal idempotent. 0: the node is not
+        /// a member yet. None: unconditional.
+        after: Option<Incarnation>,
+        /// The replicas found on its disk; none if it kept no rows.
+        found: Option<Inventory>,
+    },
+    /// A node has failed: it leaves all partitions that have another in-sync replica.
+    FailNode {
+        /// The node.
+        node: NodeId,
+        /// Its incarnation that has failed.
+        incarnation: Incarnation,
+    },
+    /// A node that was marked as down sends heartbeats again.
+    ReturnNode {
+        /// The node.
+        node: NodeId,
+        /// Its incarnation that sends them.
+        incarnation: Incarnation,
+    },
+    /// Prepares a node to be stopped: other nodes take over its replicas, as far as their capacity allows. Its next start ends
+    /// the drain.
+    DrainNode {
+        /// The node.
+        node: NodeId,
+        /// Its incarnation that will be stopped.
+        incarnation: Incarnation,
+    },
+    /// A node will be stopped and started again: it hands over its primaries, and the cluster waits for it.
+    BeginRestart(Restart),
+    /// The cluster stops waiting for the node.
+    EndRestart(Restart),
+    /// A node's disk stays full or hangs: it leaves all partitions that have another in-sync replica, and stays up.
+    FailDisk {
+        /// The node.
+        node: NodeId,
+        /// The incarnation that sends the command.
+        incarnation: Incarnation,
+    },
+    /// A node's disk has recovered.
+    RestoreDisk {
+        /// The node.
+        node: NodeId,
+        /// The incarnation that sends the command.
+        incarnation: Incarnation,
+    },
+    /// Removes a member that is down and has no last copy. If it starts again, it joins as a new member.
+    ForgetNode {
+        /// The node.
+        node: NodeId,
+        /// Also if it has copies that were waived and not compared yet (rule 46).
+        force: bool,
+    },
+    /// A new control leader begins a term: promotions that earlier terms have proposed are void if they
+    /// are not applied yet.
+    Lead,
+    /// Changes the configurations of partitions. Each change succeeds or fails on its own, in order.
+    Configure(Vec<ConfigurationChange>),
+    /// Activates a format that all nodes support.
+    Upgrade(Format),
+    /// Changes nothing. The previous release cannot decode it, which the upgrade test relies on.
+    #[cfg(feature = "next-release")]
+    Canary,
+    /// A step of a restore.
+    Restore(RestoreStep),
+    /// Resets every lost partition: it begins a new generation, with the best copy that a former holder offers, or empty.
+    ResetLost {
+        /// Also resets every partition whose holders are all down, and discards the rows that they bring
+        /// back. This waives a guarantee: a holder that only seems to be down may answer clients until its
+        /// lease has run out.
+        unavailable: bool,
+    },
+    /// Resolves every divergence by discarding one side's writes since it began.
+    Resolve(Keep),
+    /// Sets partition time back to cluster time in every partition (protocol rule 56).
+    ResetTime,
+    /// Creates or changes resources: all of them, or none.
+    Apply(ChangeSet),
+    /// Deletes a resource that no other one refers to, with the data that it owns.
+    Delete {
+        /// Its kind.
+        kind: String,
+        /// Its name.
+        name: String,
+    },
+    /// Adds a model version. All members have its bytes already.
+    AddModel {
+        /// The version.
+        version: ModelVersion,
+        /// An alias to move to this version.
+        alias: Option<String>,
+        /// The present time.
+        at: Timestamp,
+        /// The user who deploys it; none in a cluster without users.
+        by: Option<UserId>,
+    },
+    /// Removes a model version that no alias and no binding refers to.
+    RemoveModel {
+        /// The model's name.
+        model: String,
+        /// The version.
+        version: u32,
+    },
+    /// Adds a version of an entry processor, unless the highest version has this module.
+    AddProcessor {
+        /// The processor's name.
+        name: String,
+        /// The module, which the nodes have stored.
+        module: Blob,
+        /// An alias that names the version from now on.
+        alias: Option<String>,
+    },
+    /// Removes a version of an entry processor.
+    RemoveProcessor {
+        /// The processor's name.
+        name: String,
+        /// The version.
+        version: u32,
+    },
+    /// Sets the reference data for the drift of one binding.
+    SetReference {
+        /// The binding's name.
+        binding: String,
+        /// The map that the rows were taken from, which must still be the binding's.
+        map: MapId,
+        /// That of its features and scores; none for rules alone.
+        histograms: Option<VersionReference>,
+        /// That of its outcomes, rules and labels; none for a candidate.
+        shares: Option<ShareCounts>,
+    },
+    /// Adds, advances, promotes or rolls back a revision of a binding.
+    Rollout(RolloutCommand),
+    /// Forgets [surplus revisions](super::SurplusRevision) that a scan has found in no row.
+    ForgetRevisions {
+        /// The map that was scanned.
+        map: MapId,
+        /// The binding's name and the number of each.
+        revisions: BTreeSet<(String, u32)>,
+    },
+    /// Starts a job that scores the stored rows of a map. Times of day come from the node that proposes the
+    /// command.
+    StartJob {
+        /// The map's name.
+        map: String,
+        /// The binding's name.
+        binding: String,
+        /// Whether it also replaces the scores behind decisions.
+        includes_decided: bool,
+        /// A SQL condition that selects rows, checked before it is proposed; all rows if none.
+        condition: Option<String>,
+        /// The number of rows in the map.
+        rows: u64,
+        /// The present time.
+        at: Timestamp,
+        /// The user who owns the job from now on; none in a cluster without users.
+        by: Option<UserId>,
+    },
+    /// Starts a job that computes added features for the stored rows of a map, and replays its pending rows. One that is not done
+    /// is returned if it does all of that, and else taken over.
+    StartBackfill {
+        /// The map's name.
+        map: String,
+        /// The names of the features.
+        features: Vec<String>,
+        /// Whether the replay replaces the windows of all rows.
+        recompute: bool,
+        /// The number of rows in the map.
+        rows: u64,
+        /// The present time.
+        at: Timestamp,
+        /// The user who owns the job from now on; none in a cluster without users.
+        by: Option<UserId>,
+    },
+    /// Starts a job that updates the stored rows of a map.
+    StartUpdate {
+        /// The map's name.
+        map: String,
+        /// The update of each row.
+        update: RowUpdate,
+        /// Whether a row whose inputs change is decided again.
+        decides_again: bool,
+        /// A SQL condition that selects rows; all rows if none.
+        condition: Option<String>,
+        /// The number of rows in the map.
+        rows: u64,
+        /// The present time.
+        at: Timestamp,
+        /// The client's id of this request. If a job of the map has it, that job is the answer.
+        request_id: Option<u64>,
+        /// The user who owns the job from now on; none in a cluster without users.
+        by: Option<UserId>,
+    },
+    /// Pauses a job that cannot go on without its user.
+    PauseJobOnError {
+        /// The job.
+        job: JobId,
+        /// The error that has stopped it.
+        reason: String,
+        /// The present time.
+        at: Timestamp,
+    },
+    /// Pauses a job.
+    PauseJob {
+        /// The job.
+        job: JobId,
+        /// The present time.
+        at: Timestamp,
+    },
+    /// Resumes a paused job.
+    ResumeJob {
+        /// The job.
+        job: JobId,
+        /// The present time.
+        at: Timestamp,
+        /// The user who owns the job from now on; none in a cluster without users.
+        by: Option<UserId>,
+    },
+    /// Cancels a job. The scores that it has stored stay.
+    CancelJob {
+        /// The job.
+        job: JobId,
+        /// The final counts of a paused update, which include its unfinished partitions.
+        tally: Option<JobTally>,
+        /// The present time.
+        at: Timestamp,
+    },
+    /// Reports partitions that a job has finished.
+    JobProgress {
+        /// The job.
+        job: JobId,
+        /// The job's [round](super::Job::round) in which they were finished.
+        round: u32,
+        /// The partitions, with the results of their rows.
+        finished: Vec<JobPart>,
+        /// The present time.
+        at: Timestamp,
+    },
+    /// Changes the state of a source or a sink.
+    Connector(ConnectorCommand),
+    /// Replaces a user's access token. The present one stays valid for a while.
+    RotateToken {
+        /// The user's name.
+        name: String,
+        /// The digest of the new token.
+        token: Digest,
+        /// The present time.
+        at: Timestamp,
+        /// The time for which the current token stays valid, in milliseconds.
+        overlap_ms: u64,
+    },
+    /// Adds a CA for client connections. The first is active immediately; a later one is announced.
+    AddAuthority {
+        /// The authority.
+        authority: Authority,
+        /// Changes nothing if there is one already.
+        is_first: bool,
+    },
+    /// Activates the announced CA, and removes the previous one.
+    SwitchAuthority,
+    /// Grants a block of session ids.
+    GrantSessions {
+        /// The size of the block.
+        count: u32,
+    },
+}
+
+/// The response to a [`Command`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Response {
+    /// The command has taken effect.
+    Done,
+    /// The command was withdrawn before it took effect, and never will.
+    Withdrawn,
+    /// The cluster is founded, or a node has started.
+    Started {
+        /// The node's incarnation.
+        incarnation: Incarnation,
+        /// Whether every partition has begun a new generation, because the rows of the previous one are lost.
+        new_generation: bool,
+    },
+    /// The node is up, down or draining, as requested.
+    Node {
+        /// Whether anything changed.
+        changed: bool,
+    },
+    /// A term has begun.
+    Leads {
+        /// Its number.
+        term: SupervisorTerm,
+    },
+    /// The result of each change, in order: the new epoch, or an error.
+    Configured(Vec<Result<Epoch>>),
+    /// The lost partitions were reset.
+    Reset {
+        /// Their number.
+        partitions: u16,
+    },
+    /// The outcome for each resource of the set, in its order.
+    Applied(Vec<Outcome>),
+    /// The set or the rollout was not applied, because one of its resources has changed since its preview. This is not an error, so that it
+    /// passes through the log: the node that proposed the set has caught up when it gets the response.
+    Outdated,
+    /// The model version exists.
+    Model {
+        /// Its number.
+        version: u32,
+        /// Whether anything changed.
+        changed: bool,
+    },
+    /// The model version was removed.
+    ModelRemoved,
+    /// The version of the processor exists.
+    Processor {
+        /// Its number.
+        version: u32,
+        /// Whether this command has added it.
+        is_new: bool,
+    },
+    /// The job exists.
+    Job {
+        /// Its id.
+        id: JobId,
+        /// Its present state.
+        state: JobState,
+    },
+    /// The user has the new token.
+    User {
+        /// Whether anything changed.
+        changed: bool,
+    },
+    /// The CA was added or activated, as requested.
+    Authority {
+        /// Whether anything changed.
+        changed: bool,
+    },
+    /// The sessions `first`, `first + 1`, .. are granted.
+    Sessions {
+        /// The first of the block.
+        first: SessionId,
+        /// The size of the block.
+        count: u32,
+    },
+}

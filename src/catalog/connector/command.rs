@@ -1,0 +1,78 @@
+//! The commands that change the state of a connector.
+
+use serde::{Deserialize, Serialize};
+
+use super::{Checkpoint, Connector, Split};
+use crate::UserId;
+use embergrid_api::resource::source::Start;
+use embergrid_base::types::{ConnectorId, Error, NodeId, Offset, SplitId};
+
+/// A change of one connector's state, by a user or by its task.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ConnectorCommand {
+    /// Stops it until it is resumed.
+    Pause(ConnectorId),
+    /// Lets a paused or failed connector go on.
+    Resume {
+        /// The connector.
+        id: ConnectorId,
+        /// Whether it gives up the records that are missing.
+        skip: bool,
+        /// A user who becomes one of its authors.
+        adopter: Option<UserId>,
+    },
+    /// Forgets its position, and lets it begin again.
+    Reset {
+        /// The connector.
+        id: ConnectorId,
+        /// The new position.
+        to: Start,
+        /// Also if events may then count twice in rolling features.
+        force: bool,
+        /// A user who becomes one of its authors.
+        adopter: Option<UserId>,
+    },
+    /// A task cannot go on without a user's intervention.
+    Fail(TaskId, Error),
+    /// The home task of a source opens and closes splits.
+    Splits(TaskId, SplitChange),
+    /// The task of a sink that starts at the latest change has found that position.
+    SinkStarted(TaskId, String),
+    /// The task of a sink reports a checkpoint. One with a lower sequence number than the last is ignored.
+    Checkpoint(TaskId, Checkpoint),
+}
+
+/// The task that sends a command. The command is refused with `conflict` if the connector has a later resource version; and, unless it
+/// is a failure, if another node should run the task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TaskId {
+    /// The connector.
+    pub id: ConnectorId,
+    /// The resource version that the task runs.
+    pub resource_version: u64,
+    /// The node of the task.
+    pub node: NodeId,
+}
+
+impl Connector {
+    /// The id of its task on a node.
+    pub fn task_on(&self, node: NodeId) -> TaskId {
+        TaskId { id: self.id, resource_version: self.resource_version, node }
+    }
+}
+
+/// An atomic change of a source's splits. Repeating it has no further effect.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SplitChange {
+    /// The splits to close, which drops their watermarks.
+    pub close: Vec<SplitId>,
+    /// The splits to open after that, in order. One whose identity is open is left as it is.
+    pub open: Vec<Split>,
+    /// The splits whose start is raised, to skip records.
+    pub skip: Vec<(SplitId, Offset)>,
+    /// The files to remember as [finished](super::Source::finished).
+    pub finish: Vec<(u64, u64)>,
+    /// The finished files to forget, before those are added.
+    pub forget: Vec<u64>,
+}

@@ -1,0 +1,240 @@
+//! Connections, sources and sinks as the catalog stores them.
+
+mod command;
+mod pattern;
+mod placement;
+mod reread;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use serde::{Deserialize, Serialize};
+
+use self::reread::RereadRules;
+pub use self::{
+    command::{ConnectorCommand, SplitChange, TaskId},
+    pattern::Pattern,
+    placement::ConnectorSupport,
+};
+use super::{Catalog, name::unknown};
+use embergrid_api::resource::{
+    connection::ConnectionSpec,
+    sink::SinkSpec,
+    source::{SourceSpec, Start},
+};
+use embergrid_base::types::{ConnectorId, Error, Generation, MapId, Offset, Result, SplitId};
+
+/// The most open splits of a source.
+pub const MAX_SPLITS: usize = 1024;
+/// The most finished files that a source remembers.
+pub const MAX_FINISHED_FILES: usize = 100_000;
+/// The reason why a connector [awaits a reset](Connectors::awaiting_reset).
+pub(crate) const NEEDS_RESET: &str =
+    "it was restored from a backup, and its position is not valid in this cluster";
+
+/// All connections, sources and sinks. Sources and sinks share one namespace.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Connectors {
+    pub(crate) connections: BTreeMap<String, Arc<ConnectionSpec>>,
+    pub(crate) sources: BTreeMap<String, Arc<Source>>,
+    pub(crate) sinks: BTreeMap<String, Arc<Sink>>,
+    /// The last id that was given to a connector or a split.
+    pub(crate) last_id: u64,
+    /// The restored connectors that have no valid position. They stay paused until they are reset.
+    pub(crate) awaiting_reset: BTreeSet<ConnectorId>,
+}
+
+impl Connectors {
+    /// All sources, then all sinks.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Connector> {
+        let sources = self.sources.values().map(|source| &source.connector);
+        sources.chain(self.sinks.values().map(|sink| &sink.connector))
+    }
+
+    /// Whether both have the same resources with the same specs, whatever their states and positions.
+    pub(crate) fn has_same_specs(&self, other: &Connectors) -> bool {
+        self.connections == other.connections
+            && self.iter().map(|one| one.id).eq(other.iter().map(|one| one.id))
+            && self.sources.values().map(|one| &one.spec).eq(other.sources.values().map(|one| &one.spec))
+            && self.sinks.values().map(|one| &one.spec).eq(other.sinks.values().map(|one| &one.spec))
+    }
+
+    /// Pauses the connectors of a backup that is restored into partitions of these generations. Resume tokens are positions in the
+    /// logs of the old cluster, and watermarks hold only for the same number of partitions.
+    pub(crate) fn pause_restored(&mut self, generations: &[Generation]) {
+        for source in self.sources.values_mut().map(Arc::make_mut) {
+            source.connector.state = RunState::Paused;
+            if source.generations.len() != generations.len() {
+                source.splits.clear();
+                self.awaiting_reset.insert(source.connector.id);
+            }
+            source.generations = generations.to_vec();
+        }
+        for sink in self.sinks.values_mut().map(Arc::make_mut) {
+            sink.connector.state = RunState::Paused;
+            self.awaiting_reset.insert(sink.connector.id);
+        }
+    }
+
+    /// Has the sources that trust one generation of a partition trust another instead (protocol rule 72).
+    pub(crate) fn pass_on_watermarks(&mut self, partition: usize, from: Generation, to: Generation) {
+        for source in self.sources.values_mut() {
+            if source.generations.get(partition) == Some(&from) {
+                Arc::make_mut(source).generations[partition] = to;
+            }
+        }
+    }
+}
+
+/// The generation of no partition. An operator has accepted a copy that may lack records which upstream no longer has.
+pub(crate) const GIVEN_UP: Generation = Generation(0);
+
+/// The part that sources and sinks share.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Connector {
+    /// Its id, which is never reused.
+    pub id: ConnectorId,
+    /// Its name.
+    pub name: String,
+    /// The map that it writes or follows.
+    pub map: MapId,
+    /// The map of its dead letters, with the columns of `ingest::DeadLetter`.
+    pub dead_letters: MapId,
+    /// Rises when its spec, its connection or its state changes, and with a reset. The work of earlier resource versions is refused.
+    pub resource_version: u64,
+    /// Whether it should run.
+    pub state: RunState,
+}
+
+/// Whether a connector should run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RunState {
+    /// It should.
+    Running,
+    /// A user or a restore has paused it.
+    Paused,
+    /// It has stopped for this reason.
+    Failed(Error),
+}
+
+/// A source, with its splits.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Source {
+    /// Its identity and state.
+    pub connector: Connector,
+    /// Its definition.
+    pub spec: SourceSpec,
+    /// The position that its home task has to find before anything is read. The next [`SplitChange`] clears it.
+    pub seek: Option<Seek>,
+    /// The open splits, in the order of their opening.
+    pub splits: BTreeMap<SplitId, Split>,
+    /// The files that were read to their end: the hash of each one's identity, and a number for its version or length.
+    pub finished: Arc<BTreeMap<u64, u64>>,
+    /// For each partition, the generation whose watermarks the source trusts, or 0 if an operator has given them up.
+    pub generations: Vec<Generation>,
+}
+
+/// A request to position a source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Seek {
+    /// The source is new or was reset. It has no splits, and no finished files.
+    To(Start),
+    /// It keeps its position where it can, and goes on after the records that are missing.
+    Skip,
+}
+
+/// An ordered sequence of records: a topic partition, a file, a replication slot.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Split {
+    /// Its name for users, such as `payments/3`.
+    pub name: String,
+    /// Tells it from every other split, also from a namesake that was created later. Only the source's own code reads it.
+    pub identity: String,
+    /// The least watermark of every partition: the records up to here are not read.
+    pub start: Offset,
+}
+
+/// A sink.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Sink {
+    /// Its identity and state.
+    pub connector: Connector,
+    /// Its definition.
+    pub spec: SinkSpec,
+    /// Rises with each reset. A checkpoint of an earlier generation has no valid token.
+    pub generation: u32,
+    /// The start position of this generation.
+    pub start: SinkStart,
+    /// The last checkpoint that a task has reported. The target has this sequence number or a later one, or it has lost it.
+    pub checkpoint: Option<Checkpoint>,
+    /// Set by `resume --skip`: the next overrun or lost checkpoint does not fail the sink. The next reported checkpoint clears it.
+    pub may_skip: bool,
+}
+
+/// The start position of one generation of a sink.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SinkStart {
+    /// With the present rows.
+    Snapshot,
+    /// With the next change. New sources of its map wait until its task has reported that position.
+    Latest,
+    /// After the position of this resume token.
+    After(String),
+}
+
+/// The position of a sink. Its target stores it in the same atomic step as the rows that it covers.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Checkpoint {
+    /// The [generation](Sink::generation) of the sink.
+    pub generation: u32,
+    /// Counts the commits to the target from 1, over all generations. It is the number of a Parquet file.
+    pub sequence: u64,
+    /// The resume token of the subscription.
+    pub token: String,
+}
+
+impl Catalog {
+    /// The connection of this name.
+    pub fn connection(&self, name: &str) -> Result<&Arc<ConnectionSpec>> {
+        self.stored.connectors.connections.get(name).ok_or_else(|| unknown("connection", name))
+    }
+
+    /// The source or the sink of this name.
+    pub fn connector(&self, name: &str) -> Result<&Connector> {
+        let source = self.sources().get(name).map(|source| &source.connector);
+        let sink = self.sinks().get(name).map(|sink| &sink.connector);
+        source
+            .or(sink)
+            .ok_or_else(|| unknown("connector", name).hint("`embergrid connector list` lists them"))
+    }
+
+    /// Looks up the connection and the map of a source.
+    pub(crate) fn reread_rules<'a>(&'a self, spec: &'a SourceSpec) -> Result<RereadRules<'a>> {
+        Ok(RereadRules { spec, connection: self.connection(&spec.connection)?, map: self.map(&spec.map)? })
+    }
+
+    /// The sources, by name.
+    pub fn sources(&self) -> &BTreeMap<String, Arc<Source>> {
+        &self.stored.connectors.sources
+    }
+
+    /// The sinks, by name.
+    pub fn sinks(&self) -> &BTreeMap<String, Arc<Sink>> {
+        &self.stored.connectors.sinks
+    }
+
+    /// Whether a partition has lost more than a power loss can take since a source last sought or resumed.
+    pub fn has_lost_watermarks(&self, source: &Source) -> bool {
+        source.seek.is_none() && source.generations != self.generations()
+    }
+
+    /// The present generation of each partition.
+    pub fn generations(&self) -> Vec<Generation> {
+        self.configurations().iter().map(|configuration| configuration.generation).collect()
+    }
+}

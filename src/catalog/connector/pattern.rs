@@ -1,0 +1,130 @@
+//! Glob patterns over relative paths: the files that a source reads.
+
+use std::collections::BTreeSet;
+
+use super::MAX_FINISHED_FILES;
+use embergrid_api::resource::sink::SinkSpec;
+use embergrid_base::types::{Error, Result};
+
+/// The most directory levels that `**` descends.
+const MAX_DEPTH: usize = 32;
+
+/// A glob pattern in which only `**` crosses directories.
+#[derive(Clone)]
+pub struct Pattern {
+    text: String,
+    /// One glob for each name of a path; none for `**`. A single glob would backtrack in exponential time.
+    names: Vec<Option<glob::Pattern>>,
+    /// The leading directories that have no wildcard, each with its `/`.
+    pub prefix: String,
+    /// The most directory levels between the prefix and a file.
+    pub depth: usize,
+}
+
+impl Pattern {
+    /// Parses a pattern.
+    ///
+    /// # Errors
+    /// `invalid` if it is malformed, or could leave the directory of its connection.
+    pub fn new(text: &str) -> Result<Self> {
+        Pattern::check_relative(text)?;
+        let names = text.split('/').map(|name| (name != "**").then(|| glob::Pattern::new(name)).transpose());
+        let names = names
+            .collect::<std::result::Result<_, _>>()
+            .map_err(|error| Error::invalid(format!("`{text}` is not a glob pattern: {}", error.msg)))?;
+        let literal = &text[..text.find(['*', '?', '[']).unwrap_or(text.len())];
+        let (prefix, rest) = text.split_at(literal.rfind('/').map_or(0, |slash| slash + 1));
+        let depth = if rest.contains("**") { MAX_DEPTH } else { rest.matches('/').count() };
+        Ok(Pattern { text: text.to_owned(), names, prefix: prefix.to_owned(), depth })
+    }
+
+    /// The pattern of a sink's numbered files.
+    pub fn of_sink(sink: &SinkSpec) -> Result<Self> {
+        Pattern::new(&format!("{}{}.parquet", glob::Pattern::escape(&sink.directory()), "[0-9]".repeat(20)))
+    }
+
+    /// The pattern of all files in the directories that this one looks into.
+    pub fn siblings(&self) -> Result<Self> {
+        match self.text.rsplit_once('/') {
+            _ if self.text.ends_with("**") => Ok(self.clone()),
+            Some((directories, _)) => Pattern::new(&format!("{directories}/*")),
+            None => Pattern::new("*"),
+        }
+    }
+
+    /// Whether it matches a path, in at most quadratic time. No wildcard matches a hidden name.
+    pub fn matches(&self, path: &str) -> bool {
+        if path.strip_prefix(&self.prefix).is_none_or(|rest| rest.split('/').any(Pattern::is_hidden)) {
+            return false;
+        }
+        // The globs that may match the next name. `**` may match no name, unless it is the last glob.
+        let mut next = BTreeSet::from([0]);
+        for name in path.split('/') {
+            let mut present = std::mem::take(&mut next);
+            while let Some(at) = present.pop_first() {
+                match self.names.get(at) {
+                    Some(None) => {
+                        next.extend([at, at + 1]);
+                        present.insert(at + 1);
+                    }
+                    Some(Some(glob)) => next.extend(glob.matches(name).then_some(at + 1)),
+                    None => {}
+                }
+            }
+        }
+        next.contains(&self.names.len())
+    }
+
+    /// Bounds a listing by the number of files that a source can remember.
+    pub fn check_count(&self, files: usize) -> Result<()> {
+        if files <= MAX_FINISHED_FILES {
+            return Ok(());
+        }
+        Err(Error::invalid(format!("more than {MAX_FINISHED_FILES} files match `{}`", self.text))
+            .hint("move old files away, or narrow `path`"))
+    }
+
+    /// Whether a name is hidden. Writers give such names to files that are incomplete, or are not data.
+    pub fn is_hidden(name: &str) -> bool {
+        name.starts_with(['.', '_'])
+    }
+
+    /// Refuses a path that could leave the directory of its connection.
+    pub fn check_relative(path: &str) -> Result<()> {
+        if path.starts_with('/') || path.split('/').any(|name| name == ".." || name == ".") {
+            return Err(Error::invalid(format!(
+                "expected a relative path without `.` or `..`, got `{path}`"
+            ))
+            .hint("write it relative to the directory or the bucket of the connection"));
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn wildcards_match_neither_slashes_nor_hidden_names() {
+        let flat = Pattern::new("_in/*.json").unwrap();
+        assert!(flat.matches("_in/a.json") && !flat.matches("_in/x/a.json") && !flat.matches("_in/.a.json"));
+        assert!(flat.siblings().unwrap().matches("_in/a.json.1"));
+        let deep = Pattern::new("in/**/*.json").unwrap();
+        assert!(
+            deep.matches("in/a.json") && deep.matches("in/x/y/a.json") && !deep.matches("in/_tmp/a.json")
+        );
+        let all = Pattern::new("in/**").unwrap();
+        assert!(all.matches("in/a") && all.matches("in/x/a") && !all.matches("in") && !all.matches("out/a"));
+        assert!(!Pattern::new("*/*").unwrap().matches("a") && !Pattern::new("*").unwrap().matches("a/b"));
+        assert!(Pattern::new("../*").is_err() && Pattern::new("/etc/*").is_err());
+    }
+
+    #[test]
+    fn many_wildcards_do_not_backtrack() {
+        let stars = Pattern::new(&format!("{}b/*", "*a".repeat(30))).unwrap();
+        assert!(!stars.matches(&format!("{}/1", "a".repeat(90))));
+        let levels = Pattern::new(&format!("{}b", "**/a/".repeat(30))).unwrap();
+        assert!(!levels.matches(&format!("{}c", "a/".repeat(90))));
+    }
+}

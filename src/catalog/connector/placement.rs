@@ -1,0 +1,72 @@
+//! The nodes that run connectors (protocol rule 75).
+//!
+//! Every connector, and every split of a Kafka source, has a *home partition* and runs on the node of its primary. So it fails
+//! over and is rebalanced with that partition.
+
+use serde::{Deserialize, Serialize};
+
+use super::{Connector, Seek, Sink, SinkStart, Source};
+use crate::{Catalog, Member, RunState};
+use embergrid_api::resource::connection::{ConnectionSpec, FilesConnection};
+use embergrid_base::types::{NodeId, SplitId};
+
+/// The connectors that a node can run.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConnectorSupport {
+    /// Whether it runs connectors at all.
+    pub is_enabled: bool,
+    /// The cargo features of its build, of those that connections [need](ConnectionSpec::feature).
+    pub features: Vec<String>,
+}
+
+impl ConnectorSupport {
+    /// Whether the node's build has the code for a connection.
+    pub fn is_built_for(&self, connection: &ConnectionSpec) -> bool {
+        connection.feature().is_none_or(|needed| self.features.iter().any(|feature| feature == needed))
+    }
+}
+
+impl Catalog {
+    /// The node of a source's home task, which finds its splits and, but for Kafka, reads them. None if no node can run it.
+    pub fn source_node(&self, source: &Source) -> Option<NodeId> {
+        self.task_node(&source.connector, &source.spec.connection, 0)
+    }
+
+    /// The node that reads a split.
+    pub fn split_node(&self, source: &Source, split: SplitId) -> Option<NodeId> {
+        let is_spread = self.connection(&source.spec.connection).ok()?.spreads_splits();
+        self.task_node(&source.connector, &source.spec.connection, if is_spread { split.0 } else { 0 })
+    }
+
+    /// The node of a sink's task.
+    pub fn sink_node(&self, sink: &Sink) -> Option<NodeId> {
+        self.task_node(&sink.connector, &sink.spec.connection, 0)
+    }
+
+    /// A sink that a new or reset source has to wait for, because it would miss the first rows: it has not found its first position yet.
+    pub fn awaited_sink(&self, source: &Source) -> Option<&Sink> {
+        source.seek.filter(|seek| matches!(seek, Seek::To(_)))?;
+        self.sinks().values().map(|sink| &**sink).find(|sink| {
+            let Connector { map, state, .. } = &sink.connector;
+            *map == source.connector.map && *state == RunState::Running && sink.start == SinkStart::Latest
+        })
+    }
+
+    /// The primary of the home partition, or of the next partition whose primary can run the connector.
+    fn task_node(&self, connector: &Connector, connection: &str, shift: u64) -> Option<NodeId> {
+        let connection = self.connection(connection).ok()?;
+        let is_able = |member: &&Member| {
+            let support = &member.node.connectors;
+            member.is_up() && support.is_enabled && support.is_built_for(connection)
+        };
+        if let ConnectionSpec::Files(FilesConnection { node: Some(name), .. }) = &**connection {
+            let named = self.members().filter(is_able).find(|member| member.node.name == *name);
+            return named.map(|member| member.node.id);
+        }
+        let all = self.configurations();
+        let home = connector.id.0.wrapping_add(shift).checked_rem(all.len() as u64)? as usize;
+        let mut primaries =
+            all[home..].iter().chain(&all[..home]).filter_map(|held| self.member(held.primary_node()?));
+        primaries.find(is_able).map(|member| member.node.id)
+    }
+}

@@ -1,0 +1,79 @@
+//! The rules for sources that read old records, or re-read records that a map has seen.
+
+use crate::Map;
+use embergrid_api::resource::{
+    connection::ConnectionSpec,
+    source::{SourceSpec, Start, WriteMode},
+};
+use embergrid_base::{
+    row::duration,
+    types::{Error, Result},
+};
+
+/// The re-read rules of a source, which depend on the map that it writes and the connection that it reads.
+pub(crate) struct RereadRules<'a> {
+    pub(crate) spec: &'a SourceSpec,
+    pub(crate) connection: &'a ConnectionSpec,
+    pub(crate) map: &'a Map,
+}
+
+impl RereadRules<'_> {
+    /// Refuses a backlog in a map with `[context]`, unless the source is `live`: splits are not aligned by time.
+    pub(crate) fn check_live(&self, start: Start) -> Result<()> {
+        let enrichment = &self.map.enrichment;
+        let has_context = enrichment.windows().next().is_some() || enrichment.lookups().next().is_some();
+        let sets_only_labels =
+            self.spec.set.as_ref().is_some_and(|set| set.iter().all(|name| enrichment.labels.contains(name)));
+        if !has_context || self.spec.live || sets_only_labels || !self.reads_backlog(start) {
+            return Ok(());
+        }
+        Err(Error::conflict(format!(
+            "the map `{}` has `[context]`, so records from the past would be scored with the wrong state of other entities",
+            self.map.name
+        ))
+        .hint(
+            "load the past with `embergrid map load --history` and start at `latest`, or accept that with `live = true` in the source",
+        ))
+    }
+
+    /// Refuses a start from which records may be read again after their rows have expired (protocol rule 28).
+    pub(crate) fn check_repeats(&self, start: Start) -> Result<()> {
+        if self.row_lifetime_ms().is_none() || !self.reads_backlog(start) {
+            return Ok(());
+        }
+        Err(Error::conflict(format!(
+            "the rows of the map `{}` expire, so a record that it has seen before may count twice in its rolling features",
+            self.map.name
+        ))
+        .hint("start at `latest`, or accept that with `--force`"))
+    }
+
+    /// Refuses rows that expire while an MQTT broker may still deliver their messages again.
+    pub(crate) fn check_redelivery(&self) -> Result<()> {
+        let (ConnectionSpec::Mqtt(mqtt), Some(lifetime_ms)) = (self.connection, self.row_lifetime_ms())
+        else {
+            return Ok(());
+        };
+        let session_ms = mqtt.session_expiry_ms()?;
+        if lifetime_ms > session_ms {
+            return Ok(());
+        }
+        let [lifetime, session] = [lifetime_ms, session_ms].map(|ms| duration::format(ms.cast_signed()));
+        Err(Error::conflict(format!(
+            "the rows of the map `{}` expire after {lifetime}, but the broker may repeat a message for {session}, which would count twice",
+            self.map.name
+        ))
+        .hint("lower the connection's `session_expiry`, or raise the map's `ttl` and `max_idle`"))
+    }
+
+    /// An MQTT broker has no past to start from.
+    fn reads_backlog(&self, start: Start) -> bool {
+        start != Start::Latest && !matches!(self.connection, ConnectionSpec::Mqtt(_))
+    }
+
+    /// The time after which a repeated record is a new event; none if it never is. An update creates no row.
+    fn row_lifetime_ms(&self) -> Option<u64> {
+        let lifetime_ms = [self.map.expiry.ttl_ms, self.map.expiry.max_idle_ms].into_iter().flatten().min();
+        lifetime_ms.filter(|_| self.map.rolling.is_some() && self.spec.write == WriteMode::Put)
+    }
+}

@@ -1,0 +1,267 @@
+//! The state of jobs, which score, backfill or update the stored rows of a map.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use serde::{Deserialize, Serialize};
+
+use super::{Action, Invocation, UserId};
+pub use embergrid_api::report::job::JobState;
+use embergrid_base::types::{BindingId, JobId, MapId, PartitionId, SchemaId, Timestamp};
+
+/// Works through the stored rows of a map, partition by partition, at the primaries.
+///
+/// Progress is recorded by partition. An interrupted partition is scanned again from the beginning, and rows
+/// that the job has scored already are skipped: their lineage names the job. An update continues after its position instead.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Job {
+    /// Its id, which is never reused.
+    pub id: JobId,
+    /// The map whose rows it changes.
+    pub map: MapId,
+    /// The map's name.
+    pub map_name: String,
+    /// The work that it does.
+    #[serde(flatten)]
+    pub task: JobTask,
+    /// The user who has started or last resumed it; none if the cluster had no users.
+    pub owner: Option<UserId>,
+    /// When it was started: the value of `now()` in its condition.
+    pub started_at: Timestamp,
+    /// Its state.
+    pub state: JobState,
+    /// The reason for its failure, or why the counts of a cancelled update are incomplete.
+    pub reason: Option<String>,
+    /// The error that has paused it.
+    pub pause_reason: Option<String>,
+    /// The id of the request that has started an update, by which a retry is recognized.
+    pub request_id: Option<u64>,
+    /// The number of rows when the job began, as an estimate of the work.
+    pub rows: u64,
+    /// The results of the rows in finished partitions.
+    pub tally: JobTally,
+    /// The rows that its seed has refused, once the replay has begun.
+    pub(super) seed_refused: u64,
+    /// The first reported reason for refusing a row.
+    pub refusal: Option<String>,
+    /// Rises when its partitions start over: for its next stage, to replay rows that were loaded meanwhile, or to repeat updates
+    /// that a partition has lost.
+    pub round: u32,
+    /// The partitions that are finished in this round. Cleared when the job ends.
+    pub(super) finished: BTreeSet<PartitionId>,
+    /// Its running time up to the last pause, in milliseconds.
+    pub(super) ran_ms: u64,
+    /// When it was started or resumed last; none while it does not run.
+    pub(super) since: Option<Timestamp>,
+}
+
+/// The work that a job does.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum JobTask {
+    /// Scores.
+    Score {
+        /// The binding. Each row is scored by the model version that is current at that time.
+        binding: BindingId,
+        /// The binding's name.
+        binding_name: String,
+        /// Whether it also replaces the scores behind decisions.
+        includes_decided: bool,
+        /// A SQL condition that selects rows; all rows if none.
+        condition: Option<String>,
+    },
+    /// Features that were added after the rows, and the context of rows that were loaded as history.
+    Backfill {
+        /// The names of the added columns.
+        features: Vec<String>,
+        /// The second stage; none if the map has no context and nothing is recomputed.
+        replay: Option<JobReplay>,
+    },
+    /// An update of each row, exactly once (protocol rule 83).
+    Update {
+        /// The update.
+        update: RowUpdate,
+        /// Whether a row whose inputs change is decided again.
+        decides_again: bool,
+        /// A SQL condition that selects rows; all rows if none.
+        condition: Option<String>,
+    },
+}
+
+/// The operation of an update job on each row.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RowUpdate {
+    /// `SET column = expression, ..`
+    Set(String),
+    /// A call of a processor. In a job, it names the version by its number.
+    Invoke(Arc<Invocation>),
+}
+
+/// The replay of a backfill (protocol rule 67).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JobReplay {
+    /// The map's level when the job was started. Its features up to here are ready once the replay begins.
+    pub level: SchemaId,
+    /// Whether it replaces the windows of all rows.
+    pub recompute: bool,
+    /// The current stage of the job.
+    pub stage: JobStage,
+}
+
+/// The stage of a backfill that has a replay.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum JobStage {
+    /// Each partition brings the live window states up to the added features.
+    Seed,
+    /// Each node computes the context of its rows from the events of all partitions.
+    Replay,
+}
+
+impl JobStage {
+    /// The name in messages and in JSON.
+    pub fn name(self) -> &'static str {
+        match self {
+            JobStage::Seed => "seed",
+            JobStage::Replay => "replay",
+        }
+    }
+}
+
+/// The results of rows, by number.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JobTally {
+    /// Rows with a score of the binding, from the job or from a later write; or rows that were updated.
+    pub done: u64,
+    /// Rows that cannot be scored or updated.
+    pub refused: u64,
+    /// Rows that do not meet the condition, or were removed meanwhile.
+    pub passed: u64,
+    /// Rows that keep their scores, because a decision rests on them.
+    pub kept: u64,
+    /// Updated rows in which a column has changed after a window read it. They are also `done`.
+    pub uncounted: u64,
+}
+
+/// The result of a finished partition.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JobPart {
+    /// The partition.
+    pub partition: PartitionId,
+    /// The results of its rows.
+    pub tally: JobTally,
+    /// The reason for refusing a row, if any was refused.
+    pub refusal: Option<String>,
+    /// The reason why the whole job must fail, if the partition has found one.
+    pub failure: Option<String>,
+}
+
+impl JobPart {
+    /// The longest explanation of a refusal, in characters. Longer ones are truncated.
+    pub const MAX_REFUSAL_CHARS: usize = 512;
+
+    /// An explanation, cut to that length.
+    pub fn truncated(text: &str) -> String {
+        text.chars().take(Self::MAX_REFUSAL_CHARS).collect()
+    }
+}
+
+impl Job {
+    /// The actions that its owner needs grants for.
+    pub fn actions(&self) -> impl Iterator<Item = Action<'_>> {
+        let map = self.map_name.as_str();
+        let on_rows = match &self.task {
+            JobTask::Score { condition, includes_decided, .. } => {
+                (condition.is_some() || *includes_decided).then_some(Action::Read(map))
+            }
+            JobTask::Backfill { replay, .. } => {
+                replay.is_some_and(|replay| replay.recompute).then_some(Action::Read(map))
+            }
+            JobTask::Update { .. } => Some(Action::Update(map)),
+        };
+        std::iter::once(Action::Define(map)).chain(on_rows)
+    }
+
+    /// The binding that it scores under; none for a backfill or an update.
+    pub fn binding(&self) -> Option<BindingId> {
+        match self.task {
+            JobTask::Score { binding, .. } => Some(binding),
+            JobTask::Backfill { .. } | JobTask::Update { .. } => None,
+        }
+    }
+
+    /// Whether it is a backfill.
+    pub fn is_backfill(&self) -> bool {
+        matches!(self.task, JobTask::Backfill { .. })
+    }
+
+    /// Whether it is an update.
+    pub fn is_update(&self) -> bool {
+        matches!(self.task, JobTask::Update { .. })
+    }
+
+    /// The call of a processor that it makes for each row.
+    pub fn invocation(&self) -> Option<&Invocation> {
+        match &self.task {
+            JobTask::Update { update: RowUpdate::Invoke(invocation), .. } => Some(invocation),
+            _ => None,
+        }
+    }
+
+    /// The replay of a backfill that has one.
+    pub fn replay(&self) -> Option<JobReplay> {
+        match self.task {
+            JobTask::Score { .. } | JobTask::Update { .. } => None,
+            JobTask::Backfill { replay, .. } => replay,
+        }
+    }
+
+    /// Whether the job has work to do in a partition.
+    pub fn is_open(&self, partition: PartitionId) -> bool {
+        self.state == JobState::Running && !self.finished.contains(&partition)
+    }
+
+    /// Whether a partition is finished. Not known after the job has ended.
+    pub fn is_finished(&self, partition: PartitionId) -> bool {
+        self.finished.contains(&partition)
+    }
+
+    /// The number of rows to score, which is an estimate until the job is done.
+    pub fn total(&self) -> u64 {
+        let seen = self.tally.done + self.tally.refused;
+        if self.state == JobState::Done {
+            return seen;
+        }
+        self.rows.saturating_sub(self.tally.passed).saturating_sub(self.tally.kept).max(seen)
+    }
+
+    /// The number of refused rows. Both stages of a backfill visit the same rows, so it is the larger of their counts.
+    pub fn refused(&self) -> u64 {
+        self.tally.refused.max(self.seed_refused)
+    }
+
+    /// Its running time until `now`, without pauses, in milliseconds.
+    pub fn ran_ms(&self, now: Timestamp) -> u64 {
+        let present = self.since.map_or(0, |since| now.0.saturating_sub(since.0));
+        // The clocks of two nodes may differ.
+        self.ran_ms + u64::try_from(present).unwrap_or(0)
+    }
+}
+
+impl std::ops::AddAssign for JobTally {
+    fn add_assign(&mut self, other: JobTally) {
+        self.done = self.done.saturating_add(other.done);
+        self.refused = self.refused.saturating_add(other.refused);
+        self.passed = self.passed.saturating_add(other.passed);
+        self.kept = self.kept.saturating_add(other.kept);
+        self.uncounted = self.uncounted.saturating_add(other.uncounted);
+    }
+}
+
+impl super::Catalog {
+    /// Whether a backfill of the map is in its replay.
+    pub fn is_replaying(&self, map: MapId) -> bool {
+        let mut jobs = self.jobs().filter(|job| job.map == map && !job.state.is_over());
+        jobs.any(|job| job.replay().is_some_and(|replay| replay.stage == JobStage::Replay))
+    }
+}

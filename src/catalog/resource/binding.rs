@@ -1,0 +1,235 @@
+//! The kind `binding`.
+
+use std::sync::Arc;
+
+use super::{ChangeSet, Definition, KindInfo, Need, kind::Kind};
+use crate::{
+    Action, Binding, BindingFile, Candidate, Catalog, Command, RULE_ORDER,
+    change::{bindings, listing},
+};
+use embergrid_api::resource::{
+    Json, Spec, SpecError,
+    binding::{BindingSpec, BindingStatus},
+    decision::DecisionSpec,
+    diff,
+    map::MapSpec,
+    model::ModelSpec,
+    rollout::RolloutSpec,
+};
+use embergrid_base::types::{Result, Timestamp};
+
+impl Kind for BindingSpec {
+    const INFO: KindInfo = KindInfo {
+        depends_on: &[MapSpec::KIND, ModelSpec::KIND],
+        ..KindInfo::new(
+            "Get: `read`, `write` or `admin` on its map; features, rules and reasons need `read`. Delete: `admin` on its map. Apply: that, `read` on its map, and `predict` on the model.",
+        )
+    };
+
+    type Checked = Self;
+    type Entry = Binding;
+
+    fn validate(_: &str, spec: Self) -> std::result::Result<Self, SpecError> {
+        spec.check().map(|()| spec)
+    }
+
+    fn names(catalog: &Catalog) -> Vec<&str> {
+        catalog.bindings().map(|binding| binding.name.as_str()).collect()
+    }
+
+    fn entry<'a>(catalog: &'a Catalog, name: &str) -> Option<&'a Arc<Binding>> {
+        catalog.stored.bindings.get(name)
+    }
+
+    fn spec(binding: &Binding) -> Self {
+        binding.spec.clone()
+    }
+
+    fn status(_: &Catalog, binding: &Binding, _: Timestamp) -> BindingStatus {
+        let outputs = binding.quantities.iter().map(|(column, held)| (column.clone(), held.to_string()));
+        BindingStatus {
+            revision: binding.revision,
+            model_version: binding.model_version,
+            outputs: outputs.collect(),
+            candidate: binding.candidate.as_deref().map(Candidate::status),
+        }
+    }
+
+    fn references<'a>(catalog: &'a Catalog, binding: &'a Binding) -> Vec<(&'static str, &'a str)> {
+        let models = catalog.models_held(binding).map(|(name, _)| (ModelSpec::KIND, name));
+        [(MapSpec::KIND, binding.spec.map.as_str())].into_iter().chain(models).collect()
+    }
+
+    fn withhold(_: &str, spec: &mut Self) -> Option<String> {
+        spec.withhold_expressions().then(|| spec.map.clone())
+    }
+
+    fn to_see<'a>(_: &'a str, binding: Option<&'a Binding>) -> Need<'a> {
+        Need::Indirect(binding.map_or(Action::Connect, |binding| Action::Describe(&binding.spec.map)))
+    }
+
+    /// The present binding may score another map than the spec that replaces it.
+    fn to_change<'a>(_: &'a str, binding: Option<&'a Binding>) -> Need<'a> {
+        Need::Indirect(binding.map_or(Action::Connect, |binding| Action::Define(&binding.spec.map)))
+    }
+
+    /// Writers get the scores, so a binding runs the model on any input, and reveals the columns that it reads, also without an expression.
+    fn to_refer<'a>(_: &Catalog, spec: &'a Self, _: Option<&Binding>) -> Vec<Action<'a>> {
+        [Action::Define(&spec.map), Action::Read(&spec.map)]
+            .into_iter()
+            .chain(spec.model_name().map(Action::Predict))
+            .collect()
+    }
+
+    fn apply(catalog: &mut Catalog, spec: Self, definition: &Definition, _: &ChangeSet) -> Result<()> {
+        bindings::apply(catalog, BindingFile { name: definition.name.clone(), spec })
+    }
+
+    /// Columns are claimed last, so that one set can move a column from one binding to another.
+    fn finish(catalog: &mut Catalog, name: &str) -> Result<()> {
+        bindings::claim_columns(catalog, name)
+    }
+
+    fn delete(catalog: &mut Catalog, name: &str) -> Result<()> {
+        bindings::delete(catalog, name)
+    }
+
+    fn changes(before: Option<&Binding>, after: &Binding) -> Vec<String> {
+        if let Some(before) = before.filter(|before| before.revision == after.revision) {
+            return candidate_changes(before, after);
+        }
+        let Binding { name, spec: BindingSpec { map, model, .. }, model_version, .. } = after;
+        let mut changes = Vec::new();
+        if let Some(before) = before.filter(|before| before.map == after.map && after.previous.is_none()) {
+            changes.push(format!(
+                "revision {} is rolled back: the one before it serves again, as revision {}",
+                before.revision, after.revision
+            ));
+        }
+        if let Some((model, version)) = model.as_ref().zip(*model_version) {
+            changes.push(format!("it scores `{map}` with `{model}`, version {version}"));
+        }
+        if model.is_some() && before.is_none_or(|before| before.id != after.id) {
+            changes.push(format!(
+                "to score rows that are already stored, run `embergrid job score {map} --binding {name}`"
+            ));
+        }
+        changes.extend(classes_by_position(after));
+        changes.extend(decision_changes(before, after));
+        changes.extend(before.and_then(|before| dropped_reasons(before, after)));
+        changes.extend(before.and_then(|before| pin_change(before, after)));
+        if let Some(before) = before.filter(|before| before.spec.map != *map) {
+            changes.push(format!(
+                "it no longer scores `{}`: the scores that it has stored there stay, but lose their lineage",
+                before.spec.map
+            ));
+        }
+        changes
+    }
+}
+
+/// The classes that the spec has chosen by their position among texts, which is an accident of the alphabet.
+fn classes_by_position(binding: &Binding) -> impl Iterator<Item = String> {
+    binding.spec.outputs.iter().filter_map(|(column, text)| {
+        let held = binding.quantities.get(column).filter(|held| held.is_text_by_position(text))?;
+        Some(format!(
+            "warning: `{column}` holds `{held}`, which `{text}` chooses by position: name the class instead"
+        ))
+    })
+}
+
+/// The stage of the candidate, and the start or the end of its guards.
+fn candidate_changes(before: &Binding, after: &Binding) -> Vec<String> {
+    let Some(candidate) = &after.candidate else {
+        let dropped = before.candidate.iter().map(|dropped| dropped.binding.revision);
+        return dropped.map(|revision| format!("revision {revision} was rolled back")).collect();
+    };
+    let mut changes = vec![format!(
+        "revision {} is a {candidate} beside revision {}",
+        candidate.binding.revision, after.revision
+    )];
+    if before.candidate.is_none() {
+        changes.extend(differences(after, &candidate.binding));
+    }
+    let was_guarded = before.candidate.as_ref().is_some_and(|before| before.plan.is_some());
+    match &candidate.plan {
+        Some(plan) if !was_guarded => {
+            let later = plan.steps.iter().filter(|step| **step > candidate.percent);
+            let later: String = later.map(|step| format!("{step}, ")).collect();
+            let RolloutSpec { hold, min_rows, .. } = plan;
+            changes
+                .push(format!("next: {later}promotion; each step takes at least {hold} and {min_rows} rows"));
+            if !plan.exempt.is_empty() {
+                changes.push(format!("exempt from max_ratio: `{}`", plan.exempt.join("`, `")));
+            }
+            if candidate.binding.spec.rollout.is_none() {
+                changes.push("it has no [rollout], so the default limits apply".to_owned());
+            }
+            if candidate.binding.spec.decision.is_none() {
+                changes.push("it has no [decision], so the guards notice failed and late scores, but not different ones".to_owned());
+            }
+        }
+        None if was_guarded => {
+            changes.push("its guards are off: `promote --guarded` starts them again".to_owned())
+        }
+        _ => {}
+    }
+    changes
+}
+
+/// How a candidate differs from the stable revision. An outdated file differs in more than its author intends.
+fn differences(stable: &Binding, candidate: &Binding) -> Vec<String> {
+    let pinned = stable.pinned_spec();
+    if pinned == candidate.spec {
+        return vec!["it does not differ from the stable revision".to_owned()];
+    }
+    let mut lines = diff(Some(&Json::of(&pinned)), &Json::of(&candidate.spec)).unwrap_or_default();
+    lines.extend(candidate.quantities.iter().filter_map(|(column, new)| {
+        let (old, new) = (stable.quantities.get(column)?.to_string(), new.to_string());
+        (old != new).then(|| format!("it fills `{column}` with `{new}`, the stable revision with `{old}`"))
+    }));
+    lines
+}
+
+/// The start or the end of a pin by a promotion or a rollback. A file from before that would undo it unnoticed.
+fn pin_change(before: &Binding, after: &Binding) -> Option<String> {
+    match &after.left_alias {
+        Some(alias) => Some(format!(
+            "its version is pinned: it no longer follows `{alias}`, until you apply a file that names this alias"
+        )),
+        None if before.is_pinned && !after.is_pinned && before.model() != after.model() => Some(format!(
+            "this replaces `{}`, which a promotion or a rollback had pinned",
+            before.spec.model.as_ref()?
+        )),
+        _ => None,
+    }
+}
+
+/// The rules in their order, which a diff does not show, and the columns of decisions that are given up.
+fn decision_changes(before: Option<&Binding>, after: &Binding) -> impl Iterator<Item = String> {
+    let rules = after.spec.decision.iter().map(|decision| {
+        let rules = listing(decision.rules.iter().map(|rule| rule.name.as_str()));
+        format!("revision {} {RULE_ORDER} {rules}, in this order", after.revision)
+    });
+    let written = before.and_then(|before| before.spec.decision.as_ref()).into_iter();
+    let dropped = written.flat_map(DecisionSpec::columns);
+    let dropped = dropped.filter(|column| after.spec.columns().all(|kept| kept != *column));
+    rules.chain(dropped.map(|column| {
+        format!("it no longer decides into `{column}`: a stored row loses that value when it is amended")
+    }))
+}
+
+/// The column of reasons that is given up.
+fn dropped_reasons(before: &Binding, after: &Binding) -> Option<String> {
+    let column = &before.spec.reasons.as_ref()?.column;
+    after.spec.columns().all(|kept| kept != column).then(|| {
+        format!("it no longer stores reasons in `{column}`: a stored row loses them when it is amended")
+    })
+}
+
+impl Command {
+    /// The command that applies one binding.
+    pub fn apply_binding(file: &BindingFile) -> Command {
+        Command::apply_one::<BindingSpec>(&file.name, &file.spec)
+    }
+}

@@ -1,0 +1,242 @@
+//! A set of resources that is applied atomically, as one command.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Need, ResourceKind, kind::Kind, kind_named, kinds, neighbours};
+use crate::{Catalog, Command, User, UserId, change::models};
+use embergrid_api::resource::{Applied, Json, Outcome, Source, Syntax, Target, declarations};
+use embergrid_base::types::{
+    CatalogVersion, Digest, Document, Error, MAX_DOCUMENT_BYTES, Result, Timestamp, check_name,
+    cold_sort_by_key,
+    topological::{depths, format_cycle},
+};
+
+/// The most resources in one apply, and the most documents.
+pub const MAX_APPLIED_RESOURCES: usize = 1024;
+/// The most bytes of checked specs in one command. They are longer than their documents: a feature has a copy for each window.
+const MAX_CHECKED_BYTES: usize = 4 << 20;
+
+/// Resources to create or change: all of them, or none.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct ChangeSet {
+    /// The resources, in dependency order.
+    pub definitions: Vec<Definition>,
+    /// Whether a resource that exists is a conflict.
+    pub create_only: bool,
+    /// Whether a binding may lose its rollback, and a new source may read records that could count twice in rolling features.
+    pub force: bool,
+    /// The row count of each map in which added rolling features start a backfill. The job starts in the same step, so that no
+    /// failure can leave the features without one.
+    pub backfills: BTreeMap<String, u64>,
+    /// The present time, for those jobs and the revision logs of bindings.
+    pub at: Timestamp,
+    /// The user who applies it; none in a cluster without users.
+    pub by: Option<UserId>,
+    /// Compare-and-set: the [`resource_versions`](Self::resource_versions) in the catalog against which the set was authorized and
+    /// previewed. `None`: unconditional.
+    pub expected: Option<Vec<Option<CatalogVersion>>>,
+}
+
+/// One resource of a [`ChangeSet`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Definition {
+    /// The kind.
+    pub kind: String,
+    /// The name.
+    pub name: String,
+    /// The JSON of the kind's `Checked`.
+    checked: String,
+    /// The digest of the access token that the resource gets if it is created, for a kind that issues tokens.
+    pub token: Option<Digest>,
+}
+
+impl Definition {
+    pub(super) fn new<K: Kind>(name: &str, checked: &K::Checked) -> Self {
+        let checked = Json::of(checked).to_string();
+        Definition { kind: K::KIND.to_owned(), name: name.to_owned(), checked, token: None }
+    }
+
+    pub(super) fn checked<K: Kind>(&self) -> Result<K::Checked> {
+        Json::parse_str(&self.checked)
+    }
+
+    /// Names the resource in an error that does not yet.
+    fn blame(&self, error: Error) -> Error {
+        let resource = format!("{} `{}`", self.kind, self.name);
+        if error.message.contains(&resource) { error } else { error.within(resource) }
+    }
+}
+
+impl ChangeSet {
+    pub(super) fn new(definitions: Vec<Definition>) -> Self {
+        ChangeSet {
+            definitions,
+            create_only: false,
+            force: false,
+            backfills: BTreeMap::new(),
+            at: Timestamp(0),
+            by: None,
+            expected: None,
+        }
+    }
+
+    /// Parses and validates the resources of some documents, without a look at the catalog.
+    ///
+    /// # Errors
+    ///
+    /// `Invalid`, with file and line, for an error in a document, a resource that is declared twice, a cycle, no resource, or too much input.
+    pub fn parse(sources: &[Source], target: Option<&Target>) -> Result<Self> {
+        let bytes = sources.iter().map(|source| source.text.len()).sum();
+        check_bound("bytes", bytes, MAX_DOCUMENT_BYTES)?;
+        check_bound("documents", sources.len(), MAX_APPLIED_RESOURCES)?;
+        let documents = sources.iter().map(|source| Document::new(&source.place, &source.text));
+        let documents = documents.collect::<Result<Vec<_>>>()?;
+        let syntaxes: Vec<Syntax> = kinds().iter().map(|kind| kind.syntax()).collect();
+
+        let (mut found, mut checked_bytes) = (BTreeMap::new(), 0);
+        for document in &documents {
+            for declared in declarations(document, &syntaxes, target)? {
+                check_bound("resources", found.len() + 1, MAX_APPLIED_RESOURCES)?;
+                let definition = kind_named(declared.kind)?.read(&declared)?;
+                checked_bytes += definition.checked.len();
+                check_bound("bytes of expanded specs", checked_bytes, MAX_CHECKED_BYTES)?;
+                let order = (syntaxes.iter().position(|syntax| syntax.kind == declared.kind), declared.name);
+                if let Some((twice, first, offset)) =
+                    found.insert(order, (definition, document, declared.offset))
+                {
+                    return Err(declared_twice(
+                        &twice,
+                        &first.position(offset),
+                        &document.position(declared.offset),
+                    ));
+                }
+            }
+        }
+        if found.is_empty() {
+            return Err(Error::invalid("expected at least one resource, got none").hint(
+                "begin each resource with a line `[KIND.NAME]`; with curl, use `--data-binary @FILE`, because `-d` joins the lines",
+            ));
+        }
+        let mut definitions: Vec<_> = found.into_values().map(|(definition, ..)| definition).collect();
+        definitions.chunk_by_mut(|a, b| a.kind == b.kind).try_for_each(sort_topologically)?;
+        Ok(ChangeSet::new(definitions))
+    }
+
+    /// Each definition with its kind.
+    pub fn entries(&self) -> Result<Vec<(&'static dyn ResourceKind, &Definition)>> {
+        self.definitions.iter().map(|definition| Ok((kind_named(&definition.kind)?, definition))).collect()
+    }
+
+    /// Passes `check` each action that the set needs a grant for, and stops at its first error.
+    pub fn authorize(&self, catalog: &Catalog, check: &dyn Fn(Need<'_>) -> Result<()>) -> Result<()> {
+        self.entries()?
+            .into_iter()
+            .try_for_each(|(kind, definition)| kind.authorize(catalog, definition, check))
+    }
+
+    /// The resource version in `catalog` of each resource of the set; `None` for one that does not exist.
+    pub fn resource_versions(&self, catalog: &Catalog) -> Result<Vec<Option<CatalogVersion>>> {
+        let version = |(kind, Definition { name, .. }): (&dyn ResourceKind, &Definition)| {
+            kind.exists(catalog, name).then(|| catalog.resource_versions.of(kind.name(), name))
+        };
+        Ok(self.entries()?.into_iter().map(version).collect())
+    }
+
+    /// Whether another command has changed one of the resources since the set was previewed, or its user now lacks a grant for it.
+    pub(crate) fn is_outdated(&self, catalog: &Catalog) -> Result<bool> {
+        let Some(expected) = &self.expected else { return Ok(false) };
+        let is_denied = |user: &User| self.authorize(catalog, &|need| user.check(need.action())).is_err();
+        Ok(*expected != self.resource_versions(catalog)? || self.author(catalog).is_some_and(is_denied))
+    }
+
+    fn author<'a>(&self, catalog: &'a Catalog) -> Option<&'a User> {
+        catalog.user_by_id(self.by?).map(|user| &**user)
+    }
+
+    /// Applies the set to a copy of the catalog, which replaces it on success.
+    pub(crate) fn apply(&self, catalog: &mut Catalog) -> Result<Vec<Outcome>> {
+        let (entries, mut next) = (self.entries()?, catalog.clone());
+        for (kind, definition @ Definition { name, .. }) in &entries {
+            check_name(kind.name(), name)?;
+            if self.create_only && kind.exists(catalog, name) {
+                return Err(Error::conflict(format!("there is a {} `{name}` already", kind.name()))
+                    .hint("`embergrid apply` changes it"));
+            }
+            kind.apply(&mut next, definition, self).map_err(|error| definition.blame(error))?;
+        }
+        for (kind, definition) in &entries {
+            kind.finish(catalog, &mut next, &definition.name, self)
+                .map_err(|error| definition.blame(error))?;
+        }
+        neighbours::check_authors(catalog, &next)?;
+        models::check_new_features(catalog, &next, self.author(catalog))?;
+        let mut outcomes = Vec::with_capacity(entries.len());
+        for (kind, Definition { name, .. }) in &entries {
+            let outcome = kind.outcome(catalog, &next, name);
+            if outcome != Outcome::Unchanged {
+                next.resource_versions.record(kind.name(), name, catalog.version);
+            }
+            outcomes.push(outcome);
+        }
+        *catalog = next;
+        Ok(outcomes)
+    }
+
+    /// Describes the effect on each resource, given the catalog before and after the set. The tokens are left to the caller.
+    pub fn report(&self, before: &Catalog, after: &Catalog, now: Timestamp) -> Result<Vec<Applied>> {
+        self.entries()?.into_iter().map(|(kind, one)| kind.report(before, after, &one.name, now)).collect()
+    }
+}
+
+impl Command {
+    /// The command that deletes one resource.
+    pub fn delete(kind: &str, name: &str) -> Command {
+        Command::Delete { kind: kind.to_owned(), name: name.to_owned() }
+    }
+
+    pub(super) fn apply_one<K: Kind>(name: &str, checked: &K::Checked) -> Command {
+        Command::Apply(ChangeSet::new(vec![Definition::new::<K>(name, checked)]))
+    }
+
+    /// Whether it applies or deletes a resource of a kind that is [backed up](super::KindInfo::is_backed_up).
+    pub fn changes_backed_up_resources(&self) -> bool {
+        let is_backed_up = |kind: &str| kind_named(kind).is_ok_and(|kind| kind.info().is_backed_up);
+        match self {
+            Command::Apply(set) => set.definitions.iter().any(|definition| is_backed_up(&definition.kind)),
+            Command::Delete { kind, .. } => is_backed_up(kind),
+            _ => false,
+        }
+    }
+}
+
+/// Moves each definition behind its prerequisites. The definitions are of one kind, and sorted by name.
+fn sort_topologically(definitions: &mut [Definition]) -> Result<()> {
+    let index = |name: &String| definitions.binary_search_by(|other| other.name.cmp(name)).ok();
+    let prerequisites = |definition: &Definition| {
+        Ok(kind_named(&definition.kind)?.prerequisites(definition)?.iter().filter_map(index).collect())
+    };
+    let graph = definitions.iter().map(prerequisites).collect::<Result<Vec<_>>>()?;
+    let depths = depths(&graph).map_err(|cycle| {
+        let names = format_cycle(&cycle, |at| &definitions[at].name);
+        Error::invalid(format!("{}s refer to each other in a cycle: {names}", definitions[0].kind))
+            .hint("remove one of the references")
+    })?;
+    let depths: BTreeMap<_, _> = definitions.iter().map(|one| one.name.clone()).zip(depths).collect();
+    cold_sort_by_key(definitions, |definition| depths[&definition.name]);
+    Ok(())
+}
+
+fn check_bound(what: &str, count: usize, max: usize) -> Result<()> {
+    if count <= max {
+        return Ok(());
+    }
+    Err(Error::invalid(format!("the request has more than the limit of {max} {what}"))
+        .hint("apply less at a time"))
+}
+
+fn declared_twice(Definition { kind, name, .. }: &Definition, first: &str, second: &str) -> Error {
+    Error::invalid(format!("{second}: the {kind} `{name}` is declared twice"))
+        .hint(format!("the first is at {first}"))
+}

@@ -1,0 +1,134 @@
+//! The kind `connection`.
+
+use std::sync::Arc;
+
+use super::{ChangeSet, Definition, KindInfo, Need, connector, kind::Kind};
+use crate::{
+    Action, Catalog, MAX_CONNECTIONS,
+    change::{check_limit, listing},
+};
+use embergrid_api::resource::{
+    Spec, SpecError,
+    connection::{ConnectionSpec, ConnectionStatus, FilesConnection},
+};
+use embergrid_base::types::{Error, Result, Timestamp, shown_name};
+
+impl Kind for ConnectionSpec {
+    const INFO: KindInfo =
+        KindInfo::new("Get: `connect` on the connection, or `operate`. Apply and delete: `operate`.");
+
+    type Checked = Self;
+    type Entry = Self;
+
+    fn validate(_: &str, spec: Self) -> std::result::Result<Self, SpecError> {
+        spec.check().map(|()| spec)
+    }
+
+    fn names(catalog: &Catalog) -> Vec<&str> {
+        catalog.stored.connectors.connections.keys().map(String::as_str).collect()
+    }
+
+    fn entry<'a>(catalog: &'a Catalog, name: &str) -> Option<&'a Arc<Self>> {
+        catalog.stored.connectors.connections.get(name)
+    }
+
+    fn spec(connection: &Self) -> Self {
+        connection.clone()
+    }
+
+    /// An entry does not know its name, and another connection may have the same spec: so users are found by address.
+    fn status(catalog: &Catalog, connection: &Self, _: Timestamp) -> ConnectionStatus {
+        let is_this =
+            |name: &str| catalog.connection(name).is_ok_and(|used| std::ptr::eq(&**used, connection));
+        let sources = catalog.sources().iter().map(|(name, source)| (name, &source.spec.connection));
+        let sinks = catalog.sinks().iter().map(|(name, sink)| (name, &sink.spec.connection));
+        let users = sources.chain(sinks).filter(|(_, used)| is_this(used));
+        ConnectionStatus { used_by: users.map(|(name, _)| name.clone()).collect() }
+    }
+
+    fn to_see<'a>(name: &'a str, _: Option<&'a Self>) -> Need<'a> {
+        Need::Direct(Action::DescribeConnection(name))
+    }
+
+    fn to_change<'a>(_: &'a str, _: Option<&'a Self>) -> Need<'a> {
+        Need::Direct(Action::Operate)
+    }
+
+    fn audit_detail(spec: &Self) -> Option<String> {
+        let place = match spec {
+            ConnectionSpec::Files(files) => files.directory.clone(),
+            ConnectionSpec::Kafka(kafka) => kafka.brokers.join(", "),
+            ConnectionSpec::Mqtt(mqtt) => mqtt.host.clone(),
+            ConnectionSpec::Postgres(postgres) => format!("{}/{}", postgres.host, postgres.database),
+            ConnectionSpec::S3(s3) => format!("{}/{}", s3.endpoint.as_deref().unwrap_or("s3:/"), s3.bucket),
+        };
+        Some(format!("{} at {place}", spec.type_name()))
+    }
+
+    fn apply(
+        catalog: &mut Catalog,
+        spec: Self,
+        Definition { name, .. }: &Definition,
+        _: &ChangeSet,
+    ) -> Result<()> {
+        match Self::entry(catalog, name) {
+            Some(before) if **before == spec => return Ok(()),
+            Some(before) => {
+                connector::check_kept(
+                    Self::KIND,
+                    name,
+                    &[("`type`", before.type_name() == spec.type_name())],
+                )?;
+            }
+            None => check_limit("connections", catalog.stored.connectors.connections.len(), MAX_CONNECTIONS)?,
+        }
+        check_members(catalog, &spec)?;
+        let all = &mut catalog.stored.connectors;
+        all.connections.insert(name.clone(), Arc::new(spec));
+        for source in all.sources.values_mut().filter(|source| source.spec.connection == *name) {
+            let source = Arc::make_mut(source);
+            source.connector = connector::changed(&source.connector);
+        }
+        for sink in all.sinks.values_mut().filter(|sink| sink.spec.connection == *name) {
+            let sink = Arc::make_mut(sink);
+            sink.connector = connector::changed(&sink.connector);
+        }
+        Ok(())
+    }
+
+    fn finish(catalog: &mut Catalog, name: &str) -> Result<()> {
+        connector::check_all(catalog, &|_, connection| connection == name)
+    }
+
+    fn delete(catalog: &mut Catalog, name: &str) -> Result<()> {
+        catalog.connection(name)?;
+        catalog.stored.connectors.connections.remove(name);
+        Ok(())
+    }
+
+    fn changes(before: Option<&Self>, _: &Self) -> Vec<String> {
+        Vec::from_iter(
+            before.map(|_| "its sources and sinks connect again, and keep their positions".to_owned()),
+        )
+    }
+}
+
+/// Checks that the members can run the connectors of a connection.
+pub(super) fn check_members(catalog: &Catalog, connection: &ConnectionSpec) -> Result<()> {
+    let nodes = || catalog.members().map(|member| &member.node);
+    if let ConnectionSpec::Files(FilesConnection { node: Some(name), .. }) = connection
+        && !nodes().any(|node| node.name == *name)
+    {
+        return Err(Error::invalid(format!("the cluster has no node `{}`", shown_name(name)))
+            .hint(format!("its nodes are {}", listing(nodes().map(|node| node.name.as_str())))));
+    }
+    let lacking = nodes().filter(|node| !node.connectors.is_built_for(connection));
+    let lacking = listing(lacking.map(|node| node.name.as_str()));
+    match connection.feature().filter(|_| !lacking.is_empty()) {
+        None => Ok(()),
+        Some(feature) => {
+            Err(Error::conflict(format!("these nodes were built without the feature `{feature}`: {lacking}"))
+                .hint(format!("run a build with `--features {feature}` or `--features full` on every node")))
+        }
+    }
+}

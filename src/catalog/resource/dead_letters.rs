@@ -1,0 +1,90 @@
+//! The map `NAME-dead` of a connector, whose rows are dead letters.
+
+use super::{kind::Kind, kinds};
+use crate::{Catalog, Connector, MAX_NAME_CHARS, Map, change::maps};
+use embergrid_api::resource::{
+    Spec,
+    map::{ColumnSpec, KeySpec, MapSpec},
+};
+use embergrid_base::{
+    row,
+    types::{Error, KeyKind, MapId, Result},
+};
+
+const SUFFIX: &str = "-dead";
+
+pub(super) fn map_name(connector: &str) -> String {
+    format!("{connector}{SUFFIX}")
+}
+
+/// Checks that a connector's name is short enough to name its map too.
+pub(super) fn check_connector_name(name: &str) -> Result<()> {
+    let max = MAX_NAME_CHARS - SUFFIX.len();
+    if name.len() <= max {
+        return Ok(());
+    }
+    Err(Error::invalid(format!("expected a name of at most {max} characters, got {}", name.len()))
+        .hint(format!("the map of its dead letters is named `NAME{SUFFIX}`")))
+}
+
+fn spec() -> MapSpec {
+    let column = |name: &str, kind, nullable| ColumnSpec {
+        name: name.to_owned(),
+        kind,
+        nullable,
+        label: false,
+        min: None,
+        max: None,
+    };
+    MapSpec {
+        key: Some(KeySpec { name: "id".to_owned(), kind: KeyKind::Str, affinity: None, index: false }),
+        columns: vec![
+            column("split", row::Kind::Str, false),
+            column("offset", row::Kind::Str, false),
+            column("error", row::Kind::Str, false),
+            column("record", row::Kind::Bytes, true),
+            column("time", row::Kind::Timestamp, false),
+        ],
+        ttl: Some("7d".to_owned()),
+        ..MapSpec::default()
+    }
+}
+
+/// Whether a map is defined as [`spec`], apart from its expiry and the order of its columns.
+pub(super) fn has_shape(map: &Map) -> bool {
+    let (found, wanted) = (<MapSpec as Kind>::spec(map), spec());
+    let has_columns = found.columns.len() == wanted.columns.len()
+        && wanted.columns.iter().all(|column| found.columns.contains(column));
+    let rest = |spec: MapSpec| MapSpec { columns: Vec::new(), ttl: None, max_idle: None, ..spec };
+    has_columns && rest(found) == rest(wanted)
+}
+
+/// Creates the map of a new connector, or adopts one of the right shape, as the output of `embergrid get` declares it.
+pub(super) fn create(catalog: &mut Catalog, connector: &str) -> Result<MapId> {
+    let name = map_name(connector);
+    if catalog.map(&name).is_err() {
+        maps::apply(catalog, spec().check(&name)?)?;
+        catalog.resource_versions.record(MapSpec::KIND, &name, catalog.version);
+    }
+    let map = catalog.map(&name)?;
+    if !has_shape(map) {
+        return Err(Error::conflict(format!(
+            "its dead letters need the map `{name}`, which has other columns"
+        ))
+        .hint("give the connector another name, or delete that map"));
+    }
+    Ok(map.id)
+}
+
+/// Drops the map of a connector that was removed from the catalog, unless another resource refers to it.
+pub(super) fn delete(catalog: &mut Catalog, connector: &Connector) -> Result<()> {
+    let name = map_name(&connector.name);
+    if let Some(kind) = kinds().iter().find(|kind| !kind.referrers(catalog, MapSpec::KIND, &name).is_empty())
+    {
+        let kind = kind.name();
+        return Err(Error::conflict(format!("a {kind} uses the map of its dead letters, `{name}`"))
+            .hint(format!("delete that {kind} first: `embergrid get {kind}` lists them")));
+    }
+    catalog.resource_versions.remove(MapSpec::KIND, &name);
+    maps::drop(catalog, &name)
+}

@@ -1,0 +1,109 @@
+//! The registry of resource kinds, and the catalog's storage for them.
+//!
+//! A kind implements [`Kind`](kind::Kind) for its spec. Everything else (the catalog's commands, access checks, the audit log,
+//! the protocols, the reference) reaches it as a [`ResourceKind`] from [`kinds`], and has no code for any one kind.
+
+mod binding;
+mod change_set;
+mod conflicts;
+mod connection;
+mod connector;
+#[cfg(test)]
+mod connector_tests;
+mod dead_letters;
+mod events;
+#[cfg(test)]
+mod grant_tests;
+mod kind;
+mod map;
+mod model;
+mod neighbours;
+#[cfg(test)]
+mod owner_tests;
+mod processor;
+#[cfg(test)]
+mod reference;
+mod resource_versions;
+#[cfg(test)]
+mod scope_tests;
+mod sink;
+mod source;
+#[cfg(test)]
+mod tests;
+mod user;
+mod versions;
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, LazyLock},
+};
+
+use serde::{Deserialize, Serialize};
+
+use self::kind::erase;
+pub(super) use self::resource_versions::ResourceVersions;
+pub use self::{
+    change_set::{ChangeSet, Definition, MAX_APPLIED_RESOURCES},
+    events::resource_events,
+    kind::{KindInfo, Need, ResourceKind},
+};
+use super::{
+    Binding, Map, Model, Processors, ShareCounts, connector::Connectors, rollout::revision_log::RevisionLogs,
+};
+use embergrid_api::resource::{self, unknown_kind};
+use embergrid_base::types::{Class, Error, MapId, Result};
+
+/// All kinds, each after those that it depends on.
+pub fn kinds() -> &'static [&'static dyn ResourceKind] {
+    static KINDS: LazyLock<Vec<&'static dyn ResourceKind>> = LazyLock::new(|| {
+        in_dependency_order(vec![
+            erase::<resource::map::MapSpec>(),
+            erase::<resource::model::ModelSpec>(),
+            erase::<resource::binding::BindingSpec>(),
+            erase::<resource::user::UserSpec>(),
+            erase::<resource::connection::ConnectionSpec>(),
+            erase::<resource::source::SourceSpec>(),
+            erase::<resource::sink::SinkSpec>(),
+            erase::<resource::processor::ProcessorSpec>(),
+        ])
+    });
+    &KINDS
+}
+
+/// The stored resources of all kinds that are backed up. A backup has this struct whole.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Stored {
+    pub(super) maps: BTreeMap<MapId, Arc<Map>>,
+    pub(super) map_ids: BTreeMap<String, MapId>,
+    pub(super) models: BTreeMap<String, Arc<Model>>,
+    pub(super) bindings: BTreeMap<String, Arc<Binding>>,
+    pub(super) revision_logs: Arc<RevisionLogs>,
+    /// By the name of the binding.
+    pub(super) reference_shares: BTreeMap<String, Arc<ShareCounts>>,
+    pub(super) connectors: Connectors,
+    pub(super) processors: Processors,
+}
+
+/// The kind of this name.
+///
+/// # Errors
+///
+/// `NotFound`, with the nearest name.
+pub fn kind_named(name: &str) -> Result<&'static dyn ResourceKind> {
+    let found = kinds().iter().copied().find(|kind| kind.name() == name);
+    found.ok_or_else(|| Error {
+        class: Class::NotFound,
+        ..unknown_kind(name, kinds().iter().map(|kind| kind.name()))
+    })
+}
+
+/// A stable topological sort.
+fn in_dependency_order(mut waiting: Vec<&'static dyn ResourceKind>) -> Vec<&'static dyn ResourceKind> {
+    let mut sorted: Vec<&'static dyn ResourceKind> = Vec::new();
+    while !waiting.is_empty() {
+        let is_sorted = |name: &&str| sorted.iter().any(|kind| kind.name() == *name);
+        let next = waiting.iter().position(|kind| kind.info().depends_on.iter().all(is_sorted));
+        sorted.push(waiting.remove(next.expect("kinds depend on registered kinds, without a cycle")));
+    }
+    sorted
+}

@@ -1,0 +1,133 @@
+//! The kind `model`.
+
+use std::sync::Arc;
+
+use super::{
+    ChangeSet, Definition, KindInfo, Need,
+    kind::Kind,
+    versions::{Versions, alias_list, check_aliases},
+};
+use crate::{
+    Action, Catalog, Command, InputSignature, Model, ModelVersion, NullPolicy, OutputSignature,
+    change::models,
+};
+use embergrid_api::resource::{
+    SpecError,
+    model::{InputStatus, ModelSpec, ModelStatus, OutputStatus, VersionStatus},
+};
+use embergrid_base::types::{Result, Timestamp};
+
+impl Kind for ModelSpec {
+    const INFO: KindInfo = KindInfo {
+        owns: Some("all its versions"),
+        ..KindInfo::new("Get: `predict` or `deploy` on the model, or `monitor`. Apply and delete: `deploy`.")
+    };
+
+    type Checked = Self;
+    type Entry = Model;
+
+    fn validate(_: &str, spec: Self) -> std::result::Result<Self, SpecError> {
+        check_aliases(&spec.aliases).map(|()| spec)
+    }
+
+    fn names(catalog: &Catalog) -> Vec<&str> {
+        catalog.models().keys().map(String::as_str).collect()
+    }
+
+    fn entry<'a>(catalog: &'a Catalog, name: &str) -> Option<&'a Arc<Model>> {
+        catalog.models().get(name)
+    }
+
+    fn spec(model: &Model) -> Self {
+        ModelSpec { aliases: model.aliases().clone() }
+    }
+
+    fn status(_: &Catalog, model: &Model, _: Timestamp) -> ModelStatus {
+        let versions = model.versions().values().map(|version| version_status(model, version)).collect();
+        ModelStatus { next_version: model.next_version(), versions }
+    }
+
+    fn to_see<'a>(name: &'a str, _: Option<&'a Model>) -> Need<'a> {
+        Need::Direct(Action::DescribeModel(name))
+    }
+
+    fn to_change<'a>(name: &'a str, _: Option<&'a Model>) -> Need<'a> {
+        Need::Direct(Action::Deploy(name))
+    }
+
+    fn audit_detail(spec: &Self) -> Option<String> {
+        alias_list(&spec.aliases)
+    }
+
+    fn apply(catalog: &mut Catalog, spec: Self, definition: &Definition, _: &ChangeSet) -> Result<()> {
+        models::set_aliases(catalog, &definition.name, &spec.aliases)
+    }
+
+    /// Bindings follow their aliases last. One that changes in the same set must not count as having run the new version under its
+    /// old spec, or it would lose its id, and rows their scores.
+    fn finish(catalog: &mut Catalog, name: &str) -> Result<()> {
+        models::follow_aliases(catalog, name)
+    }
+
+    fn delete(catalog: &mut Catalog, name: &str) -> Result<()> {
+        models::drop(catalog, name)
+    }
+
+    fn leftovers(catalog: &Catalog, model: &Model) -> Vec<String> {
+        Vec::from_iter(
+            model.versions.values().find_map(|one| catalog.model_removal_warning(&one.name, one.version)),
+        )
+    }
+
+    fn side_effects(before: &Catalog, after: &Catalog, name: &str) -> Vec<String> {
+        after.unfollowed_moves(before, name)
+    }
+
+    fn changes(before: Option<&Model>, after: &Model) -> Vec<String> {
+        let versions = |model: &Model| Versions::new(model.versions(), model.aliases());
+        versions(after).changes_since(&before.map(versions).unwrap_or_default())
+    }
+}
+
+impl Command {
+    /// The command that moves one alias, and with it the bindings that refer to the alias.
+    pub fn set_alias(model: &str, alias: &str, version: u32) -> Command {
+        Command::apply_one::<ModelSpec>(model, &ModelSpec::alias(alias, version))
+    }
+}
+
+fn version_status(model: &Model, version: &ModelVersion) -> VersionStatus {
+    let input = |input: &InputSignature| InputStatus {
+        name: input.name.clone(),
+        kind: input.kind.to_string(),
+        features: input.features.clone(),
+        missing: input.missing.clone(),
+        null: match input.null {
+            NullPolicy::Reject => "reject".to_owned(),
+            NullPolicy::Nan => "nan".to_owned(),
+        },
+    };
+    let output = |output: &OutputSignature| OutputStatus {
+        name: output.name.clone(),
+        kind: output.kind.to_string(),
+        elements: output.elements.clone(),
+        standard_name: output.standard_name(&version.outputs).map(str::to_owned),
+        classes: output.classes(),
+    };
+    let origin = model.origins.get(&version.version);
+    VersionStatus {
+        version: version.version,
+        digest: version.digest.to_string(),
+        kind: version.kind.to_string(),
+        backend: version.backend.map(|backend| backend.to_string()),
+        execution: None,
+        suggested_deadline_ms: None,
+        bytes: version.bytes,
+        inputs: version.inputs.iter().map(input).collect(),
+        outputs: version.outputs.iter().map(output).collect(),
+        changes: model.changes(version),
+        training: version.training.clone(),
+        deployed_at: origin.map(|origin| origin.at.to_string()),
+        deployed_by: origin.and_then(|origin| origin.by.clone()),
+    }
+}

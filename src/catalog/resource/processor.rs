@@ -1,0 +1,75 @@
+//! The kind `processor`.
+
+use std::sync::Arc;
+
+use super::{
+    ChangeSet, Definition, KindInfo, Need,
+    kind::Kind,
+    versions::{Versions, alias_list, check_aliases},
+};
+use crate::{Action, Catalog, ProcessorVersion, change::processors, processor::Processor};
+use embergrid_api::resource::{
+    SpecError,
+    processor::{ModuleStatus, ProcessorSpec, ProcessorStatus},
+};
+use embergrid_base::types::{Result, Timestamp};
+
+impl Kind for ProcessorSpec {
+    const INFO: KindInfo = KindInfo {
+        owns: Some("all its versions"),
+        ..KindInfo::new("Get: every user. Apply and delete: `code` on its name.")
+    };
+
+    type Checked = Self;
+    type Entry = Processor;
+
+    fn validate(_: &str, spec: Self) -> std::result::Result<Self, SpecError> {
+        check_aliases(&spec.aliases).map(|()| spec)
+    }
+
+    fn names(catalog: &Catalog) -> Vec<&str> {
+        catalog.processors().0.keys().map(String::as_str).collect()
+    }
+
+    fn entry<'a>(catalog: &'a Catalog, name: &str) -> Option<&'a Arc<Processor>> {
+        catalog.processors().0.get(name)
+    }
+
+    fn spec(processor: &Processor) -> Self {
+        ProcessorSpec { aliases: processor.aliases.clone() }
+    }
+
+    fn status(_: &Catalog, processor: &Processor, _: Timestamp) -> ProcessorStatus {
+        let status = |one: &Arc<ProcessorVersion>| ModuleStatus {
+            version: one.version,
+            digest: one.module.digest.to_string(),
+            bytes: one.module.bytes,
+        };
+        ProcessorStatus { versions: processor.versions.values().map(status).collect() }
+    }
+
+    fn to_see<'a>(_: &'a str, _: Option<&'a Processor>) -> Need<'a> {
+        Need::Direct(Action::Connect)
+    }
+
+    fn to_change<'a>(name: &'a str, _: Option<&'a Processor>) -> Need<'a> {
+        Need::Direct(Action::DeployProcessor(name))
+    }
+
+    fn audit_detail(spec: &Self) -> Option<String> {
+        alias_list(&spec.aliases)
+    }
+
+    fn apply(catalog: &mut Catalog, spec: Self, definition: &Definition, _: &ChangeSet) -> Result<()> {
+        processors::set_aliases(catalog, &definition.name, &spec.aliases)
+    }
+
+    fn delete(catalog: &mut Catalog, name: &str) -> Result<()> {
+        processors::delete(catalog, name)
+    }
+
+    fn changes(before: Option<&Processor>, after: &Processor) -> Vec<String> {
+        let versions = |processor: &Processor| Versions::new(&processor.versions, &processor.aliases);
+        versions(after).changes_since(&before.map(versions).unwrap_or_default())
+    }
+}

@@ -1,0 +1,179 @@
+//! The kind `sink`.
+
+use std::sync::Arc;
+
+use super::{
+    ChangeSet, Definition, KindInfo, Need, conflicts,
+    connector::{self, CheckedSpec},
+    kind::Kind,
+    neighbours,
+};
+use crate::{Action, Catalog, Sink, SinkStart, name::unknown};
+use embergrid_api::resource::{
+    Spec, SpecError,
+    connection::ConnectionSpec,
+    connector::ConnectorStatus,
+    map::MapSpec,
+    sink::{Removals, SinkSpec},
+};
+use embergrid_base::types::{Result, Timestamp};
+use embergrid_definitions::expr::Predicate;
+
+impl Kind for SinkSpec {
+    const INFO: KindInfo = KindInfo {
+        depends_on: &[MapSpec::KIND, ConnectionSpec::KIND],
+        owns: Some("its position, its dead letters and the changes that it has not committed"),
+        ..KindInfo::new(
+            "Get: `read`, `write` or `admin` on its map; `where` needs `read`. Delete: `admin` on its map. Apply: that, `read` on its map, and `connect` on the connection; if the map `NAME-dead` exists before the sink, also `admin` on it. To create it or change `removals`, if a source reads its target or another sink writes there: also `admin` on the map of that one.",
+        )
+    };
+
+    type Checked = CheckedSpec<Self>;
+    type Entry = Sink;
+
+    fn validate(name: &str, spec: Self) -> std::result::Result<Self::Checked, SpecError> {
+        spec.check()?;
+        Ok(CheckedSpec::new(name, spec)?)
+    }
+
+    fn names(catalog: &Catalog) -> Vec<&str> {
+        catalog.sinks().keys().map(String::as_str).collect()
+    }
+
+    fn entry<'a>(catalog: &'a Catalog, name: &str) -> Option<&'a Arc<Sink>> {
+        catalog.sinks().get(name)
+    }
+
+    fn spec(sink: &Sink) -> Self {
+        sink.spec.clone()
+    }
+
+    fn is_unchanged(before: &Sink, after: &Sink) -> bool {
+        before.connector.id == after.connector.id && before.spec == after.spec
+    }
+
+    fn status(catalog: &Catalog, sink: &Sink, _: Timestamp) -> ConnectorStatus {
+        connector::status(catalog, &sink.connector, sink.start == SinkStart::Latest)
+    }
+
+    fn references<'a>(catalog: &'a Catalog, sink: &'a Sink) -> Vec<(&'static str, &'a str)> {
+        connector::references(catalog, &sink.connector, &sink.spec.connection)
+    }
+
+    fn withhold(_: &str, spec: &mut Self) -> Option<String> {
+        spec.withhold_expressions().then(|| spec.map.clone())
+    }
+
+    fn to_see<'a>(_: &'a str, sink: Option<&'a Sink>) -> Need<'a> {
+        connector::need(sink.map(|sink| &sink.spec.map), Action::Describe)
+    }
+
+    fn to_change<'a>(_: &'a str, sink: Option<&'a Sink>) -> Need<'a> {
+        connector::need(sink.map(|sink| &sink.spec.map), Action::Define)
+    }
+
+    fn to_refer<'a>(catalog: &Catalog, checked: &'a Self::Checked, sink: Option<&Sink>) -> Vec<Action<'a>> {
+        let SinkSpec { map, connection, .. } = &checked.spec;
+        let actions = [Action::Define(map), Action::Read(map), Action::UseConnection(connection)];
+        actions.into_iter().chain(checked.to_adopt(catalog, sink.is_none())).collect()
+    }
+
+    /// The map and the target of a sink cannot change.
+    fn to_affect<'a>(catalog: &'a Catalog, checked: &Self::Checked, sink: Option<&Sink>) -> Vec<Need<'a>> {
+        match sink {
+            Some(sink) if sink.spec.removals == checked.spec.removals => Vec::new(),
+            _ => neighbours::needs(neighbours::of_sink(catalog, &checked.spec)),
+        }
+    }
+
+    fn audit_detail(checked: &Self::Checked) -> Option<String> {
+        let spec = &checked.spec;
+        Some(format!("writes {} to {} of {}", spec.map, spec.location(), spec.connection))
+    }
+
+    fn apply(
+        catalog: &mut Catalog,
+        checked: Self::Checked,
+        Definition { name, .. }: &Definition,
+        set: &ChangeSet,
+    ) -> Result<()> {
+        let spec = checked.spec;
+        let sink = match Self::entry(catalog, name).cloned() {
+            Some(before) if before.spec == spec => return Ok(()),
+            Some(before) => {
+                check_change(name, &before.spec, &spec)?;
+                Sink { connector: connector::changed(&before.connector), spec, ..Sink::clone(&before) }
+            }
+            None => Sink {
+                connector: connector::create(catalog, name, &spec.connection, &spec.map)?,
+                start: if spec.snapshot { SinkStart::Snapshot } else { SinkStart::Latest },
+                spec,
+                generation: 1,
+                checkpoint: None,
+                may_skip: false,
+            },
+        };
+        catalog.connector_authors.extend(set.by.map(|author| (author, sink.connector.id)));
+        catalog.stored.connectors.sinks.insert(name.clone(), Arc::new(sink));
+        Ok(())
+    }
+
+    fn finish(catalog: &mut Catalog, name: &str) -> Result<()> {
+        connector::check_all(catalog, &|connector, _| connector.name == name)
+    }
+
+    fn delete(catalog: &mut Catalog, name: &str) -> Result<()> {
+        connector::delete(catalog, |all| {
+            let sink = all.sinks.remove(name).ok_or_else(|| unknown(Self::KIND, name))?;
+            Ok(sink.connector.clone())
+        })
+    }
+
+    fn changes(before: Option<&Sink>, after: &Sink) -> Vec<String> {
+        let Sink { connector: this, spec, .. } = after;
+        let before = before.filter(|before| before.connector.id == this.id);
+        let mut changes = Vec::new();
+        if let Some(before) = before {
+            if before.spec.condition != spec.condition {
+                changes.push("the new `where` selects the changes that it has not written yet".to_owned());
+            }
+            if before.spec.snapshot != spec.snapshot {
+                let reset = format!("`embergrid connector reset {} --to earliest`", this.name);
+                changes.push(format!("`snapshot` affects only a new sink: {reset} writes the present rows"));
+            }
+        } else {
+            let rows = if spec.snapshot { "the rows and the changes" } else { "the changes" };
+            changes.push(format!("it writes {rows} of `{}` to `{}`", spec.map, spec.location()));
+        }
+        changes.push(connector::consequence(before.map(|before| &before.connector), this));
+        changes
+    }
+}
+
+/// Checks a sink against its connection, its map and the other connectors.
+pub(super) fn check(catalog: &Catalog, sink: &Sink) -> Result<()> {
+    let spec = &sink.spec;
+    spec.check_against(catalog.connection(&spec.connection)?)?;
+    let map = catalog.map(&spec.map)?;
+    if let Some(condition) = &spec.condition {
+        Predicate::parse(condition, &map.scope()).map_err(|error| error.within("`where`"))?;
+    }
+    conflicts::check_sink(catalog, sink)
+}
+
+/// A mirror keeps its condition, or it would lack the old rows that the new one selects, and keep those that it does not.
+fn check_change(name: &str, old: &SinkSpec, new: &SinkSpec) -> Result<()> {
+    let settings = [
+        ("`map`", old.map == new.map),
+        ("`connection`", old.connection == new.connection),
+        ("`topic`", old.topic == new.topic),
+        ("`table`", old.table == new.table),
+        ("`path`", old.path == new.path),
+        ("`delivery`", old.delivery == new.delivery),
+        (
+            "with `removals = \"delete\"`, `where`",
+            old.condition == new.condition || new.removals != Removals::Delete,
+        ),
+    ];
+    connector::check_kept(SinkSpec::KIND, name, &settings)
+}

@@ -1,0 +1,209 @@
+//! The kind `source`.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use super::{
+    ChangeSet, Definition, KindInfo, Need, conflicts,
+    connector::{self, CheckedSpec},
+    kind::Kind,
+    neighbours,
+};
+use crate::{Action, Catalog, Map, Seek, Source, name::unknown};
+use embergrid_api::resource::{
+    Spec, SpecError,
+    connection::ConnectionSpec,
+    connector::ConnectorStatus,
+    map::MapSpec,
+    source::{Encoding, SourceSpec, WriteMode},
+};
+use embergrid_base::types::{Error, Result, Timestamp};
+
+impl Kind for SourceSpec {
+    const INFO: KindInfo = KindInfo {
+        depends_on: &[MapSpec::KIND, ConnectionSpec::KIND],
+        owns: Some("its position and its dead letters"),
+        ..KindInfo::new(
+            "Get: `read`, `write` or `admin` on its map. Delete: `admin` on its map. Apply: that, and `connect` on the connection; if the map `NAME-dead` exists before the source, also `admin` on it. To create it or change which fields it reads, if it reads the target of a sink: also `read` on that sink's map.",
+        )
+    };
+
+    type Checked = CheckedSpec<Self>;
+    type Entry = Source;
+
+    fn validate(name: &str, spec: Self) -> std::result::Result<Self::Checked, SpecError> {
+        spec.check()?;
+        Ok(CheckedSpec::new(name, spec)?)
+    }
+
+    fn names(catalog: &Catalog) -> Vec<&str> {
+        catalog.sources().keys().map(String::as_str).collect()
+    }
+
+    fn entry<'a>(catalog: &'a Catalog, name: &str) -> Option<&'a Arc<Source>> {
+        catalog.sources().get(name)
+    }
+
+    fn spec(source: &Source) -> Self {
+        source.spec.clone()
+    }
+
+    fn is_unchanged(before: &Source, after: &Source) -> bool {
+        before.connector.id == after.connector.id && before.spec == after.spec
+    }
+
+    fn status(catalog: &Catalog, source: &Source, _: Timestamp) -> ConnectorStatus {
+        connector::status(catalog, &source.connector, source.seek.is_some())
+    }
+
+    fn references<'a>(catalog: &'a Catalog, source: &'a Source) -> Vec<(&'static str, &'a str)> {
+        connector::references(catalog, &source.connector, &source.spec.connection)
+    }
+
+    fn to_see<'a>(_: &'a str, source: Option<&'a Source>) -> Need<'a> {
+        connector::need(source.map(|source| &source.spec.map), Action::Describe)
+    }
+
+    fn to_change<'a>(_: &'a str, source: Option<&'a Source>) -> Need<'a> {
+        connector::need(source.map(|source| &source.spec.map), Action::Define)
+    }
+
+    fn to_refer<'a>(
+        catalog: &Catalog,
+        checked: &'a Self::Checked,
+        source: Option<&Source>,
+    ) -> Vec<Action<'a>> {
+        let SourceSpec { map, connection, .. } = &checked.spec;
+        let adoption = checked.to_adopt(catalog, source.is_none());
+        [Action::Define(map), Action::UseConnection(connection)].into_iter().chain(adoption).collect()
+    }
+
+    fn to_affect<'a>(
+        catalog: &'a Catalog,
+        checked: &Self::Checked,
+        source: Option<&Source>,
+    ) -> Vec<Need<'a>> {
+        match source {
+            Some(source) if reads_same_fields(&source.spec, &checked.spec) => Vec::new(),
+            _ => neighbours::needs(neighbours::of_source(catalog, &checked.spec)),
+        }
+    }
+
+    fn audit_detail(checked: &Self::Checked) -> Option<String> {
+        let spec = &checked.spec;
+        Some(format!("reads {} of {} into {}", spec.location(), spec.connection, spec.map))
+    }
+
+    fn apply(
+        catalog: &mut Catalog,
+        checked: Self::Checked,
+        Definition { name, .. }: &Definition,
+        set: &ChangeSet,
+    ) -> Result<()> {
+        let spec = checked.spec;
+        let source = match Self::entry(catalog, name).cloned() {
+            Some(before) if before.spec == spec => return Ok(()),
+            Some(before) => {
+                check_change(name, &before.spec, &spec, catalog.map(&before.spec.map)?)?;
+                Source { connector: connector::changed(&before.connector), spec, ..Source::clone(&before) }
+            }
+            None => Source {
+                connector: connector::create(catalog, name, &spec.connection, &spec.map)?,
+                seek: Some(Seek::To(spec.start)),
+                spec,
+                splits: BTreeMap::new(),
+                finished: Arc::default(),
+                generations: catalog.generations(),
+            },
+        };
+        catalog.connector_authors.extend(set.by.map(|author| (author, source.connector.id)));
+        catalog.stored.connectors.sources.insert(name.clone(), Arc::new(source));
+        Ok(())
+    }
+
+    fn finish(catalog: &mut Catalog, name: &str) -> Result<()> {
+        connector::check_all(catalog, &|connector, _| connector.name == name)
+    }
+
+    /// A map that is as new as its source has seen none of the records.
+    fn check_creation(before: &Catalog, after: &Catalog, source: &Source, force: bool) -> Result<()> {
+        let (rules, start) = (after.reread_rules(&source.spec)?, source.spec.start);
+        rules.check_live(start)?;
+        if force || before.map_by_id(source.connector.map).is_none() {
+            return Ok(());
+        }
+        rules.check_repeats(start)
+    }
+
+    fn delete(catalog: &mut Catalog, name: &str) -> Result<()> {
+        connector::delete(catalog, |all| {
+            let source = all.sources.remove(name).ok_or_else(|| unknown(Self::KIND, name))?;
+            Ok(source.connector.clone())
+        })
+    }
+
+    fn changes(before: Option<&Source>, after: &Source) -> Vec<String> {
+        let Source { connector: this, spec, .. } = after;
+        let before = before.filter(|before| before.connector.id == this.id);
+        let start = match before {
+            None => Some(format!("it reads `{}` into `{}`, from {}", spec.location(), spec.map, spec.start)),
+            Some(before) => (before.spec.start != spec.start).then(|| {
+                format!(
+                    "`start` positions only a new source: `embergrid connector reset {}` moves this one",
+                    this.name
+                )
+            }),
+        };
+        let overwrites = (spec.write == WriteMode::Update && spec.set.is_none()).then(|| {
+            "it overwrites every column whose field a record has: `set` limits it to some".to_owned()
+        });
+        start
+            .into_iter()
+            .chain(overwrites)
+            .chain([connector::consequence(before.map(|before| &before.connector), this)])
+            .collect()
+    }
+}
+
+/// Checks a source against its connection, its map and the sinks.
+pub(super) fn check(catalog: &Catalog, spec: &SourceSpec) -> Result<()> {
+    let rules = catalog.reread_rules(spec)?;
+    spec.check_against(rules.connection)?;
+    if spec.write == WriteMode::Update && rules.map.schema().is_none() {
+        return Err(Error::invalid(format!("the map `{}` is plain, and has no columns to update", spec.map))
+            .hint("leave out `write`"));
+    }
+    rules.check_redelivery()?;
+    conflicts::check_source(catalog, spec)
+}
+
+/// Whether two specs differ only in settings that cannot bring more of a record into the map.
+fn reads_same_fields(old: &SourceSpec, new: &SourceSpec) -> bool {
+    let SourceSpec { start, max_rate, live, tombstones, time_unit, .. } = old.clone();
+    *old == SourceSpec { start, max_rate, live, tombstones, time_unit, ..new.clone() }
+}
+
+/// Watermarks hold only while each offset means the same record, and each record goes to the same partition (protocol rule 70).
+fn check_change(name: &str, old: &SourceSpec, new: &SourceSpec, map: &Map) -> Result<()> {
+    let keeps_field = |column: &str| {
+        let [old, new] = [old, new].map(|spec| spec.columns.get(column).map_or(column, String::as_str));
+        old == new
+    };
+    let affinity = map.schema().and_then(|schema| schema.columns().iter().find(|column| column.is_affinity));
+    let is_parquet = |spec: &SourceSpec| spec.encoding == Some(Encoding::Parquet);
+    // The first record is part of a log file's identity.
+    let has_header = |spec: &SourceSpec| {
+        spec.path.is_some() && spec.encoding == Some(Encoding::Csv) && spec.header.is_none()
+    };
+    let settings = [
+        ("`map`", old.map == new.map),
+        ("`connection`", old.connection == new.connection),
+        ("`topic`", old.topic == new.topic),
+        ("`table`", old.table == new.table),
+        ("`path`", old.path == new.path),
+        ("whether `encoding` is `parquet`", is_parquet(old) == is_parquet(new)),
+        ("whether its files have a header", has_header(old) == has_header(new)),
+        ("the field of the key", keeps_field(map.key_name.as_deref().unwrap_or("key"))),
+        ("the field of the affinity", affinity.is_none_or(|column| keeps_field(&column.name))),
+    ];
+    connector::check_kept(SourceSpec::KIND, name, &settings)
+}

@@ -1,0 +1,42 @@
+//! Versions and aliases, which models and processors have alike.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use embergrid_api::resource::{SpecError, model::check_alias};
+
+type Aliases = BTreeMap<String, u32>;
+
+/// The version numbers and aliases of one resource.
+#[derive(Default)]
+pub(super) struct Versions {
+    numbers: BTreeSet<u32>,
+    aliases: Aliases,
+}
+
+impl Versions {
+    pub(super) fn new<V>(versions: &BTreeMap<u32, V>, aliases: &Aliases) -> Self {
+        Versions { numbers: versions.keys().copied().collect(), aliases: aliases.clone() }
+    }
+
+    /// One sentence for each version that was deployed or removed, and for each alias that has moved.
+    pub(super) fn changes_since(&self, before: &Versions) -> Vec<String> {
+        let deployed =
+            self.numbers.difference(&before.numbers).map(|version| format!("version {version} was deployed"));
+        let removed =
+            before.numbers.difference(&self.numbers).map(|version| format!("version {version} was removed"));
+        let moved = self.aliases.iter().filter(|(alias, to)| before.aliases.get(*alias) != Some(*to));
+        let moved = moved.map(|(alias, to)| format!("the alias `{alias}` is version {to} from now on"));
+        deployed.chain(removed).chain(moved).collect()
+    }
+}
+
+pub(super) fn check_aliases(aliases: &Aliases) -> Result<(), SpecError> {
+    aliases.keys().try_for_each(|alias| check_alias(alias).map_err(SpecError::at("aliases")))
+}
+
+/// `champion = 2, next = 3`; none without aliases.
+pub(super) fn alias_list(aliases: &Aliases) -> Option<String> {
+    let aliases: Vec<String> =
+        aliases.iter().map(|(alias, version)| format!("{alias} = {version}")).collect();
+    (!aliases.is_empty()).then(|| aliases.join(", "))
+}

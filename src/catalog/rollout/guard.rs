@@ -1,0 +1,273 @@
+//! The guards of a rollout: from the counts of a step to its verdict (protocol rule 81).
+
+use std::{collections::BTreeMap, fmt};
+
+use serde::{Deserialize, Serialize};
+
+use super::{Candidate, RolloutChange, RolloutCommand, outcome::OutcomeCounts};
+use embergrid_api::resource::rollout::{Percent, RolloutSpec, Share};
+use embergrid_base::{mutant::Mutant, types::Timestamp};
+
+/// The quantile of the normal distribution for a two-sided interval of 99.9 %.
+const Z: f64 = 3.290_526_731_491_926;
+/// A step is stalled after this many holds.
+const STALLED_HOLDS: i64 = 3;
+/// A step waits for evidence on rare outcomes until it has so many times `min_rows`.
+const PATIENCE: u64 = 10;
+/// After that, an outcome is negligible with at most one row in so many times `min_rows`.
+const NEGLIGIBLE: u64 = 2;
+
+/// The rows of one step, on one node or summed over several.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GuardCounts {
+    /// The rows that both revisions were run on, and that the stable one can take.
+    pub compared: u64,
+    /// Those on which the candidate has failed.
+    pub failed: u64,
+    /// Those with different outcomes.
+    pub changed: u64,
+    /// By outcome, those that get it only from the candidate.
+    pub added: BTreeMap<String, u64>,
+    /// By decision column and outcome, those that get it.
+    pub outcomes: BTreeMap<(String, String), OutcomeCounts>,
+    /// The rows that the canary has assigned to the candidate.
+    pub served: u64,
+    /// Those that the stable revision has served, because the candidate failed.
+    pub served_failed: u64,
+    /// Those whose score was late.
+    pub late: u64,
+}
+
+impl GuardCounts {
+    /// Adds the counts of other rows.
+    pub fn merge(&mut self, other: &GuardCounts) {
+        self.compared += other.compared;
+        self.failed += other.failed;
+        self.changed += other.changed;
+        self.served += other.served;
+        self.served_failed += other.served_failed;
+        self.late += other.late;
+        for (outcome, rows) in &other.added {
+            *self.added.entry(outcome.clone()).or_default() += rows;
+        }
+        for ((column, outcome), rows) in &other.outcomes {
+            self.outcome(column, outcome).merge(*rows);
+        }
+    }
+
+    /// Adds rows that get the first outcome from the stable revision, and the second from the candidate.
+    pub fn add_decisions(&mut self, column: &str, [before, after]: [&str; 2], rows: u64) {
+        if before == after {
+            self.outcome(column, before).kept += rows;
+        } else {
+            self.outcome(column, before).lost += rows;
+            self.outcome(column, after).gained += rows;
+        }
+    }
+
+    fn outcome(&mut self, column: &str, outcome: &str) -> &mut OutcomeCounts {
+        self.outcomes.entry((column.to_owned(), outcome.to_owned())).or_default()
+    }
+
+    /// The guards that have rows to judge by, and those of the outcomes that either revision names but no row has got.
+    fn guards(&self, plan: &RolloutSpec, candidate: &Candidate) -> Vec<Guard> {
+        let mut shares = vec![
+            Guard::share("failed", self.failed, self.compared, plan.max_failed),
+            Guard::share("changed", self.changed, self.compared, plan.max_changed),
+            Guard::share("failed when serving", self.served_failed, self.served, plan.max_failed),
+            Guard::share("late", self.late, self.served, plan.max_late),
+        ];
+        shares.extend(plan.max_added.iter().map(|(outcome, limit)| {
+            let hits = self.added.get(outcome).copied().unwrap_or_default();
+            Guard::share(&format!("added {outcome}"), hits, self.compared, *limit)
+        }));
+        let mut guards: Vec<Guard> = shares.into_iter().flatten().collect();
+        let mut outcomes = self.outcomes.clone();
+        if let Some(decision) = &candidate.binding.spec.decision {
+            for outcome in candidate.binding.outcomes().union(&candidate.abolished) {
+                outcomes.entry((decision.column.clone(), outcome.clone())).or_default();
+            }
+        }
+        for ((column, outcome), rows) in outcomes.iter().filter(|((_, it), _)| !plan.exempt.contains(it)) {
+            let mut guard = Guard::outcome(&format!("{column} = {outcome}"), *rows, self.compared, plan);
+            // No number of rows without an outcome shows that it can be abolished.
+            if rows.totals() == [0, 0] && candidate.abolished.contains(outcome) {
+                guard.finding = Finding::Open;
+                guard.figures.push_str(", and the candidate has no rule for it");
+            }
+            guards.push(guard);
+        }
+        guards
+    }
+}
+
+/// What the counts say about a limit.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Finding {
+    Met,
+    /// More rows are needed.
+    Open,
+    /// Chance does not explain the excess.
+    Violated,
+}
+
+impl Finding {
+    /// The finding for a binomial proportion.
+    fn of(hits: u64, rows: u64, limit: f64) -> Self {
+        if rows == 0 || hits as f64 / rows as f64 <= limit {
+            Finding::Met
+        } else if wilson_lower_bound(hits, rows) > limit {
+            Finding::Violated
+        } else {
+            Finding::Open
+        }
+    }
+}
+
+/// A limit, and its finding.
+struct Guard {
+    finding: Finding,
+    /// The counts and the limit, as the revision log shows them.
+    figures: String,
+    setting: String,
+}
+
+impl Guard {
+    /// None without rows.
+    fn share(name: &str, hits: u64, rows: u64, limit: Share) -> Option<Self> {
+        let limit = f64::from(limit);
+        (rows > 0).then(|| Guard {
+            finding: Finding::of(hits, rows, limit),
+            figures: format!("{name} {hits} of {rows}"),
+            setting: format!("limit {limit}"),
+        })
+    }
+
+    /// Bounds two ratios: of the outcome's larger total to the smaller, and of the rows that lose it to those that keep it.
+    ///
+    /// Both use the conditional test for two rates (Przyborowski and Wilenski, Biometrika 31, 1940): at a ratio of `r`, the first
+    /// count is binomial in the sum of both, with `p = r / (r + 1)`.
+    fn outcome(name: &str, rows: OutcomeCounts, compared: u64, plan: &RolloutSpec) -> Self {
+        let (ratio, [stable, candidate]) = (f64::from(plan.max_ratio), rows.totals());
+        let (limit, larger) = (ratio / (ratio + 1.0), stable.max(candidate));
+        let multiples = compared / plan.min_rows.max(1);
+        let finding = match Finding::of(larger, stable + candidate, limit)
+            .max(Finding::of(rows.lost, stable, limit))
+        {
+            Finding::Met if multiples < PATIENCE && !rows.is_surely_within(ratio) => Finding::Open,
+            // An outcome that vanishes is never negligible.
+            Finding::Open if multiples >= PATIENCE && larger <= multiples / NEGLIGIBLE && candidate > 0 => {
+                Finding::Met
+            }
+            finding => finding,
+        };
+        let figures = match larger {
+            0 => format!("{name} never seen"),
+            _ => format!("{name} from {stable} to {candidate} rows with {} in common", rows.kept),
+        };
+        Guard { finding, figures, setting: format!("max_ratio {ratio}, unless it is in `exempt`") }
+    }
+
+    fn is_open(&self) -> bool {
+        self.finding == Finding::Open
+    }
+
+    fn is_violated(&self) -> bool {
+        self.finding == Finding::Violated
+    }
+}
+
+impl fmt::Display for Guard {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.figures)?;
+        if self.finding == Finding::Met { Ok(()) } else { write!(f, " ({})", self.setting) }
+    }
+}
+
+/// The lower end of the score interval of a binomial proportion (Wilson, JASA 22, 1927).
+fn wilson_lower_bound(hits: u64, rows: u64) -> f64 {
+    let (hits, rows) = (hits as f64, rows as f64);
+    let radius = Z * (hits * (rows - hits) / rows + Z * Z / 4.0).sqrt();
+    (hits + Z * Z / 2.0 - radius) / (rows + Z * Z)
+}
+
+/// The result of judging a step.
+#[derive(Clone, Debug, PartialEq)]
+pub enum GuardVerdict {
+    /// The step goes on, and waits for this.
+    Wait(String),
+    /// The step ends by this command.
+    End(RolloutCommand),
+}
+
+impl Candidate {
+    /// Judges the present step by its counts; none without a guarded rollout. `is_complete` says whether every node that leads
+    /// a partition has answered.
+    pub fn judge(&self, counts: &GuardCounts, is_complete: bool, now: Timestamp) -> Option<GuardVerdict> {
+        let plan = self.plan.as_ref()?;
+        let guards = counts.guards(plan, self);
+        let figures = |is_shown: fn(&Guard) -> bool| {
+            guards.iter().filter(|guard| is_shown(guard)).map(Guard::to_string).collect::<Vec<_>>().join(", ")
+        };
+        if guards.iter().any(Guard::is_violated) {
+            return Some(self.end(false, figures(Guard::is_violated), now));
+        }
+        let needs_rows = !Mutant::AdvancesWithoutRows.is_on();
+        let awaited = if !is_complete {
+            "the counts of all nodes that lead partitions".to_owned()
+        } else if needs_rows && counts.compared < plan.min_rows {
+            format!("rows: {} of {} were compared", counts.compared, plan.min_rows)
+        } else if needs_rows && self.percent > Percent::ZERO && counts.served == 0 {
+            "a row that the candidate serves".to_owned()
+        } else if guards.iter().any(Guard::is_open) {
+            format!("more evidence: {}", figures(Guard::is_open))
+        } else if !self.has_lasted(1, now) {
+            format!("the end of its hold of {}", plan.hold)
+        } else {
+            return Some(self.end(true, figures(|_| true), now));
+        };
+        Some(GuardVerdict::Wait(awaited))
+    }
+
+    /// Whether the step of a guarded rollout has lasted three holds.
+    pub fn is_stalled(&self, now: Timestamp) -> bool {
+        self.has_lasted(STALLED_HOLDS, now)
+    }
+
+    /// The hold of its guarded rollout, in milliseconds.
+    pub fn hold_ms(&self) -> Option<i64> {
+        self.plan.as_ref()?.hold_ms().ok()
+    }
+
+    fn has_lasted(&self, holds: i64, now: Timestamp) -> bool {
+        self.hold_ms().is_some_and(|hold_ms| now.0.saturating_sub(self.since.0) >= holds * hold_ms)
+    }
+
+    fn end(&self, has_passed: bool, figures: String, at: Timestamp) -> GuardVerdict {
+        let change = RolloutChange::Verdict { step: self.step, has_passed, figures };
+        GuardVerdict::End(RolloutCommand {
+            binding: self.binding.name.clone(),
+            revision: self.binding.revision,
+            change,
+            at,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The values are from `scipy.stats.binomtest(hits, rows).proportion_ci(0.999, "wilson").low`.
+    #[test]
+    fn the_interval_is_wilsons() {
+        for (hits, rows, expected) in [
+            (0, 10, 0.0),
+            (1, 1, 0.08454824818316364),
+            (35, 1000, 0.02031891778579006),
+            (5000, 1000000, 0.004773206009541252),
+        ] {
+            assert!((wilson_lower_bound(hits, rows) - expected).abs() < 1e-12, "{hits} of {rows}");
+        }
+    }
+}

@@ -1,0 +1,32 @@
+//! Adds learners where replicas are missing.
+
+use super::{LeaderEnv, transfer_budget::TransferBudget};
+use crate::{ConfigurationChange, Step};
+
+/// The learners to add now, within the transfer budget of each node.
+///
+/// All missing replicas are assigned to nodes, and those that exceed the budget are left for later. So a node
+/// that has just joined gets its share, even if other nodes could be filled sooner. Where no node has memory for
+/// a replica, the partition stays under-replicated.
+pub(super) fn due(env: &LeaderEnv<'_>, budget: &mut TransferBudget) -> Vec<ConfigurationChange> {
+    let catalog = env.placement.catalog();
+    if env.placement.lacking.is_empty() {
+        return Vec::new();
+    }
+    let staying = catalog.staying();
+    let nodes = env.present.intersection(&staying).copied();
+    let mut loads = catalog.loads(nodes.filter(|node| env.placement.has_capacity(*node)));
+    let mut changes = Vec::new();
+    for partition in &env.placement.lacking {
+        let Some(configuration) = catalog.configuration(*partition) else { continue };
+        let Some(primary) = configuration.primary_node().filter(|node| env.present.contains(node)) else {
+            continue;
+        };
+        let Some(node) = loads.next_replica(primary, &configuration.nodes()) else { continue };
+        loads.add_replica(primary, node);
+        if budget.take(primary, node) {
+            changes.push(configuration.change(*partition, Step::AddLearner { node }));
+        }
+    }
+    changes
+}

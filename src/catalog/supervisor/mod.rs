@@ -1,0 +1,186 @@
+//! PURE: failure detection and placement, as decided by the control leader.
+//!
+//! Every node runs a [`Supervisor`], which records the heartbeats of all nodes, so that a new control leader
+//! knows them at once. It acts only while its node is the control leader. It proposes to remove
+//! failed nodes from their partitions, to fill missing replicas, and to rebalance partitions. And it grants
+//! leases to the nodes that hold a partition alone.
+//!
+//! Rule 14 of the protocol rests on the supervisor's *term*, a number in the catalog that each new
+//! control leader raises before it grants a lease or moves anything (a fencing token). A lease is granted for
+//! a heartbeat that was received before the control group confirmed that the term is the present one. A
+//! sole holder is replaced, by [`Step::Promote`](crate::Step::Promote), only in a term in which
+//! all leases of earlier terms and of this one were waited out. A proposal from another term is refused,
+//! however late it is applied. So nobody has to know when exactly a leader was deposed.
+
+mod disks;
+mod failure_detector;
+mod fills;
+mod leadership;
+mod lease_table;
+mod memory;
+mod memory_owner;
+mod message;
+mod moves;
+mod placement_index;
+mod promotions;
+mod proposals;
+mod restart_timer;
+mod returns;
+mod settings;
+#[cfg(test)]
+mod tests;
+mod transfer_budget;
+
+use std::{collections::BTreeSet, sync::Arc};
+
+pub use memory::{DiskUse, Headroom, MemoryUse};
+pub use memory_owner::{BytesByOwner, MemoryOwner};
+pub use message::{Beacon, Effect, Grant, Input, ProposalId};
+pub use settings::Settings;
+
+use self::{
+    failure_detector::FailureDetector, leadership::Leadership, placement_index::PlacementIndex,
+    restart_timer::RestartTimer,
+};
+use super::{Catalog, Member};
+use embergrid_base::types::{NodeId, Now};
+
+/// The supervisor of one node.
+#[derive(Debug)]
+pub struct Supervisor {
+    me: NodeId,
+    settings: Settings,
+    detector: FailureDetector,
+    placement: PlacementIndex,
+    restart_timer: RestartTimer,
+    leadership: Option<Leadership>,
+    /// The next number of a proposal or confirmation, unique over all leaderships of this node.
+    next: u64,
+}
+
+/// The control leader's view of the cluster.
+struct LeaderEnv<'a> {
+    settings: &'a Settings,
+    detector: &'a FailureDetector,
+    placement: &'a PlacementIndex,
+    restart_timer: RestartTimer,
+    me: NodeId,
+    now_us: u64,
+    /// The members that are up and have not failed.
+    present: &'a BTreeSet<NodeId>,
+}
+
+impl Supervisor {
+    /// A supervisor that has heard from no node yet.
+    pub fn new(me: NodeId, settings: Settings) -> Self {
+        let (detector, placement) = (FailureDetector::new(&settings), PlacementIndex::default());
+        Supervisor {
+            me,
+            settings,
+            detector,
+            placement,
+            restart_timer: RestartTimer::default(),
+            leadership: None,
+            next: 1,
+        }
+    }
+
+    /// Handles one input. Appends the effects, in order.
+    pub fn handle(&mut self, now: Now, input: Input, effects: &mut Vec<Effect>) {
+        let now_us = now.mono_us;
+        self.detector.watch(now_us);
+        match input {
+            Input::Beacon(beacon) => {
+                self.detector.beacon(now_us, &beacon);
+                self.placement.note_capacity(beacon.from, self.detector.has_capacity(beacon.from));
+            }
+            Input::Catalog(catalog) => self.learn(now_us, catalog),
+            Input::Leading(catalog) => {
+                self.learn(now_us, catalog);
+                self.leadership = Some(Leadership::new(now_us));
+            }
+            Input::NotLeading => self.leadership = None,
+            Input::Outcome { proposal, answer, catalog } => {
+                self.learn(now_us, catalog);
+                if let Some(leadership) = &mut self.leadership {
+                    leadership.handle_outcome(now_us, proposal, answer, &self.settings);
+                }
+            }
+            Input::Confirmed { round, confirmed, catalog } => {
+                self.learn(now_us, catalog);
+                self.as_leader(now_us, effects, |leadership, env, _, effects| {
+                    leadership.handle_confirmed(env, round, confirmed, effects);
+                });
+            }
+            Input::Tick => {}
+        }
+        self.as_leader(now_us, effects, |leadership, env, next, effects| leadership.act(env, next, effects));
+    }
+
+    /// Whether this node receives heartbeats from another one. Its own heartbeats to that node say so.
+    pub fn hears(&self, now: Now, node: NodeId) -> bool {
+        node == self.me || self.detector.hears(now.mono_us, node)
+    }
+
+    /// The other members that have failed, as far as this node can tell by itself.
+    pub fn silent(&self, now: Now) -> BTreeSet<NodeId> {
+        let others = self.placement.catalog().members().filter(|member| member.node.id != self.me);
+        let silent = others.filter(|member| self.detector.silent_at(member, true, 0) <= now.mono_us);
+        silent.map(|member| member.node.id).collect()
+    }
+
+    /// When a tick is due, unless another input comes first.
+    pub fn next_deadline(&self) -> u64 {
+        let (detector, placement) = (&self.detector, &self.placement);
+        let due = detector.last_input_us().saturating_add(self.settings.tick_us);
+        match &self.leadership {
+            Some(leadership) => placement
+                .others_up(self.me)
+                .map(|member| detector.silent_at(member, placement.is_needed(member), leadership.since_us()))
+                // For nodes that have failed already, ticks are enough.
+                .filter(|silent_us| *silent_us > detector.last_input_us())
+                .fold(due, u64::min),
+            None => due,
+        }
+    }
+
+    /// Adopts a catalog, unless a later one is known.
+    fn learn(&mut self, now_us: u64, catalog: Arc<Catalog>) {
+        if !self.placement.is_newer(&catalog) {
+            return;
+        }
+        self.detector.follow(now_us, &catalog);
+        self.restart_timer.follow(now_us, &catalog);
+        self.placement.follow(catalog);
+    }
+
+    fn as_leader(
+        &mut self,
+        now_us: u64,
+        effects: &mut Vec<Effect>,
+        act: impl FnOnce(&mut Leadership, &LeaderEnv<'_>, &mut u64, &mut Vec<Effect>),
+    ) {
+        let Some(leadership) = &mut self.leadership else { return };
+        if !self.placement.catalog().is_founded() {
+            return;
+        }
+        let (detector, placement, since_us) = (&self.detector, &self.placement, leadership.since_us());
+        let is_heard =
+            |member: &&Member| now_us < detector.silent_at(member, placement.is_needed(member), since_us);
+        let heard = placement.others_up(self.me).filter(is_heard);
+        let mut present: BTreeSet<NodeId> = heard.map(|member| member.node.id).collect();
+        if placement.catalog().is_up(self.me) {
+            present.insert(self.me);
+        }
+        let env = LeaderEnv {
+            settings: &self.settings,
+            detector,
+            placement,
+            restart_timer: self.restart_timer,
+            me: self.me,
+            now_us,
+            present: &present,
+        };
+        act(leadership, &env, &mut self.next, effects);
+    }
+}

@@ -1,0 +1,99 @@
+//! The JSON of a request, field by field.
+
+use std::cell::Cell;
+
+use serde::de::{DeserializeOwned, value::MapDeserializer};
+use serde_json::value::RawValue;
+
+use embergrid_base::types::{Error, Result, shown_name};
+use embergrid_service::bounded_json::for_each_member;
+
+/// More fields than any request has.
+const MAX_FIELDS: usize = 32;
+/// The longest text of a decoding error. Serde quotes whole names and strings.
+const MAX_ERROR_CHARS: usize = 400;
+
+/// The fields of a request, each with its JSON.
+#[derive(Default)]
+pub struct Fields(Vec<(String, Box<RawValue>)>);
+
+impl Fields {
+    /// Splits a JSON object. An empty text has no fields.
+    pub fn parse(json: &[u8]) -> Result<Fields> {
+        let mut fields = Fields::default();
+        // Beyond the limit, one of the fields before is unknown or repeated, which `decode` refuses.
+        let add = |name: &str, value: &RawValue| {
+            if fields.0.len() < MAX_FIELDS {
+                fields.push(name, value.to_owned());
+            }
+        };
+        for_each_member(if json.is_empty() { b"{}" } else { json }, add).map_err(|error| {
+            Error::invalid(format!("failed to parse the request: {error}")).hint("send a JSON object")
+        })?;
+        Ok(fields)
+    }
+
+    /// Adds a field.
+    pub fn push(&mut self, name: &str, value: Box<RawValue>) {
+        self.0.push((shown_name(name), value));
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.0.iter().map(|(_, value)| value.get().len()).sum()
+    }
+
+    pub(crate) fn decode<T: DeserializeOwned>(&self) -> Result<T> {
+        let current = Cell::new(None);
+        T::deserialize(MapDeserializer::new(self.tracked(&current)))
+            .map_err(|error| refusal(&error, current.get()))
+    }
+
+    /// Iterates over the fields, and keeps the name of the last one in `current` until the end.
+    fn tracked<'a>(
+        &'a self,
+        current: &Cell<Option<&'a str>>,
+    ) -> impl Iterator<Item = (&'a str, &'a RawValue)> {
+        let mut fields = self.0.iter().map(|(name, value)| (name.as_str(), &**value));
+        std::iter::from_fn(move || {
+            let field = fields.next();
+            current.set(field.map(|(name, _)| name));
+            field
+        })
+    }
+}
+
+/// Names the field instead of a position, which would be one within its value.
+fn refusal(error: &serde_json::Error, field: Option<&str>) -> Error {
+    let (text, position) =
+        (error.to_string(), format!(" at line {} column {}", error.line(), error.column()));
+    let text: String = text.strip_suffix(&position).unwrap_or(&text).chars().take(MAX_ERROR_CHARS).collect();
+    match field.filter(|name| !text.contains(&format!("`{name}`"))) {
+        Some(name) => Error::invalid(format!("`{name}`: {text}")),
+        None => Error::invalid(text),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use embergrid_api::admin::Canary;
+
+    #[test]
+    fn a_malformed_request_is_refused_briefly_with_its_field() {
+        let long = "\u{7f}".repeat(100_000);
+        for (json, expected) in [
+            ("", "missing field `binding`"),
+            (r#"{"binding": "b"}"#, "missing field `percent`"),
+            (r#"["b", 5, null, null]"#, "failed to parse the request: invalid type: sequence"),
+            (r#"{"binding": "b", "binding": "c"}"#, "duplicate field `binding`"),
+            (r#"{"percent": 101}"#, "`percent`: `101.0` is not a percent"),
+            (r#"{"precent": 1}"#, "unknown field `precent`, expected one of `binding`, `percent`"),
+            (&format!(r#"{{"revision": "{long}"}}"#), "`revision`: invalid type: string"),
+            (&format!(r#"{{"{long}": 1}}"#), "unknown field"),
+        ] {
+            let error =
+                Fields::parse(json.as_bytes()).and_then(|fields| fields.decode::<Canary>()).unwrap_err();
+            assert!(error.message.contains(expected) && error.message.len() < 2_000, "{error}");
+        }
+    }
+}

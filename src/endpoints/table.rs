@@ -1,0 +1,56 @@
+//! Administrative calls as JSON, for gRPC and HTTP alike.
+
+use std::sync::LazyLock;
+
+use futures_util::{FutureExt, future::BoxFuture};
+use schemars::{JsonSchema, Schema, SchemaGenerator};
+
+use crate::Fields;
+use embergrid_api::{
+    admin::{AdminCall, CallInfo},
+    for_each_admin_call,
+    resource::Json,
+};
+use embergrid_base::types::Result;
+use embergrid_service::{Caller, Handle, Service, offload::offload};
+
+/// Every call, in the order of the table.
+pub static ENDPOINTS: LazyLock<Vec<Endpoint>> = LazyLock::new(|| for_each_admin_call!(endpoint).into());
+
+/// A call with its types erased.
+pub struct Endpoint {
+    /// The call's row of the table.
+    pub info: &'static CallInfo,
+    /// Makes the JSON schema of its request.
+    pub request_schema: fn(&mut SchemaGenerator) -> Schema,
+    /// Makes a reference to the JSON schema of its reply.
+    pub reply_schema: fn(&mut SchemaGenerator) -> Schema,
+    /// Decodes a request, makes the call, and encodes the reply.
+    pub call: for<'a> fn(&'a Service, &'a Caller, Fields) -> BoxFuture<'a, Result<Json>>,
+}
+
+impl Endpoint {
+    /// Finds a call by its name. `invalid` if there is none.
+    pub fn named(name: &str) -> Result<&'static Endpoint> {
+        let found = ENDPOINTS.iter().find(|endpoint| endpoint.info.name == name);
+        found.ok_or_else(|| CallInfo::unknown(name))
+    }
+}
+
+fn endpoint<C: AdminCall>() -> Endpoint
+where
+    Service: Handle<C>,
+{
+    Endpoint {
+        info: &C::INFO,
+        request_schema: <C as JsonSchema>::json_schema,
+        reply_schema: SchemaGenerator::subschema_for::<C::Reply>,
+        call: |service, caller, fields| {
+            async move {
+                let request: C = offload(fields.bytes(), move || fields.decode()).await?;
+                Ok(Json::of(&service.call(caller, request).await?))
+            }
+            .boxed()
+        },
+    }
+}
