@@ -5,8 +5,9 @@ use std::cell::Cell;
 use serde::de::{DeserializeOwned, value::MapDeserializer};
 use serde_json::value::RawValue;
 
-use embergrid_base::types::{Error, Result, shown_name};
-use embergrid_service::bounded_json::for_each_member;
+use embergrid_api::resource::processor::MAX_MODULE_BYTES;
+use embergrid_base::types::{Error, MAX_DOCUMENT_BYTES, Result, shown_name};
+use embergrid_service::bounded_json::{SHORT_BYTES, for_each_member};
 
 /// More fields than any request has.
 const MAX_FIELDS: usize = 32;
@@ -20,22 +21,35 @@ pub struct Fields(Vec<(String, Box<RawValue>)>);
 impl Fields {
     /// Splits a JSON object. An empty text has no fields.
     pub fn parse(json: &[u8]) -> Result<Fields> {
-        let mut fields = Fields::default();
+        let (mut fields, mut added) = (Fields::default(), Ok(()));
         // Beyond the limit, one of the fields before is unknown or repeated, which `decode` refuses.
         let add = |name: &str, value: &RawValue| {
-            if fields.0.len() < MAX_FIELDS {
-                fields.push(name, value.to_owned());
+            if added.is_ok() && fields.0.len() < MAX_FIELDS {
+                added = fields.push(name, value);
             }
         };
         for_each_member(if json.is_empty() { b"{}" } else { json }, add).map_err(|error| {
             Error::invalid(format!("failed to parse the request: {error}")).hint("send a JSON object")
         })?;
-        Ok(fields)
+        added.map(|()| fields)
     }
 
-    /// Adds a field.
-    pub fn push(&mut self, name: &str, value: Box<RawValue>) {
-        self.0.push((shown_name(name), value));
+    /// Adds a field. `invalid` if it is too long: decoding may take a multiple of its length.
+    pub fn push(&mut self, name: &str, value: &RawValue) -> Result<()> {
+        let most = SHORT_BYTES
+            + match name {
+                // Escapes may double the length of a text.
+                "documents" | "file" => 2 * MAX_DOCUMENT_BYTES,
+                "module" => MAX_MODULE_BYTES / 3 * 4,
+                _ => 0,
+            };
+        let name = shown_name(name);
+        if value.get().len() > most {
+            return Err(Error::invalid(format!("`{name}` has more than the {most} bytes of JSON allowed"))
+                .hint("send less at a time"));
+        }
+        self.0.push((name, value.to_owned()));
+        Ok(())
     }
 
     pub(crate) fn bytes(&self) -> usize {
@@ -82,6 +96,7 @@ mod tests {
     fn a_malformed_request_is_refused_briefly_with_its_field() {
         let long = "\u{7f}".repeat(100_000);
         for (json, expected) in [
+            (&*format!(r#"{{"by": "{long}{long}"}}"#), "`by` has more than"),
             ("", "missing field `binding`"),
             (r#"{"binding": "b"}"#, "missing field `percent`"),
             (r#"["b", 5, null, null]"#, "failed to parse the request: invalid type: sequence"),

@@ -19,8 +19,8 @@ use super::{
     encode,
     route::{BINARY, Handler, JSON, Need, Route},
 };
-use embergrid_api::resource::Json;
-use embergrid_base::types::{Error, Result};
+use embergrid_api::resource::{Json, processor::check_module_size};
+use embergrid_base::types::{Error, MAX_DOCUMENT_BYTES, Result};
 use embergrid_endpoints::{ENDPOINTS, Endpoint, Fields};
 use embergrid_service::offload::offload;
 
@@ -100,7 +100,7 @@ impl AdminRoute {
         for (name, schema) in self.fields() {
             let text = if self.is_in_path(name) { Some(call.segment(name)) } else { call.query(name) };
             if let Some(text) = text {
-                add(&mut fields, name, &parameter(schema, text));
+                add(&mut fields, name, &parameter(schema, text))?;
             }
         }
         let reply = (self.endpoint.call)(&call.service, &call.caller, fields).await?;
@@ -125,16 +125,19 @@ impl BodyKind {
         match self {
             BodyKind::Fields => return Fields::parse(body),
             BodyKind::Document => {
-                add(&mut fields, "documents", &json!([{ "place": "body", "text": document(body)? }]))
+                add(&mut fields, "documents", &json!([{ "place": "body", "text": document(body)? }]))?
             }
-            BodyKind::Module => add(&mut fields, "module", &BASE64_STANDARD.encode(body).into()),
+            BodyKind::Module => {
+                check_module_size(body.len())?;
+                add(&mut fields, "module", &BASE64_STANDARD.encode(body).into())?
+            }
         }
         Ok(fields)
     }
 }
 
-fn add(fields: &mut Fields, name: &str, value: &Value) {
-    fields.push(name, to_raw_value(value).expect("a value has a JSON form"));
+fn add(fields: &mut Fields, name: &str, value: &Value) -> Result<()> {
+    fields.push(name, &to_raw_value(value).expect("a value has a JSON form"))
 }
 
 /// The value of a parameter. A text that is not of the schema's type stays a text, which the request then refuses.
@@ -152,6 +155,13 @@ fn parameter(schema: &Value, text: &str) -> Value {
 
 /// A body that declares resources.
 pub(super) fn document(body: &[u8]) -> Result<&str> {
+    if body.len() > MAX_DOCUMENT_BYTES {
+        return Err(Error::invalid(format!(
+            "the document has {} bytes, more than the limit of {MAX_DOCUMENT_BYTES}",
+            body.len()
+        ))
+        .hint("apply its resources in parts"));
+    }
     str::from_utf8(body).map_err(|error| Error::invalid(format!("the body is not UTF-8: {error}")))
 }
 

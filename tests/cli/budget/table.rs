@@ -227,7 +227,12 @@ fn administrative() -> Vec<(&'static str, Payload)> {
             call_json(info.name, json!({ info.subject: padding() })),
         ]
     });
-    rows.collect()
+    // JSON, and the errors of serde, take six bytes for each of these characters.
+    let escaped = [
+        ("Apply", Payload::Text("\x01".repeat(4_000_000))),
+        call_json("Status", json!({ "partitions": "\x7f".repeat(4_000_000) })),
+    ];
+    rows.chain(escaped).collect()
 }
 
 fn call<C: AdminCall>(request: C) -> (&'static str, Payload) {
