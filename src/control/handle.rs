@@ -202,7 +202,6 @@ impl Control {
     }
 
     /// The catalog as last published.
-    #[inline]
     pub fn catalog(&self) -> Arc<Catalog> {
         self.group.catalog()
     }

@@ -19,7 +19,7 @@ impl Handle<Drift> for Service {
         let Drift { binding, condition, candidate } = request;
         let map = self.map(&cx.catalog.binding(&binding)?.spec.map)?;
         let subject = DriftSubject::find(&cx.catalog, &map, &binding, candidate)?;
-        match condition.filter(|text| !text.trim().is_empty()) {
+        match condition {
             Some(condition) => {
                 self.grid.stored_drift(&subject, self.complete_rows(&cx.caller, map, condition)?).await
             }
@@ -32,10 +32,6 @@ impl Handle<SetDriftReference> for Service {
     async fn handle(&self, cx: &mut Context, request: SetDriftReference) -> Result<DriftReference> {
         let SetDriftReference { binding, condition, candidate } = request;
         cx.act.set_subject(format!("binding {binding}"));
-        if condition.trim().is_empty() {
-            return Err(Error::invalid("a reference needs a condition that selects its rows")
-                .hint("`true` selects all"));
-        }
         let map = self.map(&cx.catalog.binding(&binding)?.spec.map)?;
         let subject = DriftSubject::find(&cx.catalog, &map, &binding, candidate)?;
         self.grid.set_drift_reference(&subject, self.complete_rows(&cx.caller, map, condition)?).await
@@ -50,6 +46,9 @@ impl Service {
         map: Arc<MapView>,
         condition: String,
     ) -> Result<BoxStream<'static, Result<Vec<Record>>>> {
+        if condition.trim().is_empty() {
+            return Err(Error::invalid("`where` is empty").hint("`true` selects all stored rows"));
+        }
         let pages = self
             .query(caller, Query { map: map.clone(), condition, limit: u64::MAX, form: RowForm::Packed })?;
         Ok(pages.map(move |page| complete_records(&map, page?.rows)).boxed())

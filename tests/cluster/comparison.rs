@@ -70,6 +70,8 @@ async fn shadows_and_backtests_add_up_over_the_nodes() {
         GuardCounts { compared: 100, failed: 10, ..GuardCounts::default() }
     );
     let labelled = Backtest { label: Some("diagnosis = 'malignant'".into()), ..backtest() };
+    let refused = client.call(Backtest { threshold: Some(f64::NAN), ..labelled.clone() }).await.unwrap_err();
+    assert!(refused.message.starts_with("`threshold`"), "{refused}");
     let stored = client.call(labelled).await.unwrap();
     assert_eq!((stored.rows, stored.scores, stored.quality.unwrap().sampled), (100, live.scores, 90));
 

@@ -81,7 +81,7 @@ def test_a_connector_is_paused_and_resumed_and_the_audit_log_has_both_nodes(grid
         tab.act(tab.row("Connectors", "events-in"), label)
         expect(tab.row("Connectors", "events-in")).to_contain_text(state)
         grid.until_state("events-in", state)
-    console.go(route("operate/audit", filter="ControlConnector"))
+    console.go(route("operate/audit", filter="Connector"))
     for action, node in ("pause", "node1"), ("resume", "node3"):
         expect(console.row("Audit lines", action)).to_contain_text(re.compile(f"ops.*done.*{node}"))
 

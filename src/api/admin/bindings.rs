@@ -1,7 +1,7 @@
 //! Calls on the revisions of a binding: rollouts, comparisons and drift.
 
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 
 use crate::{report::comparison::Baseline, resource::rollout::Percent};
 
@@ -111,6 +111,7 @@ pub struct Backtest {
     /// The score column that `label` judges, if the binding has several.
     pub score: Option<String>,
     /// A score of at least this value predicts the positive class; 0.5 by default.
+    #[serde(serialize_with = "keep_non_finite")]
     pub threshold: Option<f64>,
 }
 
@@ -142,4 +143,12 @@ pub struct SetDriftReference {
     /// Sets the reference of the binding's candidate instead.
     #[serde(default)]
     pub candidate: bool,
+}
+
+/// Writes NaN and the infinities as texts, which a node refuses. JSON would make them null, which means the default.
+fn keep_non_finite<S: Serializer>(number: &Option<f64>, serializer: S) -> Result<S::Ok, S::Error> {
+    match number {
+        Some(number) if !number.is_finite() => serializer.collect_str(number),
+        _ => number.serialize(serializer),
+    }
 }

@@ -5,6 +5,8 @@ use std::fmt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::resource::Json;
+
 /// A job that scores, backfills or updates the stored rows of a map. `where`, `total`, `done`, `refused` and `refusal` are null for a
 /// caller without the grant `read` on the map.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -38,7 +40,8 @@ pub struct Job {
     pub processor: Option<String>,
     /// The argument of that processor; absent if it has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub argument: Option<serde_json::Value>,
+    #[schemars(with = "Option<serde_json::Value>")]
+    pub argument: Option<Json>,
     /// Whether an update decides the rows again whose inputs it changes; absent if not.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub decide_again: bool,

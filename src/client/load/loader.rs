@@ -237,7 +237,7 @@ impl Loader {
     }
 
     /// The report. Get it before a replay starts: for its warnings, it scans the map after new rows of history, and reads two
-    /// rows after old labels. That needs the grant `read`; with `admin`, it also warns while a replay is under way.
+    /// rows after old labels. That needs the grant `read`. It also warns while a replay is under way.
     pub async fn report(&self) -> LoadReport {
         let found = self.may_have_windows().await;
         self.load.report(&self.map.description().name, found)

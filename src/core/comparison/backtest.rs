@@ -260,9 +260,7 @@ impl Label {
         let is_positive = Predicate::parse(text, &map.scope().with_now(Some(now)))
             .map_err(|error| error.within("label"))?;
         let threshold = options.threshold.unwrap_or(DEFAULT_THRESHOLD);
-        if !threshold.is_finite() {
-            return Err(Error::invalid(format!("the threshold is {threshold}")).hint("give a finite number"));
-        }
+
         Ok(Some(Label { is_positive, score: judged_score(pairing, options.score.as_deref())?, threshold }))
     }
 }

@@ -1,5 +1,7 @@
 //! Jobs: how they are started, controlled and described.
 
+use std::sync::Arc;
+
 use futures_util::future::join_all;
 use serde_json::Value;
 
@@ -35,7 +37,7 @@ impl Handle<StartScoring> for Service {
         let rows = size::size(&self.grid, self.expected_map(&map, None)?).await?;
         let started =
             self.grid.start_job(&map, &binding, include_decided, condition.as_deref(), rows, cx.caller.id());
-        self.conclude(started.await?, cx).await
+        self.started(started.await?, cx).await
     }
 }
 
@@ -48,7 +50,7 @@ impl Handle<StartBackfill> for Service {
             cx.check(Need::Direct(Action::Read(&map)))?;
         }
         self.expected_map(&map, expected)?;
-        self.conclude(self.start_backfill(&cx.caller, &map, recompute).await?, cx).await
+        self.started(self.start_backfill(&cx.caller, &map, recompute).await?, cx).await
     }
 }
 
@@ -72,7 +74,7 @@ impl Handle<StartUpdate> for Service {
         }
         let (rows, by) = (size::size(&self.grid, id).await?, cx.caller.id());
         let started = self.grid.start_update(&map, (update, decide_again), condition, rows, request_id, by);
-        self.conclude(started.await?, cx).await
+        self.started(started.await?, cx).await
     }
 }
 
@@ -91,14 +93,15 @@ impl Handle<GetJob> for Service {
 
 impl Handle<PauseJob> for Service {
     async fn handle(&self, cx: &mut Context, PauseJob { job }: PauseJob) -> Result<Job> {
-        self.grid.pause_job(JobId(job)).await?;
-        self.conclude(JobId(job), cx).await
+        let job = cx.job(job)?;
+        self.grid.pause_job(job.id).await?;
+        self.conclude(job.id, cx).await
     }
 }
 
 impl Handle<ResumeJob> for Service {
     async fn handle(&self, cx: &mut Context, ResumeJob { job }: ResumeJob) -> Result<Job> {
-        let job = cx.catalog.job(JobId(job))?.clone();
+        let job = cx.job(job)?;
         job.actions().try_for_each(|action| cx.check(Need::Indirect(action)))?;
         self.grid.resume_job(job.id, cx.caller.id()).await?;
         self.conclude(job.id, cx).await
@@ -107,7 +110,7 @@ impl Handle<ResumeJob> for Service {
 
 impl Handle<CancelJob> for Service {
     async fn handle(&self, cx: &mut Context, CancelJob { job }: CancelJob) -> Result<Job> {
-        let job = cx.catalog.job(JobId(job))?;
+        let job = cx.job(job)?;
         // An update is paused and counted first, because the partitions drop its positions when it ends.
         if job.is_update() && !job.state.is_over() {
             self.grid.pause_job(job.id).await?;
@@ -115,6 +118,14 @@ impl Handle<CancelJob> for Service {
         let tally = job_tally::of_paused_update(&self.grid, self.grid.catalog().job(job.id)?).await;
         self.grid.cancel_job(job.id, tally).await?;
         self.conclude(job.id, cx).await
+    }
+}
+
+impl Context {
+    /// Finds the job that the call changes, and adds it to the audit record.
+    fn job(&mut self, id: u32) -> Result<Arc<catalog::Job>> {
+        self.act.add_details(detail::job(&self.catalog, JobId(id)));
+        self.catalog.job(JobId(id)).cloned()
     }
 }
 
@@ -126,10 +137,16 @@ impl Service {
         Ok(map.map.id)
     }
 
+    /// Adds a job that has started to the audit record, and concludes the call.
+    async fn started(&self, job: JobId, cx: &mut Context) -> Result<Job> {
+        cx.act.add_details(detail::job(&self.grid.catalog(), job));
+        self.conclude(job, cx).await
+    }
+
     /// Audits the change of a job, and then describes it, which may wait for other nodes.
     async fn conclude(&self, job: JobId, cx: &mut Context) -> Result<Job> {
         let catalog = self.grid.catalog();
-        cx.act.add_details(detail::job(&catalog, job));
+
         cx.act.end(None).await;
         Ok(self.describe_job(&cx.caller, catalog.job(job)?).await)
     }
@@ -193,7 +210,7 @@ fn task(task: JobTask, may_read: bool) -> Job {
                 RowUpdate::Set(update) => Job { update: Some(update), ..job },
                 RowUpdate::Invoke(call) => Job {
                     processor: Some(call.processor.clone()),
-                    argument: call.argument.parse().ok(),
+                    argument: serde_json::from_str(&call.argument).ok(),
                     ..job
                 },
             }

@@ -12,7 +12,7 @@ use embergrid_api::{
         rollout::{CandidateSource, RolloutAction},
     },
 };
-use embergrid_base::types::{Error, Result};
+use embergrid_base::types::{Class, Error, Result};
 use embergrid_core::{
     binding::admit,
     catalog::{Action, Binding, GuardVerdict, Need, RULE_ORDER, Response, kind_named},
@@ -126,7 +126,12 @@ impl Service {
             }
             Ok((command, report, detail::revisions(&after, &binding.name)))
         });
-        let (command, report, revisions) = preview.await?;
+        let preview = preview.await;
+        if preview.as_ref().is_err_and(|error| error.class == Class::Denied) {
+            // The check of the grant has recorded its refusal.
+            cx.act.discard();
+        }
+        let (command, report, revisions) = preview?;
         // No retry: after a guard's rollback, the user's would hit the stable revision.
         if let Response::Outdated = self.grid.propose(command).await? {
             return Err(outdated(name, "has just changed"));

@@ -139,13 +139,24 @@ impl Grid {
             binding.map(|binding| RowSample::new(&self.inner.shared, binding, subject.schema.clone()));
         let mut shares = StoredShares::new(&subject.shares);
         while let Some(page) = pages.try_next().await? {
-            for record in page {
-                shares.add(RowRef::trusted(&subject.schema, record.value())?);
-                if let Some(sample) = &mut sample {
-                    sample.offer(Key::from_packed(record.key())?, record.value().to_vec())?;
-                }
-            }
+            add_page(page, subject, &mut shares, &mut sample)?;
         }
         Ok(Scanned { shares: shares.counts(), sample, turn })
     }
+}
+
+/// The loop over rows is synchronous, so that it is optimised with this crate, whichever one polls the scan.
+fn add_page(
+    page: Vec<Record>,
+    subject: &DriftSubject,
+    shares: &mut StoredShares<'_>,
+    sample: &mut Option<RowSample>,
+) -> Result<()> {
+    for record in page {
+        shares.add(RowRef::trusted(&subject.schema, record.value())?);
+        if let Some(sample) = sample {
+            sample.offer(Key::from_packed(record.key())?, record.value().to_vec())?;
+        }
+    }
+    Ok(())
 }
