@@ -47,6 +47,8 @@ async fn a_full_node_refuses_what_adds_bytes_and_goes_on_with_the_rest() {
     let refusal = loop {
         match hasty.set_raw(rows, value(rows)).await {
             Ok(_) => rows += 1,
+            // On a busy machine, the last retry may be in flight at the deadline.
+            Err(error) if error.class == Class::Deadline => {}
             Err(refusal) => break refusal,
         }
         assert!(rows < TOO_MANY, "{}", memory(&node));

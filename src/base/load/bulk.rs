@@ -4,7 +4,7 @@
 //! primary refuses one that has overtaken it (protocol rule 58). Such a row is sent again.
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::{BTreeSet, HashMap, HashSet},
     num::NonZeroU64,
     vec,
 };
@@ -38,6 +38,8 @@ pub(super) struct BulkWrite<T> {
     /// The rows after those.
     rest: vec::IntoIter<usize>,
     answers: Vec<Option<Result<T>>>,
+    /// The rows with an attempt that timed out, and so may have taken effect.
+    in_doubt: BTreeSet<usize>,
     sequencer: Option<Sequencer>,
     /// The answer to all further rows, once the write has given up.
     outage: Option<Error>,
@@ -71,8 +73,8 @@ impl Sequencer {
 
 impl<T> BulkWrite<T> {
     pub(super) fn new(sequencer: Option<Sequencer>) -> Self {
-        let (keys, window, rest, answers) = Default::default();
-        BulkWrite { keys, window, rest, answers, sequencer, outage: None }
+        let (keys, window, rest, answers, in_doubt) = Default::default();
+        BulkWrite { keys, window, rest, answers, in_doubt, sequencer, outage: None }
     }
 
     /// Begins a part with the rows of these keys; `order` has each index once. With a sequencer, the keys must have their affinities.
@@ -83,7 +85,7 @@ impl<T> BulkWrite<T> {
 
     /// The first rows without an answer, at most `most`; none at the end. The batch before must have ended.
     pub(super) fn next_batch(&mut self, most: usize) -> Option<Vec<Attempt>> {
-        let BulkWrite { keys, window, rest, answers, sequencer, outage } = self;
+        let BulkWrite { keys, window, rest, answers, sequencer, outage, .. } = self;
         let mut is_open = |row: &usize| {
             let answer = &mut answers[*row];
             if answer.is_none() {
@@ -117,6 +119,13 @@ impl<T> BulkWrite<T> {
         true
     }
 
+    /// Notes the error of an attempt whose row is sent again.
+    pub(super) fn note_retry(&mut self, attempt: Attempt, error: &Error) {
+        if error.class == Class::Deadline {
+            self.in_doubt.insert(attempt.row);
+        }
+    }
+
     /// Answers the open rows, and those of all later parts, with this error.
     pub(super) fn give_up(&mut self, error: Error) {
         self.outage = Some(error);
@@ -124,6 +133,14 @@ impl<T> BulkWrite<T> {
 
     /// The answers of the part, by the indices of their rows.
     pub(super) fn finish(&mut self) -> Vec<Result<T>> {
+        for row in std::mem::take(&mut self.in_doubt) {
+            // `overloaded` promises that nothing was done.
+            if let Some(Err(error)) = &mut self.answers[row]
+                && error.class == Class::Overloaded
+            {
+                error.class = Class::Deadline;
+            }
+        }
         let unanswered = || Err(Error::internal("a row was put and not answered"));
         std::mem::take(&mut self.answers)
             .into_iter()
@@ -154,6 +171,18 @@ mod tests {
     fn shown(batch: &[Attempt]) -> Vec<(usize, Option<usize>)> {
         let named = |token| batch.iter().find(|other| other.precedence.token == Some(token)).unwrap().row;
         batch.iter().map(|attempt| (attempt.row, attempt.precedence.after.map(named))).collect()
+    }
+
+    #[test]
+    fn a_row_that_has_timed_out_does_not_end_as_overloaded() {
+        let mut write = begin(BulkWrite::new(None), "a1 a2");
+        let batch = write.next_batch(9).unwrap();
+        write.note_retry(batch[0], &Error::deadline("no reply"));
+        write.note_retry(batch[1], &Error::overloaded("full"));
+        write.give_up(Error::overloaded("full"));
+        assert_eq!(write.next_batch(9), None);
+        let classes = Vec::from_iter(write.finish().into_iter().map(|answer| answer.unwrap_err().class));
+        assert_eq!(classes, [Class::Deadline, Class::Overloaded]);
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Adaptive batch size and retries with backoff.
 //!
-//! A row that missed its scoring deadline or was refused as `overloaded` was not stored, so it is safe to retry. If the cluster
+//! A row that missed a deadline or was refused as `overloaded` is retried: a second attempt stores the same values. If the cluster
 //! is slower than the input, batches shrink until they meet the deadline. `unavailable` is not retried: the session has already
 //! done so until its timeout.
 
@@ -56,6 +56,7 @@ impl Pace {
         for (attempt, answer) in batch.into_iter().zip(answers) {
             match &answer {
                 Err(error) if self.may_retry(error) => {
+                    write.note_retry(attempt, error);
                     retried.get_or_insert_with(|| error.clone());
                     continue;
                 }

@@ -12,7 +12,10 @@ use super::{
     stream::Identity,
     topology::Topology,
 };
-use crate::{mutant::Mutant, types::Error};
+use crate::{
+    mutant::Mutant,
+    types::{Class, Error},
+};
 
 /// One session. `O` is an operation.
 #[derive(Debug)]
@@ -59,6 +62,20 @@ pub(super) struct Pending<O> {
     pub(super) retries: u32,
     /// The last answer that was not final.
     pub(super) refusal: Option<Box<Error>>,
+    /// Whether an attempt may have been executed: its reply was lost, or was `unavailable`.
+    pub(super) is_in_doubt: bool,
+}
+
+impl<O: Operation> Pending<O> {
+    /// The caller's error when the operation is given up. Only `unavailable` and `deadline` admit that a write may have taken effect.
+    pub(super) fn failure(&self, cause: Error) -> Error {
+        let admits_doubt = matches!(cause.class, Class::Unavailable | Class::Deadline);
+        if admits_doubt || !self.is_in_doubt || !self.op.is_write() {
+            return cause;
+        }
+        Error::unavailable(cause.message)
+            .hint("an earlier attempt may have taken effect: read the row to find out")
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -123,6 +140,7 @@ impl<O: Operation> Session<O> {
             state: State::Queued,
             retries: 0,
             refusal: None,
+            is_in_doubt: false,
         }) as u32;
         self.queue(link).push_back(tag);
         Ok(())

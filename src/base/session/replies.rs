@@ -50,16 +50,21 @@ impl<O: Operation> Session<O> {
     fn retry<A>(&mut self, link: LinkId, tag: u32, refusal: Error, now_us: u64, answers: &mut Answers<A>) {
         let route = self.pending.get(tag as usize).and_then(|pending| self.route(pending.op.key()));
         let Some(pending) = self.pending.get_mut(tag as usize) else { return };
+        pending.is_in_doubt |= refusal.class == Class::Unavailable;
         let is_misrouted = matches!(refusal.class, Class::NotPrimary | Class::Unavailable);
         if is_misrouted && route != Some(link) {
             return self.enqueue(&[tag]);
         }
         let backoff = if is_misrouted { &self.limits.misrouted_retry } else { &self.limits.retry };
         let random = xxh3_64_with_seed(&pending.order.to_le_bytes(), self.seed ^ u64::from(pending.retries));
-        let until_us = now_us + backoff.delay_after(pending.retries, random).as_micros() as u64;
-        if until_us >= pending.deadline_us {
+        let delay_us = backoff.delay_after(pending.retries, random).as_micros() as u64;
+        let until_us = now_us + delay_us;
+        // A retry that is in flight at the deadline turns `overloaded` into an unknown outcome, so it needs time for its reply.
+        let reply_us = if is_misrouted { 0 } else { delay_us };
+        if until_us + reply_us >= pending.deadline_us {
+            let error = pending.failure(refusal);
             if let Some(caller) = self.remove(tag) {
-                answers.push((caller, Err(refusal)));
+                answers.push((caller, Err(error)));
             }
             return;
         }

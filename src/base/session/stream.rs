@@ -186,7 +186,11 @@ impl<O: Operation> Session<O> {
         for tag in self.tags(|pending| pending.caller.is_none() && pending.state == State::Sent(id)) {
             self.remove(tag);
         }
-        unsent.extend(self.tags(|pending| pending.state == State::Sent(id)));
+        for (tag, pending) in self.pending.iter_mut().filter(|(_, pending)| pending.state == State::Sent(id))
+        {
+            pending.is_in_doubt = true;
+            unsent.push(tag as u32);
+        }
         if !self.is_listed(node) {
             self.links.remove(id.0);
         }

@@ -57,9 +57,9 @@ impl<O: Operation> Session<O> {
         let Some(pending) = self.pending.get_mut(tag as usize) else { return };
         let is_sent = matches!(pending.state, State::Sent(_));
         let error = match pending.refusal.take() {
+            _ if is_sent && pending.op.is_write() => unanswered_write(),
             Some(refusal) => *refusal,
-            None if is_sent && pending.op.is_write() => Error::deadline("the write was not answered in time")
-                .hint("it may have taken effect: read the row to find out"),
+            None if has_route && pending.is_in_doubt && pending.op.is_write() => unanswered_write(),
             None if is_sent => Error::deadline("the read was not answered in time"),
             None if has_route => Error::deadline("the operation could not be sent in time")
                 .hint("too many operations are waiting: send fewer at once"),
@@ -67,6 +67,7 @@ impl<O: Operation> Session<O> {
                 self.last_outage.clone().unwrap_or_else(|| Error::unavailable("no node is connected yet"))
             }
         };
+        let error = pending.failure(error);
         let caller = if is_sent { pending.caller.take() } else { self.remove(tag) };
         if let Some(caller) = caller {
             answers.push((caller, Err(error)));
@@ -100,4 +101,9 @@ impl<O: Operation> Session<O> {
             (primary != link && self.is_open(primary)).then_some(link)
         })
     }
+}
+
+fn unanswered_write() -> Error {
+    Error::deadline("the write was not answered in time")
+        .hint("it may have taken effect: read the row to find out")
 }

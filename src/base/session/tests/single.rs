@@ -84,12 +84,57 @@ fn an_overloaded_write_is_retried_under_its_number() {
     for range_us in [1_000, 2_000, 4_000, 4_000] {
         assert_eq!(rig.retry_within(link, 0, Class::Overloaded, range_us), [(0, 1)]);
     }
-    // No time for another retry.
-    rig.now_us = DEADLINE_US - 2_000;
+    // No time for another retry and its reply.
+    rig.now_us = DEADLINE_US - 4_000;
     assert_eq!(rig.refuse(link, 0, Class::Overloaded), [(caller(0), Err(refusal(Class::Overloaded)))]);
     assert_eq!(rig.session.unanswered(), 0);
     rig.put(1);
     assert_eq!(rig.frame(link), (vec![(0, 2)], 2));
+}
+
+fn classes(answers: Answered) -> Vec<Class> {
+    answers.into_iter().map(|(_, answer)| answer.unwrap_err().class).collect()
+}
+
+#[test]
+fn a_refusal_is_not_the_answer_to_a_retry_in_flight() {
+    let (mut rig, link) = opened();
+    rig.put(0);
+    rig.sent(link);
+    rig.retry_within(link, 0, Class::Overloaded, 1_000);
+    assert_eq!(classes(rig.tick(DEADLINE_US)), [Class::Deadline]);
+}
+
+#[test]
+fn a_write_in_doubt_does_not_end_with_the_refusal_of_its_retry() {
+    for (is_reply_lost, refused_us) in
+        [(true, 2_000), (true, DEADLINE_US - 1), (false, 2_000), (false, DEADLINE_US - 1)]
+    {
+        let (mut rig, mut link) = opened();
+        rig.put(0);
+        rig.sent(link);
+        if is_reply_lost {
+            rig.disconnect(link);
+            link = rig.open(A);
+            rig.sent(link);
+        } else {
+            rig.retry_within(link, 0, Class::Unavailable, 1_000);
+        }
+        rig.now_us = refused_us;
+        let answers = [rig.refuse(link, 0, Class::Overloaded), rig.tick(DEADLINE_US)].concat();
+        assert_eq!(classes(answers), [Class::Unavailable]);
+    }
+}
+
+#[test]
+fn a_revoked_token_leaves_a_write_without_a_reply_in_doubt() {
+    let (mut rig, link) = opened();
+    rig.put(0);
+    rig.get(1);
+    rig.sent(link);
+    rig.disconnect(link);
+    rig.session.handle_connect_error(refusal(Class::Unauthenticated));
+    assert_eq!(classes(rig.tick(1)), [Class::Unavailable, Class::Unauthenticated]);
 }
 
 #[test]
