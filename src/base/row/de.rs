@@ -100,6 +100,24 @@ impl<'de, I: Iterator<Item = (&'de str, Scalar<'de>)>> MapAccess<'de> for Column
 /// One value.
 struct Cell<'a>(Scalar<'a>);
 
+impl Cell<'_> {
+    /// Refuses an integer that its `round_trip` through a float changes.
+    fn check_exact(&self, round_trip: fn(i64) -> i128) -> Result<(), Refusal> {
+        let integer = match self.0 {
+            Scalar::I32(integer) => integer.into(),
+            Scalar::I64(integer) => integer,
+            Scalar::Timestamp(at) => at.0,
+            _ => return Ok(()),
+        };
+        if round_trip(integer) == i128::from(integer) {
+            return Ok(());
+        }
+        Err(Refusal(
+            Error::invalid(format!("{integer} would be rounded as a float")).hint("read it as an `i64`"),
+        ))
+    }
+}
+
 impl<'de> Deserializer<'de> for Cell<'de> {
     type Error = Refusal;
 
@@ -128,6 +146,16 @@ impl<'de> Deserializer<'de> for Cell<'de> {
         visitor: V,
     ) -> Result<V::Value, Refusal> {
         visitor.visit_newtype_struct(self)
+    }
+
+    fn deserialize_f32<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refusal> {
+        self.check_exact(|integer| integer as f32 as i128)?;
+        self.deserialize_any(visitor)
+    }
+
+    fn deserialize_f64<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refusal> {
+        self.check_exact(|integer| integer as f64 as i128)?;
+        self.deserialize_any(visitor)
     }
 
     fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refusal> {
@@ -165,7 +193,7 @@ impl<'de> Deserializer<'de> for Cell<'de> {
     }
 
     forward_to_deserialize_any! {
-        bool i8 i16 i32 i64 u8 u16 u32 u64 f32 f64 char bytes byte_buf unit unit_struct
+        bool i8 i16 i32 i64 u8 u16 u32 u64 char bytes byte_buf unit unit_struct
         tuple_struct map struct identifier ignored_any
     }
 }
@@ -266,6 +294,24 @@ mod tests {
         }
         let read: At = from_row(RowRef::new(&schema, &bytes).unwrap()).unwrap();
         assert_eq!(read.at, "2023-11-14T22:13:20.123Z");
+    }
+
+    #[test]
+    fn an_integer_is_read_as_a_float_only_if_that_is_exact() {
+        fn fits<T: DeserializeOwned>(value: Scalar<'_>) -> bool {
+            from_values::<BTreeMap<String, Option<T>>>([("n", value)].into_iter()).is_ok()
+        }
+        for (value, expected) in [
+            (Scalar::I32(1 << 24), [true, true]),
+            (Scalar::I32((1 << 24) + 1), [false, true]),
+            (Scalar::I64((1 << 53) + 1), [false, false]),
+            (Scalar::I64(i64::MAX), [false, false]),
+            (Scalar::I64(i64::MIN), [true, true]),
+            (Scalar::Timestamp(Timestamp(1_700_000_000_123)), [false, true]),
+            (Scalar::F64(0.1), [true, true]),
+        ] {
+            assert_eq!([fits::<f32>(value), fits::<f64>(value)], expected, "{value:?}");
+        }
     }
 
     #[test]
