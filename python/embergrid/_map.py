@@ -34,8 +34,8 @@ class Map:
     def with_idempotency_key(self, key: str) -> Map:
         """The same map, whose writes are safe to repeat after a timeout, or from another process.
 
-        The key names one write to each row. For five minutes, a repeat by the same user gets the first answer and
-        changes nothing. Another write to that row raises `InvalidError`, as do `execute_where` and `invoke_where`.
+        The key names one call's writes to each row. For five minutes, a repeat by the same user gets the first answers
+        and changes nothing. Another write to that row raises `InvalidError`, as do `execute_where` and `invoke_where`.
         The client's own retries need no key.
 
         Args:

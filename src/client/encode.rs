@@ -9,6 +9,8 @@ use embergrid_base::session::Operation;
 
 /// The maximum size of an operation's per-attempt fields (tag, number and cluster) and of its length prefix in a frame.
 const MAX_HEAD_BYTES: usize = 33;
+/// The maximum size of the fields `idempotency_key` and `occurrence`, without the bytes of the key.
+const MAX_KEYED_BYTES: usize = 13;
 /// The operations of one call share blocks of memory of this size, except for the first block and for longer operations.
 const BLOCK_BYTES: usize = 4096;
 
@@ -63,6 +65,8 @@ impl Operation for EncodedOp {
 pub(super) struct OpEncoder<'a> {
     map: v1::MapIdentity,
     idempotency_key: Option<&'a Bytes>,
+    /// The space that an operation needs beside its key and its verb.
+    overhead_bytes: usize,
     block: BytesMut,
     /// The minimum size of the next block. The first one has no spare capacity, as most calls have one operation.
     block_bytes: usize,
@@ -70,12 +74,13 @@ pub(super) struct OpEncoder<'a> {
 
 impl<'a> OpEncoder<'a> {
     pub(super) fn new(map: v1::MapIdentity, idempotency_key: Option<&'a Bytes>) -> Self {
-        OpEncoder { map, idempotency_key, block: BytesMut::new(), block_bytes: 0 }
+        let overhead_bytes = MAX_HEAD_BYTES + idempotency_key.map_or(0, |key| MAX_KEYED_BYTES + key.len());
+        OpEncoder { map, idempotency_key, overhead_bytes, block: BytesMut::new(), block_bytes: 0 }
     }
 
-    /// Encodes one more operation.
-    pub(super) fn encode(&mut self, key: &[u8], verb: &Verb) -> EncodedOp {
-        let bytes = MAX_HEAD_BYTES + key.len() + verb.encoded_len();
+    /// Encodes one more operation. Its [occurrence](super::occurrences) is asked for only with an idempotency key.
+    pub(super) fn encode(&mut self, key: &[u8], verb: &Verb, occurrence: impl FnOnce() -> u32) -> EncodedOp {
+        let bytes = self.overhead_bytes + key.len() + verb.encoded_len();
         if self.block.capacity() < bytes {
             self.block = BytesMut::with_capacity(self.block_bytes.max(bytes));
             self.block_bytes = BLOCK_BYTES;
@@ -88,7 +93,7 @@ impl<'a> OpEncoder<'a> {
         block.put_slice(key);
         verb.encode(block);
         if let Some(key) = self.idempotency_key {
-            encoding::bytes::encode(15, key, block);
+            append_idempotency_key(block, key, occurrence());
         }
         EncodedOp {
             bytes: block.split().freeze(),
@@ -100,6 +105,12 @@ impl<'a> OpEncoder<'a> {
     }
 }
 
+#[cold]
+fn append_idempotency_key(block: &mut BytesMut, key: &Bytes, occurrence: u32) {
+    encoding::bytes::encode(15, key, block);
+    encoding::uint32::encode(16, &occurrence, block);
+}
+
 #[cfg(test)]
 mod tests {
     use prost::Message;
@@ -108,12 +119,22 @@ mod tests {
     use crate::wire::v1;
 
     #[test]
+    fn an_idempotency_key_fits_in_the_reserved_block() {
+        let (name, verb) = (Bytes::from(vec![b'k'; 255]), Verb::Remove(v1::RemoveOp::default()));
+        let mut encoder = OpEncoder::new(v1::MapIdentity { cluster: 7, id: u32::MAX }, Some(&name));
+        let encoded = encoder.encode(&[1], &verb, || u32::MAX).bytes;
+        assert!(encoded.len() <= encoder.overhead_bytes + 1 + verb.encoded_len());
+        let op = v1::Op::decode(encoded).unwrap();
+        assert_eq!((op.idempotency_key, op.occurrence), (Some(name), u32::MAX));
+    }
+
+    #[test]
     fn an_encoded_operation_is_the_message_without_tag_and_number() {
         let key = [1; 300];
         let put = v1::PutOp { value: vec![7; 5000].into(), want_old: true, ..Default::default() };
         let mut encoder = OpEncoder::new(v1::MapIdentity { cluster: 7, id: u32::MAX }, None);
         for verb in [Verb::Get(v1::GetOp { only_version: true }), Verb::Put(put)] {
-            let encoded = encoder.encode(&key, &verb);
+            let encoded = encoder.encode(&key, &verb, || 1);
             assert_eq!(encoded.key(), key);
             assert_eq!(encoded.is_write(), matches!(verb, Verb::Put(_)));
             for (tag, number, cluster) in [(0, 0, 7), (u32::MAX, u64::MAX, 8)] {
@@ -125,6 +146,7 @@ mod tests {
                     key: Bytes::copy_from_slice(&key),
                     deadline_ms: 0,
                     idempotency_key: None,
+                    occurrence: 0,
                     verb: Some(verb.clone()),
                 };
                 let mut ops = Packed::default();

@@ -56,6 +56,7 @@ mod jobs;
 mod key;
 mod load;
 mod map;
+mod occurrences;
 mod options;
 mod predict;
 mod processor;

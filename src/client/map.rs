@@ -13,6 +13,7 @@ use super::{
     calls::Answer,
     connection::EncodedOps,
     encode::{EncodedOp, OpEncoder},
+    occurrences::Occurrences,
     requirements::Requirements,
     row::{Lineage, Row},
     score::{Binding, Score, Unscored},
@@ -49,8 +50,8 @@ impl Map {
 
     /// The same map, whose writes are safe to repeat after a timeout, or from another process. The client's own retries need no key.
     ///
-    /// The key names one write to each row. For five minutes, a repeat by the same user gets the first answer and changes nothing;
-    /// another write to that row is `invalid`. So is a key that is not 1 to 255 visible ASCII characters, and an update job.
+    /// The key names one call's writes to each row. For five minutes, a repeat by the same user gets the first answers and changes
+    /// nothing; another write to that row is `invalid`. So is a key that is not 1 to 255 visible ASCII characters, and an update job.
     ///
     /// # Examples
     /// ```no_run
@@ -63,6 +64,10 @@ impl Map {
         let (client, description) = (self.inner.client.clone(), self.inner.description.clone());
         let idempotency_key = Some(Bytes::copy_from_slice(key.as_bytes()));
         Map { inner: Arc::new(Inner { client, description, idempotency_key }) }
+    }
+
+    pub(super) fn has_idempotency_key(&self) -> bool {
+        self.inner.idempotency_key.is_some()
     }
 
     /// Refuses a job that its caller believes to be safe to repeat.
@@ -122,20 +127,20 @@ impl Map {
 
     /// Encodes the operations of one call.
     pub(super) fn encode<K: IntoKey>(&self, ops: impl Iterator<Item = (K, Verb)>) -> Result<EncodedOps> {
-        let mut encoder = self.encoder();
+        let (mut encoder, mut occurrences) = (self.encoder(), Occurrences::default());
         let mut encoded = EncodedOps::with_capacity(ops.size_hint().0);
         for (key, verb) in ops {
-            encoded.push(encode(&mut encoder, key, &verb)?);
+            encoded.push(encode(&mut encoder, key, &verb, |row| occurrences.count(row))?);
         }
         Ok(encoded)
     }
 
-    /// Sends operations together; the answers come in their order. One that cannot be encoded fails alone.
-    pub(super) async fn call_each(&self, ops: &[(&Key, &Verb)]) -> Vec<Answer> {
+    /// Sends operations with their occurrences; the answers come in their order. One that cannot be encoded fails alone.
+    pub(super) async fn call_each(&self, ops: &[(&Key, &Verb, u32)]) -> Vec<Answer> {
         let (mut encoder, mut encoded, mut refused) =
             (self.encoder(), EncodedOps::with_capacity(ops.len()), Vec::new());
-        for (at, (key, verb)) in ops.iter().enumerate() {
-            match encode(&mut encoder, *key, verb) {
+        for (at, (key, verb, occurrence)) in ops.iter().enumerate() {
+            match encode(&mut encoder, *key, verb, |_| *occurrence) {
                 Ok(op) => encoded.push(op),
                 Err(error) => refused.push((at, error)),
             }
@@ -147,7 +152,7 @@ impl Map {
 
     /// Sends one operation.
     pub(super) async fn call(&self, key: impl IntoKey, verb: Verb) -> Answer {
-        let ops: EncodedOps = smallvec![encode(&mut self.encoder(), key, &verb)?];
+        let ops: EncodedOps = smallvec![encode(&mut self.encoder(), key, &verb, |_| 0)?];
         let connection = self.client().connection(&ops);
         let mut answers = connection.call(ops).await;
         answers.pop().flatten().unwrap_or_else(|| Err(Error::internal("a call ended without an answer")))
@@ -207,6 +212,7 @@ fn encode(
     (encoder, schema): &mut (OpEncoder<'_>, Option<Arc<Schema>>),
     key: impl IntoKey,
     verb: &Verb,
+    occurrence: impl FnOnce(&Key) -> u32,
 ) -> Result<EncodedOp> {
     let mut key = key.into_key()?;
     if let Verb::Put(put) = verb {
@@ -220,7 +226,7 @@ fn encode(
             key = row::with_affinity(key, row::RowRef::trusted(schema, &put.value)?)?;
         }
     }
-    Ok(encoder.encode(key.packed(), verb))
+    Ok(encoder.encode(key.packed(), verb, || occurrence(&key)))
 }
 
 /// Decodes a row. The description must meet its [`Requirements`].

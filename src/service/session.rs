@@ -301,7 +301,7 @@ impl Session {
         {
             work += OPERATION_WORK;
             match Operation::decode(element, cluster)? {
-                Decoded { tag, idempotency_key, operation: Ok(mut operation) } => {
+                Decoded { idempotency_key, operation: Ok(operation), .. } => {
                     if let Some((queue, len)) =
                         congested.take_if(|(queue, _)| batch.adds_to(*queue, &operation))
                         && self.throttle.is_bulk(len)
@@ -312,18 +312,10 @@ impl Session {
                         break;
                     }
                     work += operation.text_bytes() as u64;
-                    let keyed;
-                    if let Some(key) = idempotency_key {
-                        keyed = match batch.identify(&operation, &self.caller, key) {
-                            Ok(keyed) => keyed,
-                            Err(error) => {
-                                batch.refuse(tag, error);
-                                continue;
-                            }
-                        };
-                        operation.keyed = keyed.as_ref();
+                    match idempotency_key {
+                        None => batch.push(operation),
+                        Some(key) => batch.push_keyed(operation, &self.caller, key),
                     }
-                    batch.push(operation);
                 }
                 Decoded { tag, operation: Err(error), .. } => batch.refuse(tag, error),
             }

@@ -1,7 +1,9 @@
-//! Idempotency keys over HTTP, on several nodes.
+//! Idempotency keys over HTTP and in the SDK, on several nodes.
 
 use std::time::Duration;
 
+use embergrid_base::types::RowVersion;
+use embergrid_client::Map;
 use embergrid_node::runtime::{Durability, Options};
 use serde_json::{Value, json};
 
@@ -16,7 +18,10 @@ const ROWS: i64 = 40;
 
 /// A cluster with counters at zero.
 async fn counters(nodes: u32, options: Options) -> Cluster {
-    let cluster = Cluster::found_with(nodes, options).await;
+    with_counters(Cluster::found_with(nodes, options).await).await
+}
+
+async fn with_counters(cluster: Cluster) -> Cluster {
     assert_eq!(json_of(&cluster.nodes[0].address, "PUT", "/v1/maps/counters", COUNTERS).await.0, 200);
     let rows = Value::from_iter((0..ROWS).map(|id| json!({"id": id, "n": 0})));
     assert_eq!(send(&cluster, 0, "POST counters/rows", &key("load"), &rows).await.0, 200);
@@ -190,4 +195,53 @@ async fn answers_survive_a_restart_of_all_nodes_and_a_failover() {
     cluster.kill(0);
     assert_eq!(send(&cluster, 2, call, &key("k"), &batch).await, first);
     assert_eq!(counts(&cluster, 1, ROWS).await, [1; ROWS as usize]);
+}
+
+/// The counters, with the key `k`, in a new session with one node.
+async fn keyed(cluster: &Cluster, node: usize) -> Map {
+    cluster.client(node).await.map("counters").await.unwrap().with_idempotency_key("k")
+}
+
+/// Increments each counter twice in one batch, which is repeated after a transient error.
+async fn increment_twice(map: Map) -> Vec<RowVersion> {
+    loop {
+        let rows = map.execute_on_keys((0..ROWS).chain(0..ROWS), "SET n = n + 1").await.unwrap();
+        match rows.into_iter().map(|row| row.map(|row| row.version)).collect() {
+            Ok(versions) => return versions,
+            Err(error) => assert!(error.is_transient(), "{error}"),
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_batch_of_the_sdk_takes_effect_once_through_forwarding_and_a_failover() {
+    // Nothing listens at the advertised addresses, so the node that a client knows must forward.
+    let hide = |node, options: &mut Options| options.advertise = format!("127.0.0.1:{}", node + 1);
+    let mut cluster = with_counters(Cluster::found_with_each(3, options(), hide).await).await;
+    cluster.wait_until_healthy().await;
+    let first = soon(increment_twice(keyed(&cluster, 0).await)).await;
+    assert_eq!(counts(&cluster, 1, ROWS).await, [2; ROWS as usize]);
+    assert_eq!(soon(increment_twice(keyed(&cluster, 1).await)).await, first);
+
+    let survivor = keyed(&cluster, 2).await;
+    cluster.kill(0);
+    assert_eq!(soon(increment_twice(survivor)).await, first);
+    let batch = increment((0..ROWS).chain(0..ROWS));
+    let (_, repeat) = send(&cluster, 1, "POST counters/execute", &key("k"), &batch).await;
+    assert_eq!(column(&repeat, "n").len(), first.len(), "HTTP gives the writes the same names");
+    assert_eq!(counts(&cluster, 1, ROWS).await, [2; ROWS as usize]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_load_counts_the_writes_to_a_row_across_its_batches() {
+    let cluster = counters(1, options()).await;
+    let map = keyed(&cluster, 0).await;
+    let last = embergrid_base::load::BATCH_ROWS as i64;
+    let load = async || {
+        let rows = (0..=last).map(|n| (n % last, json!({ "n": n })));
+        let results = map.load(rows, Default::default()).await.unwrap().results;
+        Vec::from_iter(results.into_iter().map(|put| put.unwrap().applied().unwrap().version))
+    };
+    assert_eq!(load().await, load().await);
+    assert_eq!(counts(&cluster, 0, 1).await, [last]);
 }

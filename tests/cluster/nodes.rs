@@ -192,10 +192,11 @@ impl Member {
             let peers = peers.clone();
             runtime.spawn(async move {
                 let server = bind(&address).await;
+                let is_default = options.advertise == Options::default().advertise;
                 let options = Options {
                     data_dir: Some(folder),
                     peer_listen: peers,
-                    advertise: address.clone(),
+                    advertise: if is_default { address.clone() } else { options.advertise },
                     ..options
                 };
                 let node = start(options).await;

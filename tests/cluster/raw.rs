@@ -60,6 +60,7 @@ pub(crate) fn put(map: u32, number: u64, value: Bytes) -> v1::Op {
         tag: number as u32,
         cluster: None,
         idempotency_key: None,
+        occurrence: 0,
         number,
         map,
         key: Bytes::copy_from_slice(Key::from(number as i64 % 100).packed()),

@@ -130,6 +130,25 @@ def test_a_repeat_with_an_idempotency_key_gets_the_first_answer(node, connect, n
     assert other.get_all(keys=[1, 2]) == later
 
 
+#: Batches that name a row twice, and the value that they leave in it.
+TWICE = {
+    "execute_all": ({"keys": [1, 1], "update": INCREMENT}, 2),
+    "put_all": ({"rows": [(1, {"n": 5}), (1, {"n": 6})]}, 6),
+    "update_all": ({"rows": [(1, {"n": 5}), (1, {"n": 6})]}, 6),
+}
+
+
+@pytest.mark.parametrize("call", TWICE)
+def test_a_batch_with_an_idempotency_key_may_write_a_row_twice(language, rows, call):
+    arguments, n = TWICE[call]
+    rows.put(key=1, row={"n": 0})
+    keyed = rows.with_idempotency_key(name="order-1")
+    first, stored = keyed.start(call, **arguments)(), rows.get(key=1)
+    # The keys of a batch are a set in Java.
+    assert stored.value == {"n": 1 if (language, call) == ("java", "execute_all") else n}
+    assert (keyed.start(call, **arguments)(), rows.get(key=1)) == (first, stored)
+
+
 def test_an_idempotency_key_names_one_write_of_one_user(guarded, connect):
     name = guarded.create_map()
     mine, theirs = (connect(guarded, token=guarded.add_user("all")[1]).map(name=name) for _ in range(2))

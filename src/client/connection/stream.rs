@@ -279,8 +279,11 @@ mod tests {
 
     fn submit_writes(state: &mut State, count: usize) {
         for _ in 0..count {
-            let op = OpEncoder::new(v1::MapIdentity::default(), None)
-                .encode(b"\x02key", &v1::op::Verb::Put(v1::PutOp::default()));
+            let op = OpEncoder::new(v1::MapIdentity::default(), None).encode(
+                b"\x02key",
+                &v1::op::Verb::Put(v1::PutOp::default()),
+                || 0,
+            );
             state.session.submit(op, Caller { call: 0, index: 0 }, u64::MAX).unwrap();
         }
     }

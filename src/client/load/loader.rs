@@ -10,6 +10,7 @@ use super::{
 };
 use crate::{
     Map, Put,
+    occurrences::Occurrences,
     wire::v1::{self, PutMode, op::Verb},
 };
 use embergrid_base::{
@@ -17,7 +18,7 @@ use embergrid_base::{
         BATCH_BYTES, BATCH_ROWS, Fault, Load, LoadInput, LoadMode, LoadPlan, LoadReport, PastEventsCheck,
         Receipt, RowOutcome,
     },
-    row::{Found, Patch},
+    row::{Found, Patch, RowRef, with_affinity},
     types::{Error, Key, Result},
 };
 
@@ -68,11 +69,13 @@ pub struct Loaded {
 /// returns `None`; at the end, [close](Self::close) the loader, send again, and get the [report](Self::report).
 ///
 /// Updates whose keys lack their affinity are held for one scan of the map's keys, at the end or once they take 1 GiB.
+/// With an [idempotency key](Map::with_idempotency_key), the loader keeps the key of each row until it is dropped.
 #[derive(Debug)]
 pub struct Loader {
     map: Map,
     load: Load<Put>,
     queue: Queue,
+    occurrences: Occurrences,
 }
 
 impl Loader {
@@ -80,7 +83,7 @@ impl Loader {
     pub fn new(map: Map, plan: LoadPlan, input: LoadInput) -> Self {
         let mut load = Load::new(plan, input, crate::unique::unique_id());
         load.set_retries(true);
-        Loader { map, load, queue: Queue::default() }
+        Loader { map, load, queue: Queue::default(), occurrences: Occurrences::default() }
     }
 
     /// Loads all rows; an error stands for a malformed one. If the plan allows, it reads the next rows while others are in flight.
@@ -103,11 +106,17 @@ impl Loader {
         Ok(Loaded { results, report: self.report().await })
     }
 
-    /// Puts rows without a report, and without retries beyond those of the session.
-    pub(super) async fn put_once(mut self, rows: Vec<Packed>) -> Result<Vec<Result<Put>>> {
+    /// Puts the rows at the positions that are due, without a report, and without retries beyond those of the session. The other
+    /// rows only count as occurrences, and their results are placeholders.
+    pub(super) async fn put_once(
+        mut self,
+        rows: Vec<Packed>,
+        is_due: impl Fn(usize) -> bool,
+    ) -> Result<Vec<Result<Put>>> {
         let mut results = Vec::with_capacity(rows.len());
         self.load.set_retries(false);
         self.push_all(rows, &mut results)?;
+        self.queue.pushed.retain(|entry| is_due(entry.position as usize));
         self.send_all(&mut results).await?;
         Ok(results.into_iter().map(|result| result?.applied()).collect())
     }
@@ -149,8 +158,23 @@ impl Loader {
             }
             (_, LoadValue::Patch(patch)) => patch.into(),
         };
-        self.queue.pushed.push_back(Entry { position, key, verb });
+        let occurrence = self.count_occurrence(&key, &verb);
+        self.queue.pushed.push_back(Entry { position, key, verb, occurrence });
         Ok(())
+    }
+
+    fn count_occurrence(&mut self, key: &Key, verb: &Verb) -> u32 {
+        if !self.map.has_idempotency_key() {
+            return 0;
+        }
+        // A row whose key cannot be completed is refused when it is encoded.
+        let whole = match (verb, &self.map.description().schema) {
+            (Verb::Put(put), Some(schema)) if schema.affinity().is_some() => {
+                RowRef::trusted(schema, &put.value).ok().and_then(|row| with_affinity(key.clone(), row).ok())
+            }
+            _ => None,
+        };
+        self.occurrences.count(whole.as_ref().unwrap_or(key))
     }
 
     /// Counts a row that could not be read or pushed. Returns its error: as `Ok` if the load skips it, as `Err` if the load must end.
@@ -178,7 +202,11 @@ impl Loader {
                 self.queue.lookup = Some(lookup);
             }
             Step::Release(updates) => updates.into_iter().for_each(|(update, found)| match found {
-                Found::One(key) => part.push(Entry { key, ..update }),
+                Found::One(key) if key == update.key => part.push(update),
+                Found::One(key) => {
+                    let occurrence = self.count_occurrence(&key, &update.verb);
+                    part.push(Entry { key, occurrence, ..update });
+                }
                 Found::Absent => answers.push(self.record(update, Ok(RowOutcome::Absent))),
                 Found::Ambiguous => answers.push(self.record(update, Ok(RowOutcome::Ambiguous))),
             }),
@@ -205,8 +233,10 @@ impl Loader {
                     *put = mem::take(put).with_precedence(attempt.precedence);
                 }
             }
-            let ops =
-                Vec::from_iter(batch.iter().map(|attempt| (self.load.key(attempt), &part[attempt.row].verb)));
+            let ops = Vec::from_iter(batch.iter().map(|attempt| {
+                let entry = &part[attempt.row];
+                (self.load.key(attempt), &entry.verb, entry.occurrence)
+            }));
             let puts = self.map.put_answers(self.map.call_each(&ops).await).await;
             if let Some(backoff) = self.load.answer(batch, puts, fastrand::u64(..)) {
                 tokio::time::sleep(backoff).await;
@@ -217,7 +247,7 @@ impl Loader {
 
     fn record(
         &mut self,
-        Entry { position, key, verb }: Entry,
+        Entry { position, key, verb, .. }: Entry,
         result: Result<RowOutcome<Put>>,
     ) -> LoadAnswer {
         self.load.record(result.as_ref().map(|outcome| {

@@ -52,20 +52,25 @@ impl Map {
         T: Serialize,
     {
         let entries = Vec::from_iter(entries.into_iter().map(|(key, value)| (key.into_key(), value)));
-        let mut results = self.put_entries(&Vec::from_iter(&entries)).await?;
+        let mut results = self.put_entries(&entries, |_| true).await?;
         let is_outdated = |at: &usize| matches!(&results[*at], Err(error) if error.class == Class::Outdated);
-        let outdated = Vec::from_iter((0..results.len()).filter(is_outdated));
+        let outdated = BTreeSet::from_iter((0..results.len()).filter(is_outdated));
         if !outdated.is_empty() && self.refresh().await.is_ok() {
-            let rest = Vec::from_iter(outdated.iter().map(|at| &entries[*at]));
+            let repeated = self.put_entries(&entries, |at| outdated.contains(&at)).await;
             // Other rows may be stored, so the call as a whole must not fail.
-            let repeated = self.put_entries(&rest).await.unwrap_or_else(|error| vec![Err(error); rest.len()]);
-            outdated.into_iter().zip(repeated).for_each(|(at, result)| results[at] = result);
+            for at in outdated {
+                results[at] = repeated.as_ref().map_err(Clone::clone).and_then(|puts| puts[at].clone());
+            }
         }
         Ok(results)
     }
 
-    /// Packs all rows under one schema, and sends them.
-    async fn put_entries<T: Serialize>(&self, entries: &[&(Result<Key>, T)]) -> Result<Vec<Result<Put>>> {
+    /// Packs all rows under one schema, and sends those whose positions are due.
+    async fn put_entries<T: Serialize>(
+        &self,
+        entries: &[(Result<Key>, T)],
+        is_due: impl Fn(usize) -> bool,
+    ) -> Result<Vec<Result<Put>>> {
         let pack = |map: &Description| {
             Rows::pack(map, LoadOptions::default(), entries.iter().map(|(key, value)| (key.clone(), value)))
         };
@@ -79,7 +84,7 @@ impl Map {
             }
             rows.require_inputs(&present)?;
         }
-        Loader::new(self.clone(), rows.plan, LoadInput::Rows).put_once(rows.packed).await
+        Loader::new(self.clone(), rows.plan, LoadInput::Rows).put_once(rows.packed, is_due).await
     }
 
     /// Stores packed rows, or a plain map's bytes, as [`put_all`](Self::put_all) does. Without rolling features and labels they
@@ -94,7 +99,7 @@ impl Map {
         }
         let rows =
             Vec::from_iter(entries.into_iter().map(|(key, row)| Ok((key.into_key()?, LoadValue::Row(row)))));
-        Loader::new(self.clone(), plan, LoadInput::Rows).put_once(rows).await
+        Loader::new(self.clone(), plan, LoadInput::Rows).put_once(rows, |_| true).await
     }
 
     /// Loads rows as history, live, or as [updates](Self::update_all), and reports on them. Unlike [`put_all`](Self::put_all), it

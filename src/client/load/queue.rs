@@ -25,6 +25,8 @@ pub(super) struct Entry {
     pub(super) position: u64,
     pub(super) key: Key,
     pub(super) verb: Verb,
+    /// The same in all its attempts; 0 without an idempotency key.
+    pub(super) occurrence: u32,
 }
 
 /// The next task of a driver.

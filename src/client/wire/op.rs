@@ -27,6 +27,8 @@ pub struct OpRef<'a> {
     pub cluster: Option<u64>,
     /// The caller's own name for a write.
     pub idempotency_key: Option<&'a [u8]>,
+    /// With that name: the number of earlier writes to the row in the caller's batch.
+    pub occurrence: u32,
     /// A packed key.
     pub key: &'a [u8],
     /// The time for which the client waits for the reply; 0: no limit.
@@ -53,7 +55,17 @@ impl<'a> OpRef<'a> {
         (op.0.is_empty() && put.0.is_empty()).then(|| {
             let verb =
                 Some(Verb::Put(v1::PutOp { value: element.handle(value), mode, ..Default::default() }));
-            OpRef { tag, number, map, cluster: None, idempotency_key: None, key, deadline_ms, verb }
+            OpRef {
+                tag,
+                number,
+                map,
+                cluster: None,
+                idempotency_key: None,
+                occurrence: 0,
+                key,
+                deadline_ms,
+                verb,
+            }
         })
     }
 
@@ -90,6 +102,7 @@ impl<'a> OpRef<'a> {
                 }
                 14 => encoding::fixed64::merge(wire_type, op.cluster.insert(0), &mut rest, context())?,
                 15 => op.idempotency_key = Some(delimited(wire_type, tag, &mut rest)?),
+                16 => op.occurrence = number(wire_type, &mut rest)? as u32,
                 _ => encoding::skip_field(wire_type, tag, &mut rest, context())?,
             }
         }
@@ -245,6 +258,7 @@ mod tests {
             map: op.map,
             cluster: op.cluster,
             idempotency_key: op.idempotency_key.map(Bytes::copy_from_slice),
+            occurrence: op.occurrence,
             key: Bytes::copy_from_slice(op.key),
             deadline_ms: op.deadline_ms,
             verb: op.verb,
@@ -255,12 +269,12 @@ mod tests {
     proptest! {
         #[test]
         fn reads_what_the_generated_code_reads(
-            (tag, number, map, deadline_ms) in any::<(u32, u64, u32, u32)>(),
+            (tag, number, map, deadline_ms, occurrence) in any::<(u32, u64, u32, u32, u32)>(),
             key in prop::collection::vec(any::<u8>(), 0..40),
             verb in verb(),
         ) {
             let (cluster, idempotency_key) = ((number % 2 == 0).then_some(number), (tag % 2 == 0).then(|| "order-1".into()));
-            let op = v1::Op { tag, number, map, cluster, idempotency_key, key: key.into(), deadline_ms, verb };
+            let op = v1::Op { tag, number, map, cluster, idempotency_key, occurrence, key: key.into(), deadline_ms, verb };
             let (read, generated) = both(&op.encode_to_vec());
             prop_assert_eq!(&read, &generated);
             prop_assert_eq!(read, Some(op));

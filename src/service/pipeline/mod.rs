@@ -171,18 +171,27 @@ impl<S: AnswerSink> Batch<'_, S> {
             && self.pipeline.view.maps.get(&operation.map).is_some_and(|map| passes(map, queue))
     }
 
-    /// Identifies an operation of a session by its idempotency key; none for a read.
+    /// Adds an operation of a session under its idempotency key and occurrence.
     #[cold]
-    pub(super) fn identify(
+    #[inline(never)]
+    pub(super) fn push_keyed(&mut self, operation: Operation<'_>, caller: &Caller, key: (&[u8], u32)) {
+        match self.identify(&operation, caller, key) {
+            Ok(keyed) => self.push(Operation { keyed: keyed.as_ref(), ..operation }),
+            Err(error) => self.refuse(operation.tag, error),
+        }
+    }
+
+    /// Identifies a write; none for a read.
+    fn identify(
         &self,
         operation: &Operation<'_>,
         caller: &Caller,
-        key: &[u8],
+        (key, occurrence): (&[u8], u32),
     ) -> Result<Option<KeyedWrite>> {
         let Pipeline { grid, view, .. } = &*self.pipeline;
         let map = view.maps.get(&operation.map).ok_or_else(|| no_map(grid, operation.map))?;
         let key = IdempotencyKey::new(caller.id().unwrap_or_default(), key)?;
-        Ok(key.identify(map, &operation.key, &operation.verb, 0, |_| 0))
+        Ok(key.identify(map, &operation.key, &operation.verb, 0, |_| occurrence.into()))
     }
 
     /// Adds an operation. Every operation of every client passes through here.

@@ -49,8 +49,8 @@ pub(crate) struct Operation<'a> {
 /// A well-formed protobuf operation.
 pub(crate) struct Decoded<'a> {
     pub(crate) tag: u32,
-    /// The client's idempotency key, not yet validated.
-    pub(crate) idempotency_key: Option<&'a [u8]>,
+    /// The client's idempotency key, not yet validated, and the write's occurrence.
+    pub(crate) idempotency_key: Option<(&'a [u8], u32)>,
     /// An error for an invalid key, a missing verb, or a map of another cluster.
     pub(crate) operation: Result<Operation<'a>>,
 }
@@ -62,7 +62,7 @@ impl<'a> Operation<'a> {
         cluster: u64,
     ) -> std::result::Result<Decoded<'a>, DecodeError> {
         let op = OpRef::read(element)?;
-        let OpRef { tag, idempotency_key, .. } = op;
+        let (tag, idempotency_key) = (op.tag, op.idempotency_key.map(|key| (key, op.occurrence)));
         let refused = |error| Ok(Decoded { tag, idempotency_key, operation: Err(error) });
         if let Some(Err(error)) = op.cluster.map(|opened_in| check_cluster(opened_in, cluster)) {
             return refused(error);

@@ -184,7 +184,7 @@ pub(super) struct SingleAnswer<'a> {
 
 impl AnswerSink for SingleAnswer<'_> {
     fn push(&mut self, _tag: u32, answer: Answer<'_>) {
-        self.result = Some(match answer {
+        let result = match answer {
             Answer::Read { found, .. } => found.map(Done::Read).map_err(|error| self.failure(error)),
             Answer::Written { outcome, .. } => {
                 outcome.map(Done::Written).map_err(|error| self.failure(error))
@@ -196,10 +196,8 @@ impl AnswerSink for SingleAnswer<'_> {
             Answer::Refused(error) => Err(Failure::Final(error)),
             Answer::Unanswered(CallError::NotDone(error)) => Err(Failure::Transient(error)),
             Answer::Unanswered(CallError::Unknown(error)) => Err(self.unanswered(error)),
-        });
-        if self.safety == Safety::Keyed {
-            self.track_doubt();
-        }
+        };
+        self.result = Some(result.map_err(|failure| self.track_doubt(failure)));
     }
 
     fn bytes(&self) -> usize {
@@ -253,14 +251,18 @@ impl<'a> SingleAnswer<'a> {
     }
 
     /// `overloaded` promises that nothing was done, so it cannot be the answer once an attempt may have taken effect.
-    fn track_doubt(&mut self) {
-        let Some(Err(failure)) = &mut self.result else { return };
+    #[cold]
+    #[inline(never)]
+    fn track_doubt(&mut self, failure: Failure) -> Failure {
         match failure {
-            Failure::Transient(error) => self.is_in_doubt |= error.class != Class::NotPrimary,
-            Failure::Final(error) if self.is_in_doubt && error.class == Class::Overloaded => {
-                *failure = Failure::Transient(Error { class: Class::Unavailable, ..error.clone() });
+            Failure::Transient(error) if self.safety == Safety::Keyed => {
+                self.is_in_doubt |= error.class != Class::NotPrimary;
+                Failure::Transient(error)
             }
-            Failure::Final(_) | Failure::Unknown(_) => {}
+            Failure::Final(error) if self.is_in_doubt && error.class == Class::Overloaded => {
+                Failure::Transient(Error { class: Class::Unavailable, ..error })
+            }
+            failure => failure,
         }
     }
 

@@ -116,6 +116,7 @@ impl PendingBatch {
             None => self.ops.push(&v1::Op {
                 cluster: None,
                 idempotency_key: None,
+                occurrence: 0,
                 tag,
                 number: operation.number,
                 map: operation.map.0,
