@@ -35,8 +35,8 @@ class Map:
         """The same map, whose writes are safe to repeat after a timeout, or from another process.
 
         The key names one call's writes to each row. For five minutes, a repeat by the same user gets the first answers
-        and changes nothing. Another write to that row raises `InvalidError`, as do `execute_where` and `invoke_where`.
-        The client's own retries need no key.
+        and changes nothing. Another write to that row raises `InvalidError`, as do `execute_where`, `invoke_where`,
+        `backfill` and the calls that forget entities. The client's own retries need no key.
 
         Args:
             key: 1 to 255 visible ASCII characters, such as the id of an order.

@@ -112,7 +112,7 @@ pub(crate) async fn load(
     let mut frame = LoadedFrame::new(&loaded);
     let puts = Vec::from_iter(loaded.results.into_iter().map(|result| result?.applied()));
     if options.replay && loaded.report.is_ready_for_replay() {
-        frame.unreplayed = backfill::run(&client, &map, false).await?;
+        frame.unreplayed = backfill::run(&client, &map.without_idempotency_key(), false).await?;
         let rows = read_back(&map, schema, &keys, &packer, &puts).await?;
         frame.scores = Scores::of_rows(&map.description(), &rows, options.lineage)?;
     } else if !options.update {

@@ -56,6 +56,7 @@ impl Map {
     }
 
     async fn request_backfill(&self, recompute: bool) -> Result<Job> {
+        self.check_no_idempotency_key()?;
         let expected = self.expected().map(|map| (map.cluster, map.id));
         self.client().call(StartBackfill { map: self.name(), recompute, expected }).await
     }

@@ -51,7 +51,8 @@ impl Map {
     /// The same map, whose writes are safe to repeat after a timeout, or from another process. The client's own retries need no key.
     ///
     /// The key names one call's writes to each row. For five minutes, a repeat by the same user gets the first answers and changes
-    /// nothing; another write to that row is `invalid`. So is a key that is not 1 to 255 visible ASCII characters, and an update job.
+    /// nothing; another write to that row is `invalid`. So is a key that is not 1 to 255 visible ASCII characters, a job,
+    /// and [forgetting](Self::forget).
     ///
     /// # Examples
     /// ```no_run
@@ -61,8 +62,17 @@ impl Map {
     /// ```
     #[must_use]
     pub fn with_idempotency_key(&self, key: &str) -> Map {
+        self.keyed_by(Some(Bytes::copy_from_slice(key.as_bytes())))
+    }
+
+    /// The same map, for the calls that take no [idempotency key](Self::with_idempotency_key).
+    #[must_use]
+    pub fn without_idempotency_key(&self) -> Map {
+        self.keyed_by(None)
+    }
+
+    fn keyed_by(&self, idempotency_key: Option<Bytes>) -> Map {
         let (client, description) = (self.inner.client.clone(), self.inner.description.clone());
-        let idempotency_key = Some(Bytes::copy_from_slice(key.as_bytes()));
         Map { inner: Arc::new(Inner { client, description, idempotency_key }) }
     }
 
@@ -70,12 +80,12 @@ impl Map {
         self.inner.idempotency_key.is_some()
     }
 
-    /// Refuses a job that its caller believes to be safe to repeat.
+    /// Refuses a call that cannot use the key, but that its caller believes to be safe to repeat.
     pub(super) fn check_no_idempotency_key(&self) -> Result<()> {
         match self.inner.idempotency_key {
             None => Ok(()),
-            Some(_) => Err(Error::invalid("a job takes no idempotency key, so none was started")
-                .hint("start it without one; before you start it again, look for it among the jobs")),
+            Some(_) => Err(Error::invalid("this call takes no idempotency key, so nothing was done")
+                .hint("make it without one; before you repeat it, check whether it has taken effect")),
         }
     }
 

@@ -99,6 +99,7 @@ impl Map {
     }
 
     async fn forget_entities(&self, entity_name: Option<&str>, entities: Entities) -> Result<u64> {
+        self.check_no_idempotency_key()?;
         let request = v1::ForgetRequest {
             map: self.name(),
             expected: self.expected(),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use embergrid_base::types::RowVersion;
+use embergrid_base::types::{Class, RowVersion};
 use embergrid_client::Map;
 use embergrid_node::runtime::{Durability, Options};
 use serde_json::{Value, json};
@@ -244,4 +244,22 @@ async fn a_load_counts_the_writes_to_a_row_across_its_batches() {
     };
     assert_eq!(load().await, load().await);
     assert_eq!(counts(&cluster, 0, 1).await, [last]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn calls_of_the_sdk_that_cannot_use_a_key_refuse_it() {
+    let node = crate::node::start().await;
+    let client = node.client().await;
+    client.create_map("payments", Some(&rolling::schema(""))).await.unwrap();
+    let map = client.map("payments").await.unwrap().with_idempotency_key("k");
+    for refusal in [
+        map.forget(1).await.unwrap_err(),
+        map.forget_of("merchant", 1).await.unwrap_err(),
+        map.forget_idle(Duration::from_secs(86_400)).await.unwrap_err(),
+        map.start_backfill().await.unwrap_err(),
+        map.start_recompute().await.unwrap_err(),
+    ] {
+        assert!(refusal.class == Class::Invalid && refusal.message.contains("idempotency key"), "{refusal}");
+    }
+    assert!(!map.without_idempotency_key().forget(1).await.unwrap());
 }
