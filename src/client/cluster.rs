@@ -9,7 +9,7 @@ use tokio::{
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
-    Map, Options,
+    Description, Map, Options,
     connection::{Connection, EncodedOps},
     unary::{RETRY, UnaryChannel},
 };
@@ -98,16 +98,31 @@ impl Client {
     /// Closes the client and all its clones: refuses new calls as `invalid`, waits for the row operations in flight, and ends all
     /// subscriptions and sessions. Dropping the last clone and its maps ends the sessions too, without waiting.
     pub async fn close(&self) {
+        self.inner.is_closed.send_replace(true);
+        self.inner.connections.iter().for_each(Connection::refuse_new_calls);
+        self.inner.unary.close();
         for connection in &self.inner.connections {
             connection.close().await;
         }
-        self.inner.is_closed.send_replace(true);
-        self.inner.unary.close();
     }
 
-    /// Whether [`close`](Self::close) has finished.
+    /// Whether [`close`](Self::close) has been called.
     pub fn is_closed(&self) -> bool {
         *self.inner.is_closed.borrow()
+    }
+
+    /// Describes a map in order to decode an answer. The caller may get to that after `close`, and a write that took effect must
+    /// not be refused then: a client of its own asks.
+    pub(super) fn describe_for_answer<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Description>> {
+        Box::pin(async move {
+            match self.describe(name).await {
+                Err(_) if self.is_closed() => {
+                    let options = Options { connections: 1, ..Options::clone(self.options()) };
+                    Client::new(options)?.describe(name).await
+                }
+                described => described,
+            }
+        })
     }
 
     /// Runs `work`, and cancels it when the client is closed.

@@ -110,8 +110,12 @@ impl Map {
 
     /// Fetches the map's current schema and bindings.
     pub async fn refresh(&self) -> Result<Arc<Description>> {
-        let before = self.description();
-        let fresh = Arc::new(self.client().describe(&before.name).await?);
+        self.adopt(self.client().describe(&self.name()).await?)
+    }
+
+    /// Replaces the cached description by a fresh one of the same map.
+    fn adopt(&self, fresh: Description) -> Result<Arc<Description>> {
+        let (before, fresh) = (self.description(), Arc::new(fresh));
         before.identity().check(fresh.identity(), &before.name)?;
         *self.inner.description.write() = fresh.clone();
         Ok(fresh)
@@ -187,7 +191,7 @@ impl Map {
         }
         let (started, mut backoff) = (Instant::now(), RETRY);
         while started.elapsed() < self.client().options().timeout {
-            let fresh = self.refresh().await?;
+            let fresh = self.adopt(self.client().describe_for_answer(&present.name).await?)?;
             if required.has_schema(&fresh) {
                 return Ok(fresh);
             }

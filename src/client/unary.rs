@@ -96,6 +96,10 @@ impl Client {
                 return Err(error.into());
             }
             tokio::time::sleep(delay).await;
+            // The refusal of a closed client would deny that this attempt may have taken effect.
+            if self.is_closed() {
+                return Err(error.into());
+            }
         }
     }
 

@@ -237,6 +237,11 @@ impl<T> Load<T> {
         self.pace.answer(&mut self.write, batch, answers, random)
     }
 
+    /// Answers the open rows, and all later ones, with this error.
+    pub fn give_up(&mut self, error: Error) {
+        self.write.give_up(error);
+    }
+
     /// The final answers to the queued rows, in the order in which they were given.
     pub fn take_answers(&mut self) -> Vec<Result<T>> {
         self.write.finish()

@@ -9,7 +9,10 @@ use std::{
 use smallvec::SmallVec;
 
 use super::{EncodedOps, Shared};
-use crate::{calls::Answers, cluster::closed};
+use crate::{
+    calls::{Answers, CallTable},
+    cluster::closed,
+};
 use embergrid_base::session::Caller;
 
 /// Resolves to the answers to a call's operations, in their order. Dropping it cancels the call; operations that were sent may
@@ -41,14 +44,12 @@ impl<'a> CallFuture<'a> {
         let state_mut = &mut *state;
         let call = state_mut.calls.insert(ops.len(), cx.waker());
         self.stage = Stage::Waiting(call);
+        if state_mut.is_draining {
+            return refuse_all(&mut state_mut.calls, call, ops.len());
+        }
         for (index, op) in ops.into_iter().enumerate() {
             let caller = Caller { call, index: index as u32 };
-            let submitted = if state_mut.is_draining {
-                Err(closed())
-            } else {
-                state_mut.session.submit(op, caller, deadline_us)
-            };
-            if let Err(refusal) = submitted {
+            if let Err(refusal) = state_mut.session.submit(op, caller, deadline_us) {
                 // The waker is not needed: the call is polled again at once.
                 let _ = state_mut.calls.answer(caller, Err(refusal));
             }
@@ -56,6 +57,14 @@ impl<'a> CallFuture<'a> {
         state_mut.take_writers(&mut writers);
         drop(state);
         writers.into_iter().for_each(Waker::wake);
+    }
+}
+
+/// Answers the operations of a call on a closed client.
+#[cold]
+fn refuse_all(calls: &mut CallTable, call: u32, len: usize) {
+    for index in 0..len as u32 {
+        let _ = calls.answer(Caller { call, index }, Err(closed()));
     }
 }
 

@@ -113,9 +113,13 @@ impl Connection {
         Ok(())
     }
 
-    /// Graceful shutdown: refuses new calls, waits for the answers to the others, and ends the session.
-    pub(super) async fn close(&self) {
+    /// The first step of a graceful shutdown.
+    pub(super) fn refuse_new_calls(&self) {
         self.shared.state.lock().is_draining = true;
+    }
+
+    /// The second step: waits for the answers to the calls in flight, and ends the session.
+    pub(super) async fn close(&self) {
         self.wait_until(|state| !state.calls.awaits_answers()).await;
         self.say_goodbye();
         // A session whose goodbye is lost expires.

@@ -240,6 +240,11 @@ impl Loader {
             let puts = self.map.put_answers(self.map.call_each(&ops).await).await;
             if let Some(backoff) = self.load.answer(batch, puts, fastrand::u64(..)) {
                 tokio::time::sleep(backoff).await;
+                // The refusal of a closed client would deny that an attempt may have taken effect.
+                if self.map.client().is_closed() {
+                    self.load
+                        .give_up(Error::unavailable("the client was closed while the load waited to retry"));
+                }
             }
         }
         self.load.take_answers()
