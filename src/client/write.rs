@@ -131,6 +131,9 @@ impl Map {
 
     /// Stores a row under a condition, or with a time to live. Returns its scores.
     ///
+    /// This is the usual conditional write. If you need the row that the write found, from the same atomic step, use
+    /// [`put_if_absent`](Self::put_if_absent), [`replace`](Self::replace) or [`replace_if`](Self::replace_if).
+    ///
     /// # Errors
     /// `conflict` if the condition is not met.
     ///
@@ -152,17 +155,20 @@ impl Map {
         self.send_packed(value, |value| self.set_raw_with(&key, value, options)).await
     }
 
-    /// Stores a row if the key has none; otherwise returns the existing one.
+    /// Get-or-insert: stores a row if the key has none. Otherwise [`Put::applied`] is false, and [`Put::old`] is the existing row.
+    /// If you do not need that row, use [`set_with`](Self::set_with), which fails as `conflict`.
     pub async fn put_if_absent<T: Serialize + ?Sized>(&self, key: impl IntoKey, value: &T) -> Result<Put> {
         self.put_packing(key, value, conditional(Condition::Absent)).await
     }
 
-    /// Stores a row if the key has one already, and returns the previous one.
+    /// Swap: stores a row if the key has one, and returns that in [`Put::old`]. Otherwise [`Put::applied`] is false.
+    /// If you do not need the previous row, use [`set_with`](Self::set_with), which fails as `conflict`.
     pub async fn replace<T: Serialize + ?Sized>(&self, key: impl IntoKey, value: &T) -> Result<Put> {
         self.put_packing(key, value, conditional(Condition::Present)).await
     }
 
-    /// Stores a row if the current one has this version (compare-and-set), and returns the previous one.
+    /// Stores a row if the current one has this version (compare-and-set), and otherwise fails as `conflict`. Unlike
+    /// [`set_with`](Self::set_with), it returns the previous row.
     pub async fn replace_if<T: Serialize + ?Sized>(
         &self,
         key: impl IntoKey,

@@ -54,8 +54,10 @@ async fn conditions_decide_whether_a_put_takes_effect() {
     let again = map.put_if_absent(1, &payment(2.0)).await.unwrap();
     assert!(!again.applied);
     assert_eq!(again.version, first.version);
+    assert_eq!(again.old.unwrap().decode::<Payment>().unwrap(), payment(1.0));
     let replaced = map.replace(1, &payment(3.0)).await.unwrap();
     assert!(replaced.applied);
+    assert_eq!(replaced.old.unwrap().version, first.version);
 
     let stale = map.replace_if(1, first.version, &payment(4.0)).await;
     assert_eq!(stale.unwrap_err().class, Class::Conflict);
