@@ -19,10 +19,15 @@ use crate::{
 async fn an_act_whose_client_hangs_up_is_noted() {
     let guarded = Guarded::start().await;
     let client = guarded.client(&admin()).await;
-    for number in 0..40 {
-        // Before it is sent, while it is decided, and after.
-        let (name, patience) = (format!("map-{number}"), Duration::from_micros(number * 100));
-        let _ = tokio::time::timeout(patience, client.create_map(&name, None)).await;
+    // The client hangs up ever later: before the call is sent, while it is decided, and at last not at all, on any machine.
+    let mut patience = Duration::from_micros(100);
+    loop {
+        let name = format!("map-{}", patience.as_micros());
+        if let Ok(created) = tokio::time::timeout(patience, client.create_map(&name, None)).await {
+            created.unwrap();
+            break;
+        }
+        patience += patience / 4;
     }
     let created: BTreeSet<String> = client.maps().await.unwrap().into_iter().map(|map| map.name).collect();
     assert!(!created.is_empty());
