@@ -23,7 +23,7 @@ from ._results import Applied, Defined, Deployed, Job
 from ._session import AsyncioSession, Session
 from ._settings import Address, File, Token
 from ._sql import AsyncQuery
-from ._values import MILLISECOND, Seconds, Zone, duration
+from ._values import MILLISECOND, Seconds, Zone, duration, to_tzinfo
 from .errors import InvalidError, NotFoundError
 
 
@@ -141,7 +141,8 @@ class AsyncGrid:
     ) -> AsyncMap:
         """See `Grid.score_on_write`."""
         session, client = self._session, await self._session.client()
-        scored = AsyncMap(session, name, timezone)
+        # A wrong zone is refused before anything changes.
+        timezone = None if timezone is None else to_tzinfo(timezone)
         version = await ModelVersion.resolve(session, model)
         present, rows = await self._describe(name), wrap(sample)
         bindings = [each for each in await session.run(client.bindings()) if each["map"] == name]
@@ -165,11 +166,12 @@ class AsyncGrid:
         kinds = await version.feature_kinds(session, _schema.feature_columns(version, read, rows, present))
         schema = _schema.plan(name, key, rows, {feature: kinds[feature] for feature in read}, scores, present)
         if owner:
-            scored.defined = await self._change_scoring(owner["name"], spec, schema, force)
+            defined = await self._change_scoring(owner["name"], spec, schema, force)
         else:
             changes = await self._start_scoring(_scoring.binding_name(name, list(scores)), spec, schema)
-            scored.defined = Defined("changed" if present else "created", changes)
-        await session.open(name)
+            defined = Defined("changed" if present else "created", changes)
+        scored = await self.map(name, timezone=timezone)
+        scored.defined = defined
         return scored
 
     async def _defaults(self, version: ModelVersion, present: Resource | None) -> dict[str, Any]:
@@ -243,8 +245,8 @@ class AsyncGrid:
 
     async def map(self, name: str, *, timezone: Zone = None) -> AsyncMap:
         """See `Grid.map`."""
-        await self._session.open(name)
-        return AsyncMap(self._session, name, timezone)
+        native = await self._session.open(name)
+        return AsyncMap(self._session, name, native.identity(), timezone)
 
     async def maps(self) -> list[str]:
         """See `Grid.maps`."""

@@ -17,7 +17,7 @@ from ._results import Defined, EventKind, Invoked, Job, Put, Removed, Rows, Stor
 from ._session import Session
 from ._subscription import AsyncSubscription
 from ._values import Key, Row, Seconds, TimeUnit, Zone, duration, normalize, to_tzinfo
-from .errors import InvalidError, OutdatedError
+from .errors import InvalidError, NotFoundError, OutdatedError
 
 T = TypeVar("T")
 
@@ -25,8 +25,11 @@ T = TypeVar("T")
 class AsyncMap:
     """A `Map` for asyncio. Concurrent calls share the connections and are batched."""
 
-    def __init__(self, session: Session, name: str, timezone: Zone, idempotency_key: str | None = None) -> None:
+    def __init__(
+        self, session: Session, name: str, identity: tuple[int, int], timezone: Zone, idempotency_key: str | None = None
+    ) -> None:
         self.name = name
+        self._identity = identity
         self.defined: Defined | None = None
         self._session = session
         self._timezone = None if timezone is None else to_tzinfo(timezone)
@@ -36,10 +39,15 @@ class AsyncMap:
         """See `Map.with_idempotency_key`."""
         if not isinstance(key, str):
             raise InvalidError(f"the idempotency key is {key!r}", "give a string, such as the id of an order")
-        return AsyncMap(self._session, self.name, self._timezone, key)
+        return AsyncMap(self._session, self.name, self._identity, self._timezone, key)
 
     async def _open(self) -> _native.Map:
-        native = self._session.maps.get(self.name) or await self._session.open(self.name)
+        native = self._session.maps.get(self.name)
+        if native is None or native.identity() != self._identity:
+            native = await self._session.open(self.name)
+            if native.identity() != self._identity:
+                message = f"the map `{self.name}` was dropped, or another cluster answers now"
+                raise NotFoundError(message, "a new map has its name: open it with `map` again")
         return native if self._idempotency_key is None else native.with_idempotency_key(self._idempotency_key)
 
     async def put(

@@ -21,6 +21,7 @@ class Map:
 
     `NaN`, `NaT`, `pd.NA` and `None` are stored as null, categories as their values, and times in milliseconds.
     An `affinity` is a part of the key that keeps related rows in one partition. A plain map has `bytes` for rows.
+    Once the map is dropped, or another cluster answers, calls raise `NotFoundError`, even if a new map has its name.
 
     Attributes:
         defined: What `Grid.create_map` or `Grid.score_on_write` did, if it returned this map; otherwise None.

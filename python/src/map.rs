@@ -40,6 +40,12 @@ impl Map {
         self.map.description().schema_id().map(|id| id.0)
     }
 
+    /// The cluster, and the map's id in it.
+    fn identity(&self) -> (u64, u32) {
+        let description = self.map.description();
+        (description.cluster, description.id.0)
+    }
+
     fn refresh(&self) -> Call {
         let map = self.map.clone();
         Call::new(async move { MapInfo::new(&*map.refresh().await?) })

@@ -85,6 +85,22 @@ def test_connections_work_on_both_sides_of_a_fork(address, payments):
     assert {events.next(60).key for _ in range(5)} == {-2, -1, 1, 2, 3}
 
 
+def test_a_handle_does_not_move_to_a_namesake_after_a_fork(grid, name):
+    dropped = grid.create_map(name, kind="plain")
+    grid.drop_map(name)
+    grid.create_map(name, kind="plain")
+
+    def work():
+        with pytest.raises(embergrid.NotFoundError):
+            dropped.put(1, b"")
+
+    work()
+    child = multiprocessing.get_context("fork").Process(target=work, daemon=True)
+    child.start()
+    child.join(120)
+    assert child.exitcode == 0
+
+
 def test_forked_workers_start_their_own_jobs(grid, name):
     counters = grid.create_map(name, key={"name": "id", "type": "i64"}, columns=[{"name": "n", "type": "i64"}])
     counters.put(1, {"n": 0})

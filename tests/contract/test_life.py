@@ -107,9 +107,9 @@ def test_a_subscription_resumes_for_as_long_as_it_is_allowed_to(own, connect, tm
     assert maps[1].subscribe(resume=limited.token()).next() == added(1)
 
 
-def assert_gone(rows, events):
+def assert_gone(rows, *calls):
     # The read comes first: a write that meets the broken connection has an unknown outcome.
-    for call in [lambda: rows.get(key=1), lambda: rows.put(key=1, row={}), rows.size, rows.subscribe, events.next]:
+    for call in [lambda: rows.get(key=1), lambda: rows.put(key=1, row={}), rows.size, rows.subscribe, *calls]:
         with fails("not_found"):
             call()
 
@@ -120,15 +120,22 @@ def test_another_cluster_is_noticed(own, connect):
     events = following(rows)
     own.kill()
     own.start().create_map(name)
-    assert_gone(rows, events)
+    assert_gone(rows, events.next)
     client.map(name=name).put(key=1, row={}, if_absent=True)
+    assert_gone(rows)
 
 
-def test_a_map_that_was_created_again_is_noticed(node, name, rows):
+def test_a_map_that_was_created_again_is_noticed(node, connect, name):
+    client = connect(node)
+    rows = client.map(name=name)
     events = following(rows)
     node.http("DELETE", f"maps/{name}")
     node.create_map(name)
-    assert_gone(rows, events)
+    assert_gone(rows, events.next)
+    namesake = client.map(name=name)
+    assert_gone(rows)
+    assert_gone(rows.with_idempotency_key(name="k"))
+    assert namesake.size() == 0
 
 
 def test_closing_ends_subscriptions_and_refuses_new_calls(node, connect, name):
