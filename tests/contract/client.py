@@ -47,26 +47,27 @@ class Driver:
         self._unread = b""
 
     def start(self, request):
-        """Sends a request, and returns a function that waits for its result."""
+        """Sends a request, and returns a function that waits for its result, or raises `TimeoutError`."""
         number = next(self._ids)
         self._process.stdin.write(json.dumps(tagged.encode(request | {"id": number})).encode() + b"\n")
         self._process.stdin.flush()
-        return lambda: self._result(number)
+        return lambda patience=PATIENCE: self._result(number, patience)
 
     def stop(self):
         self._process.kill()
         self._process.communicate()
 
-    def _result(self, number):
+    def _result(self, number, patience):
         while number not in self._replies:
-            self._read()
+            self._read(patience)
         reply = self._replies.pop(number)
         if "error" in reply:
             raise ClientError(reply["error"], reply["message"])
         return reply["result"]
 
-    def _read(self):
-        assert select([self._process.stdout], [], [], PATIENCE.seconds)[0], "the driver does not answer"
+    def _read(self, patience):
+        if not select([self._process.stdout], [], [], patience.total_seconds())[0]:
+            raise TimeoutError("the driver does not answer")
         assert (chunk := self._process.stdout.read1()), "the driver has ended"
         *lines, self._unread = (self._unread + chunk).split(b"\n")
         for line in lines:

@@ -3,10 +3,8 @@
 import itertools
 import json
 import os
-import signal
 import socket
 import subprocess
-from contextlib import contextmanager
 from pathlib import Path
 from urllib.request import ProxyHandler, Request, build_opener
 
@@ -60,14 +58,6 @@ class Node:
         self._process.kill()
         self._process.communicate()
         self._process = None
-
-    @contextmanager
-    def frozen(self):
-        self._process.send_signal(signal.SIGSTOP)
-        try:
-            yield
-        finally:
-            self._process.send_signal(signal.SIGCONT)
 
     def http(self, method, path, body=None):
         data = None if body is None else json.dumps(body).encode()

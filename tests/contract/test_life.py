@@ -1,9 +1,12 @@
 """Connections, tokens, subscriptions and closing."""
 
 import time
+from contextlib import suppress
 from unittest.mock import ANY
 
-from client import ClientError, Stored, fails
+import pytest
+from client import PATIENCE, ClientError, Stored, fails
+from relay import Relay
 
 #: A timeout that scenarios wait out.
 SHORT_MS = 500
@@ -152,18 +155,26 @@ def test_closing_ends_subscriptions_and_refuses_new_calls(node, connect, name):
             call()
 
 
-def test_closing_leaves_no_write_in_doubt(node, connect, name, rows):
-    client = connect(node)
-    closing = client.map(name=name)
-    with node.frozen():
-        put = closing.start("put", key=1, row={})
-        time.sleep(0.1)
-        closed = client.start("close")
-        time.sleep(0.1)
-    closed()
-    stored = rows.get(key=1)
-    try:
+def wait_until_refused(rows):
+    """Reads until the client refuses it. A read that overtakes `close` gets no reply, and is left behind."""
+    with fails("invalid"):
+        for halvings in range(10, -1, -1):
+            with suppress(TimeoutError):
+                rows.start("get", key=1)(PATIENCE / 2**halvings)
+
+
+def test_closing_waits_for_a_write_in_flight(node, connect, name, rows):
+    with Relay(node) as relay:
+        client = connect(relay)
+        closing = client.map(name=name)
+        with relay.holding_replies():
+            put, deadline = closing.start("put", key=1, row={}), time.monotonic() + PATIENCE.seconds
+            while not (stored := rows.get(key=1)):
+                assert time.monotonic() < deadline
+            closed = client.start("close")
+            wait_until_refused(closing)
+            for call in [put, closed]:
+                with pytest.raises(TimeoutError):
+                    call(0 * PATIENCE)
+        closed()
         assert Stored(put(), {}) == stored
-    except ClientError as error:
-        # On a busy machine, `close` may overtake the put.
-        assert (error.args[0], stored) == ("invalid", None)
