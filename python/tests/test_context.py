@@ -169,7 +169,8 @@ def test_a_load_must_say_what_old_rows_are_and_when_labels_became_known(grid, na
         payments.put_all(rows.assign(is_chargeback_at=[START, None, None, None]), history=True)
     assert payments.size() == 0
 
-    payments.put_all(rows, history=True, label_delay=1.5 * DAY)
+    # The key names the writes, and does not keep their replay from starting.
+    payments.with_idempotency_key("load").put_all(rows, history=True, label_delay=1.5 * DAY)
     stored = export(payments)
     assert stored.loc[0, "is_chargeback_at"] == START + 1.5 * DAY
     assert list(stored["frauds"]) == [0, 0, 1, 1]
