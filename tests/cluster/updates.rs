@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
+use bytes::Bytes;
 use embergrid_base::row::to_row;
 use embergrid_client::{IntoKey, LoadInput, LoadMode, LoadOptions, LoadValue, Loader, Map, Patcher};
 use serde_json::json;
@@ -104,8 +105,25 @@ async fn an_update_whose_map_gains_a_column_meanwhile_is_answered() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_put_returns_an_old_row_that_has_a_later_schema() {
     let wider = format!("{SCHEMA}\ncomputed = [{{ name = 'new', expr = 'x + 7' }}]");
-    let answer = answer_across_a_schema_change("PUT /v1/maps/notes/rows/a", r#"{"x": 1}"#, &wider).await;
+    let answer =
+        answer_across_a_schema_change("PUT /v1/maps/notes/rows/a?old=true", r#"{"x": 1}"#, &wider).await;
     assert!(answer.starts_with("HTTP/1.1 200") && answer.contains(r#""new":7"#), "{answer}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_load_goes_on_when_its_map_gains_a_column() {
+    let (cluster, map) = notes().await;
+    let opened = map.description();
+    let row = Bytes::from(to_row(opened.require_schema().unwrap(), &json!({ "x": 5 })).unwrap());
+    let loader = Loader::new(map.clone(), opened.plan_load(LoadOptions::default()).unwrap(), LoadInput::Rows);
+    let wider = SCHEMA.replace("[{", "[{ name = 'new', type = 'i64', nullable = true }, {");
+    cluster.client(0).await.create_map("notes", Some(&wider)).await.unwrap();
+
+    let mut rows = ["b", "c", "b"].into_iter().map(|key| Ok((key.into_key()?, LoadValue::Row(row.clone()))));
+    assert_eq!(loader.run(&mut rows).await.unwrap().report.acknowledged, 3);
+    assert_eq!(map.get("b").await.unwrap(), Some(json!({ "x": 5, "new": null })));
+    let stale = map.load_raw([("d", row)], LoadOptions::default()).await.unwrap();
+    assert_eq!(stale.report.failed, 1, "a row that was outdated from the start would erase the column");
 }
 
 #[tokio::test(flavor = "multi_thread")]

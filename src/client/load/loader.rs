@@ -7,6 +7,7 @@ use bytes::Bytes;
 use super::{
     Packed,
     queue::{Entry, Queue, Step},
+    repacker::Repacker,
 };
 use crate::{
     Map, Put,
@@ -15,11 +16,11 @@ use crate::{
 };
 use embergrid_base::{
     load::{
-        BATCH_BYTES, BATCH_ROWS, Fault, Load, LoadInput, LoadMode, LoadPlan, LoadReport, PastEventsCheck,
-        Receipt, RowOutcome,
+        Attempt, BATCH_BYTES, BATCH_ROWS, Fault, Load, LoadInput, LoadMode, LoadPlan, LoadReport,
+        PastEventsCheck, Receipt, RowOutcome,
     },
     row::{Found, Patch, RowRef, with_affinity},
-    types::{Error, Key, Result},
+    types::{Class, Error, Key, Result},
 };
 
 /// The number of rows that are read before yielding to the connections.
@@ -76,6 +77,7 @@ pub struct Loader {
     load: Load<Put>,
     queue: Queue,
     occurrences: Occurrences,
+    repacker: Repacker,
 }
 
 impl Loader {
@@ -83,7 +85,13 @@ impl Loader {
     pub fn new(map: Map, plan: LoadPlan, input: LoadInput) -> Self {
         let mut load = Load::new(plan, input, crate::unique::unique_id());
         load.set_retries(true);
-        Loader { map, load, queue: Queue::default(), occurrences: Occurrences::default() }
+        Loader {
+            repacker: Repacker::new(&map),
+            map,
+            load,
+            queue: Queue::default(),
+            occurrences: Occurrences::default(),
+        }
     }
 
     /// Loads all rows; an error stands for a malformed one. If the plan allows, it reads the next rows while others are in flight.
@@ -115,6 +123,7 @@ impl Loader {
     ) -> Result<Vec<Result<Put>>> {
         let mut results = Vec::with_capacity(rows.len());
         self.load.set_retries(false);
+        self.repacker = Repacker::default();
         self.push_all(rows, &mut results)?;
         self.queue.pushed.retain(|entry| is_due(entry.position as usize));
         self.send_all(&mut results).await?;
@@ -227,27 +236,41 @@ impl Loader {
     /// Sends batches until each row has its answer.
     async fn write(&mut self, part: &mut [Entry]) -> Vec<Result<Put>> {
         self.load.queue(part.iter().map(|entry| (&entry.key, entry.verb.row())));
-        while let Some(batch) = self.load.next_batch(BATCH_ROWS) {
+        while let Some(mut batch) = self.load.next_batch(BATCH_ROWS) {
             for attempt in &batch {
                 if let Verb::Put(put) = &mut part[attempt.row].verb {
                     *put = mem::take(put).with_precedence(attempt.precedence);
                 }
             }
-            let ops = Vec::from_iter(batch.iter().map(|attempt| {
-                let entry = &part[attempt.row];
-                (self.load.key(attempt), &entry.verb, entry.occurrence)
-            }));
-            let puts = self.map.put_answers(self.map.call_each(&ops).await).await;
+            let mut puts = self.attempt(&batch, part).await;
+            let is_outdated =
+                |put: &Result<Put>| put.as_ref().is_err_and(|error| error.class == Class::Outdated);
+            if puts.iter().any(is_outdated) && self.repacker.follow(&self.map).await {
+                // Rows without an answer are in the next batch again.
+                (batch, puts) = batch.into_iter().zip(puts).filter(|(_, put)| !is_outdated(put)).unzip();
+            }
             if let Some(backoff) = self.load.answer(batch, puts, fastrand::u64(..)) {
                 tokio::time::sleep(backoff).await;
-                // The refusal of a closed client would deny that an attempt may have taken effect.
-                if self.map.client().is_closed() {
-                    self.load
-                        .give_up(Error::unavailable("the client was closed while the load waited to retry"));
-                }
+            }
+            // The refusal of a closed client would blame the rows, and deny that an attempt may have taken effect.
+            if self.map.client().is_closed() {
+                self.load.give_up(Error::unavailable("the client was closed during the load"));
             }
         }
         self.load.take_answers()
+    }
+
+    async fn attempt(&self, batch: &[Attempt], part: &[Entry]) -> Vec<Result<Put>> {
+        let repacked = self.repacker.repack(batch.iter().map(|attempt| &part[attempt.row].verb));
+        let ops = Vec::from_iter(batch.iter().enumerate().map(|(at, attempt)| {
+            let entry = &part[attempt.row];
+            (
+                self.load.key(attempt),
+                repacked.as_ref().map_or(&entry.verb, |verbs| &verbs[at]),
+                entry.occurrence,
+            )
+        }));
+        self.map.put_answers(self.map.call_each(&ops).await).await
     }
 
     fn record(

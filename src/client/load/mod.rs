@@ -2,6 +2,7 @@
 
 mod loader;
 mod queue;
+mod repacker;
 
 use std::{cell::LazyCell, collections::BTreeSet, time::SystemTime};
 
@@ -142,7 +143,7 @@ impl Map {
         entries: impl IntoIterator<Item = (K, Bytes)>,
         options: LoadOptions,
     ) -> Result<Loaded> {
-        let plan = self.description().plan_load(options)?;
+        let plan = self.refresh().await?.plan_load(options)?;
         let rows =
             Vec::from_iter(entries.into_iter().map(|(key, row)| Ok((key.into_key()?, LoadValue::Row(row)))));
         Loader::new(self.clone(), plan, LoadInput::Rows).run(&mut rows.into_iter()).await
