@@ -222,5 +222,6 @@ fn routes(grpc: Router, authenticator: Arc<Authenticator>) -> Router {
         .layer(identify)
         .merge(http::routes(&authenticator))
         .merge(console::routes())
+        .method_not_allowed_fallback(http::wrong_method)
         .fallback(http::unknown)
 }

@@ -240,6 +240,7 @@ async fn administrative_requests_are_validated() {
     for (method, path, body, code, reason) in [
         ("GET", "/v1/cluster/status?partitions=some", "", 400, "`partitions`"),
         ("GET", "/v1/jobs/first", "", 400, "expected a job id"),
+        ("GET", "/v1/jobs/7/pause", "", 405, "does not take GET"),
         ("POST", "/v1/jobs/7/pause", "{}", 404, "job"),
         (
             "POST",

@@ -34,7 +34,7 @@ use std::sync::Arc;
 use axum::{
     Router,
     extract::Request,
-    http::{HeaderMap, Method, Uri, header::CONTENT_TYPE},
+    http::{HeaderMap, Method, StatusCode, Uri, header::CONTENT_TYPE},
     response::{IntoResponse, Response},
     routing::on,
 };
@@ -117,6 +117,13 @@ pub(super) async fn unknown(method: Method, uri: Uri, headers: HeaderMap) -> Res
     let error = Error::not_found(format!("there is nothing at {method} {}", uri.path()))
         .hint(format!("{}; /openapi.json describes all paths", likely_path(uri.path())));
     Refusal(error).into_response()
+}
+
+/// Refuses a known path with another method. The router adds the header `allow`.
+pub(super) async fn wrong_method(method: Method, uri: Uri) -> Response {
+    let error = Error::invalid(format!("nothing was done, because {} does not take {method}", uri.path()))
+        .hint("the header `allow` lists its methods; curl takes one with `-X POST`");
+    (StatusCode::METHOD_NOT_ALLOWED, Refusal(error)).into_response()
 }
 
 /// Points to the resources of a kind for `/v1/KINDs` and `/v1/KINDs/NAME`, and otherwise to rows.
