@@ -167,7 +167,8 @@ public final class ClientBuilder {
     }
 
     /**
-     * Makes {@code LocalDateTime} and {@code LocalDate} timestamps in a zone. Without one they are texts, for columns of {@code str}.
+     * Makes {@code LocalDateTime} and {@code LocalDate} timestamps in a zone, whatever their column.
+     * Without a zone they are texts, for columns of {@code str}.
      *
      * @param zone also the zone in which a {@code ZonedDateTime} or an {@code OffsetDateTime} is read, which is otherwise UTC
      * @return this builder

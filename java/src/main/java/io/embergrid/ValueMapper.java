@@ -1,5 +1,6 @@
 package io.embergrid;
 
+import com.fasterxml.jackson.annotation.JsonInclude;
 import com.fasterxml.jackson.core.JsonGenerator;
 import com.fasterxml.jackson.core.JsonParser;
 import com.fasterxml.jackson.core.JsonToken;
@@ -26,6 +27,8 @@ final class ValueMapper {
     ValueMapper(ObjectMapper base, ZoneId zone) {
         this.mapper = base.copy()
                 .registerModules(new Jdk8Module(), new TimeModule(zone))
+                // An update keeps the old value of an omitted column, and a put stores null.
+                .setDefaultPropertyInclusion(JsonInclude.Value.construct(JsonInclude.Include.ALWAYS, JsonInclude.Include.ALWAYS))
                 // The members of a row are joined with those of its key, byte by byte.
                 .disable(SerializationFeature.INDENT_OUTPUT, SerializationFeature.WRAP_ROOT_VALUE)
                 .disable(DeserializationFeature.UNWRAP_ROOT_VALUE)
@@ -40,7 +43,7 @@ final class ValueMapper {
 
     byte[] write(Object value) {
         var bytes = new ByteArrayOutputStream(1024);
-        try (var generator = new ExactFloats(Json.MAPPER.createGenerator(bytes))) {
+        try (var generator = new ExactGenerator(Json.MAPPER.createGenerator(bytes))) {
             mapper.writeValue(generator, value);
         } catch (IOException e) {
             throw Json.invalid("failed to write a " + value.getClass().getName() + " as JSON", e);
@@ -50,7 +53,7 @@ final class ValueMapper {
 
     /** Converts a value of an answer. {@code subject} names it in an error. */
     <T> T convert(JsonNode value, Class<T> type, String subject) {
-        try (var parser = new ExactIntegers(mapper.treeAsTokens(value))) {
+        try (var parser = new ExactParser(mapper.treeAsTokens(value))) {
             return mapper.readValue(parser, type);
         } catch (MismatchedInputException e) {
             throw mismatch("failed to read " + subject + " as " + type.getName(), value, e);
@@ -76,12 +79,13 @@ final class ValueMapper {
         return Json.invalid(description, cause);
     }
 
-    /** Avoids double rounding: a node reads a number as a double, and then narrows it. */
-    private static final class ExactFloats extends JsonGeneratorDelegate {
+    /** Avoids silent rounding: a node reads a number with a point or an exponent as a double, and then narrows it. */
+    private static final class ExactGenerator extends JsonGeneratorDelegate {
         /** The only float whose shortest decimal is changed by that. */
         private static final float DOUBLE_ROUNDED = 7.038531e-26f;
+        private static final BigDecimal MAX_EXACT_INTEGER = BigDecimal.valueOf(1L << 53);
 
-        ExactFloats(JsonGenerator generator) {
+        ExactGenerator(JsonGenerator generator) {
             super(generator, false);
         }
 
@@ -93,17 +97,43 @@ final class ValueMapper {
                 delegate.writeNumber(value);
             }
         }
+
+        @Override
+        public void writeNumber(BigDecimal value) throws IOException {
+            if (value == null || value.abs().compareTo(MAX_EXACT_INTEGER) <= 0) {
+                delegate.writeNumber(value);
+            } else if (Double.isInfinite(value.doubleValue())) {
+                throw JsonMappingException.from(this, value + " is out of the range of f64; write it as a text");
+            } else if (value.stripTrailingZeros().scale() <= 0) {
+                delegate.writeNumber(value.toBigIntegerExact());
+            } else {
+                delegate.writeNumber(value);
+            }
+        }
     }
 
-    /** Refuses to read an integer as a float that would round it. */
-    private static final class ExactIntegers extends JsonParserDelegate {
-        ExactIntegers(JsonParser parser) {
+    /** Refuses to read a number as a type that it overflows, or an integer as a float that would round it. */
+    private static final class ExactParser extends JsonParserDelegate {
+        ExactParser(JsonParser parser) {
             super(parser);
         }
 
         @Override
+        public byte getByteValue() throws IOException {
+            int number = getIntValue();
+            if (number != (byte) number) {
+                throw JsonMappingException.from(this, number + " is out of the range of byte; read it as an int");
+            }
+            return (byte) number;
+        }
+
+        @Override
         public float getFloatValue() throws IOException {
-            return (float) exact(delegate.getFloatValue());
+            float number = delegate.getFloatValue();
+            if (Float.isInfinite(number)) {
+                throw JsonMappingException.from(this, getText() + " is out of the range of float; read it as a double");
+            }
+            return (float) exact(number);
         }
 
         @Override

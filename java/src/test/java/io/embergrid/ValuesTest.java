@@ -5,10 +5,12 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import com.fasterxml.jackson.annotation.JsonInclude;
 import com.fasterxml.jackson.annotation.JsonProperty;
 import com.fasterxml.jackson.databind.ObjectMapper;
 import com.fasterxml.jackson.databind.PropertyNamingStrategies;
 import com.fasterxml.jackson.databind.SerializationFeature;
+import java.math.BigDecimal;
 import java.time.Instant;
 import java.time.LocalDate;
 import java.time.LocalDateTime;
@@ -17,6 +19,7 @@ import java.time.ZoneId;
 import java.time.ZoneOffset;
 import java.time.ZonedDateTime;
 import java.util.ArrayList;
+import java.util.Collections;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
@@ -147,6 +150,41 @@ class ValuesTest {
             map.put(ONE, Map.of());
         }
         assertEquals(Set.of(), own.getRegisteredModuleIds());
+    }
+
+    @Test
+    void theApplicationsMapperOmitsNoColumn() {
+        record Note(String text) {}
+        var own = new ObjectMapper().setDefaultPropertyInclusion(JsonInclude.Include.NON_EMPTY);
+        try (EmbergridClient client = Node.client(NODE.address()).mapper(own).build()) {
+            GridMap map = client.map(NODE.createMap(COLUMNS));
+            map.put(ONE, new Note(""));
+            assertEquals(new Note(""), map.get(ONE).orElseThrow().as(Note.class));
+            map.update(ONE, Collections.singletonMap("text", null));
+            assertEquals(new Note(null), map.get(ONE).orElseThrow().as(Note.class));
+        }
+    }
+
+    @Test
+    void aWholeDecimalIsStoredExactlyOrRefused() {
+        var odd = new BigDecimal("9007199254740993.00");
+        GridMap map = map(COLUMNS);
+        long version = map.put(ONE, Map.of("large", odd)).version();
+        assertEquals(odd.longValueExact(), map.get(ONE).orElseThrow().get("large", long.class));
+        for (BigDecimal refused : List.of(odd, new BigDecimal("1e400"), new BigDecimal("-1e999999999"))) {
+            Wait.forError(ErrorClass.INVALID, () -> map.put(ONE, Map.of("wide", refused)));
+            Wait.forError(ErrorClass.INVALID, () -> map.put(ONE, Map.of("wide", refused), PutOptions.defaults().ifVersion(version)));
+        }
+    }
+
+    @Test
+    void aReadNeverOverflows() {
+        GridMap map = map(COLUMNS);
+        map.put(ONE, Map.of("small", 200, "large", -128, "wide", 1e300));
+        Row row = map.get(ONE).orElseThrow();
+        assertEquals(Byte.MIN_VALUE, row.get("large", byte.class));
+        Wait.forError(ErrorClass.INVALID, () -> row.get("small", byte.class));
+        Wait.forError(ErrorClass.INVALID, () -> row.get("wide", float.class));
     }
 
     @Test
