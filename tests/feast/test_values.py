@@ -11,7 +11,7 @@ from feast import Field
 from feast import types as t
 from feast.protos.feast.types.EntityKey_pb2 import EntityKey
 from feast.protos.feast.types.Value_pb2 import Value
-from repository import DAY, NOON, define, frame
+from repository import DAY, NOON, define, frame, read
 
 import embergrid
 
@@ -141,3 +141,13 @@ def test_a_row_beyond_the_limit_is_an_error(store):
     store.apply(define({"n": t.String}))
     with pytest.raises(embergrid.InvalidError, match="feast_shop__stats.*limit"):
         store.push("stats", frame(id=[1, 17], n=["a", "a" * 2**20]))
+
+
+def test_a_key_that_is_too_long_to_store_is_absent(store):
+    longest, too_long = "x" * 1_023, "é" * 512
+    store.apply(define(keys={"id": t.String}))
+    store.push("stats", frame(id=[longest], n=1))
+    assert read(store, [too_long, longest]) == [None, 1]
+    assert read(store, [too_long]) == [None]
+    with pytest.raises(embergrid.InvalidError, match="limit"):
+        store.push("stats", frame(id=[too_long], n=1))

@@ -14,6 +14,8 @@ from . import _names
 
 #: By the name of Feast's `ValueType`. All other keys are texts.
 KINDS = {"INT32": "i64", "INT64": "i64", "UNIX_TIMESTAMP": "i64", "BYTES": "bytes"}
+#: A key has at most 1,024 bytes, one of which tells its type.
+MAX_CONTENT_BYTES = 1_023
 
 
 def spec(join_keys: Sequence[Field]) -> dict[str, str]:
@@ -30,6 +32,12 @@ def encode(entity: EntityKey, kind: str) -> Key:
     if len(parts) == 1:
         return _text(parts[0]) if kind == "str" else parts[0]
     return "|".join(_text(part).replace("\\", "\\\\").replace("|", "\\|") for part in parts)
+
+
+def fits(key: Key) -> bool:
+    """Whether a row can have this key."""
+    content = key.encode() if isinstance(key, str) else key
+    return not isinstance(content, bytes) or len(content) <= MAX_CONTENT_BYTES
 
 
 def _content(name: str, value: Value) -> Key:

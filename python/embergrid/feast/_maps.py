@@ -61,7 +61,9 @@ class Maps:
     async def read(self, layout: Layout, entities: Sequence[EntityKey]) -> list[Features]:
         features: list[Features] = []
         for keys in _batches([_keys.encode(entity, layout.key["type"]) for entity in entities]):
-            features += map(layout.to_features, await self._get_all(layout.name, keys))
+            fitting = list(filter(_keys.fits, keys))
+            rows = dict(zip(fitting, await self._get_all(layout.name, fitting), strict=True))
+            features += (layout.to_features(rows.get(key)) for key in keys)
         return features
 
     async def write(self, layout: Layout, writes: Sequence[Write], progress: Progress) -> None:
