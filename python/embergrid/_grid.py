@@ -35,6 +35,7 @@ def connect(
     Args:
         address: `host:port`, or several. Default: `$EMBERGRID_ADDR`, else `127.0.0.1:7700`.
         token: The access token, or a function that returns the current one, which a thread calls every second.
+            Rotate with a longer overlap: a revoked token fails calls and ends subscriptions.
         token_file: A file with the token, which is read again when that is rotated. Without either argument:
             `$EMBERGRID_TOKEN`, else `$EMBERGRID_TOKEN_FILE`.
         ca: Turns TLS on: a PEM file with the CAs to trust, or `"system"`. Default: `$EMBERGRID_CA`.
@@ -442,6 +443,7 @@ class Grid:
         """Makes any administrative call, such as `grid.call("Status", partitions=True)`, and returns its reply.
 
         The calls and their fields are the operations with the tag `Admin` in a node's `/openapi.json`.
+        Files go through `apply` and `deploy_processor` instead.
         """
         return complete(self._grid.call(name, **fields))
 
