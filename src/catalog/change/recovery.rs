@@ -12,7 +12,7 @@ use crate::{Catalog, Configuration, FormerHolder, FoundReplica, GenerationStart,
 
 /// The seqs that a recovery skips: more than a partition can have used beyond any copy of it, which is a year at 35,000 entries
 /// a second. So no ceiling has to be synced in advance.
-const SKIPPED_SEQS: u64 = 1 << 40;
+pub(super) const SKIPPED_SEQS: u64 = 1 << 40;
 
 /// A node has restarted and found this on its disk. Returns whether anything changed.
 pub(super) fn restart(held: &mut Configuration, node: NodeId, found: FoundReplica) -> bool {

@@ -83,6 +83,8 @@ fn raise_versions(catalog: &mut Catalog, seq: Seq) -> Result<()> {
         return Err(Error::unavailable("some partitions have no primary")
             .hint("`embergrid cluster status` tells why"));
     }
+    // The cluster of the backup has gone on writing, and clients may still hold its versions (rule 42).
+    let seq = Seq(seq.0.saturating_add(super::recovery::SKIPPED_SEQS));
     let next_join = &mut catalog.next.join;
     for held in Arc::make_mut(&mut catalog.configurations) {
         let Some(primary) = held.primary_node() else { continue };
