@@ -86,7 +86,7 @@ impl Loader {
         let mut load = Load::new(plan, input, crate::unique::unique_id());
         load.set_retries(true);
         Loader {
-            repacker: Repacker::new(&map),
+            repacker: Repacker::new(&map, input),
             map,
             load,
             queue: Queue::default(),

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use crate::{Map, wire::v1::op::Verb};
 use embergrid_base::{
+    load::LoadInput,
     row::{RowRef, Schema, added_since, with_scores, written_under},
     types::SchemaId,
 };
@@ -18,10 +19,14 @@ pub(super) struct Repacker {
 }
 
 impl Repacker {
-    /// With an idempotency key it repacks nothing, because a row must stay the same request.
-    pub(super) fn new(map: &Map) -> Self {
+    /// With an idempotency key it repacks nothing, because a row must stay the same request. Nor does it for a stream,
+    /// which might go on erasing the column indefinitely.
+    pub(super) fn new(map: &Map, input: LoadInput) -> Self {
         let opened = map.description().schema.as_ref().map(|schema| schema.id());
-        Repacker { opened: opened.filter(|_| !map.has_idempotency_key()), target: None }
+        Repacker {
+            opened: opened.filter(|_| input != LoadInput::Stream && !map.has_idempotency_key()),
+            target: None,
+        }
     }
 
     /// Adopts the map's present schema. False if that is no newer, or a model or a rule would read a null in a new column.
