@@ -1,6 +1,6 @@
 // The histogram of sampled scores, with a threshold to drag. It changes nothing in the cluster.
 
-import { useEffect, useMemo, useState } from "preact/hooks";
+import { useLayoutEffect, useMemo, useState } from "preact/hooks";
 import { percent, plural, rounded, timeOfDay } from "../../format.js";
 import { identifier } from "../../quote.js";
 import { href, setParams } from "../../route.js";
@@ -49,7 +49,8 @@ function Chart({ map, score, scores, shared }) {
   const { min, max, counts } = useMemo(() => bin(scores), [scores]);
   // The URL follows only when the drag ends, because browsers limit the rate of its changes.
   const [dragged, setDragged] = useState(null);
-  useEffect(() => setDragged(null), [shared]);
+  // A deferred effect could run between the events `input` and `change` of the next move, and undo that move.
+  useLayoutEffect(() => setDragged(null), [shared]);
   const threshold = dragged ?? (Number.isFinite(parseFloat(shared)) ? parseFloat(shared) : (min + max) / 2);
   const at = (share) => min + (max - min) * share;
   const position = Math.min(Math.max((threshold - min) / (max - min), 0), 1);
