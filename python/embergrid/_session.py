@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import math
 import os
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine
@@ -60,6 +61,9 @@ class Session(ABC):
 
     async def call(self, name: str, /, **fields: Any) -> dict[str, Any]:
         """Makes an administrative call, and returns its reply."""
+        for field, value in fields.items():
+            if isinstance(value, float) and not math.isfinite(value):
+                raise InvalidError(f"the {field} is {json.dumps(value)}", "give a finite number")
         return dict(json.loads(await self.run((await self.client()).call(name, to_json(fields)))))
 
     async def open(self, name: str) -> _native.Map:
