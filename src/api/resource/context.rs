@@ -48,9 +48,12 @@ fn default_deadline_ms() -> u32 {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct WindowsSpec {
-    /// The entity: a column or an SQL expression that gives text, an integer or bytes. A row for which it is null is no event, and
-    /// has null features.
+    /// The entity: a column or an SQL expression that gives text, an integer or bytes. A row for which it is null is no event.
     pub entity: String,
+    /// The entity whose windows a row reads, of the same type; `entity` by default. With `entity = "receiver"` and
+    /// `read_by = "sender"`, a transfer gets what its sender has received. A row for which it is null has null features.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub read_by: Option<String>,
     /// A label of the type `bool`: the event is the label turning true. By default it is the creation of the row. With it,
     /// features may read labels and their times, as they were at that event.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -87,11 +90,19 @@ pub struct ComputedSpec {
     pub expr: String,
 }
 
+impl WindowsSpec {
+    /// `read_by`, unless it only repeats the default.
+    fn other_key(&self) -> Option<&String> {
+        self.read_by.as_ref().filter(|key| **key != self.entity)
+    }
+}
+
 impl ContextSpec {
     /// The spec of the sections that are not retired; `None` if it would have only defaults.
     pub(super) fn of(enrichment: &Enrichment) -> Option<ContextSpec> {
         let windows = |windows: &Windows| WindowsSpec {
             entity: windows.entity.clone(),
+            read_by: windows.read_by.clone(),
             on: windows.on.clone(),
             features: windows.active().map(FeatureSpec::of).collect(),
         };
@@ -193,6 +204,7 @@ impl Checker<'_> {
         }
         Ok(Windows {
             entity: spec.entity.clone(),
+            read_by: spec.other_key().cloned(),
             on: spec.on.clone(),
             features: self.features[first..].to_vec(),
         })
@@ -200,6 +212,7 @@ impl Checker<'_> {
 
     fn check_windows(&self, spec: &WindowsSpec) -> Result<()> {
         check_expression_length(&spec.entity)?;
+        spec.read_by.as_deref().map_or(Ok(()), check_expression_length)?;
         if !self.has_rolling {
             return Err(Error::invalid("the map has no [rolling] table, which names the event time")
                 .hint("add [rolling] with `entity` and `time`; it needs no features"));
@@ -207,8 +220,13 @@ impl Checker<'_> {
         if spec.features.is_empty() {
             return Err(Error::invalid("`features` is empty").hint("add a feature, or leave the section out"));
         }
-        if self.enrichment.windows().any(|other| other.entity == spec.entity && other.on == spec.on) {
-            return Err(Error::invalid("another section has the same `entity` and `on`")
+        let identity = (&spec.entity, spec.other_key(), &spec.on);
+        if self
+            .enrichment
+            .windows()
+            .any(|other| (&other.entity, other.read_by.as_ref(), &other.on) == identity)
+        {
+            return Err(Error::invalid("another section has the same `entity`, `read_by` and `on`")
                 .hint("list the features of both in one section"));
         }
         spec.on.as_deref().map_or(Ok(()), |on| self.check_on(on))

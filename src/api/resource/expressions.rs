@@ -26,6 +26,7 @@ impl MapSpec {
             all.extend(context.lookups.iter_mut().map(|lookup| &mut lookup.key));
             for windows in &mut context.windows {
                 all.push(&mut windows.entity);
+                all.extend(&mut windows.read_by);
                 all.extend(of_features(&mut windows.features));
             }
         }

@@ -53,8 +53,10 @@ pub enum Section {
 /// Aggregates over the events of an entity other than the key's affinity. Time, lateness and `keep` are those of the map.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Windows {
-    /// The SQL expression of the entity. A row for which it is null is no event, and has null features.
+    /// The SQL expression of the entity. A row for which it is null is no event.
     pub entity: String,
+    /// The SQL expression of the entity whose windows a row reads; none if that is `entity`.
+    pub read_by: Option<String>,
     /// The label whose turning true is the event; none if the event is the creation of the row.
     pub on: Option<String>,
     /// The features, as those of [`Rolling`]. The section is retired if all of them are.
@@ -234,9 +236,9 @@ impl Windows {
         self.features.iter().filter(|feature| !feature.is_retired)
     }
 
-    /// Whether both count the same events.
+    /// Whether both count the same events, and are read by the same key.
     pub fn is_same_section(&self, other: &Windows) -> bool {
-        (&self.entity, &self.on) == (&other.entity, &other.on)
+        (&self.entity, &self.read_by, &self.on) == (&other.entity, &other.read_by, &other.on)
     }
 
     /// Its features with the settings of the map's own.

@@ -77,6 +77,7 @@ const EXPRESSIONS: &[Sample] = &[
     ("map.rolling.features.of", MAP, "rolling.features = [{ name = 'f', agg = 'sum', over = '1h', of = 'card + 4711' }]", "admin:m read:m"),
     ("map.rolling.features.where", MAP, "rolling.features = [{ name = 'f', agg = 'count', over = '1h', where = 'card > 4711' }]", "admin:m read:m"),
     ("map.context.windows.entity", MAP, "context.windows = [{ entity = 'card % 4711', features = [{ name = 'f', agg = 'count', over = '1h' }] }]", "admin:m read:m"),
+    ("map.context.windows.read_by", MAP, "context.windows = [{ entity = 'card', read_by = 'card % 4711', features = [{ name = 'f', agg = 'count', over = '1h' }] }]", "admin:m read:m"),
     ("map.context.windows.features.of", MAP, "context.windows = [{ entity = 'card', features = [{ name = 'f', agg = 'sum', over = '1h', of = 'card + 4711' }] }]", "admin:m read:m"),
     ("map.context.windows.features.where", MAP, "context.windows = [{ entity = 'card', features = [{ name = 'f', agg = 'count', over = '1h', where = 'card > 4711' }] }]", "admin:m read:m"),
     ("map.context.lookups.key", MAP, "context.lookups = [{ name = 'l', map = 'other', key = 'card + 4711' }]", "admin:m read:m read:other"),

@@ -111,9 +111,10 @@ impl Compiler<'_> {
     fn windows(&self, number: u8, windows: &definition::Windows) -> Result<Section> {
         let rolling = self.map.rolling.ok_or_else(|| Error::invalid("the map has no [rolling] table"))?;
         let entity = self.column_or_expression(&windows.entity)?;
+        let key = self.column_or_expression(windows.read_by.as_ref().unwrap_or(&windows.entity))?;
         // The columns that a retired section has read may be labels by now.
         if windows.active().next().is_some() {
-            self.check_written(entity.columns())?;
+            self.check_written(entity.columns().chain(key.columns()))?;
             self.check_features(windows.active(), windows.on.is_some())?;
         }
         if key_kind(&entity).is_none() {
@@ -123,14 +124,25 @@ impl Compiler<'_> {
             ))
             .hint("cast it, for example `cast(zip as bigint)`"));
         }
+        if key.kind() != entity.kind() {
+            return Err(Error::invalid(format!(
+                "`entity` is {}, but `read_by` is {}",
+                kind_name(&entity),
+                kind_name(&key)
+            ))
+            .hint(
+                "both name the same kind of entity: cast one of them, for example `cast(sender as varchar)`",
+            ));
+        }
         let plan = Arc::new(Plan::compile(self.schema, self.map.key, &windows.rolling(rolling))?);
         let kind = SectionKind::Windows(Windows {
             id: self.map.id.section(number),
+            entity,
             computed: self.computed.needed_for(self.schema, plan.inputs()),
             plan,
             on: windows.on.as_deref().map(|label| self.schema.require(&label_time(label))).transpose()?,
         });
-        Ok(Section { number, name: windows.entity.clone(), key: entity, kind })
+        Ok(Section { number, name: windows.entity.clone(), key, kind })
     }
 
     fn lookup(&self, number: u8, lookup: &definition::Lookup, other: MapShape<'_>) -> Result<Section> {

@@ -107,7 +107,11 @@ impl Enricher {
         let context = sections.flat_map(move |section| {
             let aggregated =
                 section.windows().into_iter().flat_map(move |windows| windows.plan.sources(column));
-            section.key.columns().chain(aggregated.filter(|at| !self.labels.contains(*at)))
+            section
+                .key
+                .columns()
+                .chain(section.entity_columns())
+                .chain(aggregated.filter(|at| !self.labels.contains(*at)))
         });
         let computed = self.computed.iter().filter(move |(filled, _)| *filled == column);
         context.chain(computed.flat_map(|(_, expression)| expression.columns()))
@@ -150,7 +154,7 @@ impl Enricher {
             let Some(time) = time_of(windows) else { continue };
             let plan = &windows.plan;
             let series = plan.series_upto(added.start)..plan.series_upto(added.end);
-            if let Some(entity) = section.key(row)?
+            if let Some(entity) = section.entity(row)?
                 && let Some(event) = self.event(windows, row, time, series, failed)?
             {
                 events.push(SectionEvent { section: section.number, entity, event });

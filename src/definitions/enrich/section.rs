@@ -20,7 +20,7 @@ pub struct Section {
     pub number: u8,
     /// Its name in a row's status and in metrics: the entity of windows, or the name of a lookup.
     pub name: String,
-    /// The expression of the entity, or of the key in the other map.
+    /// The expression of the entity that a row reads, or of the key in the other map.
     pub(super) key: Expr,
     /// What it reads.
     pub kind: SectionKind,
@@ -40,6 +40,8 @@ pub enum SectionKind {
 pub struct Windows {
     /// The id under which partitions define and change its window states: see [`MapId::section`].
     pub id: MapId,
+    /// The expression of the entity that counts a row. It is the section's key, unless the definition has `read_by`.
+    pub(super) entity: Expr,
     /// The features.
     pub plan: Arc<Plan>,
     /// The time column of the label whose turning true is the event; none if the event is the creation of the row.
@@ -118,8 +120,18 @@ impl Section {
     /// # Errors
     /// `invalid` if the expression fails on the row, or the key is too long.
     pub fn key(&self, row: &Source<'_>) -> Result<Option<Key>> {
+        self.evaluate(&self.key, row)
+    }
+
+    /// The key of the window state that counts a row; none for a lookup, and if the entity is null. It is spelled as
+    /// [`key`](Self::key) is, and has the same errors.
+    pub fn entity(&self, row: &Source<'_>) -> Result<Option<Key>> {
+        self.windows().map_or(Ok(None), |windows| self.evaluate(&windows.entity, row))
+    }
+
+    fn evaluate(&self, key: &Expr, row: &Source<'_>) -> Result<Option<Key>> {
         let within = |error: Error| error.within(format_args!("context `{}`", self.name));
-        let key = self.key.with_scalar(row, |value| {
+        let key = key.with_scalar(row, |value| {
             let mut digits = itoa::Buffer::new();
             let payload = match (value, &self.kind) {
                 (Scalar::I64(number), SectionKind::Lookup(_)) => KeyRef::I64(number),
@@ -139,9 +151,14 @@ impl Section {
         self.key.columns()
     }
 
-    /// Whether a row lacks a column that the key is computed from. The section cannot be read then.
+    /// The columns that the entity which counts a row is computed from.
+    pub fn entity_columns(&self) -> impl Iterator<Item = usize> {
+        self.windows().into_iter().flat_map(|windows| windows.entity.columns())
+    }
+
+    /// Whether a row lacks a column that the key or the entity is computed from. The section cannot be read then.
     pub fn lacks_key(&self, row: RowRef<'_>) -> bool {
-        self.key.columns().any(|at| row.lacks(at))
+        self.key.columns().chain(self.entity_columns()).any(|at| row.lacks(at))
     }
 
     /// Whether it is a lookup, and the row says that the other map did not have its key.

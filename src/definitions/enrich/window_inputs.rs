@@ -38,7 +38,7 @@ impl WindowInputs {
         own.inputs().chain((!own.is_retired()).then_some(own.time)).for_each(|at| add(at, None));
         let Some(enricher) = enricher else { return inputs };
         for (section, windows) in enricher.windows() {
-            section.key.columns().chain([own.time]).for_each(|at| add(at, None));
+            section.entity_columns().chain([own.time]).for_each(|at| add(at, None));
             enricher.computed.roots(windows.plan.inputs()).into_iter().for_each(|at| add(at, windows.on));
         }
         inputs

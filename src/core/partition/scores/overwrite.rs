@@ -70,7 +70,7 @@ impl<'a> Overwrite<'a> {
         affected
     }
 
-    /// The sections whose key or entity changes.
+    /// The sections that the new row reads under another key.
     pub(crate) fn rekeyed(&self) -> impl Iterator<Item = &'a Section> {
         let sections = self.map.enricher.iter().flat_map(|enricher| enricher.active());
         sections.filter(|section| {
@@ -83,6 +83,13 @@ impl<'a> Overwrite<'a> {
     pub(crate) fn keys(&self, section: &Section) -> Option<[Option<Key>; 2]> {
         let steps = StepBudget::for_row();
         let [old, new] = self.sources(&steps)?.map(|row| section.key(&row).ok());
+        Some([old?, new?])
+    }
+
+    /// The entities that a section would count the old and the new row for; none if its expression fails.
+    pub(crate) fn entities(&self, section: &Section) -> Option<[Option<Key>; 2]> {
+        let steps = StepBudget::for_row();
+        let [old, new] = self.sources(&steps)?.map(|row| section.entity(&row).ok());
         Some([old?, new?])
     }
 

@@ -39,19 +39,23 @@ impl FirstEntities {
     /// Drops the fingerprint, which identifies an entity among few values. `present` is the entity that the row has now.
     pub(super) fn erase(&mut self, section: u8, present: Option<&Key>) {
         if self.get(section) != Some(fingerprint(None)) {
-            let may_be_first = present.is_some_and(|entity| self.may_be_first(section, entity));
+            let may_be_first = present.is_some_and(|entity| self.may_be_first(section, entity, present));
             self.set(section, if may_be_first { ANY } else { ANOTHER });
         }
     }
 
-    /// Whether the row has ever changed its entity.
+    /// Whether the row has ever changed its entity, or the one that it reads.
     pub(super) fn has_left(&self, section: u8) -> bool {
         self.get(section).is_some()
     }
 
-    /// Whether the row's present entity may be its first.
-    pub(super) fn may_be_first(&self, section: u8, entity: &Key) -> bool {
-        self.get(section).is_none_or(|first| first == ANY || first == fingerprint(Some(entity)))
+    /// Whether `entity` may be the row's first. It differs from the `present` one only in a section with `read_by`.
+    pub(super) fn may_be_first(&self, section: u8, entity: &Key, present: Option<&Key>) -> bool {
+        match self.get(section) {
+            None => present == Some(entity),
+            Some(ANOTHER) => present != Some(entity),
+            Some(first) => first == ANY || first == fingerprint(Some(entity)),
+        }
     }
 
     /// The value of the column; none if no entity has changed.

@@ -77,12 +77,15 @@ impl Refresh {
     /// Remembers the entities that the row leaves, unless the write may be an erasure: that of a job, or one that sets null.
     /// Returns the columns of the sections whose keys change.
     fn leave_keys(&mut self, op: &Operation, write: &Overwrite<'_>) -> Vec<usize> {
-        let mut columns = Vec::new();
-        for section in write.rekeyed() {
-            columns.extend(section.columns());
-            if let Some([old, new]) = section.windows().and_then(|_| write.keys(section)) {
+        let columns: Vec<usize> = write.rekeyed().flat_map(Section::columns).collect();
+        for (section, _) in write.map.enricher.iter().flat_map(|enricher| enricher.windows()) {
+            let is_rekeyed = section.columns().any(|at| columns.contains(&at));
+            if (is_rekeyed || section.entity_columns().any(|at| write.differs(at)))
+                && let Some([old, new]) = write.entities(section)
+                && (is_rekeyed || old != new)
+            {
                 self.first_entities.leave(section.number, old.as_ref());
-                if new.is_none() || matches!(op.issuer, Issuer::Job(_)) {
+                if old != new && (new.is_none() || matches!(op.issuer, Issuer::Job(_))) {
                     self.first_entities.erase(section.number, new.as_ref());
                 }
             }
@@ -98,8 +101,10 @@ impl Refresh {
             .iter()
             .flat_map(|enricher| enricher.windows())
             .filter(|(_, windows)| windows.on.is_none());
-        let is_counting = |section: &Section| match write.keys(section) {
-            Some([_, Some(entity)]) => self.first_entities.may_be_first(section.number, &entity),
+        let is_counting = |section: &Section| match write.keys(section).zip(write.entities(section)) {
+            Some(([_, Some(read)], [_, present])) => {
+                self.first_entities.may_be_first(section.number, &read, present.as_ref())
+            }
             _ => false,
         };
         let is_read = |section: &Section| section.columns().any(|at| columns.contains(&at));

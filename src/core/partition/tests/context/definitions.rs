@@ -208,7 +208,7 @@ fn errors_in_a_spec_name_their_line() {
         ),
         ("name = 'frauds'", "name = 'tips'", "there are two columns `tips`"),
         ("on = 'fraud'", "on = 'note'", "`on` names `note`, which is not a label of the type bool"),
-        ("on = 'fraud'", "", "another section has the same `entity` and `on`"),
+        ("on = 'fraud'", "", "another section has the same `entity`, `read_by` and `on`"),
         ("[{ name = 'frauds', agg = 'count', over = '30d' }]", "[]", "`features` is empty"),
         ("rolling = ", "# ", "the map has no [rolling] table"),
         (
@@ -294,6 +294,9 @@ fn expressions_and_lookups_are_checked_against_the_catalog() {
             "expected an entity of the type str, i64 or bytes, got f64",
         ),
         ("entity = 'shop id'", "entity = 'user_age'", "the column `user_age` is filled by the grid"),
+        ("on = 'fraud'", "read_by = 'card'", "`entity` is i64, but `read_by` is str"),
+        ("on = 'fraud'", "read_by = 'n'", "the column `n` is filled by the grid"),
+        ("on = 'fraud'", "read_by = 'cast(fraud as bigint)'", "the column `fraud` is a label"),
         ("of = 'tip'", "of = 'n'", "the column `n` is filled by the grid"),
         ("over = '30d'", "over = '30d', of = 'radius'", "the column `radius` is filled by the grid"),
         ("of = 'tip'", "of = 'hour'", "the column `hour` is filled by the grid"),

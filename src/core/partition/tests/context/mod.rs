@@ -9,6 +9,7 @@ mod definitions;
 mod deliveries;
 mod labels;
 mod pending;
+mod read_by;
 mod reads;
 mod reasons;
 mod recompile;

@@ -67,9 +67,9 @@ function writtenSource({ label, nullable, min, max }) {
 function derivedSource({ rolling, context, computed }, { name }) {
   const expression = computed?.find((column) => column.name === name)?.expr;
   if (expression) return html`computed: <code>${expression}</code>`;
-  for (const { entity, features } of [rolling ?? [], context?.windows ?? []].flat()) {
+  for (const { entity, read_by: readBy, features } of [rolling ?? [], context?.windows ?? []].flat()) {
     const { agg, of = "*", over, where } = features.find((feature) => feature.name === name) ?? {};
-    if (agg) return html`<code>${agg}(${of})</code> by ${entity} over ${over}${where && html`, where <code>${where}</code>`}`;
+    if (agg) return html`<code>${agg}(${of})</code> by ${entity} over ${over}${readBy && `, read by ${readBy}`}${where && html`, where <code>${where}</code>`}`;
   }
   const lookup = context?.lookups?.find((one) => name === one.name || one.columns?.some((column) => name === `${one.name}_${column}`));
   return lookup ? html`looked up in <a href=${href(["maps", lookup.map])}>${lookup.map}</a>` : "filled by the grid";
