@@ -74,6 +74,9 @@ async fn every_node_explains_a_row_by_its_revision_until_that_is_gone() {
         client.apply_binding(&binding(version, last)).await.unwrap();
         map.set(key, &row).await.unwrap();
     }
+    let (_, refusal) =
+        json_of(&cluster.nodes[0].address, "GET", "/v1/maps/points/rows/1/explain?score=Y", "").await;
+    assert!(refusal.to_string().contains("`Y`"), "the name keeps its case: {refusal}");
     for node in &cluster.nodes {
         for (key, value, contribution) in [(1, -2.0, -2.0), (2, 8.0, 2.0)] {
             let (_, json) =

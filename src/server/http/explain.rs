@@ -14,7 +14,8 @@ use embergrid_service::offload::offload;
 
 pub(super) async fn row(call: Call) -> Result<Response> {
     let (map, key) = locate(&call)?;
-    encode::respond(&call.service.explain_row(&call.caller, &map, &key, call.parse(parameter::SCORE)?).await?)
+    let score = call.text(parameter::SCORE).map(str::to_owned);
+    encode::respond(&call.service.explain_row(&call.caller, &map, &key, score).await?)
 }
 
 pub(super) async fn rows(call: Call) -> Result<Response> {
