@@ -390,12 +390,10 @@ fn a_recompute_requires_read_and_is_audited() {
 
     // Refusals are written in the background, so the order of the lines is not fixed.
     let is_audited = |user: &str, outcome: &str| {
-        // A refusal names what the grant is for.
-        let subject = if outcome == "denied" { "payments" } else { "recompute of payments" };
         let audit = fs::read_to_string(data.path().join("audit.log")).unwrap();
         audit.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok()).any(|line| {
             line["call"] == "Admin/StartBackfill"
-                && line["on"] == subject
+                && line["on"] == "recompute of payments"
                 && line["user"] == user
                 && line["outcome"] == outcome
         })

@@ -5,7 +5,7 @@ use std::{net::IpAddr, sync::Arc};
 use super::logins::Login;
 use crate::audit::{Audit, Record};
 use embergrid_base::types::{Class, Error, Result};
-use embergrid_core::catalog::{Action, User, UserId};
+use embergrid_core::catalog::{Action, Need, User, UserId};
 use embergrid_node::budget::Tenant;
 
 /// The client of a stream or call, identified when it began.
@@ -44,15 +44,40 @@ impl Caller {
     /// Fails, and records the refusal, unless the caller may perform the action. `call` names the method. A token may be revoked
     /// during a request, so a handler that waits for more input checks again.
     pub fn check(&self, call: &'static str, action: Action<'_>) -> Result<()> {
-        let checked = self.login.check().and_then(|()| self.user().map_or(Ok(()), |user| user.check(action)));
-        checked.inspect_err(|error| self.note_refusal(call, action.subject(), error))
+        self.check_need(call, Need::Direct(action))
     }
 
     /// Like [`check`](Self::check), for a map that the request names by an id, a job or a binding. The refusal has the map's name
     /// only if the caller may list it.
     pub(crate) fn check_indirect(&self, call: &'static str, action: Action<'_>) -> Result<()> {
+        self.check_need(call, Need::Indirect(action))
+    }
+
+    /// Fails, and records the refusal, unless the caller has a grant.
+    pub(crate) fn check_need(&self, call: &'static str, need: Need<'_>) -> Result<()> {
+        let (Need::Direct(action) | Need::Indirect(action) | Need::Neighbour(action)) = need;
+        self.require(need).inspect_err(|error| self.note_refusal(call, action.subject(), error))
+    }
+
+    /// Like [`check_need`](Self::check_need), for an [`Act`] that records the refusal as its outcome.
+    pub(crate) fn require(&self, need: Need<'_>) -> Result<()> {
+        match need {
+            Need::Direct(action) => {
+                self.login.check().and_then(|()| self.user().map_or(Ok(()), |user| user.check(action)))
+            }
+            Need::Indirect(action) => self.require_indirect(action),
+            Need::Neighbour(action) => self.require_indirect(action).map_err(|error| {
+                error.within("another connector uses the same topic, table or files").hint(
+                    "choose others, or ask for a grant on that connector's map: \
+                     a sink needs `admin`, and a source `read`",
+                )
+            }),
+        }
+    }
+
+    fn require_indirect(&self, action: Action<'_>) -> Result<()> {
         let is_hidden = || action.subject().is_some_and(|map| !self.may(Action::Describe(&map)));
-        self.check(call, action).map_err(|error| match self.name() {
+        self.require(Need::Direct(action)).map_err(|error| match self.name() {
             Some(user) if error.class == Class::Denied && is_hidden() => Error::new(
                 Class::Denied,
                 format!("this concerns a map for which the user `{user}` has no grant"),

@@ -24,9 +24,12 @@ pub struct Context {
 }
 
 impl Context {
-    /// Checks a further grant. A refusal replaces the call's audit record.
-    pub(crate) fn check(&mut self, need: Need<'_>) -> Result<()> {
-        self.caller.check_need(self.info.audit_name, need).inspect_err(|_| self.act.discard())
+    /// Checks a further grant. The refusal of a change is recorded as its outcome, under its subject.
+    pub(crate) fn check(&self, need: Need<'_>) -> Result<()> {
+        match self.info.effect {
+            Effect::Read => self.caller.check_need(self.info.audit_name, need),
+            Effect::Idempotent | Effect::Once => self.caller.require(need),
+        }
     }
 }
 

@@ -225,21 +225,6 @@ impl Service {
     }
 }
 
-impl Caller {
-    pub(crate) fn check_need(&self, call: &'static str, need: Need<'_>) -> Result<()> {
-        match need {
-            Need::Direct(action) => self.check(call, action),
-            Need::Indirect(action) => self.check_indirect(call, action),
-            Need::Neighbour(action) => self.check_indirect(call, action).map_err(|error| {
-                error.within("another connector uses the same topic, table or files").hint(
-                    "choose others, or ask for a grant on that connector's map: \
-                     a sink needs `admin`, and a source `read`",
-                )
-            }),
-        }
-    }
-}
-
 /// Adds each warning to the first changed resource that may have caused it: the binding's map, or a binding of that map.
 fn warn_of_lost_rollbacks(before: &Catalog, after: &Catalog, report: &mut [Applied]) {
     for lost in lost_rollbacks(before, after) {

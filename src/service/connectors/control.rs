@@ -71,8 +71,7 @@ impl Service {
         let text = kind.get(&catalog, name, self.grid.time_of_day())?.spec.to_string();
         let document = Source { place: "spec".to_owned(), text };
         let set = ChangeSet::parse(&[document], Some(&Target::new(kind.name(), Some(name))))?;
-        set.authorize(&catalog, &|need| cx.caller.check_need(cx.info.audit_name, need))
-            .inspect_err(|_| cx.act.discard())?;
+        set.authorize(&catalog, &|need| cx.check(need))?;
         for need in catalog.neighbour_grants(name, action) {
             cx.check(need)?;
         }
