@@ -1,7 +1,5 @@
 //! Administrative calls as JSON, for gRPC and HTTP alike.
 
-use std::sync::LazyLock;
-
 use futures_util::{FutureExt, future::BoxFuture};
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 
@@ -15,7 +13,7 @@ use embergrid_base::types::Result;
 use embergrid_service::{Caller, Handle, Service, offload::offload};
 
 /// Every call, in the order of the table.
-pub static ENDPOINTS: LazyLock<Vec<Endpoint>> = LazyLock::new(|| for_each_admin_call!(endpoint).into());
+pub static ENDPOINTS: &[Endpoint] = &for_each_admin_call!(endpoint);
 
 /// A call with its types erased.
 pub struct Endpoint {
@@ -37,7 +35,7 @@ impl Endpoint {
     }
 }
 
-fn endpoint<C: AdminCall>() -> Endpoint
+const fn endpoint<C: AdminCall>() -> Endpoint
 where
     Service: Handle<C>,
 {
