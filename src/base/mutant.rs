@@ -346,6 +346,12 @@ mutants! {
     CountsLabelsTwice,
     /// Rule 67: the seed does not mark a row, so a repeated step sends its events again.
     SeedsTwice,
+    /// Rule 67: a replay orders a label among the rows of its time, by its key.
+    ReplaySortsLabelsByKey,
+    /// Rule 67: a replay leaves out the entities that do not fit into its first pass.
+    ReplayEndsAfterOnePass,
+    /// Rule 67: a replay that is no recompute fills in missed windows.
+    ReplayFillsMissed,
 
     // Sources and sinks.
     /// Rule 70: a record is applied although it is at or below the watermark.

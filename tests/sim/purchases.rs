@@ -65,6 +65,8 @@ pub(crate) struct Purchase {
     pub(crate) device: Option<(i64, u32)>,
     pub(crate) customer: Option<i64>,
     pub(crate) is_fraud: bool,
+    /// The time of the label, which only history states.
+    pub(crate) fraud_at: Option<Timestamp>,
 }
 
 impl Purchase {
@@ -87,6 +89,7 @@ impl Purchase {
         }
         row.set_named("time", Scalar::Timestamp(self.time)).unwrap();
         row.set_named("is_fraud", if self.is_fraud { Scalar::Bool(true) } else { Scalar::Null }).unwrap();
+        row.set_named("is_fraud_at", self.fraud_at.map_or(Scalar::Null, Scalar::Timestamp)).unwrap();
         row.finish().unwrap()
     }
 }
@@ -178,6 +181,11 @@ pub(crate) fn define(deadline_ms: u32, has_added: bool) -> Command {
 /// Whether the map has got the added series.
 pub(crate) fn has_added(map: &Map) -> bool {
     map.schema().unwrap().column("added_sales_sum").is_some()
+}
+
+/// Whether a row was loaded as history, and awaits its replay.
+pub(crate) fn is_pending(row: RowRef<'_>) -> bool {
+    value(row, "__context") == Scalar::Str("pending")
 }
 
 /// The value of a column; null if it is yet to be added.

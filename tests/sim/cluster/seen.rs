@@ -115,6 +115,10 @@ pub(crate) struct Seen {
     pub(crate) promised_added: u64,
     /// Events that a job has sent for such series.
     pub(crate) seeded: u64,
+    /// Events that replayed rows had to count.
+    pub(crate) replayed_events: u64,
+    /// Served rows that a recompute has changed.
+    pub(crate) recomputed: u64,
     /// Replies that may not have waited for their delivery.
     pub(crate) early_replies: u64,
     /// Events of partitions in a later generation than their first.
@@ -180,7 +184,7 @@ impl Seen {
     }
 
     /// All counts by name, without the trace.
-    pub(crate) fn each(&mut self) -> [(&'static str, &mut u64); 103] {
+    pub(crate) fn each(&mut self) -> [(&'static str, &mut u64); 105] {
         [
             ("steps", &mut self.steps),
             ("operations", &mut self.operations),
@@ -253,6 +257,8 @@ impl Seen {
             ("promised", &mut self.promised),
             ("promised_added", &mut self.promised_added),
             ("seeded", &mut self.seeded),
+            ("replayed_events", &mut self.replayed_events),
+            ("recomputed", &mut self.recomputed),
             ("early_replies", &mut self.early_replies),
             ("events_after_reset", &mut self.events_after_reset),
             ("refused_when_full", &mut self.refused_when_full),

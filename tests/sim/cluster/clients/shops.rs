@@ -1,4 +1,4 @@
-//! Shops: bursts of purchases, most of them at one hot merchant; repeats, labels and dry runs; and writes of the customers that
+//! Shops: bursts of purchases, most of them at one hot merchant; history, repeats, labels and dry runs; and writes of the customers that
 //! purchases look up.
 
 use std::sync::Arc;
@@ -49,11 +49,13 @@ impl Work for Shop {
                 let (key, purchase) = purchase(desk);
                 (key, put(&purchase, PutMode::DryRun))
             }
-            _ => {
-                let (key, purchase) = purchase(desk);
+            roll => {
+                let (key, live) = purchase(desk);
+                let (purchase, mode) =
+                    if roll < 12 { (history(desk, live), PutMode::History) } else { (live, PutMode::Always) };
                 self.recent.drain(..self.recent.len().saturating_sub(REMEMBERED));
                 self.recent.push((key.clone(), purchase, false));
-                (key, put(&purchase, PutMode::Always))
+                (key, put(&purchase, mode))
             }
         };
         Some(Deed::Write(map, key, op))
@@ -94,7 +96,7 @@ impl Shop {
         let customer =
             if desk.dice.percent(30) { Some(desk.dice.below(CUSTOMERS) as i64) } else { first.customer };
         (!std::mem::replace(is_repeated, true))
-            .then(|| (key.clone(), Purchase { amount, customer, is_fraud: false, ..*first }))
+            .then(|| (key.clone(), Purchase { amount, customer, is_fraud: false, fraud_at: None, ..*first }))
     }
 }
 
@@ -110,9 +112,17 @@ fn purchase(desk: &mut Desk<'_>) -> (Key, Purchase) {
         device: dice.percent(85).then(|| turn(dice.between(DEVICES.0, DEVICES.1))),
         customer: dice.percent(85).then(|| dice.below(CUSTOMERS) as i64),
         is_fraud: dice.percent(5),
+        fraud_at: None,
     };
     let id = KeyRef::I64(oracles.turns.key(IDS, 1));
     (Key::new(id, Some(purchase.card.to_string().as_bytes())).unwrap(), purchase)
+}
+
+/// Moves a purchase some minutes back. Its time and that of its label are whole minutes, so that many events tie.
+fn history(desk: &mut Desk<'_>, live: Purchase) -> Purchase {
+    let minute = live.time.0 / 60_000 - 2 - desk.dice.below(3) as i64;
+    let fraud_at = desk.dice.percent(30).then_some(Timestamp((minute + 1) * 60_000));
+    Purchase { time: Timestamp(minute * 60_000), is_fraud: fraud_at.is_some(), fraud_at, ..live }
 }
 
 /// Removes a customer, or gives it an amount that no other write has.

@@ -91,6 +91,10 @@ fn may_refuse(
         Class::Conflict => !condition(&request.op, before),
         Class::NotFound => matches!(request.op, Op::Update(_)) && before.is_none(),
         Class::Invalid if matches!(&request.op, Op::Invoke(call) if call.argument == TRAP) => true,
+        // The label of a pending row needs a time.
+        Class::Invalid if matches!(request.op, Op::Patch(_)) => {
+            before.is_some_and(|row| of.is_pending(request.map, row))
+        }
         Class::Invalid => of.is_payments(request.map) && of.ledger.refuses(&request.op, entry),
         // There was no score.
         Class::Deadline => is_write && strict,

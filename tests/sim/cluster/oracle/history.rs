@@ -260,7 +260,13 @@ impl Timeline {
     /// Whether a change gives a row features, and no score.
     pub(super) fn is_backfill(&self, change: &Change) -> bool {
         matches!(change, Change::Scored { map, old, new }
-            if (self.is_payments(*map) || self.is_purchases(*map)) && rolling::is_backfill(old, new))
+            if (self.is_payments(*map) || self.is_purchases(*map)) && rolling::is_backfill(old, new)
+                || self.is_pending(*map, old))
+    }
+
+    /// Whether a row is a purchase that awaits its replay.
+    pub(super) fn is_pending(&self, map: MapId, row: &Record) -> bool {
+        self.is_purchases(map) && self.view.maps[&map].is_pending(row)
     }
 
     /// The position of the entry at `seq`, or of the beginning.

@@ -26,7 +26,8 @@ pub(super) fn check(of: &Timeline, map: MapId, record: &Record) -> Verdict {
     let view = of.view.maps.get(&map).ok_or("a row of no map")?;
     let (amount, score) = grid::read(&of.view, map, record.value());
     let lineage: Vec<_> = record.lineage().collect();
-    let Some(binding) = view.bindings.first().filter(|_| !record.unscored()) else {
+    let Some(binding) = view.bindings.first().filter(|_| !record.unscored() && !of.is_pending(map, record))
+    else {
         let lenient = view.bindings.is_empty()
             || [grid::LENIENT, grid::LATER, payments::MAP, purchases::MAP].contains(&view.map.name.as_str())
             || view.map.name == readings::MAP && view.rolling.is_some();

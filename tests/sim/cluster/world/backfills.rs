@@ -53,7 +53,11 @@ impl World {
             Some(pass) => self.continue_pass(partition, pass),
             None => self.begin_pass(partition),
         };
+        if partition.0 == 0 {
+            self.start_backfill();
+        }
         self.seed(partition);
+        self.replay(partition);
         let most_us = self.dice.one_of(&[1_000, 20_000, 200_000]);
         let pause_us = self.dice.between(100, most_us);
         self.after(pause_us, Event::Backfill(partition));
@@ -64,6 +68,9 @@ impl World {
         if let Some(pass) = passes.find(|pass| pass.origin == origin) {
             pass.answer = Some(answer);
         } else if let Some(pass) = self.seed_passes.iter_mut().flatten().find(|pass| pass.origin == origin) {
+            pass.answer = Some(answer);
+        } else if let Some(pass) = self.replay_passes.iter_mut().flatten().find(|pass| pass.origin == origin)
+        {
             pass.answer = Some(answer);
         } else if let Some(pass) = self.updates.passes.iter_mut().find(|pass| pass.origin == origin) {
             pass.answer = Some(answer);

@@ -107,8 +107,8 @@ impl World {
         if let Some(job) = self.open_updates().first() {
             return Some(format!("an update does not end: {job:?}"));
         }
-        if self.lacks_seed() {
-            return Some("the seed does not end".into());
+        if self.lacks_replay() {
+            return Some("the seed or the replay does not end".into());
         }
         if let Some(lagging) = self.lagging_connector() {
             return Some(lagging);

@@ -15,6 +15,7 @@ mod nodes;
 mod reads;
 mod relay;
 mod replacement;
+mod replays;
 mod rollouts;
 mod seeding;
 mod service;
@@ -209,6 +210,7 @@ pub(crate) struct World {
     pub(super) control: Control,
     clients: Vec<Client>,
     backfills: [backfills::Backfill; PARTITIONS as usize],
+    replay_passes: [Option<replays::ReplayPass>; PARTITIONS as usize],
     seed_passes: [Option<seeding::SeedPass>; PARTITIONS as usize],
     pub(super) connectors: connectors::Connectors,
     updates: updates::Updates,
@@ -331,6 +333,7 @@ impl World {
             control,
             clients,
             backfills: Default::default(),
+            replay_passes: Default::default(),
             seed_passes: Default::default(),
             connectors: Default::default(),
             updates: Default::default(),

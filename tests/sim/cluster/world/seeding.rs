@@ -1,6 +1,5 @@
 //! The job that seeds the added series of sections, step by step as a node drives it (`node::runtime::job::seed`). A pass over a
-//! partition that fails, is cancelled or loses its primary starts over. The job goes no further than to the start of its replay,
-//! which makes the series ready.
+//! partition that fails, is cancelled or loses its primary starts over.
 
 use std::sync::Arc;
 
@@ -14,7 +13,6 @@ use super::super::clock;
 use super::super::oracle::replicas;
 use super::World;
 use super::backfills::JOBS;
-use crate::{grid, purchases};
 
 /// A pass over one partition.
 pub(super) struct SeedPass {
@@ -32,17 +30,6 @@ pub(super) struct SeedPass {
 }
 
 impl World {
-    /// Whether series were added that are not ready.
-    pub(super) fn lacks_seed(&self) -> bool {
-        let is_seeded = |job: &Job| job.replay().is_some_and(|replay| replay.stage == JobStage::Replay);
-        self.control.latest().map(purchases::MAP).is_ok_and(|map| purchases::has_added(map))
-            && !self.seed_job().is_some_and(is_seeded)
-    }
-
-    fn seed_job(&self) -> Option<&Job> {
-        self.control.latest().jobs().map(|job| &**job).find(|job| !job.state.is_over())
-    }
-
     /// The job takes its next step in a partition, if it can.
     pub(super) fn seed(&mut self, partition: PartitionId) {
         let at = usize::from(partition.0);
@@ -53,14 +40,9 @@ impl World {
     }
 
     fn begin_seed(&mut self, partition: PartitionId) -> Option<SeedPass> {
-        let node = self.primary_node(partition).filter(|_| self.lacks_seed())?;
-        let map = self.view.maps[&grid::map_id(&self.view, purchases::MAP)].clone();
-        let Some(job) = self.seed_job().cloned() else {
-            let (map, features, at) =
-                (map.map.name.clone(), map.map.features_added(None), clock::elapsed(self.now_us));
-            self.order(Command::StartBackfill { map, features, recompute: false, rows: 0, at, by: None });
-            return None;
-        };
+        let is_seed = |job: &&Job| job.replay().is_some_and(|replay| replay.stage == JobStage::Seed);
+        let (node, job) = (self.primary_node(partition)?, self.backfill_job().filter(is_seed)?.clone());
+        let map = self.view.maps[&job.map].clone();
         let process = self.machine(node).process.as_ref().filter(|_| job.is_open(partition))?;
         let pass = SeedPass {
             node,

@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use embergrid_base::{
+    mutant::Mutant,
     row::{
         Editor, RowRef, Scalar,
         enrichment::{self, ContextStatus},
@@ -54,7 +55,8 @@ impl<'a> Gaps<'a> {
 
     /// The sections of windows that it reads, each with the series that it takes.
     pub(super) fn windows(self) -> impl Iterator<Item = (&'a Section, &'a Windows, Range<usize>)> {
-        let filled = if self.mode == ReplayMode::Recompute { SchemaId(0) } else { self.filled };
+        let takes_all = self.mode == ReplayMode::Recompute || Mutant::ReplayFillsMissed.is_on();
+        let filled = if takes_all { SchemaId(0) } else { self.filled };
         self.sections().filter_map(move |section| {
             let windows = section.windows()?;
             let series =

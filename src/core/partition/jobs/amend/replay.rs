@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use embergrid_base::{
+    mutant::Mutant,
     row::{Builder, RowRef, Schema, Writer, with_known, with_scores},
     types::{Error, Key, KeyRef, Result, RowVersion, SchemaId, Timestamp},
 };
@@ -245,7 +246,10 @@ impl WindowReplay {
     }
 
     fn next_pass(&mut self) -> Phase {
-        let Some(first) = self.streams.hashes().end().checked_add(1) else { return Phase::Done };
+        let next = self.streams.hashes().end().checked_add(1);
+        let Some(first) = next.filter(|_| !Mutant::ReplayEndsAfterOnePass.is_on()) else {
+            return Phase::Done;
+        };
         self.streams = Streams::new(first, self.budget);
         Phase::Reads(0)
     }

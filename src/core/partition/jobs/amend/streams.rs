@@ -6,7 +6,7 @@ use std::{
     ops::{Range, RangeInclusive},
 };
 
-use embergrid_base::types::Timestamp;
+use embergrid_base::{mutant::Mutant, types::Timestamp};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::events::{StreamEvent, section_of};
@@ -99,7 +99,11 @@ impl Streams {
     pub(super) fn add_event(&mut self, event: StreamEvent<'_>) {
         let time = Event(event.packed).time();
         if let Some(stream) = self.by_name.get_mut(event.stream).filter(|stream| time <= stream.last_read) {
-            let role = if event.is_label { Role::Label } else { Role::Creation };
+            let role = if event.is_label && !Mutant::ReplaySortsLabelsByKey.is_on() {
+                Role::Label
+            } else {
+                Role::Creation
+            };
             self.bytes += stream.push(time, role, event.key, event.packed);
             self.shrink();
         }

@@ -4,6 +4,7 @@
 //! partition answers a read, when a row commits or a dry run is answered, and in every window state at the end of the run.
 
 mod lookups;
+mod replayed;
 mod rows;
 mod windows;
 
@@ -21,6 +22,7 @@ use crate::cluster::Seen;
 use crate::grid;
 use crate::purchases::{self, SERIES, integer};
 use lookups::Customers;
+use replayed::Replays;
 use windows::Events;
 
 /// The purchases and the customers of all partitions and generations.
@@ -31,6 +33,7 @@ pub(crate) struct Ledger {
     noted: BTreeSet<(PartitionId, Position)>,
     events: Events,
     customers: Customers,
+    replays: Replays,
     /// The entry and the time of each purchase, by card.
     cards: BTreeMap<i64, Vec<(Position, i64)>>,
     pub(crate) seen: Seen,
@@ -46,6 +49,7 @@ impl Oracles {
             noted: BTreeSet::new(),
             events: Events::default(),
             customers: Customers::default(),
+            replays: Replays::default(),
             cards: BTreeMap::new(),
             seen: Seen::default(),
         });
@@ -151,10 +155,11 @@ impl Ledger {
                 let [old, new] = [old, new]
                     .map(|record| Some(RowRef::trusted(&enricher.schema, record?.value()).unwrap()));
                 let new = new.ok_or("a purchase is removed")?;
-                let said = self.check_write(partitions, partition, entry, old, new);
+                let said = self.check_write(partitions, &key, entry, old, new);
                 said.map_err(|broken| {
                     format!("{broken}: {new:?}, entry {} of partition {partition}", entry.position)
                 })?;
+                self.replays.note_row(partition, &key, old, new, now_us);
                 self.events.note_row(&enricher, partition, entry, old, new, &mut self.seen);
             }
         }
@@ -169,14 +174,24 @@ impl Ledger {
     fn check_write(
         &mut self,
         partitions: &[History],
-        partition: PartitionId,
+        key: &Key,
         entry: &Entry,
         old: Option<RowRef<'_>>,
         new: RowRef<'_>,
     ) -> Verdict {
         rows::check_computed(new)?;
         rows::check_label(old, new)?;
-        rows::check_decision(new)?;
+        match old {
+            Some(old) if entry.answered.is_none() => {
+                return self.replays.check(partitions, &self.enricher, key, [old, new], &mut self.seen);
+            }
+            Some(old) if self.replays.unserved.contains(key) => return replayed::check_kept(old, new),
+            None if purchases::is_pending(new) => {
+                return replayed::check_pending(new)
+                    .and_then(|()| self.check_card(partitions, key, entry, new));
+            }
+            _ => rows::check_decision(new)?,
+        }
         if let Some(old) = old {
             if rows::is_amended(old, new) {
                 rows::check_missed(&self.enricher, new)?;
@@ -186,8 +201,12 @@ impl Ledger {
         }
         self.seen.payments += 1;
         self.check_read(partitions, new)?;
-        // The own entity stays exact, though its events wait for reads.
-        let timeline = partitions[usize::from(partition.0)].timeline();
+        self.check_card(partitions, key, entry, new)
+    }
+
+    /// The own entity stays exact, though its events wait for reads.
+    fn check_card(&mut self, partitions: &[History], key: &Key, entry: &Entry, new: RowRef<'_>) -> Verdict {
+        let timeline = partitions[usize::from(self.enricher.partition_of(key).0)].timeline();
         let (card, time) =
             (self.cards.entry(integer(new, "card").unwrap()).or_default(), integer(new, "time").unwrap());
         let earlier = card.iter().filter(|(position, at)| *at <= time && timeline.is_here(*position)).count();

@@ -1,0 +1,198 @@
+//! A replay gives a row the events that precede it by time, then labels first, then by key, each once (rule 67).
+//!
+//! The oracle does not know when a replay has read a partition. So an event must count if it was committed before the replay began
+//! or before the row was, and may count if it was committed later.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use embergrid_base::row::RowRef;
+use embergrid_base::types::{JobId, Key, PartitionId};
+use embergrid_core::catalog::Job;
+use embergrid_core::enrich::Enricher;
+
+use super::super::{History, Oracles, Verdict, ensure};
+use crate::cluster::Seen;
+use crate::purchases::{self, SERIES, Series, integer, value};
+
+/// The events of all rows, as a replay finds them.
+#[derive(Default)]
+pub(super) struct Replays {
+    /// By the column of the entity, that of the time, and the entity.
+    streams: BTreeMap<(&'static str, &'static str, i64), Vec<Event>>,
+    /// When each row was first committed.
+    created_us: BTreeMap<Key, u64>,
+    /// The last job that has begun its replay, and when.
+    began: Option<(JobId, u64)>,
+    /// Whether any job so far was a recompute.
+    is_recompute: bool,
+    /// The rows that were loaded as history or recomputed: their decisions do not follow from their windows.
+    pub(super) unserved: BTreeSet<Key>,
+}
+
+#[derive(Debug)]
+struct Event {
+    time: i64,
+    /// The packed key of its row; none for a label.
+    key: Option<Vec<u8>>,
+    weight: i64,
+    source: PartitionId,
+    committed_us: u64,
+}
+
+impl Oracles {
+    /// A job is in its replay. The first call precedes its first read.
+    pub(crate) fn note_replay(&mut self, job: &Job, now_us: u64) {
+        let Some(replays) = self.context.as_mut().map(|ledger| &mut ledger.replays) else { return };
+        if replays.began.is_none_or(|(last, _)| last < job.id) {
+            replays.began = Some((job.id, now_us));
+            replays.is_recompute |= job.replay().is_some_and(|replay| replay.recompute);
+        }
+    }
+
+    /// Whether a purchase is pending, or older than a series that it lacks.
+    pub(crate) fn awaits_replay(&self) -> bool {
+        let Some(enricher) = self.context.as_ref().map(|ledger| &ledger.enricher) else { return false };
+        let rows = self.partitions.iter().flat_map(|history| &history.timeline().rows);
+        rows.filter(|((map, _), _)| *map == enricher.map).any(|(_, record)| {
+            let row = RowRef::trusted(&enricher.schema, record.value()).unwrap();
+            purchases::is_pending(row) || enricher.progress_of(row).filled < enricher.progress.filled
+        })
+    }
+}
+
+impl Replays {
+    /// Takes the events that a committed change gives a row.
+    pub(super) fn note_row(
+        &mut self,
+        source: PartitionId,
+        key: &Key,
+        old: Option<RowRef<'_>>,
+        new: RowRef<'_>,
+        now_us: u64,
+    ) {
+        self.created_us.entry(key.clone()).or_insert(now_us);
+        self.unserved.extend(purchases::is_pending(new).then(|| key.clone()));
+        let columns: BTreeSet<_> = SERIES.iter().map(columns_of).chain([("card", "time")]).collect();
+        for (entity, at) in columns {
+            let time = integer(new, at).filter(|_| old.is_none_or(|old| integer(old, at).is_none()));
+            let Some((time, id)) = time.zip(integer(new, entity)) else { continue };
+            self.streams.entry((entity, at, id)).or_default().push(Event {
+                time,
+                key: (at == "time").then(|| key.packed().to_vec()),
+                weight: integer(new, &format!("{entity}_weight")).unwrap_or(0),
+                source,
+                committed_us: now_us,
+            });
+        }
+    }
+
+    /// Checks a change of a row that no client has asked for.
+    pub(super) fn check(
+        &mut self,
+        partitions: &[History],
+        enricher: &Enricher,
+        key: &Key,
+        [old, new]: [RowRef<'_>; 2],
+        seen: &mut Seen,
+    ) -> Verdict {
+        let differs = |column: &str| value(old, column) != value(new, column);
+        let is_changed =
+            |series: &Series| ["count", "sum", "entity"].iter().any(|suffix| differs(&series.column(suffix)));
+        let is_filled = |series: &Series, row| {
+            let since = super::rows::since(series, row);
+            !purchases::is_pending(row)
+                && since.is_some_and(|since| since <= enricher.progress_of(row).filled)
+        };
+        let is_recomputed = !purchases::is_pending(old)
+            && (differs("__context")
+                || differs("card_count")
+                || SERIES.iter().any(|series| is_filled(series, old) && is_changed(series)));
+        ensure(!is_recomputed || self.is_recompute, || format!("a fill replaces the windows of {old:?}"))?;
+        let is_kept = (0..new.schema().data_columns()).all(|at| old.value(at) == new.value(at))
+            && !["customer", "customer_amount", "decision"].into_iter().any(differs);
+        ensure(is_kept, || format!("a job changes more than the windows of {old:?}"))?;
+
+        self.unserved.extend(is_recomputed.then(|| key.clone()));
+        let read = Read { replays: self, partitions, enricher, key, row: new };
+        for series in &SERIES {
+            if is_changed(series) || is_filled(series, new) && (is_recomputed || !is_filled(series, old)) {
+                seen.replayed_events += read.check_series(series)?;
+            }
+        }
+        seen.recomputed += u64::from(is_recomputed);
+        if is_recomputed || differs("card_count") { read.check_card() } else { Ok(()) }
+    }
+}
+
+/// The read of one row in a replay.
+struct Read<'a> {
+    replays: &'a Replays,
+    partitions: &'a [History],
+    enricher: &'a Enricher,
+    key: &'a Key,
+    row: RowRef<'a>,
+}
+
+impl Read<'_> {
+    /// The events that the row must count, and those that it may.
+    fn bounds(&self, (entity, at): (&'static str, &'static str), id: i64) -> [Vec<&Event>; 2] {
+        let Replays { streams, created_us, began, .. } = self.replays;
+        let place = (integer(self.row, "time").unwrap(), Some(self.key.packed()));
+        let events = streams.get(&(entity, at, id)).into_iter().flatten();
+        let earlier = events.filter(|event| (event.time, event.key.as_deref()) < place);
+        // A recovery may commit the entry of a row, or of an earlier job, long after it was appended.
+        let is_intact = |partition: PartitionId| !self.partitions[usize::from(partition.0)].is_waived();
+        let own = self.enricher.partition_of(self.key);
+        let read_us = created_us[self.key].max(began.map_or(0, |(_, at_us)| at_us));
+        let is_owed =
+            |event: &&Event| event.committed_us < read_us && is_intact(event.source) && is_intact(own);
+        [earlier.clone().filter(is_owed).collect(), earlier.collect()]
+    }
+
+    /// Returns the number of events that the row had to count.
+    fn check_series(&self, series: &Series) -> Result<u64, String> {
+        let values = ["count", "sum", "entity"].map(|suffix| integer(self.row, &series.column(suffix)));
+        let Some(id) = integer(self.row, series.entity) else {
+            return ensure(values == [None; 3], || "replayed values without an entity".into()).map(|()| 0);
+        };
+        let [owed, possible] = self.bounds(columns_of(series), id);
+        let [least, most] =
+            [&owed, &possible].map(|events| events.iter().fold(0, |sum, event| sum | event.weight));
+        let fits = matches!(values, [Some(count), Some(sum), entity]
+            if sum & least == least && sum | most == most && count == i64::from(sum.count_ones()) && entity == (count > 0).then_some(id));
+        ensure(fits, || {
+            format!(
+                "`{}` is replayed as {values:?}, with weights from {least} to {most}: {possible:?}",
+                series.name
+            )
+        })?;
+        Ok(owed.len() as u64)
+    }
+
+    fn check_card(&self) -> Verdict {
+        let [least, most] = self
+            .bounds(("card", "time"), integer(self.row, "card").unwrap())
+            .map(|events| events.len() as i64);
+        let fits = integer(self.row, "card_count").is_some_and(|count| (least..=most).contains(&count));
+        ensure(fits, || format!("`card_count` is not recomputed as {least} to {most}"))
+    }
+}
+
+/// The columns of the entity and of the time of a series.
+fn columns_of(series: &Series) -> (&'static str, &'static str) {
+    (series.entity, if series.is_of_labels { "is_fraud_at" } else { "time" })
+}
+
+/// A row of history reads nothing.
+pub(super) fn check_pending(row: RowRef<'_>) -> Verdict {
+    let is_blank = SERIES.iter().all(|series| value(row, &series.column("sum")).is_null());
+    ensure(is_blank && value(row, "risk").is_null(), || "a pending row has windows or a score".into())
+}
+
+/// A write over a row that was not served as it is keeps its windows.
+pub(super) fn check_kept(old: RowRef<'_>, new: RowRef<'_>) -> Verdict {
+    let mut sums = SERIES.iter().map(|series| series.column("sum"));
+    let is_kept = sums.all(|sum| value(old, &sum) == value(new, &sum))
+        && purchases::is_pending(old) == purchases::is_pending(new);
+    ensure(is_kept, || format!("a later write changes the windows of {old:?}"))
+}
