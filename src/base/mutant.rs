@@ -410,6 +410,8 @@ mutants! {
     IgnoresJobPosition,
     /// Rule 83: the position of an update job is stored at the end of a batch, not with each row.
     StoresJobPositionLater,
+    /// Rule 90: a job does not come back to a row whose key a write has held.
+    JobSkipsLockedRows,
 
     // Time.
     /// Rule 55: a node trusts its own wall clock, even if the others disagree.

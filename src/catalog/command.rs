@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Authority, Blob, ChangeSet, ConfigurationChange, ConnectorCommand, Format, Founding, Inventory, JobPart,
-    JobState, JobTally, Keep, ModelVersion, Node, Restart, RestoreStep, RolloutCommand, RowUpdate,
-    ShareCounts, UserId, VersionReference,
+    JobState, JobTally, Keep, ModelVersion, NewJob, Node, Restart, RestoreStep, RolloutCommand, ShareCounts,
+    UserId, VersionReference,
 };
 use embergrid_api::resource::Outcome;
 use embergrid_base::types::{
@@ -164,72 +164,14 @@ pub enum Command {
         /// The binding's name and the number of each.
         revisions: BTreeSet<(String, u32)>,
     },
-    /// Starts a job that scores the stored rows of a map. Times of day come from the node that proposes the
-    /// command.
-    StartJob {
-        /// The map's name.
-        map: String,
-        /// The binding's name.
-        binding: String,
-        /// Whether it also replaces the scores behind decisions.
-        includes_decided: bool,
-        /// A SQL condition that selects rows, checked before it is proposed; all rows if none.
-        condition: Option<String>,
-        /// The number of rows in the map.
-        rows: u64,
-        /// The present time.
-        at: Timestamp,
-        /// The user who owns the job from now on; none in a cluster without users.
-        by: Option<UserId>,
-    },
-    /// Starts a job that computes added features for the stored rows of a map, and replays its pending rows. One that is not done
-    /// is returned if it does all of that, and else taken over.
-    StartBackfill {
-        /// The map's name.
-        map: String,
-        /// The names of the features.
-        features: Vec<String>,
-        /// Whether the replay replaces the windows of all rows.
-        recompute: bool,
-        /// The number of rows in the map.
-        rows: u64,
-        /// The present time.
-        at: Timestamp,
-        /// The user who owns the job from now on; none in a cluster without users.
-        by: Option<UserId>,
-    },
-    /// Starts a job that updates the stored rows of a map.
-    StartUpdate {
-        /// The map's name.
-        map: String,
-        /// The update of each row.
-        update: RowUpdate,
-        /// Whether a row whose inputs change is decided again.
-        decides_again: bool,
-        /// A SQL condition that selects rows; all rows if none.
-        condition: Option<String>,
-        /// The number of rows in the map.
-        rows: u64,
-        /// The present time.
-        at: Timestamp,
-        /// The client's id of this request. If a job of the map has it, that job is the answer.
-        request_id: Option<u64>,
-        /// The user who owns the job from now on; none in a cluster without users.
-        by: Option<UserId>,
-    },
-    /// Pauses a job that cannot go on without its user.
-    PauseJobOnError {
-        /// The job.
-        job: JobId,
-        /// The error that has stopped it.
-        reason: String,
-        /// The present time.
-        at: Timestamp,
-    },
+    /// Starts a job. The answer may be an unfinished job that does the same.
+    StartJob(NewJob),
     /// Pauses a job.
     PauseJob {
         /// The job.
         job: JobId,
+        /// The error that has stopped it; none if a user asks for the pause.
+        reason: Option<String>,
         /// The present time.
         at: Timestamp,
     },

@@ -6,12 +6,37 @@ use serde::{Deserialize, Serialize};
 
 use super::{Action, Invocation, UserId};
 pub use embergrid_api::report::job::JobState;
-use embergrid_base::types::{BindingId, JobId, MapId, PartitionId, SchemaId, Timestamp};
+use embergrid_base::types::{BindingId, Error, JobId, Key, MapId, PartitionId, SchemaId, Timestamp};
 
-/// Works through the stored rows of a map, partition by partition, at the primaries.
+/// A request to start a job.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NewJob {
+    /// The map's name.
+    pub map: String,
+    /// The work to do.
+    pub task: JobTask,
+    /// A SQL condition that selects rows, checked before it is proposed; all rows if none.
+    pub condition: Option<String>,
+    /// The number of rows in the map.
+    pub rows: u64,
+    /// The present time at the node that proposes it.
+    pub at: Timestamp,
+    /// The user who starts it; none in a cluster without users.
+    pub by: Option<UserId>,
+    /// The client's id of this request. If a job of the map has it, that job is the answer.
+    pub request_id: Option<u64>,
+}
+
+impl NewJob {
+    /// A request for all rows of a map, without a user.
+    pub fn new(map: &str, task: JobTask, at: Timestamp) -> Self {
+        NewJob { map: map.to_owned(), task, condition: None, rows: 0, at, by: None, request_id: None }
+    }
+}
+
+/// Works through the stored rows of a map in stages, at the primaries (protocol rule 90).
 ///
-/// Progress is recorded by partition. An interrupted partition is scanned again from the beginning, and rows
-/// that the job has scored already are skipped: their lineage names the job. An update continues after its position instead.
+/// Progress is recorded by partition. A stage ends in all partitions before the next begins in any.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Job {
     /// Its id, which is never reused.
@@ -21,8 +46,19 @@ pub struct Job {
     /// The map's name.
     pub map_name: String,
     /// The work that it does.
-    #[serde(flatten)]
     pub task: JobTask,
+    /// A SQL condition that selects rows; all rows if none.
+    pub condition: Option<String>,
+    /// The definition of the binding that it works under, if any. It fails when that is replaced.
+    pub binding: Option<BindingId>,
+    /// The map's level when it was started. The features up to here are ready once they are seeded.
+    pub level: SchemaId,
+    /// Its stages, in order.
+    pub stages: Vec<JobStage>,
+    /// The current one.
+    pub stage: JobStage,
+    /// The name of the user who has started it, which outlives that user.
+    pub started_by: Option<String>,
     /// The user who has started or last resumed it; none if the cluster had no users.
     pub owner: Option<UserId>,
     /// When it was started: the value of `now()` in its condition.
@@ -33,14 +69,14 @@ pub struct Job {
     pub reason: Option<String>,
     /// The error that has paused it.
     pub pause_reason: Option<String>,
-    /// The id of the request that has started an update, by which a retry is recognized.
+    /// The id of the request that has started it, by which a retry is recognized.
     pub request_id: Option<u64>,
     /// The number of rows when the job began, as an estimate of the work.
     pub rows: u64,
     /// The results of the rows in finished partitions.
     pub tally: JobTally,
-    /// The rows that its seed has refused, once the replay has begun.
-    pub(super) seed_refused: u64,
+    /// The most rows that an earlier stage has refused.
+    pub(super) refused_earlier: u64,
     /// The first reported reason for refusing a row.
     pub refusal: Option<String>,
     /// Rises when its partitions start over: for its next stage, to replay rows that were loaded meanwhile, or to repeat updates
@@ -56,25 +92,21 @@ pub struct Job {
 
 /// The work that a job does.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(untagged)]
+#[serde(rename_all = "snake_case")]
 pub enum JobTask {
     /// Scores.
     Score {
-        /// The binding. Each row is scored by the model version that is current at that time.
-        binding: BindingId,
-        /// The binding's name.
-        binding_name: String,
+        /// The binding's name. Each row is scored by the model version that is current at that time.
+        binding: String,
         /// Whether it also replaces the scores behind decisions.
         includes_decided: bool,
-        /// A SQL condition that selects rows; all rows if none.
-        condition: Option<String>,
     },
     /// Features that were added after the rows, and the context of rows that were loaded as history.
     Backfill {
         /// The names of the added columns.
         features: Vec<String>,
-        /// The second stage; none if the map has no context and nothing is recomputed.
-        replay: Option<JobReplay>,
+        /// Whether it replaces the windows of all rows.
+        recompute: bool,
     },
     /// An update of each row, exactly once (protocol rule 83).
     Update {
@@ -82,8 +114,6 @@ pub enum JobTask {
         update: RowUpdate,
         /// Whether a row whose inputs change is decided again.
         decides_again: bool,
-        /// A SQL condition that selects rows; all rows if none.
-        condition: Option<String>,
     },
 }
 
@@ -97,21 +127,14 @@ pub enum RowUpdate {
     Invoke(Arc<Invocation>),
 }
 
-/// The replay of a backfill (protocol rule 67).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct JobReplay {
-    /// The map's level when the job was started. Its features up to here are ready once the replay begins.
-    pub level: SchemaId,
-    /// Whether it replaces the windows of all rows.
-    pub recompute: bool,
-    /// The current stage of the job.
-    pub stage: JobStage,
-}
-
-/// The stage of a backfill that has a replay.
+/// One visit of a job to all partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum JobStage {
+    /// Each partition scores its rows.
+    Score,
+    /// Each partition updates its rows.
+    Update,
     /// Each partition brings the live window states up to the added features.
     Seed,
     /// Each node computes the context of its rows from the events of all partitions.
@@ -119,9 +142,16 @@ pub enum JobStage {
 }
 
 impl JobStage {
+    /// Whether one pass takes all partitions of a node, because it reads those of the other nodes.
+    pub fn spans_node(self) -> bool {
+        self == JobStage::Replay
+    }
+
     /// The name in messages and in JSON.
     pub fn name(self) -> &'static str {
         match self {
+            JobStage::Score => "score",
+            JobStage::Update => "update",
             JobStage::Seed => "seed",
             JobStage::Replay => "replay",
         }
@@ -160,34 +190,45 @@ impl JobPart {
     /// The longest explanation of a refusal, in characters. Longer ones are truncated.
     pub const MAX_REFUSAL_CHARS: usize = 512;
 
+    /// A partition with no rows counted yet.
+    pub fn new(partition: PartitionId) -> Self {
+        JobPart { partition, tally: JobTally::default(), refusal: None, failure: None }
+    }
+
+    /// Counts the row of a packed key as done, or as refused with this error.
+    pub fn count<T>(&mut self, key: &[u8], result: Result<T, Error>) -> Option<T> {
+        self.tally.count(&mut self.refusal, key, result.as_ref().err());
+        result.ok()
+    }
+
     /// An explanation, cut to that length.
     pub fn truncated(text: &str) -> String {
         text.chars().take(Self::MAX_REFUSAL_CHARS).collect()
     }
 }
 
-impl Job {
-    /// The actions that its owner needs grants for.
-    pub fn actions(&self) -> impl Iterator<Item = Action<'_>> {
-        let map = self.map_name.as_str();
-        let on_rows = match &self.task {
-            JobTask::Score { condition, includes_decided, .. } => {
-                (condition.is_some() || *includes_decided).then_some(Action::Read(map))
+impl JobTask {
+    /// The actions on a map that its user needs grants for. The progress of a job reveals how many rows match its condition.
+    pub fn actions<'a>(
+        &self,
+        map: &'a str,
+        has_condition: bool,
+    ) -> impl Iterator<Item = Action<'a>> + use<'a> {
+        let on_rows = match *self {
+            JobTask::Score { includes_decided, .. } => {
+                (has_condition || includes_decided).then_some(Action::Read(map))
             }
-            JobTask::Backfill { replay, .. } => {
-                replay.is_some_and(|replay| replay.recompute).then_some(Action::Read(map))
-            }
+            JobTask::Backfill { recompute, .. } => recompute.then_some(Action::Read(map)),
             JobTask::Update { .. } => Some(Action::Update(map)),
         };
         std::iter::once(Action::Define(map)).chain(on_rows)
     }
+}
 
-    /// The binding that it scores under; none for a backfill or an update.
-    pub fn binding(&self) -> Option<BindingId> {
-        match self.task {
-            JobTask::Score { binding, .. } => Some(binding),
-            JobTask::Backfill { .. } | JobTask::Update { .. } => None,
-        }
+impl Job {
+    /// The actions that its owner needs grants for.
+    pub fn actions(&self) -> impl Iterator<Item = Action<'_>> {
+        self.task.actions(&self.map_name, self.condition.is_some())
     }
 
     /// Whether it is a backfill.
@@ -208,12 +249,9 @@ impl Job {
         }
     }
 
-    /// The replay of a backfill that has one.
-    pub fn replay(&self) -> Option<JobReplay> {
-        match self.task {
-            JobTask::Score { .. } | JobTask::Update { .. } => None,
-            JobTask::Backfill { replay, .. } => replay,
-        }
+    /// Whether it replaces the windows of all rows.
+    pub fn recomputes(&self) -> bool {
+        matches!(self.task, JobTask::Backfill { recompute: true, .. })
     }
 
     /// Whether the job has work to do in a partition.
@@ -235,9 +273,9 @@ impl Job {
         self.rows.saturating_sub(self.tally.passed).saturating_sub(self.tally.kept).max(seen)
     }
 
-    /// The number of refused rows. Both stages of a backfill visit the same rows, so it is the larger of their counts.
+    /// The number of refused rows. All stages visit the same rows, so it is the largest of their counts.
     pub fn refused(&self) -> u64 {
-        self.tally.refused.max(self.seed_refused)
+        self.tally.refused.max(self.refused_earlier)
     }
 
     /// Its running time until `now`, without pauses, in milliseconds.
@@ -245,6 +283,18 @@ impl Job {
         let present = self.since.map_or(0, |since| now.0.saturating_sub(since.0));
         // The clocks of two nodes may differ.
         self.ran_ms + u64::try_from(present).unwrap_or(0)
+    }
+}
+
+impl JobTally {
+    /// Counts the row of a packed key as done, or as refused with this error. `refusal` keeps the first error.
+    pub fn count(&mut self, refusal: &mut Option<String>, key: &[u8], error: Option<&Error>) {
+        let Some(error) = error else { return self.done += 1 };
+        self.refused += 1;
+        if refusal.is_none() {
+            *refusal =
+                Key::from_packed(key).ok().map(|key| JobPart::truncated(&format!("row {key}: {error}")));
+        }
     }
 }
 
@@ -261,7 +311,6 @@ impl std::ops::AddAssign for JobTally {
 impl super::Catalog {
     /// Whether a backfill of the map is in its replay.
     pub fn is_replaying(&self, map: MapId) -> bool {
-        let mut jobs = self.jobs().filter(|job| job.map == map && !job.state.is_over());
-        jobs.any(|job| job.replay().is_some_and(|replay| replay.stage == JobStage::Replay))
+        self.jobs().any(|job| job.map == map && !job.state.is_over() && job.stage == JobStage::Replay)
     }
 }

@@ -335,11 +335,8 @@ fn is_metadata(command: &Command) -> bool {
         | Command::ResetLost { .. }
         | Command::Resolve(_)
         | Command::ResetTime
-        | Command::StartJob { .. }
-        | Command::StartBackfill { .. }
-        | Command::StartUpdate { .. }
+        | Command::StartJob(_)
         | Command::PauseJob { .. }
-        | Command::PauseJobOnError { .. }
         | Command::ResumeJob { .. }
         | Command::CancelJob { .. }
         | Command::JobProgress { .. }

@@ -9,6 +9,7 @@ pub mod drift;
 pub mod feed;
 pub mod filter;
 pub mod ingest;
+pub mod job;
 pub mod partition;
 pub mod query;
 pub mod storage;

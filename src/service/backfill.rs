@@ -2,7 +2,7 @@
 
 use super::{access::Caller, service::Service, size, trial};
 use embergrid_api::resource::{Spec, map::MapSpec};
-use embergrid_base::types::{JobId, Result};
+use embergrid_base::types::Result;
 use embergrid_core::catalog::{Catalog, ChangeSet};
 
 impl Service {
@@ -29,22 +29,5 @@ impl Service {
             }
         }
         Ok(())
-    }
-
-    /// Starts a job that computes the added features for the rows that the map has now, and replays its pending rows. One that
-    /// is under way is returned, unless a recompute takes over from it.
-    pub(super) async fn start_backfill(&self, caller: &Caller, map: &str, recompute: bool) -> Result<JobId> {
-        let catalog = self.grid.catalog();
-        let map = catalog.map(map)?;
-        let running =
-            catalog.jobs().find(|job| job.map == map.id && job.is_backfill() && !job.state.is_over());
-        let features = match running.filter(|_| !recompute) {
-            Some(job) if job.replay().is_none() && map.enrichment.sections.is_empty() => return Ok(job.id),
-            // The catalog makes sure that its replay has the rows that were loaded meanwhile.
-            Some(_) => Vec::new(),
-            None => map.features_added(None),
-        };
-        let rows = size::size(&self.grid, map.id).await?;
-        self.grid.start_backfill(&map.name, features, recompute, rows, caller.id()).await
     }
 }

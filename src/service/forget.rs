@@ -15,7 +15,12 @@ use embergrid_base::{
     row::{check_entity, require_affinity},
     types::{Error, Key, KeyRef, MapId, PartitionId, Result, Timestamp, shown_name},
 };
-use embergrid_core::{catalog::Action, partition::MapView, rolling::WindowState, store::Record};
+use embergrid_core::{
+    catalog::Action,
+    partition::{JobWork, MapView, WorkReply},
+    rolling::WindowState,
+    store::Record,
+};
 use embergrid_net::Net;
 use embergrid_node::runtime::Grid;
 
@@ -134,10 +139,11 @@ impl PartitionRequest for Forget {
 impl Forget {
     async fn in_partition(&self, grid: &Grid, partition: PartitionId) -> Result<u64> {
         match &self.entities {
-            Entities::One(ids, key) => grid
-                .forget_entities(self.map, partition, ids.clone(), vec![key.clone()], None)
-                .await
-                .map(u64::from),
+            Entities::One(ids, key) => {
+                let work =
+                    JobWork::Forget { ids: ids.clone(), entities: vec![key.clone()], idle_since: None };
+                Ok(u64::from(grid.submit_work(self.map, partition, work).await? != WorkReply::Forgotten(0)))
+            }
             Entities::IdleSince(kinds, since) => {
                 let mut count = 0;
                 for ids in kinds {
@@ -177,10 +183,9 @@ impl Forget {
                 }
             }
             for batch in idle.chunks(BATCH) {
-                if grid
-                    .forget_entities(self.map, partition, ids.to_vec(), batch.to_vec(), Some(since))
-                    .await?
-                {
+                let work =
+                    JobWork::Forget { ids: ids.to_vec(), entities: batch.to_vec(), idle_since: Some(since) };
+                if grid.submit_work(self.map, partition, work).await? != WorkReply::Forgotten(0) {
                     count += batch.len() as u64;
                 }
             }

@@ -17,10 +17,7 @@ impl PartitionRequest for TallyOf {
     type Part = JobTally;
 
     async fn answer(&self, grid: &Grid, partitions: Vec<PartitionId>) -> Parts<JobTally> {
-        let tally = |partition| async move {
-            let position = grid.job_position(self.0, partition).await;
-            (partition, position.map(|at| at.tally()))
-        };
+        let tally = |partition| async move { (partition, grid.update_tally(self.0, partition).await) };
         join_all(partitions.into_iter().map(tally)).await
     }
 }

@@ -18,6 +18,7 @@ use embergrid_base::{
 use embergrid_core::{
     catalog::{Command, RevisionRef, SurplusRevision},
     filter::read_scanned,
+    partition::{Barrier, JobWork},
     store::Record,
 };
 use embergrid_net::Net;
@@ -108,7 +109,7 @@ impl PartitionRequest for FindRefs {
 impl FindRefs {
     async fn in_partition(&self, grid: &Grid, partition: PartitionId) -> Result<BTreeSet<RevisionRef>> {
         // A scan sees only committed rows.
-        grid.await_commits(self.map, partition).await?;
+        grid.submit_work(self.map, partition, JobWork::Barrier(Barrier::Committed)).await?;
         let schema = grid.view().maps.get(&self.map).and_then(|view| view.map.schema().cloned());
         let schema = schema.ok_or_else(|| no_map(grid, self.map))?;
         let (mut found, mut scan) = (BTreeSet::new(), PartitionScan::new(self.map, partition));

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use embergrid_base::types::{Digest, Error};
-use embergrid_core::catalog::{Blob, Command, Invocation, Job, JobTask, RowUpdate};
+use embergrid_core::catalog::{Blob, Command, Invocation, Job, JobTask, NewJob, RowUpdate};
 use embergrid_core::partition::{ProcessorOutput, ProcessorTask, RowEdit, View};
 
 use crate::grid;
@@ -51,16 +51,10 @@ pub(crate) fn start_job(map: &str, step: i64, is_sql: bool) -> Command {
         false => RowUpdate::Invoke(call(&step.to_string())),
     };
     let condition = Some(format!("amount < {SELECTED_BELOW}"));
-    Command::StartUpdate {
-        map: map.into(),
-        update,
-        decides_again: decides_again(step),
+    Command::StartJob(NewJob {
         condition,
-        rows: 0,
-        at: Default::default(),
-        request_id: None,
-        by: None,
-    }
+        ..NewJob::new(map, JobTask::Update { update, decides_again: decides_again(step) }, Default::default())
+    })
 }
 
 /// Whether the job with this step is told to decide its rows again.

@@ -15,7 +15,10 @@ pub struct Job {
     pub job: u32,
     /// The map's name.
     pub map: String,
-    /// The user who has started or last resumed it; absent if there was none, or it was removed.
+    /// The user who has started it, even if removed since; absent if the cluster had no users.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub started_by: Option<String>,
+    /// The user whose grants it runs with, who has started or last resumed it; absent if there was none, or it was removed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
     /// The binding that scores the rows; empty for a backfill or an update.
@@ -26,7 +29,7 @@ pub struct Job {
     /// The added columns that a backfill computes; absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub features: Vec<String>,
-    /// The stage of a backfill that replays rows: `seed`, then `replay`. Each counts the rows from 0. Absent for other jobs.
+    /// The stage of a job that has several, such as `seed`, then `replay`. Each counts the rows from 0. Absent for other jobs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stage: Option<String>,
     /// Whether a backfill replaces the windows of all rows; absent if not.
@@ -66,7 +69,7 @@ pub struct Job {
     pub uncounted_rows: Option<u64>,
     /// Running time, excluding pauses.
     pub seconds: f64,
-    /// The reason for the state `failed`, the error that has paused an update, or why the counts of a cancelled one are incomplete.
+    /// The reason for the state `failed`, the error that has paused it, or why the counts of a cancelled update are incomplete.
     pub reason: Option<String>,
     /// The error of the first refused row.
     pub refusal: Option<String>,

@@ -80,7 +80,7 @@ pub(super) fn install(catalog: &mut Catalog, binding: Binding) {
         forget_references(catalog, &binding.name);
     }
     if let Some(before) = catalog.stored.bindings.insert(binding.name.clone(), Arc::new(binding)) {
-        jobs::fail(catalog, |job| job.binding() == Some(before.id), "the binding was redefined");
+        jobs::fail(catalog, |job| job.binding == Some(before.id), "the binding was redefined");
     }
 }
 
@@ -181,7 +181,7 @@ fn check_owner(catalog: &Catalog, Binding { name, spec, map, .. }: &Binding) -> 
 pub(crate) fn delete(catalog: &mut Catalog, name: &str) -> Result<()> {
     let id = catalog.binding(name)?.id;
     catalog.stored.bindings.remove(name);
-    jobs::fail(catalog, |job| job.binding() == Some(id), "the binding was deleted");
+    jobs::fail(catalog, |job| job.binding == Some(id), "the binding was deleted");
     forget_references(catalog, name);
     Ok(())
 }

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use super::{check_limit, enrichment, features, jobs, take};
-use crate::{Catalog, Job, JobTask, MAX_MAPS, Map, MapFile, MapKind};
+use crate::{Catalog, Job, JobStage, JobTask, MAX_MAPS, Map, MapFile, MapKind};
 use embergrid_base::{
     row::{Column, Expiry, MAX_NAME_BYTES, Schema},
     types::{Error, KeyKind, MapId, Result, SchemaId},
@@ -154,10 +154,11 @@ fn replace(catalog: &mut Catalog, before: &Map, mut map: Map) {
     let is_retired = |name: &String| !backfillable.contains(name);
     let is_void = |job: &Job| {
         job.map == map.id
-            && matches!(&job.task, JobTask::Backfill { features, replay: None } if features.iter().all(is_retired))
+            && !job.stages.contains(&JobStage::Replay)
+            && matches!(&job.task, JobTask::Backfill { features, .. } if features.iter().all(is_retired))
     };
     jobs::fail(catalog, is_void, "its features were retired");
-    let recomputes = |job: &Job| job.map == map.id && job.replay().is_some_and(|replay| replay.recompute);
+    let recomputes = |job: &Job| job.map == map.id && job.recomputes();
     jobs::fail(catalog, |job| recomputes(job) && map.may_have_lost_rows(), "the map's rows now expire");
     let had_expiry = before.had_expiry || before.expiry != Expiry::default();
     catalog.stored.maps.insert(map.id, Arc::new(Map { had_expiry, ..map }));

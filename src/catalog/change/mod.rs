@@ -10,7 +10,8 @@ mod enrichment;
 mod failover;
 mod features;
 mod forget;
-pub(super) mod jobs;
+pub(super) mod job_start;
+mod jobs;
 pub(super) mod maps;
 pub(super) mod models;
 mod nodes;
@@ -97,28 +98,8 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
         Command::ForgetRevisions { map, revisions } => {
             Ok((Response::Done, revision_log::forget(catalog, *map, revisions)))
         }
-        Command::StartJob { map, binding, includes_decided, condition, rows, at, by } => {
-            let start = jobs::Start { rows: *rows, at: *at, by: *by };
-            jobs::start_scoring(catalog, map, binding, *includes_decided, condition.as_deref(), start)
-        }
-        Command::StartBackfill { map, features, recompute, rows, at, by } => {
-            let start = jobs::Start { rows: *rows, at: *at, by: *by };
-            jobs::start_backfill(catalog, map, features, *recompute, start)
-        }
-        Command::StartUpdate { map, update, decides_again, condition, rows, at, request_id, by } => {
-            let start = jobs::Start { rows: *rows, at: *at, by: *by };
-            jobs::start_update(
-                catalog,
-                map,
-                update.clone(),
-                *decides_again,
-                condition.clone(),
-                start,
-                *request_id,
-            )
-        }
-        Command::PauseJobOnError { job, reason, at } => jobs::pause_on_error(catalog, *job, reason, *at),
-        Command::PauseJob { job, at } => jobs::pause(catalog, *job, *at),
+        Command::StartJob(new) => job_start::start(catalog, new.clone()),
+        Command::PauseJob { job, reason, at } => jobs::pause(catalog, *job, reason.as_deref(), *at),
         Command::ResumeJob { job, at, by } => jobs::resume(catalog, *job, *at, *by),
         Command::CancelJob { job, tally, at } => jobs::cancel(catalog, *job, *tally, *at),
         Command::JobProgress { job, round, finished, at } => {

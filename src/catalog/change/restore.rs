@@ -41,9 +41,7 @@ pub(super) fn check_allowed(catalog: &Catalog, command: &Command) -> Result<()> 
                 | Command::AddProcessor { .. }
                 | Command::RemoveProcessor { .. }
                 | Command::Rollout(_)
-                | Command::StartJob { .. }
-                | Command::StartBackfill { .. }
-                | Command::StartUpdate { .. }
+                | Command::StartJob(_)
                 | Command::SetReference { .. }
                 | Command::Connector(_)
         );

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use super::{Change, check_limit, jobs, take};
 use crate::{
     Catalog, ChangeSet, Command, ConnectorCommand, Grant, Job, MAX_GRANTS, MAX_TOKEN_OVERLAP_MS, MAX_USERS,
-    PreviousToken, Response, User, UserId, name::missing,
+    NewJob, PreviousToken, Response, User, UserId, name::missing,
 };
 use embergrid_base::types::{Class, Digest, Error, Result, Timestamp};
 
@@ -92,9 +92,7 @@ pub(super) fn check_author(catalog: &Catalog, command: &Command) -> Result<()> {
     let author = match command {
         Command::Apply(ChangeSet { by, .. })
         | Command::AddModel { by, .. }
-        | Command::StartJob { by, .. }
-        | Command::StartBackfill { by, .. }
-        | Command::StartUpdate { by, .. }
+        | Command::StartJob(NewJob { by, .. })
         | Command::ResumeJob { by, .. } => *by,
         Command::Connector(
             ConnectorCommand::Resume { adopter, .. } | ConnectorCommand::Reset { adopter, .. },

@@ -4,8 +4,8 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use super::{ChangeSet, Definition, KindInfo, Need, connector, kind::Kind, neighbours};
 use crate::{
-    Action, Catalog, Command, Map, MapFile,
-    change::{alterations, jobs, maps},
+    Action, Catalog, Command, JobTask, Map, MapFile, NewJob,
+    change::{alterations, job_start, maps},
 };
 use embergrid_api::resource::{
     Spec, SpecError,
@@ -117,8 +117,8 @@ impl Kind for MapSpec {
         let added = catalog.map(name)?.features_added(before.as_deref());
         match set.backfills.get(name).filter(|_| !added.is_empty()) {
             Some(rows) => {
-                let start = jobs::Start { rows: *rows, at: set.at, by: set.by };
-                jobs::start_backfill(catalog, name, &added, false, start).map(drop)
+                let new = NewJob::new(name, JobTask::Backfill { features: added, recompute: false }, set.at);
+                job_start::start(catalog, NewJob { rows: *rows, by: set.by, ..new }).map(drop)
             }
             None => Ok(()),
         }

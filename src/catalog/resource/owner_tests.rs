@@ -9,7 +9,7 @@ use super::{
 use crate::{
     Catalog, Command, ConnectorCommand,
     JobState::{self, Paused, Running},
-    Response, RowUpdate, UserId,
+    JobTask, NewJob, Response, RowUpdate, UserId,
 };
 use embergrid_api::resource::connector::ConnectorAction;
 use embergrid_base::types::{Class, Digest, JobId, Timestamp};
@@ -23,16 +23,11 @@ fn add(catalog: &mut Catalog, name: &str) -> Option<UserId> {
 
 fn start(number: u32, by: Option<UserId>) -> Command {
     let update = RowUpdate::Set(format!("SET n = {number}"));
-    Command::StartUpdate {
-        map: "m".into(),
-        update,
-        decides_again: false,
-        condition: None,
+    Command::StartJob(NewJob {
         rows: 9,
-        at: Timestamp(0),
-        request_id: None,
         by,
-    }
+        ..NewJob::new("m", JobTask::Update { update, decides_again: false }, Timestamp(0))
+    })
 }
 
 /// `ann` has job 1 and the sink `ann`, and `bob` has job 2 and the sink `bob`.
@@ -73,6 +68,24 @@ fn a_removal_pauses_jobs_and_lists_connectors_and_a_namesake_inherits_neither() 
     assert_eq!(states(&catalog), [Running, Running]);
     catalog.apply(&Command::delete("user", "ann")).unwrap();
     assert_eq!(states(&catalog), [Paused, Running]);
+}
+
+#[test]
+fn a_job_names_who_has_started_it_after_that_user_is_gone() {
+    let mut catalog = busy();
+    let [ann, bob] = ["ann", "bob"].map(|name| Some(catalog.users[name].id));
+    let map = "[map.t]\nkey = { name = 'id', type = 'i64' }\ncolumns = [{ name = 'n', type = 'i64' }]\n";
+    apply(&mut catalog, map).unwrap();
+    let set = parse(&format!("{map}computed = [{{ name = 'next', expr = 'n + 1' }}]")).unwrap();
+    catalog
+        .apply(&Command::Apply(ChangeSet { by: ann, backfills: [("t".into(), 0)].into(), ..set }))
+        .unwrap();
+    catalog.apply(&Command::delete("user", "ann")).unwrap();
+    for job in [JobId(1), JobId(3)] {
+        catalog.apply(&Command::ResumeJob { job, at: Timestamp(0), by: bob }).unwrap();
+        let job = catalog.job(job).unwrap();
+        assert_eq!((job.started_by.as_deref(), job.owner), (Some("ann"), bob));
+    }
 }
 
 #[test]

@@ -123,7 +123,7 @@ fn the_output_of_get_is_unchanged_by_apply_and_recreates_the_specs() {
     assert_eq!(apply(&mut catalog, &altered).unwrap()[1], "screening changed");
     assert_eq!(
         catalog.job(JobId(1)).unwrap().task,
-        JobTask::Backfill { features: vec!["n_2w".into()], replay: None }
+        JobTask::Backfill { features: vec!["n_2w".into()], recompute: false }
     );
 
     let specs = |catalog: &Catalog| resources(catalog).into_iter().map(|one| one.spec).collect::<Vec<_>>();

@@ -36,7 +36,7 @@ pub(super) async fn watch(
     check_outcome(&job)
 }
 
-/// Fails if the job has failed or was cancelled, or is an update that has stopped at an error or has refused rows.
+/// Fails if the job has failed, was cancelled or has paused at an error, or is an update that has refused rows.
 pub(crate) fn check_outcome(job: &Job) -> Result {
     let reason = job.reason.as_deref().unwrap_or("unknown reason");
     let [refused, total] = [job.refused, job.total].map(Option::unwrap_or_default);

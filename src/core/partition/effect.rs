@@ -6,8 +6,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Decided, Entry, Exchange, FillKind, Frame, LogRange, MapView, NewLabel, Origin, ProcessorTask, Proposal,
-    Request, Served,
+    BatchReply, Decided, Entry, Exchange, FillKind, Frame, LogRange, MapView, NewLabel, Origin,
+    ProcessorTask, Proposal, Request, Served,
 };
 use crate::{
     binding::Compiled,
@@ -37,6 +37,8 @@ pub enum Effect {
         /// The answer.
         answer: Result<Outcome, Error>,
     },
+    /// Send a reply to a source or a job.
+    WorkReply(Origin, Result<WorkReply, Error>),
     /// Forward an unresolved request to the node that the role was handed to. The request
     /// keeps its id, and the answer goes to its origin. A caller that cannot forward may refuse it as a
     /// request for another primary.
@@ -170,6 +172,46 @@ pub struct Ticket {
     pub epoch: Epoch,
     /// Counts the requests of one primary.
     pub nonce: u64,
+}
+
+/// The reply to the batch of a source or a job. It is sent when the batch and all earlier entries are committed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+pub enum WorkReply {
+    /// All of the work is done.
+    #[default]
+    Done,
+    /// To the records of a source.
+    Source(BatchReply),
+    /// To a barrier: the seq of the last entry before it.
+    Reached(RowVersion),
+    /// To amendments. All are stored, except for those that it counts.
+    Amended {
+        /// A write holds the key: the job may try again.
+        locked: usize,
+        /// The row is gone, or has changed so that the amendment does not apply.
+        obsolete: usize,
+    },
+    /// So many window states were dropped.
+    Forgotten(usize),
+    /// To the barrier of a backfill.
+    Backfill {
+        /// The seq of the last entry before it.
+        as_of: RowVersion,
+        /// Whether all series are ready.
+        is_ready: bool,
+    },
+}
+
+impl WorkReply {
+    /// The error for a reply that does not belong to its request.
+    pub fn unexpected(self) -> Error {
+        Error::internal(format!("a partition has given an unexpected reply: {self:?}"))
+    }
+
+    /// The reply to the records of a source; `internal` for any other.
+    pub fn into_source(self) -> Result<BatchReply, Error> {
+        if let WorkReply::Source(reply) = self { Ok(reply) } else { Err(self.unexpected()) }
+    }
 }
 
 /// The result of a request that was not refused.

@@ -15,9 +15,7 @@ use embergrid_base::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::{
-    Entry, Exchange, Frame, JobBatch, ProcessorOutput, Receipt, SourceBatch, Ticket, UpdateBatch, View,
-};
+use super::{Entry, Exchange, Frame, JobBatch, ProcessorOutput, Receipt, SourceBatch, Ticket, View};
 use crate::{
     binding::Scores,
     catalog::{Configuration, Invocation, WhenFull},
@@ -50,8 +48,6 @@ pub enum Input {
         /// The output, or the failure.
         result: Result<ProcessorOutput, Error>,
     },
-    /// An update job has found its next keys.
-    Update(UpdateBatch),
     /// A job has computed something for rows that are stored.
     Job(JobBatch),
     /// A source has read records, and waits for the reply at this origin.

@@ -11,7 +11,7 @@
 //! | `replica` | the state that every role has: rows, log, sessions |
 //! | `delivery` | context reads and events between partitions |
 //! | `upkeep` | background work: late scores, reasons, expiry, eviction |
-//! | `jobs` | changes that jobs compute for stored rows |
+//! | `jobs` | barriers, and the changes that [jobs](crate::job) compute for stored rows |
 //! | `scores` | the rules for scores, decisions and lineage that writes, upkeep and jobs share |
 //! | `view` | the catalog, compiled for partitions |
 //!
@@ -45,20 +45,18 @@ pub use delivery::{
     exchange::{Delivery, Exchange, OutboxEvent, Read, ReadId},
     outbox::Backlog,
 };
-pub use effect::{Difference, Effect, Outcome, ReasonsTask, ScoreTask, Ticket};
+pub use effect::{Difference, Effect, Outcome, ReasonsTask, ScoreTask, Ticket, WorkReply};
 pub use input::{Input, Op, Origin, PutMode, Request, Ttl};
 pub use jobs::{
-    amend::{
-        AmendStep, Amendment, EventPage, EventQuery, ReplayMode, ReplayResults, ReplayStatus, RowCounts,
-        Seed, WindowReplay,
-    },
+    amendment::{Amendment, Rebase},
     backfill::{BackfillStep, Rebuild},
-    batch::{JobBatch, JobWork, ScoredRow},
+    barrier::Barrier,
+    batch::{JobBatch, JobWork},
 };
 pub use limits::{KeyAdmission, KeyLimit, Limits};
 pub use producers::{
     source_batch::{BatchReply, RecordOp, SourceBatch, SourceRecord, SplitRange, SplitView, Watermark},
-    update_job::{JobPosition, UpdateBatch, UpdateJob, UpdatePlan},
+    update_job::{JobPosition, UpdateJob, UpdatePlan},
 };
 pub use replica::{
     account::{Account, Progress},
@@ -81,5 +79,10 @@ pub use upkeep::eviction::{Evicted, Eviction};
 pub use view::{Cutover, MapView, View, drift::NewLabel, redaction::redact_error};
 pub use write::invocation::{ProcessorOutput, ProcessorTask, RowEdit};
 
-pub(crate) use replica::packed::Packer;
+pub(crate) use jobs::backfill::created;
+pub(crate) use replica::{packed::Packer, window_states::entity_of};
 pub(crate) use replication::Attachment;
+pub(crate) use scores::{
+    backfilled::{ReplayMode, with_features},
+    kept::{is_blank, is_settled},
+};

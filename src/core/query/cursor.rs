@@ -1,4 +1,4 @@
-//! Keyset pagination over one partition (protocol rule 84).
+//! Keyset pagination over one partition, for queries and jobs (protocol rules 83 and 84).
 
 use std::vec;
 
@@ -19,7 +19,7 @@ impl ScanCursor {
     /// Sorts the rows that follow `after`, whose row need not exist any more.
     pub fn new(rows: Vec<Record>, after: Option<&Key>) -> Self {
         let mut rows: Vec<_> = rows.into_iter().map(|row| (xxh3_64(row.key()), row)).collect();
-        if let Some(after) = after.map(|key| (xxh3_64(key.packed()), key.packed())) {
+        if let Some(after) = after.map(Self::rank) {
             rows.retain(|(hash, row)| (*hash, row.key()) > after);
         }
         // Two passes, because a comparison of numbers alone has no branch.
@@ -28,6 +28,11 @@ impl ScanCursor {
             collisions.sort_unstable_by(|a, b| a.1.key().cmp(b.1.key()));
         }
         ScanCursor { bytes: rows.capacity() * size_of::<(u64, Record)>(), rows: rows.into_iter() }
+    }
+
+    /// The place of a key in scan order.
+    pub(crate) fn rank(key: &Key) -> (u64, &[u8]) {
+        (xxh3_64(key.packed()), key.packed())
     }
 
     /// The number of rows that are left.

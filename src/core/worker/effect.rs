@@ -9,7 +9,7 @@ use crate::{
     feed,
     partition::{
         Decided, Difference, Dormant, Entry, FillKind, NewLabel, Origin, Outcome, ProcessorTask, ReasonsTask,
-        Request, ScoreTask, Served,
+        Request, ScoreTask, Served, WorkReply,
     },
     rolling::Untimely,
     store::Reader,
@@ -26,6 +26,8 @@ pub enum Effect {
         /// The answer.
         answer: Result<Outcome, Error>,
     },
+    /// Answer the batch of a source or a job.
+    WorkReply(Origin, Result<WorkReply, Error>),
     /// Compute reasons and hand them back as [`Input::Explained`](super::Input::Explained), without fail.
     Explain(PartitionId, ReasonsTask),
     /// Compute scores and hand them back as [`Input::Scored`](super::Input::Scored), without fail while the replica

@@ -8,8 +8,7 @@ use crate::{
     catalog::Catalog,
     feed,
     partition::{
-        Entry, JobBatch, KeyLimit, Origin, ProcessorOutput, Receipt, Request, SourceBatch, Ticket,
-        UpdateBatch, View,
+        Entry, JobBatch, KeyLimit, Origin, ProcessorOutput, Receipt, Request, SourceBatch, Ticket, View,
     },
 };
 use embergrid_base::types::{NodeId, PartitionId, Result, SessionId};
@@ -19,10 +18,8 @@ use embergrid_base::types::{NodeId, PartitionId, Result, SessionId};
 pub enum Input {
     /// A client's write.
     Request(PartitionId, Box<Request>),
-    /// Rows that a job has scored.
+    /// A request of a job.
     Job(PartitionId, JobBatch),
-    /// The next keys of an update job.
-    Update(PartitionId, UpdateBatch),
     /// The result of an [`Effect::Invoke`](super::Effect::Invoke).
     Invoked(PartitionId, Ticket, Result<ProcessorOutput>),
     /// Records that a source has read, and the recipient of the reply.

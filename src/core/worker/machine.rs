@@ -131,9 +131,6 @@ impl Worker {
             Input::Job(partition, batch) => {
                 self.ask(now, partition, batch.origin, partition::Input::Job(batch), effects);
             }
-            Input::Update(partition, batch) => {
-                self.ask(now, partition, batch.origin, partition::Input::Update(batch), effects);
-            }
             Input::Invoked(partition, ticket, result) => {
                 self.tell(now, partition, partition::Input::Invoked { ticket, result }, effects);
             }
@@ -301,7 +298,10 @@ impl Worker {
     ) {
         match self.unit(partition).filter(|unit| self.units[*unit].replica.is_some()) {
             Some(unit) => self.feed_core(now, unit, input, effects),
-            None => effects.push(Effect::Reply { origin, answer: Err(self.elsewhere(partition)) }),
+            None if matches!(input, partition::Input::Request(_)) => {
+                effects.push(Effect::Reply { origin, answer: Err(self.elsewhere(partition)) })
+            }
+            None => effects.push(Effect::WorkReply(origin, Err(self.elsewhere(partition)))),
         }
     }
 
@@ -405,6 +405,7 @@ impl Worker {
         for effect in self.from_core.drain(..) {
             effects.push(match effect {
                 partition::Effect::Reply { origin, answer } => Effect::Reply { origin, answer },
+                partition::Effect::WorkReply(origin, reply) => Effect::WorkReply(origin, reply),
                 partition::Effect::Score(task) => Effect::Score(partition, task),
                 partition::Effect::Invoke(task) => Effect::Invoke(partition, task),
                 partition::Effect::Explain(task) => Effect::Explain(partition, task),

@@ -13,15 +13,14 @@ use embergrid_base::{
 };
 use embergrid_core::{
     catalog::{Catalog, Command},
-    partition::{JobBatch, JobWork, Part, Snapshot, View, Watermark},
+    partition::{JobWork, Part, Snapshot, View, Watermark},
     store::Record,
-    worker::Input,
 };
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
-use super::{Grid, driver::Message, models, replies::answered};
+use super::{Grid, driver::Message, models};
 
 /// A snapshot is dropped after this long without a read.
 const IDLE_US: u64 = 30_000_000;
@@ -184,8 +183,6 @@ impl Grid {
             let id = map.plans().map(|(id, _)| id).find(|id| id.window_states() == table);
             JobWork::RestoreWindowStates(id.ok_or_else(undefined)?, rows)
         };
-        let (origin, answer) = self.inner.shared.connections.call();
-        self.inner.shared.post(partition, Input::Job(partition, JobBatch { origin, map, work }));
-        answered(answer).await.map(drop)
+        self.inner.shared.submit_work(partition, map, work).await.map(drop)
     }
 }

@@ -22,8 +22,7 @@ use embergrid_base::{
 use embergrid_control::Control;
 use embergrid_core::{
     catalog::{
-        Catalog, ClusterHealth, Command, Observations, Replica, Response, supervisor::MemoryUse,
-        voters::is_majority,
+        Catalog, ClusterHealth, Command, Observations, Response, supervisor::MemoryUse, voters::is_majority,
     },
     partition::{Account, View},
     worker::{Primaries, RecentWrites},
@@ -248,14 +247,6 @@ impl Grid {
     /// The memory usage of each member, from its last heartbeat.
     pub fn memory(&self) -> Arc<BTreeMap<NodeId, MemoryUse>> {
         self.inner.shared.memory.load_full()
-    }
-
-    /// Whether all in-sync replicas of a partition are on nodes below their memory limit, by their last
-    /// heartbeats.
-    pub(super) fn has_capacity(&self, partition: PartitionId) -> bool {
-        let (memory, catalog) = (self.memory(), self.catalog());
-        let has_capacity = |replica: &Replica| !memory.get(&replica.node).is_some_and(MemoryUse::is_full);
-        catalog.configuration(partition).is_none_or(|held| held.in_sync.iter().all(has_capacity))
     }
 
     /// The partitions of which this node is the primary.

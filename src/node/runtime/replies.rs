@@ -13,7 +13,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::oneshot;
 
 use embergrid_base::types::{Error, Result};
-use embergrid_core::partition::{Origin, Outcome};
+use embergrid_core::partition::{Origin, Outcome, WorkReply};
 
 /// The answer to one operation.
 #[derive(Debug)]
@@ -68,8 +68,10 @@ impl Outbox {
 pub(super) struct Connections {
     outboxes: RwLock<HashMap<u32, Arc<Outbox>>>,
     next: AtomicU32,
-    calls: Mutex<HashMap<u64, oneshot::Sender<Result<Outcome>>>>,
-    next_call: AtomicU64,
+    /// Single operations.
+    pub(super) calls: Calls<Outcome>,
+    /// The batches of sources and jobs.
+    pub(super) work: Calls<WorkReply>,
 }
 
 impl Connections {
@@ -91,31 +93,11 @@ impl Connections {
         self.outboxes.write().remove(&number);
     }
 
-    /// Registers a single call.
-    pub(super) fn call(&self) -> (Origin, oneshot::Receiver<Result<Outcome>>) {
-        let tag = self.next_call.fetch_add(1, Ordering::Relaxed);
-        let (sender, receiver) = oneshot::channel();
-        self.calls.lock().insert(tag, sender);
-        (Origin { connection: CALLS, tag }, receiver)
-    }
-
-    /// Unregisters a single call whose caller has gone away.
-    pub(super) fn hang_up(&self, origin: Origin) {
-        self.calls.lock().remove(&origin.tag);
-    }
-
     /// Delivers answers that did not come from this node's workers.
     pub(super) fn answer(&self, answers: impl IntoIterator<Item = (Origin, Result<Outcome>)>) {
         let mut deliveries = Deliveries::default();
         answers.into_iter().for_each(|(origin, answer)| deliveries.push(self, origin, answer));
         deliveries.flush(self);
-    }
-
-    fn answer_call(&self, tag: u64, answer: Result<Outcome>) {
-        if let Some(caller) = self.calls.lock().remove(&tag) {
-            // The caller may have gone away meanwhile.
-            let _ = caller.send(answer);
-        }
     }
 
     fn deliver(&self, connection: u32, replies: &mut Vec<Reply>) {
@@ -126,9 +108,46 @@ impl Connections {
     }
 }
 
-/// Awaits the result of a single call.
-pub(super) async fn answered(answer: oneshot::Receiver<Result<Outcome>>) -> Result<Outcome> {
-    answer.await.unwrap_or_else(|_| Err(Error::shutting_down()))
+/// Single calls that wait for replies of one type.
+#[derive(Debug, Default)]
+pub(super) struct Calls<T> {
+    callers: Mutex<HashMap<u64, oneshot::Sender<Result<T>>>>,
+    next: AtomicU64,
+}
+
+impl<T> Calls<T> {
+    /// Registers a call.
+    pub(super) fn open(&self) -> PendingCall<'_, T> {
+        let (tag, (sender, answer)) = (self.next.fetch_add(1, Ordering::Relaxed), oneshot::channel());
+        self.callers.lock().insert(tag, sender);
+        PendingCall { calls: self, origin: Origin { connection: CALLS, tag }, answer }
+    }
+
+    pub(super) fn answer(&self, origin: Origin, answer: Result<T>) {
+        if let Some(caller) = self.callers.lock().remove(&origin.tag) {
+            // The caller may have gone away meanwhile.
+            let _ = caller.send(answer);
+        }
+    }
+}
+
+/// A call that awaits its result. It is unregistered on drop, in case the caller goes away before that.
+pub(super) struct PendingCall<'a, T> {
+    calls: &'a Calls<T>,
+    pub(super) origin: Origin,
+    answer: oneshot::Receiver<Result<T>>,
+}
+
+impl<T> PendingCall<'_, T> {
+    pub(super) async fn answer(mut self) -> Result<T> {
+        (&mut self.answer).await.unwrap_or_else(|_| Err(Error::shutting_down()))
+    }
+}
+
+impl<T> Drop for PendingCall<'_, T> {
+    fn drop(&mut self) {
+        self.calls.callers.lock().remove(&self.origin.tag);
+    }
 }
 
 /// Buffers the replies of one tick, so that consecutive replies to a connection lock and wake its outbox only
@@ -143,7 +162,7 @@ impl Deliveries {
     /// Adds an answer.
     pub(super) fn push(&mut self, connections: &Connections, origin: Origin, answer: Result<Outcome>) {
         if origin.connection == CALLS {
-            return connections.answer_call(origin.tag, answer);
+            return connections.calls.answer(origin, answer);
         }
         if origin.connection != self.connection {
             self.flush(connections);

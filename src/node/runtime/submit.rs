@@ -1,12 +1,12 @@
 //! Submits operations to the partitions of this node, and awaits their results.
 
-use tokio::sync::oneshot;
+use std::sync::Arc;
 
 use super::Grid;
-use super::{connection::Connection, driver::Message, replies::answered, shared::Shared};
+use super::{connection::Connection, driver::Message, replies::PendingCall, shared::Shared};
 use embergrid_base::types::{PartitionId, Result};
 use embergrid_core::{
-    partition::{BatchReply, Origin, Outcome, Request, SourceBatch},
+    partition::{BatchReply, JobBatch, JobWork, MapView, Outcome, Request, SourceBatch, WorkReply},
     worker::Input,
 };
 
@@ -40,12 +40,12 @@ impl Grid {
         answers
     }
 
-    fn submit(&self, partition: PartitionId, mut request: Request) -> PendingCall<'_> {
+    fn submit(&self, partition: PartitionId, mut request: Request) -> PendingCall<'_, Outcome> {
         let shared = &self.inner.shared;
-        let (origin, answer) = shared.connections.call();
-        request.origin = origin;
+        let call = shared.connections.calls.open();
+        request.origin = call.origin;
         shared.post(partition, Input::Request(partition, Box::new(request)));
-        PendingCall { _hang_up: HangUp { shared, origin }, answer }
+        call
     }
 
     /// Hands batches of a source to partitions that this node leads, in one tick of each worker. Returns the replies in the same order.
@@ -57,14 +57,14 @@ impl Grid {
         let mut by_worker: Vec<Vec<Message>> = (0..self.workers()).map(|_| Vec::new()).collect();
         let mut under_way = Vec::with_capacity(batches.len());
         for (partition, batch) in batches {
-            let (origin, answer) = shared.connections.call();
-            by_worker[shared.worker_of(partition)].push(Input::Source(partition, origin, batch).into());
-            under_way.push(PendingCall { _hang_up: HangUp { shared, origin }, answer });
+            let call = shared.connections.work.open();
+            by_worker[shared.worker_of(partition)].push(Input::Source(partition, call.origin, batch).into());
+            under_way.push(call);
         }
         by_worker.iter_mut().enumerate().for_each(|(worker, messages)| shared.post_all(worker, messages));
         let mut replies = Vec::with_capacity(under_way.len());
         for call in under_way {
-            let reply = call.answer().await.map(BatchReply::from);
+            let reply = call.answer().await.and_then(WorkReply::into_source);
             if let Ok(BatchReply::Taken { records, repeats, .. }) = reply {
                 shared.metrics.ingested(records.saturating_sub(repeats).into());
             }
@@ -74,26 +74,16 @@ impl Grid {
     }
 }
 
-/// A single operation that awaits its result.
-struct PendingCall<'a> {
-    _hang_up: HangUp<'a>,
-    answer: oneshot::Receiver<Result<Outcome>>,
-}
-
-impl PendingCall<'_> {
-    async fn answer(self) -> Result<Outcome> {
-        answered(self.answer).await
-    }
-}
-
-/// Unregisters a call on drop, in case the caller goes away before the result.
-struct HangUp<'a> {
-    shared: &'a Shared,
-    origin: Origin,
-}
-
-impl Drop for HangUp<'_> {
-    fn drop(&mut self) {
-        self.shared.connections.hang_up(self.origin);
+impl Shared {
+    /// Hands the work of a job to a partition at once, before the result is polled.
+    pub(super) fn submit_work(
+        &self,
+        partition: PartitionId,
+        map: Arc<MapView>,
+        work: JobWork,
+    ) -> impl Future<Output = Result<WorkReply>> {
+        let call = self.connections.work.open();
+        self.post(partition, Input::Job(partition, JobBatch { origin: call.origin, map, work }));
+        call.answer()
     }
 }

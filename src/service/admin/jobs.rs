@@ -16,28 +16,23 @@ use embergrid_api::{
 };
 use embergrid_base::types::{Error, JobId, MapId, Result, Timestamp, shown_name};
 use embergrid_client::wire::v1;
-use embergrid_core::catalog::{self, Action, Invocation, JobTask, Need, RowUpdate};
+use embergrid_core::{
+    catalog::{self, Action, Command, Invocation, JobTask, Need, NewJob, Response, RowUpdate},
+    filter::RowFilter,
+    partition::UpdatePlan,
+};
+
+const HIDDEN_REASON: &str = "the reason takes the grant `read` on the map";
 
 impl Handle<StartScoring> for Service {
     async fn handle(&self, cx: &mut Context, request: StartScoring) -> Result<Job> {
         let StartScoring { map, binding, condition, include_decided } = request;
         cx.act.set_subject(shown_name(&binding));
-        cx.act.add_details(detail::job_request(
-            &cx.catalog,
-            &map,
-            None,
-            condition.as_deref(),
-            self.grid.time_of_day(),
-        ));
+        let now = self.grid.time_of_day();
+        cx.act.add_details(detail::job_request(&cx.catalog, &map, None, condition.as_deref(), now));
         cx.act.add_details(include_decided.then(|| "includes decided rows".to_owned()));
-        // The progress reveals how many rows match a condition.
-        if condition.is_some() || include_decided {
-            cx.check(Need::Direct(Action::Read(&map)))?;
-        }
-        let rows = size::size(&self.grid, self.expected_map(&map, None)?).await?;
-        let started =
-            self.grid.start_job(&map, &binding, include_decided, condition.as_deref(), rows, cx.caller.id());
-        self.started(started.await?, cx).await
+        let task = JobTask::Score { binding, includes_decided: include_decided };
+        self.start_job(cx, NewJob { condition, ..NewJob::new(&map, task, now) }).await
     }
 }
 
@@ -46,11 +41,12 @@ impl Handle<StartBackfill> for Service {
         let StartBackfill { map, recompute, expected } = request;
         let task = if recompute { "recompute" } else { "backfill" };
         cx.act.set_subject(format!("{task} of {}", shown_name(&map)));
-        if recompute {
-            cx.check(Need::Direct(Action::Read(&map)))?;
-        }
-        self.expected_map(&map, expected)?;
-        self.started(self.start_backfill(&cx.caller, &map, recompute).await?, cx).await
+        let (id, catalog) = (self.expected_map(&map, expected)?, self.grid.catalog());
+        // A request without features joins the backfill that is under way.
+        let joins = catalog.jobs().any(|job| job.map == id && job.is_backfill() && !job.state.is_over());
+        let features = if joins && !recompute { Vec::new() } else { catalog.map(&map)?.features_added(None) };
+        let task = JobTask::Backfill { features, recompute };
+        self.start_job(cx, NewJob::new(&map, task, self.grid.time_of_day())).await
     }
 }
 
@@ -72,9 +68,10 @@ impl Handle<StartUpdate> for Service {
         if let Some(condition) = condition.as_deref().filter(|_| !is_repeated) {
             self.try_condition(&cx.caller, id, condition).await?;
         }
-        let (rows, by) = (size::size(&self.grid, id).await?, cx.caller.id());
-        let started = self.grid.start_update(&map, (update, decide_again), condition, rows, request_id, by);
-        self.started(started.await?, cx).await
+        let at = self.grid.cluster_time().known()?;
+        UpdatePlan::compile(self.grid.catalog().map(&map)?, &update, decide_again, condition.as_deref(), at)?;
+        let task = JobTask::Update { update, decides_again: decide_again };
+        self.start_job(cx, NewJob { condition, request_id, ..NewJob::new(&map, task, at) }).await
     }
 }
 
@@ -94,7 +91,7 @@ impl Handle<GetJob> for Service {
 impl Handle<PauseJob> for Service {
     async fn handle(&self, cx: &mut Context, PauseJob { job }: PauseJob) -> Result<Job> {
         let job = cx.job(job)?;
-        self.grid.pause_job(job.id).await?;
+        self.grid.pause_job(job.id, None).await?;
         self.conclude(job.id, cx).await
     }
 }
@@ -103,7 +100,8 @@ impl Handle<ResumeJob> for Service {
     async fn handle(&self, cx: &mut Context, ResumeJob { job }: ResumeJob) -> Result<Job> {
         let job = cx.job(job)?;
         job.actions().try_for_each(|action| cx.check(Need::Indirect(action)))?;
-        self.grid.resume_job(job.id, cx.caller.id()).await?;
+        let (at, by) = (self.grid.time_of_day(), cx.caller.id());
+        self.grid.propose(Command::ResumeJob { job: job.id, at, by }).await?;
         self.conclude(job.id, cx).await
     }
 }
@@ -113,10 +111,10 @@ impl Handle<CancelJob> for Service {
         let job = cx.job(job)?;
         // An update is paused and counted first, because the partitions drop its positions when it ends.
         if job.is_update() && !job.state.is_over() {
-            self.grid.pause_job(job.id).await?;
+            self.grid.pause_job(job.id, None).await?;
         }
         let tally = job_tally::of_paused_update(&self.grid, self.grid.catalog().job(job.id)?).await;
-        self.grid.cancel_job(job.id, tally).await?;
+        self.grid.propose(Command::CancelJob { job: job.id, tally, at: self.grid.time_of_day() }).await?;
         self.conclude(job.id, cx).await
     }
 }
@@ -137,10 +135,19 @@ impl Service {
         Ok(map.map.id)
     }
 
-    /// Adds a job that has started to the audit record, and concludes the call.
-    async fn started(&self, job: JobId, cx: &mut Context) -> Result<Job> {
-        cx.act.add_details(detail::job(&self.grid.catalog(), job));
-        self.conclude(job, cx).await
+    /// Starts a job for the caller, and concludes the call.
+    pub(super) async fn start_job(&self, cx: &mut Context, new: NewJob) -> Result<Job> {
+        for action in new.task.actions(&new.map, new.condition.is_some()) {
+            cx.check(Need::Direct(action))?;
+        }
+        let map = self.grid.catalog().map(&new.map)?.clone();
+        RowFilter::compile_at(&map, new.condition.as_deref(), new.at)?;
+        let new = NewJob { rows: size::size(&self.grid, map.id).await?, by: cx.caller.id(), ..new };
+        let Response::Job { id, .. } = self.grid.propose(Command::StartJob(new)).await? else {
+            return Err(Error::internal("the control group has not answered with a job"));
+        };
+        cx.act.add_details(detail::job(&self.grid.catalog(), id));
+        self.conclude(id, cx).await
     }
 
     /// Audits the change of a job, and then describes it, which may wait for other nodes.
@@ -176,13 +183,14 @@ fn row_update(caller: &Caller, request: &StartUpdate) -> Result<RowUpdate> {
 /// Omits information about rows for a caller who may not read them.
 fn description(job: &catalog::Job, may_read: bool, now: Timestamp) -> Job {
     let count = |rows: u64| may_read.then_some(rows);
-    let task = task(job.task.clone(), may_read);
+    // The error may quote a row.
+    let paused = job.pause_reason.as_deref().map(|reason| if may_read { reason } else { HIDDEN_REASON });
     Job {
         job: job.id.0,
         map: job.map_name.clone(),
-        stage: job.replay().map(|replay| replay.stage.name().to_owned()),
-        recompute: job.replay().is_some_and(|replay| replay.recompute),
-        condition: task.condition.filter(|_| may_read),
+        started_by: job.started_by.clone(),
+        stage: (job.stages.len() > 1).then(|| job.stage.name().to_owned()),
+        condition: job.condition.clone().filter(|_| may_read),
         state: job.state,
         total: count(job.total()),
         done: count((job.tally.done + job.tally.refused).saturating_sub(job.refused())),
@@ -190,21 +198,21 @@ fn description(job: &catalog::Job, may_read: bool, now: Timestamp) -> Job {
         kept_for_decisions: count(job.tally.kept).filter(|rows| *rows > 0),
         uncounted_rows: count(job.tally.uncounted).filter(|rows| *rows > 0),
         seconds: job.ran_ms(now) as f64 / 1e3,
-        reason: job.reason.clone().or(job.pause_reason.clone().filter(|_| may_read)),
+        reason: job.reason.clone().or(paused.map(str::to_owned)),
         refusal: job.refusal.clone().filter(|_| may_read),
-        ..task
+        ..task(job.task.clone(), may_read)
     }
 }
 
 /// The fields that describe a job's task.
 fn task(task: JobTask, may_read: bool) -> Job {
     match task {
-        JobTask::Score { binding_name, condition, includes_decided, .. } => {
-            Job { binding: binding_name, condition, include_decided: includes_decided, ..Job::default() }
+        JobTask::Score { binding, includes_decided } => {
+            Job { binding, include_decided: includes_decided, ..Job::default() }
         }
-        JobTask::Backfill { features, .. } => Job { features, ..Job::default() },
-        JobTask::Update { update, condition, decides_again, .. } => {
-            let job = Job { condition, decide_again: decides_again, ..Job::default() };
+        JobTask::Backfill { features, recompute } => Job { features, recompute, ..Job::default() },
+        JobTask::Update { update, decides_again } => {
+            let job = Job { decide_again: decides_again, ..Job::default() };
             match update {
                 _ if !may_read => Job { update: Some(String::new()), ..job },
                 RowUpdate::Set(update) => Job { update: Some(update), ..job },

@@ -121,9 +121,7 @@ pub(crate) fn job_request(
 pub(crate) fn job(catalog: &Catalog, id: JobId) -> Vec<String> {
     let code = catalog.job(id).ok().and_then(|job| match job.invocation() {
         Some(call) => processor(catalog, &call.processor),
-        None => {
-            catalog.bindings().find(|one| Some(one.id) == job.binding()).map(|one| revision(catalog, one))
-        }
+        None => catalog.bindings().find(|one| Some(one.id) == job.binding).map(|one| revision(catalog, one)),
     });
     std::iter::once(format!("job {id}")).chain(code).collect()
 }

@@ -69,5 +69,6 @@ async fn a_processor_runs_with_the_grants_of_its_caller_on_any_node() {
     assert_eq!((job.state, job.user.as_deref().unwrap()), (JobState::Paused, "clerk"));
     assert!(client.remove_user("clerk").await.unwrap()[0].contains("is paused"));
     assert_eq!(client.call(ResumeJob { job: job.job }).await.unwrap().user.as_deref().unwrap(), "admin");
-    assert_eq!(over(&client, job.job).await.state, JobState::Done);
+    let job = over(&client, job.job).await;
+    assert_eq!((job.state, job.started_by.as_deref()), (JobState::Done, Some("clerk")));
 }

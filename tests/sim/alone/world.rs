@@ -339,6 +339,7 @@ impl<'p> World<'p> {
                 | Effect::Forward { .. }
                 | Effect::Explain(_)
                 | Effect::Invoke(_)
+                | Effect::WorkReply(..)
                 | Effect::Fill(_)
                 | Effect::Grown { .. }
                 | Effect::Exchange { .. }

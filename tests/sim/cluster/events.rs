@@ -2,7 +2,7 @@
 
 use embergrid_base::types::{Error, Generation, Incarnation, Key, MapId, NodeId, PartitionId, SessionId};
 use embergrid_core::feed::{self, SubscriberId};
-use embergrid_core::partition::Outcome;
+use embergrid_core::partition::WorkReply;
 use embergrid_core::store::{Reader, Record};
 use embergrid_core::worker::{Forward, Input, supervision};
 
@@ -195,7 +195,7 @@ pub(crate) enum Inner {
     /// The call of a source is answered.
     Called {
         tag: u64,
-        answer: Result<Outcome, Error>,
+        answer: Result<WorkReply, Error>,
     },
 }
 

@@ -5,23 +5,22 @@ use super::{
     placement::{cluster, start},
 };
 use crate::{
-    Catalog, Command, Job, JobPart, JobState, JobTally, MAX_CONDITION_BYTES, MAX_JOBS, MAX_RUNNING_JOBS,
-    MapFile, Response, RowUpdate,
+    Catalog, Command, Job, JobPart, JobState, JobTally, JobTask, MAX_CONDITION_BYTES, MAX_JOBS,
+    MAX_RUNNING_JOBS, MapFile, NewJob, Response, RowUpdate,
 };
 use embergrid_base::types::{JobId, PartitionId, Timestamp};
 
 const FIRST: JobId = JobId(1);
 
 fn score(binding: &str, at: i64) -> Command {
-    Command::StartJob {
-        map: "screening".into(),
-        binding: binding.into(),
-        includes_decided: false,
-        condition: None,
+    Command::StartJob(NewJob {
         rows: 100,
-        at: Timestamp(at),
-        by: None,
-    }
+        ..NewJob::new(
+            "screening",
+            JobTask::Score { binding: binding.into(), includes_decided: false },
+            Timestamp(at),
+        )
+    })
 }
 
 fn part(partition: u16, done: u64, refused: u64, passed: u64) -> JobPart {
@@ -39,7 +38,7 @@ fn report(job: JobId, finished: Vec<JobPart>, at: i64) -> Command {
 }
 
 fn pause(job: JobId, at: i64) -> Command {
-    Command::PauseJob { job, at: Timestamp(at) }
+    Command::PauseJob { job, reason: None, at: Timestamp(at) }
 }
 
 fn resume(job: JobId, at: i64) -> Command {
@@ -135,17 +134,12 @@ fn what_cannot_be_scored_is_not_started() {
     let mut catalog = toured();
     catalog.apply(&Command::apply_map(&MapFile::plain("notes"))).unwrap();
     let wrong = |change: &dyn Fn(&mut String, &mut String, &mut Option<String>)| {
-        let (mut map, mut binding, mut condition) = ("screening".into(), "screen".into(), None);
+        let (mut map, mut binding, mut condition) = ("screening".to_owned(), "screen".into(), None);
         change(&mut map, &mut binding, &mut condition);
-        Command::StartJob {
-            map,
-            binding,
-            includes_decided: false,
+        Command::StartJob(NewJob {
             condition,
-            rows: 0,
-            at: Timestamp(0),
-            by: None,
-        }
+            ..NewJob::new(&map, JobTask::Score { binding, includes_decided: false }, Timestamp(0))
+        })
     };
     assert_eq!(
         refused(&mut catalog, &wrong(&|map, _, _| *map = "screning".into())),
@@ -231,14 +225,12 @@ fn only_so_many_jobs_are_under_way() {
         bound.spec.map.clone_from(map);
         catalog.apply(&Command::apply_binding(&bound)).unwrap();
     }
-    let start = |map: &String| Command::StartJob {
-        map: map.clone(),
-        binding: map.clone(),
-        includes_decided: false,
-        condition: None,
-        rows: 0,
-        at: Timestamp(0),
-        by: None,
+    let start = |map: &String| {
+        Command::StartJob(NewJob::new(
+            map,
+            JobTask::Score { binding: map.clone(), includes_decided: false },
+            Timestamp(0),
+        ))
     };
     columns[..MAX_RUNNING_JOBS].iter().for_each(|map| drop(catalog.apply(&start(map)).unwrap()));
     assert_eq!(
@@ -260,17 +252,11 @@ fn jobs_survive_a_snapshot() {
 fn with_update() -> Catalog {
     let mut catalog = cluster(1, 2, 0, 1);
     catalog.apply(&Command::apply_map(&MapFile::plain("m"))).unwrap();
-    let (map, update, at) = ("m".into(), RowUpdate::Set("SET n = 1".into()), Timestamp(0));
-    let start = Command::StartUpdate {
-        map,
-        update,
-        decides_again: false,
-        condition: None,
+    let (map, update, at) = ("m", RowUpdate::Set("SET n = 1".into()), Timestamp(0));
+    let start = Command::StartJob(NewJob {
         rows: 9,
-        at,
-        request_id: None,
-        by: None,
-    };
+        ..NewJob::new(map, JobTask::Update { update, decides_again: false }, at)
+    });
     catalog.apply(&start).unwrap();
     catalog
 }

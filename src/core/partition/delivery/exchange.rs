@@ -2,6 +2,7 @@
 //! to 65).
 
 use bytes::Bytes;
+use embergrid_base::mutant::Mutant;
 use embergrid_base::types::{
     CatalogVersion, Epoch, Generation, Key, KeyKind, MapId, Position, RowVersion, SchemaId, Seq, Timestamp,
 };
@@ -9,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     enrich::SectionEvent,
+    partition::producers::positions::Monotonic,
     store::{Parts, Record},
 };
 
@@ -96,7 +98,7 @@ impl OutboxEvent {
     /// The `index`-th event of the entry at `position`.
     pub(crate) fn new(position: Position, index: u32, event: &SectionEvent) -> Self {
         let mut key = [KeyKind::Bytes as u8; 1 + POSITION_BYTES + size_of::<u32>()];
-        key[1..=POSITION_BYTES].copy_from_slice(&pack_position(position));
+        key[1..=POSITION_BYTES].copy_from_slice(position.pack().as_ref());
         key[1 + POSITION_BYTES..].copy_from_slice(&index.to_be_bytes());
         let entity = event.entity.packed();
         let value =
@@ -108,7 +110,7 @@ impl OutboxEvent {
     /// Its number: the position of the entry that wrote it.
     #[inline]
     pub fn number(&self) -> Position {
-        self.0.key().get(1..).and_then(unpack_position).unwrap_or_default()
+        self.0.key().get(1..).and_then(Position::unpack).unwrap_or_default()
     }
 
     /// The number of the section, the packed key of the entity, and the packed event. None if the record is malformed.
@@ -119,23 +121,29 @@ impl OutboxEvent {
     }
 }
 
-/// Packs a position so that the order of the bytes is that of the positions.
-pub(crate) fn pack_position(Position { generation, epoch, seq }: Position) -> [u8; POSITION_BYTES] {
-    let mut packed = [0; POSITION_BYTES];
-    packed[..4].copy_from_slice(&generation.0.to_be_bytes());
-    packed[4..12].copy_from_slice(&epoch.0.to_be_bytes());
-    packed[12..].copy_from_slice(&seq.0.to_be_bytes());
-    packed
-}
+/// The number of an event, and so the mark of its source. It is packed so that the order of the bytes is that of the positions.
+impl Monotonic for Position {
+    fn is_above(&self, mark: &Self) -> bool {
+        if Mutant::MarksWithoutGeneration.is_on() { self.seq > mark.seq } else { self > mark }
+    }
 
-pub(crate) fn unpack_position(packed: &[u8]) -> Option<Position> {
-    let (generation, rest) = packed.split_first_chunk()?;
-    let (epoch, rest) = rest.split_first_chunk()?;
-    Some(Position {
-        generation: Generation(u32::from_be_bytes(*generation)),
-        epoch: Epoch(u64::from_be_bytes(*epoch)),
-        seq: Seq(u64::from_be_bytes(*rest.first_chunk()?)),
-    })
+    fn pack(&self) -> impl AsRef<[u8]> {
+        let mut packed = [0; POSITION_BYTES];
+        packed[..4].copy_from_slice(&self.generation.0.to_be_bytes());
+        packed[4..12].copy_from_slice(&self.epoch.0.to_be_bytes());
+        packed[12..].copy_from_slice(&self.seq.0.to_be_bytes());
+        packed
+    }
+
+    fn unpack(packed: &[u8]) -> Option<Position> {
+        let (generation, rest) = packed.split_first_chunk()?;
+        let (epoch, rest) = rest.split_first_chunk()?;
+        Some(Position {
+            generation: Generation(u32::from_be_bytes(*generation)),
+            epoch: Epoch(u64::from_be_bytes(*epoch)),
+            seq: Seq(u64::from_be_bytes(*rest.first_chunk()?)),
+        })
+    }
 }
 
 impl Exchange {

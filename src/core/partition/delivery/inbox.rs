@@ -7,22 +7,20 @@ use std::collections::VecDeque;
 
 use embergrid_base::{
     mutant::Mutant,
-    types::{Key, KeyRef, MapId, PartitionId, Position, RowVersion, Seq, Timestamp},
+    types::{MapId, PartitionId, Seq, Timestamp},
 };
 use smallvec::SmallVec;
 
-use super::{
-    Exchanges,
-    exchange::{pack_position, unpack_position},
-};
+use super::Exchanges;
 use crate::{
     partition::{
         Change, Delivery, Effect, Exchange, OutboxEvent, WindowChange,
         primary::{entities::committed, log_writer::NewEntry},
+        producers::positions::{Monotonic, Positions},
         replica::window_states::Fold,
     },
     rolling::Events,
-    store::{Parts, Record},
+    store::Record,
 };
 
 /// The bytes of events after which no more deliveries are taken until the next flush, of which a tick has two. When a target returns
@@ -134,21 +132,13 @@ impl Exchanges<'_> {
         events: &'e [OutboxEvent],
         folds: &mut FoldedEvents<'e>,
     ) -> Option<Change> {
-        let key = Key::new(KeyRef::I64(from.0.into()), None).ok()?;
-        let old = self.log.latest_by_key(map.marks(), key.packed());
-        let mark = old.as_ref().and_then(|old| unpack_position(old.value()));
-        let is_new = |number: Position| match mark {
-            Some(mark) if Mutant::MarksWithoutGeneration.is_on() => number.seq > mark.seq,
-            mark => Some(number) > mark,
-        };
-        let upto = events.last().map(OutboxEvent::number).filter(|last| is_new(*last))?;
-        let new = events.iter().filter(|event| is_new(event.number()));
+        let (raised, mark) =
+            Positions(&self.log).raise(map.marks(), from.0.into(), &events.last()?.number())?;
+        let new = events.iter().filter(|event| event.number().is_above(&mark));
         for (section, entity, event) in new.filter_map(OutboxEvent::parts) {
             folds.push(((map.section(section), entity), event));
         }
-        let (value, row_version) = (pack_position(upto), RowVersion(self.log.next_seq().0));
-        let new = Record::new(&Parts { row_version, ..Parts::of(key.packed(), &value) });
-        Some(Change::Put { map: map.marks(), old, new })
+        Some(raised)
     }
 
     /// The change that folds events into the window state of an entity.

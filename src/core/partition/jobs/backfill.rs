@@ -30,8 +30,7 @@ const STEP_BYTES: usize = 256 << 10;
 /// A request of a backfill to the primary.
 #[derive(Clone, Debug)]
 pub enum BackfillStep {
-    /// The reply comes when all earlier entries are committed. Its version is the seq of the last of them, and it says `applied`
-    /// if all series are ready.
+    /// The reply comes when all earlier entries are committed.
     Barrier,
     /// Rebuilt window states.
     WindowStates {
@@ -42,7 +41,7 @@ pub enum BackfillStep {
     },
     /// All window states are rebuilt.
     Activate,
-    /// Rows with features that the stored ones lack. Unless the reply says `applied`, some were being written: ask again.
+    /// Rows with features that the stored ones lack.
     Rows(Vec<Record>),
 }
 

@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     partition::{
-        BackfillStep, Change, Definition, MapView, Outcome, ReplayMode, WindowChange,
+        BackfillStep, Change, Definition, MapView, ReplayMode, WindowChange, WorkReply,
         replica::window_states::Fold,
         scores::backfilled::with_features,
         write::{WritePath, key_locks::MapKeyHash},
@@ -73,7 +73,7 @@ impl Backfill<'_, '_> {
             BackfillStep::Activate => {
                 let layout = definition.layout.clone();
                 let definition = Arc::new(Definition { ready: layout.series(), layout });
-                Ok(Stored::new(smallvec![Change::Define { map: self.map, definition }], true))
+                Ok(Stored::new(smallvec![Change::Define { map: self.map, definition }]))
             }
             BackfillStep::Rows(rows) => Ok(self.rows(&rows)),
         }
@@ -93,8 +93,7 @@ impl Backfill<'_, '_> {
                 .0
                 .insert(self.map, Journal { as_of, by_entity: BTreeMap::new(), bytes: 0 });
         }
-        let outcome = Outcome { applied: is_ready, version: Some(as_of), ..Outcome::default() };
-        Ok(Stored { outcome, ..Stored::new(smallvec![], is_ready) })
+        Ok(Stored { reply: WorkReply::Backfill { as_of, is_ready }, ..Stored::default() })
     }
 
     fn window_states(
@@ -106,7 +105,7 @@ impl Backfill<'_, '_> {
         let (WritePath { log, table, .. }, map) = (&mut *self.path, self.map);
         let Some(journal) = log.maintenance.journals.0.get(&map).filter(|journal| journal.as_of == as_of)
         else {
-            return Err(Error::unavailable("the events since the rows were read are no longer known"));
+            return Err(Error::conflict("the events since the rows were read are no longer known"));
         };
         let changes = rebuilt.iter().map(|rebuilt| {
             let (entity, entities) = (rebuilt.key(), &mut log.head.entities);
@@ -120,12 +119,12 @@ impl Backfill<'_, '_> {
             entities.admit(map, Fold::new(latest, ahead, definition.clone()));
             Change::Window { map, change: WindowChange::Backfill(logged) }
         });
-        Ok(Stored::new(changes.collect(), true))
+        Ok(Stored::new(changes.collect()))
     }
 
     fn rows(&self, rows: &[Record]) -> Stored {
         let (WritePath { log, table, .. }, map, plan) = (&*self.path, self.map, self.plan);
-        let (mut is_complete, mut incidents) = (true, Vec::new());
+        let (mut locked, mut incidents) = (0, Vec::new());
         let changes = rows.iter().filter_map(|filled| {
             let hash = log.state.store.hash(filled.key());
             let old = log
@@ -141,11 +140,11 @@ impl Backfill<'_, '_> {
             let new = with_features(self.view, &old, &filled, ReplayMode::Fill, &mut incidents).ok()?;
             // A write that holds the key has taken the row's features already, and would store them again.
             let is_free = table.locks.is_free(MapKeyHash::of(map, hash));
-            is_complete &= is_free;
+            locked += usize::from(!is_free);
             is_free.then_some(Change::Scored { map, old, new })
         });
         let changes = changes.collect();
-        Stored { incidents, ..Stored::new(changes, is_complete) }
+        Stored { changes, incidents, reply: WorkReply::Amended { locked, obsolete: 0 } }
     }
 }
 

@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 use super::{backfill_steps::with_events, results::Stored};
 use crate::{
     partition::{
-        Change, Definition, WindowChange,
+        Change, Definition, WindowChange, WorkReply,
         primary::log_writer::LogWriter,
         replica::window_states::{Fold, window_state_in},
         write::WritePath,
@@ -23,6 +23,8 @@ pub(crate) fn forget(
     entities: &[Key],
     idle_since: Option<Timestamp>,
 ) -> Result<Stored> {
+    path.log.check_disks()?;
+    path.view.check_not_restoring()?;
     let definitions: Vec<_> = ids.iter().map(|id| path.log.head.definition(*id)).collect::<Result<_>>()?;
     let mut changes = SmallVec::new();
     for entity in entities.iter().map(Key::packed) {
@@ -34,8 +36,7 @@ pub(crate) fn forget(
             changes.extend(admit_drop(path, *id, definition, entity));
         }
     }
-    let is_applied = !changes.is_empty();
-    Ok(Stored::new(changes, is_applied))
+    Ok(Stored { reply: WorkReply::Forgotten(changes.len()), ..Stored::new(changes) })
 }
 
 /// Whether a window state has an event after `since`, or may get one when a delivery commits.

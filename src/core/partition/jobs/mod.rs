@@ -1,9 +1,9 @@
-//! Jobs over stored rows: the work that they compute off the partition's thread, and the steps by which the primary stores it.
+//! The primary's side of [jobs](crate::job): it stores what they have computed off the partition's thread.
 
-pub(super) mod amend;
-pub(super) mod amend_steps;
+pub(super) mod amendment;
 pub(super) mod backfill;
 pub(super) mod backfill_steps;
+pub(super) mod barrier;
 pub(super) mod batch;
 pub(super) mod forget;
 pub(super) mod results;

@@ -34,7 +34,6 @@ impl Primary<'_> {
             | Input::Explained { .. }
             | Input::Job(_)
             | Input::Invoked { .. }
-            | Input::Update(_)
             | Input::Source(..)
             | Input::Exchange(_, Exchange::Values { .. }) => self.primary.deferred.inputs.push_back(input),
             Input::Tick => {

@@ -3,7 +3,7 @@
 //! Each concern is a struct that borrows the parts of [`PrimaryState`] that it works on. [`WritePath`] takes an operation to its
 //! entry, and [`LogWriter`] appends, commits and applies that, and replies. [`Exchanges`] talks to other partitions.
 //!
-//! [`Rescoring`], [`Explaining`], [`Expiration`] and [`JobResults`] write to the log without a client's request. The concerns
+//! [`Rescoring`], [`Explaining`] and [`Expiration`] write to the log without a client's request. The concerns
 //! of replication are in [`replication`](super::replication). What touches all of them is a method of
 //! [`Primary`] itself: dispatch, catalog cut-over, take-over and hand-over of the role.
 
@@ -31,7 +31,6 @@ use self::{
 use super::{
     Backlog, Body, Effect, Evicted, Eviction, Exchange, Input, View,
     delivery::Exchanges,
-    jobs::results::JobResults,
     replica::{env::ReplicaEnv, sessions::EvictionGoal, state::ReplicaState},
     replication::{AntiEntropy, Comparison, Lease, Membership, Peers, Phase, Replication, Survey},
     scores::requests::{Requester, ScoreRequests},
@@ -218,8 +217,7 @@ impl Primary<'_> {
                     self.write_path().handle_output(id, result, effects);
                 }
             }
-            Input::Update(batch) => self.write_path().handle_update(batch, effects),
-            Input::Job(batch) => self.job_results().store(batch, effects),
+            Input::Job(batch) => self.write_path().handle_job(batch, effects),
             Input::Source(origin, batch) => self.write_path().handle_batch(origin, batch, effects),
             Input::EndSession(session) if self.is_serving() => self.log().end_session(session, effects),
             Input::EndSession(session) => self.state.leave_session(session),
@@ -362,10 +360,6 @@ impl Primary<'_> {
     fn explaining(&mut self) -> Explaining<'_> {
         let WritePath { log, view, .. } = self.write_path();
         Explaining { log, view }
-    }
-
-    fn job_results(&mut self) -> JobResults<'_> {
-        JobResults { path: self.write_path() }
     }
 
     pub(crate) fn lease(&mut self) -> Lease<'_> {

@@ -3,13 +3,13 @@
 
 use std::collections::VecDeque;
 
-use embergrid_base::types::{MapId, Seq};
+use embergrid_base::types::{Error, MapId, Result, Seq};
 use smallvec::SmallVec;
 
 use super::admission::Cost;
 use crate::{
     partition::{
-        Answer, Effect, Entry, Origin,
+        Answer, Effect, Entry, Origin, WorkReply,
         int_map::IntMap,
         replica::tail::{Tail, prefetch_front, push_back},
         write::key_locks::MapKeyHash,
@@ -22,14 +22,25 @@ const MAX_UNINDEXED: usize = 4;
 
 /// A reply that is sent when an entry commits.
 #[derive(Debug)]
-pub(crate) struct PendingReply {
-    pub(crate) origin: Origin,
-    pub(crate) answer: Answer,
+pub(crate) enum PendingReply {
+    Client(Origin, Answer),
+    Work(Origin, Box<Result<WorkReply>>),
 }
 
 impl PendingReply {
     pub(crate) fn send(self, effects: &mut Vec<Effect>) {
-        effects.push(Effect::Reply { origin: self.origin, answer: self.answer.map_err(|error| *error) });
+        effects.push(match self {
+            Self::Client(origin, answer) => Effect::Reply { origin, answer: answer.map_err(|error| *error) },
+            Self::Work(origin, reply) => Effect::WorkReply(origin, *reply),
+        });
+    }
+
+    /// An error in its place.
+    pub(crate) fn fail(self, error: Error) -> Effect {
+        match self {
+            Self::Client(origin, _) => Effect::Reply { origin, answer: Err(error) },
+            Self::Work(origin, _) => Effect::WorkReply(origin, Err(error)),
+        }
     }
 }
 

@@ -86,7 +86,7 @@ impl WritePath<'_> {
             }
             FirstAttempt::Appended(seq) => self.reply_when_committed(seq, request.origin),
             FirstAttempt::Answered(answer) => {
-                self.reply_when_delivered(request, PendingReply { origin: request.origin, answer }, effects);
+                self.reply_when_delivered(request, PendingReply::Client(request.origin, answer), effects);
             }
         }
     }
@@ -94,7 +94,7 @@ impl WritePath<'_> {
     /// Sends the answer to a committed write. Its events may still wait for their delivery, as after a failover (rule 63).
     fn reply_when_delivered(&mut self, request: &Request, reply: PendingReply, effects: &mut Vec<Effect>) {
         let enricher = self.view.maps.get(&request.map).and_then(|map| map.enricher.as_ref());
-        let version = reply.answer.as_ref().ok().and_then(|outcome| outcome.version);
+        let version = if let PendingReply::Client(_, Ok(outcome)) = &reply { outcome.version } else { None };
         let Some((enricher, version)) = enricher.zip(version) else { return reply.send(effects) };
         let log = &mut self.log;
         let until_us = log.env.now.mono_us + enricher.deadline_us;
@@ -106,7 +106,7 @@ impl WritePath<'_> {
         let log = &mut self.log;
         let entry = log.state.tail.at(seq);
         let Some(answered) = entry.and_then(|entry| entry.answered.as_ref()) else { return };
-        let reply = PendingReply { origin, answer: answered.answer.clone() };
+        let reply = PendingReply::Client(origin, answered.answer.clone());
         let index = usize::try_from(seq.0 - log.state.committed().seq.0 - 1).ok();
         let is_pending = index.is_some_and(|index| log.head.pending.add_retry(index, reply));
         debug_assert!(is_pending, "every uncommitted entry is pending");
@@ -215,10 +215,10 @@ impl WritePath<'_> {
             recorded.map(|id| Answered { id, acknowledged_below, fingerprint, map, answer: answer.clone() });
         let mut replies: SmallVec<[PendingReply; 1]> = SmallVec::new();
         for &retry in &op.retries {
-            replies.push(PendingReply { origin: retry, answer: answer.clone() });
+            replies.push(PendingReply::Client(retry, answer.clone()));
         }
-        replies.push(PendingReply { origin, answer });
-        if Mutant::RefusesAtOnce.is_on() && replies.iter().any(|reply| reply.answer.is_err()) {
+        replies.push(PendingReply::Client(origin, answer));
+        if Mutant::RefusesAtOnce.is_on() && matches!(replies[0], PendingReply::Client(_, Err(_))) {
             replies.drain(..).for_each(|reply| reply.send(effects));
         }
         if answered.is_none() && changes.is_empty() {

@@ -1,64 +1,68 @@
-//! The progress of sources and update jobs: rows of hidden tables, which commit together with the rows that they count (protocol
-//! rules 69 and 83).
+//! Positions: monotonic values that commit with the rows that they count (protocol rules 64, 69 and 83).
+//!
+//! Each is a row of a hidden table, under the id of its split, job or source partition. So it is replicated, logged, copied and
+//! checksummed with the rows.
 
-use embergrid_base::types::{JobId, MapId, Offset, RowVersion, SplitId};
+use embergrid_base::types::{JobId, Key, KeyRef, MapId, RowVersion, SplitId};
 
 use crate::{
-    partition::{Change, JobPosition, View, Watermark, primary::log_writer::LogWriter},
-    store::Record,
+    partition::{Change, View, primary::log_writer::LogWriter},
+    store::{Parts, Record},
 };
+
+/// The value of a position. The default is that of a position without a row.
+pub(crate) trait Monotonic: Default {
+    fn is_above(&self, other: &Self) -> bool;
+    fn pack(&self) -> impl AsRef<[u8]>;
+    fn unpack(packed: &[u8]) -> Option<Self>;
+
+    fn of(row: Option<&Record>) -> Self {
+        row.and_then(|row| Self::unpack(row.value())).unwrap_or_default()
+    }
+}
+
+/// The key of a position's row.
+#[inline]
+pub(super) fn key_of(id: u64) -> Key {
+    Key::new(KeyRef::I64(id.cast_signed()), None).expect("an integer is a valid key")
+}
+
+/// The inverse of [`key_of`].
+pub(super) fn id_of(row: &Record) -> Option<u64> {
+    if let KeyRef::I64(id) = KeyRef::from_packed(row.key()).ok()? { Some(id.cast_unsigned()) } else { None }
+}
 
 /// Reads the positions at the end of the log, and builds the changes that move them.
 pub(crate) struct Positions<'a>(pub(crate) &'a LogWriter<'a>);
 
 impl Positions<'_> {
-    /// The watermark of a split at the end of the log.
-    pub(super) fn watermark(&self, split: SplitId, start: Offset) -> Offset {
-        let key = Watermark::key(split);
-        let row = self.0.latest_by_key(MapId::WATERMARKS, key.packed());
-        Watermark::offset(row.as_ref(), start)
+    pub(super) fn get<P: Monotonic>(&self, table: MapId, id: u64) -> P {
+        P::of(self.0.latest_by_key(table, key_of(id).packed()).as_ref())
     }
 
-    /// The change by which the next entry raises a watermark; none if it is that high already.
-    pub(super) fn raise_watermark(&self, split: SplitId, to: Offset) -> Option<Change> {
-        let key = Watermark::key(split);
-        let old = self.0.latest_by_key(MapId::WATERMARKS, key.packed());
-        (Watermark::offset(old.as_ref(), Offset::ZERO) < to).then(|| Change::Put {
-            map: MapId::WATERMARKS,
-            old,
-            new: Watermark::row(&key, to, RowVersion(self.0.next_seq().0)),
-        })
-    }
-
-    /// The position of a job at the end of the log.
-    pub(super) fn position_row(&self, job: JobId) -> Option<Record> {
-        let key = JobPosition::key(job);
-        self.0.latest_by_key(MapId::JOB_POSITIONS, key.packed())
-    }
-
-    /// The change by which the next entry stores a position; none if the log has it already.
-    pub(super) fn move_position(&self, job: JobId, position: &JobPosition) -> Option<Change> {
-        let (old, new) = (self.position_row(job), position.row(job, RowVersion(self.0.next_seq().0)));
-        let has_moved = old
-            .as_ref()
-            .map_or_else(|| *position != JobPosition::default(), |old| old.value() != new.value());
-        has_moved.then_some(Change::Put { map: MapId::JOB_POSITIONS, old, new })
+    /// The change by which the next entry raises a position, and its value before; none if it is that high already.
+    #[inline]
+    pub(crate) fn raise<P: Monotonic>(&self, table: MapId, id: u64, to: &P) -> Option<(Change, P)> {
+        let (key, row_version) = (key_of(id), RowVersion(self.0.next_seq().0));
+        let old = self.0.latest_by_key(table, key.packed());
+        let before = Some(P::of(old.as_ref())).filter(|before| to.is_above(before))?;
+        let new = Record::new(&Parts { row_version, ..Parts::of(key.packed(), to.pack().as_ref()) });
+        Some((Change::Put { map: table, old, new }, before))
     }
 
     /// The changes that drop the positions of the splits and jobs that a catalog version does not have.
     pub(crate) fn drop_closed(&self, view: &View) -> Vec<Change> {
-        let is_closed =
-            |row: &Record| Watermark::split(row).is_none_or(|split| !view.splits.contains_key(&split));
-        let is_over = |row: &Record| JobPosition::job(row).is_none_or(|job| !view.updates.contains_key(&job));
-        [self.removals(MapId::WATERMARKS, is_closed), self.removals(MapId::JOB_POSITIONS, is_over)].concat()
+        let splits = self.retain(MapId::WATERMARKS, |id| view.splits.contains_key(&SplitId(id)));
+        [splits, self.retain(MapId::JOB_POSITIONS, |id| view.updates.contains_key(&JobId(id as u32)))]
+            .concat()
     }
 
-    /// The changes that remove the obsolete ones among the committed rows of a small table.
-    fn removals(&self, table: MapId, is_obsolete: impl Fn(&Record) -> bool) -> Vec<Change> {
-        let store = &self.0.state.store;
-        let rows = (0..).map_while(|shard| store.shard(table, shard)).flatten().filter(is_obsolete);
-        rows.filter_map(|row| self.0.latest_by_key(table, row.key()))
-            .map(|old| Change::Remove { map: table, old })
+    fn retain(&self, table: MapId, is_open: impl Fn(u64) -> bool) -> Vec<Change> {
+        let rows = (0..).map_while(|shard| self.0.state.store.shard(table, shard)).flatten();
+        rows.filter(|row| !id_of(row).is_some_and(&is_open))
+            .filter_map(|row| {
+                Some(Change::Remove { map: table, old: self.0.latest_by_key(table, row.key())? })
+            })
             .collect()
     }
 }

@@ -14,8 +14,8 @@ use smallvec::{SmallVec, smallvec};
 
 use super::{DELIVERY_WAIT_US, positions::Positions};
 use crate::partition::{
-    Answer, BatchReply, Effect, Origin, RecordOp, Request, SourceBatch, SourceRecord, SplitRange, SplitView,
-    View,
+    BatchReply, Effect, Origin, RecordOp, Request, SourceBatch, SourceRecord, SplitRange, SplitView, View,
+    WorkReply,
     primary::{
         log_writer::{LogWriter, NewEntry},
         pending::PendingReply,
@@ -119,13 +119,13 @@ impl Run {
         self.waiting.get(index).copied()
     }
 
-    fn reply(&self) -> Answer {
+    fn reply(&self) -> Result<WorkReply> {
         if let Some(error) = self.stop.as_ref().filter(|_| self.next == 0) {
-            return Err(Box::new(error.clone()));
+            return Err(error.clone());
         }
         let taken = self.batch.records.iter().take(self.next as usize);
         let repeats = taken.filter(|record| self.is_repeat(record)).count() as u32;
-        Ok(BatchReply::Taken { records: self.next, repeats, too_late: self.too_late }.into())
+        Ok(WorkReply::Source(BatchReply::Taken { records: self.next, repeats, too_late: self.too_late }))
     }
 }
 
@@ -140,7 +140,7 @@ impl WritePath<'_> {
         };
         match log.check_serving().and_then(|()| has_capacity()) {
             Ok(()) => queued.push_back((origin, batch)),
-            Err(error) => effects.push(Effect::Reply { origin, answer: Err(error) }),
+            Err(error) => effects.push(Effect::WorkReply(origin, Err(error))),
         }
         self.begin_batch(effects);
     }
@@ -166,7 +166,7 @@ impl WritePath<'_> {
             let answer = match check_batch(log, self.view, &batch) {
                 Ok(splits) => {
                     let watermark = |(range, split): (&SplitRange, &SplitView)| {
-                        Positions(log).watermark(range.split, split.start)
+                        split.start.max(Positions(log).get(MapId::WATERMARKS, range.split.0))
                     };
                     let watermarks: SmallVec<_> = batch.ranges.iter().zip(&splits).map(watermark).collect();
                     let has_gap = batch.ranges.iter().zip(&watermarks).any(|(range, at)| *at < range.after);
@@ -187,11 +187,11 @@ impl WritePath<'_> {
                         table.ingestion.running = Some(run);
                         return;
                     }
-                    Ok(BatchReply::Gap.into())
+                    Ok(WorkReply::Source(BatchReply::Gap))
                 }
-                Err(error) => Err(Box::new(error)),
+                Err(error) => Err(error),
             };
-            log.head.pending.reply_after_all(PendingReply { origin, answer }, effects);
+            log.head.pending.reply_after_all(PendingReply::Work(origin, Box::new(answer)), effects);
         }
     }
 
@@ -256,7 +256,8 @@ impl WritePath<'_> {
             answer => answer.err().map(|error| *error),
         };
         let Some(error) = refusal.filter(|_| !Mutant::GoesOnAfterRefusal.is_on()) else {
-            changes.extend(Positions(&self.log).raise_watermark(record.split, record.offset));
+            let raised = Positions(&self.log).raise(MapId::WATERMARKS, record.split.0, &record.offset);
+            changes.extend(raised.map(|(change, _)| change));
             let entry = NewEntry { changes, delivery_wait_us: DELIVERY_WAIT_US, ..NewEntry::default() };
             return self.log.append(entry, effects);
         };
@@ -273,9 +274,11 @@ impl WritePath<'_> {
     fn end_batch(&mut self, run: &Run, effects: &mut Vec<Effect>) {
         let ranges = run.batch.ranges.iter().filter(|_| run.stop.is_none());
         let changes: SmallVec<_> = ranges
-            .filter_map(|range| Positions(&self.log).raise_watermark(range.split, range.upto))
+            .filter_map(|range| {
+                Some(Positions(&self.log).raise(MapId::WATERMARKS, range.split.0, &range.upto)?.0)
+            })
             .collect();
-        let reply = PendingReply { origin: run.origin, answer: run.reply() };
+        let reply = PendingReply::Work(run.origin, Box::new(run.reply()));
         if !changes.is_empty() {
             return self
                 .log

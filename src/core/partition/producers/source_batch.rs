@@ -1,19 +1,19 @@
 //! Batches of a source's records, and the watermarks that make them idempotent (protocol rules 69 to 71).
 //!
 //! A *watermark* is the offset of the last record of a split that a partition has applied. It is a row of the hidden table
-//! [`MapId::WATERMARKS`], and changes in the entry that writes the record's row. So it is replicated, logged, copied and
-//! checksummed with the rows.
+//! [`MapId::WATERMARKS`], and changes in the entry that writes the record's row.
 
 use bytes::Bytes;
 use embergrid_base::{
     row::Patch,
-    types::{Key, KeyRef, MapId, Offset, RowVersion, SplitId},
+    types::{Key, MapId, Offset, SplitId},
 };
 use serde::{Deserialize, Serialize};
 
+use super::positions::{Monotonic, id_of, key_of};
 use crate::{
-    partition::{Op, Outcome, PutMode},
-    store::{Parts, Record},
+    partition::{Op, PutMode},
+    store::Record,
 };
 
 /// The records of one source for one partition.
@@ -101,26 +101,6 @@ pub enum BatchReply {
     Gap,
 }
 
-/// Replies travel as the [`Outcome`] of a request.
-impl From<BatchReply> for Outcome {
-    fn from(reply: BatchReply) -> Self {
-        let BatchReply::Taken { records, repeats, too_late } = reply else { return Outcome::default() };
-        let counts = u64::from(records) << 32 | u64::from(repeats);
-        Outcome { applied: true, version: Some(RowVersion(counts)), too_late, ..Outcome::default() }
-    }
-}
-
-impl From<Outcome> for BatchReply {
-    fn from(outcome: Outcome) -> Self {
-        let taken = |RowVersion(counts)| BatchReply::Taken {
-            records: (counts >> 32) as u32,
-            repeats: counts as u32,
-            too_late: outcome.too_late,
-        };
-        outcome.version.map_or(BatchReply::Gap, taken)
-    }
-}
-
 /// An open split, as partitions know it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SplitView {
@@ -138,25 +118,31 @@ pub struct Watermark;
 impl Watermark {
     /// The key of a split's watermark.
     pub fn key(split: SplitId) -> Key {
-        Key::from(split.0.cast_signed())
+        key_of(split.0)
     }
 
     /// The split of a row.
     pub fn split(row: &Record) -> Option<SplitId> {
-        match KeyRef::from_packed(row.key()).ok()? {
-            KeyRef::I64(id) => Some(SplitId(id.cast_unsigned())),
-            _ => None,
-        }
+        id_of(row).map(SplitId)
     }
 
     /// The watermark of a split that begins at `start`, given its row.
     pub fn offset(row: Option<&Record>, start: Offset) -> Offset {
-        let stored = row.and_then(|row| row.value().try_into().ok()).map_or(0, u128::from_le_bytes);
-        start.max(Offset { major: (stored >> 64) as u64, minor: stored as u64 })
+        start.max(Monotonic::of(row))
+    }
+}
+
+impl Monotonic for Offset {
+    fn is_above(&self, other: &Self) -> bool {
+        self > other
     }
 
-    pub(crate) fn row(key: &Key, offset: Offset, row_version: RowVersion) -> Record {
-        let value = (u128::from(offset.major) << 64 | u128::from(offset.minor)).to_le_bytes();
-        Record::new(&Parts { row_version, ..Parts::of(key.packed(), &value) })
+    fn pack(&self) -> impl AsRef<[u8]> {
+        (u128::from(self.major) << 64 | u128::from(self.minor)).to_le_bytes()
+    }
+
+    fn unpack(packed: &[u8]) -> Option<Self> {
+        let stored = u128::from_le_bytes(packed.try_into().ok()?);
+        Some(Offset { major: (stored >> 64) as u64, minor: stored as u64 })
     }
 }

@@ -7,20 +7,21 @@ use std::collections::BTreeMap;
 
 use embergrid_base::{
     mutant::Mutant,
-    types::{Class, Error, JobId, Key, Result},
+    types::{Class, Error, JobId, Key, MapId, Result},
 };
 
 use super::{DELIVERY_WAIT_US, positions::Positions};
 use crate::{
     expr::StepBudget,
     partition::{
-        Effect, JobPosition, Origin, Outcome, Request, UpdateBatch, UpdateJob, View,
+        Change, Effect, JobPosition, Origin, Request, View, WorkReply,
         primary::{
             log_writer::{LogWriter, NewEntry},
             pending::PendingReply,
         },
         write::{WritePath, append::Completion, operation::Operation, policy::Issuer},
     },
+    query::ScanCursor,
     store::Record,
 };
 
@@ -51,6 +52,10 @@ impl Updates {
         self.0.is_empty()
     }
 
+    pub(crate) fn has_batch(&self, job: JobId) -> bool {
+        self.0.contains_key(&job)
+    }
+
     /// The origins of all batches that have no reply yet.
     pub(crate) fn origins(&self) -> impl Iterator<Item = Origin> {
         self.0.values().map(|run| run.origin)
@@ -65,43 +70,41 @@ impl Updates {
 }
 
 impl Run {
+    /// Moves to a key on which the update has run, or has failed with this error.
+    fn advance(&mut self, key: &Key, error: Option<&Error>) {
+        self.position.last_key = Some(key.clone());
+        self.position.tally.count(&mut self.position.refusal, key.packed(), error);
+    }
+
+    /// The change that stores its position; none if the log has it already.
+    fn raise(&self, job: JobId, log: &LogWriter<'_>) -> Option<Change> {
+        Some(Positions(log).raise(MapId::JOB_POSITIONS, job.0.into(), &self.position)?.0)
+    }
+
     /// The request for its next key; none at its end.
     fn next_request(&mut self, job: JobId, log: &LogWriter<'_>, view: &View) -> Result<Option<Box<Request>>> {
         if let RunState::Stopped(error) = &self.state {
             return Err(error.clone());
         }
-        if self.keys.len() == 0 && matches!(view.updates.get(&job), Some(UpdateJob::Paused)) {
-            return Ok(None);
-        }
         log.check_writable(view)?;
         let plan = view.update_plan(job)?;
+        let last = self.position.last_key.as_ref().filter(|_| !Mutant::IgnoresJobPosition.is_on());
         let next =
-            self.keys.find(|key| self.position.is_before(key.packed()) || Mutant::IgnoresJobPosition.is_on());
+            self.keys.find(|key| last.is_none_or(|last| ScanCursor::rank(key) > ScanCursor::rank(last)));
         Ok(next.map(|key| Request::internal(self.origin, plan.filter.map(), key, plan.op.clone())))
     }
 }
 
 impl WritePath<'_> {
     /// Takes a batch in. [`run_updates`](Self::run_updates) runs it.
-    pub(crate) fn handle_update(
-        &mut self,
-        UpdateBatch { origin, job, keys }: UpdateBatch,
-        effects: &mut Vec<Effect>,
-    ) {
-        let WritePath { log, table, .. } = self;
-        let position = log.check_serving().and_then(|()| match table.updates.0.contains_key(&job) {
-            true => Err(Error::unavailable(format!("job {job} has another batch under way"))),
-            false => JobPosition::of(Positions(log).position_row(job).as_ref()),
-        });
-        match position {
-            Ok(position) => {
-                table
-                    .updates
-                    .0
-                    .insert(job, Run { origin, keys: keys.into_iter(), position, state: RunState::Ready });
-            }
-            Err(error) => effects.push(Effect::Reply { origin, answer: Err(error) }),
+    pub(crate) fn begin_update(&mut self, origin: Origin, job: JobId, keys: Vec<Key>, out: &mut Vec<Effect>) {
+        if self.table.updates.has_batch(job) {
+            let error = Error::unavailable(format!("job {job} has another batch under way"));
+            return out.push(Effect::WorkReply(origin, Err(error)));
         }
+        let (keys, position) =
+            (keys.into_iter(), Positions(&self.log).get(MapId::JOB_POSITIONS, job.0.into()));
+        self.table.updates.0.insert(job, Run { origin, keys, position, state: RunState::Ready });
     }
 
     /// Takes the batches as far as they can go now.
@@ -144,36 +147,28 @@ impl WritePath<'_> {
         run.state = RunState::Ready;
         match answer {
             Ok(outcome) if outcome.applied || op.output.is_some() => {
-                run.position.uncounted += u64::from(!outcome.uncounted().is_empty());
-                run.position.advance(&op.request.key, None);
+                run.position.tally.uncounted += u64::from(!outcome.uncounted().is_empty());
+                run.advance(&op.request.key, None);
             }
             Ok(_) => {}
-            Err(error) if error.concerns_row() => run.position.advance(&op.request.key, Some(&error)),
+            Err(error) if error.concerns_row() => run.advance(&op.request.key, Some(&error)),
             Err(error) => run.state = RunState::Stopped(error.within(format_args!("row {}", op.request.key))),
         }
         if !changes.is_empty() {
-            changes.extend(
-                Positions(&self.log)
-                    .move_position(job, &run.position)
-                    .filter(|_| !Mutant::StoresJobPositionLater.is_on()),
-            );
-            self.log.append(
-                NewEntry { changes, delivery_wait_us: DELIVERY_WAIT_US, ..NewEntry::default() },
-                effects,
-            );
+            changes.extend(run.raise(job, &self.log).filter(|_| !Mutant::StoresJobPositionLater.is_on()));
+            let entry = NewEntry { changes, delivery_wait_us: DELIVERY_WAIT_US, ..NewEntry::default() };
+            self.log.append(entry, effects);
         }
     }
 
     /// Replies to a batch. It stores the position first, if the job still has one and the log takes entries.
     fn end_update(&mut self, job: JobId, result: Result<()>, effects: &mut Vec<Effect>) {
-        let Some(Run { origin, position, .. }) = self.table.updates.0.remove(&job) else { return };
+        let Some(run) = self.table.updates.0.remove(&job) else { return };
         let may_store = self.view.updates.contains_key(&job) && self.log.check_writable(self.view).is_ok();
-        if let Some(change) = Positions(&self.log).move_position(job, &position).filter(|_| may_store) {
+        if let Some(change) = run.raise(job, &self.log).filter(|_| may_store) {
             self.log.append(NewEntry::of(change), effects);
         }
-        let outcome =
-            Outcome { applied: true, record: Positions(&self.log).position_row(job), ..Outcome::default() };
-        let answer = result.map(|()| outcome).map_err(Box::new);
-        self.log.reply_after_delivery(PendingReply { origin, answer }, DELIVERY_WAIT_US, effects);
+        let reply = PendingReply::Work(run.origin, Box::new(result.map(|()| WorkReply::Done)));
+        self.log.reply_after_delivery(reply, DELIVERY_WAIT_US, effects);
     }
 }

@@ -10,7 +10,7 @@ use super::handover::HandOver;
 use crate::{
     catalog::Configuration,
     partition::{
-        Effect, Input, JobBatch, Request, UpdateBatch,
+        Effect, Input, JobBatch, Request,
         primary::{Primary, PrimaryState},
     },
 };
@@ -94,7 +94,7 @@ impl PrimaryState {
     pub(crate) fn step_down(self, next: &Configuration, not_primary: Error, effects: &mut Vec<Effect>) {
         let is_forwarded = next.handed_over && !Mutant::RefusesAtHandOver.is_on();
         let successor = next.primary_node().filter(|_| is_forwarded);
-        let refuse = |origin| Effect::Reply { origin, answer: Err(not_primary.clone()) };
+        let refuse = |origin| Effect::WorkReply(origin, Err(not_primary.clone()));
         // A source or a job sends its batch again, and watermarks or positions tell how far it has come.
         effects
             .extend(self.operations.ingestion.origins().chain(self.operations.updates.origins()).map(refuse));
@@ -110,18 +110,16 @@ impl PrimaryState {
                 Input::Request(request) => {
                     effects.push(forward_or_refuse(request, successor, &not_primary));
                 }
-                Input::Job(JobBatch { origin, .. })
-                | Input::Update(UpdateBatch { origin, .. })
-                | Input::Source(origin, _) => effects.push(refuse(origin)),
+                Input::Job(JobBatch { origin, .. }) | Input::Source(origin, _) => {
+                    effects.push(refuse(origin))
+                }
                 _ => {}
             }
         }
         self.maintenance.outbox.into_replies().for_each(|reply| reply.send(effects));
         // Not `not_primary`, which says that nothing was done.
         let unknown = Error::unavailable(UNKNOWN);
-        for reply in self.head.pending.into_replies() {
-            effects.push(Effect::Reply { origin: reply.origin, answer: Err(unknown.clone()) });
-        }
+        effects.extend(self.head.pending.into_replies().map(|reply| reply.fail(unknown.clone())));
     }
 }
 

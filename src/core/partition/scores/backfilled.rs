@@ -9,9 +9,18 @@ use smallvec::SmallVec;
 use super::overwrite::was_read;
 use crate::{
     enrich::Incident,
-    partition::{MapView, ReplayMode},
+    partition::MapView,
     store::{Parts, Record},
 };
+
+/// The values that a replay may change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ReplayMode {
+    /// Those that a row lacks because it is pending, or older than a feature.
+    Fill,
+    /// Also all windows that were served or missed, those of the row's own entity included.
+    Recompute,
+}
 
 /// The record with features that a backfill has computed. Computed columns follow them, and their errors go to `incidents`.
 ///

@@ -10,9 +10,10 @@ use crate::{
         BindingFile, Catalog, Command, Configuration, ElementKind, Founding, InputSignature, MapFile,
         ModelKind, ModelVersion, Node, NullPolicy, OutputRole, OutputSignature, Replica,
     },
+    job::score::Scoring,
     partition::{
         Body, Change, Core, Decided, Effect, Entry, Exchange, Frame, Input, JobBatch, JobWork, Limits,
-        MapView, Op, Origin, Outcome, Part, PutMode, Request, ScoredRow, Setup, Ticket, Timing, Ttl, View,
+        MapView, Op, Origin, Outcome, Part, PutMode, Request, Setup, Ticket, Timing, Ttl, View, WorkReply,
     },
     store::Record,
 };
@@ -223,19 +224,14 @@ pub(crate) fn job_batch(
 ) -> JobBatch {
     let binding = map.bindings.iter().find(|bound| &*bound.name == binding).unwrap();
     let column = binding.outputs[0].column;
-    let scored = |(record, score): (Record, f32)| {
-        let scores = [Score { column, value: ScoreValue::F32(score) }];
-        ScoredRow::new(record, map, binding, JobId(job), &scores).unwrap()
-    };
+    let scoring = Scoring { job: JobId(job), binding: binding.clone(), includes_decided: false };
+    let scored =
+        |(record, score)| scoring.scored(map, &record, [(column, Scalar::F32(score))].into_iter()).unwrap();
+    let amendments = rows.into_iter().map(scored).collect();
     JobBatch {
         origin: Origin { connection: 0, tag: 100 },
         map: map.clone(),
-        work: JobWork::Scores {
-            job: JobId(job),
-            binding: binding.id,
-            includes_decided: false,
-            rows: rows.into_iter().map(scored).collect(),
-        },
+        work: JobWork::Amend(Arc::new(scoring), amendments),
     }
 }
 
@@ -333,6 +329,10 @@ pub(crate) fn line(effect: &Effect) -> String {
             format!("score {} {}@{} {key}", task.ticket.nonce, task.binding.name, task.binding.model.version)
         }
         Effect::Reply { origin, answer } => format!("reply {} {}", origin.tag, answer_line(answer)),
+        Effect::WorkReply(origin, Ok(reply)) => format!("reply {} {}", origin.tag, work_line(*reply)),
+        Effect::WorkReply(origin, Err(error)) => {
+            format!("reply {} {}", origin.tag, answer_line(&Err(error.clone())))
+        }
         Effect::Forward { to, request } => format!("forward {} to {to}", request.origin.tag),
         Effect::Publish(entry) => format!("publish {}", entry_line(entry)),
         Effect::Send { to, frame } => format!("send {} {}", to.join, body_line(&frame.body)),
@@ -393,6 +393,14 @@ fn part_line(part: &Part) -> String {
         Part::Shipped { entries, .. } => format!("{} shipped", entries.len()),
         Part::Resume { at } => format!("resume {at}"),
         Part::Check { at, .. } => format!("check {}.{}", at.epoch, at.seq),
+    }
+}
+
+pub(crate) fn work_line(reply: WorkReply) -> &'static str {
+    match reply {
+        WorkReply::Amended { locked: 1.., .. } => "locked",
+        WorkReply::Amended { obsolete: 1.., .. } | WorkReply::Forgotten(0) => "not applied",
+        _ => "applied",
     }
 }
 

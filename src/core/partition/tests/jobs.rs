@@ -64,7 +64,7 @@ fn a_row_under_a_write_is_left_to_it() {
     let batch = |bench: &Bench| bench.scored_by_job(7, "risk", &[("a", 0.1)]);
     let first = batch(&bench);
     assert_eq!(bench.request(card(1, "a", f64::NAN)), ["score 1 risk@1 a"]);
-    assert_eq!(job(&mut bench, first), ["reply 100 not applied"]);
+    assert_eq!(job(&mut bench, first), ["reply 100 locked"]);
     bench.failed(1, embergrid_base::types::Error::invalid("the feature `amount` is NaN"));
     let second = batch(&bench);
     assert_eq!(job(&mut bench, second)[0], "reply 100 applied", "the write came to nothing");
@@ -77,8 +77,6 @@ fn a_row_is_scored_once_by_a_job_however_often_it_comes_by() {
     let (first, second) = (batch(&bench, 7, 0.1), batch(&bench, 7, 0.1));
     job(&mut bench, first);
     assert_eq!(job(&mut bench, second), ["reply 100 not applied"]);
-    let again = batch(&bench, 7, 0.3);
-    assert_eq!(job(&mut bench, again), ["reply 100 not applied"], "its name stands in the lineage");
     let other = batch(&bench, 8, 0.3);
     assert_eq!(
         job(&mut bench, other),
@@ -161,7 +159,7 @@ fn scores_of_another_model_or_schema_are_refused() {
     bench.cut_over();
     assert_eq!(
         job(&mut bench, batch),
-        ["reply 100 conflict: the map or its bindings have changed since the rows were scored"]
+        ["reply 100 conflict: the map or its bindings have changed since the rows were read"]
     );
     let early = {
         bench.deploy(3);
@@ -169,7 +167,7 @@ fn scores_of_another_model_or_schema_are_refused() {
     };
     assert_eq!(
         job(&mut bench, early),
-        ["reply 100 conflict: the map or its bindings have changed since the rows were scored"]
+        ["reply 100 conflict: the map or its bindings have changed since the rows were read"]
     );
     bench.cut_over();
     let batch = bench.scored_by_job(7, "risk", &[("a", 0.3)]);

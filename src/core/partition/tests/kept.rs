@@ -4,7 +4,8 @@ use super::bench::*;
 use crate::{
     catalog::Command,
     expr::{Scope, Update},
-    partition::{Cause, Input, JobWork, Op, PutMode, Request, ScoredRow},
+    job::score::Scoring,
+    partition::{Cause, Input, JobWork, Op, PutMode, Request},
 };
 use embergrid_base::types::Error;
 
@@ -152,8 +153,13 @@ fn a_put_tries_again_what_a_job_has_refused() {
     bench.cut_over();
     let mut batch = bench.scored_by_job(7, "risk", &[]);
     let (map, row) = (&bench.core.view().maps[&SCORED], bench.read(SCORED, "a").unwrap());
-    let JobWork::Scores { rows, .. } = &mut batch.work else { panic!("a job scores") };
-    rows.extend(ScoredRow::refused(&row, map, &map.bindings[0], "an unknown category"));
+    let scoring = Scoring {
+        job: embergrid_base::types::JobId(7),
+        binding: map.bindings[0].clone(),
+        includes_decided: false,
+    };
+    let refused = scoring.refused(map, &row, "an unknown category").unwrap();
+    batch.work = JobWork::Amend(std::sync::Arc::new(scoring), [refused].into());
     bench.input(Input::Job(batch));
     bench.request(set_amount(&bench, 2, 1.0));
     assert_causes(&bench, &[Cause::Refused("an unknown category")]);

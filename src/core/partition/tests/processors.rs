@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use super::bench::*;
 use crate::{
-    catalog::{Blob, Command, Invocation, RowUpdate},
-    partition::{Input, Op, Origin, ProcessorOutput, Request, RowEdit, Ticket, UpdateBatch},
+    catalog::{Blob, Command, Invocation, JobTask, NewJob, RowUpdate},
+    partition::{Input, JobBatch, JobWork, Op, Origin, ProcessorOutput, Request, RowEdit, Ticket},
 };
 use embergrid_base::types::{Digest, Epoch, Error, JobId, MapId, SchemaId, Timestamp};
 
@@ -37,16 +37,10 @@ impl Bench {
         let mut bench = Bench::with_processor();
         ["a", "b"].into_iter().for_each(|key| drop(bench.request(put(0, key, "old"))));
         let update = RowUpdate::Invoke(invocation());
-        bench.change(Command::StartUpdate {
-            map: "plain".into(),
-            update,
-            decides_again: false,
-            condition: None,
+        bench.change(Command::StartJob(NewJob {
             rows: 2,
-            at: AT,
-            request_id: None,
-            by: None,
-        });
+            ..NewJob::new("plain", JobTask::Update { update, decides_again: false }, AT)
+        }));
         bench
     }
 
@@ -64,11 +58,9 @@ impl Bench {
     }
 
     fn update(&mut self) -> Vec<String> {
-        self.input(Input::Update(UpdateBatch {
-            origin: Origin::default(),
-            job: JOB,
-            keys: vec![key("a"), key("b")],
-        }))
+        let (map, work) =
+            (self.core.view().maps[&PLAIN].clone(), JobWork::Update(JOB, vec![key("a"), key("b")]));
+        self.input(Input::Job(JobBatch { origin: Origin::default(), map, work }))
     }
 }
 
@@ -127,7 +119,7 @@ fn a_paused_job_keeps_its_position_and_an_ended_one_takes_no_batch() {
     let mut bench = Bench::with_job();
     bench.update();
     bench.output(1, Ok("new"));
-    bench.change(Command::PauseJob { job: JOB, at: AT });
+    bench.change(Command::PauseJob { job: JOB, reason: None, at: AT });
     assert!(bench.output(2, Ok("new"))[0].starts_with("reply 0 unavailable"));
     bench.change(Command::ResumeJob { job: JOB, at: AT, by: None });
     assert_eq!(bench.update(), ["invoke 3 b"]);

@@ -151,6 +151,7 @@ impl Reference {
                 | Effect::Forward { .. }
                 | Effect::Differ(_)
                 | Effect::ReadLog { .. }
+                | Effect::WorkReply(..)
                 | Effect::Fill(_)
                 | Effect::Grown { .. }
                 | Effect::Exchange { .. }

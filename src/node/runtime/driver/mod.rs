@@ -223,6 +223,10 @@ impl Driver {
                 }
                 self.deliveries.push(&shared.connections, origin, answer)
             }
+            Effect::WorkReply(origin, mut reply) => {
+                reply.as_mut().err().into_iter().for_each(|error| name_largest_owners(shared, error));
+                shared.connections.work.answer(origin, reply)
+            }
             Effect::Score(partition, task) => self.queue_score(shared, now, partition, task),
             Effect::Invoke(partition, task) => self.invocations.push(partition, task),
             Effect::Explain(partition, task) => reasons::request(shared, partition, task),

@@ -1,146 +1,138 @@
-//! Schedules the passes of jobs over the partitions that this node leads.
+//! Schedules the passes of jobs over the partitions that this node leads, and polls them on the score pool.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
+    panic::AssertUnwindSafe,
     sync::Arc,
+    task::{Context, Poll, Wake},
     time::Duration,
 };
 
-use tokio::task::{AbortHandle, JoinError, JoinSet};
+use futures_util::{FutureExt, StreamExt, stream};
+use tokio::{runtime::Handle, sync::Notify, time::sleep};
 
-use super::{
-    pass::pass,
-    replay::replay,
-    reports::{Reports, Round},
-};
+use super::host::NodeHost;
 use crate::runtime::Grid;
-use embergrid_base::types::{NodeId, PartitionId, Result};
-use embergrid_core::catalog::{Catalog, Job, JobStage, JobState};
+use embergrid_base::types::{Error, PartitionId, Result};
+use embergrid_core::{
+    catalog::{Catalog, Job, JobState},
+    job::{Pass, PassEnd},
+};
 
-/// The delay before a failed pass is retried.
+/// The rows that are committed as one entry. Large enough for efficient scoring and replication, and small enough not to delay
+/// concurrent writes.
+const BATCH_ROWS: usize = 256;
+/// The bounds of a pass's memory budget, in bytes. Between them, it is a quarter of what the node has left.
+const MIN_BUDGET: u64 = 16 << 20;
+const MAX_BUDGET: u64 = 512 << 20;
+/// The delay before interrupted passes start over.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
-
-/// A round of a job in one partition or, for a replay, in all that this node leads.
-type Part = (Round, Option<PartitionId>);
+/// Partitions that finish within this interval are reported together.
+const REPORT_EVERY: Duration = Duration::from_secs(1);
 
 /// Runs jobs until the node shuts down.
 pub(in crate::runtime) async fn run(grid: Grid) {
-    let mut catalog = grid.inner.catalog.clone();
-    let reports = Arc::new(Reports::default());
-    let mut driver = Driver::new(grid.clone(), reports.clone());
-    let reporting = reports.keep_reporting(&grid);
-    let driving = async {
-        loop {
-            let latest = catalog.borrow_and_update().clone();
-            driver.follow(&latest);
-            tokio::select! {
-                changed = catalog.changed() => if changed.is_err() { return },
-                Some(ended) = driver.passes.join_next_with_id(), if !driver.passes.is_empty() => driver.ended(ended),
-                () = tokio::time::sleep(RETRY_AFTER), if !driver.backing_off.is_empty() => driver.backing_off.clear(),
+    let (mut catalogs, mut busy, mut sweeps) =
+        (grid.follow(), BTreeSet::new(), stream::FuturesUnordered::new());
+    loop {
+        let catalog = catalogs.borrow_and_update().clone();
+        for job in catalog.jobs().filter(|job| job.state == JobState::Running) {
+            // The workers may lag behind the catalog: a pass that starts too early is interrupted.
+            let leads =
+                |at| catalog.configuration(at).and_then(|held| held.primary_node()) == Some(grid.me());
+            let (id, open) =
+                (job.id, Vec::from_iter(grid.partitions().filter(|at| job.is_open(*at) && leads(*at))));
+            if !open.is_empty() && busy.insert(id) {
+                let host = NodeHost { grid: grid.clone(), job: job.clone(), finished: Default::default() };
+                sweeps.push(sweep(Arc::new(host), open).map(move |()| id).boxed());
             }
+        }
+        tokio::select! {
+            changed = catalogs.changed() => if changed.is_err() { return },
+            Some(job) = sweeps.next() => drop(busy.remove(&job)),
+        }
+    }
+}
+
+/// Makes one pass over each of the open partitions, while the job's round is running.
+async fn sweep(host: Arc<NodeHost>, open: Vec<PartitionId>) {
+    let (Job { id, round, stage, .. }, mut catalogs) = (&*host.job, host.grid.follow());
+    let groups = open.chunks(if stage.spans_node() { open.len() } else { 1 });
+    let passes = stream::iter(Vec::from_iter(groups.map(|group| run_pass(&host, group.to_vec()))));
+    // While a partition waits for its backups, the pool computes for another.
+    let passes = passes.buffer_unordered(host.grid.inner.shared.pool.threads() + 1);
+    let has_stopped = |now: &Arc<Catalog>| {
+        !now.job(*id).is_ok_and(|job| (job.state, job.round) == (JobState::Running, *round))
+    };
+    let reporting = async {
+        loop {
+            sleep(REPORT_EVERY).await;
+            host.send_reports().await;
         }
     };
-    tokio::select! {
-        () = reporting => {}
-        () = driving => {}
+    let ends: Vec<_> = tokio::select! {
+        ends = passes.collect() => ends,
+        _ = catalogs.wait_for(has_stopped) => Vec::new(),
+        never = reporting => never,
+    };
+    while !host.send_reports().await {
+        sleep(REPORT_EVERY).await;
+    }
+    if let Some(error) = ends.into_iter().find_map(Result::err) {
+        tracing::debug!(job = %id, %error, "failed to process a partition of a job; retrying");
+        sleep(RETRY_AFTER).await;
     }
 }
 
-struct Driver {
-    grid: Grid,
-    reports: Arc<Reports>,
-    passes: JoinSet<Result<()>>,
-    running: BTreeMap<Part, AbortHandle>,
-    /// Parts whose pass has just failed, and that wait for a retry.
-    backing_off: BTreeSet<Part>,
-    max_running: usize,
+/// Runs a pass, and pauses the job if it is stuck.
+async fn run_pass(host: &Arc<NodeHost>, partitions: Vec<PartitionId>) -> Result<()> {
+    let NodeHost { grid, job, .. } = &**host;
+    // The catalog shows a stage before the partitions have cut over to the definition that has begun it.
+    grid.adopt(grid.catalog().version).await?;
+    let left = grid.memory().get(&grid.me()).and_then(|own| Some(own.limit?.saturating_sub(own.used)));
+    let pass = Pass {
+        host: host.clone(),
+        job: job.clone(),
+        view: grid.view(),
+        partition_count: grid.catalog().partition_count,
+        batch_rows: BATCH_ROWS,
+        budget: left.map_or(MAX_BUDGET, |left| (left / 4).clamp(MIN_BUDGET, MAX_BUDGET)) as usize,
+    };
+    let error = match on_pool(grid, AssertUnwindSafe(pass.run(partitions)).catch_unwind()).await? {
+        Ok(PassEnd::Done) => return Ok(()),
+        Ok(PassEnd::Interrupted(error)) => return Err(error),
+        Ok(PassEnd::Stuck(error)) => error,
+        Err(_) => Error::internal("its task has panicked: please report it, with the node's log"),
+    };
+    tracing::warn!(job = %job.id, "pausing a job that cannot go on; `embergrid job show` has the reason");
+    grid.pause_job(job.id, Some(error.to_string())).await
 }
 
-impl Driver {
-    fn new(grid: Grid, reports: Arc<Reports>) -> Self {
-        // While a partition waits for its backups, the pool scores the rows of another.
-        let max_running = grid.inner.shared.pool.threads() + 1;
-        let (passes, running, backing_off) = (JoinSet::new(), BTreeMap::new(), BTreeSet::new());
-        Driver { grid, reports, passes, running, backing_off, max_running }
-    }
-
-    /// Cancels obsolete tasks and starts pending ones.
-    fn follow(&mut self, catalog: &Catalog) {
-        self.reports.settle(catalog);
-        let me = self.grid.me();
-        let is_open = |&((job, round), partition): &Part| {
-            let Ok(job) = catalog.job(job) else { return false };
-            let is_open_here = |partition| job.is_open(partition) && is_at(me, catalog, partition);
-            job.state == JobState::Running && job.round == round && partition.is_none_or(is_open_here)
+/// Runs a future with each poll as a background task of the score pool.
+async fn on_pool<T: Send + 'static>(
+    grid: &Grid,
+    future: impl Future<Output = T> + Send + 'static,
+) -> Result<T> {
+    let (mut future, woken) = (Box::pin(future), Arc::new(Woken(Notify::new())));
+    loop {
+        let (waker, runtime) = (woken.clone().into(), Handle::current());
+        let poll = move || {
+            // Timers and calls of other nodes need the runtime.
+            let _entered = runtime.enter();
+            (future.as_mut().poll(&mut Context::from_waker(&waker)), future)
         };
-        self.running.retain(|part, pass| {
-            let stays = is_open(part);
-            if !stays {
-                pass.abort();
-            }
-            stays
-        });
-        for job in catalog.jobs().filter(|job| job.state == JobState::Running) {
-            self.begin(catalog, job);
-        }
-        if self.running.is_empty() {
-            self.reports.hurry();
-        }
-    }
-
-    /// Starts tasks for the open partitions of a job, as far as the limit allows.
-    fn begin(&mut self, catalog: &Catalog, job: &Arc<Job>) {
-        let (grid, reports, round) = (self.grid.clone(), self.reports.clone(), (job.id, job.round));
-        let is_open = |partition: &PartitionId| {
-            job.is_open(*partition) && is_at(grid.me(), catalog, *partition) && !reports.has(job, *partition)
+        future = match grid.inner.shared.in_background(poll).await? {
+            (Poll::Ready(output), _) => return Ok(output),
+            (Poll::Pending, future) => future,
         };
-        let open: Vec<_> = (0..catalog.partition_count).map(PartitionId).filter(is_open).collect();
-        if job.replay().is_some_and(|replay| replay.stage == JobStage::Replay) {
-            if !open.is_empty() && self.may_begin((round, None)) {
-                let task = self.passes.spawn(replay(grid, job.clone(), open, reports));
-                self.running.insert((round, None), task);
-            }
-            return;
-        }
-        for partition in open {
-            if self.may_begin((round, Some(partition))) {
-                let (grid, job, reports) = (grid.clone(), job.clone(), reports.clone());
-                let task = async move {
-                    pass(grid, job.clone(), partition).await.map(|part| reports.add(&job, part))
-                };
-                self.running.insert((round, Some(partition)), self.passes.spawn(task));
-            }
-        }
-    }
-
-    fn may_begin(&self, part: Part) -> bool {
-        self.running.len() < self.max_running
-            && !self.running.contains_key(&part)
-            && !self.backing_off.contains(&part)
-    }
-
-    fn ended(&mut self, ended: std::result::Result<(tokio::task::Id, Result<()>), JoinError>) {
-        let id = ended.as_ref().map_or_else(JoinError::id, |(id, _)| *id);
-        let part = self.running.iter().find(|(_, pass)| pass.id() == id).map(|(part, _)| *part);
-        // The pass was cancelled.
-        let Some(part @ ((job, _), partition)) = part else { return };
-        self.running.remove(&part);
-        match ended {
-            Ok((_, Ok(()))) => {}
-            Ok((_, Err(error))) => {
-                tracing::debug!(%job, ?partition, %error, "failed to process a partition of a job; retrying");
-                self.backing_off.insert(part);
-            }
-            Err(error) => {
-                tracing::error!(%job, ?partition, %error, "a job's task has panicked; retrying");
-                self.backing_off.insert(part);
-            }
-        }
+        woken.0.notified().await;
     }
 }
 
-/// Whether the node is the partition's primary in this catalog. The workers may lag behind it: a pass that
-/// starts too early fails and is retried.
-fn is_at(node: NodeId, catalog: &Catalog, partition: PartitionId) -> bool {
-    catalog.configuration(partition).and_then(|held| held.primary_node()) == Some(node)
+struct Woken(Notify);
+
+impl Wake for Woken {
+    fn wake(self: Arc<Self>) {
+        self.0.notify_one();
+    }
 }

@@ -1,24 +1,60 @@
-//! Jobs: every node processes the partitions that it leads.
-//!
-//! The catalog records the running jobs and their finished partitions. A node makes a [`pass`] over each of
-//! its unfinished partitions: it scans the rows shard by shard, scores them on the score pool at low
-//! priority, and commits each batch as one log entry. Then it reports the partition as finished
-//! ([`reports`]). There is no other checkpoint: a pass that is interrupted by a pause or a node failure
-//! starts again, and skips the rows that are already marked with the job's id. The pass of a backfill is a
-//! [`seed`] instead. In a map with context a second stage follows, the [`replay`], which is one task for all
-//! partitions of a node. The pass of an [`update`] continues after a position that commits with its rows.
+//! Runs [jobs](embergrid_core::job): every node processes the partitions that it leads.
 
-mod backfill;
-mod batch;
-mod commands;
 mod driver;
-mod pass;
+mod host;
 mod remote;
-mod replay;
-mod reports;
-mod seed;
-mod update;
-mod work;
 
 pub(super) use driver::run;
 pub(super) use remote::answer;
+
+use super::{Grid, shared::Shared};
+use embergrid_base::types::{Error, JobId, MapId, PartitionId, Result};
+use embergrid_core::{
+    catalog::{Command, JobTally},
+    partition::{Barrier, JobPosition, JobWork, WorkReply},
+    store::Reader,
+};
+
+impl Grid {
+    /// Pauses a job, for a user or because of an error.
+    pub async fn pause_job(&self, job: JobId, reason: Option<String>) -> Result<()> {
+        self.propose(Command::PauseJob { job, reason, at: self.time_of_day() }).await.map(drop)
+    }
+
+    /// Hands work on a map to a partition that this node leads, once.
+    pub async fn submit_work(&self, map: MapId, partition: PartitionId, work: JobWork) -> Result<WorkReply> {
+        let map = self.view().maps.get(&map).cloned().ok_or_else(unknown_map)?;
+        self.inner.shared.submit_work(partition, map, work).await
+    }
+
+    /// The committed counts of an unfinished update in a partition that this node leads.
+    ///
+    /// # Errors
+    /// `unavailable` while a batch of the job is under way there.
+    pub async fn update_tally(&self, job: JobId, partition: PartitionId) -> Result<JobTally> {
+        let (map, reader) = (self.catalog().job(job)?.map, self.inner.shared.tenure(partition)?);
+        self.submit_work(map, partition, JobWork::Barrier(Barrier::Idle(job))).await?;
+        Ok(JobPosition::read(&reader, job, || self.mono_us())?.tally)
+    }
+}
+
+fn unknown_map() -> Error {
+    Error::unavailable("this node does not know the map yet")
+}
+
+impl Shared {
+    /// The reader of the present tenure of a partition's primary.
+    fn tenure(&self, partition: PartitionId) -> Result<Reader> {
+        self.read(partition, |reader| Ok::<_, Error>(reader.clone()))
+    }
+
+    /// Runs `work` on the score pool, at low priority.
+    pub(super) async fn in_background<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T> {
+        let (sender, done) = tokio::sync::oneshot::channel();
+        self.pool.run_later(move || drop(sender.send(work())));
+        done.await.map_err(|_| Error::shutting_down())
+    }
+}

@@ -4,29 +4,26 @@ use std::{collections::BTreeMap, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-use super::work::Target;
-use crate::runtime::{Grid, RetryBudget};
+use super::unknown_map;
+use crate::runtime::Grid;
 use embergrid_base::types::{Key, MapId, NodeId, PartitionId, Result};
 use embergrid_core::{
-    partition::{EventPage, EventQuery},
-    store::Record,
+    job::{EventPage, EventQuery},
+    store::{Record, TableReader},
     worker::Primaries,
 };
 use embergrid_net::{Call, Lane, Net};
 
 /// The timeout of one call. Its work has low priority at the other node.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
-/// A read is retried for so many microseconds, which outlasts a failover. Then the replay starts over.
-const RETRY_FOR_US: u64 = 60_000_000;
 /// The bytes at which an answer with rows is full.
 const ANSWER_BYTES: usize = 1 << 20;
 
 /// Asks for one page of a partition's events.
 #[derive(Serialize, Deserialize)]
-struct PullEvents {
-    partition: PartitionId,
-    query: EventQuery,
-    cursor: u64,
+pub(super) struct PullEvents {
+    pub(super) partition: PartitionId,
+    pub(super) query: EventQuery,
 }
 
 impl Call for PullEvents {
@@ -58,9 +55,19 @@ pub(in crate::runtime) fn answer(grid: &Grid, net: &Net) {
 }
 
 impl PullEvents {
+    /// Asks whichever node leads the partition.
+    pub(super) async fn send(self, grid: &Grid) -> Result<EventPage> {
+        match primary(grid, self.partition)? {
+            node if node == grid.me() => self.run(grid).await,
+            node => grid.call_node(node, &self, CALL_TIMEOUT).await,
+        }
+    }
+
     async fn run(self, grid: &Grid) -> Result<EventPage> {
-        let target = Target::new(grid, self.query.map, self.partition)?;
-        let page = move || self.query.page(&target.map, &target.rows()?, self.cursor);
+        let (map, node) =
+            (grid.view().maps.get(&self.query.map).cloned().ok_or_else(unknown_map)?, grid.clone());
+        let page =
+            move || self.query.page(&map, node.read_table(map.map.id, self.partition, TableReader::rows)?);
         grid.inner.shared.in_background(page).await?
     }
 }
@@ -80,32 +87,8 @@ impl ReadRows {
     }
 }
 
-/// One page of a partition's events, from whichever node leads it.
-pub(super) async fn pull_events(
-    grid: &Grid,
-    partition: PartitionId,
-    query: EventQuery,
-    cursor: u64,
-) -> Result<EventPage> {
-    let mut budget = RetryBudget::until(grid.mono_us() + RETRY_FOR_US);
-    loop {
-        let pull = PullEvents { partition, query: query.clone(), cursor };
-        let page = match primary(grid, partition)? {
-            node if node == grid.me() => pull.run(grid).await,
-            node => grid.call_node(node, &pull, CALL_TIMEOUT).await,
-        };
-        match page {
-            Ok(page) => return Ok(page),
-            Err(error) => {
-                tokio::time::sleep(budget.next_pause(error, grid.mono_us(), fastrand::u64(..))?).await
-            }
-        }
-    }
-}
-
 /// The rows under these keys, in their order, with one call for each node.
 pub(super) async fn read_rows(grid: &Grid, wanted: &[(MapId, Key)]) -> Result<Vec<Option<Record>>> {
-    let mut budget = RetryBudget::until(grid.mono_us() + RETRY_FOR_US);
     let (mut found, mut open) = (vec![None; wanted.len()], (0..wanted.len()).collect::<Vec<_>>());
     while !open.is_empty() {
         let mut by_node: BTreeMap<NodeId, Vec<usize>> = BTreeMap::new();
@@ -114,18 +97,12 @@ pub(super) async fn read_rows(grid: &Grid, wanted: &[(MapId, Key)]) -> Result<Ve
         }
         for (node, indexes) in by_node {
             let read = ReadRows(indexes.iter().map(|index| wanted[*index].clone()).collect());
-            let rows = if node == grid.me() {
-                read.run(grid)
-            } else {
-                grid.call_node(node, &read, CALL_TIMEOUT).await
+            let rows = match node == grid.me() {
+                true => read.run(grid)?,
+                false => grid.call_node(node, &read, CALL_TIMEOUT).await?,
             };
-            open.extend(indexes.iter().skip(rows.as_ref().map_or(0, Vec::len)));
-            match rows {
-                Ok(rows) => indexes.into_iter().zip(rows).for_each(|(index, row)| found[index] = row),
-                Err(error) => {
-                    tokio::time::sleep(budget.next_pause(error, grid.mono_us(), fastrand::u64(..))?).await
-                }
-            }
+            open.extend(indexes.iter().skip(rows.len()));
+            indexes.into_iter().zip(rows).for_each(|(index, row)| found[index] = row);
         }
     }
     Ok(found)

@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use embergrid_base::types::{JobId, MapId};
-use embergrid_core::catalog::{Invocation, Job};
-use embergrid_core::partition::{Change, Entry, JobPosition, Outcome, View};
+use embergrid_core::catalog::{Invocation, Job, JobTally};
+use embergrid_core::partition::{Change, Entry, Outcome, View};
 use embergrid_core::store::Record;
 
 use super::history::Rows;
@@ -43,14 +43,14 @@ impl Ledger {
         })
     }
 
-    /// Checks a job whose pass has ended at this position. Another pass may have updated later rows since.
-    pub(crate) fn check_finished(&self, job: &Job, position: &JobPosition) -> Verdict {
+    /// Checks a job whose pass has ended with these counts. Another pass may have updated later rows since.
+    pub(crate) fn check_finished(&self, job: &Job, tally: JobTally) -> Verdict {
         let updated = self.updated.get(&step_of(job)).cloned().unwrap_or_default();
         let missed =
             self.owed[&job.id].difference(&updated).filter(|(map, _)| *map == job.map).count() as u64;
-        ensure(missed <= position.refused && position.done <= updated.len() as u64, || {
+        ensure(missed <= tally.refused && tally.done <= updated.len() as u64, || {
             format!(
-                "job {} ends at {position:?}, has updated {} rows and missed {missed}",
+                "job {} ends with {tally:?}, has updated {} rows and missed {missed}",
                 job.id,
                 updated.len()
             )

@@ -19,7 +19,7 @@ use embergrid_core::feed::{self, SubscriberId};
 use embergrid_core::filter::RowFilter;
 use embergrid_core::partition::{
     Core, Difference, Entry, Limits, Origin, Outcome, ProcessorOutput, Proposal, ScoreTask, Ticket, Timing,
-    View,
+    View, WorkReply,
 };
 use embergrid_core::store::Reader;
 use embergrid_core::worker::supervision::{self, Supervision};
@@ -82,6 +82,7 @@ pub(crate) enum Out {
         /// It may not have waited for the delivery of its events: their deadline has passed, or its primary has stepped down.
         is_early: bool,
     },
+    WorkReply(Origin, Result<WorkReply, Error>),
     Forward(Forward),
     Published {
         partition: PartitionId,
@@ -334,7 +335,7 @@ impl Process {
             self.trace.worker_effect(&effect);
             // The replies that a deadline releases follow its incident.
             is_late = match effect {
-                Effect::Reply { .. } => is_late,
+                Effect::Reply { .. } | Effect::WorkReply(..) => is_late,
                 _ => matches!(effect, Effect::Incident(_, Incident::LateDelivery)),
             };
             match effect {
@@ -346,6 +347,7 @@ impl Process {
                         is_early: is_late || has_stepped_down,
                     });
                 }
+                Effect::WorkReply(origin, reply) => out.push(Out::WorkReply(origin, reply)),
                 Effect::Score(partition, task) => tasks.push((partition, task)),
                 Effect::Invoke(partition, task) => out.push(Out::Invoked(
                     partition,

@@ -48,7 +48,6 @@ impl Process {
         match input {
             Input::Request(partition, _)
             | Input::Job(partition, _)
-            | Input::Update(partition, _)
             | Input::Invoked(partition, ..)
             | Input::Source(partition, ..)
             | Input::Explained(partition, ..)

@@ -17,6 +17,7 @@ impl Trace {
                 self.add(origin);
                 self.add_encoded(answer);
             }
+            Effect::WorkReply(origin, reply) => self.add_text((origin, reply)),
             Effect::Explain(partition, ReasonsTask { ticket, map, binding, revision, record }) => {
                 self.add((partition, ticket, map, binding, revision, record.digest(0)));
             }
@@ -110,6 +111,7 @@ impl Trace {
             Out::Offered(partition, log) => self.add_encoded((partition, log.committed, &log.tail)),
             // These are made from effects of the worker.
             Out::Reply { .. }
+            | Out::WorkReply(..)
             | Out::Forward(_)
             | Out::Published { .. }
             | Out::Explain(..)

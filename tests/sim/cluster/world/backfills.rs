@@ -1,20 +1,18 @@
-//! The job that backfills added features, step by step as a node drives it (`node::runtime::job::backfill`). A pass over
+//! The job that backfills added features, step by step as a node drives it (`core::job::backfill`). A pass over
 //! a partition that fails, is cancelled or loses its primary begins anew.
 
 use std::sync::Arc;
 
 use embergrid_base::types::{Error, Incarnation, NodeId, PartitionId, Seq};
-use embergrid_core::partition::{BackfillStep, JobBatch, JobWork, MapView, Origin, Outcome, Rebuild};
+use embergrid_core::partition::{BackfillStep, JobBatch, JobWork, MapView, Origin, Rebuild, WorkReply};
 use embergrid_core::store::Reader;
 use embergrid_core::worker::Input;
 
 use super::super::events::Event;
 use super::super::oracle::replicas;
 use super::World;
+use super::jobs::JOBS;
 use crate::{grid, payments};
-
-/// The connection under which jobs are answered.
-pub(super) const JOBS: u32 = 1;
 
 /// The job in one partition.
 #[derive(Default)]
@@ -32,7 +30,7 @@ struct Pass {
     origin: Origin,
     /// The step that was asked last, and its answer.
     step: BackfillStep,
-    answer: Option<Result<Outcome, Error>>,
+    answer: Option<Result<WorkReply, Error>>,
     rebuild: Option<Rebuild>,
     /// Whether the last barrier has found all features ready.
     is_ready: bool,
@@ -56,24 +54,17 @@ impl World {
         if partition.0 == 0 {
             self.start_backfill();
         }
-        self.seed(partition);
-        self.replay(partition);
         let most_us = self.dice.one_of(&[1_000, 20_000, 200_000]);
         let pause_us = self.dice.between(100, most_us);
         self.after(pause_us, Event::Backfill(partition));
     }
 
-    pub(super) fn answer_job(&mut self, origin: Origin, answer: Result<Outcome, Error>) {
+    pub(super) fn answer_job(&mut self, origin: Origin, answer: Result<WorkReply, Error>) {
         let mut passes = self.backfills.iter_mut().filter_map(|backfill| backfill.pass.as_mut());
         if let Some(pass) = passes.find(|pass| pass.origin == origin) {
             pass.answer = Some(answer);
-        } else if let Some(pass) = self.seed_passes.iter_mut().flatten().find(|pass| pass.origin == origin) {
-            pass.answer = Some(answer);
-        } else if let Some(pass) = self.replay_passes.iter_mut().flatten().find(|pass| pass.origin == origin)
-        {
-            pass.answer = Some(answer);
-        } else if let Some(pass) = self.updates.passes.iter_mut().find(|pass| pass.origin == origin) {
-            pass.answer = Some(answer);
+        } else {
+            self.answer_pass(origin, &answer);
         }
     }
 
@@ -116,19 +107,24 @@ impl World {
         let outcome = answer.ok()?;
         pass.step = match pass.step {
             BackfillStep::Barrier => {
-                (pass.rebuild, pass.is_ready) =
-                    (Some(self.read_rows(partition, &pass, &outcome)?), outcome.applied);
+                (pass.rebuild, pass.is_ready) = (
+                    Some(self.read_rows(partition, &pass, &outcome)?),
+                    matches!(outcome, WorkReply::Backfill { is_ready: true, .. }),
+                );
                 self.rebuild(partition, &mut pass)?
             }
             BackfillStep::Activate => BackfillStep::Barrier,
-            _ if outcome.applied => self.rebuild(partition, &mut pass)?,
+            _ if !matches!(outcome, WorkReply::Amended { locked: 1.., .. }) => {
+                self.rebuild(partition, &mut pass)?
+            }
             again => again,
         };
         self.ask(partition, pass)
     }
 
-    fn read_rows(&mut self, partition: PartitionId, pass: &Pass, barrier: &Outcome) -> Option<Rebuild> {
-        let (as_of, now_us) = (barrier.version?, self.now_us);
+    fn read_rows(&mut self, partition: PartitionId, pass: &Pass, barrier: &WorkReply) -> Option<Rebuild> {
+        let WorkReply::Backfill { as_of, .. } = *barrier else { return None };
+        let now_us = self.now_us;
         let rows = replicas::rows(&pass.reader, pass.map.map.id).ok()?;
         let window_states = replicas::rows(&pass.reader, pass.map.map.id.window_states()).ok()?;
         let machine = self.machine(pass.node);

@@ -10,6 +10,7 @@ mod control;
 mod disks;
 mod forwards;
 mod heal;
+mod jobs;
 mod links;
 mod nodes;
 mod reads;
@@ -17,7 +18,6 @@ mod relay;
 mod replacement;
 mod replays;
 mod rollouts;
-mod seeding;
 mod service;
 mod streams;
 mod subscribers;
@@ -210,10 +210,10 @@ pub(crate) struct World {
     pub(super) control: Control,
     clients: Vec<Client>,
     backfills: [backfills::Backfill; PARTITIONS as usize],
-    replay_passes: [Option<replays::ReplayPass>; PARTITIONS as usize],
-    seed_passes: [Option<seeding::SeedPass>; PARTITIONS as usize],
     pub(super) connectors: connectors::Connectors,
-    updates: updates::Updates,
+    passes: Vec<jobs::RunningPass>,
+    /// The amount that the latest update job adds.
+    last_update_step: i64,
     /// Between clients and nodes.
     streams: BTreeMap<StreamId, Stream>,
     last_stream: u64,
@@ -333,10 +333,9 @@ impl World {
             control,
             clients,
             backfills: Default::default(),
-            replay_passes: Default::default(),
-            seed_passes: Default::default(),
             connectors: Default::default(),
-            updates: Default::default(),
+            passes: Vec::new(),
+            last_update_step: 0,
             streams: BTreeMap::new(),
             last_stream: 0,
             over: BTreeSet::new(),
@@ -528,7 +527,10 @@ impl World {
             Event::Operator => self.operate(),
             Event::Rollout => return self.roll_out(),
             Event::Update => return self.run_updates(),
-            Event::Backfill(partition) => self.backfill(partition),
+            Event::Backfill(partition) => {
+                self.backfill(partition);
+                return self.run_jobs(partition);
+            }
             Event::Produce => self.produce(),
             Event::Transaction(sink, transaction) => return self.commit_to_target(sink, &transaction),
         }

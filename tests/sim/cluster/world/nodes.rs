@@ -15,8 +15,8 @@ use super::super::events::{Arrival, ControlEvent, Event, Inner};
 use super::super::models;
 use super::super::oracle::{Verdict, copies, leases, restarts, time};
 use super::super::process::{Message, Out, Process, Setup};
-use super::backfills::JOBS;
 use super::connectors::CONNECTORS;
+use super::jobs::JOBS;
 use super::{PARTITIONS, World};
 
 /// The polling interval for the workers' deadlines. It is the shortest gap between two wake-ups in a real node.
@@ -159,9 +159,11 @@ impl World {
                     self.after(delay_us, Event::Arrives(to, Arrival::Heard(message)));
                 }
             }
-            Out::Reply { origin, answer, .. } if origin.connection == JOBS => self.answer_job(origin, answer),
+            Out::WorkReply(origin, reply) if origin.connection == JOBS => self.answer_job(origin, reply),
+            Out::WorkReply(origin, reply) => self.answer_call(node, origin.tag, reply),
+            // The put of a dead letter.
             Out::Reply { origin, answer, .. } if origin.connection == CONNECTORS => {
-                self.answer_call(node, origin.tag, answer);
+                self.answer_call(node, origin.tag, answer.map(|_| Default::default()));
             }
             Out::Reply { origin, answer, at_once, is_early } => {
                 self.check_reply(node, &answer, is_early)?;

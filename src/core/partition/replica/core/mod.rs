@@ -219,16 +219,14 @@ impl Core {
 
     /// Refuses an input that only a primary can handle. The end of a session is remembered for a later primary.
     fn decline(&mut self, input: &Input, effects: &mut Vec<Effect>) {
-        let origin = match input {
-            Input::Request(request) => request.origin,
-            Input::Job(batch) => batch.origin,
-            Input::Update(batch) => batch.origin,
-            Input::Source(origin, _) => *origin,
+        let error = || not_primary(self.env.partition, &self.env.configuration);
+        effects.push(match input {
+            Input::Request(request) => Effect::Reply { origin: request.origin, answer: Err(error()) },
+            Input::Job(batch) => Effect::WorkReply(batch.origin, Err(error())),
+            Input::Source(origin, _) => Effect::WorkReply(*origin, Err(error())),
             Input::EndSession(session) => return self.state.leave_session(*session),
             _ => return,
-        };
-        let error = not_primary(self.env.partition, &self.env.configuration);
-        effects.push(Effect::Reply { origin, answer: Err(error) });
+        });
     }
 
     pub(crate) fn primary(&mut self) -> Option<Primary<'_>> {

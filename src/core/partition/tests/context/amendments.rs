@@ -7,8 +7,8 @@ use super::{
     *,
 };
 use crate::{
-    catalog::RowUpdate,
-    partition::{Origin, Ticket, UpdateBatch},
+    catalog::{JobTask, NewJob, RowUpdate},
+    partition::{JobBatch, JobWork, Origin, Ticket},
 };
 
 pub(crate) const LISTED: &str = "[[context.lookups]]\nname = 'listed'\nmap = 'plain'\nkey = 'shop'\n";
@@ -20,23 +20,14 @@ impl Payments {
 
     /// Runs the first job of the bench on the row `a1`.
     pub(crate) fn run_job(&mut self, text: &str, decides_again: bool) -> Vec<String> {
-        let (map, update) = ("payments".into(), RowUpdate::Set(text.into()));
-        self.apply(Command::StartUpdate {
-            map,
-            update,
-            condition: None,
-            decides_again,
+        let (map, update) = ("payments", RowUpdate::Set(text.into()));
+        self.apply(Command::StartJob(NewJob {
             rows: 1,
-            at: Timestamp(0),
-            request_id: None,
-            by: None,
-        });
+            ..NewJob::new(map, JobTask::Update { update, decides_again }, Timestamp(0))
+        }));
         let keys = vec![about("a1", Op::SetTtl { ttl: None }).key];
-        [
-            self.input(Input::Update(UpdateBatch { origin: Origin::default(), job: JobId(1), keys })),
-            self.settle(),
-        ]
-        .concat()
+        let (map, work) = (self.bench.core.view().maps[&PAYMENTS].clone(), JobWork::Update(JobId(1), keys));
+        [self.input(Input::Job(JobBatch { origin: Origin::default(), map, work })), self.settle()].concat()
     }
 
     fn is_stale(&self, column: &str) -> bool {

@@ -214,16 +214,10 @@ impl Payments {
                 self.sent.push(message);
                 None
             }
-            // The reply to a job has its position, whose key has no affinity.
-            Effect::Reply { answer: Ok(Outcome { record: Some(record), .. }), .. }
-                if Key::from_packed(record.key()).unwrap().affinity().is_none() =>
-            {
-                None
-            }
             Effect::Reply { answer: Ok(outcome), .. } => {
                 Some(outcome.record.and_then(|record| self.shown(&record)).unwrap_or("answered".into()))
             }
-            Effect::Reply { answer: Err(error), .. } => {
+            Effect::Reply { answer: Err(error), .. } | Effect::WorkReply(_, Err(error)) => {
                 Some(format!("{}: {}", error.class.name(), error.message))
             }
             Effect::Score(task) => Some(format!("score {}", task.ticket.nonce)),

@@ -1,12 +1,12 @@
 //! Rule 79: reasons follow in an entry of their own, by the revision that has served the row.
 
-use embergrid_base::types::{Epoch, Error, JobId};
+use embergrid_base::types::{Epoch, Error};
 
 use super::*;
 use crate::{
-    binding::{Score, ScoreValue, compile_to_explain},
+    binding::compile_to_explain,
     catalog::{BindingFile, kind_named},
-    partition::{JobBatch, JobWork, Origin, Outcome, ScoredRow, Ticket},
+    partition::{Outcome, Ticket},
 };
 
 const WHY: &str = "[reasons]\ncolumn = 'why'\nwhen = 'risk > 0.5'";
@@ -47,12 +47,13 @@ impl Payments {
     }
 
     fn score_by_job(&mut self, job: u32, row: &str) -> Vec<String> {
-        let (map, job) = (self.bench.core.view().maps[&PAYMENTS].clone(), JobId(job));
-        let binding = map.bindings[0].clone();
-        let scores = [Score { column: binding.outputs[0].column, value: ScoreValue::F32(0.7) }];
-        let rows = vec![ScoredRow::new(self.record(row).unwrap(), &map, &binding, job, &scores).unwrap()];
-        let work = JobWork::Scores { job, binding: binding.id, includes_decided: false, rows };
-        self.input(Input::Job(JobBatch { origin: Origin::default(), map, work }))
+        let map = self.bench.core.view().maps[&PAYMENTS].clone();
+        self.input(Input::Job(bench::job_batch(
+            job,
+            &map,
+            &map.bindings[0].name,
+            [(self.record(row).unwrap(), 0.7)],
+        )))
     }
 }
 

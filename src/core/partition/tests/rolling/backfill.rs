@@ -3,7 +3,7 @@
 use embergrid_base::{row::CREATED, types::Class};
 
 use super::*;
-use crate::partition::{BackfillStep, JobBatch, JobWork, Origin, Outcome, Rebuild};
+use crate::partition::{BackfillStep, JobBatch, JobWork, Origin, Rebuild, WorkReply};
 
 impl Payments {
     fn batch(&self, step: BackfillStep) -> Input {
@@ -11,16 +11,16 @@ impl Payments {
         Input::Job(JobBatch { origin: Origin::default(), map, work: JobWork::Backfill(step) })
     }
 
-    fn step(&mut self, step: BackfillStep) -> Result<Outcome> {
+    fn step(&mut self, step: BackfillStep) -> Result<WorkReply> {
         match self.effects(self.batch(step)).remove(0) {
-            Effect::Reply { answer, .. } => answer,
+            Effect::WorkReply(_, answer) => answer,
             other => panic!("{other:?}"),
         }
     }
 
     /// A barrier, and the rows after it.
     fn rebuild(&mut self) -> Rebuild {
-        let as_of = self.step(BackfillStep::Barrier).unwrap().version.unwrap();
+        let Ok(WorkReply::Backfill { as_of, .. }) = self.step(BackfillStep::Barrier) else { panic!() };
         let mut rows = Vec::new();
         self.bench.core.state.store.for_each(|_, row| rows.push(row.clone()));
         let store = &self.bench.core.state.store;
@@ -42,7 +42,8 @@ impl Payments {
     /// Whether all rows have taken their sums.
     fn fill(&mut self, mut rebuild: Rebuild) -> bool {
         let column = self.schema().require("sum").unwrap();
-        std::iter::from_fn(|| rebuild.rows(&[column])).all(|step| self.step(step).unwrap().applied)
+        std::iter::from_fn(|| rebuild.rows(&[column]))
+            .all(|step| matches!(self.step(step), Ok(WorkReply::Amended { locked: 0, .. })))
     }
 
     fn backfill(&mut self) {
@@ -195,7 +196,7 @@ fn steps_of_an_outdated_job_are_refused() {
     let window_states = map.rebuild().window_states().unwrap();
     map.pay("a3", 0);
     map.rebuild();
-    assert_eq!(map.step(window_states).unwrap_err().class, Class::Unavailable);
+    assert_eq!(map.step(window_states).unwrap_err().class, Class::Conflict);
     let activate = map.batch(BackfillStep::Activate);
     map.apply(payments(&rolling(&[COUNT, SUM, &COUNT.replace("'n'", "'m'")])));
     assert_eq!(map.input(activate), ["conflict"]);
@@ -207,7 +208,7 @@ fn a_job_that_starts_over_counts_nothing_twice() {
     let window_states = map.rebuild().window_states().unwrap();
     map.step(window_states).unwrap();
     map.backfill();
-    assert!(map.step(BackfillStep::Barrier).unwrap().applied);
+    assert!(matches!(map.step(BackfillStep::Barrier), Ok(WorkReply::Backfill { is_ready: true, .. })));
     assert_eq!(map.pay("a3", 0), ["a3 n=2 sum=2"]);
 }
 
@@ -255,7 +256,10 @@ fn a_feature_that_refuses_every_write_can_be_retired() {
     assert_eq!(map.pay("a3", 0), ["invalid"]);
     map.apply(payments(""));
     assert_eq!(map.pay("a3", 999_999), ["a3 n=null sum=null"], "it is no event");
-    assert!(map.step(BackfillStep::Barrier).unwrap().applied, "nothing awaits a backfill");
+    assert!(
+        matches!(map.step(BackfillStep::Barrier), Ok(WorkReply::Backfill { is_ready: true, .. })),
+        "nothing awaits a backfill"
+    );
 }
 
 #[test]

@@ -5,7 +5,7 @@ use embergrid_base::types::{Class, JobId, PartitionId, Timestamp};
 
 use crate::{
     binding::admit,
-    catalog::{Catalog, ChangeSet, Command, JobPart, JobState, JobTally, JobTask, Response},
+    catalog::{Catalog, ChangeSet, Command, JobPart, JobState, JobTally, JobTask, NewJob, Response},
     partition::tests::{
         bench::Bench,
         rolling::{COUNT, Payments, SUM, binding, payments, rolling},
@@ -13,14 +13,14 @@ use crate::{
 };
 
 fn backfill(feature: &str) -> Command {
-    Command::StartBackfill {
-        map: "payments".into(),
-        features: vec![feature.into()],
-        recompute: false,
+    Command::StartJob(NewJob {
         rows: 9,
-        at: Timestamp(0),
-        by: None,
-    }
+        ..NewJob::new(
+            "payments",
+            JobTask::Backfill { features: vec![feature.into()], recompute: false },
+            Timestamp(0),
+        )
+    })
 }
 
 #[test]
@@ -76,7 +76,7 @@ fn a_feature_and_its_backfill_come_in_one_step_which_can_be_repeated() {
     catalog.apply(&command).unwrap();
     assert_eq!(
         catalog.job(JobId(1)).unwrap().task,
-        JobTask::Backfill { features: vec!["sum".into()], replay: None }
+        JobTask::Backfill { features: vec!["sum".into()], recompute: false }
     );
     let once = catalog.clone();
     catalog.apply(&command).unwrap();
@@ -94,7 +94,7 @@ fn a_backfill_takes_over_from_the_one_before_and_ends_with_its_map() {
     assert_eq!(job(&bench, 1).state, JobState::Failed);
     assert_eq!(
         job(&bench, 2).task,
-        JobTask::Backfill { features: vec!["sum".into(), "m".into()], replay: None }
+        JobTask::Backfill { features: vec!["sum".into(), "m".into()], recompute: false }
     );
     let stored = serde_json::to_vec(&bench.catalog).unwrap();
     assert_eq!(serde_json::from_slice::<Catalog>(&stored).unwrap(), bench.catalog);

@@ -203,7 +203,10 @@ impl Payments {
                 Some(record) => self.shown(record),
                 None => if outcome.applied { "applied" } else { "not applied" }.into(),
             },
-            Effect::Reply { answer: Err(error), .. } => error.class.name().into(),
+            Effect::WorkReply(_, Ok(reply)) => super::bench::work_line(*reply).into(),
+            Effect::Reply { answer: Err(error), .. } | Effect::WorkReply(_, Err(error)) => {
+                error.class.name().into()
+            }
             Effect::Score(task) => {
                 format!("score {}: {}", task.ticket.nonce, self.features(&task.key, &task.row))
             }

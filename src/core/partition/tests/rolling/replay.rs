@@ -7,11 +7,13 @@ use embergrid_base::{
 
 use super::*;
 use crate::{
-    catalog::{JobPart, JobStage, JobState, JobTally},
-    partition::{
-        AmendStep, Cause, JobBatch, JobWork, MapView, Origin, Outcome, ReplayMode, ReplayStatus, Seed,
-        WindowReplay,
+    catalog::{JobPart, JobStage, JobState, JobTally, JobTask, NewJob},
+    job::{
+        replay::{results, windows::WindowReplay},
+        seed::send_events,
+        tests::{Recorder, finish},
     },
+    partition::{Barrier, Cause, JobBatch, JobWork, MapView, Origin, ReplayMode, WorkReply},
 };
 
 /// Counts the payments of the same amount, whatever their cards.
@@ -25,14 +27,11 @@ pub(super) fn with_peers() -> String {
 }
 
 fn start(recompute: bool) -> Command {
-    Command::StartBackfill {
-        map: "payments".into(),
-        features: Vec::new(),
-        recompute,
-        rows: 0,
-        at: Timestamp(0),
-        by: None,
-    }
+    Command::StartJob(NewJob::new(
+        "payments",
+        JobTask::Backfill { features: Vec::new(), recompute },
+        Timestamp(0),
+    ))
 }
 
 fn report(round: u32, failure: Option<&str>) -> Command {
@@ -58,17 +57,31 @@ impl Payments {
     }
 
     /// Submits a step. Returns its reply, unless that waits for a delivery.
-    fn amend(&mut self, step: AmendStep) -> Option<Outcome> {
-        let batch = JobBatch { origin: Origin::default(), map: self.map_view(), work: JobWork::Amend(step) };
+    fn submit(&mut self, work: JobWork) -> Option<Result<WorkReply>> {
+        let batch = JobBatch { origin: Origin::default(), map: self.map_view(), work };
         self.effects(Input::Job(batch)).into_iter().find_map(|effect| match effect {
-            Effect::Reply { answer, .. } => Some(answer.unwrap()),
+            Effect::WorkReply(_, reply) => Some(reply),
             _ => None,
         })
     }
 
-    fn seed(&mut self, added: &[String]) -> Vec<AmendStep> {
-        let mut seed = Seed::new(self.map_view(), self.rows(), added, self.bench.now().wall);
-        std::iter::from_fn(|| seed.next_step()).collect()
+    fn amend(&mut self, work: JobWork) {
+        assert!(matches!(self.submit(work), None | Some(Ok(WorkReply::Amended { locked: 0, .. }))));
+    }
+
+    /// None if its condition does not hold.
+    fn barrier(&mut self, barrier: Barrier) -> Option<RowVersion> {
+        if let Ok(WorkReply::Reached(version)) = self.submit(JobWork::Barrier(barrier))? {
+            Some(version)
+        } else {
+            None
+        }
+    }
+
+    fn seed(&mut self, added: &[String]) -> Vec<JobWork> {
+        let (host, pass) = Recorder::with_any_job(&self.bench, "payments");
+        finish(send_events(&pass.target(PartitionId(0)).unwrap(), self.rows(), added)).unwrap();
+        host.log().submitted.clone()
     }
 
     /// Replays the rows `own`, and pulls the events of `others`. Returns the steps and the number of pulls.
@@ -78,8 +91,10 @@ impl Payments {
         budget: usize,
         own: &[Record],
         others: &[Record],
-    ) -> (Vec<AmendStep>, usize) {
-        self.replay_upto(LATEST, mode, budget, own, others)
+    ) -> (Vec<JobWork>, usize) {
+        let host = self.replay_upto(LATEST, mode, budget, own, others);
+        let log = host.log();
+        (log.submitted.clone(), log.pulls)
     }
 
     fn replay_upto(
@@ -89,36 +104,25 @@ impl Payments {
         budget: usize,
         own: &[Record],
         others: &[Record],
-    ) -> (Vec<AmendStep>, usize) {
-        let (view, mut pulls) = (self.map_view(), 0);
-        let mut replay = WindowReplay::new(view.clone(), mode, budget).unwrap();
+    ) -> Arc<Recorder> {
+        let (host, pass) = Recorder::with_any_job(&self.bench, "payments");
+        host.log().remote_rows = others.to_vec();
+        let mut replay = WindowReplay::new(self.map_view(), mode, budget).unwrap();
         replay.add_partition(own.to_vec(), barrier, self.bench.now().wall);
-        loop {
-            match replay.advance() {
-                ReplayStatus::Working => {}
-                ReplayStatus::NeedsEvents => {
-                    pulls += 1;
-                    replay.add_page(&replay.query().page(&view, others, 0).unwrap());
-                }
-                ReplayStatus::Done => break,
-            }
-        }
-        let mut results = replay.into_results().remove(0);
-        (std::iter::from_fn(|| results.next_lookups().map(|_| results.step(&[]).unwrap())).collect(), pulls)
+        let rows = finish(replay.compute(&pass, &[PartitionId(1)])).unwrap().remove(0);
+        finish(results::store(&pass.target(PartitionId(0)).unwrap(), mode, rows)).unwrap();
+        host
     }
 
     fn replay_all(&mut self, mode: ReplayMode) {
         for step in self.replay_part(mode, usize::MAX, &self.rows(), &[]).0 {
-            assert!(self.amend(step).unwrap().applied);
+            self.amend(step);
         }
     }
 
-    /// The number of static lookups in the first step of a replay.
+    /// The number of static lookups in a replay.
     fn lookups(&self, mode: ReplayMode) -> usize {
-        let mut replay = WindowReplay::new(self.map_view(), mode, usize::MAX).unwrap();
-        replay.add_partition(self.rows(), LATEST, self.bench.now().wall);
-        while replay.advance() != ReplayStatus::Done {}
-        replay.into_results().remove(0).next_lookups().map_or(0, |wanted| wanted.len())
+        self.replay_upto(LATEST, mode, usize::MAX, &self.rows(), &[]).log().lookups
     }
 
     fn status(&self, row: &str) -> String {
@@ -169,7 +173,7 @@ fn the_values_depend_neither_on_the_partitions_nor_on_the_passes() {
     for (own, others, budget) in [(left, right, usize::MAX), (right, left, 1)] {
         let (steps, pulls) = map.replay_part(ReplayMode::Fill, budget, own, others);
         assert_eq!(pulls > 1, budget == 1);
-        steps.into_iter().for_each(|step| assert!(map.amend(step).unwrap().applied));
+        steps.into_iter().for_each(|step| map.amend(step));
     }
     (0..60).for_each(|id| assert_eq!(map.integer(&name(id), "peers"), Some(id / 6), "row {id}"));
     assert_eq!(map.replay_part(ReplayMode::Fill, 1, &map.rows(), &[]).1, 0, "no row needs a second replay");
@@ -183,7 +187,7 @@ fn a_replay_fills_an_overwritten_row_but_not_another_event_under_its_key() {
     map.request(map.payment("b1", 0, 1.5));
     map.request(remove("c1"));
     map.load("c1", 0, 1.0);
-    steps.into_iter().for_each(|step| assert!(map.amend(step).unwrap().applied));
+    steps.into_iter().for_each(|step| map.amend(step));
     assert_eq!((map.integer("b1", "peers"), map.status("c1").as_str()), (Some(1), "pending"));
 }
 
@@ -194,13 +198,13 @@ fn a_seed_sends_each_row_once_and_its_end_makes_the_feature_ready() {
     map.pay("b1", 0);
     map.apply(payments(&with_peers()));
     map.apply(start(false));
-    let upto = map.amend(AmendStep::Barrier).unwrap().version.unwrap();
+    let upto = map.barrier(Barrier::Definition).unwrap();
     let steps = map.seed(&[]);
-    steps.iter().chain(&steps).for_each(|step| drop(map.amend(step.clone())));
+    steps.iter().chain(&steps).for_each(|step| map.amend(step.clone()));
     assert_eq!((map.undelivered(), map.seed(&[]).len()), (2, 0));
-    assert!(map.amend(AmendStep::Delivered(upto)).unwrap().applied, "later events do not count");
-    let upto = map.amend(AmendStep::Barrier).unwrap().version.unwrap();
-    assert!(!map.amend(AmendStep::Delivered(upto)).unwrap().applied);
+    assert!(map.barrier(Barrier::Delivered(upto)).is_some(), "later events do not count");
+    let upto = map.barrier(Barrier::Definition).unwrap();
+    assert!(map.barrier(Barrier::Delivered(upto)).is_none());
 
     map.apply(report(0, None));
     let definition = map.map_view().map.clone();
@@ -218,7 +222,7 @@ fn a_backfill_that_is_asked_for_again_repeats_its_replay_and_ignores_earlier_rep
         map.apply(command);
     }
     let job = map.bench.catalog.job(JobId(1)).unwrap();
-    assert_eq!((job.state, job.round, job.replay().unwrap().stage), (JobState::Running, 2, JobStage::Replay));
+    assert_eq!((job.state, job.round, job.stage), (JobState::Running, 2, JobStage::Replay));
     map.apply(report(2, None));
     assert_eq!(map.bench.catalog.jobs().map(|job| job.state).collect::<Vec<_>>(), [JobState::Done]);
 }
@@ -251,10 +255,15 @@ fn only_a_recompute_replaces_served_windows() {
 fn a_recompute_leaves_the_rows_that_were_created_after_its_barrier() {
     let mut map = Payments::of(1, &with_peers());
     map.load("a1", 0, 1.0);
-    let barrier = map.amend(AmendStep::Barrier).unwrap().version.unwrap();
+    let barrier = map.barrier(Barrier::Definition).unwrap();
     map.load("b1", -1, 1.0);
-    for step in map.replay_upto(barrier, ReplayMode::Recompute, usize::MAX, &map.rows(), &[]).0 {
-        assert!(map.amend(step).unwrap().applied);
+    for step in map
+        .replay_upto(barrier, ReplayMode::Recompute, usize::MAX, &map.rows(), &[])
+        .log()
+        .submitted
+        .drain(..)
+    {
+        map.amend(step);
     }
     assert_eq!((map.integer("a1", "peers"), map.status("b1").as_str()), (Some(1), "pending"));
 }
@@ -263,7 +272,7 @@ fn a_recompute_leaves_the_rows_that_were_created_after_its_barrier() {
 fn no_later_backfill_resumes_a_paused_recompute() {
     let mut map = Payments::new();
     map.apply(start(true));
-    map.apply(Command::PauseJob { job: JobId(1), at: Timestamp(0) });
+    map.apply(Command::PauseJob { job: JobId(1), reason: None, at: Timestamp(0) });
     map.apply(payments(&with_peers()));
     assert_eq!(map.bench.catalog.apply(&start(false)).unwrap_err().class, Class::Conflict);
     assert_eq!(map.bench.catalog.job(JobId(1)).unwrap().state, JobState::Paused);
@@ -286,7 +295,7 @@ fn an_added_computed_column_is_filled_by_the_seed() {
     map.pay("a1", 0);
     map.pay("a2", 0);
     map.apply(payments(&format!("computed = [{{ name = 'next', expr = 'n + 1' }}]\n{}", rolling(&[COUNT]))));
-    map.seed(&["next".to_owned()]).into_iter().for_each(|step| assert!(map.amend(step).unwrap().applied));
+    map.seed(&["next".to_owned()]).into_iter().for_each(|step| map.amend(step));
     assert_eq!([map.integer("a1", "next"), map.integer("a2", "next")], [Some(1), Some(2)]);
 }
 
@@ -315,7 +324,7 @@ fn a_seed_sends_no_events_to_a_full_node() {
     map.pay("a1", 0);
     map.apply(payments(&with_peers()));
     map.input(Input::FullPartitions(Arc::new([(PartitionId(0), NodeId(9))].into())));
-    let work = JobWork::Amend(map.seed(&[]).remove(0));
+    let work = map.seed(&[]).remove(0);
     let batch = JobBatch { origin: Origin::default(), map: map.map_view(), work };
     assert_eq!(map.input(Input::Job(batch)), [Class::Overloaded.name()]);
 }

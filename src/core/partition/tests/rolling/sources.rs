@@ -10,7 +10,7 @@ use super::{
     *,
 };
 use crate::partition::{
-    BatchReply, Origin, RecordOp, SourceBatch, SourceRecord, SplitRange, SplitView, Watermark,
+    BatchReply, Origin, RecordOp, SourceBatch, SourceRecord, SplitRange, SplitView, Watermark, WorkReply,
 };
 
 const SPLIT: SplitId = SplitId(9);
@@ -45,7 +45,7 @@ fn replies(bench: &mut Bench, input: Input) -> Vec<Result<BatchReply>> {
     let mut effects = Vec::new();
     bench.core.handle(bench.now(), input, &mut effects);
     let reply = |effect| match effect {
-        Effect::Reply { origin: Origin { tag: 0, .. }, answer } => Some(answer.map(BatchReply::from)),
+        Effect::WorkReply(_, reply) => Some(reply.and_then(WorkReply::into_source)),
         _ => None,
     };
     effects.into_iter().filter_map(reply).collect()

@@ -36,6 +36,7 @@ fn a_batch_that_was_not_committed_is_answered_and_its_rows_are_found_as_they_are
     cluster.replied();
 
     let first = batch(&mut cluster, 1, &["a"]);
+    let rest = batch(&mut cluster, 1, &["a", "b", "c"]);
     cluster.input(1, Input::Job(PARTITION, first));
     cluster.settle();
     assert_eq!(cluster.replied(), ["reply 100 applied"]);
@@ -54,7 +55,6 @@ fn a_batch_that_was_not_committed_is_answered_and_its_rows_are_found_as_they_are
     assert_eq!(found(&mut cluster, "a"), "a=1/0.7/-@2 by 1:1 in job 7");
     assert_eq!(found(&mut cluster, "b"), "b=1/0.7/-@3 by 1:1 in job 7");
     assert_eq!(found(&mut cluster, "c"), "c=1/0.5/-@4 by 1:1");
-    let rest = batch(&mut cluster, heir, &["a", "b", "c"]);
     cluster.input(heir, Input::Job(PARTITION, rest));
     cluster.settle();
     assert_eq!(cluster.replied(), ["reply 100 not applied"]);

@@ -68,6 +68,8 @@ pub(crate) struct Cluster {
     pub(crate) hosts: Vec<Host>,
     pub(crate) bag: Vec<Letter>,
     pub(crate) proposed: Vec<Proposed>,
+    /// The replies to jobs, as lines.
+    work_replies: Vec<String>,
     pub(crate) replies: Vec<(Origin, Result<Outcome, Error>)>,
     pub(crate) scores: Vec<(NodeId, ScoreTask)>,
     pub(crate) forwarded: Vec<(NodeId, Request)>,
@@ -91,6 +93,7 @@ impl Cluster {
             bag: Vec::new(),
             proposed: Vec::new(),
             replies: Vec::new(),
+            work_replies: Vec::new(),
             scores: Vec::new(),
             forwarded: Vec::new(),
             differences: Vec::new(),
@@ -152,6 +155,9 @@ impl Cluster {
                     self.proposed.push(Proposed { by, generation, epoch, change });
                 }
                 Effect::Committed(_, entry) => self.history.publish(&entry),
+                Effect::WorkReply(origin, reply) => {
+                    self.work_replies.push(line(&partition::Effect::WorkReply(origin, reply)))
+                }
                 Effect::Reply { origin, answer } => self.replies.push((origin, answer)),
                 Effect::Score(_, task) => self.scores.push((by, task)),
                 Effect::Explain(..) => panic!("no binding has reasons"),
@@ -286,7 +292,10 @@ impl Cluster {
     /// The replies so far, as lines.
     pub(crate) fn replied(&mut self) -> Vec<String> {
         let replies = self.replies.drain(..);
-        replies.map(|(origin, answer)| line(&partition::Effect::Reply { origin, answer })).collect()
+        replies
+            .map(|(origin, answer)| line(&partition::Effect::Reply { origin, answer }))
+            .chain(self.work_replies.drain(..))
+            .collect()
     }
 
     /// The bag as lines: sender, receiver, body.

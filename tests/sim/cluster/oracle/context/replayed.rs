@@ -45,7 +45,7 @@ impl Oracles {
         let Some(replays) = self.context.as_mut().map(|ledger| &mut ledger.replays) else { return };
         if replays.began.is_none_or(|(last, _)| last < job.id) {
             replays.began = Some((job.id, now_us));
-            replays.is_recompute |= job.replay().is_some_and(|replay| replay.recompute);
+            replays.is_recompute |= job.recomputes();
         }
     }
 

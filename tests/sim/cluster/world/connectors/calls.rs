@@ -2,7 +2,7 @@
 //! out may still take effect.
 
 use embergrid_base::types::{Error, Generation, MapId, NodeId, Offset, PartitionId, SplitId};
-use embergrid_core::partition::{Origin, Outcome, Watermark};
+use embergrid_core::partition::{Origin, Watermark, WorkReply};
 use embergrid_core::worker::Input;
 
 use crate::cluster::events::{Arrival, Event, Inner};
@@ -55,7 +55,7 @@ impl World {
         &mut self,
         node: NodeId,
         tag: u64,
-        answer: Result<Outcome, Error>,
+        answer: Result<WorkReply, Error>,
     ) {
         let Some((caller, incarnation)) = self.connectors.callers.remove(&tag) else { return };
         match self.call_delay_us(node, caller) {

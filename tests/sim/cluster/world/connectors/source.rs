@@ -10,7 +10,7 @@ use embergrid_core::catalog::{
     Catalog, Command, ConnectorCommand, RunState, Source, Split, SplitChange, TaskId,
 };
 use embergrid_core::ingest::{DeadLetter, Progress, Refused, SourceReader};
-use embergrid_core::partition::{BatchReply, Op, Outcome, PutMode, Request, SourceRecord};
+use embergrid_core::partition::{Op, PutMode, Request, SourceRecord, WorkReply};
 use embergrid_core::worker::Input;
 
 use super::RETRY_US;
@@ -257,7 +257,7 @@ impl World {
         &mut self,
         node: NodeId,
         tag: u64,
-        answer: Result<Outcome, Error>,
+        answer: Result<WorkReply, Error>,
     ) {
         let Some(mut host) = self.connectors.hosts.remove(&node) else { return };
         if let Some(task) = &mut host.source
@@ -281,7 +281,7 @@ impl World {
         node: NodeId,
         attempt: &mut Attempt,
         call: Call,
-        answer: Result<Outcome, Error>,
+        answer: Result<WorkReply, Error>,
     ) -> bool {
         match call {
             Call::Letter(letter) if answer.is_ok() => {
@@ -289,7 +289,7 @@ impl World {
             }
             Call::Letter(letter) => attempt.letters.push(letter),
             Call::Batch(partition) => {
-                let (reply, now_us) = (answer.map(BatchReply::from), self.mono_us(node));
+                let (reply, now_us) = (answer.and_then(WorkReply::into_source), self.mono_us(node));
                 let progress = attempt.reader.handle_reply(partition, reply, now_us, self.dice.roll());
                 return self.note_progress(attempt, partition, progress);
             }

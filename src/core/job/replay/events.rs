@@ -19,6 +19,7 @@ use crate::{
     enrich::{SectionEvent, Windows},
     expr::{Source, StepBudget, TURN_STEPS},
     partition::MapView,
+    query::ScanCursor,
     rolling::Plan,
     store::Record,
 };
@@ -39,7 +40,7 @@ pub(super) fn event_time(plan: &Plan, row: RowRef<'_>, now: Timestamp) -> Result
 }
 
 /// The events of a stored row for the series in `added`: its creation, and its labels that have a time.
-pub(super) fn section_events(
+pub(in crate::job) fn section_events(
     view: &MapView,
     row: RowRef<'_>,
     source: &Source<'_>,
@@ -121,34 +122,31 @@ pub struct EventQuery {
     /// The hashes of the names of the streams.
     pub(super) hashes: RangeInclusive<u64>,
     pub(super) now: Timestamp,
+    /// The last key of the page before.
+    pub(super) after: Option<Key>,
 }
 
 /// Some events of one partition.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct EventPage {
     packed: Vec<u8>,
-    /// The cursor of the next page; none after the last.
-    pub next: Option<u64>,
+    /// The key after which the next page begins; none after the last page.
+    pub(super) last_key: Option<Key>,
 }
 
 impl EventQuery {
-    /// One page of the events of a partition, given all of its rows. The first cursor is 0.
+    /// One page of the events of a partition, given all of its rows.
     ///
-    /// Pages follow the hashes of the rows' keys, so a cursor stays valid at another replica, and no row is in two pages.
+    /// Pages are in scan order, so a position stays valid at another replica, and no row is in two pages.
     ///
     /// # Errors
     /// `unavailable` if `view` is older than the query or than a row.
-    pub fn page(&self, view: &MapView, rows: &[Record], cursor: u64) -> Result<EventPage> {
+    pub fn page(&self, view: &MapView, rows: Vec<Record>) -> Result<EventPage> {
         let behind = || Error::unavailable("this node does not know the map's latest definition yet");
         let schema =
             view.map.schema().filter(|_| view.map.enrichment.ready >= self.ready).ok_or_else(behind)?;
-        let (mut page, mut spent, mut last, mut next) = (Vec::new(), 0, None, None);
-        let (rows, after) = first_rows(rows, cursor);
-        for (hash, record) in rows {
-            if (page.len() >= PAGE_BYTES || spent >= PAGE_STEPS) && last != Some(hash) {
-                next = Some(hash);
-                break;
-            }
+        let (mut page, mut spent) = (Vec::new(), 0);
+        for (count, record) in (1..).zip(ScanCursor::new(rows, self.after.as_ref())) {
             let (row, steps) =
                 (RowRef::trusted(schema, record.value()).map_err(|_| behind())?, StepBudget::for_row());
             let source = Source::row(row, KeyRef::from_packed(record.key())?, &steps);
@@ -160,24 +158,13 @@ impl EventQuery {
                     event.pack(&mut page);
                 }
             });
-            (spent, last) = (spent + steps.spent(), Some(hash));
+            spent += steps.spent();
+            if count >= PAGE_ROWS || page.len() >= PAGE_BYTES || spent >= PAGE_STEPS {
+                return Ok(EventPage { packed: page, last_key: Some(Key::from_packed(record.key())?) });
+            }
         }
-        Ok(EventPage { packed: page, next: next.or(after) })
+        Ok(EventPage { packed: page, last_key: None })
     }
-}
-
-/// About [`PAGE_ROWS`] rows from the cursor on, sorted by the hashes of their keys, and the cursor after them.
-fn first_rows(rows: &[Record], cursor: u64) -> (Vec<(u64, &Record)>, Option<u64>) {
-    let hashed = rows.iter().map(|record| (xxh3_64(record.key()), record));
-    let mut rows: Vec<_> = hashed.filter(|(hash, _)| *hash >= cursor).collect();
-    let mut after = None;
-    if rows.len() > PAGE_ROWS {
-        let last = rows.select_nth_unstable_by_key(PAGE_ROWS, |(hash, _)| *hash).1.0;
-        rows.retain(|(hash, _)| *hash <= last);
-        after = last.checked_add(1);
-    }
-    rows.sort_unstable_by_key(|(hash, _)| *hash);
-    (rows, after)
 }
 
 impl EventPage {

@@ -2,7 +2,7 @@
 
 use std::{
     cmp::Reverse,
-    collections::HashMap,
+    collections::{BTreeMap, HashMap},
     ops::{Range, RangeInclusive},
 };
 
@@ -119,9 +119,9 @@ impl Streams {
         }
     }
 
-    /// Takes out the streams, in no particular order.
+    /// Takes out the streams, by name: where a pass yields must not depend on a hasher.
     pub(super) fn drain(&mut self) -> Vec<Stream> {
-        std::mem::take(&mut self.by_name).into_values().collect()
+        BTreeMap::from_iter(std::mem::take(&mut self.by_name)).into_values().collect()
     }
 }
 

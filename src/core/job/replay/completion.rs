@@ -8,14 +8,13 @@ use embergrid_base::{
         Editor, RowRef, Scalar,
         enrichment::{self, ContextStatus},
     },
-    types::{Error, Key, KeyRef, Result, SchemaId},
+    types::{Error, Key, KeyRef, Result, SchemaId, Timestamp},
 };
 
-use super::{Amendment, Origin, ReplayMode};
 use crate::{
     enrich::{Enricher, Lookup, Progress, Section, SectionKind, Windows},
     expr::{Source, StepBudget},
-    partition::{MapView, jobs::backfill::created, scores::backfilled::with_features},
+    partition::{Amendment, MapView, Rebase, ReplayMode, created, with_features},
     store::{Parts, Record},
 };
 
@@ -151,12 +150,19 @@ pub(super) fn amend(
         let owed = Record::new(&Parts { unscored: true, ..after.parts() });
         after = owed;
     }
-    let (origin, before) = (Origin::Replay(mode), record.clone());
-    Ok(Amendment { origin, before, after, events: Vec::new(), incidents }.if_effective())
+    Ok(Amendment { incidents, ..Amendment::new(record, after) }.if_effective())
+}
+
+/// A row that fails now keeps its marks, so the next job reports it.
+impl Rebase for ReplayMode {
+    fn rebase(&self, stale: &Amendment, latest: &Record, map: &MapView, _: Timestamp) -> Option<Amendment> {
+        let values = is_same_event(map, &stale.before, latest).ok()?.then(|| stale.after.value())?;
+        amend(map, *self, latest, values).ok()?
+    }
 }
 
 /// Whether values that were computed for `before` hold for `latest`: it is the same event, with the same entities and keys.
-pub(super) fn is_same_event(view: &MapView, before: &Record, latest: &Record) -> Result<bool> {
+fn is_same_event(view: &MapView, before: &Record, latest: &Record) -> Result<bool> {
     if view.rolling.as_ref().is_some_and(|plan| created(plan, before) != created(plan, latest)) {
         return Ok(false);
     }

@@ -5,32 +5,30 @@ use std::sync::Arc;
 use embergrid_base::{
     mutant::Mutant,
     row::{Builder, RowRef, Schema, Writer, with_known, with_scores},
-    types::{Error, Key, KeyRef, Result, RowVersion, SchemaId, Timestamp},
+    types::{Error, Key, KeyRef, PartitionId, Result, RowVersion, SchemaId, Timestamp},
 };
 
 use super::{
-    EventPage, EventQuery, ReplayMode, ReplayResults,
     completion::Gaps,
-    events::{StreamEvent, event_time, section_events, stream_name},
-    streams::{Action, Stream, Streams},
+    events::{EventQuery, StreamEvent, event_time, section_events, stream_name},
+    streams::{Action, Streams},
 };
 use crate::{
     enrich::Section,
-    expr::{Source, StepBudget, TURN_STEPS},
-    partition::{MapView, jobs::backfill::created, replica::window_states::entity_of},
+    expr::{Source, StepBudget},
+    job::{
+        Pass,
+        pace::{Turn, yield_now},
+    },
+    partition::{MapView, ReplayMode, created, entity_of},
     rolling::{Plan, WindowState},
     store::Record,
 };
 
-/// The work of one step, in the unit of a [`StepBudget`]: some milliseconds.
-const STEP_WORK: u64 = 4 * TURN_STEPS;
-/// The work of one row or event, beside its expressions and the bytes of its window state.
-const ITEM_WORK: u64 = 1_000;
-
 /// The replay of the rows of some partitions. It reads the events of all others too, in one pass for each range of entities that
 /// fits its memory budget.
 #[derive(Debug)]
-pub struct WindowReplay {
+pub(crate) struct WindowReplay {
     view: Arc<MapView>,
     schema: Arc<Schema>,
     mode: ReplayMode,
@@ -43,39 +41,15 @@ pub struct WindowReplay {
     /// The index of the first row of each partition.
     starts: Vec<usize>,
     streams: Streams,
-    phase: Phase,
+    turn: Turn,
 }
 
 /// A row of a partition that is replayed.
 #[derive(Debug)]
-pub(super) struct ReplayedRow {
+pub(crate) struct ReplayedRow {
     pub(super) record: Record,
     /// A packed row with the values so far, or the reason for its refusal. None if the row is only an event for others.
     pub(super) values: Option<std::result::Result<Vec<u8>, Box<Error>>>,
-}
-
-#[derive(Debug)]
-enum Phase {
-    /// Collects the reads of the rows from this index on.
-    Reads(usize),
-    /// Collects their events.
-    Events(usize),
-    /// The caller adds the events of the other partitions.
-    Pull,
-    /// Folds the last stream, which is sorted and has this window state so far.
-    Fold(Vec<Stream>, Vec<u8>),
-    Done,
-}
-
-/// What a replay needs next.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ReplayStatus {
-    /// Another call of [`WindowReplay::advance`].
-    Working,
-    /// All pages of its [query](WindowReplay::query) from every partition that it does not replay, and then the next call.
-    NeedsEvents,
-    /// Nothing: its [results](WindowReplay::into_results) are complete.
-    Done,
 }
 
 impl WindowReplay {
@@ -83,22 +57,22 @@ impl WindowReplay {
     ///
     /// # Errors
     /// `internal` for a plain map.
-    pub fn new(view: Arc<MapView>, mode: ReplayMode, budget: usize) -> Result<Self> {
+    pub(crate) fn new(view: Arc<MapView>, mode: ReplayMode, budget: usize) -> Result<Self> {
         let schema = view.map.schema().ok_or_else(|| Error::internal("cannot replay a plain map"))?.clone();
         let sections = view.enricher.iter().flat_map(|enricher| enricher.active());
         let values: Vec<_> = sections.flat_map(Section::without_key).collect();
         let blank = with_scores(&schema, &Builder::of(&schema, Writer::Grid).finish_partial()?, &values)?;
         let (rows, starts, streams) = (Vec::new(), Vec::new(), Streams::new(0, budget));
-        let (now, phase) = (Timestamp(0), Phase::Reads(0));
-        Ok(WindowReplay { view, schema, mode, now, budget, blank, rows, starts, streams, phase })
+        let (now, turn) = (Timestamp(0), Turn::default());
+        Ok(WindowReplay { view, schema, mode, now, budget, blank, rows, starts, streams, turn })
     }
 
-    /// Adds all rows of the map in a partition, read by cluster time `now`, before the first step. Returns about how many bytes
+    /// Adds all rows of the map in a partition, read by cluster time `now`. Returns about how many bytes
     /// their values will take.
     ///
     /// `barrier` is the version of a barrier that was taken before any partition was read. Rows that were created after it are
     /// only events: they may have counted others that were written to a partition after it was read.
-    pub fn add_partition(&mut self, rows: Vec<Record>, barrier: RowVersion, now: Timestamp) -> usize {
+    pub(crate) fn add_partition(&mut self, rows: Vec<Record>, barrier: RowVersion, now: Timestamp) -> usize {
         self.now = self.now.max(now);
         self.starts.push(self.rows.len());
         let mut bytes = rows.len() * size_of::<ReplayedRow>();
@@ -113,68 +87,53 @@ impl WindowReplay {
         bytes
     }
 
-    /// Does a bounded amount of work.
-    pub fn advance(&mut self) -> ReplayStatus {
-        self.phase = match std::mem::replace(&mut self.phase, Phase::Done) {
-            Phase::Reads(from) => match self.sweep(from, Self::add_reads) {
-                Some(next) => Phase::Reads(next),
-                None if self.streams.is_empty() => self.next_pass(),
-                None => Phase::Events(0),
-            },
-            Phase::Events(from) => match self.sweep(from, Self::add_events) {
-                Some(next) => Phase::Events(next),
-                None if self.streams.has_sections() => Phase::Pull,
-                None => self.begin_fold(),
-            },
-            Phase::Pull => self.begin_fold(),
-            Phase::Fold(streams, window_state) => self.fold(streams, window_state),
-            Phase::Done => Phase::Done,
-        };
-        match self.phase {
-            Phase::Pull => ReplayStatus::NeedsEvents,
-            Phase::Done => ReplayStatus::Done,
-            _ => ReplayStatus::Working,
+    /// Computes the values of all rows, with the events of the `others`. Returns the rows of each partition, in the order in which
+    /// they were added.
+    pub(crate) async fn compute(
+        mut self,
+        pass: &Pass,
+        others: &[PartitionId],
+    ) -> Result<Vec<Vec<ReplayedRow>>> {
+        loop {
+            self.sweep(Self::add_reads).await;
+            if !self.streams.is_empty() {
+                self.sweep(Self::add_events).await;
+            }
+            for partition in if self.streams.has_sections() { others } else { &[] } {
+                self.pull(pass, *partition).await?;
+            }
+            self.fold().await;
+            let next = self.streams.hashes().end().checked_add(1);
+            let Some(first) = next.filter(|_| !Mutant::ReplayEndsAfterOnePass.is_on()) else { break };
+            self.streams = Streams::new(first, self.budget);
+        }
+        let mut results: Vec<_> = self.starts.iter().rev().map(|start| self.rows.split_off(*start)).collect();
+        results.reverse();
+        Ok(results)
+    }
+
+    /// Adds the events of another partition. The query may narrow with each page.
+    async fn pull(&mut self, pass: &Pass, partition: PartitionId) -> Result<()> {
+        let (map, ready, mut after) = (self.view.map.id, self.view.map.enrichment.ready, None);
+        loop {
+            yield_now().await;
+            let query = EventQuery { map, ready, hashes: self.streams.hashes(), now: self.now, after };
+            let page = pass.retry(|| pass.host.pull_events(partition, query.clone())).await?;
+            page.events().for_each(|event| self.streams.add_event(event));
+            let Some(last_key) = page.last_key else { return Ok(()) };
+            after = Some(last_key);
         }
     }
 
-    /// The events that the current pass needs. It may narrow with each page.
-    pub fn query(&self) -> EventQuery {
-        let (map, ready) = (self.view.map.id, self.view.map.enrichment.ready);
-        EventQuery { map, ready, hashes: self.streams.hashes(), now: self.now }
-    }
-
-    /// Adds events of another partition.
-    pub fn add_page(&mut self, page: &EventPage) {
-        page.events().for_each(|event| self.streams.add_event(event));
-    }
-
-    /// The results of the partitions, in the order in which they were added.
-    pub fn into_results(self) -> Vec<ReplayResults> {
-        let WindowReplay { view, mode, mut rows, starts, .. } = self;
-        let results = |start| ReplayResults::new(view.clone(), mode, rows.split_off(start));
-        let mut results: Vec<_> = starts.into_iter().rev().map(results).collect();
-        results.reverse();
-        results
-    }
-
-    /// Visits rows from an index on, for one step. Returns the index of the next row; none after the last.
-    fn sweep(
-        &mut self,
-        from: usize,
-        visit: fn(&mut Self, usize, &StepBudget) -> Result<()>,
-    ) -> Option<usize> {
-        let mut work = 0;
-        for index in from..self.rows.len() {
-            if work >= STEP_WORK {
-                return Some(index);
-            }
+    /// Visits all rows, and refuses those on which that fails.
+    async fn sweep(&mut self, visit: fn(&mut Self, usize, &StepBudget) -> Result<()>) {
+        for index in 0..self.rows.len() {
             let steps = StepBudget::for_row();
             if let Err(error) = visit(self, index, &steps) {
                 self.rows[index].refuse(error);
             }
-            work += ITEM_WORK + steps.spent();
+            self.turn.spend(steps.spent()).await;
         }
-        None
     }
 
     fn add_reads(&mut self, index: usize, steps: &StepBudget) -> Result<()> {
@@ -214,44 +173,26 @@ impl WindowReplay {
         Ok(())
     }
 
-    fn begin_fold(&mut self) -> Phase {
-        let mut streams = self.streams.drain();
-        streams.last_mut().into_iter().for_each(Stream::sort);
-        Phase::Fold(streams, Vec::new())
-    }
-
-    fn fold(&mut self, mut streams: Vec<Stream>, mut window_state: Vec<u8>) -> Phase {
-        let (view, mut work) = (self.view.clone(), 0);
-        while work < STEP_WORK {
-            let Some(stream) = streams.last_mut() else { return self.next_pass() };
-            match plan_of(&view, stream.section).zip(stream.pop()) {
-                Some(((plan, _), Action::Fold(event))) => {
-                    window_state = WindowState(&window_state).fold(&plan.layout, event)
-                }
-                Some(((plan, series), Action::Read(index, at))) => {
-                    let row = &mut self.rows[index];
-                    if let Err(error) = row.read(plan, series, WindowState(&window_state), at) {
-                        row.refuse(error);
+    async fn fold(&mut self) {
+        for mut stream in self.streams.drain() {
+            let Some((plan, series)) = plan_of(&self.view, stream.section) else { continue };
+            let mut window_state = Vec::new();
+            stream.sort();
+            while let Some(action) = stream.pop() {
+                match action {
+                    Action::Fold(event) => {
+                        window_state = WindowState(&window_state).fold(&plan.layout, event)
+                    }
+                    Action::Read(index, at) => {
+                        let row = &mut self.rows[index];
+                        if let Err(error) = row.read(plan, series, WindowState(&window_state), at) {
+                            row.refuse(error);
+                        }
                     }
                 }
-                None => {
-                    streams.pop();
-                    streams.last_mut().into_iter().for_each(Stream::sort);
-                    window_state.clear();
-                }
+                self.turn.spend(window_state.len() as u64).await;
             }
-            work += ITEM_WORK + window_state.len() as u64;
         }
-        Phase::Fold(streams, window_state)
-    }
-
-    fn next_pass(&mut self) -> Phase {
-        let next = self.streams.hashes().end().checked_add(1);
-        let Some(first) = next.filter(|_| !Mutant::ReplayEndsAfterOnePass.is_on()) else {
-            return Phase::Done;
-        };
-        self.streams = Streams::new(first, self.budget);
-        Phase::Reads(0)
     }
 }
 

@@ -1,0 +1,197 @@
+//! The start of a job: the checks and the stages of each kind.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use super::{
+    Change, check_limit,
+    jobs::{self, active},
+    take,
+};
+use crate::{
+    Catalog, Job, JobStage, JobState, JobTally, JobTask, MAX_CONDITION_BYTES, MAX_JOBS, MAX_RUNNING_JOBS,
+    Map, NewJob, RowUpdate,
+};
+use embergrid_base::types::{BindingId, Error, JobId, Result, unversioned};
+use embergrid_definitions::expr::is_same_sql;
+
+pub(crate) fn start(catalog: &mut Catalog, mut new: NewJob) -> Change {
+    let map = catalog.map(&new.map)?.clone();
+    let is_repeat = |job: &&Arc<Job>| (job.map, job.request_id) == (map.id, new.request_id);
+    if let Some(first) = new.request_id.and_then(|_| catalog.jobs.values().find(is_repeat)) {
+        return jobs::answer(first.id, first.state);
+    }
+    let condition = new.condition.as_deref().unwrap_or("TRUE");
+    check_length("condition", condition)?;
+    match &mut new.task {
+        JobTask::Score { binding, .. } => {
+            let binding = check_scoring(catalog, &map, binding)?;
+            add(catalog, new, &[JobStage::Score], Some(binding))
+        }
+        JobTask::Update { update, .. } => {
+            check_update(catalog, &map, update, condition)?;
+            add(catalog, new, &[JobStage::Update], None)
+        }
+        JobTask::Backfill { features, recompute } => {
+            start_backfill(catalog, &map, &features.clone(), *recompute, new)
+        }
+    }
+}
+
+fn add(catalog: &mut Catalog, new: NewJob, stages: &[JobStage], binding: Option<BindingId>) -> Change {
+    check_limit("unfinished jobs", active(catalog).count(), MAX_RUNNING_JOBS)?;
+    let (id, map) = (JobId(take(&mut catalog.next.job, "job")?), catalog.map(&new.map)?);
+    let job = Job {
+        id,
+        map: map.id,
+        map_name: new.map,
+        task: new.task,
+        condition: new.condition,
+        binding,
+        level: map.level(),
+        stages: stages.to_vec(),
+        stage: stages[0],
+        started_by: new.by.and_then(|id| Some(catalog.user_by_id(id)?.name.clone())),
+        owner: new.by,
+        started_at: new.at,
+        state: JobState::Running,
+        reason: None,
+        pause_reason: None,
+        request_id: new.request_id,
+        rows: new.rows,
+        tally: JobTally::default(),
+        refused_earlier: 0,
+        refusal: None,
+        round: if stages == [JobStage::Update] { jobs::round_of_updates(catalog) } else { 0 },
+        finished: BTreeSet::new(),
+        ran_ms: 0,
+        since: Some(new.at),
+    };
+    catalog.jobs.insert(id, Arc::new(job));
+    // Beyond the limit there is always an ended job to forget, because the limit for active jobs is lower.
+    let oldest = catalog.jobs.values().find(|job| job.state.is_over()).map(|job| job.id);
+    if let Some(oldest) = oldest.filter(|_| catalog.jobs.len() > MAX_JOBS) {
+        catalog.jobs.remove(&oldest);
+    }
+    jobs::entered(catalog, id)
+}
+
+fn check_length(what: &str, text: &str) -> Result<()> {
+    match text.len() {
+        ..=MAX_CONDITION_BYTES => Ok(()),
+        bytes => {
+            Err(Error::invalid(format!("the {what} has {bytes} bytes, more than {MAX_CONDITION_BYTES}")))
+        }
+    }
+}
+
+/// The error for a new job that conflicts with an unfinished one.
+fn conflict(other: &Job, does: String) -> Error {
+    Error::conflict(format!("job {} {does}", other.id)).hint(match other.state {
+        JobState::Paused => "resume it: `embergrid job resume`, or cancel it: `embergrid job cancel`",
+        _ => "wait for it: `embergrid job show`, or cancel it: `embergrid job cancel`",
+    })
+}
+
+fn check_scoring(catalog: &Catalog, map: &Map, name: &str) -> Result<BindingId> {
+    let binding = catalog.binding(name)?;
+    if binding.map != map.id {
+        return Err(Error::invalid(format!("the binding `{name}` does not score the map `{}`", map.name)));
+    }
+    if binding.spec.model.is_none() {
+        return Err(Error::invalid(format!("the binding `{name}` has no model to score with"))
+            .hint("a job makes no decisions: only writes do"));
+    }
+    let twin = active(catalog).find(|job| (job.stage, job.binding) == (JobStage::Score, Some(binding.id)));
+    let Some(twin) = twin else { return Ok(binding.id) };
+    Err(conflict(twin, format!("scores `{}` under `{name}` already: it is {}", map.name, twin.state)))
+}
+
+/// Pins the version of a processor. An update that equals an unfinished one is refused: it is most likely a retry, and would update
+/// each row twice.
+fn check_update(catalog: &Catalog, map: &Map, update: &mut RowUpdate, condition: &str) -> Result<()> {
+    match update {
+        RowUpdate::Set(text) => check_length("update", text)?,
+        RowUpdate::Invoke(call) => {
+            check_length("argument", &call.argument)?;
+            Arc::make_mut(call).processor = catalog.processors().select(&call.processor)?.to_string();
+        }
+    }
+    let twin = active(catalog).find(|job| job.map == map.id && makes_update(job, update, condition));
+    let Some(twin) = twin else { return Ok(()) };
+    Err(conflict(twin, format!("makes this update of `{}` already: it is {}", map.name, twin.state)))
+}
+
+/// Compares two updates, apart from their users, `decides_again`, the versions of their processor and the spelling of their SQL.
+fn makes_update(job: &Job, update: &RowUpdate, condition: &str) -> bool {
+    let JobTask::Update { update: other, .. } = &job.task else { return false };
+    let is_same = match (update, other) {
+        (RowUpdate::Set(one), RowUpdate::Set(other)) => is_same_sql(one, other),
+        (RowUpdate::Invoke(one), RowUpdate::Invoke(other)) => {
+            unversioned(&one.processor) == unversioned(&other.processor) && one.argument == other.argument
+        }
+        _ => false,
+    };
+    is_same && is_same_sql(condition, job.condition.as_deref().unwrap_or("TRUE"))
+}
+
+/// An unfinished backfill of the map is the answer if it does all that is asked for, and is taken over otherwise.
+fn start_backfill(catalog: &mut Catalog, map: &Map, asked: &[String], confirms: bool, new: NewJob) -> Change {
+    if confirms {
+        check_recompute(map)?;
+    }
+    let earlier = active(catalog).find(|job| job.map == map.id && job.is_backfill()).cloned();
+    let (begun, recompute) = match earlier.as_ref().map(|job| &job.task) {
+        Some(JobTask::Backfill { features, recompute }) => (&features[..], *recompute || confirms),
+        _ => (&[][..], confirms),
+    };
+    let mut features = map.features_added(None);
+    features.retain(|name| asked.contains(name) || begun.contains(name));
+    let replays = recompute || !map.enrichment.sections.is_empty();
+    if features.is_empty() && !replays {
+        return Err(Error::invalid(format!(
+            "the map `{}` has no rolling features or computed columns that were added after it, and no context",
+            map.name
+        ))
+        .hint("add them to its spec, and run `embergrid apply`"));
+    }
+    let stages: &[_] = if replays { &[JobStage::Seed, JobStage::Replay] } else { &[JobStage::Seed] };
+    if let Some(job) = &earlier {
+        // Features that are asked for may have been retired and added again, so they need a job of their own.
+        let is_covered = asked.is_empty() && job.stages == stages && job.recomputes() == recompute;
+        if is_covered && (!replays || job.level == map.level()) {
+            return join(jobs::job_mut(catalog, job.id)?, new.rows);
+        }
+        if job.state == JobState::Paused && recompute && !confirms {
+            let does = format!("recomputes the windows of `{}` and is paused", map.name);
+            return Err(conflict(job, does + ": a new backfill would go on with that"));
+        }
+    }
+    let started =
+        add(catalog, NewJob { task: JobTask::Backfill { features, recompute }, ..new }, stages, None)?;
+    let earlier = earlier.map(|job| job.id);
+    jobs::fail(catalog, |job| Some(job.id) == earlier, "a later backfill has taken over");
+    Ok(started)
+}
+
+fn check_recompute(map: &Map) -> Result<()> {
+    if map.rolling.is_none() {
+        return Err(Error::invalid(format!("the map `{}` has no windows to recompute", map.name)));
+    }
+    if map.may_have_lost_rows() {
+        return Err(Error::conflict(format!(
+            "cannot recompute the windows of `{}`: `ttl`, `max_idle` or eviction may have removed rows that they count",
+            map.name
+        ))
+        .hint("load the complete history into a new map"));
+    }
+    Ok(())
+}
+
+/// Answers with a backfill that is under way. A replay that has begun starts over, because rows may have been loaded since.
+fn join(job: &mut Job, rows: u64) -> Change {
+    if job.stage == JobStage::Replay {
+        jobs::next_round(job);
+    }
+    job.rows = rows;
+    jobs::answer(job.id, job.state)
+}

@@ -1,0 +1,47 @@
+//! The interface between jobs and the node that runs them.
+
+use std::{pin::Pin, sync::Arc};
+
+use embergrid_base::types::{Backoff, Key, MapId, Now, PartitionId, Result};
+
+use super::{EventPage, EventQuery};
+use crate::{
+    binding::{Compiled, Scores},
+    catalog::JobPart,
+    partition::{JobWork, MapView, WorkReply},
+    store::{Reader, Record},
+};
+
+/// A result that a host gives later.
+pub type Pending<'a, T> = Pin<Box<dyn Future<Output = Result<T>> + Send + 'a>>;
+
+/// The effects of a job. Each call is one attempt: the pass retries it.
+pub trait Host: Send + Sync {
+    /// The monotonic clock and cluster time.
+    fn now(&self) -> Now;
+    /// Waits for the next delay of a backoff.
+    fn sleep(&self, backoff: &mut Backoff) -> Pending<'_, ()>;
+    /// The reader of a partition that this node leads.
+    fn reader(&self, partition: PartitionId) -> Result<Reader>;
+    /// Hands work to such a partition at once, before the result is polled.
+    fn submit(&self, partition: PartitionId, map: Arc<MapView>, work: JobWork) -> Pending<'_, WorkReply>;
+    /// One page of a partition's events, from whichever node leads it.
+    fn pull_events(&self, partition: PartitionId, query: EventQuery) -> Pending<'_, EventPage>;
+    /// The rows under these keys, in their order, from whichever nodes have them.
+    fn read_rows<'a>(&'a self, keys: &'a [(MapId, Key)]) -> Pending<'a, Vec<Option<Record>>>;
+    /// The number of rows that the model of a binding can score without occupying a thread for long.
+    fn rows_per_batch(&self, binding: &Compiled) -> Result<usize>;
+    /// Runs the model of a binding on rows of its map. The results may have another order.
+    fn score(
+        &self,
+        map: &MapView,
+        binding: &Arc<Compiled>,
+        rows: &[Record],
+    ) -> Result<Vec<(Record, Result<Scores>)>>;
+    /// Reports a finished partition to the catalog.
+    fn report(&self, part: JobPart);
+    /// Logs a warning about the job.
+    fn warn(&self, _message: &str) {}
+    /// Counts rows on which the `where` of a feature has failed.
+    fn count_window_errors(&self, _feature: &str, _rows: u64) {}
+}

@@ -1,0 +1,181 @@
+//! The runner: one attempt at a stage of a job, with the retries that all stages share.
+
+use std::{future::ready, sync::Arc, time::Duration};
+
+use embergrid_base::{
+    mutant::Mutant,
+    types::{Backoff, Class, Error, MapId, PartitionId, Result, RowVersion, Timestamp},
+};
+
+use super::{Host, replay::replay, score::score, seed::seed, update::update};
+use crate::{
+    catalog::{Job, JobPart, JobStage},
+    partition::{Amendment, Barrier, JobWork, MapView, Rebase, View, WorkReply},
+    store::{Reader, Record, TableReader},
+};
+
+/// The delays between the attempts of one step.
+pub(super) const RETRY: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(250));
+/// A job is paused when the same transient error has stopped it for so many seconds, so that its user learns of it.
+const STALL_SECONDS: u64 = 60;
+
+/// One attempt at the current stage of a job, under one version of the catalog.
+pub struct Pass {
+    /// The node.
+    pub host: Arc<dyn Host>,
+    /// The job.
+    pub job: Arc<Job>,
+    /// The catalog that the node's partitions have cut over to, not older than the job's stage.
+    pub view: Arc<View>,
+    /// The number of partitions in the cluster.
+    pub partition_count: u16,
+    /// The most rows of one log entry.
+    pub batch_rows: usize,
+    /// The memory for the events of a replay, and again for the values of its rows, in bytes.
+    pub budget: usize,
+}
+
+/// The end of a pass.
+#[derive(Debug, PartialEq)]
+pub enum PassEnd {
+    /// It has reported the partitions that it has finished.
+    Done,
+    /// What it has read is outdated: another pass must start over.
+    Interrupted(Error),
+    /// The job cannot go on without its user, and must be paused.
+    Stuck(Error),
+}
+
+impl Pass {
+    /// Runs the stage in partitions that this node leads: one, unless the stage [spans the node](JobStage::spans_node).
+    pub async fn run(self, partitions: Vec<PartitionId>) -> PassEnd {
+        match self.run_stage(&partitions).await {
+            Ok(()) => PassEnd::Done,
+            Err(error) if error.is_transient() || error.class == Class::Conflict => {
+                PassEnd::Interrupted(error)
+            }
+            Err(error) => PassEnd::Stuck(error),
+        }
+    }
+
+    async fn run_stage(&self, partitions: &[PartitionId]) -> Result<()> {
+        let target = || self.target(partitions[0]);
+        let part = match self.job.stage {
+            JobStage::Score => score(&target()?).await?,
+            JobStage::Update => update(&target()?).await?,
+            JobStage::Seed => seed(&target()?).await?,
+            JobStage::Replay => return replay(self, partitions).await,
+        };
+        self.host.report(part);
+        Ok(())
+    }
+
+    pub(crate) fn map(&self) -> Result<&Arc<MapView>> {
+        self.view.maps.get(&self.job.map).ok_or_else(|| Error::conflict("the map was dropped"))
+    }
+
+    pub(crate) fn target(&self, partition: PartitionId) -> Result<Target<'_>> {
+        Ok(Target { pass: self, partition, map: self.map()?, reader: self.host.reader(partition)? })
+    }
+
+    /// Cluster time, once the node knows it.
+    pub(super) async fn time(&self) -> Result<Timestamp> {
+        self.retry(|| ready(self.host.now().wall.known())).await
+    }
+
+    /// Repeats a step while its error is transient. An error that stays the same for [`STALL_SECONDS`] is not.
+    pub(super) async fn retry<T, F: Future<Output = Result<T>>>(
+        &self,
+        mut step: impl FnMut() -> F,
+    ) -> Result<T> {
+        let (mut backoff, mut stall) = (RETRY, None::<(Error, u64)>);
+        loop {
+            let error = match step().await {
+                Err(error) if error.is_transient() => error,
+                result => return result,
+            };
+            // The message about a full node has figures that change, but its detail does not.
+            stall.take_if(|(first, _)| {
+                *first != error && (error.detail.is_none() || first.detail != error.detail)
+            });
+            let now_us = self.host.now().mono_us;
+            if now_us - stall.get_or_insert((error.clone(), now_us)).1 > STALL_SECONDS * 1_000_000 {
+                let error = error.within(format_args!("no progress for {STALL_SECONDS} s"));
+                return Err(Error { class: Class::Internal, ..error });
+            }
+            self.host.sleep(&mut backoff).await?;
+        }
+    }
+}
+
+/// The job's map in one partition, during one tenure of its primary.
+pub(crate) struct Target<'a> {
+    pub(super) pass: &'a Pass,
+    pub(super) partition: PartitionId,
+    pub(super) map: &'a Arc<MapView>,
+    pub(super) reader: Reader,
+}
+
+impl Target<'_> {
+    pub(super) fn now_us(&self) -> u64 {
+        self.pass.host.now().mono_us
+    }
+
+    /// The committed rows of the map, read under the lease.
+    pub(super) fn rows(&self) -> Result<Vec<Record>> {
+        self.records(self.map.map.id)
+    }
+
+    /// The committed records of a table, read under the lease.
+    pub(super) fn records(&self, table: MapId) -> Result<Vec<Record>> {
+        Ok(self.reader.read_table(table, TableReader::rows, || self.now_us())?)
+    }
+
+    /// Submits work until the primary takes it. The first attempt is made at once, so the caller can compute meanwhile.
+    pub(super) fn submit(&self, work: JobWork) -> impl Future<Output = Result<WorkReply>> + Send {
+        // What was read is valid only in its tenure.
+        let send = move || match self.reader.check(self.now_us()) {
+            Ok(()) => self.pass.host.submit(self.partition, self.map.clone(), work.clone()),
+            Err(reason) => Box::pin(ready(Err(Error::conflict(reason.to_string())))),
+        };
+        let mut first = Some(send());
+        self.pass.retry(move || first.take().unwrap_or_else(&send))
+    }
+
+    /// Waits for a barrier. Returns the seq of the last entry before it.
+    pub(super) async fn barrier(&self, barrier: Barrier) -> Result<RowVersion> {
+        match self.submit(JobWork::Barrier(barrier)).await? {
+            WorkReply::Reached(version) => Ok(version),
+            other => Err(other.unexpected()),
+        }
+    }
+
+    /// Submits amendments until each is stored or obsolete.
+    pub(super) async fn amend(&self, kind: impl Rebase + 'static, batch: Vec<Amendment>) -> Result<()> {
+        self.store(JobWork::Amend(Arc::new(kind), batch.into())).await
+    }
+
+    /// Submits work until no row of it is locked.
+    pub(super) async fn store(&self, work: JobWork) -> Result<()> {
+        let attempt = || async {
+            let is_locked =
+                matches!(self.submit(work.clone()).await?, WorkReply::Amended { locked: 1.., .. });
+            match is_locked && !Mutant::JobSkipsLockedRows.is_on() {
+                true => Err(Error::unavailable("a row is being written without a break")),
+                false => Ok(()),
+            }
+        };
+        self.pass.retry(attempt).await
+    }
+}
+
+/// The report that ends the job, because its condition fails on a row. The error quotes the row's key, so it is the refusal,
+/// which only readers of the map see.
+pub(super) fn condition_failed(mut part: JobPart, error: Error) -> Result<JobPart> {
+    if error.is_transient() {
+        return Err(error);
+    }
+    let failure = "its condition fails on a row; the rows that it has changed stay so, and may be more than are counted";
+    part.tally.refused += 1;
+    Ok(JobPart { failure: Some(failure.to_owned()), refusal: Some(error.to_string()), ..part })
+}

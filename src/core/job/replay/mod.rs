@@ -1,0 +1,82 @@
+//! The replay, the second stage of a backfill: folds the events of all partitions in time order into window states of its own, and
+//! gives rows the values that one live writer would have read (protocol rule 67).
+
+mod completion;
+pub(super) mod events;
+pub(crate) mod results;
+mod streams;
+pub(crate) mod windows;
+
+use std::collections::HashSet;
+
+use embergrid_base::types::{PartitionId, Result};
+
+use self::windows::WindowReplay;
+use super::{
+    pace::yield_now,
+    pass::{Pass, RETRY, Target},
+};
+use crate::{
+    partition::{Barrier, ReplayMode},
+    store::Record,
+};
+
+/// The job stops waiting for scores if none comes for so many microseconds. The rows stay marked, and get them later.
+const SCORES_STALL_US: u64 = 15_000_000;
+
+/// Replays as many of the open partitions as fit the memory budget, and reports each when it is finished. One that has moved does
+/// not void the results of the others.
+pub(super) async fn replay(pass: &Pass, open: &[PartitionId]) -> Result<()> {
+    let mode = if pass.job.recomputes() { ReplayMode::Recompute } else { ReplayMode::Fill };
+    let mut replay = WindowReplay::new(pass.map()?.clone(), mode, pass.budget)?;
+    let (mut barriers, mut targets, mut bytes) = (Vec::new(), Vec::new(), 0);
+    for partition in open {
+        let target = pass.target(*partition)?;
+        barriers.push((target.barrier(Barrier::Definition).await?, target));
+    }
+    for (barrier, target) in barriers {
+        yield_now().await;
+        bytes += replay.add_partition(target.rows()?, barrier, pass.time().await?);
+        targets.push(target);
+        if bytes >= pass.budget {
+            break;
+        }
+    }
+    let mut others = Vec::from_iter((0..pass.partition_count).map(PartitionId));
+    others.retain(|other| !open[..targets.len()].contains(other));
+    let (mut is_scoring, mut outcome) = (true, Ok(()));
+    for (target, rows) in targets.iter().zip(replay.compute(pass, &others).await?) {
+        let finished = async {
+            let part = results::store(target, mode, rows).await?;
+            is_scoring = is_scoring && await_scores(target).await?;
+            Ok(part)
+        };
+        match finished.await {
+            Err(error) if target.reader.check(target.now_us()).is_err() => outcome = Err(error),
+            part => pass.host.report(part?),
+        }
+    }
+    outcome
+}
+
+/// Waits for the scores that the rows of a partition are owed now, which also keeps its rescore queue short. Returns false if
+/// scoring makes no progress.
+async fn await_scores(target: &Target<'_>) -> Result<bool> {
+    // A row that is written again gets another version, so live writes starve nobody.
+    let unscored = || -> Result<HashSet<_>> {
+        Ok(target.rows()?.iter().filter(|row| row.unscored()).map(Record::row_version).collect())
+    };
+    let (mut owed, mut backoff, mut progressed_us) = (unscored()?, RETRY, target.now_us());
+    while !owed.is_empty() {
+        if target.now_us() > progressed_us + SCORES_STALL_US {
+            target.pass.host.warn("failed to score replayed rows in time; the job goes on without waiting");
+            return Ok(false);
+        }
+        target.pass.host.sleep(&mut backoff).await?;
+        let still = &owed & &unscored()?;
+        if still.len() < owed.len() {
+            (owed, progressed_us) = (still, target.now_us());
+        }
+    }
+    Ok(true)
+}

@@ -1,0 +1,111 @@
+//! The seed, the first stage of a backfill: sends the events of a partition's rows to the live window states of the series that were
+//! added after them, and fills added computed columns (protocol rule 67).
+
+use embergrid_base::{
+    mutant::Mutant,
+    row::{RowRef, with_scores},
+    types::{KeyRef, Result, Timestamp},
+};
+
+use super::{backfill::backfill, pace::next_batch, pass::Target, replay::events::section_events};
+use crate::{
+    catalog::{JobPart, JobTask},
+    enrich::{Enricher, Incident, Progress},
+    expr::{Source, StepBudget},
+    partition::{Amendment, Barrier, MapView, Rebase, ReplayMode, with_features},
+    store::Record,
+};
+
+pub(super) async fn seed(target: &Target<'_>) -> Result<JobPart> {
+    let (job, mut own) = (&target.pass.job, JobPart::new(target.partition));
+    let added = if let JobTask::Backfill { features, .. } = &job.task { &features[..] } else { &[] };
+    if let Some(plan) = &target.map.rolling {
+        let columns =
+            Vec::from_iter(plan.columns().filter(|at| added.contains(&plan.schema.columns()[*at].name)));
+        if !columns.is_empty() {
+            own = backfill(target, plan, &columns).await?;
+        }
+    }
+    target.barrier(Barrier::Definition).await?;
+    let rows = target.rows()?;
+    if job.recomputes() && rows.iter().any(|row| row.expires_at().is_some()) {
+        let failure = "some rows have an expiry, so others may be gone that the windows count; no window was recomputed";
+        return Ok(JobPart { failure: Some(failure.to_owned()), ..own });
+    }
+    let seeded = send_events(target, rows, added).await?;
+    target.barrier(Barrier::Delivered(target.barrier(Barrier::Committed).await?)).await?;
+    // Both have counted the same rows.
+    Ok(if own.tally.refused > seeded.tally.refused { own } else { seeded })
+}
+
+/// Amends the rows that need it, oldest event first. `added` names the columns that the job backfills.
+pub(crate) async fn send_events(
+    target: &Target<'_>,
+    mut rows: Vec<Record>,
+    added: &[String],
+) -> Result<JobPart> {
+    let (view, total, mut part) = (target.map, rows.len(), JobPart::new(target.partition));
+    match view.enricher.as_deref() {
+        None => rows.clear(),
+        Some(enricher) if computes_any(enricher, added) => {}
+        Some(enricher) => rows.retain(|record| {
+            RowRef::trusted(&enricher.schema, record.value()).is_ok_and(|row| is_unsent(enricher, row))
+        }),
+    }
+    if let Some(plan) = &view.rolling {
+        rows.sort_by_cached_key(|row| {
+            Some(plan.stated_time(RowRef::trusted(&plan.schema, row.value()).ok()?))
+        });
+    }
+    part.tally.done = (total - rows.len()) as u64;
+    let (mut rows, now) = (rows.into_iter(), target.pass.time().await?);
+    // Every row counts towards a batch, because computed columns have step budgets of their own.
+    let mut select = |row: Record, _: &StepBudget| {
+        let amendment = part.count(row.key(), amend(view, &row, now)).flatten();
+        Ok(Some((amendment.as_ref().map_or(0, Amendment::size), amendment)))
+    };
+    while let Some(batch) = next_batch(&mut rows, target.pass.batch_rows, &mut select).await? {
+        target.amend(Seed, batch.into_iter().flatten().collect()).await?;
+    }
+    Ok(part)
+}
+
+#[derive(Debug)]
+struct Seed;
+
+impl Rebase for Seed {
+    fn rebase(&self, _: &Amendment, latest: &Record, map: &MapView, now: Timestamp) -> Option<Amendment> {
+        amend(map, latest, now).ok()?
+    }
+}
+
+fn computes_any(enricher: &Enricher, names: &[String]) -> bool {
+    enricher.computed.iter().any(|(column, _)| names.contains(&enricher.schema.columns()[column].name))
+}
+
+/// Whether series were added after the row's events were sent.
+fn is_unsent(enricher: &Enricher, row: RowRef<'_>) -> bool {
+    enricher.windows().next().is_some() && enricher.progress_of(row).sent < enricher.progress.sent
+}
+
+/// The events that a row has not sent, with the row marked as having sent them, and its computed columns up to date. A row on
+/// which an expression fails stays unmarked, so a later job tries it again.
+fn amend(view: &MapView, record: &Record, now: Timestamp) -> Result<Option<Amendment>> {
+    let Some(enricher) = &view.enricher else { return Ok(None) };
+    let row = RowRef::trusted(&enricher.schema, record.value())?;
+    let (mut events, mut marked, mut incidents) = (Vec::new(), None, Vec::new());
+    if let Some(context) = enricher.context.filter(|_| is_unsent(enricher, row)) {
+        let (progress, sent, steps) =
+            (enricher.progress_of(row), enricher.progress.sent, StepBudget::for_row());
+        let source = Source::row(row, KeyRef::from_packed(record.key())?, &steps);
+        let failed = &mut |column| incidents.push(Incident::window_error(&enricher.schema, column));
+        events = section_events(view, row, &source, progress.sent..sent, now, failed)?;
+        if !Mutant::SeedsTwice.is_on() {
+            let mark = (context.progress, Progress { sent, ..progress }.scalar());
+            marked = Some(with_scores(&enricher.schema, record.value(), &[mark])?);
+        }
+    }
+    let value = marked.as_deref().unwrap_or(record.value());
+    let after = with_features(view, record, value, ReplayMode::Fill, &mut incidents)?;
+    Ok(Amendment { before: record.clone(), after, events, incidents }.if_effective())
+}

@@ -1,0 +1,108 @@
+//! The node as the host of a job.
+
+use std::sync::Arc;
+
+use futures_util::FutureExt;
+use parking_lot::Mutex;
+
+use super::remote;
+use crate::{runtime::Grid, scoring::Batch};
+use embergrid_base::types::{Backoff, Error, Key, MapId, Now, PartitionId, Result};
+use embergrid_core::{
+    binding::{Compiled, Scores},
+    catalog::{Command, Job, JobPart},
+    job::{EventPage, EventQuery, Host, Pending},
+    partition::{JobWork, MapView, WorkReply},
+    store::{Reader, Record},
+};
+
+/// The time for which the scoring of a batch may occupy a thread, in microseconds.
+const BATCH_US: u64 = 100_000;
+
+/// Serves the passes of one round of a job.
+pub(super) struct NodeHost {
+    pub(super) grid: Grid,
+    pub(super) job: Arc<Job>,
+    /// The finished partitions that the catalog may not have yet.
+    pub(super) finished: Mutex<Vec<JobPart>>,
+}
+
+impl NodeHost {
+    /// Proposes the pending reports, which is idempotent. Returns false if that must be repeated.
+    pub(super) async fn send_reports(&self) -> bool {
+        let (job, round, finished) = (self.job.id, self.job.round, self.finished.lock().clone());
+        let count = finished.len();
+        let command = Command::JobProgress { job, round, finished, at: self.grid.time_of_day() };
+        if count > 0
+            && let Err(error) = self.grid.inner.control.propose(command).await
+        {
+            tracing::warn!(%job, %error, "failed to report the progress of a job");
+            return self.grid.catalog().job(job).is_err();
+        }
+        self.finished.lock().drain(..count);
+        true
+    }
+}
+
+impl Host for NodeHost {
+    fn now(&self) -> Now {
+        self.grid.inner.shared.now()
+    }
+
+    fn sleep(&self, backoff: &mut Backoff) -> Pending<'_, ()> {
+        tokio::time::sleep(backoff.next_delay(fastrand::u64(..))).map(Ok).boxed()
+    }
+
+    fn reader(&self, partition: PartitionId) -> Result<Reader> {
+        self.grid.inner.shared.tenure(partition)
+    }
+
+    fn submit(&self, partition: PartitionId, map: Arc<MapView>, work: JobWork) -> Pending<'_, WorkReply> {
+        self.grid.inner.shared.submit_work(partition, map, work).boxed()
+    }
+
+    fn pull_events(&self, partition: PartitionId, query: EventQuery) -> Pending<'_, EventPage> {
+        remote::PullEvents { partition, query }.send(&self.grid).boxed()
+    }
+
+    fn read_rows<'a>(&'a self, keys: &'a [(MapId, Key)]) -> Pending<'a, Vec<Option<Record>>> {
+        remote::read_rows(&self.grid, keys).boxed()
+    }
+
+    fn rows_per_batch(&self, binding: &Compiled) -> Result<usize> {
+        Ok(self.grid.inner.shared.models.require(&binding.model.load_key)?.rows_within(BATCH_US))
+    }
+
+    fn score(
+        &self,
+        map: &MapView,
+        binding: &Arc<Compiled>,
+        rows: &[Record],
+    ) -> Result<Vec<(Record, Result<Scores>)>> {
+        let (shared, mut results) = (&self.grid.inner.shared, Vec::new());
+        let schema =
+            map.map.schema().ok_or_else(|| Error::internal("cannot score a map without a schema"))?;
+        let model = shared.models.require(&binding.model.load_key)?;
+        let inputs = rows.iter().map(|row| (row.clone(), row.unpack(schema)));
+        let batch =
+            Batch::gather(binding.clone(), model, inputs, |row, error| results.push((row, Err(error))));
+        results.extend(shared.run_batch(batch, shared.clock.mono_us()));
+        Ok(results)
+    }
+
+    fn report(&self, mut part: JobPart) {
+        let mut finished = self.finished.lock();
+        // The catalog keeps only one refusal per job, unless another is the cause of a failure.
+        part.refusal
+            .take_if(|_| part.failure.is_none() && finished.iter().any(|part| part.refusal.is_some()));
+        finished.push(part);
+    }
+
+    fn warn(&self, message: &str) {
+        tracing::warn!(job = %self.job.id, map = %self.job.map_name, "{message}");
+    }
+
+    fn count_window_errors(&self, feature: &str, rows: u64) {
+        self.grid.metrics().enrichment().window_errors(&self.job.map_name, feature).add(rows);
+    }
+}

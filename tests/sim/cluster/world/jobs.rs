@@ -1,0 +1,249 @@
+//! Runs the passes of jobs: the same futures that a node polls. Unlike on a node, the passes of an update may overlap, and go on
+//! after their job has stopped: the partition must not depend on them.
+
+use std::collections::BTreeMap;
+use std::future::{poll_fn, ready};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+
+use embergrid_base::types::{
+    Backoff, Error, Generation, Incarnation, Key, MapId, NodeId, Now, PartitionId, Result,
+};
+use embergrid_core::binding::{Compiled, Scores};
+use embergrid_core::catalog::{Command, Job, JobPart, JobStage};
+use embergrid_core::job::{EventPage, EventQuery, Host, Pass, PassEnd, Pending};
+use embergrid_core::partition::{JobBatch, JobWork, MapView, Origin, View, WorkReply};
+use embergrid_core::store::{Reader, Record, TableReader};
+use embergrid_core::worker::Input;
+use parking_lot::Mutex;
+
+use super::super::clock;
+use super::super::oracle::Verdict;
+use super::{PARTITIONS, World};
+
+/// The connection under which jobs are answered.
+pub(super) const JOBS: u32 = 1;
+/// The budgets of replays, in bytes. The small ones force several passes.
+const BUDGETS: [usize; 3] = [16 << 10, 64 << 10, usize::MAX];
+
+/// A pass under way.
+pub(super) struct RunningPass {
+    job: Arc<Job>,
+    partitions: Vec<PartitionId>,
+    /// That of its first partition when it began.
+    generation: Generation,
+    process: (NodeId, Incarnation),
+    host: Arc<Mailbox>,
+    future: Pin<Box<dyn Future<Output = PassEnd>>>,
+}
+
+/// The host of one pass: the world fills it before a poll, and empties it afterwards.
+#[derive(Default)]
+struct Mailbox(Mutex<Mail>);
+
+#[derive(Default)]
+struct Mail {
+    now: Now,
+    view: Arc<View>,
+    /// The readers of its node when it began.
+    own: BTreeMap<PartitionId, Reader>,
+    /// The reader and the monotonic clock of each primary.
+    primaries: BTreeMap<PartitionId, (Reader, u64)>,
+    last_tag: u64,
+    submitted: Vec<Input>,
+    /// By tag; none until it comes.
+    replies: BTreeMap<u64, Option<Result<WorkReply>>>,
+    reports: Vec<JobPart>,
+}
+
+impl Mailbox {
+    fn wait<T>(&self, take: impl Fn(&mut Mail) -> Option<Result<T>> + Send + 'static) -> Pending<'_, T> {
+        Box::pin(poll_fn(move |_| take(&mut self.0.lock()).map_or(Poll::Pending, Poll::Ready)))
+    }
+}
+
+impl Mail {
+    fn read<T>(&self, partition: PartitionId, map: MapId, read: impl FnOnce(&TableReader) -> T) -> Result<T> {
+        let (reader, now_us) =
+            self.primaries.get(&partition).ok_or_else(|| Error::unavailable("no primary"))?;
+        Ok(reader.read_table(map, read, || *now_us)?)
+    }
+}
+
+impl Host for Mailbox {
+    fn now(&self) -> Now {
+        self.0.lock().now
+    }
+
+    /// Until the next turn.
+    fn sleep(&self, _: &mut Backoff) -> Pending<'_, ()> {
+        let since_us = self.now().mono_us;
+        self.wait(move |mail| (mail.now.mono_us > since_us).then_some(Ok(())))
+    }
+
+    fn reader(&self, partition: PartitionId) -> Result<Reader> {
+        self.0.lock().own.get(&partition).cloned().ok_or_else(|| Error::unavailable("not the primary"))
+    }
+
+    fn submit(&self, partition: PartitionId, map: Arc<MapView>, work: JobWork) -> Pending<'_, WorkReply> {
+        let mut mail = self.0.lock();
+        mail.last_tag += 1;
+        let origin = Origin { connection: JOBS, tag: mail.last_tag };
+        mail.submitted.push(Input::Job(partition, JobBatch { origin, map, work }));
+        mail.replies.insert(origin.tag, None);
+        self.wait(move |mail| mail.replies.get_mut(&origin.tag)?.take())
+    }
+
+    fn pull_events(&self, partition: PartitionId, query: EventQuery) -> Pending<'_, EventPage> {
+        let mail = self.0.lock();
+        let rows = mail.read(partition, query.map, TableReader::rows);
+        Box::pin(ready(rows.and_then(|rows| query.page(&mail.view.maps[&query.map], rows))))
+    }
+
+    fn read_rows<'a>(&'a self, keys: &'a [(MapId, Key)]) -> Pending<'a, Vec<Option<Record>>> {
+        let read = |(map, key): &(MapId, Key)| {
+            let partition = embergrid_base::topology::partition_of(key, PARTITIONS);
+            self.0.lock().read(partition, *map, |table| table.find(key.packed()))
+        };
+        Box::pin(ready(keys.iter().map(read).collect()))
+    }
+
+    fn rows_per_batch(&self, _: &Compiled) -> Result<usize> {
+        Ok(usize::MAX)
+    }
+
+    fn score(&self, _: &MapView, _: &Arc<Compiled>, _: &[Record]) -> Result<Vec<(Record, Result<Scores>)>> {
+        unreachable!("the operator starts no scoring job")
+    }
+
+    fn report(&self, part: JobPart) {
+        self.0.lock().reports.push(part);
+    }
+}
+
+impl World {
+    pub(super) fn has_pass(&self, job: &Job, partition: PartitionId) -> bool {
+        self.passes.iter().any(|pass| pass.job.id == job.id && pass.partitions.contains(&partition))
+    }
+
+    /// Begins a pass if the job has work in the partition. One that spans the node takes its other partitions along.
+    pub(super) fn begin_job_pass(&mut self, job: Arc<Job>, partition: PartitionId) -> Option<()> {
+        let node = self.primary_node(partition).filter(|_| job.is_open(partition))?;
+        let joins = |other| {
+            job.stage.spans_node()
+                && job.is_open(other)
+                && self.primary_node(other) == Some(node)
+                && !self.has_pass(&job, other)
+        };
+        let partitions =
+            Vec::from_iter((0..PARTITIONS).map(PartitionId).filter(|at| *at == partition || joins(*at)));
+        let process = self.machine(node).process.as_ref()?;
+        let own = partitions.iter().filter_map(|at| Some((*at, process.reader(*at).ok()?))).collect();
+        let generation = process.core(partitions[0])?.configuration().generation;
+        let process = (node, process.setup.incarnation);
+        if job.stage == JobStage::Replay {
+            self.oracles.note_replay(&job, self.now_us);
+        }
+        self.scheduled += 1;
+        let host =
+            Arc::new(Mailbox(Mutex::new(Mail { own, last_tag: self.scheduled << 32, ..Mail::default() })));
+        let pass = Pass {
+            host: host.clone(),
+            job: job.clone(),
+            view: self.view.clone(),
+            partition_count: PARTITIONS,
+            batch_rows: if job.is_update() {
+                self.dice.between(2, 16) as usize
+            } else {
+                self.dice.one_of(&[32, 256])
+            },
+            budget: self.dice.one_of(&BUDGETS),
+        };
+        let future = Box::pin(pass.run(partitions.clone()));
+        self.passes.push(RunningPass { job, partitions, generation, process, host, future });
+        Some(())
+    }
+
+    pub(super) fn answer_pass(&mut self, origin: Origin, reply: &Result<WorkReply>) {
+        for pass in &self.passes {
+            pass.host.0.lock().replies.entry(origin.tag).and_modify(|slot| *slot = Some(reply.clone()));
+        }
+    }
+
+    /// Gives a turn to the passes that are selected by their job and partitions.
+    pub(super) fn poll_passes(&mut self, is_due: impl Fn(&Job, &[PartitionId]) -> bool) -> Verdict {
+        let due = Vec::from_iter(self.passes.extract_if(.., |pass| is_due(&pass.job, &pass.partitions)));
+        for mut pass in due {
+            let end = self.poll_pass(&mut pass);
+            self.report_parts(&pass)?;
+            match end {
+                Some(Poll::Pending) => self.passes.push(pass),
+                Some(Poll::Ready(PassEnd::Done)) => {}
+                Some(Poll::Ready(PassEnd::Stuck(error))) => {
+                    return Err(format!("{:?} is stuck: {error}", pass.job));
+                }
+                _ if pass.job.is_update() => {
+                    self.seen.updates_cut += u64::from(pass.host.0.lock().replies.len() > 1)
+                }
+                _ => self.seen.backfills_cut += 1,
+            }
+        }
+        Ok(())
+    }
+
+    /// None if the pass is dropped: with its process, with its round, or as by a pause.
+    fn poll_pass(&mut self, pass: &mut RunningPass) -> Option<Poll<PassEnd>> {
+        let (node, incarnation) = pass.process;
+        let is_dropped =
+            !pass.job.is_update() && (!self.is_current(&pass.job) || (!self.is_calm && self.dice.percent(3)));
+        if is_dropped || self.machine(node).incarnation() != Some(incarnation) {
+            return None;
+        }
+        let primaries =
+            (0..PARTITIONS).map(PartitionId).filter_map(|at| Some((at, self.primary_reader(at)?))).collect();
+        let mut mail = pass.host.0.lock();
+        (mail.now, mail.view, mail.primaries) = (self.now_at(node)?, self.view.clone(), primaries);
+        drop(mail);
+        // With few polls, writes come between the read of rows and their amendment.
+        let mut polls = (0..self.dice.one_of(&[1, 4, 64]))
+            .map(|_| pass.future.as_mut().poll(&mut Context::from_waker(Waker::noop())));
+        let end = polls.find(Poll::is_ready).unwrap_or(Poll::Pending);
+        for input in std::mem::take(&mut pass.host.0.lock().submitted) {
+            self.machine(node).process.as_mut()?.post(input);
+            self.wake(node);
+        }
+        Some(end)
+    }
+
+    /// Whether the round of a job has not ended.
+    fn is_current(&self, job: &Job) -> bool {
+        self.control.latest().job(job.id).is_ok_and(|now| now.round == job.round && !now.state.is_over())
+    }
+
+    fn now_at(&mut self, node: NodeId) -> Option<Now> {
+        let (now_us, machine) = (self.now_us, self.machine(node));
+        Some(machine.process.as_ref()?.now(&machine.clock, now_us))
+    }
+
+    fn primary_reader(&mut self, partition: PartitionId) -> Option<(Reader, u64)> {
+        let node = self.primary_node(partition)?;
+        Some((self.machine(node).process.as_ref()?.reader(partition).ok()?, self.now_at(node)?.mono_us))
+    }
+
+    fn report_parts(&mut self, RunningPass { job, generation, host, .. }: &RunningPass) -> Verdict {
+        for part in std::mem::take(&mut host.0.lock().reports) {
+            // The position of an ended job is dropped, and its counts with it.
+            if job.is_update() && self.is_current(job) {
+                self.oracles
+                    .timeline_mut(part.partition, *generation)
+                    .updates
+                    .check_finished(job, part.tally)?;
+                self.seen.updated_rows += part.tally.done;
+            }
+            let at = clock::elapsed(self.now_us);
+            self.order(Command::JobProgress { job: job.id, round: job.round, finished: vec![part], at });
+        }
+        Ok(())
+    }
+}
