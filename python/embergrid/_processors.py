@@ -56,7 +56,7 @@ def conclude(by_key: _native.ByKey, convert: Callable[[Any], _T]) -> list[_T]:
 def to_job(reply: dict[str, Any]) -> Job:
     uncounted = None if reply["total"] is None else reply.get("uncounted_rows", 0)
     fields = {name: reply[name] for name in ["state", "total", "done", "refused", "reason", "refusal"]}
-    return Job(id=reply["job"], uncounted_rows=uncounted, **fields)
+    return Job(id=reply["job"], uncounted_rows=uncounted, started_by=reply.get("started_by"), **fields)
 
 
 async def run_job(session: Session, start: _native.Call[str], wait: bool) -> Job:

@@ -96,6 +96,7 @@ class Job:
         uncounted_rows: The number of rows in which an update has changed a column after a window read it.
         reason: Why it has failed, or has paused by itself.
         refusal: The error of one of the `refused` rows.
+        started_by: The user who has started it; None if the cluster had no users.
     """
 
     id: int
@@ -106,6 +107,7 @@ class Job:
     uncounted_rows: int | None
     reason: str | None
     refusal: str | None
+    started_by: str | None = None
 
 
 @dataclass(slots=True)

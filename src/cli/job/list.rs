@@ -18,7 +18,7 @@ pub(super) struct List {}
 impl List {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let mut table =
-            Table::new(["JOB", "MAP", "TASK", "WHERE", "STATE", "DONE", "TOTAL", "REFUSED", "TOOK"]);
+            Table::new(["JOB", "MAP", "TASK", "WHERE", "STATE", "DONE", "TOTAL", "REFUSED", "TOOK", "BY"]);
         let listed = env.connect().await?.call(ListJobs {}).await?;
         for job in listed.jobs.iter().cloned() {
             let shown = |rows: Option<u64>| rows.map(count).unwrap_or_default();
@@ -37,6 +37,7 @@ impl List {
                 shown(job.total),
                 shown(job.refused),
                 duration(job.seconds),
+                job.started_by.unwrap_or_default(),
             ]);
         }
         Ok(env.output.answer(&listed, table)?)

@@ -91,7 +91,9 @@ pub(super) fn text(job: &report::Job) -> String {
         None => String::new(),
         Some(rows) => format!(", {} with a change that rolling features ignore", count(rows)),
     };
-    let user = job.user.as_ref().map(|user| format!(" of {user}")).unwrap_or_default();
+    let mut user = job.started_by.as_ref().map(|user| format!(" of {user}")).unwrap_or_default();
+    let successor = job.user.as_ref().filter(|_| job.user != job.started_by);
+    user.extend(successor.map(|user| format!(", resumed by {user},")));
     format!(
         "job {}{user} {task}: {}{stage}{reason}{counts}{kept}{uncounted}, in {}",
         job.job,

@@ -34,9 +34,9 @@ export function Jobs() {
     <//>`;
 }
 
-function task({ binding, update, processor, where, decide_again, include_decided, reason, refusal }) {
+function task({ binding, update, processor, where, decide_again, include_decided, started_by, reason, refusal }) {
   const what = binding ? `score by ${binding}` : processor ? `run ${processor}` : update != null ? html`update <code>${update}</code>` : "backfill";
-  return html`${what}${where && html` where <code>${where}</code>`}${decide_again && ", and decide again"}${include_decided && ", decided rows too"}${[reason, refusal].map((text) => text && html`<div class="muted">${text}</div>`)}`;
+  return html`${what}${where && html` where <code>${where}</code>`}${decide_again && ", and decide again"}${include_decided && ", decided rows too"}${[started_by && `started by ${started_by}`, reason, refusal].map((text) => text && html`<div class="muted">${text}</div>`)}`;
 }
 
 function progress({ map, state, done, total, refused, kept_for_decisions: kept, uncounted_rows: uncounted }) {
