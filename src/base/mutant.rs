@@ -413,6 +413,14 @@ mutants! {
     /// Rule 90: a job does not come back to a row whose key a write has held.
     JobSkipsLockedRows,
 
+    // Purges.
+    /// Rule 96: a purge leaves the kept answers as they are.
+    PurgeKeepsAnswers,
+    /// Rule 96: a snapshot from before a purge counts as purged.
+    PurgeKeepsSnapshots,
+    /// Rule 96: a segment that was open at a crash counts as purged.
+    PurgeSkipsRecoveredSegment,
+
     // Time.
     /// Rule 55: a node trusts its own wall clock, even if the others disagree.
     TrustsOwnClock,

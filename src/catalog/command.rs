@@ -11,7 +11,8 @@ use super::{
 };
 use embergrid_api::resource::Outcome;
 use embergrid_base::types::{
-    Digest, Epoch, Incarnation, JobId, MapId, NodeId, Result, SessionId, SupervisorTerm, Timestamp,
+    CatalogVersion, Digest, Epoch, Incarnation, JobId, MapId, NodeId, Result, SessionId, SupervisorTerm,
+    Timestamp,
 };
 
 /// A change of the cluster's metadata.
@@ -101,6 +102,13 @@ pub enum Command {
     Resolve(Keep),
     /// Sets partition time back to cluster time in every partition (protocol rule 56).
     ResetTime,
+    /// Begins a purge of all that was removed so far (protocol rule 96).
+    BeginPurge {
+        /// The map whose idempotency keys lose the removed rows in their answers.
+        map: MapId,
+    },
+    /// Ends the grace period of a purge, and of all earlier ones.
+    EnforcePurge(CatalogVersion),
     /// Creates or changes resources: all of them, or none.
     Apply(ChangeSet),
     /// Deletes a resource that no other one refers to, with the data that it owns.

@@ -32,6 +32,7 @@ mod model_changes;
 mod name;
 mod output;
 mod processor;
+mod purge;
 mod quantity;
 mod recovery;
 #[cfg(test)]
@@ -75,6 +76,7 @@ pub use member::{Member, MemberState, Node};
 pub use model::{ElementKind, InputSignature, LoadKey, Model, ModelKind, ModelVersion, NullPolicy};
 pub use output::{OutputRole, OutputSignature};
 pub use processor::{Invocation, ProcessorVersion, Processors};
+pub use purge::Purge;
 pub use quantity::{Location, Quantity};
 pub use recovery::{Divergence, FormerHolder, GenerationStart, Keep, Offer};
 pub use resource::{

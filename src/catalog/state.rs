@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Authority, Binding, ClusterKey, Command, Configuration, Format, Job, Map, Member, Model, ModelReference,
-    ModelVersion, Response, Restart, Target, User, UserId,
+    ModelVersion, Purge, Response, Restart, Target, User, UserId,
     name::{missing, unknown},
     resource::{ResourceVersions, Stored},
 };
@@ -54,6 +54,8 @@ pub struct Catalog {
     pub(super) is_forced: bool,
     /// The version at which partition time was last reset.
     pub time_reset: CatalogVersion,
+    /// The progress of purges.
+    pub purge: Arc<Purge>,
     /// The planned restart that the cluster waits for.
     pub restart: Option<Restart>,
     pub(super) members: BTreeMap<NodeId, Member>,

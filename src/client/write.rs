@@ -39,7 +39,7 @@ pub struct Put {
     pub version: RowVersion,
     /// The previous row, if it was requested.
     pub old: Option<Row>,
-    /// Whether this is a repeat with an idempotency key that lacks the previous row, because that was longer than 1 KiB.
+    /// Whether this is a repeat with an idempotency key that lacks the previous row, because that was longer than 1 KiB, or was purged.
     pub old_omitted: bool,
     /// The row's scores. A write that changes nothing that a binding reads keeps those of the previous row.
     pub scores: Vec<Score>,

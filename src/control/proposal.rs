@@ -336,6 +336,8 @@ fn is_metadata(command: &Command) -> bool {
         | Command::Resolve(_)
         | Command::ResetTime
         | Command::StartJob(_)
+        | Command::BeginPurge { .. }
+        | Command::EnforcePurge(_)
         | Command::PauseJob { .. }
         | Command::ResumeJob { .. }
         | Command::CancelJob { .. }

@@ -188,7 +188,7 @@ pub struct Written<'a> {
     /// The columns that the write has changed after a window read them, which lacks their new values. It needs the grant `read`.
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     uncounted: &'a [String],
-    /// Present if this repeat with an idempotency key lacks the previous row, which was too long to keep.
+    /// Present if this repeat with an idempotency key lacks the previous row, which was too long to keep, or was purged.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     old_omitted: bool,
     /// Present if a section of the row's context could not be read; `__context` names it.

@@ -67,7 +67,7 @@ async fn a_token_outlives_the_replicas_that_had_its_entries() {
 }
 
 /// A token of the present.
-async fn token(map: &Map) -> Option<String> {
+pub(crate) async fn token(map: &Map) -> Option<String> {
     let mut events = map.subscribe(Subscribe::default()).await.unwrap();
     while soon(events.next()).await.unwrap().kind != EventKind::SnapshotEnd {}
     events.token()

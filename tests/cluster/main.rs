@@ -40,6 +40,7 @@ mod outage;
 mod ports;
 mod processors;
 mod proxy;
+mod purge;
 mod raw;
 mod restart;
 mod rolling;

@@ -119,7 +119,8 @@ const CONNECTORS: [(&str, u64); 19] = [
 ];
 
 /// The same where nodes have disks. The last three need a loss, which is not risked with `--rolling`.
-pub(crate) const DURABLE: [(&str, u64); 12] = [
+pub(crate) const DURABLE: [(&str, u64); 13] = [
+    ("purged_disks", 100),
     ("blackouts", 100),
     ("put_back", 15),
     ("yielded", 15),

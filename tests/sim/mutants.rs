@@ -165,6 +165,9 @@ fn plans_for(mutant: Mutant) -> fn(u64) -> Plan {
         return processors;
     }
     let breaks = |rule| mutant.rule().starts_with(&format!("Rule {rule}:"));
+    if breaks(96) {
+        return durable;
+    }
     match (27..=43).chain(45..=46).chain(48..=49).chain(59..=77).chain(80..=85).find(|rule| breaks(*rule)) {
         Some(..=36) => rolling,
         Some(59..=68) => context,

@@ -62,6 +62,11 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
         Command::Configure(changes) => configurations::configure(catalog, changes),
         Command::ResetLost { unavailable } => reset::lost(catalog, *unavailable),
         Command::Resolve(keep) => divergence::resolve(catalog, *keep),
+        Command::BeginPurge { map } => {
+            catalog.begin_purge(*map);
+            Ok((Response::Done, true))
+        }
+        Command::EnforcePurge(purge) => Ok((Response::Done, catalog.enforce_purge(*purge))),
         Command::ResetTime => {
             catalog.time_reset = CatalogVersion(catalog.version.0 + 1);
             Ok((Response::Done, true))

@@ -114,6 +114,8 @@ pub struct StorageSection {
     pub retain: String,
     /// Maximum size of the log that is retained for subscriptions.
     pub retain_bytes: usize,
+    /// Time that subscribers, sinks and retries get after an erasure, before the earlier log is deleted. Use one value on all nodes.
+    pub purge_grace_s: u64,
     /// Time that a restarted node waits for unreachable nodes that may have a newer copy, first of the
     /// metadata, then of each partition. After that it continues with its own copy.
     pub wait_for_copies_s: u64,
@@ -125,6 +127,7 @@ impl Default for StorageSection {
             durability: None,
             retain: "1h".to_owned(),
             retain_bytes: runtime::Options::default().retain_bytes as usize,
+            purge_grace_s: runtime::Options::default().purge_grace.as_secs(),
             wait_for_copies_s: runtime::Options::default().wait_for_copies.as_secs(),
         }
     }

@@ -19,7 +19,7 @@ pub(super) struct Range {
 }
 
 /// Every numeric setting.
-pub(super) fn ranges(config: &Config) -> [Range; 35] {
+pub(super) fn ranges(config: &Config) -> [Range; 36] {
     let Config { node, partition, scoring, models, server, .. } = config;
     let range = |key, value, min, max| Range { key, value, min, max };
     let backups = usize::from(node.backup_count);
@@ -33,6 +33,7 @@ pub(super) fn ranges(config: &Config) -> [Range; 35] {
         range("node.restart_wait_s", node.restart_wait_s as usize, 0, 86_400),
         range("node.workers", node.workers.unwrap_or(1), 1, 1024),
         range("storage.retain_bytes", config.storage.retain_bytes, 0, UNLIMITED),
+        range("storage.purge_grace_s", config.storage.purge_grace_s as usize, 1, 86_400),
         range("storage.wait_for_copies_s", config.storage.wait_for_copies_s as usize, 0, 86_400),
         range("scoring.threads", scoring.threads.unwrap_or(1), 1, 1024),
         range("server.frame_bytes", server.frame_bytes, 1 << 16, 1 << 30),

@@ -73,6 +73,7 @@ impl Settings {
             durability: durability(&config)?,
             retain: retain(&config.storage.retain)?,
             retain_bytes: config.storage.retain_bytes as u64,
+            purge_grace: Duration::from_secs(config.storage.purge_grace_s),
             wait_for_copies: Duration::from_secs(config.storage.wait_for_copies_s),
             name: config.node.name.clone(),
             zone: zone(config.node.zone.as_deref())?,

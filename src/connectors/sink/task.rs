@@ -54,6 +54,7 @@ impl Task<'_> {
             let is_urgent = batch.rows > 0 && std::mem::take(&mut is_overdue);
             // Every notice that was read is written before a commit, so the token covers exactly the rows.
             self.write(batch).await?;
+            self.writer.follow_purge(self.grid.pending_purge_grace_us());
             if is_urgent || self.writer.commit_due_us() <= self.grid.mono_us() {
                 self.commit().await?;
             }
@@ -122,7 +123,7 @@ impl Task<'_> {
             ))
             .hint(format!(
                 "`embergrid connector resume {connector} --skip` writes the present rows instead; raise \
-                     `storage.retain_bytes` to outlast longer outages"
+                     `storage.retain_bytes`, and for erasures `storage.purge_grace_s`, to outlast longer outages"
             )),
         ))
     }

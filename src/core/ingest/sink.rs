@@ -8,6 +8,9 @@ const IDLE_US: u64 = 10_000_000;
 /// The time that a new subscription gets to deliver its backlog, before an empty queue means that there is none.
 const WARM_UP_US: u64 = 1_000_000;
 
+/// The commits in the grace period of a purge: one may fail, or come before the purge has reached the subscription.
+const COMMITS_PER_GRACE: u64 = 3;
+
 /// The times at which a sink commits.
 #[derive(Clone, Copy, Debug)]
 pub struct CommitPolicy {
@@ -80,6 +83,10 @@ pub struct SinkWriter {
     uncommitted: Uncommitted,
     started_us: u64,
     idle_due_us: u64,
+    /// The time of the last commit, or of the start.
+    committed_us: u64,
+    /// The grace period of a purge, while one is pending.
+    purge_grace_us: Option<u64>,
     /// The last time at which no change was waiting to be read.
     drained_us: Option<u64>,
     is_drained: bool,
@@ -127,6 +134,8 @@ impl SinkWriter {
             uncommitted: Uncommitted::default(),
             started_us: now_us,
             idle_due_us: now_us,
+            committed_us: now_us,
+            purge_grace_us: None,
             drained_us: None,
             is_drained: false,
             behind_since_us: Some(behind_since_us),
@@ -180,13 +189,20 @@ impl SinkWriter {
         }
     }
 
+    /// Notes the grace period of a pending purge, if there is one. The checkpoint must pass the purge by its end (rule 96).
+    pub fn follow_purge(&mut self, grace_us: Option<u64>) {
+        self.purge_grace_us = grace_us;
+    }
+
     /// The time of the next commit.
     pub fn commit_due_us(&self) -> u64 {
-        match self.uncommitted.since_us {
+        let due_us = match self.uncommitted.since_us {
             None => self.idle_due_us,
             Some(since_us) if self.uncommitted.bytes >= self.policy.max_bytes => since_us,
             Some(since_us) => since_us.saturating_add(self.policy.max_age_us),
-        }
+        };
+        self.purge_grace_us
+            .map_or(due_us, |grace_us| due_us.min(self.committed_us + grace_us / COMMITS_PER_GRACE))
     }
 
     /// Begins a commit, with the token that covers exactly the items written.
@@ -207,6 +223,7 @@ impl SinkWriter {
     pub fn end_commit(&mut self, commit: Commit, now_us: u64) -> Committed {
         let rows = std::mem::take(&mut self.uncommitted).rows;
         self.idle_due_us = now_us + IDLE_US;
+        self.committed_us = now_us;
         self.behind_since_us = self.drained_us.or(self.behind_since_us).filter(|_| !self.is_drained);
         self.may_skip &= now_us < self.started_us + IDLE_US || self.has_snapshots;
         let checkpoint = match commit {
@@ -305,6 +322,18 @@ mod tests {
         writer.written(1, 60, 20);
         assert_eq!(writer.commit_due_us(), 10);
         assert_eq!(commit(&mut writer, "b", 20), Some(at(1, 3, "b")));
+    }
+
+    #[test]
+    fn a_pending_purge_brings_the_commit_forward() {
+        let mut writer = SinkWriter::resume(&sink(None), None, TABLE, 0, 0).unwrap();
+        writer.written(1, 1, 0);
+        writer.follow_purge(Some(30));
+        assert_eq!(writer.commit_due_us(), 10);
+        commit(&mut writer, "a", 10);
+        assert_eq!(writer.commit_due_us(), 20, "an idle sink stores its token too");
+        writer.follow_purge(None);
+        assert_eq!(writer.commit_due_us(), 10 + IDLE_US);
     }
 
     #[test]

@@ -232,7 +232,7 @@ pub struct Outcome {
     pub overwrote: bool,
     /// The columns that the write has changed after a window read them, if any. A thin pointer, as `value` is.
     pub uncounted: Option<Arc<Vec<String>>>,
-    /// The answer is to a repeat with an idempotency key, and lacks the previous row, which was too long to keep.
+    /// The answer is to a repeat with an idempotency key, and lacks the previous row, which was too long to keep, or was purged.
     pub old_omitted: bool,
     /// The value that a processor has returned, as JSON; none for null. A thin pointer, because every entry has an outcome.
     pub value: Option<Arc<String>>,

@@ -2,7 +2,7 @@
 
 use std::{collections::VecDeque, ops::Range};
 
-use embergrid_base::types::{Position, Seq};
+use embergrid_base::types::{CatalogVersion, Position, Seq};
 use serde::{Deserialize, Serialize};
 
 use super::record::Lsn;
@@ -78,6 +78,10 @@ pub(super) struct Slot {
     pub(super) last_commit: Lsn,
     /// Its snapshots that are yet to be written.
     pub(super) saving: u32,
+    /// The last purge that all of those have applied.
+    pub(super) saving_purged: CatalogVersion,
+    /// The last purge that its replica has applied.
+    pub(super) purged: CatalogVersion,
     /// A file that its recovery needs is gone, so a snapshot is due.
     pub(super) is_due: bool,
     /// The segments that are kept while it is damaged: they may yet be repaired.

@@ -91,6 +91,7 @@ impl OpenWrites {
                 log.append(partition, &Logged::Entry(entry, committed))?
             }
             DiskWrite::Committed(seq) => log.append(partition, &Logged::Committed(seq))?,
+            DiskWrite::Purged(purge) => log.slot(partition).purged = purge,
             DiskWrite::Begin(start) => {
                 log.append(partition, &Logged::Begin(start))?;
                 tasks.push(Task::remove(partition));

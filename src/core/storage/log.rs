@@ -2,12 +2,13 @@
 
 use std::io;
 
-use embergrid_base::types::PartitionId;
+use embergrid_base::types::{CatalogVersion, PartitionId};
 
 use super::{
     Disk, File,
     chain::{Chain, Logged, Slot},
     manifest::FIRST_OFFSET,
+    purge::{Horizon, NO_ENTRY},
     record::{self, Link, Lsn},
 };
 use crate::partition::PackedEntry;
@@ -24,6 +25,9 @@ pub(super) struct Log {
     buffer: Vec<u8>,
     /// By partition.
     pub(super) slots: Vec<Slot>,
+    /// The lowest catalog version of the entries in the open segment and the buffer.
+    pub(super) oldest: CatalogVersion,
+    pub(super) horizon: Horizon,
     /// Bytes written since the start.
     pub(super) total_bytes: u64,
     /// Nothing is written any more.
@@ -36,6 +40,8 @@ impl Log {
             written: Lsn::new(segment, FIRST_OFFSET),
             buffer: Vec::new(),
             slots: Vec::new(),
+            oldest: NO_ENTRY,
+            horizon: Horizon::default(),
             total_bytes: 0,
             is_closed: false,
         }
@@ -62,6 +68,9 @@ impl Log {
             return Err(io::Error::other(
                 "failed to start a new log segment before the current one reached 4 GiB",
             ));
+        }
+        if let Logged::Entry(entry, _) = logged {
+            self.oldest = self.oldest.min(entry.catalog());
         }
         let (bytes, slot) = (self.buffer.len() - before, self.slot(partition));
         match logged {

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, io, ops::Range};
 
-use embergrid_base::types::{NodeId, PartitionId, Timestamp};
+use embergrid_base::types::{CatalogVersion, NodeId, PartitionId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -27,6 +27,8 @@ pub(super) struct Manifest {
     /// The segments that damaged partitions would need after a repair.
     pub(super) held: Range<u32>,
     pub(super) snapshots: BTreeMap<PartitionId, Saved>,
+    /// The last enforced purge. Bytes that recovery cannot read count as entries of this version, so the next purge deletes them.
+    pub(super) enforced: CatalogVersion,
 }
 
 /// The segments by number; none while one may grow.
@@ -38,6 +40,8 @@ pub(super) struct Sealed {
     /// The length of its records. A torn one may follow.
     pub(super) bytes: u64,
     pub(super) at: Timestamp,
+    /// The lowest catalog version of its entries.
+    pub(super) oldest: CatalogVersion,
 }
 
 /// The snapshot of a partition.
@@ -46,6 +50,8 @@ pub(super) struct Saved {
     pub(super) bytes: u64,
     /// It has every record before this. A file with an earlier cut is an old copy.
     pub(super) cut: Lsn,
+    /// The last purge that it has applied.
+    pub(super) purged: CatalogVersion,
 }
 
 impl Manifest {

@@ -1,4 +1,4 @@
-//! PURE: a node's write-ahead log and snapshots (protocol rules 37 to 39 and 45), over a [`Disk`] that the caller provides.
+//! PURE: a node's write-ahead log and snapshots (protocol rules 37 to 39, 45 and 96), over a [`Disk`] that the caller provides.
 //!
 //! A node has one log, in segments. The records of one partition form a *chain*: each names the one before. A chain begins with
 //! an empty replica or continues a snapshot, so recovery takes a prefix of it and ignores every other record. Subscribers and
@@ -21,6 +21,7 @@ mod journal;
 mod log;
 mod manifest;
 mod options;
+mod purge;
 mod record;
 mod recovery;
 mod redo;
@@ -35,6 +36,7 @@ mod watermark;
 pub use disk::{Disk, File, Space};
 pub use journal::Journal;
 pub use options::Options;
+pub use purge::PurgeProgress;
 pub use recovery::Recovery;
 pub use redo::RecoveredState;
 pub use snapshots::Task;

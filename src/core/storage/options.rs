@@ -21,6 +21,8 @@ pub struct Options {
     pub retain_ms: i64,
     /// They are deleted sooner while the log is longer than this.
     pub retain_bytes: u64,
+    /// The time after its sealing for which a purge spares a segment, in milliseconds.
+    pub purge_grace_ms: u64,
     /// Writes of rows are refused while less than this is free.
     pub reserve_bytes: u64,
 }

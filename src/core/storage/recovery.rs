@@ -7,7 +7,10 @@ use std::{
     sync::Arc,
 };
 
-use embergrid_base::types::{Error, Result, Timestamp};
+use embergrid_base::{
+    mutant::Mutant,
+    types::{Error, Result, Timestamp},
+};
 
 use super::{
     Disk, File, Options, RecoveredState, Storage,
@@ -15,6 +18,7 @@ use super::{
     disk::unusable,
     log::Log,
     manifest::{FIRST_OFFSET, FORMAT, Manifest, Sealed, create_segment, preamble},
+    purge::NO_ENTRY,
     record::Lsn,
     segment::SegmentReader,
     watermark,
@@ -90,9 +94,12 @@ impl Recovery {
                     self.disk.sync(file)?;
                     let found = self.reader(number, length).untorn_length(is_same_boot)?;
                     let at_least = synced.filter(|synced| synced.segment() == number).map_or(0, Lsn::offset);
-                    self.manifest
-                        .segments
-                        .insert(number, Some(Sealed { bytes: found.max(at_least), at: now }));
+                    let oldest = match Mutant::PurgeSkipsRecoveredSegment.is_on() {
+                        true => NO_ENTRY,
+                        false => self.reader(number, length).oldest_entry()?.min(self.manifest.enforced),
+                    };
+                    let sealed = Sealed { bytes: found.max(at_least), at: now, oldest };
+                    self.manifest.segments.insert(number, Some(sealed));
                 }
                 _ => {}
             }
@@ -171,6 +178,7 @@ impl Recovery {
         let (mut log, mut manifest) = (Log::new(segment), manifest.clone());
         for (partition, replica) in &on_disk.replicas {
             log.slot(*partition).clone_from(&replica.slot);
+            log.slot(*partition).purged = replica.state.as_ref().map(Dormant::purged).unwrap_or_default();
             manifest.snapshots.entry(*partition).and_modify(|saved| saved.cut = saved.cut.max(replica.cut));
         }
         // A repaired partition holds its segments until a snapshot has their records. That is urgent: nothing watches them.

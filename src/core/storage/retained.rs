@@ -11,13 +11,17 @@ impl Storage {
     /// The first entries of a range, without gaps: as many as the disk has and the range's bytes allow.
     pub fn read(&self, partition: PartitionId, range: LogRange) -> Vec<Arc<Entry>> {
         let (mut entries, mut bytes, mut after) = (Vec::new(), 0, range.after.seq);
+        let purged = self.log.lock().horizon.version;
         while after < range.upto && bytes < range.max_bytes {
-            let span = self.read_span(partition, after);
-            let (Some(last), Some(first)) = (span.first(), span.last()) else { break };
-            if first.position.seq.0 != after.0 + 1 && !(range.may_skip && entries.is_empty()) {
+            let mut span = self.read_span(partition, after);
+            let Some(last) = span.first().map(|last| last.position.seq) else { break };
+            // Purged entries may still be here, but must not reach the disk of a learner.
+            span.retain(|entry| entry.view >= purged);
+            let has_gap = span.last().is_none_or(|first| first.position.seq.0 != after.0 + 1);
+            if has_gap && !(range.may_skip && entries.is_empty()) {
                 break;
             }
-            after = last.position.seq;
+            after = last;
             bytes += span.iter().map(|entry| entry.payload()).sum::<usize>();
             entries.extend(span.into_iter().rev());
         }

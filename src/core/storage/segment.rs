@@ -2,11 +2,17 @@
 
 use std::io;
 
+use bytes::Bytes;
+use embergrid_base::types::CatalogVersion;
+
 use super::{
     Disk, File,
+    chain::Logged,
     manifest::FIRST_OFFSET,
+    purge::NO_ENTRY,
     record::{HEADER_BYTES, Header, Lsn},
 };
+use crate::partition::PackedEntry;
 
 /// Devices write at least so many bytes atomically.
 const SECTOR_BYTES: u64 = 512;
@@ -69,6 +75,22 @@ impl<'a> SegmentReader<'a> {
             }
             at = end;
         }
+    }
+
+    /// The lowest catalog version of the entries that can be read.
+    pub(super) fn oldest_entry(&mut self) -> io::Result<CatalogVersion> {
+        let (mut at, mut oldest) = (FIRST_OFFSET, NO_ENTRY);
+        while let Some(found) = self.next_record(at)?
+            && let Some((header, record)) = self.record(found)?
+        {
+            if let Some(Logged::<Bytes>::Entry(bytes, _)) = header.decode(record)
+                && let Some(entry) = PackedEntry::new(bytes)
+            {
+                oldest = oldest.min(entry.catalog());
+            }
+            at = found + header.length as u64;
+        }
+        Ok(oldest)
     }
 
     fn has_empty_sector(&mut self, start: u64, end: u64) -> io::Result<bool> {

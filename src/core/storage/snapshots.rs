@@ -4,7 +4,7 @@ use std::{io, sync::Arc};
 
 use embergrid_base::{
     mutant::Mutant,
-    types::{NodeId, PartitionId},
+    types::{CatalogVersion, NodeId, PartitionId},
 };
 use serde::{Deserialize, Serialize};
 
@@ -39,6 +39,8 @@ pub(super) struct Head {
     pub(super) cut: Lsn,
     pub(super) chain: Chain,
     tail: Vec<Arc<Entry>>,
+    /// The last purge that it has applied.
+    purged: CatalogVersion,
 }
 
 impl Task {
@@ -58,7 +60,11 @@ impl Task {
         receipt: Option<Receipt>,
     ) -> Option<Self> {
         let (cut, slot) = (log.end(), log.slot(partition));
-        let head = Head { cut, chain: slot.chain.clone()?, tail: snapshot.tail };
+        let head = Head { cut, chain: slot.chain.clone()?, tail: snapshot.tail, purged: snapshot.purged };
+        slot.purged = head.purged;
+        if slot.saving == 0 || head.purged < slot.saving_purged {
+            slot.saving_purged = head.purged;
+        }
         slot.saving += 1;
         slot.is_due = false;
         if Mutant::DeletesLogEarly.is_on() {
@@ -102,8 +108,8 @@ impl Storage {
         }
     }
 
-    /// The partition whose snapshot is to be renewed next: one that has lost a file, or the one that keeps the oldest segment, once
-    /// the log after that is too long. One that was not written since its snapshot keeps none.
+    /// The partition whose snapshot is to be renewed next: one that has lost a file, one that has applied a purge since, or the one that
+    /// keeps the oldest segment, once that is purged or the log after it is too long. One that was not written since its snapshot keeps none.
     pub fn due_snapshot(&self) -> Option<PartitionId> {
         let log = self.log.lock();
         if log.is_closed {
@@ -116,12 +122,18 @@ impl Storage {
         if let Some((partition, _)) = logging.clone().find(|(_, slot)| slot.is_due) {
             return Some(partition);
         }
-        let (pin, partition) = logging.filter_map(|(partition, slot)| Some((slot.pin?, partition))).min()?;
+        let oldest = logging.clone().filter_map(|(partition, slot)| Some((slot.pin?, partition))).min();
+        let purged: Vec<_> = logging.map(|(partition, slot)| (partition, slot.purged)).collect();
+        let horizon = log.horizon;
         drop(log);
+        if let Some(partition) = self.unpurged_snapshot(purged) {
+            return Some(partition);
+        }
+        let (pin, partition) = oldest?;
         let (free, manifest) = (self.disk.space().ok()?.free, self.manifest.lock());
         let limit = self.options.recovery_bytes.max(2 * manifest.snapshot_bytes()).min(free);
 
-        (manifest.log_bytes(pin.segment()) > limit).then_some(partition)
+        (pin.segment() <= horizon.segment || manifest.log_bytes(pin.segment()) > limit).then_some(partition)
     }
 
     fn save(&self, partition: PartitionId, head: &Head, parts: &[Part]) -> bool {
@@ -156,8 +168,9 @@ impl Storage {
         }
         self.disk.rename(File::NextSnapshot, File::Snapshot(partition))?;
         self.disk.sync_directory()?;
+        let purged = if Mutant::PurgeKeepsSnapshots.is_on() { CatalogVersion(u64::MAX) } else { head.purged };
         self.amend(|manifest| {
-            manifest.snapshots.insert(partition, Saved { bytes, cut: head.cut });
+            manifest.snapshots.insert(partition, Saved { bytes, cut: head.cut, purged });
         })
     }
 

@@ -151,8 +151,9 @@ impl Storage {
             return self.record_failure();
         }
         let end = *self.synced.lock();
+        let oldest = self.log.lock().oldest;
         self.check(self.amend(|manifest| {
-            manifest.segments.insert(end.segment(), Some(Sealed { bytes: end.offset(), at: now }));
+            manifest.segments.insert(end.segment(), Some(Sealed { bytes: end.offset(), at: now, oldest }));
             manifest.is_synced = true;
         }));
         self.check(self.record_watermark());

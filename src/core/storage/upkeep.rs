@@ -8,25 +8,28 @@ use super::{
     File, Storage,
     chain::held_by,
     manifest::{FIRST_OFFSET, Sealed, create_segment},
+    purge::NO_ENTRY,
     record::Lsn,
 };
-use crate::catalog::supervisor::DiskUse;
+use crate::catalog::{Purge, supervisor::DiskUse};
 
 /// No segment is kept for subscriptions while less than so many reserves are free.
 const SCARCE_RESERVES: u64 = 4;
 
 impl Storage {
     /// Seals and deletes segments, and measures what is left. To be called several times a second, by one thread.
-    pub fn upkeep(&self, now: Timestamp) -> DiskUse {
+    pub fn upkeep(&self, now: Timestamp, purge: &Purge) -> DiskUse {
         if self.failure().is_some() {
             self.record_failure();
         } else {
-            if self.log.lock().written.offset() >= self.options.segment_bytes {
+            let is_long = self.log.lock().written.offset() >= self.options.segment_bytes;
+            if is_long || self.seals_for_purge(purge.begun(), now) {
                 self.check(self.rotate(now));
             }
             self.check(self.record_watermark());
             self.check(self.release());
             self.check(self.delete(now));
+            self.check(self.advance_horizon(purge.enforced(), now));
         }
         let log = self.log.lock();
         let (written, is_stuck) = (log.written, log.written < log.end());
@@ -51,6 +54,7 @@ impl Storage {
             return Ok(());
         }
         let end = std::mem::replace(&mut log.written, Lsn::new(next, FIRST_OFFSET));
+        let oldest = std::mem::replace(&mut log.oldest, NO_ENTRY);
         drop(log);
         self.sync();
         if self.failure().is_some() {
@@ -58,7 +62,7 @@ impl Storage {
         }
         // On a full disk it is saved with the next change.
         let mut manifest = self.manifest.lock();
-        manifest.segments.insert(end.segment(), Some(Sealed { bytes: end.offset(), at: now }));
+        manifest.segments.insert(end.segment(), Some(Sealed { bytes: end.offset(), at: now, oldest }));
         manifest.save(&*self.disk)
     }
 
@@ -73,8 +77,9 @@ impl Storage {
         })
     }
 
-    /// Deletes the released segments that are past their retention. It writes nothing, so it works on a full disk.
+    /// Deletes the released segments that are purged or past their retention. It writes nothing, so it works on a full disk.
     fn delete(&self, now: Timestamp) -> io::Result<()> {
+        let purged = self.log.lock().horizon.segment;
         let mut manifest = self.manifest.lock();
         // The retention of a segment that was sealed without cluster time, as at the start, counts from when that is known.
         let sealed = manifest.segments.values_mut().flatten();
@@ -84,7 +89,7 @@ impl Storage {
                 .is_some_and(|sealed| now.0.saturating_sub(sealed.at.0) < self.options.retain_ms)
                 && manifest.log_bytes(oldest) <= self.options.retain_bytes
                 && self.disk.space()?.free >= SCARCE_RESERVES * self.options.reserve_bytes;
-            if is_retained {
+            if is_retained && oldest > purged {
                 break;
             }
             self.disk.remove(File::Segment(oldest))?;

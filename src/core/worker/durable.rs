@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use embergrid_base::types::{JoinId, NodeId, Now, PartitionId, Position};
+use embergrid_base::types::{CatalogVersion, JoinId, NodeId, Now, PartitionId, Position};
 
 use super::{Effect, Proposed, Setup, Worker};
 use crate::{
@@ -58,6 +58,14 @@ impl Worker {
     /// The copy of a partition that this node keeps as a former holder.
     pub fn dormant(&self, partition: PartitionId) -> Option<&Dormant> {
         self.units[self.unit(partition)?].dormant.as_deref()
+    }
+
+    /// Whether all replicas and dormant copies of this worker have applied a purge (rule 96).
+    pub fn has_purged(&self, purge: CatalogVersion) -> bool {
+        self.units.iter().all(|unit| {
+            unit.replica.as_ref().is_none_or(|replica| replica.core.purged() >= purge)
+                && unit.dormant.as_ref().is_none_or(|copy| copy.purged() >= purge)
+        })
     }
 
     /// A snapshot of whatever this worker has of a partition.

@@ -266,7 +266,10 @@ impl Grid {
     }
 
     /// Sends a request to every worker, and concatenates the answers.
-    async fn ask_workers<T>(&self, request: impl Fn(oneshot::Sender<Vec<T>>) -> Message) -> Vec<T> {
+    pub(super) async fn ask_workers<T>(
+        &self,
+        request: impl Fn(oneshot::Sender<Vec<T>>) -> Message,
+    ) -> Vec<T> {
         let ask = |worker| {
             let (sender, answer) = oneshot::channel();
             self.inner.shared.post_to(worker, request(sender));

@@ -29,6 +29,8 @@ pub struct Options {
     pub retain: Duration,
     /// The maximum size of that retained log.
     pub retain_bytes: u64,
+    /// The time that subscribers, sinks and retries get before a purge deletes what they may need.
+    pub purge_grace: Duration,
     /// The time for which a restarted node waits for unreachable nodes that may have a newer copy of the
     /// metadata or of a partition.
     pub wait_for_copies: Duration,
@@ -97,6 +99,7 @@ impl Default for Options {
             durability: Durability::Async,
             retain: Duration::from_secs(3_600),
             retain_bytes: 1 << 30,
+            purge_grace: Duration::from_secs(60),
             wait_for_copies: Duration::from_secs(10),
             name: None,
             zone: None,

@@ -37,7 +37,7 @@ use super::{
     peer,
     pool::Pool,
     processors::{self, Processors},
-    proposals,
+    proposals, purge,
     reasons::Reasons,
     replies::Connections,
     sessions::{self, SecretKey, Sessions},
@@ -324,6 +324,7 @@ async fn start_workers(
     if let Some(net) = &shared.net {
         peer::listen(&shared, net);
         cutover::answer(&grid, net);
+        purge::answer(&grid, net);
         blobs::answer(&grid, net);
         drift::answer(&grid, net);
         subscription::answer(&grid, net);
@@ -341,6 +342,7 @@ async fn start_workers(
     tasks.spawn(upkeep::wake_workers(grid.clone()));
     tasks.spawn(upkeep::bound_subscribers(grid.clone()));
     tasks.spawn(upkeep::bookmark(grid.clone()));
+    tasks.spawn(purge::enforce(grid.clone()));
     tasks.spawn(time::watch(grid.clone()));
     tasks.spawn(sessions::keep(grid.clone()));
     tasks.spawn(drift::summarize(shared.clone()));

@@ -153,7 +153,7 @@ impl State {
         Some(what)
     }
 
-    fn files(&self) -> Files {
+    pub(crate) fn files(&self) -> Files {
         self.names.iter().map(|(file, inode)| (*file, self.inodes[*inode].bytes.clone())).collect()
     }
 

@@ -149,6 +149,8 @@ pub(crate) struct Seen {
     pub(crate) caught_up: u64,
     /// Reads of older entries from disk.
     pub(crate) disk_reads: u64,
+    /// Searches of a disk whose node has reported a purge as done.
+    pub(crate) purged_disks: u64,
     /// Records that readers know to be applied, and those that primaries skipped by their watermarks.
     pub(crate) ingested: u64,
     pub(crate) skipped_repeats: u64,
@@ -275,6 +277,7 @@ impl Seen {
             ("snapshots", &mut self.snapshots),
             ("caught_up", &mut self.caught_up),
             ("disk_reads", &mut self.disk_reads),
+            ("purged_disks", &mut self.purged_disks),
             ("ingested", &mut self.ingested),
             ("skipped_repeats", &mut self.skipped_repeats),
             ("stale_batches", &mut self.stale_batches),

@@ -40,10 +40,11 @@ impl Primary<'_> {
         if before.maps.is_empty() || !Mutant::CutsOverSilently.is_on() {
             // A new primary has no view yet. It serves once all its entries are committed, so the store has the
             // maps of the last one.
-            let cutover = match before.version == CatalogVersion::default() {
+            let mut cutover = match before.version == CatalogVersion::default() {
                 true => view.first_cutover(self.state.store.maps()),
                 false => view.cutover(before.maps.keys().copied()),
             };
+            cutover.purge = (self.state.purge.enforced() < view.purge.enforced()).then(|| view.purge.clone());
             let mut defined = self.new_definitions(&view, &cutover);
             if Mutant::DefinesSilently.is_on() && cutover.created.is_empty() {
                 defined.drain(..).for_each(|change| self.log().note_appended(&change));

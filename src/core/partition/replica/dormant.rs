@@ -80,6 +80,11 @@ impl Dormant {
         self.state.log.catalog()
     }
 
+    /// The last purge that it has applied.
+    pub fn purged(&self) -> CatalogVersion {
+        self.state.purge.enforced()
+    }
+
     /// Compares it with a log that ends at `end`.
     pub fn standing(&self, end: Position) -> Standing {
         Standing::of(&self.state, end)

@@ -2,7 +2,7 @@
 
 use std::{mem, sync::Arc};
 
-use embergrid_base::types::{JoinId, Position, Seq};
+use embergrid_base::types::{CatalogVersion, JoinId, Position, Seq};
 use smallvec::SmallVec;
 
 use super::packed::PackedEntry;
@@ -22,6 +22,8 @@ pub enum DiskWrite {
     },
     /// Record the commit point, which no entry has carried. Only with it can a copy prove that its last entries were committed.
     Committed(Seq),
+    /// The replica has applied this purge: renew a snapshot that has not.
+    Purged(CatalogVersion),
     /// Hand back the receipt once the log has everything before, as the node's durability asks.
     Confirm(Receipt),
     /// Hand back the receipt once everything before is synced.

@@ -7,12 +7,13 @@ use embergrid_base::types::{CatalogVersion, JoinId, Position, Seq, SessionId, Ti
 use super::{
     env::ReplicaEnv,
     packed::PackedEntry,
-    persistence::{Mode, Persistence},
+    persistence::{DiskWrite, Mode, Persistence},
     sessions::Sessions,
     tail::Tail,
     window_states::{Fold, WindowStates},
 };
 use crate::{
+    catalog::Purge,
     partition::{Answered, Change, Cutover, Definitions, Effect, Entry, Limits, Log, Snapshot},
     store::Writer,
 };
@@ -31,6 +32,8 @@ pub(crate) struct ReplicaState {
     pub(crate) window_states: WindowStates,
     /// Partition time as of the last committed entry.
     pub(crate) time: Timestamp,
+    /// The purges that it has applied (rule 96).
+    pub(crate) purge: Arc<Purge>,
     pub(crate) persistence: Persistence,
     /// False from a start from disk until other copies have shown that it lacks no committed entry (rule 46).
     pub(crate) is_verified: bool,
@@ -46,6 +49,7 @@ impl ReplicaState {
             sessions: Sessions::new(limits),
             window_states: WindowStates::default(),
             time: Timestamp::UNKNOWN,
+            purge: Arc::default(),
             persistence: Persistence::new(Mode::Volatile, JoinId::NOBODY, start.seq),
             is_verified: true,
         }
@@ -68,6 +72,7 @@ impl ReplicaState {
         self.log = Log::new(at, catalog.version, limits);
         self.tail = Tail::default();
         self.sessions.reset(limits);
+        self.purge = catalog.purge.clone().unwrap_or_default();
         self.time = time;
     }
 
@@ -75,7 +80,13 @@ impl ReplicaState {
     pub(crate) fn catalog(&self) -> Cutover {
         let created = self.store.maps().collect();
         let indexed = self.store.maps().filter(|map| self.store.is_indexed(*map)).collect();
-        Cutover { version: self.log.catalog(), created, indexed, dropped: Vec::new() }
+        Cutover {
+            version: self.log.catalog(),
+            created,
+            indexed,
+            dropped: Vec::new(),
+            purge: Some(self.purge.clone()),
+        }
     }
 
     /// The last committed entry's position.
@@ -105,6 +116,12 @@ impl ReplicaState {
         if self.sessions.knows(session) || !self.tail.is_empty() {
             self.sessions.leave(session);
         }
+    }
+
+    /// Adds older entries to the retained log, except those that were purged on their way here.
+    pub(crate) fn prepend_log(&mut self, floor: Position, entries: &[Arc<Entry>]) {
+        self.log.prepend(floor, entries, &self.store);
+        self.log.purge(self.purge.enforced(), &self.store);
     }
 
     /// Saves the state of a complete learner to disk.
@@ -205,12 +222,22 @@ impl ReplicaState {
         self.log.trim();
     }
 
+    #[cold]
+    fn apply_purge(&mut self, purge: &Arc<Purge>) {
+        self.purge = purge.clone();
+        self.sessions.purge(purge, &self.store);
+        self.log.purge(purge.enforced(), &self.store);
+        if self.persistence.is_logging() {
+            self.persistence.push(DiskWrite::Purged(purge.enforced()));
+        }
+    }
+
     fn apply_answer(&mut self, answered: Option<&Answered>, time: Timestamp) {
         if time < self.time {
             self.sessions.reset_time(time);
         }
         if let Some(answered) = answered {
-            self.sessions.answer(answered, self.log.last().seq, time);
+            self.sessions.answer(answered, self.log.last().seq, self.log.catalog(), time);
         }
         self.time = time;
     }
@@ -246,6 +273,9 @@ impl ReplicaState {
                     self.sessions.drop_maps(&catalog.dropped);
                     if !catalog.dropped.is_empty() {
                         self.log.charge_orphans(&self.store);
+                    }
+                    if let Some(purge) = &catalog.purge {
+                        self.apply_purge(purge);
                     }
                 }
                 Change::Define { map, definition } => {

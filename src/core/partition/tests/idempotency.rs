@@ -13,7 +13,7 @@ const NOTHING: [&str; 0] = [];
 const WINDOW_US: u64 = 300_000_000;
 const REUSED: &str = "invalid: the idempotency key was used for another request on this row";
 
-fn keyed(key: u64, fingerprint: u64, request: Request) -> Request {
+pub(super) fn keyed(key: u64, fingerprint: u64, request: Request) -> Request {
     let id = Some(RequestId { session: SessionId::of_key(key), number: 1 });
     Request { id, fingerprint: Fingerprint(fingerprint), ..request }
 }

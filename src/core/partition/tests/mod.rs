@@ -11,6 +11,7 @@ mod kept;
 pub(crate) mod map_expiry;
 mod memory_limit;
 mod processors;
+mod purges;
 mod reference;
 mod replicas;
 mod retries;

@@ -22,7 +22,9 @@ use self::dependencies::Dependencies;
 use super::{CandidateView, SplitView, UpdateJob, UpdatePlan};
 use crate::{
     binding::{Compiled, Decider, compile_all},
-    catalog::{Catalog, Connector, Map, Processors, RESTORING, RunState, Source, WHILE_RESTORING, WhenFull},
+    catalog::{
+        Catalog, Connector, Map, Processors, Purge, RESTORING, RunState, Source, WHILE_RESTORING, WhenFull,
+    },
     enrich::{Enricher, Incident, Section, WindowInputs},
     rolling::{Layout, Plan},
 };
@@ -52,6 +54,8 @@ pub struct View {
     pub restored_series: BTreeMap<MapId, usize>,
     /// The cut-over to this version, or past it, resets partition time (rule 56).
     pub time_reset: CatalogVersion,
+    /// The progress of purges (rule 96).
+    pub purge: Arc<Purge>,
 }
 
 /// The part of a catalog version that is replicated in the log: as much as replicas need to apply the
@@ -68,6 +72,8 @@ pub struct Cutover {
     pub indexed: Vec<MapId>,
     /// The maps that it loses with their rows, by id.
     pub dropped: Vec<MapId>,
+    /// The purges, if one is enforced that the partition has not applied (rule 96).
+    pub purge: Option<Arc<Purge>>,
 }
 
 /// One map and its bindings.
@@ -206,6 +212,7 @@ impl View {
             is_restoring: catalog.restoring.is_some(),
             restored_series: catalog.restored_series.clone(),
             time_reset: catalog.time_reset,
+            purge: catalog.purge.clone(),
         })
     }
 
@@ -259,7 +266,7 @@ impl View {
     fn cutover_with(&self, created: Vec<MapId>, dropped: Vec<MapId>) -> Cutover {
         let is_indexed = |id: &MapId| self.maps.get(id).is_some_and(|view| view.map.has_affinity_index);
         let indexed = created.iter().copied().filter(is_indexed).collect();
-        Cutover { version: self.version, created, indexed, dropped }
+        Cutover { version: self.version, created, indexed, dropped, purge: None }
     }
 }
 

@@ -39,6 +39,8 @@ pub(super) enum Message {
     Accounts(oneshot::Sender<Vec<Account>>),
     /// Requests the writes to a map from a time on, in the partitions that this worker leads.
     RecentWrites(MapId, Timestamp, oneshot::Sender<Vec<RecentWrites>>),
+    /// Asks whether all copies of this worker have applied a purge.
+    HasPurged(CatalogVersion, oneshot::Sender<Vec<bool>>),
     /// The fsync that this worker requested has finished.
     Synced,
     /// Requests a new snapshot of the partition on disk.
@@ -184,6 +186,7 @@ impl Driver {
                 drop(answer.send(self.worker.recent_writes(map, since)))
             }
             Message::Snapshot(partition, answer) => drop(answer.send(self.worker.snapshot(partition))),
+            Message::HasPurged(purge, answer) => drop(answer.send(vec![self.worker.has_purged(purge)])),
             Message::Synced => self.awaits_sync = false,
             Message::Compact(partition) => {
                 if let Some(journal) = &mut self.journal {

@@ -108,6 +108,7 @@ fn settings(options: &Options, node: NodeId, disk_bytes: u64) -> storage::Option
         recovery_bytes: 8 * segment_bytes,
         retain_ms: i64::try_from(options.retain.as_millis()).unwrap_or(i64::MAX),
         retain_bytes: options.retain_bytes,
+        purge_grace_ms: u64::try_from(options.purge_grace.as_millis()).unwrap_or(u64::MAX),
         reserve_bytes: 2 * segment_bytes,
     }
 }

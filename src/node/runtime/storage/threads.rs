@@ -180,7 +180,8 @@ impl StorageHandle {
                 repair_us = shared.clock.mono_us() + REPAIR_EVERY_US;
                 lost = self.repair(shared, &lost);
             }
-            let (disk, total) = (self.storage.upkeep(shared.now().wall), self.storage.logged_bytes());
+            let purge = shared.newest_view.load().purge.clone();
+            let (disk, total) = (self.storage.upkeep(shared.now().wall, &purge), self.storage.logged_bytes());
             shared.metrics.storage(disk.used, disk.is_full, total - std::mem::replace(&mut logged, total));
             let before = std::mem::replace(&mut *self.disk.lock(), disk);
             match (before.is_full, disk.is_full, self.storage.failure()) {

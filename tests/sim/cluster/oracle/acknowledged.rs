@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use embergrid_base::types::{Class, Error, Key, RequestId};
 
-use super::{History, Verdict, ensure};
+use super::{History, Verdict, ensure, purges};
 use crate::cluster::draft::{Done, What};
 
 /// An answer to a write has reached its client. Nothing is recorded of what was refused for the moment, nor of the missed deadline
@@ -23,9 +23,11 @@ pub(crate) fn told(history: &History, id: RequestId, answer: &Result<Done, Error
     let Some(committed) = history.answer(id) else {
         return Err(format!("{id:?} was answered {told:?}, and no entry says so"));
     };
-    ensure(committed.as_ref().map_err(|error| &**error) == told, || {
-        format!("{id:?} is answered {committed:?}, its client was told {told:?}")
-    })
+    ensure(
+        committed.as_ref().map_err(|error| &**error) == told
+            || purges::explains(history, id, committed, told),
+        || format!("{id:?} is answered {committed:?}, its client was told {told:?}"),
+    )
 }
 
 fn is_passing(class: Class) -> bool {

@@ -21,6 +21,7 @@ pub(crate) mod losses;
 pub(crate) mod moves;
 pub(crate) mod once;
 mod processors;
+pub(crate) mod purges;
 pub(crate) mod reads;
 mod reasons;
 pub(crate) mod recoveries;

@@ -2,10 +2,10 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
-use embergrid_base::types::Now;
+use embergrid_base::types::{CatalogVersion, Now};
 use embergrid_core::{
     catalog::supervisor::DiskUse,
-    storage::{Journal, Storage, Task},
+    storage::{Journal, PurgeProgress, Storage, Task},
     worker::{Input, LogRead},
 };
 
@@ -57,6 +57,12 @@ impl Process {
         self.post(Input::Tick);
     }
 
+    /// Whether the node would report a purge as done.
+    pub(crate) fn has_purged(&self, purge: CatalogVersion) -> bool {
+        self.workers.iter().all(|worker| worker.has_purged(purge))
+            && self.disk.as_ref().is_none_or(|disk| disk.storage.purge_progress(purge) == PurgeProgress::Done)
+    }
+
     /// The disk does nothing, and heartbeats say so.
     pub(crate) fn note_hang(&mut self) {
         if let Some(disk) = &mut self.disk {
@@ -80,7 +86,7 @@ impl Process {
         while let Some(task) = disk.tasks.pop_front_if(|task| dice.percent(40) && disk.storage.run(task)) {
             mail.extend(task.receipt().map(|(partition, receipt)| Input::Written(partition, receipt).into()));
         }
-        disk.used = disk.storage.upkeep(now.wall);
+        disk.used = disk.storage.upkeep(now.wall, &self.workers[0].view().purge);
         if let Some(partition) = disk.storage.due_snapshot() {
             seen.snapshots += 1;
             mail.push(Message::Compact(partition));

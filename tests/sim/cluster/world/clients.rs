@@ -9,7 +9,7 @@ use super::super::clients::{Call, Deed, Desk};
 use super::super::connection::Connection;
 use super::super::draft::{Action, Done, KEY_PATIENCE_US, What};
 use super::super::events::{ClientEvent, Event};
-use super::super::oracle::{Verdict, ensure};
+use super::super::oracle::{Verdict, ensure, purges};
 use super::super::stream::{StreamId, Up};
 use super::World;
 use crate::grid;
@@ -106,6 +106,7 @@ impl World {
         self.trace.add((client, number));
         self.trace.add_result(answer.as_ref().map(|done| &done.what));
         match answer {
+            _ if purges::is_redacted(&answer) => self.give_up(client, &call),
             Ok(Done { call: of, what }) => {
                 ensure(of == number, || format!("call {number} is given the answer to call {of}"))?;
                 match (&call.draft.action, what) {

@@ -57,6 +57,7 @@ impl World {
             recovery_bytes: scale * dice.one_of(&[4 << 10, 64 << 10]),
             retain_ms: i64::MAX,
             retain_bytes: dice.one_of(&[0, 64 << 10, u64::MAX]),
+            purge_grace_ms: 300,
             reserve_bytes: 1,
         }
     }

@@ -39,6 +39,7 @@ impl World {
         // A goodbye may have come meanwhile.
         self.get_well()?;
         self.check_retention()?;
+        self.check_purged()?;
         self.check_end()
     }
 
@@ -118,6 +119,9 @@ impl World {
         }
         if catalog.members().any(|member| member.has_disk_fault) {
             return Some("nodes do not return after a fault of their disks".into());
+        }
+        if let Some(node) = self.unpurged_node() {
+            return Some(format!("node {node} does not finish its purge"));
         }
         if let Some(uneven) = balance::uneven(catalog) {
             return Some(uneven);

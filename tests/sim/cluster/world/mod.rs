@@ -13,6 +13,7 @@ mod heal;
 mod jobs;
 mod links;
 mod nodes;
+mod purges;
 mod reads;
 mod relay;
 mod replacement;
@@ -524,7 +525,10 @@ impl World {
             Event::Flap(flap) => self.flap_on(flap),
             Event::Elect => return self.elect(),
             Event::Clear => self.network.weather = Default::default(),
-            Event::Operator => self.operate(),
+            Event::Operator => {
+                self.operate();
+                return self.purge();
+            }
             Event::Rollout => return self.roll_out(),
             Event::Update => return self.run_updates(),
             Event::Backfill(partition) => {

@@ -6,7 +6,7 @@ mod prefetch;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use embergrid_base::types::{JoinId, KeyUser, Now, PartitionId, Position};
+use embergrid_base::types::{CatalogVersion, JoinId, KeyUser, Now, PartitionId, Position};
 
 pub use self::prefetch::PrefetchStep;
 use super::{env::ReplicaEnv, state::ReplicaState};
@@ -276,6 +276,11 @@ impl Core {
     /// The position of the last entry, committed or not.
     pub fn end(&self) -> Position {
         self.state.end()
+    }
+
+    /// The last purge that it has applied.
+    pub fn purged(&self) -> CatalogVersion {
+        self.state.purge.enforced()
     }
 
     /// The retained log of committed entries.

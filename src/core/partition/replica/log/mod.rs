@@ -205,6 +205,18 @@ impl Log {
         self.drop_oldest();
     }
 
+    /// Drops exactly the entries from before a catalog version, even if a learner needs them (rule 96).
+    pub(crate) fn purge(&mut self, before: CatalogVersion, store: &Writer) {
+        let heads = (self.floor.seq.0 + 1..).map_while(|seq| self.packed(Seq(seq))?.head());
+        let Some((floor, _)) = heads.take_while(|(_, view)| *view < before).last() else { return };
+        self.floor = floor;
+        self.sealed.retain(|segment| segment.last.seq > floor.seq);
+        let mut rest = Segment::default().recycle(floor);
+        self.upto(self.sealed.front().unwrap_or(&self.open).last.seq).for_each(|entry| rest.push(&entry));
+        *self.sealed.front_mut().unwrap_or(&mut self.open) = rest;
+        self.charge_orphans(store);
+    }
+
     /// Makes equal long rows share their memory, with each other and with the store (rule 51).
     pub(crate) fn share_rows(&mut self, store: &Writer) {
         let mut replaced = BTreeMap::new();

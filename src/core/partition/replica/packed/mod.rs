@@ -2,8 +2,9 @@
 //!
 //! ```text
 //! position       generation, epoch, seq
+//! view           the catalog version; in front, because the storage reads it for purges
 //! changes        their count; for each its kind (1), then its map and rows, or a section of bincode
-//! time, view
+//! time
 //! flags (1)
 //! request        only with ANSWERED: session, number, and its distance from the watermark
 //! details        only with DETAILS: the answer as a section of bincode; then, for each of its two rows, 0, or 1 and the row
@@ -21,7 +22,7 @@ mod tests;
 mod write;
 
 use bytes::Bytes;
-use embergrid_base::types::{Fingerprint, MapId, Position};
+use embergrid_base::types::{CatalogVersion, Fingerprint, MapId, Position};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
 use crate::{
@@ -91,6 +92,11 @@ impl PackedEntry {
 
     pub(crate) fn view(&self) -> EntryRef<'_> {
         EntryRef::new(&self.bytes, &[])
+    }
+
+    /// The catalog version in effect after the entry.
+    pub(crate) fn catalog(&self) -> CatalogVersion {
+        self.view().head().map(|(_, view)| view).unwrap_or_default()
     }
 
     /// The entry's position in the log.

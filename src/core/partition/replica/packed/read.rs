@@ -43,6 +43,11 @@ impl<'a> EntryRef<'a> {
         self.take_position()
     }
 
+    /// Its position and its catalog version.
+    pub(crate) fn head(mut self) -> Option<(Position, CatalogVersion)> {
+        self.take_head()
+    }
+
     /// Unpacks an entry that has its replaced row.
     pub(crate) fn unpack(self) -> Option<Entry> {
         self.unpack_over(|_, _| None)
@@ -53,14 +58,14 @@ impl<'a> EntryRef<'a> {
         mut self,
         stored: impl FnOnce(MapId, &[u8]) -> Option<Record>,
     ) -> Option<Entry> {
-        let (position, count) = (self.take_position()?, self.number()?);
+        let ((position, view), count) = (self.take_head()?, self.number()?);
         let replaces = self.bytes.first() == Some(&kind::REPLACING_PUT);
         // Each change takes at least three bytes.
         let mut changes = SmallVec::with_capacity((count as usize).min(self.bytes.len() / 3));
         for _ in 0..count {
             changes.push(self.change()?);
         }
-        let (time, view, flags) = self.time_view_and_flags()?;
+        let (time, flags) = self.time_and_flags()?;
         let mut answered = self.answered(flags, position.seq)?;
         let mut entry = Entry { position, time, view, answered: None, changes };
         if let Some(Change::Put { map, old, new }) = entry.changes.first_mut().filter(|_| replaces) {
@@ -81,12 +86,12 @@ impl<'a> EntryRef<'a> {
     /// Reads an entry without unpacking its row, if it is of that form.
     #[inline]
     pub(crate) fn as_put(mut self) -> Option<PutRef<'a>> {
-        let (all, position) = (self.bytes, self.take_position()?);
+        let (all, (position, view)) = (self.bytes, self.take_head()?);
         let (1, kind @ (kind::INSERT | kind::REPLACING_PUT)) = (self.number()?, self.byte()?) else {
             return None;
         };
         let (map, row) = (self.map()?, self.inline_row()?);
-        let (time, view, flags) = self.time_view_and_flags()?;
+        let (time, flags) = self.time_and_flags()?;
         if row.len() > MAX_INLINE_BYTES || flags & (flag::SHOWS_OLD | flag::SHOWS_NEW) != 0 {
             return None;
         }
@@ -111,7 +116,7 @@ impl<'a> EntryRef<'a> {
         max: usize,
         mut visit: impl FnMut(MapId, &'a [u8]),
     ) -> Option<SessionId> {
-        self.take_position()?;
+        self.take_head()?;
         for index in 0..self.number()? {
             let (kind, map) =
                 (self.byte().filter(|kind| *kind != kind::OTHER && index < max as u64)?, self.map()?);
@@ -121,8 +126,13 @@ impl<'a> EntryRef<'a> {
                 self.inline_row()?;
             }
         }
-        self.time_view_and_flags().filter(|(.., flags)| flags & flag::ANSWERED != 0)?;
+        self.time_and_flags().filter(|(.., flags)| flags & flag::ANSWERED != 0)?;
         self.number().map(SessionId)
+    }
+
+    #[inline(always)]
+    fn take_head(&mut self) -> Option<(Position, CatalogVersion)> {
+        Some((self.take_position()?, CatalogVersion(self.number()?)))
     }
 
     #[inline(always)]
@@ -151,8 +161,8 @@ impl<'a> EntryRef<'a> {
     }
 
     #[inline(always)]
-    fn time_view_and_flags(&mut self) -> Option<(Timestamp, CatalogVersion, u8)> {
-        Some((Timestamp(self.number()?.cast_signed()), CatalogVersion(self.number()?), self.byte()?))
+    fn time_and_flags(&mut self) -> Option<(Timestamp, u8)> {
+        Some((Timestamp(self.number()?.cast_signed()), self.byte()?))
     }
 
     /// The request and its answer, without the rows that this shares with the first change.

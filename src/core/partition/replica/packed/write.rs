@@ -41,11 +41,11 @@ impl<'a> Packer<'a> {
     pub(crate) fn entry_without_replaced(&mut self, entry: &Entry) {
         let Position { generation, epoch, seq } = entry.position;
         self.is_bulk = entry.changes.len() >= BULK_CHANGES;
-        self.numbers([generation.0.into(), epoch.0, seq.0, entry.changes.len() as u64]);
+        self.numbers([generation.0.into(), epoch.0, seq.0, entry.view.0, entry.changes.len() as u64]);
         for (index, change) in entry.changes.iter().enumerate() {
             self.change(change, index == 0);
         }
-        self.numbers([entry.time.0.cast_unsigned(), entry.view.0]);
+        self.numbers([entry.time.0.cast_unsigned()]);
         match &entry.answered {
             Some(answered) => self.answered(answered, entry),
             None => self.out.push(0),

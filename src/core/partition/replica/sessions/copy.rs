@@ -132,7 +132,7 @@ mod tests {
             for number in 1..=count {
                 let id = RequestId { session: SessionId(session), number };
                 let answered = Answered { acknowledged_below: 2, ..answer_to(id) };
-                of.answer(&answered, Seq(number), Timestamp(0));
+                of.answer(&answered, Seq(number), Default::default(), Timestamp(0));
             }
         }
         of.end(SessionId(3));
@@ -160,7 +160,7 @@ mod tests {
     fn what_was_evicted_is_refused_though_a_later_request_came_before_the_copy() {
         let mut sessions = Sessions::new(&Limits::default());
         let id = |number| RequestId { session: SessionId(1), number };
-        sessions.answer(&answer_to(id(10)), Seq(1), Timestamp(0));
+        sessions.answer(&answer_to(id(10)), Seq(1), Default::default(), Timestamp(0));
         sessions.merge(SessionCopy { session: SessionId(1), evicted_below: 6, ..SessionCopy::default() });
         assert!(matches!(sessions.find(id(3)), RequestStatus::Evicted));
         assert!(matches!(sessions.find(id(7)), RequestStatus::New));
@@ -173,7 +173,7 @@ mod tests {
         for session in 1..=100 {
             let id = RequestId { session: SessionId(session), number: 1 };
             let answered = Answered { acknowledged_below: 1, ..answer_to(id) };
-            of.answer(&answered, Seq(session), Timestamp(0));
+            of.answer(&answered, Seq(session), Default::default(), Timestamp(0));
         }
         let mut cursor = of.copy();
         (1..100).for_each(|session| of.end(SessionId(session)));

@@ -138,7 +138,7 @@ mod tests {
     }
 
     fn answer(sessions: &mut Sessions, id: RequestId, seq: u64) {
-        sessions.answer(&answer_to(id), Seq(seq), Timestamp(0));
+        sessions.answer(&answer_to(id), Seq(seq), Default::default(), Timestamp(0));
     }
 
     fn evict(sessions: &mut Sessions, goal: EvictionGoal) -> Vec<u64> {

@@ -199,7 +199,7 @@ mod tests {
 
     fn answer(sessions: &mut Sessions, id: RequestId, fingerprint: u64, time: i64) {
         let answered = Answered { fingerprint: Fingerprint(fingerprint), ..answer_to(id) };
-        sessions.answer(&answered, Seq(1), Timestamp(time));
+        sessions.answer(&answered, Seq(1), Default::default(), Timestamp(time));
     }
 
     fn kept(sessions: &Sessions, id: RequestId) -> Option<u64> {

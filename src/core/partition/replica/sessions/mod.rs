@@ -15,12 +15,13 @@
 mod copy;
 mod eviction;
 mod keys;
+mod purge;
 
 use std::collections::{BTreeSet, VecDeque};
 
 use embergrid_base::{
     mutant::Mutant,
-    types::{Error, Fingerprint, MapId, RequestId, Seq, SessionId, Timestamp},
+    types::{CatalogVersion, Error, Fingerprint, MapId, RequestId, Seq, SessionId, Timestamp},
 };
 use serde::{Deserialize, Serialize};
 
@@ -108,6 +109,8 @@ pub(crate) struct KeptAnswer {
     number: u64,
     /// The map of a request with an idempotency key.
     map: Option<MapId>,
+    /// The catalog version of its entry.
+    view: CatalogVersion,
     pub(crate) fingerprint: Fingerprint,
     pub(crate) answer: Answer,
 }
@@ -267,7 +270,7 @@ impl Sessions {
     }
 
     /// The entry at `seq` and `time`, with the answer to a request, was committed.
-    pub(crate) fn answer(&mut self, answered: &Answered, seq: Seq, time: Timestamp) {
+    pub(crate) fn answer(&mut self, answered: &Answered, seq: Seq, view: CatalogVersion, time: Timestamp) {
         let Answered { id, acknowledged_below, fingerprint, map, ref answer } = *answered;
         if self.ended.contains(&id.session) {
             return;
@@ -277,7 +280,7 @@ impl Sessions {
             session.in_progress.remove(id.number);
             session.acknowledge_below(acknowledged_below);
             let answer = if id.session.is_keyed() { keys::abridged(answer) } else { answer.clone() };
-            session.keep(KeptAnswer { number: id.number, map, fingerprint, answer });
+            session.keep(KeptAnswer { number: id.number, map, view, fingerprint, answer });
         });
         self.keys.renew(id.session, time);
     }
@@ -433,7 +436,7 @@ mod tests {
     fn answers_come_in_any_order() {
         let mut sessions = sessions(9, 1 << 20);
         for number in [5, 9, 7, 4] {
-            sessions.answer(&answered(number, 0), Seq(1), Timestamp(0));
+            sessions.answer(&answered(number, 0), Seq(1), Default::default(), Timestamp(0));
         }
         let all: Vec<_> = (3..=10).map(|number| known(&sessions, number)).collect();
         assert_eq!(all, ["new", "answered", "answered", "new", "answered", "new", "answered", "new"]);
@@ -443,15 +446,15 @@ mod tests {
     fn no_request_below_the_watermark_is_executed() {
         let mut sessions = sessions(9, 1 << 20);
         for number in 1..=4 {
-            sessions.answer(&answered(number, 0), Seq(1), Timestamp(0));
+            sessions.answer(&answered(number, 0), Seq(1), Default::default(), Timestamp(0));
         }
-        sessions.answer(&answered(9, 4), Seq(1), Timestamp(0));
+        sessions.answer(&answered(9, 4), Seq(1), Default::default(), Timestamp(0));
         assert_eq!(
             [1, 3, 4, 5].map(|number| known(&sessions, number)),
             ["forgotten", "forgotten", "answered", "new"]
         );
         assert_eq!(sessions.kept(SessionId(1)), 2);
-        sessions.answer(&answered(10, 1), Seq(1), Timestamp(0));
+        sessions.answer(&answered(10, 1), Seq(1), Default::default(), Timestamp(0));
         assert_eq!(known(&sessions, 3), "forgotten", "a watermark never goes back");
     }
 
@@ -462,14 +465,14 @@ mod tests {
         assert_eq!(known(&sessions, 1), "in progress 77");
         sessions.append(id(1), Seq(3));
         assert_eq!(known(&sessions, 1), "appended 3");
-        sessions.answer(&answered(1, 0), Seq(1), Timestamp(0));
+        sessions.answer(&answered(1, 0), Seq(1), Default::default(), Timestamp(0));
         assert_eq!(known(&sessions, 1), "answered");
     }
 
     #[test]
     fn forgotten_requests_count_as_new() {
         let mut sessions = sessions(9, 1 << 20);
-        sessions.answer(&answered(1, 0), Seq(1), Timestamp(0));
+        sessions.answer(&answered(1, 0), Seq(1), Default::default(), Timestamp(0));
         sessions.start(id(2), OpId(77));
         sessions.append(id(3), Seq(3));
         sessions.start(RequestId { session: SessionId(2), number: 1 }, OpId(78));
@@ -481,17 +484,17 @@ mod tests {
     #[test]
     fn a_full_session_is_overloaded_until_it_acknowledges() {
         let mut sessions = sessions(3, 1 << 20);
-        sessions.answer(&answered(1, 0), Seq(1), Timestamp(0));
-        sessions.answer(&answered(2, 0), Seq(1), Timestamp(0));
+        sessions.answer(&answered(1, 0), Seq(1), Default::default(), Timestamp(0));
+        sessions.answer(&answered(2, 0), Seq(1), Default::default(), Timestamp(0));
         assert_eq!(sessions.check(id(3), 0), Ok(()));
         sessions.start(id(3), OpId(1));
         let refusal = sessions.check(id(4), 0).unwrap_err();
         assert_eq!(refusal.class, embergrid_base::types::Class::Overloaded);
         assert_eq!(sessions.check(id(4), 2), Ok(()));
         let mut sessions = self::sessions(99, 100);
-        sessions.answer(&answered(1, 0), Seq(1), Timestamp(0));
-        sessions.answer(&answered(2, 0), Seq(1), Timestamp(0));
-        sessions.answer(&answered(3, 0), Seq(1), Timestamp(0));
+        sessions.answer(&answered(1, 0), Seq(1), Default::default(), Timestamp(0));
+        sessions.answer(&answered(2, 0), Seq(1), Default::default(), Timestamp(0));
+        sessions.answer(&answered(3, 0), Seq(1), Default::default(), Timestamp(0));
         assert!(sessions.check(id(4), 0).is_err());
         assert_eq!(sessions.check(id(4), 3), Ok(()));
     }
@@ -499,8 +502,8 @@ mod tests {
     #[test]
     fn a_full_session_admits_the_request_that_holds_its_watermark_back() {
         let mut sessions = sessions(2, 1 << 20);
-        sessions.answer(&answered(3, 1), Seq(1), Timestamp(0));
-        sessions.answer(&answered(4, 1), Seq(2), Timestamp(0));
+        sessions.answer(&answered(3, 1), Seq(1), Default::default(), Timestamp(0));
+        sessions.answer(&answered(4, 1), Seq(2), Default::default(), Timestamp(0));
         assert!(sessions.check(id(2), 1).is_err());
         assert_eq!(sessions.check(id(1), 1), Ok(()));
     }
@@ -508,9 +511,9 @@ mod tests {
     #[test]
     fn an_ended_session_stays_ended() {
         let mut sessions = sessions(9, 1 << 20);
-        sessions.answer(&answered(1, 0), Seq(1), Timestamp(0));
+        sessions.answer(&answered(1, 0), Seq(1), Default::default(), Timestamp(0));
         let of = |session| RequestId { session: SessionId(session), number: 1 };
-        sessions.answer(&Answered { id: of(2), ..answered(1, 0) }, Seq(1), Timestamp(0));
+        sessions.answer(&Answered { id: of(2), ..answered(1, 0) }, Seq(1), Default::default(), Timestamp(0));
         sessions.end(SessionId(1));
         assert_eq!(known(&sessions, 1), "forgotten");
         assert_eq!(known(&sessions, 2), "forgotten");

@@ -81,7 +81,7 @@ impl Receiver {
             Part::Sessions(_) if Mutant::CopyLacksAnswers.is_on() => {}
             Part::Ended(sessions) => sessions.into_iter().for_each(|session| state.sessions.end(session)),
             Part::Sessions(copies) => copies.into_iter().for_each(|copy| state.sessions.merge(copy)),
-            Part::Log { floor, entries } => state.log.prepend(floor, &entries, &state.store),
+            Part::Log { floor, entries } => state.prepend_log(floor, &entries),
             Part::Check { at, checksum } => {
                 if at != state.committed() {
                     return Some(Verdict::Missed);
@@ -90,6 +90,8 @@ impl Receiver {
                     state.persistence.discard();
                     return Some(Verdict::Differs);
                 }
+                // A purge may have overtaken the copy of an answer.
+                state.sessions.purge(&state.purge, &state.store);
                 state.save();
                 self.is_complete = true;
                 self.removed = BTreeSet::new();

@@ -261,7 +261,7 @@ impl Sender {
             _ => return,
         };
         let missing = entries.partition_point(|entry| entry.position.seq <= state.log.floor().seq);
-        state.log.prepend(has, &entries[..missing], &state.store);
+        state.prepend_log(has, &entries[..missing]);
         match state.log.after(has).is_ok() {
             true => self.stage = Stage::Resume(has),
             false => self.begin_shipping(state),

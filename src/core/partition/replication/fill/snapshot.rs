@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use embergrid_base::types::CatalogVersion;
+
 use super::{Part, Sender};
 use crate::partition::{Entry, replica::state::ReplicaState};
 
@@ -12,6 +14,8 @@ pub struct Snapshot {
     pub parts: Vec<Part>,
     /// The uncommitted entries after it.
     pub tail: Vec<Arc<Entry>>,
+    /// The last purge that the state has applied.
+    pub purged: CatalogVersion,
 }
 
 impl Snapshot {
@@ -19,6 +23,7 @@ impl Snapshot {
         Snapshot {
             parts: Sender::all_parts(state),
             tail: state.uncommitted().into_iter().map(Arc::new).collect(),
+            purged: state.purge.enforced(),
         }
     }
 }

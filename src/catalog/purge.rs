@@ -1,0 +1,62 @@
+//! Purges (protocol rule 96): removed data leaves the logs, the snapshots and the kept answers of all nodes.
+//!
+//! A purge is named by the catalog version that begins it. Every log entry carries its catalog version, so that one number divides
+//! the logs of all partitions.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use embergrid_base::types::{CatalogVersion, MapId};
+use serde::{Deserialize, Serialize};
+
+use super::Catalog;
+
+/// The progress of all purges. A later one includes the earlier ones.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Purge {
+    begun: CatalogVersion,
+    enforced: CatalogVersion,
+    /// The last purge that was begun for each map.
+    maps: BTreeMap<MapId, CatalogVersion>,
+}
+
+impl Purge {
+    /// The last purge that has begun.
+    pub fn begun(&self) -> CatalogVersion {
+        self.begun
+    }
+
+    /// The last purge whose grace period is over. Entries of earlier catalog versions are deleted.
+    pub fn enforced(&self) -> CatalogVersion {
+        self.enforced
+    }
+
+    /// Whether a purge is in its grace period.
+    pub fn is_pending(&self) -> bool {
+        self.enforced < self.begun
+    }
+
+    /// Whether an answer from this catalog version is purged. One whose map is unknown may be of any map.
+    pub fn covers(&self, map: Option<MapId>, answered: CatalogVersion) -> bool {
+        answered < self.enforced && map.is_none_or(|map| self.maps.get(&map) > Some(&answered))
+    }
+}
+
+impl Catalog {
+    /// Begins a purge of what was removed from a map so far, and returns it. The command must raise the catalog's version.
+    pub(crate) fn begin_purge(&mut self, map: MapId) -> CatalogVersion {
+        let purge = Arc::make_mut(&mut self.purge);
+        purge.begun = CatalogVersion(self.version.0 + 1);
+        purge.maps.insert(map, purge.begun);
+        purge.maps.retain(|map, _| self.stored.maps.contains_key(map));
+        purge.begun
+    }
+
+    /// Ends the grace period of a purge. Returns false if it is in none.
+    pub(crate) fn enforce_purge(&mut self, purge: CatalogVersion) -> bool {
+        let is_pending = self.purge.enforced < purge && purge <= self.purge.begun;
+        if is_pending {
+            Arc::make_mut(&mut self.purge).enforced = purge;
+        }
+        is_pending
+    }
+}

@@ -1,0 +1,72 @@
+//! Redaction of kept answers at a purge (rule 96).
+//!
+//! An answer loses all data that the store does not have. The answer itself stays, so a retry is never executed again.
+
+use embergrid_base::{mutant::Mutant, types::Error};
+
+use super::{KeptAnswer, Session, Sessions};
+use crate::{
+    catalog::Purge,
+    partition::Outcome,
+    store::{Record, Writer},
+};
+
+const REFUSED: &str = "the request was refused before, and an erasure has purged the reason";
+const APPLIED: &str = "the request was applied before, and an erasure has purged its answer";
+const NOT_APPLIED: &str =
+    "the request was answered before without a change, and an erasure has purged its answer";
+
+impl Sessions {
+    /// Redacts the answers that a purge covers. It is idempotent.
+    pub(crate) fn purge(&mut self, purge: &Purge, store: &Writer) {
+        if Mutant::PurgeKeepsAnswers.is_on() {
+            return;
+        }
+        let redact = |session: &mut Session| {
+            let covered = session.answers.iter_mut().filter(|kept| purge.covers(kept.map, kept.view));
+            covered.for_each(|kept| kept.redact(store));
+            session.bytes = session.answers.iter().map(KeptAnswer::size).sum();
+        };
+        self.open.by_id.values_mut().for_each(redact);
+        self.keys.records.by_id.values_mut().for_each(|session| self.keys.usage.track(session, redact));
+        for records in [&mut self.open, &mut self.keys.records] {
+            records.bytes = records.by_id.values().map(|session| session.bytes).sum();
+        }
+    }
+}
+
+impl KeptAnswer {
+    fn redact(&mut self, store: &Writer) {
+        self.answer = match &self.answer {
+            Ok(outcome) => self.with_stored_rows(outcome, store).ok_or_else(|| self.purged(outcome).into()),
+            Err(error) if [APPLIED, NOT_APPLIED].contains(&&*error.message) => return,
+            // The text of a refusal may quote a key or a value.
+            Err(error) => Err(Error::new(error.class, REFUSED).into()),
+        };
+    }
+
+    /// The outcome with its rows as they are stored now. `None` if one is gone, or if it has the result of a processor.
+    fn with_stored_rows(&self, outcome: &Outcome, store: &Writer) -> Option<Outcome> {
+        let stored = |row: &Record| {
+            let found = store.find(self.map?, store.hash(row.key()), row.key());
+            found.filter(|found| found.row_version() == row.row_version())
+        };
+        let mut outcome = outcome.clone();
+        // The client of a key expects that a replaced row may be omitted (rule 85).
+        if self.map.is_some() && outcome.applied && outcome.version.is_some() {
+            outcome.old_omitted |= outcome.old.take().is_some();
+        }
+        for row in [&mut outcome.old, &mut outcome.record].into_iter().flatten() {
+            *row = stored(row)?;
+        }
+        outcome.value.is_none().then_some(outcome)
+    }
+
+    /// The error that replaces an outcome. A session takes `deadline` as final, as after an eviction. The client of a key would
+    /// repeat the request until the key has expired, and so have it executed again.
+    fn purged(&self, outcome: &Outcome) -> Error {
+        let message = if outcome.applied { APPLIED } else { NOT_APPLIED };
+        let error = if self.map.is_some() { Error::invalid(message) } else { Error::deadline(message) };
+        error.hint("do not repeat it: read the row instead")
+    }
+}

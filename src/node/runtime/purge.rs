@@ -1,0 +1,129 @@
+//! Purges (protocol rule 96): ends their grace periods, and asks the nodes how far they are.
+
+use std::{fmt, time::Duration};
+
+use embergrid_base::types::{CatalogVersion, Error, Result};
+use embergrid_core::{catalog::Command, storage::PurgeProgress};
+use embergrid_net::{Call, Net};
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+
+use super::{Grid, driver::Message};
+
+/// The pause after a proposal that has failed.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// The timeout for a node's disk. A call to that node gets twice as long.
+const DISK_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A node that may still have data from before a purge.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PurgeHoldup {
+    /// The node's name.
+    pub node: String,
+    /// The reason.
+    pub cause: PurgeCause,
+}
+
+/// The reason why a node has not finished a purge.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PurgeCause {
+    /// It waits for the grace period, for its partitions, or for their snapshots.
+    Working,
+    /// It does not answer.
+    Down,
+    /// It keeps a diverged copy until an operator decides (rule 46).
+    Diverged,
+    /// It keeps the files of a damaged partition for their repair (rule 45).
+    Damaged,
+    /// Its disk is full, hangs or has failed.
+    DiskFault,
+}
+
+impl fmt::Display for PurgeHoldup {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let state = match self.cause {
+            PurgeCause::Working => "is purging its log",
+            PurgeCause::Down => {
+                "does not answer: start it, or wipe its data directory and run `embergrid cluster forget`"
+            }
+            PurgeCause::Diverged => "keeps a diverged copy: run `embergrid cluster resolve`",
+            PurgeCause::Damaged => {
+                "keeps damaged files: if partitions are lost, run `embergrid cluster reset-lost`"
+            }
+            PurgeCause::DiskFault => "cannot write snapshots: free some space on its disk, or repair it",
+        };
+        write!(f, "the node `{}` {state}", self.node)
+    }
+}
+
+/// Asks a node what keeps it from finishing a purge.
+#[derive(Serialize, Deserialize)]
+struct CheckPurge(CatalogVersion);
+
+impl Call for CheckPurge {
+    const NAME: &'static str = "node.check_purge";
+    type Answer = Option<PurgeCause>;
+}
+
+/// Registers the handler of [`CheckPurge`].
+pub(super) fn answer(grid: &Grid, net: &Net) {
+    let grid = grid.downgrade();
+    net.answer(move |_, CheckPurge(purge)| {
+        let grid = grid.upgrade();
+        async move { grid?.check_purge(purge).await }
+    });
+}
+
+/// Enforces each purge after its grace period. Those that begin meanwhile share the next one, and so their snapshots.
+///
+/// Every node runs this timer, so a failover does not restart it. The first proposal takes effect.
+pub(super) async fn enforce(grid: Grid) {
+    let mut catalog = grid.follow();
+    while catalog.wait_for(|now| now.purge.is_pending()).await.is_ok() && catalog.has_changed().is_ok() {
+        let purge = grid.catalog().purge.begun();
+        let mut pause = grid.inner.options.purge_grace;
+        while timeout(pause, catalog.wait_for(|now| now.purge.enforced() >= purge)).await.is_err() {
+            if let Err(error) = grid.inner.control.propose(Command::EnforcePurge(purge)).await {
+                tracing::debug!(%error, "failed to enforce a purge");
+            }
+            pause = RETRY_PAUSE;
+        }
+    }
+}
+
+impl Grid {
+    /// The members that may still have data from before a purge, in memory or on disk. The purge is complete if there are none.
+    pub async fn purge_holdups(&self, purge: CatalogVersion) -> Vec<PurgeHoldup> {
+        let answers = self.call_members(&CheckPurge(purge), 2 * DISK_TIMEOUT, self.check_purge(purge)).await;
+        let holdups = answers.into_iter().filter_map(|(node, answer)| {
+            Some(PurgeHoldup { node: node.name, cause: answer.unwrap_or(Some(PurgeCause::Down))? })
+        });
+        holdups.collect()
+    }
+
+    /// The grace period in microseconds, while a purge is in it.
+    pub fn pending_purge_grace_us(&self) -> Option<u64> {
+        self.newest_view().purge.is_pending().then(|| self.inner.options.purge_grace.as_micros() as u64)
+    }
+
+    async fn check_purge(&self, purge: CatalogVersion) -> Result<Option<PurgeCause>> {
+        // A worker that has stopped gives no answer.
+        let is_applied =
+            self.ask_workers(|answer| Message::HasPurged(purge, answer)).await == vec![true; self.workers()];
+        let Some(handle) = &self.inner.shared.storage else {
+            return Ok((!is_applied).then_some(PurgeCause::Working));
+        };
+        if handle.disk_use(self.mono_us()).is_full {
+            return Ok(Some(PurgeCause::DiskFault));
+        }
+        let storage = handle.storage.clone();
+        let on_disk = tokio::task::spawn_blocking(move || storage.purge_progress(purge));
+        let on_disk = timeout(DISK_TIMEOUT, on_disk).await.unwrap_or(Ok(PurgeProgress::Pending));
+        Ok(match on_disk.map_err(|_| Error::shutting_down())? {
+            PurgeProgress::Done if is_applied => None,
+            PurgeProgress::Damaged => Some(PurgeCause::Damaged),
+            _ if self.catalog().diverged().contains_key(&self.me()) => Some(PurgeCause::Diverged),
+            _ => Some(PurgeCause::Working),
+        })
+    }
+}
