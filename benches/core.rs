@@ -122,6 +122,7 @@ impl Grid {
             op: Op::Put { value, mode, want_old: false, ttl: None },
             deadline_us: None,
             precedence: Default::default(),
+            turns: Vec::new(),
         }))
     }
 

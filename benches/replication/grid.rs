@@ -165,6 +165,7 @@ impl Grid {
             },
             deadline_us: None,
             precedence: Default::default(),
+            turns: Vec::new(),
         };
         (PartitionId(partition as u16), Box::new(request))
     }

@@ -130,7 +130,7 @@ class Map:
                 them, a warning says why scores are null.
             history: For a map with context. True stores the rows as `pending`, then waits for a `backfill`, which
                 replays them in order of time and scores them; it needs the grant `admin`, and `read` to return the
-                scores. False writes them live, where rows in flight do not count each other. None writes live, but
+                scores. False writes them live, where each row counts those before it. None writes live, but
                 refuses a frame that begins more than `lateness` ago.
             label_delay: For true labels without a time: how long after the event they became known, such as `"7d"`.
                 A time that would be in the future becomes the start of the load, since the label is known by then.

@@ -342,6 +342,16 @@ mutants! {
     FoldsOneEventPerEntry,
     /// Rule 65: a delivery is admitted like a write, and so refused at the memory limit.
     RefusesDeliveriesWhenFull,
+    /// Rule 92: a read counts only the delivered events.
+    IgnoresPendingEvents,
+    /// Rule 92: a read that arrives after the delivery of its event makes it pending again.
+    AnnouncesAfterDelivery,
+    /// Rule 92: the repeat of a read is answered anew, and counts later events.
+    RereadsOnRepeat,
+    /// Rule 92: a retry at a new primary does not replace the pending event of its first attempt.
+    KeepsVoidEvents,
+    /// Rule 93: a read does not wait for its turn.
+    IgnoresTurns,
     /// Rule 66: every write of a row with a true label counts that label.
     CountsLabelsTwice,
     /// Rule 67: the seed does not mark a row, so a repeated step sends its events again.

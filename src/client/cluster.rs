@@ -11,6 +11,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::{
     Description, Map, Options,
     connection::{Connection, EncodedOps},
+    load::OrderedRows,
     unary::{RETRY, UnaryChannel},
 };
 use embergrid_base::{
@@ -39,6 +40,7 @@ struct Inner {
     /// Set once the channel and all connections have reached a node. From then on they reconnect by themselves.
     connected: OnceCell<()>,
     is_closed: watch::Sender<bool>,
+    ordered_rows: OrderedRows,
 }
 
 impl Client {
@@ -87,12 +89,17 @@ impl Client {
         let options = Arc::new(options.with_piped_token()?);
         let inner = Inner {
             unary: UnaryChannel::default(),
+            ordered_rows: OrderedRows::new(&options),
             connections: (0..options.connections.max(1)).map(|_| Connection::new(options.clone())).collect(),
             options,
             connected: OnceCell::new(),
             is_closed: watch::Sender::new(false),
         };
         Ok(Client { inner: Arc::new(inner) })
+    }
+
+    pub(super) fn ordered_rows(&self) -> &OrderedRows {
+        &self.inner.ordered_rows
     }
 
     /// Closes the client and all its clones: refuses new calls as `invalid`, waits for the row operations in flight, and ends all

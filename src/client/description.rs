@@ -47,6 +47,8 @@ pub struct Description {
     pub(super) history_columns: Vec<usize>,
     /// The columns of the times at which context windows count a row.
     pub(super) window_times: Vec<usize>,
+    /// The entities whose windows a new row reads or counts in.
+    pub(super) window_columns: Vec<v1::WindowColumn>,
     entities: Vec<v1::EntityDescription>,
     /// The former definitions of its bindings, which the lineage of rows may name.
     former: Vec<Arc<Binding>>,
@@ -78,6 +80,7 @@ impl Description {
             window_inputs: indices(&wire.window_inputs),
             history_columns: indices(&wire.history_columns),
             window_times: indices(&wire.window_times),
+            window_columns: wire.window_columns,
             entities: wire.entities,
         })
     }

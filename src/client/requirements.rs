@@ -25,6 +25,7 @@ impl Requirements {
         let mut all = Requirements::default();
         for written in writes {
             written.old.iter().for_each(|old| all.add_row(old));
+            all.schema = all.schema.max(Some(SchemaId(written.context_schema)));
             for score in &written.scores {
                 all.schema = all.schema.max(Some(SchemaId(score.schema)));
                 all.add_binding(score.binding);

@@ -173,6 +173,7 @@ impl Store {
             op: Op::Put { value, mode: PutMode::IfAbsent, want_old: false, ttl: None },
             deadline_us: None,
             precedence: Precedence::default(),
+            turns: Vec::new(),
         };
         Ok(grid.call(request).await?.applied)
     }

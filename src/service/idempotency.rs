@@ -188,7 +188,7 @@ impl Fingerprinter {
             Verb::SetTtl(op) => self.bytes("ttl").numbers([op.ttl_ms]),
             Verb::Execute(op) => self.bytes("execute").bytes(&op.update),
             Verb::Invoke(op) => self.bytes("invoke").bytes(&op.processor).bytes(&op.argument),
-            Verb::Get(_) | Verb::Features(_) => self,
+            Verb::Get(_) | Verb::Features(_) | Verb::Locate(_) => self,
         }
     }
 

@@ -27,6 +27,7 @@ mod time;
 mod time_unit;
 pub mod topological;
 mod transcode;
+mod turn;
 
 pub use access_token::AccessToken;
 pub use backoff::Backoff;
@@ -52,3 +53,4 @@ pub use text::{escape, from_hex, is_deceptive, shown_name, visible};
 pub use time::{Now, Timestamp, rough_duration};
 pub use time_unit::{TimeUnit, WrongUnit};
 pub use transcode::toml_string;
+pub use turn::{Turn, WindowKey};

@@ -27,6 +27,7 @@ fn put(map: MapId, key: i64, session: SessionId, number: u64) -> Request {
         op: Op::Put { value, mode: PutMode::Always, want_old: true, ttl: None },
         deadline_us: None,
         precedence: Default::default(),
+        turns: Vec::new(),
     }
 }
 

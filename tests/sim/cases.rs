@@ -145,7 +145,16 @@ fn jobs_update_each_row_once() -> Verdict {
 }
 
 fn context_counts_each_event_once() -> Verdict {
-    let common = ["labels", "lookups", "missed_reads", "promised", "early_replies", "feature_reads"];
+    let common = [
+        "labels",
+        "lookups",
+        "missed_reads",
+        "promised",
+        "simultaneous",
+        "ordered",
+        "early_replies",
+        "feature_reads",
+    ];
     pass_and_reach(SEEDS / 10, &Plan { context: true, ..Plan::short() }, &common)
 }
 

@@ -14,6 +14,7 @@ mod plan;
 mod report;
 #[cfg(test)]
 mod tests;
+mod turns;
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -22,6 +23,7 @@ pub use pace::{BATCH_BYTES, BATCH_ROWS};
 pub use past_events::PastEventsCheck;
 pub use plan::{LoadMode, LoadOptions, LoadPlan, LoadTarget};
 pub use report::LoadReport;
+pub use turns::{ORDERED_ROWS, assign_turns, window_of_value};
 
 use crate::{
     row::{EmptyKeys, event_order, uncounted_warning},
@@ -165,6 +167,11 @@ impl<T> Load<T> {
     /// Sets whether rows that miss their deadline or meet an overloaded node are sent again.
     pub fn set_retries(&mut self, retries: bool) {
         self.pace.retries = retries;
+    }
+
+    /// Limits the batches of the parts that are queued from now on to so many rows.
+    pub fn limit_batches(&mut self, rows: usize) {
+        self.pace.max_rows = rows.clamp(1, BATCH_ROWS);
     }
 
     /// The load's plan.

@@ -19,8 +19,8 @@ pub enum LoadMode {
     /// Live, but refused if the map has context and the load begins more than the map's lateness ago.
     #[default]
     Auto,
-    /// Each row reads its context and is scored as it is written. Rows that are in flight together do not count each other
-    /// in the windows of other entities.
+    /// Each row reads its context and is scored as it is written. It counts the rows before it, also in the windows of
+    /// other entities.
     Live,
     /// New rows are stored without context and scores, and get both from a backfill. It requires the grant `admin`.
     History,
@@ -140,6 +140,11 @@ impl LoadPlan {
     /// The order of the rows, if they are the events of a map with rolling features.
     pub fn order(&self) -> Option<&EventOrder> {
         self.order.as_ref()
+    }
+
+    /// Whether the rows are events that read their windows as they are written.
+    pub fn has_live_events(&self) -> bool {
+        self.order.is_some() && !self.needs_replay
     }
 
     /// Whether all rows must be read before the first is sent: they are sorted, or one of them may refuse the whole input.

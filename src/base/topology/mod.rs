@@ -28,7 +28,13 @@ pub fn partition_of(key: &Key, partition_count: u16) -> PartitionId {
 
 /// Like [`partition_of`], for a packed key.
 pub fn partition_of_packed(key: &[u8], partition_count: u16) -> PartitionId {
-    let partition = placement_hash(key) % u64::from(partition_count.max(1));
+    partition_of_hash(placement_hash(key), partition_count)
+}
+
+/// Like [`partition_of`], for the [placement hash](Key::placement_hash) of a key.
+#[inline]
+pub fn partition_of_hash(hash: u64, partition_count: u16) -> PartitionId {
+    let partition = hash % u64::from(partition_count.max(1));
     // A remainder of a u16 fits a u16.
     PartitionId(partition as u16)
 }

@@ -20,7 +20,7 @@ use embergrid_base::{
         PastEventsCheck, Receipt, RowOutcome,
     },
     row::{Found, Patch, RowRef, with_affinity},
-    types::{Class, Error, Key, Result},
+    types::{Class, Error, Key, Result, Turn},
 };
 
 /// The number of rows that are read before yielding to the connections.
@@ -235,14 +235,24 @@ impl Loader {
 
     /// Sends batches until each row has its answer.
     async fn write(&mut self, part: &mut [Entry]) -> Vec<Result<Put>> {
+        let has_turns =
+            self.load.plan().has_live_events() && !self.map.description().window_columns.is_empty();
+        if has_turns {
+            self.load.limit_batches(self.map.client().ordered_rows().per_batch);
+        }
         self.load.queue(part.iter().map(|entry| (&entry.key, entry.verb.row())));
         while let Some(mut batch) = self.load.next_batch(BATCH_ROWS) {
-            for attempt in &batch {
+            let turns =
+                if has_turns && batch.len() > 1 { self.turns(&batch, part).await } else { Vec::new() };
+            for (at, attempt) in batch.iter().enumerate() {
                 if let Verb::Put(put) = &mut part[attempt.row].verb {
-                    *put = mem::take(put).with_precedence(attempt.precedence);
+                    let turns = turns.get(at).map_or(&[][..], Vec::as_slice);
+                    *put = mem::take(put).with_precedence(attempt.precedence).with_turns(turns);
                 }
             }
+            let permit = self.map.client().ordered_rows().admit(&turns).await;
             let mut puts = self.attempt(&batch, part).await;
+            drop(permit);
             let is_outdated =
                 |put: &Result<Put>| put.as_ref().is_err_and(|error| error.class == Class::Outdated);
             if puts.iter().any(is_outdated) && self.repacker.follow(&self.map).await {
@@ -258,6 +268,13 @@ impl Loader {
             }
         }
         self.load.take_answers()
+    }
+
+    async fn turns(&self, batch: &[Attempt], part: &[Entry]) -> Vec<Vec<Turn>> {
+        let rows = Vec::from_iter(
+            batch.iter().map(|attempt| (self.load.key(attempt), part[attempt.row].verb.row())),
+        );
+        self.map.turns(&rows).await
     }
 
     async fn attempt(&self, batch: &[Attempt], part: &[Entry]) -> Vec<Result<Put>> {

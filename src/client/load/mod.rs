@@ -3,6 +3,7 @@
 mod loader;
 mod queue;
 mod repacker;
+mod turns;
 
 use std::{cell::LazyCell, collections::BTreeSet, time::SystemTime};
 
@@ -10,6 +11,7 @@ use bytes::Bytes;
 use serde::Serialize;
 
 pub use loader::{LoadAnswer, LoadValue, Loaded, Loader};
+pub(crate) use turns::OrderedRows;
 
 use super::{Description, IntoKey, Map, Put, wire::v1::PutMode};
 use embergrid_base::{
@@ -28,7 +30,7 @@ impl Map {
     /// Stores rows together; each has its own result, also one that does not fit the schema. Of equal keys the last wins. If rows
     /// leave out a column, one more request asks which columns the models read now.
     ///
-    /// In a map with rolling features they are admitted by event time, then key, and each entity keeps that order through
+    /// In a map with rolling features or context windows they count by event time, then key, and each entity keeps that order through
     /// retries and failovers. If a row times out or is refused as `overloaded`, the later ones of its entity fail too. See [`Put::too_late`]
     /// and [`Put::overwrote`].
     ///

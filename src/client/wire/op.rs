@@ -2,7 +2,10 @@
 
 use std::num::NonZeroU64;
 
-use embergrid_base::{row::Patch, types::Precedence};
+use embergrid_base::{
+    row::Patch,
+    types::{Error, Precedence, Turn, WindowKey},
+};
 use prost::{
     DecodeError, Message,
     encoding::{self, DecodeContext, WireType},
@@ -103,6 +106,9 @@ impl<'a> OpRef<'a> {
                 14 => encoding::fixed64::merge(wire_type, op.cluster.insert(0), &mut rest, context())?,
                 15 => op.idempotency_key = Some(delimited(wire_type, tag, &mut rest)?),
                 16 => op.occurrence = number(wire_type, &mut rest)? as u32,
+                17 => {
+                    op.verb = Some(Verb::Locate(v1::LocateOp::decode(delimited(wire_type, tag, &mut rest)?)?))
+                }
                 _ => encoding::skip_field(wire_type, tag, &mut rest, context())?,
             }
         }
@@ -136,7 +142,7 @@ impl Verb {
     /// Whether the operation changes nothing, so that it needs no request number and can always be repeated.
     pub fn is_read(&self) -> bool {
         match self {
-            Verb::Get(_) | Verb::Features(_) => true,
+            Verb::Get(_) | Verb::Features(_) | Verb::Locate(_) => true,
             Verb::Put(put) => put.mode == v1::PutMode::DryRun as i32,
             Verb::Remove(_) | Verb::SetTtl(_) | Verb::Execute(_) | Verb::Patch(_) | Verb::Invoke(_) => false,
         }
@@ -153,6 +159,53 @@ impl v1::PutOp {
     #[must_use]
     pub fn with_precedence(self, Precedence { after, token }: Precedence) -> Self {
         v1::PutOp { after: after.map_or(0, u64::from), token: token.map_or(0, u64::from), ..self }
+    }
+
+    /// Its turns in its batch.
+    ///
+    /// # Errors
+    /// `invalid` if there are too many, or one is malformed.
+    pub fn checked_turns(&self) -> Result<Vec<Turn>, Error> {
+        /// Each section that a map can have is read under one entity, and counts under another.
+        const MAX_TURNS: usize = 32;
+        let turn = |turn: &v1::Turn| {
+            Some(Turn {
+                window: turn.window?.checked()?,
+                batch: turn.batch,
+                rank: turn.rank.try_into().ok()?,
+            })
+        };
+        (self.turns.len() <= MAX_TURNS).then(|| self.turns.iter().map(turn).collect()).flatten().ok_or_else(
+            || {
+                Error::invalid("the `turns` of a put are malformed").hint(format!(
+                    "send at most {MAX_TURNS}, each with a `window`, and with `section` and `rank` below 256"
+                ))
+            },
+        )
+    }
+
+    /// The same put with these turns.
+    #[must_use]
+    pub fn with_turns(self, turns: &[Turn]) -> Self {
+        let turn = |turn: &Turn| v1::Turn {
+            window: Some(turn.window.into()),
+            batch: turn.batch,
+            rank: turn.rank.into(),
+        };
+        v1::PutOp { turns: turns.iter().map(turn).collect(), ..self }
+    }
+}
+
+impl v1::WindowKey {
+    /// `None` if the section is out of range.
+    pub(crate) fn checked(self) -> Option<WindowKey> {
+        Some(WindowKey { section: self.section.try_into().ok()?, entity: self.entity })
+    }
+}
+
+impl From<WindowKey> for v1::WindowKey {
+    fn from(WindowKey { section, entity }: WindowKey) -> Self {
+        v1::WindowKey { section: section.into(), entity }
     }
 }
 
@@ -227,7 +280,8 @@ mod tests {
                     ttl_ms,
                     after: ttl_ms,
                     token: expected_version,
-                    redact: want_old
+                    redact: want_old,
+                    turns: vec![v1::Turn::default(); want_old.into()]
                 }))
             ),
             (prop::option::of(any::<u64>()), any::<bool>()).prop_map(|(expected_version, want_old)| Some(

@@ -10,7 +10,7 @@ use embergrid_base::{
     row::Patch,
     types::{
         Epoch, Error, Fingerprint, JoinId, Key, MapId, NodeId, PartitionId, Precedence, RequestId,
-        RowVersion, SessionId, Timestamp,
+        RowVersion, SessionId, Timestamp, Turn,
     },
 };
 use serde::{Deserialize, Serialize};
@@ -124,6 +124,8 @@ pub struct Request {
     pub deadline_us: Option<u64>,
     /// The order relative to other writes of its client.
     pub precedence: Precedence,
+    /// Its turns in its batch that it has yet to take or to skip (rule 93).
+    pub turns: Vec<Turn>,
 }
 
 impl Request {
@@ -139,6 +141,7 @@ impl Request {
             op,
             deadline_us: None,
             precedence: Precedence::default(),
+            turns: Vec::new(),
         })
     }
 

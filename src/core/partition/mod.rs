@@ -42,7 +42,7 @@ mod view;
 mod write;
 
 pub use delivery::{
-    exchange::{Delivery, Exchange, OutboxEvent, Read, ReadId},
+    exchange::{Announcement, Delivery, Exchange, OutboxEvent, Read, ReadId, RowId},
     outbox::Backlog,
 };
 pub use effect::{Difference, Effect, Outcome, ReasonsTask, ScoreTask, Ticket, WorkReply};

@@ -362,7 +362,9 @@ impl Worker {
         let Some(replica) = &mut self.units[unit].replica else { return };
         let is_read = matches!(input, partition::Input::Exchange(_, Exchange::Read(_)));
         replica.core.handle(now, input, &mut self.from_core);
-        if !is_read {
+        if !is_read
+            || replica.core.deadline_of_reads().is_some_and(|due_us| due_us < self.deadlines.get(unit))
+        {
             self.touch(unit);
         }
         if !self.from_core.is_empty() {

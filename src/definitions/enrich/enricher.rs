@@ -67,6 +67,8 @@ pub enum Incident {
     MissedRead(String),
     /// A write was acknowledged before its events were delivered.
     LateDelivery,
+    /// A write has stopped waiting for an earlier row of its batch.
+    UnorderedWrite,
     /// The `where` of this feature has failed on an event, which its window skips.
     WindowError(String),
     /// The expression of this computed column has failed on a row.

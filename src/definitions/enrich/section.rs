@@ -146,6 +146,16 @@ impl Section {
         key.map_err(within)?.map_err(|error| within(error.into()))
     }
 
+    /// Whether it has windows whose events are new rows, and not labels.
+    pub fn counts_rows(&self) -> bool {
+        self.windows().is_some_and(|windows| windows.on.is_none())
+    }
+
+    /// The columns that are its [key](Self::key) and its [entity](Self::entity); none for any other expression.
+    pub fn plain_columns(&self) -> [Option<usize>; 2] {
+        [self.key.as_column(), self.windows().and_then(|windows| windows.entity.as_column())]
+    }
+
     /// The columns that its key is computed from.
     pub fn key_columns(&self) -> impl Iterator<Item = usize> {
         self.key.columns()

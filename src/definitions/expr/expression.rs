@@ -75,6 +75,11 @@ impl Expr {
         self.columns.iter().copied()
     }
 
+    /// The column, if it is nothing else.
+    pub(crate) fn as_column(&self) -> Option<usize> {
+        if let Node::Column(at) = self.node { Some(at) } else { None }
+    }
+
     /// Its value. Integer overflow, integer division by zero and a failed cast are errors.
     pub fn eval<'v>(&'v self, source: &Source<'v>) -> Result<Value<'v>> {
         self.admit(source).and_then(|node| eval(node, source)).map_err(|fault| fault.explain(&self.text))

@@ -30,6 +30,7 @@ pub struct EnrichmentMetrics {
     missed_reads: Family<Counter>,
     window_errors: Family<Counter>,
     late_deliveries: Family<Counter>,
+    unordered_writes: Family<Counter>,
     compute_errors: Family<Counter>,
     undeclared_labels: Family<Counter>,
     undelivered: Family<Gauge>,
@@ -55,6 +56,12 @@ impl EnrichmentMetrics {
             late_deliveries: Family::new(
                 "embergrid_context_late_deliveries_total",
                 "Writes that were acknowledged at `deadline_ms`, before their events had reached the other entities.",
+                &["map"],
+                Counter::default,
+            ),
+            unordered_writes: Family::new(
+                "embergrid_context_unordered_writes_total",
+                "Rows that stopped waiting for an earlier row of their batch, and may not have counted it.",
                 &["map"],
                 Counter::default,
             ),
@@ -95,6 +102,11 @@ impl EnrichmentMetrics {
         self.late_deliveries.with(&[map])
     }
 
+    /// Rows that stopped waiting for their turn in their batch.
+    pub fn unordered_writes(&self, map: &str) -> Arc<Counter> {
+        self.unordered_writes.with(&[map])
+    }
+
     /// Events on which the `where` of this feature has failed.
     pub fn window_errors(&self, map: &str, feature: &str) -> Arc<Counter> {
         self.window_errors.with(&[map, feature])
@@ -125,6 +137,7 @@ impl EnrichmentMetrics {
         self.window_errors.set_series(&conditional);
         self.missed_reads.set_series(&sections);
         self.late_deliveries.set_series(&delivering);
+        self.unordered_writes.set_series(&delivering);
         self.compute_errors.set_series(&computed);
         self.undeclared_labels.set_series(&inputs);
     }
@@ -139,6 +152,7 @@ impl EnrichmentMetrics {
         self.window_errors.write(out)?;
         self.missed_reads.write(out)?;
         self.late_deliveries.write(out)?;
+        self.unordered_writes.write(out)?;
         self.undelivered.write(out)?;
         self.oldest_undelivered.write(out)?;
         self.compute_errors.write(out)?;
@@ -174,6 +188,7 @@ mod tests {
                 r#"embergrid_context_missed_reads_total{map="payments",section="customer"} 0"#,
                 r#"embergrid_context_missed_reads_total{map="payments",section="merchant"} 2"#,
                 r#"embergrid_context_late_deliveries_total{map="payments"} 0"#,
+                r#"embergrid_context_unordered_writes_total{map="payments"} 0"#,
                 "embergrid_context_undelivered_events 7",
                 "embergrid_context_oldest_undelivered_seconds 3",
                 r#"embergrid_computed_errors_total{map="payments",column="ratio"} 0"#,

@@ -15,7 +15,7 @@ use embergrid_base::{
     row::Patch,
     types::{
         CatalogVersion, Error, Fingerprint, Key, MapId, NodeId, Now, PartitionId, PlacementVersion,
-        Precedence, RequestId, Result, RowVersion, Timestamp,
+        Precedence, RequestId, Result, RowVersion, Timestamp, Turn,
     },
 };
 use embergrid_core::{
@@ -62,6 +62,7 @@ struct Packed {
     /// The time left until the client's deadline. The monotonic clocks of two nodes are not comparable.
     left_us: Option<u64>,
     precedence: Precedence,
+    turns: Vec<Turn>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -187,8 +188,9 @@ async fn carry_out(grid: Grid, forwarded: Forwarded) -> Result<Vec<Result<Outcom
 
 impl Packed {
     fn pack(partition: PartitionId, request: Request, now_us: u64) -> Self {
-        let Request { id, acknowledged_below, fingerprint, map, key, op, deadline_us, precedence, .. } =
-            request;
+        let Request {
+            id, acknowledged_below, fingerprint, map, key, op, deadline_us, precedence, turns, ..
+        } = request;
         let op = match op {
             Op::Put { value, mode, want_old, ttl } => {
                 PackedOp::Put { value: Raw(value), mode, want_old, ttl }
@@ -202,7 +204,7 @@ impl Packed {
             Op::Features { at, entity } => PackedOp::Features(at, entity),
         };
         let left_us = deadline_us.map(|deadline_us| deadline_us.saturating_sub(now_us));
-        Packed { partition, id, acknowledged_below, fingerprint, map, key, op, left_us, precedence }
+        Packed { partition, id, acknowledged_below, fingerprint, map, key, op, left_us, precedence, turns }
     }
 
     fn bytes(&self) -> usize {
@@ -218,8 +220,18 @@ impl Packed {
     }
 
     fn unpack(self, view: &View, now: Now) -> Result<(PartitionId, Request)> {
-        let Packed { partition, id, acknowledged_below, fingerprint, map, key, op, left_us, precedence } =
-            self;
+        let Packed {
+            partition,
+            id,
+            acknowledged_below,
+            fingerprint,
+            map,
+            key,
+            op,
+            left_us,
+            precedence,
+            turns,
+        } = self;
         let op = match op {
             PackedOp::Put { value: Raw(value), mode, want_old, ttl } => {
                 Op::Put { value, mode, want_old, ttl }
@@ -236,7 +248,18 @@ impl Packed {
         let origin = Origin::default();
         Ok((
             partition,
-            Request { origin, id, acknowledged_below, fingerprint, map, key, op, deadline_us, precedence },
+            Request {
+                origin,
+                id,
+                acknowledged_below,
+                fingerprint,
+                map,
+                key,
+                op,
+                deadline_us,
+                precedence,
+                turns,
+            },
         ))
     }
 }

@@ -14,6 +14,7 @@ pub(super) fn count(metrics: &EnrichmentMetrics, map: &str, incident: &Incident)
         Incident::MissedRead(section) => metrics.missed_reads(map, &mask_literals(section)),
         Incident::WindowError(feature) => metrics.window_errors(map, feature),
         Incident::LateDelivery => metrics.late_deliveries(map),
+        Incident::UnorderedWrite => metrics.unordered_writes(map),
         Incident::ComputeError(column) => metrics.compute_errors(map, column),
         Incident::UndeclaredLabel(column) => metrics.undeclared_labels(map, column),
     };

@@ -49,6 +49,7 @@ fn request(map: MapId, key: i64, op: Op) -> Request {
         op,
         deadline_us: None,
         precedence: Default::default(),
+        turns: Vec::new(),
     }
 }
 

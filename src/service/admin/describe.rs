@@ -59,6 +59,7 @@ fn map(catalog: &Catalog, view: &View, map: &Arc<Map>) -> Result<v1::MapDescript
         history_columns: indices(&compiled.history_columns()),
         window_inputs: indices(&Vec::from_iter(compiled.window_inputs.columns())),
         window_times: indices(&compiled.window_times()),
+        window_columns: window_columns(&compiled),
         entities: entities(&compiled),
         is_replaying: catalog.is_replaying(map.id),
     })
@@ -92,4 +93,12 @@ fn binding(binding: &Binding) -> v1::BindingDescription {
         model_version: binding.model_version.unwrap_or_default(),
         columns: binding.spec.outputs.keys().cloned().collect(),
     }
+}
+
+fn window_columns(map: &MapView) -> Vec<v1::WindowColumn> {
+    let described = |(section, column): (u8, Option<usize>)| v1::WindowColumn {
+        section: section.into(),
+        column: column.map(|at| at as u32),
+    };
+    map.window_columns().into_iter().map(described).collect()
 }

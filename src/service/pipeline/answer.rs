@@ -1,7 +1,7 @@
 //! The pipeline's answers, and the sink that converts them to a protocol's format.
 
 use super::{abridged::abridged, encoding, written::ReplyEncoder};
-use embergrid_base::types::{CallError, Error, Result};
+use embergrid_base::types::{CallError, Error, Result, WindowKey};
 use embergrid_client::wire::{
     Element, Packed, TAG,
     v1::{self, reply},
@@ -18,6 +18,8 @@ pub(crate) enum Answer<'a> {
     Read { found: Result<Option<Record>>, map: &'a MapView, only_version: bool },
     /// The result of a write on this node.
     Written { outcome: Result<Outcome>, map: &'a MapView, has_row: bool },
+    /// The window states that a row would read or count in.
+    Located(Vec<WindowKey>),
     /// Another node's reply, as it was received, and this node's newest view.
     Forwarded(Element<'a>, &'a View),
     /// The operation was refused, and not executed.
@@ -76,6 +78,9 @@ impl AnswerSink for EncodedReplies {
             }
             Answer::Written { outcome: Err(error), .. } | Answer::Refused(error) => {
                 reply::Answer::Error(error.into())
+            }
+            Answer::Located(windows) => {
+                reply::Answer::Located(v1::Located { windows: windows.into_iter().map(Into::into).collect() })
             }
             Answer::Unanswered(error) => reply::Answer::Error(Error::from(error).into()),
         };

@@ -20,7 +20,7 @@ use crate::{
     throttle::Permit,
 };
 use embergrid_base::{
-    load::{Attempt, Load},
+    load::{Attempt, Load, assign_turns},
     types::{Class, Error, Key, Result, SessionId},
 };
 use embergrid_client::wire::v1::op::Verb;
@@ -98,14 +98,20 @@ impl Bulk {
         puts: &[BulkOperation],
     ) -> Vec<Result<Done>> {
         while let Some(batch) = load.next_batch(self.max_writes()) {
-            let chained = |attempt: &Attempt| {
+            let is_ordered = batch.len() > 1 && load.plan().has_live_events();
+            let windows = Vec::from_iter(batch.iter().map(|attempt| match is_ordered {
+                true => self.map.window_keys(load.key(attempt), puts[attempt.row].verb.row()),
+                false => Vec::new(),
+            }));
+            let chained = |(attempt, turns): (&Attempt, Vec<_>)| {
                 let verb = match puts[attempt.row].verb.clone() {
-                    Verb::Put(put) => Verb::Put(put.with_precedence(attempt.precedence)),
+                    Verb::Put(put) => Verb::Put(put.with_precedence(attempt.precedence).with_turns(&turns)),
                     other => other,
                 };
                 BulkOperation { key: load.key(attempt).clone(), verb, keyed: puts[attempt.row].keyed }
             };
-            let window: Vec<_> = batch.iter().map(chained).collect();
+            let window: Vec<_> =
+                batch.iter().zip(assign_turns(fastrand::u64(..), &windows)).map(chained).collect();
             // `execute` retries, so the load does not, and asks for no backoff.
             load.answer(batch, self.execute(&window).await, 0);
         }

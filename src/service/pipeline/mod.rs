@@ -49,6 +49,7 @@ use super::{
     throttle::passes,
 };
 use embergrid_base::types::{Error, Result, SessionId};
+use embergrid_client::wire::v1::op::Verb;
 use embergrid_core::partition::View;
 use embergrid_node::runtime::{Grid, Primaries, Queue};
 
@@ -222,7 +223,13 @@ impl<S: AnswerSink> Batch<'_, S> {
             return local.refuse(operation.tag, (operation.map, operation.kind()), error, answers);
         }
         let partition = grid.partition_of(&operation.key);
-        match primaries.node(partition) {
+        // Any node can locate a row, also while its partition is down.
+        let node = if matches!(operation.verb, Verb::Locate(_)) {
+            Some(grid.me())
+        } else {
+            primaries.node(partition)
+        };
+        match node {
             Some(node) if node == grid.me() => {
                 let env = BatchEnv {
                     grid,

@@ -8,7 +8,10 @@ use crate::idempotency::KeyedWrite;
 use embergrid_api::resource::processor::{MAX_VALUE_BYTES, check_argument};
 use embergrid_base::{
     row::{self, MAX_ROW_BYTES, Patch, RowRef, Writer},
-    types::{Error, Key, KeyKind, MapId, Precedence, RequestId, Result, RowVersion, SessionId, Timestamp},
+    types::{
+        Error, Key, KeyKind, MapId, Precedence, RequestId, Result, RowVersion, SessionId, Timestamp,
+        WindowKey,
+    },
 };
 use embergrid_client::wire::{
     Element, OpRef, check_cluster,
@@ -97,7 +100,8 @@ impl<'a> Operation<'a> {
     /// The memory that the operation uses while in flight, in bytes.
     pub(super) fn size(&self) -> usize {
         let payload = match &self.verb {
-            Verb::Put(put) => put.value.len(),
+            Verb::Put(put) => put.value.len() + size_of_val(&*put.turns),
+            Verb::Locate(locate) => locate.value.len(),
             Verb::Execute(execute) => PARSED_BYTES * execute.update.len(),
             Verb::Patch(patch) => patch.assigned.len() + patch.values.len(),
             // A short call may have a long answer.
@@ -116,7 +120,7 @@ impl<'a> Operation<'a> {
     /// The kind under which metrics count the operation.
     pub(super) fn kind(&self) -> Kind {
         match self.verb {
-            Verb::Get(_) | Verb::Features(_) => Kind::Get,
+            Verb::Get(_) | Verb::Features(_) | Verb::Locate(_) => Kind::Get,
             Verb::Put(_) if self.verb.is_read() => Kind::Get,
             Verb::Put(_) => Kind::Put,
             Verb::Remove(_) => Kind::Remove,
@@ -142,6 +146,7 @@ pub(super) struct BatchEnv<'a> {
 pub(super) enum Checked<'a> {
     Read { map: MapId, key: Key, only_version: bool },
     Write { map: &'a Arc<MapView>, request: Box<Request> },
+    Located(Vec<WindowKey>),
 }
 
 impl<'a> BatchEnv<'a> {
@@ -164,7 +169,12 @@ impl<'a> BatchEnv<'a> {
             row::require_affinity(schema, &key)?;
         }
         let precedence = if let Verb::Put(put) = &verb { put.precedence() } else { Precedence::default() };
+        let turns = match &verb {
+            Verb::Put(put) if !put.turns.is_empty() => put.checked_turns()?,
+            _ => Vec::new(),
+        };
         let op = match verb {
+            Verb::Locate(locate) => return Ok(Checked::Located(map.window_keys(&key, &locate.value))),
             Verb::Get(get) => {
                 // The forwarding node may not know about the restore yet.
                 self.view.check_not_restoring()?;
@@ -193,6 +203,7 @@ impl<'a> BatchEnv<'a> {
             op,
             deadline_us: (deadline_ms > 0).then(|| self.now_us + u64::from(deadline_ms) * 1_000),
             precedence,
+            turns,
         });
         Ok(Checked::Write { map, request })
     }

@@ -117,6 +117,7 @@ impl Need {
 fn need(verb: &Verb) -> Need {
     match verb {
         Verb::Get(_) | Verb::Features(_) => Need::Read,
+        Verb::Locate(_) => Need::Write,
         Verb::Put(_) if verb.is_read() => Need::Read,
         Verb::Put(put) if [PutMode::Always as i32, PutMode::Rescore as i32].contains(&put.mode) => {
             Need::Write
@@ -147,6 +148,7 @@ fn withhold(verb: &mut Verb) -> bool {
         | Verb::Execute(_)
         | Verb::Patch(_)
         | Verb::Invoke(_)
+        | Verb::Locate(_)
         | Verb::Features(_) => false,
     }
 }

@@ -17,6 +17,7 @@ mod field {
     pub(super) const WRITTEN_VERSION: u8 = 2;
     pub(super) const WRITTEN_SCORES: u8 = 4;
     pub(super) const WRITTEN_DECISIONS: u8 = 10;
+    pub(super) const WRITTEN_CONTEXT_SCHEMA: u8 = 14;
     pub(super) const SCORE_BINDING: u8 = 1;
     pub(super) const SCORE_MODEL_VERSION: u8 = 2;
     pub(super) const SCORE_VALUES: u8 = 3;
@@ -59,6 +60,9 @@ impl ReplyEncoder {
             {
                 this.scores(map, record, row);
                 this.decisions(map, row);
+                if map.enricher.as_ref().is_some_and(|enricher| enricher.context.is_some()) {
+                    this.number(field::WRITTEN_CONTEXT_SCHEMA, schema.id().0.into());
+                }
             }
             this.rare_fields(map, outcome, with_row);
         });
@@ -145,6 +149,7 @@ impl ReplyEncoder {
                 old_omitted,
                 missed,
                 value: value.as_deref().cloned().unwrap_or_default(),
+                context_schema: 0,
                 version: 0,
                 scores: Vec::new(),
                 decisions: Vec::new(),

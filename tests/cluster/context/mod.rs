@@ -2,6 +2,7 @@
 //! missed on a slow machine.
 
 mod backfill;
+mod bursts;
 mod interfaces;
 mod lost;
 
@@ -275,7 +276,7 @@ async fn window_states_stay_exact_when_a_node_is_killed_during_concurrent_writes
     let rows = payments.rows().await;
     assert_eq!(rows.len(), 770);
     for (id, row) in (0_i64..).zip(&rows) {
-        // Events in flight may miss each other, but only at the merchant.
+        // Across a failover, events in flight may miss each other, but only at the merchant.
         assert_eq!((status(row), number(row, "n")), ("served", Some(id / CARDS)), "{id}");
         assert!((0..=id / MERCHANTS).contains(&number(row, "seen_1d").unwrap()), "{id}");
     }

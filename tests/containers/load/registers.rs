@@ -148,6 +148,7 @@ impl Histories {
         let id = RequestId { session: SessionId(1), number: self.requests };
         let request = Request {
             precedence: Default::default(),
+            turns: Vec::new(),
             origin: Origin::default(),
             id: Some(id),
             acknowledged_below: 0,

@@ -68,6 +68,7 @@ impl Client {
             op,
             deadline_us: dice.percent(10).then(|| now_us + dice.between(500, 20_000)),
             precedence: Default::default(),
+            turns: Vec::new(),
         };
         self.next += 1;
         self.outstanding.insert(number, request.clone());

@@ -1,7 +1,7 @@
 //! Operations as clients submit them, as they travel, and what comes back.
 
 use embergrid_base::session::Operation;
-use embergrid_base::types::{Error, Fingerprint, Key, MapId, PartitionId, RequestId, SessionId};
+use embergrid_base::types::{Error, Fingerprint, Key, MapId, PartitionId, RequestId, SessionId, Turn};
 use embergrid_core::partition::{Op, Origin, Outcome, Request};
 use embergrid_core::store::Record;
 
@@ -20,6 +20,7 @@ pub(crate) struct Draft {
     pub(crate) map: MapId,
     pub(crate) key: Key,
     pub(crate) action: Action,
+    pub(crate) turns: Vec<Turn>,
 }
 
 #[derive(Clone, Debug)]
@@ -92,6 +93,7 @@ impl Sent {
             op: op.clone(),
             deadline_us: None,
             precedence: Default::default(),
+            turns: self.draft.turns.clone(),
         })
     }
 }

@@ -113,6 +113,10 @@ pub(crate) struct Seen {
     pub(crate) promised: u64,
     /// The same in series that were added during the run.
     pub(crate) promised_added: u64,
+    /// Pairs of events with one time, of which one had to count the other.
+    pub(crate) simultaneous: u64,
+    /// Pairs of events in one batch that had to count in their order.
+    pub(crate) ordered: u64,
     /// Events that a job has sent for such series.
     pub(crate) seeded: u64,
     /// Events that replayed rows had to count.
@@ -186,7 +190,7 @@ impl Seen {
     }
 
     /// All counts by name, without the trace.
-    pub(crate) fn each(&mut self) -> [(&'static str, &mut u64); 105] {
+    pub(crate) fn each(&mut self) -> [(&'static str, &mut u64); 108] {
         [
             ("steps", &mut self.steps),
             ("operations", &mut self.operations),
@@ -258,6 +262,8 @@ impl Seen {
             ("missed_reads", &mut self.missed_reads),
             ("promised", &mut self.promised),
             ("promised_added", &mut self.promised_added),
+            ("simultaneous", &mut self.simultaneous),
+            ("ordered", &mut self.ordered),
             ("seeded", &mut self.seeded),
             ("replayed_events", &mut self.replayed_events),
             ("recomputed", &mut self.recomputed),

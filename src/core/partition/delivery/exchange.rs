@@ -1,12 +1,14 @@
 //! The messages between the primaries of different partitions: reads of context, and deliveries of events (protocol rules 59
-//! to 65).
+//! to 65, 92 and 93).
 
 use bytes::Bytes;
 use embergrid_base::mutant::Mutant;
 use embergrid_base::types::{
     CatalogVersion, Epoch, Generation, Key, KeyKind, MapId, Position, RowVersion, SchemaId, Seq, Timestamp,
+    Turn,
 };
 use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
     enrich::SectionEvent,
@@ -27,6 +29,14 @@ pub enum Exchange {
         /// A packed row that has only the values; none if there will be none.
         row: Option<Bytes>,
     },
+    /// Says that a read has arrived, and waits for its turn.
+    Held(ReadId),
+    /// Gives up a turn for which no read will come.
+    Skip(Turn),
+    /// Asks which of these rows of a map, whose events are pending at the sender, are still in flight.
+    Inquire(MapId, Vec<RowId>),
+    /// The rows of an inquiry whose events will be delivered.
+    Confirm(MapId, Vec<RowId>),
     /// Hands over the oldest events of an outbox that the receiver has not acknowledged.
     Deliver(Delivery),
     /// Acknowledges a delivery: its events are committed.
@@ -49,6 +59,8 @@ pub struct ReadId {
     pub operation: u64,
     /// The number of the section.
     pub section: u8,
+    /// Whether the read wants no values: with `read_by`, a row counts for another entity than the one that it reads.
+    pub only_announces: bool,
 }
 
 /// A request for the values of one section.
@@ -68,6 +80,46 @@ pub struct Read {
     pub ready: SchemaId,
     /// The row that is written, if the section compares its values.
     pub row: Option<Record>,
+    /// Whether it counts pending events. A dry run does not.
+    pub counts_pending: bool,
+    /// The row's event for this window state, if it has one.
+    pub announcement: Option<Announcement>,
+    /// Its turn, if other rows of its batch share the window state.
+    pub turn: Option<Turn>,
+    /// Whether it has stopped waiting for the turns before its own.
+    pub is_overdue: bool,
+}
+
+impl Read {
+    /// About how many bytes it takes beside its own.
+    pub(super) fn payload(&self) -> usize {
+        let event = self.announcement.as_ref().map_or(0, |announcement| announcement.event.len());
+        self.key.packed().len() + self.row.as_ref().map_or(0, Record::size) + event
+    }
+}
+
+/// An admitted event, sent ahead of its delivery.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Announcement {
+    /// Its row.
+    pub row: RowId,
+    /// The epoch in which the sender became the primary.
+    pub tenure: Epoch,
+    /// The lowest [number](OutboxEvent::number) that it can get: the position of the sender's next entry.
+    pub earliest: Position,
+    /// The packed event.
+    pub event: Vec<u8>,
+}
+
+/// Identifies the row of an event by a hash of its key. A row that is removed and written again has the same id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct RowId(pub u64);
+
+impl RowId {
+    /// The id of the row with this packed key.
+    pub fn of(key: &[u8]) -> Self {
+        RowId(xxh3_64(key))
+    }
 }
 
 /// Events of one map, from one partition for another.
@@ -84,7 +136,7 @@ pub struct Delivery {
 /// An event as a record of the [outbox](MapId::outbox).
 ///
 /// ```text
-/// key     bytes: the position of the entry that wrote it: generation (4), epoch (8), seq (8); its index in that entry (4)
+/// key     bytes: the position of the entry that wrote it: generation (4), epoch (8), seq (8); its index in that entry (4); its row (8)
 /// value   section (1); the length of the entity's packed key (2), and that key; the packed event
 /// ```
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -96,10 +148,12 @@ const POSITION_BYTES: usize = 20;
 
 impl OutboxEvent {
     /// The `index`-th event of the entry at `position`.
-    pub(crate) fn new(position: Position, index: u32, event: &SectionEvent) -> Self {
-        let mut key = [KeyKind::Bytes as u8; 1 + POSITION_BYTES + size_of::<u32>()];
+    pub(crate) fn new(position: Position, index: u32, row: RowId, event: &SectionEvent) -> Self {
+        const ROW_AT: usize = 1 + POSITION_BYTES + size_of::<u32>();
+        let mut key = [KeyKind::Bytes as u8; ROW_AT + size_of::<RowId>()];
         key[1..=POSITION_BYTES].copy_from_slice(position.pack().as_ref());
-        key[1 + POSITION_BYTES..].copy_from_slice(&index.to_be_bytes());
+        key[1 + POSITION_BYTES..ROW_AT].copy_from_slice(&index.to_be_bytes());
+        key[ROW_AT..].copy_from_slice(&row.0.to_le_bytes());
         let entity = event.entity.packed();
         let value =
             [&[event.section], &(entity.len() as u16).to_le_bytes()[..], entity, &event.event].concat();
@@ -111,6 +165,11 @@ impl OutboxEvent {
     #[inline]
     pub fn number(&self) -> Position {
         self.0.key().get(1..).and_then(Position::unpack).unwrap_or_default()
+    }
+
+    /// The row that it is an event of.
+    pub fn row(&self) -> RowId {
+        RowId(self.0.key().last_chunk().map_or(0, |id| u64::from_le_bytes(*id)))
     }
 
     /// The number of the section, the packed key of the entity, and the packed event. None if the record is malformed.
@@ -150,10 +209,11 @@ impl Exchange {
     /// About how many bytes it takes on the wire, beside its own.
     pub(crate) fn payload(&self) -> usize {
         match self {
-            Exchange::Read(read) => read.key.packed().len() + read.row.as_ref().map_or(0, Record::size),
+            Exchange::Read(read) => size_of::<Read>() + read.payload(),
+            Exchange::Inquire(_, rows) | Exchange::Confirm(_, rows) => size_of_val(&**rows),
             Exchange::Values { row, .. } => row.as_ref().map_or(0, Bytes::len),
             Exchange::Deliver(delivery) => delivery.events.iter().map(|event| event.0.size()).sum(),
-            Exchange::Delivered { .. } => 0,
+            Exchange::Held(_) | Exchange::Skip(_) | Exchange::Delivered { .. } => 0,
         }
     }
 }

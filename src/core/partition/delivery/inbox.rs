@@ -126,7 +126,7 @@ impl Exchanges<'_> {
 
     /// Adds the events above the mark of their source to `folds`. Returns the change that raises the mark, if there are any.
     fn take_new<'e>(
-        &self,
+        &mut self,
         map: MapId,
         from: PartitionId,
         events: &'e [OutboxEvent],
@@ -134,9 +134,11 @@ impl Exchanges<'_> {
     ) -> Option<Change> {
         let (raised, mark) =
             Positions(&self.log).raise(map.marks(), from.0.into(), &events.last()?.number())?;
-        let new = events.iter().filter(|event| event.number().is_above(&mark));
-        for (section, entity, event) in new.filter_map(OutboxEvent::parts) {
+        let seq = self.log.next_seq();
+        for delivered in events.iter().filter(|event| event.number().is_above(&mark)) {
+            let Some((section, entity, event)) = delivered.parts() else { continue };
             folds.push(((map.section(section), entity), event));
+            self.log.maintenance.in_flight.note_delivery(map, from, delivered, seq);
         }
         Some(raised)
     }

@@ -1,9 +1,13 @@
 //! Messages between the primaries of different partitions: reads of context, and deliveries of events.
 
 pub(super) mod exchange;
+pub(super) mod in_flight;
 pub(super) mod inbox;
 pub(super) mod outbox;
+mod overlay;
+mod pending;
 mod reads;
+pub(super) mod turns;
 
 use super::{View, primary::log_writer::LogWriter};
 

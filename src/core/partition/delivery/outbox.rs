@@ -18,7 +18,7 @@ use super::Exchanges;
 use crate::{
     enrich::{Incident, SectionEvent},
     partition::{
-        Change, Delivery, Effect, Entry, Exchange, OutboxEvent,
+        Change, Delivery, Effect, Entry, Exchange, OutboxEvent, RowId,
         int_map::IntMap,
         primary::{
             log_writer::{NewEntry, memory_limit_error},
@@ -204,6 +204,11 @@ impl Outbox {
         queues.filter_map(|(_, queue)| queue.events.front()).all(|oldest| oldest.0.row_version() > upto)
     }
 
+    /// The committed events of a map that a partition has not acknowledged.
+    pub(super) fn undelivered(&self, map: MapId, to: PartitionId) -> impl Iterator<Item = &OutboxEvent> {
+        self.queues.get(&(map, to)).into_iter().flat_map(|queue| &queue.events)
+    }
+
     pub(crate) fn backlog(&self, now_us: u64) -> Backlog {
         let age_us = self.entries.values().next().map_or(0, |oldest| now_us.saturating_sub(oldest.since_us));
         Backlog { events: self.queues.values().map(|queue| queue.events.len() as u64).sum(), age_us }
@@ -371,13 +376,13 @@ impl Exchanges<'_> {
 }
 
 /// The changes by which the entry at `position` puts events into the outbox of a map.
-pub(crate) fn outbox_puts(
+pub(crate) fn outbox_puts<'a>(
     position: Position,
     map: MapId,
-    events: &[SectionEvent],
+    events: impl Iterator<Item = (RowId, &'a SectionEvent)>,
 ) -> impl Iterator<Item = Change> {
-    (0..).zip(events).map(move |(index, event)| {
-        let OutboxEvent(new) = OutboxEvent::new(position, index, event);
+    (0..).zip(events).map(move |(index, (row, event))| {
+        let OutboxEvent(new) = OutboxEvent::new(position, index, row, event);
         Change::Put { map: map.outbox(), old: None, new }
     })
 }

@@ -1,46 +1,110 @@
-//! Answers to the context reads of other partitions (protocol rules 59 to 61).
+//! Answers to the context reads of other partitions (protocol rules 59 to 61, 92 and 93).
 
 use embergrid_base::{
+    mutant::Mutant,
     row::{Editor, RowRef},
-    types::{KeyRef, PartitionId},
+    types::{KeyRef, PartitionId, Position, Turn},
 };
 
-use super::Exchanges;
+use super::{Exchanges, pending::Values, turns::Arrival};
 use crate::{
     enrich::{Enricher, Section},
     expr::{Source, StepBudget},
-    partition::{Effect, Exchange, Read, replication::Phase},
+    partition::{
+        Effect, Exchange, Read, producers::positions::Positions, replica::window_states::window_state_in,
+        replication::Phase,
+    },
     store::Record,
 };
 
-impl Exchanges<'_> {
-    /// Answers a read from the committed state, under the lease. It waits for no lock and appends no entry.
-    pub(crate) fn answer_read(&self, from: PartitionId, read: &Read, effects: &mut Vec<Effect>) {
-        let store = &self.log.state.store;
-        if matches!(self.log.phase, Phase::TakingOver { .. }) || !store.leased(self.log.env.now.mono_us) {
+impl<'a> Exchanges<'a> {
+    /// Answers a read, or holds it until its turn. It waits for no lock and appends no entry.
+    pub(crate) fn handle_read(&mut self, from: PartitionId, mut read: Box<Read>, effects: &mut Vec<Effect>) {
+        if self.may_be_delivered(from, &read) {
             return;
         }
-        let enricher = self.view.maps.get(&read.map).and_then(|map| map.enricher.as_ref());
-        let Some(enricher) = enricher.filter(|enricher| enricher.schema.id() >= read.schema) else { return };
-        let Some(section) = enricher.section(read.id.section).filter(|_| !self.view.is_restoring) else {
-            return;
+        let (Some(turn), id) = (read.turn, read.id) else {
+            return self.answer_read(from, &mut read, effects);
         };
-        let hash = store.hash(read.key.packed());
-        let record = store.read(section.table(), hash, read.key.packed());
-        let row = values(enricher, section, record.as_ref(), read);
-        effects.push(Effect::exchange(from, Exchange::Values { id: read.id, row: row.map(Into::into) }));
+        if let Some(row) = self.log.maintenance.in_flight.turns.kept_answer(turn, id) {
+            effects.push(Effect::exchange(from, Exchange::Values { id, row }));
+        } else if self.readable_section(&read).is_some() {
+            self.take_turn(turn, Arrival::Read(from, read), effects);
+            if self.log.maintenance.in_flight.turns.is_held(turn) {
+                effects.push(Effect::exchange(from, Exchange::Held(id)));
+            }
+        }
+    }
+
+    /// Lets the reads go on that wait for this turn.
+    pub(crate) fn handle_skip(&mut self, turn: Turn, effects: &mut Vec<Effect>) {
+        self.take_turn(turn, Arrival::Skip, effects);
+    }
+
+    /// Whether a later delivery of its source has overtaken a read, and may have brought its event. If not, a repeat will show that.
+    fn may_be_delivered(&self, from: PartitionId, read: &Read) -> bool {
+        let mark = || Positions(&self.log).get::<Position>(read.map.marks(), from.0.into());
+        read.announcement.as_ref().is_some_and(|event| mark() >= event.earliest)
+            && !Mutant::AnnouncesAfterDelivery.is_on()
+    }
+
+    /// Takes the message for a turn, and answers the reads that are due.
+    fn take_turn(&mut self, turn: Turn, arrival: Arrival, effects: &mut Vec<Effect>) {
+        let (in_flight, now_us) = (&mut self.log.maintenance.in_flight, self.log.env.now.mono_us);
+        in_flight.schedule_sweep(now_us);
+        let mut first = in_flight.turns.arrive(turn, arrival, now_us);
+        while let Some(due) = first.take().or_else(|| self.log.maintenance.in_flight.turns.pop_due(turn)) {
+            if let Arrival::Read(from, mut read) = due {
+                self.answer_read(from, &mut read, effects);
+            }
+        }
+    }
+
+    /// The section of a read; none unless this primary has a lease, and knows the reader's schema.
+    #[inline]
+    fn readable_section(&self, read: &Read) -> Option<(&'a Enricher, &'a Section)> {
+        let is_leased = !matches!(self.log.phase, Phase::TakingOver { .. })
+            && self.log.state.store.leased(self.log.env.now.mono_us);
+        let enricher = self.view.maps.get(&read.map)?.enricher.as_deref()?;
+        let section = enricher.section(read.id.section)?;
+        (is_leased && enricher.schema.id() >= read.schema && !self.view.is_restoring)
+            .then_some((enricher, section))
+    }
+
+    /// Answers a read from the committed state and the pending events.
+    fn answer_read(&mut self, from: PartitionId, read: &mut Read, effects: &mut Vec<Effect>) {
+        let Some((enricher, section)) = self.readable_section(read) else { return };
+        let (store, in_flight, now_us) =
+            (&self.log.state.store, &mut self.log.maintenance.in_flight, self.log.env.now.mono_us);
+        let record = store.read(section.table(), store.hash(read.key.packed()), read.key.packed());
+        let turn_without_event = read.turn.filter(|_| read.announcement.is_none());
+        let answer = match section.windows().filter(|_| read.counts_pending) {
+            Some(windows) => {
+                in_flight.schedule_sweep(now_us);
+                let committed = (windows, window_state_in(record.as_ref()));
+                in_flight.pending.read((from, read), committed, now_us, |read, state| {
+                    values(enricher, section, Some(state.0), read)
+                })
+            }
+            None => Some(values(enricher, section, record.as_ref().map(Record::value), read)),
+        };
+        let Some(row) = answer else { return };
+        if let Some(turn) = turn_without_event {
+            in_flight.turns.keep_answer(turn, read.id, row.clone());
+        }
+        effects.push(Effect::exchange(from, Exchange::Values { id: read.id, row }));
     }
 }
 
 /// The values of a section, as a packed row that has nothing else.
-fn values(enricher: &Enricher, section: &Section, record: Option<&Record>, read: &Read) -> Option<Vec<u8>> {
+fn values(enricher: &Enricher, section: &Section, record: Option<&[u8]>, read: &Read) -> Values {
     let steps = StepBudget::for_row();
     let source = read.row.as_ref().and_then(|row| {
         let key = KeyRef::from_packed(row.key()).ok()?;
         Some(Source::row(RowRef::trusted(&enricher.schema, row.value()).ok()?, key, &steps))
     });
-    let known = section.read(record.map(Record::value), read.at, read.ready, source.as_ref())?;
+    let known = section.read(record, read.at, read.ready, source.as_ref())?;
     let mut row = Editor::blank(&enricher.schema);
     row.set_known(section.columns(), &known).ok()?;
-    row.finish().ok()
+    row.finish().ok().map(Into::into)
 }

@@ -11,7 +11,7 @@ use super::results::{Stored, outdated};
 use crate::{
     enrich::{Incident, SectionEvent},
     partition::{
-        Change, MapView, WorkReply,
+        Change, MapView, RowId, WorkReply,
         delivery::outbox::{check_targets, outbox_puts},
         write::{WritePath, key_locks::MapKeyHash},
     },
@@ -81,13 +81,14 @@ impl WritePath<'_> {
                 Some(_) if !self.table.locks.is_free(MapKeyHash::of(map, hash)) => locked += 1,
                 Some(Amendment { before: old, after: new, events: sent, incidents }) => {
                     check_targets(log.env, &sent)?;
-                    events.extend(sent);
+                    events.extend(sent.into_iter().map(|event| (RowId::of(old.key()), event)));
                     stored.incidents.extend(incidents);
                     stored.changes.extend((new != old).then_some(Change::Scored { map, old, new }));
                 }
             }
         }
-        stored.changes.extend(outbox_puts(log.next_position(), map, &events));
+        let events = events.iter().map(|(row, event)| (*row, event));
+        stored.changes.extend(outbox_puts(log.next_position(), map, events));
         Ok(Stored { reply: WorkReply::Amended { locked, obsolete }, ..stored })
     }
 }

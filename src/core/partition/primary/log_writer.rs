@@ -5,7 +5,8 @@ use std::sync::Arc;
 use embergrid_base::{
     mutant::Mutant,
     types::{
-        CatalogVersion, Error, ErrorDetail, MapId, NodeId, PartitionId, Position, Seq, SessionId, Timestamp,
+        CatalogVersion, Epoch, Error, ErrorDetail, MapId, NodeId, PartitionId, Position, Seq, SessionId,
+        Timestamp,
     },
 };
 use smallvec::{SmallVec, smallvec};
@@ -42,6 +43,8 @@ pub(crate) struct LogWriter<'a> {
 
 /// The primary's end of the log, as of the last entry that it has appended.
 pub(crate) struct LogHead {
+    /// The epoch in which this replica became the primary.
+    pub(crate) tenure: Epoch,
     pub(crate) seq: Seq,
     /// Partition time, which only a reset sets back.
     pub(crate) time: Timestamp,
@@ -299,7 +302,16 @@ impl LogWriter<'_> {
         for change in &entry.changes {
             match change {
                 Change::Window { map, change } => {
-                    admitted = self.head.entities.commit(*map, change.record().key())
+                    let entity = change.record().key();
+                    admitted = self.head.entities.commit(*map, entity);
+                    if *map != map.owner() {
+                        self.maintenance.in_flight.pending.commit(
+                            *map,
+                            entity,
+                            entry.position.seq,
+                            &self.head.definitions,
+                        );
+                    }
                 }
                 change => self.maintenance.note_replaced(change),
             }

@@ -82,6 +82,7 @@ impl PrimaryState {
             no_hand_over_until_us: 0,
             view: Arc::default(),
             head: LogHead {
+                tenure: epoch,
                 seq: upto,
                 time: state.tail.last().map_or(state.time, |entry| entry.time),
                 catalog: state.log.catalog(),
@@ -151,6 +152,7 @@ impl PrimaryState {
             rescoring.next_due_us(),
             reasons.next_due_us(),
             sweeps.next_due_us(),
+            self.maintenance.in_flight.sweep_us,
             outbox.next_due_us(&self.phase),
             idle_rows.next_due_us(env.now.mono_us),
         ])
@@ -176,7 +178,7 @@ impl Primary<'_> {
         if matches!(input, Input::Written(_)) && self.is_serving() {
             return self.log().advance(effects);
         }
-        // A read changes nothing, and the worker does not flush after it.
+        // A read appends nothing, and the worker does not flush after it.
         if let Input::Exchange(from, message @ Exchange::Read(_)) = input {
             return self.handle_exchange(from, message, effects);
         }
@@ -229,6 +231,7 @@ impl Primary<'_> {
                 IdleRows::sweep(&mut self.write_path(), effects);
                 idle_entities::sweep(&mut self.log(), effects);
                 self.exchanges().tend_outbox(effects);
+                self.primary.maintenance.in_flight.sweep(self.env.now.mono_us, effects);
             }
             Input::Exchange(from, message) => self.handle_exchange(from, message, effects),
             Input::Written(_) => self.log().advance(effects),
@@ -262,7 +265,13 @@ impl Primary<'_> {
 
     fn handle_exchange(&mut self, from: PartitionId, message: Exchange, effects: &mut Vec<Effect>) {
         match message {
-            Exchange::Read(read) => self.exchanges().answer_read(from, &read, effects),
+            Exchange::Read(read) => self.exchanges().handle_read(from, read, effects),
+            Exchange::Held(id) => self.write_path().handle_held(id),
+            Exchange::Skip(turn) => self.exchanges().handle_skip(turn, effects),
+            Exchange::Inquire(map, rows) => self.write_path().answer_inquiry(from, map, rows, effects),
+            Exchange::Confirm(map, rows) => {
+                self.primary.maintenance.in_flight.pending.confirm(from, map, rows)
+            }
             Exchange::Values { id, row } => self.write_path().handle_values(id, row.as_deref(), effects),
             Exchange::Deliver(delivery) => self.exchanges().handle_delivery(from, delivery),
             Exchange::Delivered { map, upto } => self.exchanges().handle_delivered(from, map, upto, effects),

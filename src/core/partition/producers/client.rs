@@ -10,6 +10,7 @@ use smallvec::SmallVec;
 
 use crate::partition::{
     Answer, Answered, Effect, KeyAdmission, MapView, Op, Origin, Request,
+    delivery::turns::skip_turns,
     primary::{admission::Cost, log_writer::NewEntry, pending::PendingReply},
     replica::sessions::{EvictionGoal, RequestStatus},
     write::{WritePath, append::Completion, key_locks::OpId, operation::Operation, policy::Issuer},
@@ -25,20 +26,28 @@ enum FirstAttempt {
 
 impl WritePath<'_> {
     /// Admits a request, or refuses it. Nothing is recorded of such a refusal, so a retry may succeed.
-    pub(crate) fn handle_request(&mut self, request: Box<Request>, effects: &mut Vec<Effect>) {
+    pub(crate) fn handle_request(&mut self, mut request: Box<Request>, effects: &mut Vec<Effect>) {
         match self.first_attempt(&request) {
             Ok(None) => {}
-            Ok(Some(first)) => return self.handle_duplicate(&request, first, effects),
-            Err(error) => return refuse(&request, error, effects),
+            Ok(Some(first)) => return self.handle_duplicate(&mut request, first, effects),
+            Err(error) => return self.refuse(&mut request, error, effects),
         }
         if let Err(error) = self.check_limits(&request) {
-            return refuse(&request, error, effects);
+            return self.refuse(&mut request, error, effects);
         }
         let log = &mut self.log;
         if request.id.is_some_and(|id| log.state.sessions.is_full_for(id.session)) {
             log.evict_idle(EvictionGoal::Session, effects);
         }
         self.start(request, Issuer::Client, effects);
+    }
+
+    /// A request keeps its turns if this replica does not serve, because it is sent again in a moment.
+    #[cold]
+    fn refuse(&self, request: &mut Request, error: Error, effects: &mut Vec<Effect>) {
+        let is_resent = matches!(error.class, Class::NotPrimary | Class::Unavailable);
+        skip_turns(&mut request.turns, |_| is_resent, self.log.env, effects);
+        effects.push(Effect::Reply { origin: request.origin, answer: Err(error) });
     }
 
     /// Finds the first attempt of a retry; none if the request is new. An error if that is not known, if another request has
@@ -73,7 +82,10 @@ impl WritePath<'_> {
     }
 
     /// Answers a retry with the result of the first attempt, now or as soon as there is one.
-    fn handle_duplicate(&mut self, request: &Request, first: FirstAttempt, effects: &mut Vec<Effect>) {
+    fn handle_duplicate(&mut self, request: &mut Request, first: FirstAttempt, effects: &mut Vec<Effect>) {
+        let waiting = if let FirstAttempt::Waiting(op) = first { self.table.operation_mut(op) } else { None };
+        let is_needed = |turn: &_| waiting.as_ref().is_some_and(|first| first.request.turns.contains(turn));
+        skip_turns(&mut request.turns, is_needed, self.log.env, effects);
         match first {
             FirstAttempt::Waiting(op) => {
                 let displaced =
@@ -199,6 +211,7 @@ impl WritePath<'_> {
         if let (Some(output), Ok(outcome)) = (op.output.take(), &mut answer) {
             outcome.value = output.value;
         }
+        skip_turns(&mut op.request.turns, |_| false, self.log.env, effects);
         let cost = Cost::of(&op.request);
         let Request { origin, id, acknowledged_below, fingerprint, .. } = *op.request;
         // A session gives a request up at its deadline. The client of a key retries it.
@@ -254,8 +267,4 @@ fn not_done(request: &Request, error: Error) -> Error {
         None if !request.op.is_read() => Error { class: Class::NotPrimary, ..error },
         _ => error,
     }
-}
-
-fn refuse(request: &Request, error: Error, effects: &mut Vec<Effect>) {
-    effects.push(Effect::Reply { origin: request.origin, answer: Err(error) });
 }

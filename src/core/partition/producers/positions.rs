@@ -36,7 +36,7 @@ pub(super) fn id_of(row: &Record) -> Option<u64> {
 pub(crate) struct Positions<'a>(pub(crate) &'a LogWriter<'a>);
 
 impl Positions<'_> {
-    pub(super) fn get<P: Monotonic>(&self, table: MapId, id: u64) -> P {
+    pub(crate) fn get<P: Monotonic>(&self, table: MapId, id: u64) -> P {
         P::of(self.0.latest_by_key(table, key_of(id).packed()).as_ref())
     }
 

@@ -311,6 +311,7 @@ pub(crate) fn op(tag: u64, map: MapId, key: &str, op: Op) -> Request {
         op,
         deadline_us: None,
         precedence: Default::default(),
+        turns: Vec::new(),
     }
 }
 
@@ -380,6 +381,7 @@ fn exchange_line(message: &Exchange) -> String {
         Exchange::Values { id, .. } => format!("values {}", id.section),
         Exchange::Deliver(delivery) => format!("deliver {}", delivery.events.len()),
         Exchange::Delivered { upto, .. } => format!("delivered {}", upto.seq),
+        other => format!("{other:?}"),
     }
 }
 

@@ -19,7 +19,7 @@ use super::{
 use crate::{
     partition::{
         Change,
-        delivery::{inbox::Inbox, outbox::Outbox},
+        delivery::{in_flight::InFlight, inbox::Inbox, outbox::Outbox},
         jobs::backfill_steps::Journals,
         replica::{env::ReplicaEnv, state::ReplicaState},
         scores::requests::ScoreSet,
@@ -38,6 +38,7 @@ pub(crate) struct Maintenance {
     pub(crate) journals: Journals,
     pub(crate) outbox: Outbox,
     pub(crate) inbox: Inbox,
+    pub(crate) in_flight: InFlight,
 }
 
 impl Maintenance {
@@ -53,6 +54,7 @@ impl Maintenance {
             journals: Journals::default(),
             outbox: Outbox::rebuild(&state.store, env),
             inbox: Inbox::default(),
+            in_flight: InFlight::default(),
         };
         for (map, definition) in &state.window_states.definitions {
             queues.sweeps.begin(*map, definition, env);

@@ -8,11 +8,12 @@ use embergrid_base::{
         RowRef,
         enrichment::{ContextStatus, LABEL_WITHOUT_ROW, Windows, label_time},
     },
-    types::{Class, Error},
+    types::{Class, Error, Key, WindowKey},
 };
 
 use crate::{
     enrich::{Section, SectionKind},
+    expr::{Source, StepBudget},
     partition::{MapView, Outcome, View},
     store::Record,
 };
@@ -38,6 +39,32 @@ impl MapView {
             None => self.rolling.as_ref().map(|plan| plan.time),
         };
         self.map.enrichment.windows().filter_map(time).collect()
+    }
+
+    /// The sections in which the rows of a batch count in their order (protocol rule 93).
+    fn ordered_sections(&self) -> impl Iterator<Item = &Section> {
+        self.enricher.iter().flat_map(|enricher| enricher.active()).filter(|section| section.counts_rows())
+    }
+
+    /// The entities whose windows a new row reads or counts in: the number of the section, and the column unless it is another expression.
+    pub fn window_columns(&self) -> Vec<(u8, Option<usize>)> {
+        let of = |section: &Section| section.plain_columns().map(|column| (section.number, column));
+        let mut columns = Vec::from_iter(self.ordered_sections().flat_map(of));
+        columns.dedup();
+        columns
+    }
+
+    /// The window states of those entities for a packed row, with repeats. It leaves out those on which the row's write will fail.
+    pub fn window_keys(&self, key: &Key, row: &[u8]) -> Vec<WindowKey> {
+        let schema = self.ordered_sections().next().and(self.map.schema());
+        let Some(row) = schema.and_then(|schema| RowRef::new(schema, row).ok()) else { return Vec::new() };
+        let steps = StepBudget::for_row();
+        let row = Source::row(row, key.payload(), &steps);
+        let of = |section: &Section| {
+            [section.key(&row), section.entity(&row)]
+                .map(|entity| Some(WindowKey::of(section.number, &entity.ok()??)))
+        };
+        self.ordered_sections().flat_map(of).flatten().collect()
     }
 
     /// The map as the target of a load.

@@ -16,8 +16,8 @@ use super::{
 };
 use crate::{
     partition::{
-        Change, Effect, Op, Outcome, Served, WindowChange, delivery::outbox::outbox_puts, draft::Draft,
-        primary::log_writer::LogWriter, scores::requests::ScoreSet,
+        Change, Effect, Op, Outcome, RowId, Served, WindowChange, delivery::outbox::outbox_puts,
+        draft::Draft, primary::log_writer::LogWriter, scores::requests::ScoreSet,
     },
     store::{Lineage, Parts, Record},
 };
@@ -168,7 +168,8 @@ impl Assembly<'_> {
         if let Some(admitted) = &write.event {
             changes.push(Change::Window { map, change: WindowChange::Event(admitted.event.clone()) });
         }
-        outbox_puts(log.next_position(), map, &write.outgoing.events).for_each(|put| changes.push(put));
+        let events = write.outgoing.events.iter().map(|event| (RowId::of(op.request.key.packed()), event));
+        outbox_puts(log.next_position(), map, events).for_each(|put| changes.push(put));
         Completion { answer: Ok(outcome), changes, delivery_wait_us: write.outgoing.wait_us }
     }
 

@@ -3,104 +3,22 @@
 use embergrid_base::{
     mutant::Mutant,
     row::{Editor, RowRef, Scalar, enrichment::ContextStatus, with_scores},
-    types::{CatalogVersion, Epoch, Generation, Key, SchemaId, Timestamp},
+    types::{SchemaId, Timestamp, Turn},
 };
-use smallvec::SmallVec;
 
 use super::{
     Next, Stage, WritePath,
     key_locks::OpId,
     operation::{Operation, Write},
     parking::Parked,
-    refresh::Refresh,
+    reads::Reads,
     wake::Wake,
 };
 use crate::{
     enrich::{Enricher, Incident, Section},
-    partition::{Effect, Exchange, Read, ReadId, primary::log_writer::LogWriter},
+    partition::{Effect, ReadId, delivery::turns::skip_turns},
     rolling::Features,
-    store::Record,
 };
-
-/// A read is sent about this many times within the deadline.
-const ATTEMPTS: u64 = 4;
-/// The bounds of the pause between two attempts, in microseconds.
-const MIN_PAUSE_US: u64 = 1_000;
-const MAX_PAUSE_US: u64 = 250_000;
-
-/// The numbers of sections, with the keys to read.
-pub(super) type SectionKeys = SmallVec<[(u8, Key); 3]>;
-
-/// The reads of one write.
-#[derive(Debug)]
-pub(super) struct Reads {
-    /// The sections that have not answered.
-    open: SectionKeys,
-    /// The sections that have answered without values.
-    missed: SmallVec<[u8; 4]>,
-    began: (Generation, Epoch),
-    catalog: CatalogVersion,
-    at: Timestamp,
-    ready: SchemaId,
-    until_us: u64,
-    is_sent: bool,
-    /// The columns that an overwrite takes; none for a new row, which takes all.
-    pub(super) refresh: Option<Box<Refresh>>,
-}
-
-impl Reads {
-    /// The reads of a row whose event time is `at`; none without keys.
-    pub(super) fn of(
-        enricher: &Enricher,
-        open: SectionKeys,
-        at: Option<Timestamp>,
-        log: &LogWriter<'_>,
-        deadline_us: Option<u64>,
-    ) -> Option<Box<Self>> {
-        let env = log.env;
-        let until_us = env.now.mono_us.saturating_add(enricher.deadline_us);
-        (!open.is_empty()).then(|| {
-            Box::new(Reads {
-                open,
-                missed: SmallVec::new(),
-                refresh: None,
-                is_sent: false,
-                began: (env.configuration.generation, env.configuration.epoch),
-                catalog: log.head.catalog,
-                at: at.unwrap_or(Timestamp(0)),
-                ready: enricher.progress.filled,
-                until_us: deadline_us.map_or(until_us, |deadline_us| deadline_us.min(until_us)),
-            })
-        })
-    }
-
-    /// Sends the open reads for the packed row of the operation `id`.
-    fn send(&self, id: OpId, enricher: &Enricher, row_key: &Key, row: &[u8], effects: &mut Vec<Effect>) {
-        effects.extend(self.open.iter().map(|(section, key)| {
-            let windows = enricher.section(*section).and_then(Section::windows);
-            let needs_row = windows.is_some_and(|windows| windows.plan.needs_row());
-            let read = Read {
-                id: ReadId { began: self.began, catalog: self.catalog, operation: id.0, section: *section },
-                map: enricher.map,
-                schema: enricher.schema.id(),
-                key: key.clone(),
-                at: self.at,
-                ready: self.ready,
-                row: needs_row.then(|| Record::of(row_key.packed(), row)),
-            };
-            Effect::Exchange {
-                to: enricher.partition_of(key),
-                message: Exchange::Read(Box::new(read)),
-                is_repeat: self.is_sent,
-            }
-        }));
-    }
-
-    /// Whether a section is unanswered, or has answered without values.
-    fn has_missed(&self, section: &Section) -> bool {
-        self.missed.contains(&section.number) || self.open.iter().any(|(open, _)| *open == section.number)
-    }
-}
 
 impl WritePath<'_> {
     /// Sends the open reads of a write, and waits until they are answered or due again. Once none is open or their time is up, the
@@ -115,12 +33,10 @@ impl WritePath<'_> {
         let now_us = self.log.env.now.mono_us;
         if let Some(enricher) = &write.map.enricher {
             // A cut-over may have retired a lookup, which nobody answers any more.
-            reads.open.retain(|(number, _)| enricher.section(*number).is_some());
+            reads.open.retain(|open| enricher.section(open.section).is_some());
             if !reads.open.is_empty() && now_us < reads.until_us {
-                reads.send(self.table.id_for(op), enricher, &op.request.key, &write.value, effects);
-                reads.is_sent = true;
-                let pause_us = (enricher.deadline_us / ATTEMPTS).clamp(MIN_PAUSE_US, MAX_PAUSE_US);
-                let until_us = Some(reads.until_us.min(now_us + pause_us));
+                let until_us =
+                    Some(reads.send((self.table.id_for(op), op), &write, enricher, &self.log, effects));
                 return Next::Wait { stage: Stage::Context(write, reads), until_us };
             }
             let missed = section_names(enricher, |section| reads.has_missed(section));
@@ -132,15 +48,26 @@ impl WritePath<'_> {
                 write.value = marked.into();
             }
         }
+        skip_turns(&mut op.request.turns, |_| false, self.log.env, effects);
         op.score_from_us = now_us;
         Next::Go(Stage::Compute(write))
+    }
+
+    /// Takes the notice that a read waits for its turn.
+    pub(crate) fn handle_held(&mut self, read: ReadId) {
+        if let Some(Parked { op, stage: Stage::Context(write, reads), .. }) =
+            self.table.parked.get_mut(&OpId(read.operation))
+            && let Some(enricher) = &write.map.enricher
+        {
+            reads.note_held(read, enricher, op, self.log.env.now.mono_us);
+        }
     }
 
     /// Takes the answer to one read. Answers may be late or repeated.
     pub(crate) fn handle_values(&mut self, read: ReadId, values: Option<&[u8]>, effects: &mut Vec<Effect>) {
         let id = OpId(read.operation);
-        if let Some(Parked { stage: Stage::Context(write, reads), .. }) = self.table.parked.get_mut(&id)
-            && take_values(write, reads, read, values)
+        if let Some(Parked { op, stage: Stage::Context(write, reads), .. }) = self.table.parked.get_mut(&id)
+            && take_values(write, reads, &mut op.request.turns, read, values)
         {
             self.wake(id, Wake::Values, effects);
         }
@@ -186,10 +113,14 @@ fn zeros<'a>(enricher: &'a Enricher, row: &[u8]) -> Features<'a> {
 }
 
 /// Puts the values of one section into the row of a write. Returns whether that was its last open read.
-fn take_values(write: &mut Write, reads: &mut Reads, id: ReadId, values: Option<&[u8]>) -> bool {
-    let is_current = (reads.began, reads.catalog) == (id.began, id.catalog);
-    let Some(enricher) = write.map.enricher.as_ref().filter(|_| is_current) else { return false };
-    let Some(index) = reads.open.iter().position(|(section, _)| *section == id.section) else { return false };
+fn take_values(
+    write: &mut Write,
+    reads: &mut Reads,
+    turns: &mut Vec<Turn>,
+    id: ReadId,
+    values: Option<&[u8]>,
+) -> bool {
+    let Some((enricher, index)) = write.map.enricher.as_ref().zip(reads.find(id)) else { return false };
     // The answer of a partition with a later schema is asked for again when this one has cut over.
     let Ok(values) = values.map(|values| RowRef::trusted(&enricher.schema, values)).transpose() else {
         return false;
@@ -201,9 +132,10 @@ fn take_values(write: &mut Write, reads: &mut Reads, id: ReadId, values: Option<
         };
         write.value.edit(&enricher.schema, values.bytes().len(), take).is_ok()
     });
-    if !is_taken {
+    if !is_taken && !id.only_announces {
         reads.missed.push(id.section);
     }
-    reads.open.remove(index);
+    let answered = reads.open.remove(index);
+    turns.retain(|turn| !answered.takes(turn));
     reads.open.is_empty()
 }

@@ -8,9 +8,10 @@ use embergrid_base::{
 use smallvec::SmallVec;
 
 use super::{
-    context::{Reads, SectionKeys, section_names},
+    context::section_names,
     events::report_window_error,
     operation::{Operation, Write},
+    reads::{OpenRead, OpenReads, Reads, announce},
     refresh::Refresh,
 };
 use crate::{
@@ -66,7 +67,7 @@ impl<'a, 'b> Enrichment<'a, 'b> {
             None => self.begin_context(&mut editor, &rewrite)?,
         };
         let steps = StepBudget::for_row();
-        let keys = find_keys(
+        let mut keys = find_keys(
             &mut editor,
             &unread,
             &rewrite,
@@ -89,7 +90,10 @@ impl<'a, 'b> Enrichment<'a, 'b> {
         }
         check_targets(self.log.env, &events)?;
         let is_pending = enricher.status(row) == Some(ContextStatus::Pending);
-        let reads = Reads::of(enricher, keys, rewrite.time, self.log, request.deadline_us);
+        if !rewrite.is_history {
+            announce(&mut keys, enricher, &events);
+        }
+        let reads = Reads::of(enricher, keys, rewrite.time, self.log, op);
         let wait_us = enricher.deadline_us.max(if rewrite.is_history { HISTORY_WAIT_US } else { 0 });
         drop(labelled);
         (write.value, write.outgoing, write.is_pending) =
@@ -214,13 +218,13 @@ fn find_keys(
     sections: &[&Section],
     rewrite: &Rewrite<'_>,
     row: &Source<'_>,
-) -> Result<SectionKeys> {
-    let mut keys = SectionKeys::new();
+) -> Result<OpenReads> {
+    let mut keys = OpenReads::new();
     for section in sections.iter().filter(|section| !section.lacks_key(rewrite.new)) {
         match section.key(row).transpose() {
             None => editor.set_all(&section.without_key())?,
             Some(_) if rewrite.is_history => {}
-            Some(key) => keys.push((section.number, key?)),
+            Some(key) => keys.push(OpenRead::new(section.number, key?)),
         }
     }
     Ok(keys)

@@ -7,11 +7,11 @@
 
 use self::{
     append::Completion,
-    context::Reads,
     operation::{Operation, Write},
     parking::OperationTable,
     policy::Issuer,
     process::ProcessorCall,
+    reads::Reads,
 };
 use super::{Effect, Request, View, primary::log_writer::LogWriter};
 
@@ -147,4 +147,5 @@ pub(super) mod key_locks;
 pub(super) mod operation;
 pub(super) mod policy;
 mod predecessors;
+mod reads;
 mod refresh;

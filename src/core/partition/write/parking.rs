@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use embergrid_base::{
     mutant::Mutant,
-    types::{MapId, cold_sort_by_key},
+    types::{Key, MapId, cold_sort_by_key},
 };
 
 use super::{
@@ -94,6 +94,18 @@ impl OperationTable {
         self.parked
             .iter()
             .filter_map(|(id, parked)| Some((*id, parked.op.request.map, parked.stage.write()?)))
+    }
+
+    /// The keys of the parked writes of a map that have events for other entities, in no particular order.
+    pub(crate) fn event_keys(&self, map: MapId) -> impl Iterator<Item = &Key> {
+        let events = self
+            .parked
+            .values()
+            .filter(|parked| parked.stage.write().is_some_and(|write| !write.outgoing.events.is_empty()));
+        events
+            .map(|parked| &parked.op.request)
+            .filter(move |request| request.map == map)
+            .map(|request| &request.key)
     }
 
     /// The parked operations of clients, in order of arrival.

@@ -8,15 +8,15 @@ use embergrid_base::{
 
 use super::{
     Next, Stage, WritePath,
-    context::Reads,
     enrichment::Enrichment,
     events::Events,
     operation::{Operation, Write},
+    reads::Reads,
     refresh::{Refresh, keep_missing_on_repeat},
 };
 use crate::{
     enrich::Incident,
-    partition::{Effect, Op},
+    partition::{Effect, Op, delivery::turns::skip_turns},
 };
 
 impl WritePath<'_> {
@@ -31,6 +31,9 @@ impl WritePath<'_> {
         if !prepared.as_ref().is_err_and(Error::is_transient) {
             self.table.predecessors.resolved(&mut op.precedence);
         }
+        let is_needed =
+            |turn: &_| matches!(&prepared, Ok(Some(reads)) if reads.open.iter().any(|read| read.takes(turn)));
+        skip_turns(&mut op.request.turns, is_needed, self.log.env, effects);
         Next::Go(match prepared {
             Ok(Some(reads)) => Stage::Context(write, reads),
             Ok(None) => Stage::Compute(write),

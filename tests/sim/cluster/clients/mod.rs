@@ -14,7 +14,7 @@ mod terminals;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use embergrid_base::types::{Error, Key, MapId, RequestId, Seq};
+use embergrid_base::types::{Error, Key, MapId, RequestId, Seq, Turn};
 use embergrid_core::partition::{Op, Outcome, View};
 use embergrid_core::store::Record;
 
@@ -42,6 +42,11 @@ pub(crate) struct Desk<'a> {
 pub(crate) trait Work {
     /// The next deed; none if it has to wait for an answer.
     fn next(&mut self, desk: &mut Desk<'_>) -> Option<Deed>;
+
+    /// The turns of the last deed in its batch.
+    fn take_turns(&mut self) -> Vec<Turn> {
+        Vec::new()
+    }
 
     /// A row was read; none for an error.
     fn read(&mut self, _desk: &mut Desk<'_>, _key: &Key, _found: Option<Option<&Record>>) {}
@@ -89,7 +94,7 @@ impl Client {
         now_us: u64,
         committed: Seq,
     ) -> Draft {
-        let draft = Draft { call: self.next_call, map, key, action };
+        let draft = Draft { call: self.next_call, map, key, action, turns: self.work.take_turns() };
         let call = Call { draft: draft.clone(), asked_us: now_us, committed, sent: 0, id: None };
         self.calls.insert(draft.call, call);
         self.next_call += 1;

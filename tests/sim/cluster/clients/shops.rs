@@ -3,8 +3,9 @@
 
 use std::sync::Arc;
 
+use embergrid_base::load::assign_turns;
 use embergrid_base::row::{Builder, Patcher, Scalar, Schema};
-use embergrid_base::types::{Error, Key, KeyRef, Timestamp};
+use embergrid_base::types::{Error, Key, KeyRef, Timestamp, Turn};
 use embergrid_core::catalog::MapKind;
 use embergrid_core::partition::{Op, Outcome, PutMode};
 
@@ -24,6 +25,8 @@ const IDS: u64 = 30;
 const AMOUNTS: u64 = 31;
 /// A shop labels and repeats its last so many purchases.
 const REMEMBERED: usize = 40;
+/// The resolution of event times: many concurrent purchases have the same.
+const TICK_MS: i64 = 100;
 
 #[derive(Default)]
 pub(super) struct Shop {
@@ -31,6 +34,9 @@ pub(super) struct Shop {
     recent: Vec<(Key, Purchase, bool)>,
     /// The operations that are left of the present burst.
     left: u64,
+    /// The unsent rows of a batch. The last is sent first, so that reads have to wait for their turns.
+    batch: Vec<(Key, Purchase, Vec<Turn>)>,
+    turns: Vec<Turn>,
 }
 
 impl Work for Shop {
@@ -41,6 +47,13 @@ impl Work for Shop {
         // Its rows have the first schema, whatever is added.
         let MapKind::Feature { schemas } = &view.maps[&map].map.kind else { return None };
         let put = |purchase: &Purchase, mode| put(purchase.pack(&schemas[0], now_us), mode);
+        if self.batch.is_empty() && desk.dice.percent(8) {
+            self.batch = batch(desk, &schemas[0]);
+        }
+        if let Some((key, purchase, turns)) = self.batch.pop() {
+            self.turns = turns;
+            return Some(Deed::Write(map, key, put(&purchase, PutMode::Always)));
+        }
         let (key, op) = match desk.dice.below(20) {
             0..3 => return Some(write_customer(desk)),
             3..7 => self.label(desk, &schemas[0])?,
@@ -53,6 +66,7 @@ impl Work for Shop {
                 let (key, live) = purchase(desk);
                 let (purchase, mode) =
                     if roll < 12 { (history(desk, live), PutMode::History) } else { (live, PutMode::Always) };
+                note_sent(desk, &key, &purchase, None);
                 self.recent.drain(..self.recent.len().saturating_sub(REMEMBERED));
                 self.recent.push((key.clone(), purchase, false));
                 (key, put(&purchase, mode))
@@ -63,12 +77,16 @@ impl Work for Shop {
 
     fn written(&mut self, _: &mut Desk<'_>, _: &Key, _: &Op, _: Option<&Result<Outcome, Error>>) {}
 
+    fn take_turns(&mut self) -> Vec<Turn> {
+        std::mem::take(&mut self.turns)
+    }
+
     fn is_patient(&self) -> bool {
         false
     }
 
     fn is_in_burst(&self) -> bool {
-        self.left != 1
+        self.left != 1 || !self.batch.is_empty()
     }
 }
 
@@ -100,6 +118,28 @@ impl Shop {
     }
 }
 
+/// Three purchases in the order of their times, with their turns.
+fn batch(desk: &mut Desk<'_>, schema: &Schema) -> Vec<(Key, Purchase, Vec<Turn>)> {
+    let mut rows: [_; 3] = std::array::from_fn(|_| purchase(desk));
+    let (id, mut time) = (desk.oracles.turns.key(IDS, 1) as u64, rows[0].1.time);
+    for (key, purchase) in &mut rows {
+        time.0 += desk.dice.below(2) as i64;
+        purchase.time = time;
+        note_sent(desk, key, purchase, Some(id));
+    }
+    let map = &desk.view.maps[&grid::map_id(desk.view, purchases::MAP)];
+    let windows = rows.each_ref().map(|(key, purchase)| map.window_keys(key, &purchase.pack(schema, 0)));
+    rows.into_iter()
+        .zip(assign_turns(id, &windows))
+        .map(|((key, purchase), turns)| (key, purchase, turns))
+        .collect()
+}
+
+fn note_sent(desk: &mut Desk<'_>, key: &Key, purchase: &Purchase, batch: Option<u64>) {
+    let source = desk.oracles.partition_of(key);
+    desk.oracles.context.as_mut().unwrap().bursts.note_sent(source, purchase, batch, desk.span_us.0);
+}
+
 fn purchase(desk: &mut Desk<'_>) -> (Key, Purchase) {
     let Desk { dice, oracles, span_us, .. } = desk;
     let mut turn = |slot| oracles.turns.turn(slot, DIGITS.into());
@@ -107,7 +147,7 @@ fn purchase(desk: &mut Desk<'_>) -> (Key, Purchase) {
     let purchase = Purchase {
         amount: dice.below(800) as i64,
         card: turn(dice.between(CARDS.0, CARDS.1)).0,
-        time: Timestamp(clock::elapsed(span_us.0).0 - late_ms as i64),
+        time: Timestamp((clock::elapsed(span_us.0).0 - late_ms as i64) / TICK_MS * TICK_MS),
         merchant: turn(if dice.percent(60) { HOT_MERCHANT } else { dice.between(MERCHANTS.0, MERCHANTS.1) }),
         device: dice.percent(85).then(|| turn(dice.between(DEVICES.0, DEVICES.1))),
         customer: dice.percent(85).then(|| dice.below(CUSTOMERS) as i64),

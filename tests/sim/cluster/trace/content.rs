@@ -30,10 +30,20 @@ impl Trace {
     }
 
     pub(super) fn add_request(&mut self, request: &Request) {
-        let Request { origin, id, acknowledged_below, fingerprint, map, key, op, deadline_us, precedence } =
-            request;
+        let Request {
+            origin,
+            id,
+            acknowledged_below,
+            fingerprint,
+            map,
+            key,
+            op,
+            deadline_us,
+            precedence,
+            turns,
+        } = request;
         self.add((origin, id, acknowledged_below, map, key.packed(), deadline_us));
-        self.add_encoded((fingerprint, precedence));
+        self.add_encoded((fingerprint, precedence, turns));
         self.add_kind(op);
         match op {
             Op::Put { value, mode, want_old, ttl } => self.add_encoded((value, mode, want_old, ttl)),

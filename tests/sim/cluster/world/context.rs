@@ -1,13 +1,22 @@
 //! Runs with context: what its oracle is shown of the nodes, and the end of a storm at the memory limit.
 
-use embergrid_base::types::{Error, NodeId};
+use embergrid_base::types::{Class, Error, NodeId, PartitionId};
 use embergrid_core::partition::{Exchange, Outcome};
 use embergrid_core::worker::Envelope;
 
 use super::super::oracle::{Verdict, ensure};
-use super::World;
+use super::{PARTITIONS, World};
 
 impl World {
+    /// A node has taken a step, in which primaries may have begun to serve.
+    pub(super) fn note_primaries(&mut self, node: NodeId) {
+        let process = self.machines[node.0 as usize - 1].process.as_ref();
+        let Some((ledger, process)) = self.oracles.context.as_mut().zip(process) else { return };
+        for core in (0..PARTITIONS).filter_map(|partition| process.core(PartitionId(partition))) {
+            ledger.bursts.note_replica(core, self.now_us);
+        }
+    }
+
     /// A node sends these messages.
     pub(super) fn check_exchanges(&mut self, envelopes: &[Envelope]) -> Verdict {
         envelopes.iter().try_for_each(|envelope| match &envelope.message {
@@ -28,6 +37,11 @@ impl World {
         match answer {
             Ok(outcome) => self.oracles.note_reply(outcome, generation, is_early, self.now_us),
             Err(error) => {
+                if let Some(ledger) =
+                    self.oracles.context.as_mut().filter(|_| error.class == Class::Overloaded)
+                {
+                    ledger.bursts.overloaded_us = self.now_us;
+                }
                 self.seen.refused_when_full += u64::from(error.message.contains("memory limit"));
                 Ok(())
             }

@@ -133,6 +133,7 @@ impl World {
         let disk_writes = machine.disk.0.lock().trace.value();
         self.trace.add((effects, disk_writes));
         out.iter().for_each(|out| self.trace.output(node, out));
+        self.note_primaries(node);
         for out in out {
             self.perform_one(node, out)?;
         }

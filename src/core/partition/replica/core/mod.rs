@@ -192,6 +192,14 @@ impl Core {
         }
     }
 
+    /// The only timer that a context read can start, and so the only way in which it changes [`Core::next_deadline`].
+    pub(crate) fn deadline_of_reads(&self) -> Option<u64> {
+        match &self.role {
+            Role::Primary(primary) => primary.maintenance.in_flight.sweep_us,
+            _ => None,
+        }
+    }
+
     fn handle_frame(&mut self, frame: Frame, effects: &mut Vec<Effect>) {
         if !self.env.admits(&frame) {
             self.env.fenced += 1;

@@ -9,13 +9,13 @@ use crate::{catalog::WhenFull, partition::Delivery};
 
 impl Payments {
     /// A payment reads its context, and is appended. Returns the messages that follow.
-    fn append(&mut self, row: &str) -> Vec<Exchange> {
+    pub(super) fn append(&mut self, row: &str) -> Vec<Exchange> {
         assert_eq!([self.begin(row), self.pass(), self.pass()].concat(), NOTHING);
         self.intercept()
     }
 
     /// The committed sales of the shop.
-    fn sales(&mut self) -> String {
+    pub(super) fn sales(&mut self) -> String {
         let held = self.intercept();
         let lines = self.write(self.payment("z1", PutMode::DryRun, &[]));
         self.sent = held;
@@ -68,7 +68,7 @@ fn one_delivery_is_in_flight_and_the_next_takes_all_that_wait() {
     map.receive(first);
     assert_eq!(map.pass(), ["a1 n=0 sales=0"]);
     assert_eq!(events_in(&map.sent), [2]);
-    assert_eq!(map.settle(), ["b1 n=0 sales=0", "c1 n=0 sales=0"]);
+    assert_eq!(map.settle(), ["b1 n=0 sales=1", "c1 n=0 sales=2"]);
     assert_eq!(map.sales(), "3");
 }
 
@@ -96,6 +96,7 @@ fn a_reply_waits_for_one_deadline_and_its_events_for_ever() {
     assert_eq!(map.wait_until(49), NOTHING);
     assert_eq!(map.wait_until(50), ["LateDelivery", "a1 n=0 sales=0"]);
     map.wait_until(3_000);
+    map.sent.retain(|message| !matches!(message, Exchange::Inquire(..)));
     // After 25, 75, 175, 375, 775, 1,575 and 2,375 ms.
     assert_eq!(events_in(&map.sent), [1; 7]);
     assert_eq!((map.outbox(), map.bench.core.backlog().events), (1, 1));

@@ -3,6 +3,7 @@
 
 mod adverse;
 pub(crate) mod amendments;
+mod bursts;
 mod computed;
 pub(crate) mod decisions;
 mod definitions;
@@ -13,6 +14,7 @@ mod read_by;
 mod reads;
 mod reasons;
 mod recompile;
+mod turns;
 
 use std::sync::Arc;
 

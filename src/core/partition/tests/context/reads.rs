@@ -127,7 +127,7 @@ fn an_event_that_reads_during_a_cut_over_counts_once_and_keeps_its_order() {
     map.begin("a1");
     map.begin("a2");
     map.apply(payments(&["computed = [{ name = 'twice', expr = '2 * n' }]\n", ROLLING, SALES]));
-    assert_eq!(map.settle(), ["a1 n=0 sales=0 twice=0", "a2 n=1 sales=0 twice=2"]);
+    assert_eq!(map.settle(), ["a1 n=0 sales=0 twice=0", "a2 n=1 sales=1 twice=2"]);
     assert_eq!(map.pay("a3", &[]), ["a3 n=2 sales=2 twice=4"]);
 }
 

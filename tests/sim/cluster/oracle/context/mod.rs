@@ -1,8 +1,9 @@
-//! "A row's context has what was acknowledged before it was sent, once, and nothing uncommitted" (protocol rules 59 to 68).
+//! "A row's context has what was acknowledged before it was sent, and each event at most once" (protocol rules 59 to 68).
 //!
 //! The oracle takes events and customers from the rows in the logs of all partitions. It judges values at three moments: when a
 //! partition answers a read, when a row commits or a dry run is answered, and in every window state at the end of the run.
 
+mod bursts;
 mod lookups;
 mod replayed;
 mod rows;
@@ -21,6 +22,7 @@ use super::{History, Oracles, Verdict, ensure, replicas};
 use crate::cluster::Seen;
 use crate::grid;
 use crate::purchases::{self, SERIES, integer};
+use bursts::Bursts;
 use lookups::Customers;
 use replayed::Replays;
 use windows::Events;
@@ -31,6 +33,7 @@ pub(crate) struct Ledger {
     view: Arc<View>,
     enricher: Arc<Enricher>,
     noted: BTreeSet<(PartitionId, Position)>,
+    pub(crate) bursts: Bursts,
     events: Events,
     customers: Customers,
     replays: Replays,
@@ -47,6 +50,7 @@ impl Oracles {
             view: view.clone(),
             enricher: enricher.clone(),
             noted: BTreeSet::new(),
+            bursts: Bursts::default(),
             events: Events::default(),
             customers: Customers::default(),
             replays: Replays::default(),
@@ -79,12 +83,15 @@ impl Oracles {
         Ok(())
     }
 
-    /// A partition answers a read: all that the values show is committed by now.
+    /// A partition answers a read: the customers and the labels that it shows are committed by now.
     pub(crate) fn check_values(&self, values: &[u8]) -> Verdict {
         let Some(ledger) = &self.context else { return Ok(()) };
         let row = RowRef::trusted(&ledger.enricher.schema, values).map_err(|error| error.to_string())?;
         ledger.customers.check_committed(integer(row, "customer_amount"))?;
-        SERIES.iter().try_for_each(|series| ledger.events.check_committed(series, row))
+        SERIES
+            .iter()
+            .filter(|series| series.is_of_labels)
+            .try_for_each(|series| ledger.events.check_committed(series, row))
     }
 
     /// A primary of this generation replies to a request. `is_early` says that it may not have waited for the delivery.
@@ -102,7 +109,7 @@ impl Oracles {
             ledger.seen.feature_reads += 1;
             let enricher = ledger.enricher.clone();
             let row = RowRef::trusted(&enricher.schema, record.value()).unwrap();
-            return ledger.check_read(&self.partitions, row).and_then(|()| rows::check_computed(row));
+            return ledger.check_read(&self.partitions, row, false).and_then(|()| rows::check_computed(row));
         }
         ledger.seen.early_replies += u64::from(is_early);
         let partition = ledger.enricher.partition_of(&Key::from_packed(record.key()).unwrap());
@@ -156,6 +163,10 @@ impl Ledger {
                     .map(|record| Some(RowRef::trusted(&enricher.schema, record?.value()).unwrap()));
                 let new = new.ok_or("a purchase is removed")?;
                 let said = self.check_write(partitions, &key, entry, old, new);
+                let said = said.and_then(|()| match old {
+                    None => self.bursts.check_row(partitions, &enricher, new, now_us, &mut self.seen),
+                    Some(_) => Ok(()),
+                });
                 said.map_err(|broken| {
                     format!("{broken}: {new:?}, entry {} of partition {partition}", entry.position)
                 })?;
@@ -200,7 +211,7 @@ impl Ledger {
             return rows::check_kept(old, new);
         }
         self.seen.payments += 1;
-        self.check_read(partitions, new)?;
+        self.check_read(partitions, new, true)?;
         self.check_card(partitions, key, entry, new)
     }
 
@@ -217,11 +228,15 @@ impl Ledger {
     }
 
     /// The context of a row that has just been read.
-    fn check_read(&mut self, partitions: &[History], row: RowRef<'_>) -> Verdict {
+    fn check_read(&mut self, partitions: &[History], row: RowRef<'_>, counts_pending: bool) -> Verdict {
         self.seen.missed_reads += rows::check_missed(&self.enricher, row)?;
         self.seen.lookups += self.customers.check_row(partitions, &self.enricher, row)?;
         for series in &SERIES {
-            let promised = self.events.check_row(partitions, series, row)?;
+            let most = |digit, committed| match counts_pending {
+                true => self.bursts.most(partitions, series, row, digit, committed),
+                false => committed,
+            };
+            let promised = self.events.check_row(partitions, series, row, most)?;
             self.seen.promised += promised;
             self.seen.promised_added += if series.is_added { promised } else { 0 };
         }

@@ -156,7 +156,7 @@ impl Events {
     pub(super) fn check_committed(&self, series: &Series, row: RowRef<'_>) -> Verdict {
         let Some(values) = Values::of(series, |column| integer(row, column))? else { return Ok(()) };
         let Some(entity) = values.entity else { return Ok(()) };
-        self.check(&[], (*series, entity), &values, i64::MAX, |_| false).map(drop)
+        self.check(&[], (*series, entity), &values, i64::MAX, |_| false, |_, committed| committed).map(drop)
     }
 
     /// The values of a row whose own events are not noted yet. Returns the number of events that were promised to it.
@@ -165,6 +165,7 @@ impl Events {
         partitions: &[History],
         series: &Series,
         row: RowRef<'_>,
+        most: impl Fn(u32, usize) -> usize,
     ) -> Result<u64, String> {
         let Some(values) = Values::of(series, |column| integer(row, column))? else { return Ok(0) };
         let entity = integer(row, series.entity).ok_or("values without an entity")?;
@@ -176,7 +177,7 @@ impl Events {
             };
             is_delivered && !errors::may_be_stale(&partitions[usize::from(event.target.0)], sent_us)
         };
-        self.check(partitions, (*series, entity), &values, integer(row, "time").unwrap(), is_promised)
+        self.check(partitions, (*series, entity), &values, integer(row, "time").unwrap(), is_promised, most)
     }
 
     /// The window states of a replica, when all outboxes are empty.
@@ -216,7 +217,7 @@ impl Events {
                         .map(|number| number as i64)
                 };
                 let values = Values::of(&series, value)?.ok_or("a window state gives nulls")?;
-                self.check(partitions, (series, entity), &values, at, is_owed)
+                self.check(partitions, (series, entity), &values, at, is_owed, |_, committed| committed)
                     .map_err(|broken| format!("in the end, {broken}"))?;
             }
         }
@@ -224,6 +225,7 @@ impl Events {
     }
 
     /// The values count nothing but events up to the time `until`, and all of them that are owed. Returns their number.
+    /// `most` says how often a digit may count, given its committed events.
     fn check(
         &self,
         partitions: &[History],
@@ -231,6 +233,7 @@ impl Events {
         values: &Values,
         until: i64,
         is_owed: impl Fn(&Event) -> bool,
+        most: impl Fn(u32, usize) -> usize,
     ) -> Result<u64, String> {
         let name = series.name;
         let counted: usize = (0..DIGITS).map(|digit| values.times(digit)).sum();
@@ -245,7 +248,7 @@ impl Events {
             );
             let owed = events.clone().filter(|event| is_owed(event));
             let all = || events.clone().collect::<Vec<_>>();
-            ensure(times <= events.clone().count(), || {
+            ensure(times <= most(digit, events.clone().count()), || {
                 format!(
                     "`{name}` of {entity} counts event {digit} {times} times, and committed are {:?}",
                     all()
@@ -265,7 +268,7 @@ fn survives(partitions: &[History], partition: PartitionId, position: Position) 
     partitions[usize::from(partition.0)].timeline().is_here(position)
 }
 
-fn key_of(entity: i64) -> Key {
+pub(super) fn key_of(entity: i64) -> Key {
     Key::new(KeyRef::Bytes(entity.to_string().as_bytes()), None).unwrap()
 }
 

@@ -247,6 +247,7 @@ impl World {
                 op,
                 deadline_us: None,
                 precedence,
+                turns: Vec::new(),
             };
             Arrival::Post(Input::Request(partition, Box::new(request)).into())
         })

@@ -1,0 +1,87 @@
+//! The order of a batch in the windows of other entities (protocol rule 93).
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use embergrid_base::{
+    load::{ORDERED_ROWS, assign_turns, window_of_value},
+    row::RowRef,
+    types::{Key, Turn, WindowKey},
+};
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+use crate::{
+    Description, Map, Options,
+    wire::{
+        MAX_OUTSTANDING,
+        v1::{self, op::Verb, reply::Answer},
+    },
+};
+
+/// Limits the rows in flight of batches with turns to half of a session's request numbers. Otherwise the rows for one node could
+/// take all numbers, and wait there for rows that cannot be sent.
+#[derive(Debug)]
+pub(crate) struct OrderedRows {
+    permits: Semaphore,
+    /// The maximum number of rows in one such batch.
+    pub(super) per_batch: usize,
+    timeout: Duration,
+}
+
+impl OrderedRows {
+    pub(crate) fn new(options: &Options) -> Self {
+        let permits = options.outstanding.clamp(2, MAX_OUTSTANDING) as usize / 2;
+        OrderedRows {
+            permits: Semaphore::new(permits),
+            per_batch: permits.min(ORDERED_ROWS),
+            timeout: options.timeout,
+        }
+    }
+
+    /// Waits until a batch with these turns may be sent. The wait has a timeout, so that calls do not queue up in an outage.
+    pub(super) async fn admit(&self, turns: &[Vec<Turn>]) -> Option<SemaphorePermit<'_>> {
+        if turns.iter().all(Vec::is_empty) {
+            return None;
+        }
+        tokio::time::timeout(self.timeout, self.permits.acquire_many(turns.len() as u32)).await.ok()?.ok()
+    }
+}
+
+impl Map {
+    /// The turns of each packed row of a batch. A row whose entities cannot be found gets none: its put reports the error.
+    pub(super) async fn turns(&self, rows: &[(&Key, &[u8])]) -> Vec<Vec<Turn>> {
+        let map = self.description();
+        let windows = match map.window_columns.iter().all(|entity| entity.column.is_some()) {
+            true => rows.iter().map(|(_, row)| map.window_keys(row).unwrap_or_default()).collect(),
+            false => self.locate(rows).await,
+        };
+        assign_turns(crate::unique::unique_id(), &windows)
+    }
+
+    /// Has the nodes evaluate the entities of the rows: the SDK has no interpreter for expressions.
+    async fn locate(&self, rows: &[(&Key, &[u8])]) -> Vec<Vec<WindowKey>> {
+        let verbs = Vec::from_iter(
+            rows.iter().map(|(_, row)| Verb::Locate(v1::LocateOp { value: Bytes::copy_from_slice(row) })),
+        );
+        let ops = Vec::from_iter(rows.iter().zip(&verbs).map(|((key, _), verb)| (*key, verb, 0)));
+        let windows = self.call_each(&ops).await.into_iter().map(|answer| match answer {
+            Ok(Answer::Located(located)) => {
+                located.windows.into_iter().filter_map(v1::WindowKey::checked).collect()
+            }
+            _ => Vec::new(),
+        });
+        windows.collect()
+    }
+}
+
+impl Description {
+    /// The window states of the entities that are columns; `None` for a malformed row.
+    fn window_keys(&self, row: &[u8]) -> Option<Vec<WindowKey>> {
+        let row = RowRef::new(self.schema.as_ref()?, row).ok()?;
+        let window = |entity: &v1::WindowColumn| {
+            let column = Some(entity.column? as usize).filter(|at| *at < row.schema().columns().len())?;
+            window_of_value(entity.section.try_into().ok()?, row.value(column))
+        };
+        Some(self.window_columns.iter().filter_map(window).collect())
+    }
+}

@@ -1,0 +1,161 @@
+//! Rule 92: a read counts the pending events.
+
+use embergrid_base::types::Epoch;
+
+use super::*;
+use crate::partition::{Read, RowId};
+
+impl Payments {
+    /// The read of a payment at another primary of this partition, which is never delivered.
+    fn void_read(row: &str, values: &[(&str, Scalar<'_>)]) -> Box<Read> {
+        let mut former = Payments::new(&[ROLLING, SALES]);
+        former.request(former.payment(row, PutMode::Always, values));
+        let Some(Exchange::Read(mut read)) = former.sent.pop() else { panic!("nothing is read") };
+        (read.id.began.1, read.announcement.as_mut().unwrap().tenure) = (Epoch(0), Epoch(0));
+        read
+    }
+
+    /// The sales that a write would count now; none if its read gets no answer.
+    fn counted(&mut self) -> Option<i64> {
+        self.answer_to(Read { announcement: None, ..*Payments::void_read("z1", &[]) })
+    }
+
+    fn answer_to(&mut self, read: Read) -> Option<i64> {
+        let held = self.intercept();
+        self.receive(vec![Exchange::Read(read.into())]);
+        let Exchange::Values { row, .. } = std::mem::replace(&mut self.sent, held).pop()? else {
+            return None;
+        };
+        RowRef::new(self.schema(), &row?).unwrap().i64(self.schema().require("sales").unwrap())
+    }
+
+    /// Lets these seconds pass. Only inquiries and their answers arrive.
+    fn inquire_during(&mut self, seconds: std::ops::RangeInclusive<u64>) {
+        for second in seconds {
+            self.wait_until(second * 1_000);
+            self.sent.retain(|message| matches!(message, Exchange::Inquire(..)));
+            self.settle();
+        }
+    }
+}
+
+#[test]
+fn an_event_counts_once_at_every_step_from_its_read_to_the_commit_of_its_delivery() {
+    let mut map = Payments::of(2, Limits::default(), &[ROLLING, SALES]);
+    map.answer_to(*Payments::void_read("v1", &[]));
+    map.begin("a1");
+    let mut replies = Vec::new();
+    for step in [
+        Payments::pass,
+        Payments::pass,
+        Payments::acknowledge,
+        Payments::pass,
+        Payments::acknowledge,
+        Payments::pass,
+    ] {
+        replies.extend(step(&mut map));
+        assert_eq!(map.counted(), Some(2));
+    }
+    assert_eq!(replies, ["a1 n=0 sales=1"]);
+    assert_eq!(map.sales(), "1", "a dry run counts no pending event");
+}
+
+#[test]
+fn a_repeat_gets_the_first_answer() {
+    let mut map = Payments::new(&[ROLLING, SALES]);
+    map.begin("a1");
+    map.pass();
+    map.intercept();
+    assert_eq!(map.pay("b1", &[]), ["b1 n=0 sales=1"]);
+    map.wait_until(13);
+    assert_eq!(map.settle(), ["a1 n=0 sales=0"]);
+    assert_eq!(map.counted(), Some(2));
+}
+
+#[test]
+fn a_duplicate_after_the_delivery_is_ignored() {
+    let mut map = Payments::new(&[ROLLING, SALES]);
+    map.begin("a1");
+    let duplicate = map.sent.clone();
+    map.settle();
+    map.receive(duplicate);
+    assert_eq!(map.counted(), Some(1));
+}
+
+#[test]
+fn a_retry_at_a_new_primary_replaces_its_first_attempt() {
+    let mut map = Payments::new(&[ROLLING, SALES]);
+    let first = Payments::void_read("a1", &[("time", at(-5))]);
+    map.answer_to(*first.clone());
+    assert_eq!(map.counted(), Some(1));
+    let delivery = map.append("a1");
+    assert_eq!((map.answer_to(*first), map.counted()), (None, Some(1)));
+    map.receive(delivery);
+    assert_eq!(map.settle(), ["a1 n=0 sales=0"]);
+    assert_eq!(map.counted(), Some(1));
+}
+
+#[test]
+fn an_unannounced_delivery_replaces_a_void_event_of_its_row() {
+    let mut map = Payments::new(&[ROLLING, SALES]);
+    map.answer_to(*Payments::void_read("a1", &[("time", at(-5))]));
+    map.answer_to(*Payments::void_read("b1", &[]));
+    for (row, expected) in [("a1", 2), ("c1", 3)] {
+        map.write(map.payment(row, PutMode::History, &[]));
+        assert_eq!(map.counted(), Some(expected));
+    }
+}
+
+#[test]
+fn a_row_that_is_removed_and_written_again_is_another_event() {
+    let mut map = Payments::new(&[ROLLING, SALES]);
+    let first = map.append("a1");
+    map.request(about("a1", Op::Remove { expected: None, want_old: false }));
+    map.append("a1");
+    map.receive(first);
+    assert_eq!(map.counted(), Some(2));
+    assert_eq!(map.settle(), ["a1 n=0 sales=0", "a1 n=1 sales=1"]);
+    assert_eq!(map.counted(), Some(2));
+}
+
+#[test]
+fn only_an_event_that_its_source_does_not_confirm_times_out() {
+    let mut map = Payments::new(&[ROLLING, "[context]\ndeadline_ms = 60000\n", SALES]);
+    map.answer_to(*Payments::void_read("v1", &[]));
+    // One event stays in the outbox, and one stays parked.
+    map.append("a1");
+    map.begin("b1");
+    map.pass();
+    map.inquire_during(1..=5);
+    assert_eq!(map.counted(), Some(3));
+    for seconds in [6..=6, 7..=20] {
+        map.inquire_during(seconds);
+        assert_eq!(map.counted(), Some(2));
+    }
+}
+
+#[test]
+fn a_pending_event_makes_no_other_too_late() {
+    let mut map = Payments::new(&[ROLLING, SALES]);
+    map.answer_to(*Payments::void_read("a1", &[("time", at(-1))]));
+    map.answer_to(*Payments::void_read("b1", &[("time", at(30_000))]));
+    assert_eq!(map.pay("c1", &[]), ["c1 n=0 sales=1"]);
+}
+
+#[test]
+fn a_full_target_answers_no_read_that_it_could_not_count() {
+    let mut map = Payments::new(&[ROLLING, SALES]);
+    let mut read = *Payments::void_read("v1", &[]);
+    read.announcement.as_mut().unwrap().event.resize(2_000, 0);
+    // No time passes, so the budget of folds would soon stop reads that fold more than one event.
+    let answers = Vec::from_iter((0..5_000).map_while(|row| {
+        read.announcement.as_mut().unwrap().row = RowId(row);
+        map.answer_to(read.clone())
+    }));
+    assert!((3_000..5_000).contains(&answers.len()) && answers.iter().copied().eq(0..answers.len() as i64));
+    assert_eq!(map.pay("a1", &[]), NOTHING);
+    assert_eq!(map.wait_until(50), ["MissedRead(\"shop\")"]);
+    map.settle();
+    map.inquire_during(1..=6);
+    assert_eq!(map.pay("b1", &[]), ["b1 n=0 sales=1"]);
+}

@@ -1,0 +1,94 @@
+//! Rule 93: the rows of a batch read and count in their order.
+
+use embergrid_base::load::assign_turns;
+
+use super::{bench::numbered, *};
+
+const RECEIVED: &str = "[[context.windows]]\nentity = 'shop'\nread_by = 'card'\n\
+    features = [{ name = 'received', agg = 'count', over = '10s' }]\n";
+
+impl Payments {
+    /// The requests of a batch of rows, each with its shop.
+    fn batch<const N: usize>(&self, rows: [(&str, &str); N]) -> [Request; N] {
+        let requests =
+            rows.map(|(row, shop)| self.payment(row, PutMode::Always, &[("shop", Scalar::Str(shop))]));
+        let windows = requests.each_ref().map(|request| {
+            let Op::Put { value, .. } = &request.op else { unreachable!() };
+            self.bench.core.view().maps[&PAYMENTS].window_keys(&request.key, value)
+        });
+        let mut turns = assign_turns(7, &windows).into_iter();
+        requests.map(|request| Request { turns: turns.next().unwrap(), ..request })
+    }
+}
+
+#[test]
+fn held_reads_are_answered_together_when_the_first_arrives() {
+    let mut map = Payments::new(&[ROLLING, SALES]);
+    let [a, b, c] = map.batch([("a1", "s"), ("b1", "s"), ("c1", "s")]);
+    assert_eq!([map.write(c), map.write(b), map.request(a), map.pass()].concat(), NOTHING);
+    assert_eq!(map.sent.len(), 3);
+    assert_eq!(map.settle(), ["a1 n=0 sales=0", "b1 n=0 sales=1", "c1 n=0 sales=2"]);
+}
+
+#[test]
+fn a_row_that_is_no_event_skips_its_turn() {
+    let mut map = Payments::new(&[ROLLING, SALES]);
+    map.pay("a1", &[]);
+    map.write(numbered(1, map.payment("b1", PutMode::Always, &[])));
+    let [overwrite, retry, late, unmet, last] =
+        map.batch(["a1", "b1", "c1", "d1", "e1"].map(|row| (row, "s")));
+    assert_eq!(map.write(last), NOTHING);
+    map.write(numbered(1, retry));
+    map.write(Request { deadline_us: Some(0), ..late });
+    map.write(Request { turns: unmet.turns, ..map.payment("d1", PutMode::IfPresent, &[]) });
+    assert_eq!(map.write(overwrite), ["a1 n=0 sales=0", "e1 n=0 sales=2"]);
+}
+
+#[test]
+fn a_retry_leaves_the_turn_to_its_first_attempt() {
+    let mut map = Payments::new(&[ROLLING, SALES]);
+    let [first, _] = map.batch([("a1", "s"), ("b1", "s")]);
+    map.request(numbered(1, first.clone()));
+    map.request(numbered(1, first));
+    assert!(matches!(map.sent[..], [Exchange::Read(_)]));
+}
+
+#[test]
+fn the_order_is_given_up_before_a_read_is_missed() {
+    let mut map = Payments::new(&[ROLLING, SALES]);
+    let [a, b, c] = map.batch([("a1", "s"), ("b1", "s"), ("c1", "s")]);
+    map.write(c);
+    map.wait_until(5);
+    map.write(b);
+    for ms in (10..1_000).step_by(10) {
+        assert_eq!([map.wait_until(ms), map.settle()].concat(), NOTHING);
+    }
+    assert_eq!(map.wait_until(1_000), ["UnorderedWrite"]);
+    assert_eq!(map.settle(), ["b1 n=0 sales=0", "c1 n=0 sales=1"]);
+    assert_eq!(map.write(a), ["a1 n=0 sales=2"]);
+}
+
+#[test]
+fn a_held_read_whose_write_has_gone_on_announces_nothing() {
+    let mut map = Payments::new(&[ROLLING, SALES]);
+    let [a, b] = map.batch([("a1", "s"), ("b1", "s")]);
+    map.write(b);
+    map.wait_until(50);
+    assert_eq!(map.settle(), ["b1 missed:shop n=0"]);
+    map.write(a);
+    assert_eq!(map.pay("c1", &[]), ["c1 n=0 sales=2"]);
+}
+
+#[test]
+fn a_transfer_counts_what_its_sender_has_received_earlier_in_the_batch() {
+    let mut map = Payments::new(&[ROLLING, RECEIVED]);
+    let batch = map.batch([("a1", "b"), ("b1", "c"), ("c1", "a"), ("d1", "b")]);
+    map.tick(batch.into_iter().rev().map(|request| Input::Request(request.into())));
+    map.pass();
+    // All first answers are lost.
+    map.intercept();
+    map.wait_until(13);
+    let mut replies = map.settle();
+    replies.sort();
+    assert_eq!(replies, ["a1 n=0 received=0", "b1 n=0 received=1", "c1 n=0 received=1", "d1 n=0 received=0"]);
+}

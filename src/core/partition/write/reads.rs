@@ -1,0 +1,208 @@
+//! The context reads of one write: their messages, repeats and deadlines (protocol rules 59, 60, 92 and 93).
+
+use std::mem;
+
+use embergrid_base::types::{CatalogVersion, Epoch, Generation, Key, SchemaId, Timestamp, Turn, WindowKey};
+use smallvec::SmallVec;
+
+use super::{
+    key_locks::OpId,
+    operation::{Operation, Write},
+    refresh::Refresh,
+};
+use crate::{
+    enrich::{Enricher, Incident, Section, SectionEvent},
+    partition::{Announcement, Effect, Exchange, Read, ReadId, RowId, primary::log_writer::LogWriter},
+    store::Record,
+};
+
+/// A read is sent about this many times within the deadline.
+const ATTEMPTS: u64 = 4;
+/// The bounds of the pause between two attempts, in microseconds.
+const MIN_PAUSE_US: u64 = 1_000;
+const MAX_PAUSE_US: u64 = 250_000;
+/// A write waits for its turns for as long as the map's deadline, within these bounds in microseconds.
+const MIN_TURN_WAIT_US: u64 = 1_000_000;
+const MAX_TURN_WAIT_US: u64 = 3_000_000;
+
+pub(super) type OpenReads = SmallVec<[OpenRead; 3]>;
+
+/// A read without an answer.
+#[derive(Debug)]
+pub(super) struct OpenRead {
+    pub(super) section: u8,
+    key: Key,
+    purpose: Purpose,
+    /// Whether its target has not responded to the last attempt.
+    is_unacknowledged: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Purpose {
+    Read,
+    Announce,
+    Both,
+}
+
+impl OpenRead {
+    pub(super) fn new(section: u8, key: Key) -> Self {
+        OpenRead { section, key, purpose: Purpose::Read, is_unacknowledged: false }
+    }
+
+    /// Whether a turn is for the window state that it reads.
+    pub(super) fn takes(&self, turn: &Turn) -> bool {
+        turn.window == WindowKey::of(self.section, &self.key)
+    }
+
+    fn only_announces(&self) -> bool {
+        self.purpose == Purpose::Announce
+    }
+}
+
+/// Has the reads of a new row carry its events. An event for an entity that the row does not read gets a message of its own.
+pub(super) fn announce(reads: &mut OpenReads, enricher: &Enricher, events: &[SectionEvent]) {
+    for event in
+        events.iter().filter(|event| enricher.section(event.section).is_some_and(Section::counts_rows))
+    {
+        match reads.iter_mut().find(|read| read.section == event.section && read.key == event.entity) {
+            Some(read) => read.purpose = Purpose::Both,
+            None => reads.push(OpenRead {
+                purpose: Purpose::Announce,
+                ..OpenRead::new(event.section, event.entity.clone())
+            }),
+        }
+    }
+}
+
+/// The reads of one write.
+#[derive(Debug)]
+pub(super) struct Reads {
+    pub(super) open: OpenReads,
+    /// The sections that have answered without values.
+    pub(super) missed: SmallVec<[u8; 4]>,
+    began: (Generation, Epoch),
+    catalog: CatalogVersion,
+    at: Timestamp,
+    ready: SchemaId,
+    /// When the open reads are missed.
+    pub(super) until_us: u64,
+    /// When the write stops waiting for its turns; none once it has, and if it has no turns.
+    overdue_us: Option<u64>,
+    /// The columns that an overwrite takes; none for a new row, which takes all.
+    pub(super) refresh: Option<Box<Refresh>>,
+}
+
+impl Reads {
+    /// The reads of a row whose event time is `at`; none if there are none.
+    pub(super) fn of(
+        enricher: &Enricher,
+        open: OpenReads,
+        at: Option<Timestamp>,
+        log: &LogWriter<'_>,
+        op: &Operation,
+    ) -> Option<Box<Self>> {
+        let (env, now_us) = (log.env, log.env.now.mono_us);
+        // Half of a request's time is left for the reads themselves.
+        let left_us = op.request.deadline_us.unwrap_or(u64::MAX).saturating_sub(now_us);
+        let overdue_us =
+            now_us + enricher.deadline_us.clamp(MIN_TURN_WAIT_US, MAX_TURN_WAIT_US).min(left_us / 2);
+        (!open.is_empty()).then(|| {
+            Box::new(Reads {
+                open,
+                missed: SmallVec::new(),
+                refresh: None,
+                began: (env.configuration.generation, env.configuration.epoch),
+                catalog: log.head.catalog,
+                at: at.unwrap_or(Timestamp(0)),
+                ready: enricher.progress.filled,
+                until_us: deadline_us(enricher, op, now_us),
+                overdue_us: (!op.request.turns.is_empty()).then_some(overdue_us),
+            })
+        })
+    }
+
+    /// Sends the open reads of the operation `id`. Returns the time of the next attempt, or their deadline.
+    pub(super) fn send(
+        &mut self,
+        (id, op): (OpId, &Operation),
+        write: &Write,
+        enricher: &Enricher,
+        log: &LogWriter<'_>,
+        effects: &mut Vec<Effect>,
+    ) -> u64 {
+        let (request, now_us) = (&*op.request, log.env.now.mono_us);
+        if self.overdue_us.take_if(|overdue_us| *overdue_us <= now_us).is_some() && !request.turns.is_empty()
+        {
+            effects.push(Effect::Incident(write.map.map.clone(), Incident::UnorderedWrite));
+        }
+        let announcement = |event: &SectionEvent| Announcement {
+            row: RowId::of(request.key.packed()),
+            tenure: log.head.tenure,
+            earliest: log.next_position(),
+            event: event.event.clone(),
+        };
+        effects.extend(self.open.iter_mut().map(|open| {
+            let (section, only_announces) = (open.section, open.only_announces());
+            let windows = enricher.section(section).and_then(Section::windows);
+            let needs_row = !only_announces && windows.is_some_and(|windows| windows.plan.needs_row());
+            let event = write
+                .outgoing
+                .events
+                .iter()
+                .find(|event| open.purpose != Purpose::Read && event.section == section);
+            let read = Box::new(Read {
+                id: ReadId {
+                    began: self.began,
+                    catalog: self.catalog,
+                    operation: id.0,
+                    section,
+                    only_announces,
+                },
+                map: enricher.map,
+                schema: enricher.schema.id(),
+                key: open.key.clone(),
+                at: self.at,
+                ready: self.ready,
+                row: needs_row.then(|| Record::of(request.key.packed(), &write.value)),
+                counts_pending: op.policy.stores,
+                announcement: event.map(announcement),
+                turn: request.turns.iter().copied().find(|turn| open.takes(turn)),
+                is_overdue: self.overdue_us.is_none(),
+            });
+            let is_repeat = mem::replace(&mut open.is_unacknowledged, true);
+            Effect::Exchange {
+                to: enricher.partition_of(&open.key),
+                message: Exchange::Read(read),
+                is_repeat,
+            }
+        }));
+        let pause_us = (enricher.deadline_us / ATTEMPTS).clamp(MIN_PAUSE_US, MAX_PAUSE_US);
+        self.until_us.min(now_us + pause_us).min(self.overdue_us.unwrap_or(u64::MAX))
+    }
+
+    /// The index of the open read with this id.
+    pub(super) fn find(&self, id: ReadId) -> Option<usize> {
+        let is_meant =
+            |open: &OpenRead| (open.section, open.only_announces()) == (id.section, id.only_announces);
+        self.open.iter().position(is_meant).filter(|_| (self.began, self.catalog) == (id.began, id.catalog))
+    }
+
+    /// Restarts the deadline, because a target holds a read until its turn.
+    pub(super) fn note_held(&mut self, id: ReadId, enricher: &Enricher, op: &Operation, now_us: u64) {
+        if let Some(index) = self.find(id).filter(|_| self.overdue_us.is_some()) {
+            self.open[index].is_unacknowledged = false;
+            self.until_us = deadline_us(enricher, op, now_us);
+        }
+    }
+
+    /// Whether a section is unanswered, or has answered without values.
+    pub(super) fn has_missed(&self, section: &Section) -> bool {
+        self.missed.contains(&section.number)
+            || self.open.iter().any(|open| open.section == section.number && !open.only_announces())
+    }
+}
+
+/// The deadline of reads that begin now.
+fn deadline_us(enricher: &Enricher, op: &Operation, now_us: u64) -> u64 {
+    now_us.saturating_add(enricher.deadline_us).min(op.request.deadline_us.unwrap_or(u64::MAX))
+}

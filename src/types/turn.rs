@@ -1,0 +1,30 @@
+//! The order of a batch's rows in the windows of other entities (protocol rule 93).
+
+use serde::{Deserialize, Serialize};
+
+/// Identifies the window state of one entity in one section. Entities whose hashes collide share a partition and their turns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct WindowKey {
+    /// The number of the section.
+    pub section: u8,
+    /// The [placement hash](crate::Key::placement_hash) of the entity.
+    pub entity: u64,
+}
+
+impl WindowKey {
+    /// The window state that a section keeps under this key.
+    pub fn of(section: u8, entity: &crate::Key) -> Self {
+        WindowKey { section, entity: entity.placement_hash() }
+    }
+}
+
+/// The place of a row among those of its batch that read one window state, or count in it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Turn {
+    /// The window state.
+    pub window: WindowKey,
+    /// A random number that identifies the batch.
+    pub batch: u64,
+    /// The number of such rows before this one.
+    pub rank: u8,
+}
